@@ -1,14 +1,16 @@
-//! Hooks for RaptorMQ's own tests. Any release may change them.
+//! Hooks for RaptorMQ's own binary and tests. Any release may change them.
 //!
 //! Layer: the highest. Nothing in this crate uses it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raptormq_config::{BrokerRole, BrokerSettings, TERMINAL};
+
 use crate::broker::Broker;
 use crate::core::Core;
 use crate::pop;
-use crate::startup::RunningBroker;
+use crate::startup::{RunningBroker, saved_store};
 
 /// How long a thread may take before it counts as hung.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -74,6 +76,28 @@ pub async fn shutdown(running: RunningBroker) {
     let core = Arc::clone(&running.broker.core);
     running.shutdown().await;
     drop(take_from_threads(core));
+}
+
+/// Returns when an operator has told this slave to save its store and copy its master's. The caller then
+/// [stops it](stop_to_start_over), and starts it again.
+pub async fn until_told_to_start_over(running: &RunningBroker) {
+    running.broker.cluster.configured.start_over.notified().await;
+}
+
+/// Stops a slave, and has its next start save the store. Returns its current settings, for that start.
+///
+/// # Panics
+/// A thread keeps the store open.
+pub async fn stop_to_start_over(running: RunningBroker) -> BrokerSettings {
+    let core = Arc::clone(&running.broker.core);
+    running.shutdown().await;
+    let core = take_from_threads(core);
+    let settings = BrokerSettings::clone(&core.settings());
+    let was_promoted = !settings.elects_master() && settings.store.broker_role != BrokerRole::Slave;
+    if !was_promoted && let Err(error) = saved_store::begin(&settings, core.now_ms()) {
+        tracing::error!(target: TERMINAL, "cannot create a directory in raptormq.saved, so the store is unchanged: {error}");
+    }
+    settings
 }
 
 /// Waits until no other thread has the core. Each one that can reach the store has it.

@@ -69,22 +69,39 @@ impl Stop {
 
     /// Like [`Stop::wait`], for a server that can be running but not ready. `obstacle` returns the reason to report to
     /// `raptormq health`.
-    pub(crate) fn wait_checking(self, obstacle: impl Fn() -> Option<String>) -> &'static str {
+    pub(crate) fn wait_checking(mut self, obstacle: impl Fn() -> Option<String>) -> &'static str {
+        let name = self.serve_until(obstacle, std::future::pending()).unwrap_or_default();
+        self.stopping();
+        name
+    }
+
+    /// Reports that the server is ready, and blocks until the first signal, whose name it returns, or until `event`.
+    pub(crate) fn serve_until(
+        &mut self,
+        obstacle: impl Fn() -> Option<String>,
+        event: impl Future<Output = ()>,
+    ) -> Option<&'static str> {
         if let Some(notice) = build_info::unoptimized_notice() {
             tracing::warn!(target: raptormq_config::TERMINAL, "{notice}");
         }
-        let Stop { runtime, mut signals, socket, startup_signal } = self;
+        let Stop { runtime, signals, socket, startup_signal } = self;
         let state = || obstacle().map_or_else(|| readiness::READY.into(), |why| format!("not ready: {why}"));
-        let name = startup_signal.unwrap_or_else(|| {
+        startup_signal.or_else(|| {
             readiness::notify(NotifyState::Ready);
             runtime.block_on(async {
                 tokio::select! {
-                    name = signals.next() => name,
+                    name = signals.next() => Some(name),
+                    () = event => None,
                     never = socket.serve(state) => match never {},
                     never = allocator::purge_regularly() => match never {},
                 }
             })
-        });
+        })
+    }
+
+    /// Reports that the server is stopping. From now on a signal exits the process.
+    pub(crate) fn stopping(self) {
+        let Stop { runtime, mut signals, socket, .. } = self;
         readiness::notify(NotifyState::Stopping);
         std::thread::spawn(move || {
             runtime.block_on(async {
@@ -96,7 +113,6 @@ impl Stop {
             });
             std::process::exit(EXIT_FORCED);
         });
-        name
     }
 }
 

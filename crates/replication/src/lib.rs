@@ -97,6 +97,10 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
+    /// With elections: called after each handshake which shows that only an empty store can follow the master.
+    #[doc(hidden)]
+    fn note_divergence(&self, _reason: &str) {}
+
     /// Whether an empty slave of [`serve`] starts at the first file instead of the last.
     #[doc(hidden)]
     fn sends_whole_log(&self) -> bool {

@@ -48,9 +48,7 @@ pub(crate) enum Rejection {
     Deleted { has: i64, min: i64 },
     #[error("it reported offset {0}, which is outside the master's commit log")]
     Beyond(i64),
-    #[error(
-        "its commit log has diverged from the master's at offset {0}: move its store away, and it will copy the master's"
-    )]
+    #[error("its commit log has diverged from the master's at offset {0}: run `raptormq replicas resume` for it")]
     Diverged(i64),
     #[error("cannot read the commit log that it needs: {0}")]
     Unreadable(ReadError),

@@ -96,12 +96,12 @@ pub(crate) fn run(
         let mut tasks = JoinSet::new();
         tasks.spawn(bucket_slave::compare_catalogs(Arc::clone(&replica.cluster), replica.client.clone()));
         tasks.spawn(bucket_slave::release_emptied_files(Arc::clone(&replica.cluster), replica.client.clone()));
+        tasks.spawn(saved::watch(Arc::clone(&replica.cluster)));
         if let Some((elected, candidacy)) = replica.cluster.elected.clone().zip(candidacy) {
             tasks.spawn(elected::run(replica, elected, candidacy, listeners));
         } else {
             // Removes the seal, before anything changes.
             replica.cluster.core.lineage.save();
-            tasks.spawn(saved::watch(Arc::clone(&replica.cluster)));
             task::spawn(replication::serve(Arc::clone(&replica), listeners));
             tasks.spawn(follow_configured_role(replica));
         }

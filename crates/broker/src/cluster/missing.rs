@@ -6,6 +6,7 @@ use raptormq_replication::unstable::{Missing, missing_in};
 
 use super::Cluster;
 use crate::lite::backlog::has_parents;
+use crate::tables::users::CANNOT_DECRYPT;
 
 pub(super) const REMEDY: &str =
     "start a broker of this group that has them; if none will return, run `raptormq replicas resume`";
@@ -33,6 +34,12 @@ pub(crate) fn reasons(cluster: &Cluster) -> impl Iterator<Item = (&'static str, 
             None => (check, format!("{description}; {REMEDY}")),
         }
     })
+}
+
+/// The reason, if this member could not decrypt its group's users. They cannot be given up, because its own may have
+/// revoked passwords and permissions.
+pub(crate) fn users(cluster: &Cluster) -> Option<String> {
+    cluster.table_copies.tables.failure()?.contains(CANNOT_DECRYPT).then(|| CANNOT_DECRYPT.to_owned())
 }
 
 /// Stops waiting for all that is missing. Waits for the disk.

@@ -11,7 +11,7 @@ use raptormq_replication::{Following, Host, Slaves};
 use raptormq_store::{Arrival, Store};
 
 use super::Cluster;
-use super::configured::follow;
+use super::configured::{follow, saved};
 use crate::consume::long_polling;
 use crate::metadata::names::{METADATA_TOPIC, SYNC_QUEUE_ID};
 
@@ -57,6 +57,10 @@ impl Host for Replica {
 
     async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
         follow::prepare_log(&self.cluster, &self.master_client).await
+    }
+
+    fn note_divergence(&self, reason: &str) {
+        saved::offer_store(&self.cluster, reason);
     }
 
     async fn resolve(&self, ha_address: &str) -> io::Result<Vec<SocketAddr>> {

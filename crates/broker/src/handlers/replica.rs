@@ -15,11 +15,14 @@ use crate::base::failure::Failure;
 use crate::base::responses::{write_body, write_success};
 use crate::broker::Broker;
 use crate::cluster::configured::report::Query;
+use crate::cluster::configured::{saved, successor};
 use crate::cluster::{Cluster, missing};
 use crate::core::role::Admission;
 
 const ELECTION_LOSS: &str = "acknowledged messages that only an absent member has, or a bucket that the next master cannot use. \
      That member may then need an empty store";
+const ROLE_LOSS: &str = "this broker's role as master. As a slave, it keeps or saves what only it has";
+const NOT_CONNECTED: &str = "not connected to the master; if that is down, ask again after its heartbeat timeout";
 
 /// GET_REPLICA_STATE (29031).
 pub(crate) fn state(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
@@ -36,8 +39,8 @@ pub(crate) fn state(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, F
 }
 
 /// RESUME_REPLICA (29032). The response has the fields `reason` if the broker waits, and `loss` if an operator can end
-/// that: by having the controllers elect `candidateId` if there is one, and otherwise with `force`. That is rejected if
-/// the request names another `loss`.
+/// that: by having the controllers elect `candidateId` if there is one, by setting `brokerRole` if there is one, and
+/// otherwise with `force`. That is rejected if the request names another `loss`.
 pub(crate) fn resume(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let Some((reason, remedy)) = wait_of(&broker.cluster) else { return Ok(call.success()) };
     if let Remedy::Force { ref loss, apply } = remedy
@@ -59,6 +62,10 @@ pub(crate) fn resume(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
         match &remedy {
             Remedy::None => {}
             Remedy::Force { loss, .. } => field("loss", FieldValue::Text(loss)),
+            Remedy::Demote => {
+                field("loss", FieldValue::Text(ROLE_LOSS));
+                field("brokerRole", FieldValue::Text("SLAVE"));
+            }
             Remedy::Elect { broker_id } => {
                 field("loss", FieldValue::Text(ELECTION_LOSS));
                 field("candidateId", FieldValue::Text(&broker_id.to_string()));
@@ -75,6 +82,8 @@ enum Remedy {
         loss: String,
         apply: Apply,
     },
+    /// With a change of the settings.
+    Demote,
     /// At the controllers, which check the operator's own account.
     Elect {
         broker_id: i64,
@@ -95,30 +104,33 @@ fn wait_of(cluster: &Cluster) -> Option<(String, Remedy)> {
     let elected = cluster.elected.as_deref();
     let of_bucket = cluster.tiering.tier().and_then(tier::wait);
     let of_bucket = of_bucket.map(|wait| (wait.reason, Remedy::Force { loss: wait.loss, apply: force_bucket }));
-    if let Some(wait) = cluster.configured.wait() {
+    let is_cut_off = cluster.core.is_slave() && !cluster.following.status().is_connected;
+    if let Some(wait) = cluster.configured.wait().filter(|_| elected.is_none() || is_cut_off) {
         Some((wait.reason, Remedy::force(wait.loss, force_role)))
     } else if let Admission::Closed(reason) = cluster.core.role.admission() {
-        of_bucket.filter(|(cause, _)| *cause == reason).or(Some((reason, Remedy::None)))
+        let remedy = if reason.ends_with(successor::CONFLICT) { Remedy::Demote } else { Remedy::None };
+        of_bucket.filter(|(cause, _)| *cause == reason).or(Some((reason, remedy)))
+    } else if let Some(reason) = missing::users(cluster) {
+        Some((reason, Remedy::None))
     } else if let Some(member) = elected.and_then(|elected| elected.member.as_ref())
         && let Some(problem) = dledger::problem(member)
     {
+        if dledger::is_foreign_to_master(member) {
+            return Some((problem, Remedy::force(Some(saved::STORE_LOSS), start_over)));
+        }
         let loss = dledger::awaits_absent_member(member).then_some(ELECTION_LOSS);
-        Some((problem, Remedy::force(loss, force_role)))
+        Some((problem, Remedy::force(loss, force_election)))
     } else if let Some(elected) = elected.filter(|elected| elected.master_addr().is_none()) {
         let candidate = elected.elector.slave_id().filter(|_| elected.controlled.is_some());
         Some((elected.why_no_master(), candidate.map_or(Remedy::None, |broker_id| Remedy::Elect { broker_id })))
-    } else if elected.is_some() && cluster.core.is_slave() && !cluster.following.status().is_connected {
-        Some((
-            "not connected to the master; if that is down, ask again after its heartbeat timeout".into(),
-            Remedy::None,
-        ))
+    } else if elected.is_some() && is_cut_off {
+        Some((NOT_CONNECTED.into(), Remedy::None))
     } else if of_bucket.is_some() {
         of_bucket
+    } else if let Some((_, reason)) = missing::reasons(cluster).next() {
+        Some((reason, Remedy::force(Some(missing::LOSS), |cluster, _| missing::give_up(cluster))))
     } else {
-        Some((
-            missing::reasons(cluster).next()?.1,
-            Remedy::force(Some(missing::LOSS), |cluster, _| missing::give_up(cluster)),
-        ))
+        is_cut_off.then(|| ("not connected to a master; start it, or promote a slave".into(), Remedy::None))
     }
 }
 
@@ -128,10 +140,17 @@ fn force_bucket(cluster: &Cluster, loss: &str) -> io::Result<()> {
 }
 
 fn force_role(cluster: &Cluster, _loss: &str) -> io::Result<()> {
-    match &cluster.elected {
-        Some(elected) => elected.member.iter().for_each(dledger::force_election),
-        None => cluster.configured.force(),
-    }
+    cluster.configured.force();
+    Ok(())
+}
+
+fn force_election(cluster: &Cluster, _loss: &str) -> io::Result<()> {
+    cluster.elected.iter().flat_map(|elected| &elected.member).for_each(dledger::force_election);
+    Ok(())
+}
+
+fn start_over(cluster: &Cluster, _loss: &str) -> io::Result<()> {
+    cluster.configured.start_over.notify_one();
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use raptormq_metrics::Health;
 use raptormq_metrics::Status::{self, Failed, NotReady};
 
 use crate::broker::Broker;
-use crate::cluster::configured;
+use crate::cluster::{configured, missing};
 use crate::core::role::Admission;
 use crate::metadata::attributes;
 use crate::peers::copy_status::{CopyStatus, SlaveLag};
@@ -86,6 +86,7 @@ fn role(broker: &Broker) -> Finding {
     // A slave keeps the address of a master that is gone until another is elected.
     let is_cut_off = core.is_slave() && !broker.cluster.following.status().is_connected;
     match &broker.cluster.elected {
+        Some(_) if let Some(reason) = missing::users(&broker.cluster) => (NotReady, reason),
         Some(elected) if elected.master_addr().is_none() => (NotReady, elected.why_no_master()),
         Some(elected) if let Some(problem) = elected.member_problem().filter(|_| is_cut_off) => (NotReady, problem),
         _ if !core.members.is_online() => (NotReady, "waiting for the other brokers of this name".into()),

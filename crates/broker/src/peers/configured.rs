@@ -1,8 +1,9 @@
-//! The broker as a member of a group with configured roles.
+//! The broker as a member of a group with configured roles. A slave of an elected master records its divergence here too.
 
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 #[derive(Default)]
 pub(crate) struct Configured {
@@ -13,6 +14,8 @@ pub(crate) struct Configured {
     pub(crate) has_given_up_copying: AtomicBool,
     /// The directory of saved tails and tables is not empty.
     pub(crate) has_saved_data: AtomicBool,
+    /// Tells the process to restart this slave, and to save its whole store there.
+    pub(crate) start_over: Notify,
 }
 
 /// Why a master does not lead, or a slave does not follow.

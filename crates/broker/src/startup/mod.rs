@@ -8,6 +8,7 @@ mod compactor;
 pub(crate) mod delivery;
 pub(crate) mod housekeeping;
 pub(crate) mod persistence;
+pub(crate) mod saved_store;
 pub(crate) mod thread;
 
 use std::net::{IpAddr, SocketAddr};
@@ -80,6 +81,7 @@ pub fn start_with(
     clock: Arc<dyn Clock>,
 ) -> Result<RunningBroker, StartError> {
     crate::takeover::rehearsal::isolate(&mut settings);
+    saved_store::finish(&settings)?;
     let preflight = Preflight::run(&settings, &disk, clock.now_ms())?;
     Ok(launch(settings, preflight, disk, clock)?)
 }

@@ -38,8 +38,8 @@ pub(crate) const USERS: Declaration = Declaration {
 
 pub(crate) const ROW_KEY: &str = "all";
 
-const CANNOT_DECRYPT: &str = "cannot decrypt the group's users, so this member keeps its own and cannot be the master; \
-                              innerClientAuthenticationCredentials must name a Super user of the group, with its password";
+pub(crate) const CANNOT_DECRYPT: &str = "cannot decrypt the group's users, so this member keeps its own and cannot be \
+     the master; restart it with any Super user of the group and its password in innerClientAuthenticationCredentials";
 
 /// The row in memory. The journal gives it another form in the log.
 #[derive(Serialize, Deserialize)]

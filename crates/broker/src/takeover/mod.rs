@@ -19,7 +19,7 @@ mod ledger;
 mod lite;
 pub(crate) mod rehearsal;
 mod rocksdb;
-mod root;
+pub(crate) mod root;
 mod unimported;
 
 use std::cell::RefCell;

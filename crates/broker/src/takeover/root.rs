@@ -35,6 +35,11 @@ const KNOWN: [&str; 21] = [
     "timerwheel",
 ];
 
+/// Whether a broker writes an entry of this name.
+pub(crate) fn is_store_entry(name: &str) -> bool {
+    KNOWN.contains(&name.split('.').next().unwrap_or_default()) || name.starts_with("dledger-")
+}
+
 pub(super) fn warn_of_unknown_entries(takeover: &Takeover<'_>) -> io::Result<()> {
     let config = &takeover.settings.store;
     let paths = [
@@ -49,8 +54,7 @@ pub(super) fn warn_of_unknown_entries(takeover: &Takeover<'_>) -> io::Result<()>
         let stem = name.split('.').next().unwrap_or_default();
         // Hidden files and `lost+found` belong to the volume. A DLedger log has its own check.
         matches!(stem, "" | "lost+found")
-            || KNOWN.contains(&stem)
-            || name.starts_with("dledger-")
+            || is_store_entry(name)
             || configured.iter().any(|path| path.starts_with(takeover.root.join(stem)))
     };
     let entries = takeover.disk.list(takeover.root)?;

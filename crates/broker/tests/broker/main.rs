@@ -40,12 +40,15 @@ mod pop;
 mod pull;
 mod reading;
 mod recreated;
+mod retry_permissions;
 mod retry_topics;
 mod returning_master;
+mod saved_store;
 mod secrets;
 mod send;
 mod sequences;
 mod settings;
+mod slave_reads;
 mod static_topics;
 mod succession;
 #[path = "../support/mod.rs"]

@@ -99,6 +99,25 @@ async fn a_member_needs_the_password_of_any_super_user_to_read_the_users() {
 }
 
 #[tokio::test]
+async fn a_group_that_cannot_decrypt_its_users_names_the_remedy() {
+    let mut group = Group::in_mode(Mode::Controller, 1, checking);
+    let rig = &mut group.rigs[0];
+    until("a master", async || call(&rig.peer(), &format!("{ROOT} {CREATE_APP}")).await.0 == 0).await;
+    rig.stop().await;
+    fs::remove_file(rig.store_path("config/auth.json")).unwrap();
+    rig.settings.auth.init_authentication_user = Default::default();
+    rig.settings.auth.inner_client_authentication_credentials = r#"{"accessKey":"new","secretKey":"other"}"#.into();
+    rig.start();
+    until("it names the remedy", async || rig.broker().health().to_string().contains("restart it with any")).await;
+    let forced = rig.peer().ok(request("new other 29032 force=true")).await;
+    assert!(forced.fields.get("reason").unwrap().contains("cannot decrypt") && forced.fields.get("loss").is_none());
+
+    checking(&mut rig.settings);
+    rig.restart().await;
+    until("it has the users", async || rig.persisted("auth.json").contains("app-secret")).await;
+}
+
+#[tokio::test]
 async fn no_request_of_any_user_reads_the_metadata_topic() {
     let rig = member().await;
     let peer = rig.peer();

@@ -112,6 +112,13 @@ impl Rig {
         self.start();
     }
 
+    /// Does what the binary does once an operator has told a slave to save its store.
+    pub async fn start_over(&mut self) {
+        tokio::time::timeout(LONG, unstable::until_told_to_start_over(self.broker())).await.unwrap();
+        self.settings = unstable::stop_to_start_over(self.broker.take().unwrap()).await;
+        self.start();
+    }
+
     pub fn broker(&self) -> &RunningBroker {
         self.broker.as_ref().unwrap()
     }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use raptormq_broker::RunningBroker;
+use raptormq_broker::{RunningBroker, unstable};
 use raptormq_config::{BrokerConfig, BrokerSettings, ConfigError, SerializeType, Value as _};
 use raptormq_proxy::RunningProxy;
 
@@ -111,11 +111,24 @@ pub(super) fn obstacle_with_proxy(running: &RunningBroker, proxy: &RunningProxy)
     obstacle(running).or_else(|| Some(format!("proxy: {}", proxy.obstacle()?)))
 }
 
-fn serve(settings: BrokerSettings) -> anyhow::Result<()> {
+/// Restarts a slave so that it saves its store. It keeps its current settings, whatever its file says by now.
+pub(super) fn start_over(running: RunningBroker, settings: &mut BrokerSettings) -> anyhow::Result<RunningBroker> {
+    tracing::info!("restarting to save the store");
+    finish(async { *settings = unstable::stop_to_start_over(running).await });
+    start::broker(settings)
+}
+
+fn serve(mut settings: BrokerSettings) -> anyhow::Result<()> {
     let mut stop = Stop::catch()?;
-    let running = stop.starting(|| start::broker(&settings))?;
+    let mut running = stop.starting(|| start::broker(&settings))?;
     announce(&settings, &running);
-    let signal = stop.wait_checking(|| obstacle(&running));
+    let signal = loop {
+        if let Some(signal) = stop.serve_until(|| obstacle(&running), unstable::until_told_to_start_over(&running)) {
+            break signal;
+        }
+        running = stop.starting(|| start_over(running, &mut settings))?;
+    };
+    stop.stopping();
     tracing::info!(signal, "stopping");
     finish(running.shutdown());
     tracing::info!("stopped");

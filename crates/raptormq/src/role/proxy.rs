@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use raptormq_broker::RunningBroker;
+use raptormq_broker::{RunningBroker, unstable};
 use raptormq_config::{
     BrokerSettings, ConfigError, Environment, Properties, ProxyMode, ProxySettings, TlsClientAuth, Value as _,
 };
@@ -185,7 +185,7 @@ pub(super) fn local(name: &str, running: &RunningBroker) -> Local {
 
 fn serve(Settings { proxy, broker }: Settings) -> anyhow::Result<()> {
     let mut stop = Stop::catch()?;
-    let Some(settings) = broker else {
+    let Some(mut settings) = broker else {
         let proxy = raptormq_proxy::start(proxy, None)?;
         announce(&proxy);
         let signal = stop.wait_checking(|| proxy.obstacle());
@@ -194,15 +194,25 @@ fn serve(Settings { proxy, broker }: Settings) -> anyhow::Result<()> {
         tracing::info!("stopped");
         return Ok(());
     };
-    let broker = stop.starting(|| super::start::broker(&settings))?;
-    let served = raptormq_proxy::start(proxy, Some(local(&settings.broker.broker_name, &broker))).map(|proxy| {
+    let mut broker = stop.starting(|| super::start::broker(&settings))?;
+    let served = loop {
+        let proxy = match raptormq_proxy::start(proxy.clone(), Some(local(&settings.broker.broker_name, &broker))) {
+            Ok(proxy) => proxy,
+            Err(error) => break Err(error),
+        };
         broker.exporter().add(proxy.metrics());
         broker::announce(&settings, &broker);
         announce(&proxy);
-        let signal = stop.wait_checking(|| broker::obstacle_with_proxy(&broker, &proxy));
-        tracing::info!(signal, "stopping");
+        let obstacle = || broker::obstacle_with_proxy(&broker, &proxy);
+        if let Some(signal) = stop.serve_until(obstacle, unstable::until_told_to_start_over(&broker)) {
+            stop.stopping();
+            tracing::info!(signal, "stopping");
+            proxy.stop();
+            break Ok(());
+        }
         proxy.stop();
-    });
+        broker = stop.starting(|| broker::start_over(broker, &mut settings))?;
+    };
     finish(broker.shutdown());
     tracing::info!("stopped");
     Ok(served?)

@@ -256,3 +256,49 @@ async fn a_slave_of_a_restored_master_saves_its_tail_when_told_to_and_its_messag
     slave.serves(&["first", "second", "plain"]).await;
     assert_eq!(master.peer().max_offset("rmq_sys_wheel_timer", 0).await, 1);
 }
+
+#[tokio::test]
+async fn a_replaced_master_becomes_a_slave_and_saves_its_foreign_store_when_told_to() {
+    let mut group = Group::start(&["slaveReadEnable=true"]).await;
+    group.brokers[0].acknowledges("foreign").await;
+    group.brokers[0].stop();
+    group.brokers.push(Broker::new(&group.names, ""));
+    let [replaced, master] = &mut group.brokers[..] else { unreachable!() };
+    master.ready().await;
+    master.acknowledges("first").await;
+    replaced.start();
+    let address = replaced.address.clone();
+    until("it steps aside", async || group.run(&["resume", "-b", &address]).stdout.contains("same brokerName")).await;
+    let exit = group.run(&["resume", "-b", &address, "--force"]);
+    assert!(exit.stdout.contains("is now a slave") && exit.stderr.contains("another decision"), "{exit:?}");
+
+    group.resume(0, "do not show where they part").await;
+    let slave = &mut group.brokers[0];
+    slave.serves(&["first"]).await;
+    let saved = std::fs::read_dir(slave.path("store/raptormq.saved")).unwrap().next().unwrap().unwrap().path();
+    let dump = run(slave.home.path(), &["store", "dump", saved.to_str().unwrap(), "--topic", "T"]);
+    assert!(dump.stdout.contains("foreign"), "{dump:?}");
+    slave.stop();
+}
+
+#[tokio::test]
+async fn a_waiting_master_does_not_take_the_bucket_from_one_that_serves() {
+    let bucket = tempfile::tempdir().unwrap();
+    let tiered = format!("\ntieredStoreUrl=file://{}\ntieredStoreUploadInterval=1000\n", bucket.path().display());
+    let mut group = Group::start(&[""]).await;
+    group.brokers[0].acknowledges("foreign").await;
+    group.brokers[0].stop();
+    group.brokers.push(Broker::new(&group.names, &tiered));
+    let [replaced, master] = &mut group.brokers[..] else { unreachable!() };
+    master.ready().await;
+    master.acknowledges("first").await;
+    until("it has uploaded", async || bucket.path().join("segments").exists()).await;
+    replaced.settings.push_str(&tiered);
+    replaced.start();
+    let address = replaced.address.clone();
+    until("it waits", async || group.run(&["resume", "-b", &address]).stdout.contains("gives up")).await;
+    let exit = group.run(&["resume", "-b", &address, "--force"]);
+    assert!(exit.stdout.contains("is now a slave"), "{exit:?}");
+    group.brokers[1].ready().await;
+    group.brokers[1].acknowledges("second").await;
+}

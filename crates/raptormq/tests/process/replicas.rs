@@ -116,7 +116,7 @@ fn a_slave_reports_a_diverged_log_and_keeps_its_data() {
         group.send("y", lengths);
         let slave = group.slave();
         let line = replication_error(&log);
-        for part in ["ERROR", "has diverged from the master's: ", reason, "move this slave's store away"] {
+        for part in ["ERROR", "has diverged from the master's: ", reason, "raptormq replicas resume"] {
             assert!(line.contains(part), "{part} in {line}");
         }
         // New messages at the master do not change that.

@@ -254,7 +254,7 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
         Ok((endpoint, transport))
     }
 
-    async fn follow(&self, _host: &Arc<H>, master: &Upstream, connection: Self::Connection, start: Start) -> StreamEnd {
+    async fn follow(&self, host: &Arc<H>, master: &Upstream, connection: Self::Connection, start: Start) -> StreamEnd {
         let (MasterEndpoint { ha_address, is_raptormq }, transport) = connection;
         let Some(id) = self.id() else { return Disconnect::MasterChanged.into() };
         let session = slave::Session { mode: self, id, epoch: master.epoch, ha_address: &ha_address, start };
@@ -263,7 +263,7 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
             (Transport::Boxed(stream), true) => slave::follow(&session, stream).await,
             (mut transport, false) => rocketmq_master::follow(&session, transport.stream()).await,
         };
-        end.into()
+        StreamEnd::of_slave(&**host, end)
     }
 
     fn note_disconnected(&self) {

@@ -14,6 +14,7 @@ pub(crate) mod stall;
 
 use raptormq_store::{CopyError, EpochError};
 
+use crate::Host;
 use crate::slave::Disconnect;
 
 pub use dledger::replicate;
@@ -29,6 +30,16 @@ pub struct StreamEnd {
     pub reason: String,
     /// Another connection to the same master will end in the same way.
     pub needs_operator: bool,
+}
+
+impl StreamEnd {
+    /// Also tells the host if the logs have diverged.
+    pub(crate) fn of_slave(host: &impl Host, end: Disconnect) -> StreamEnd {
+        if matches!(end, Disconnect::Diverged(_) | Disconnect::Epoch(EpochError::Diverged { .. })) {
+            host.note_divergence(&end.to_string());
+        }
+        end.into()
+    }
 }
 
 impl From<Disconnect> for StreamEnd {

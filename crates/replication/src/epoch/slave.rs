@@ -63,7 +63,7 @@ where
 {
     host.following().set_master(master);
     let Err(end) = follow(host, BufReader::new(stream), epoch, master, start).await;
-    StreamEnd::from(end)
+    StreamEnd::of_slave(&**host, end)
 }
 
 async fn follow<H: Host, S>(
@@ -117,8 +117,8 @@ async fn shake_hands(
     let response = Response::read(stream).await?;
     if !response.is_same_record {
         return Err(Disconnect::Diverged(format!(
-            "the records at log offset {} differ. This slave's store is unchanged; empty it to copy the master's, \
-             unless the master has lost its store",
+            "the records at log offset {} differ. This slave's store is unchanged; run `raptormq replicas resume` to \
+             copy the master's, unless the master has lost its store",
             request.last_record
         )));
     }

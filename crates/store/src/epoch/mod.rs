@@ -76,7 +76,7 @@ pub enum EpochError {
     #[error(
         "the commit log has diverged from the master's at offset {common}, but is confirmed up to {confirmed} (the \
          master's ends at {master_end}); nothing was changed. If the master has lost its store, elect this broker. \
-         Otherwise move this store away to copy the master's, or start a new group from this one"
+         Otherwise run `raptormq replicas resume` to copy the master's, or start a new group from this store"
     )]
     Diverged {
         /// The confirm offset here.

@@ -1,8 +1,11 @@
 //! A slave with a configured role fits its log and its history to its master's, before it copies from there.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use raptormq_config::TERMINAL;
+use raptormq_protocol::body::KVTable;
+use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::names;
 use raptormq_remoting::Client;
 use raptormq_store::unstable::record_before;
@@ -17,11 +20,13 @@ use crate::cluster::role_change::clamp_offsets;
 use crate::cluster::{Cluster, bucket_slave};
 use crate::deferred::timer;
 use crate::metadata::persister::Table;
+use crate::tables::peer;
 
 const TAIL_LOSS: &str =
     "the messages that only this slave has. It saves them, and `raptormq replicas tail` can resend them";
 const LOG_LOSS: &str = "this slave's whole commit log, which is deleted. The master has none of its messages";
-const START_OVER: &str = "To copy the master's log, move this slave's store away, unless the master has lost its own";
+const START_OVER: &str = "To copy the master's log, run `raptormq replicas resume`, unless the master has lost its own";
+const KEEP_LOG: &str = "See the master's /readyz; to keep these messages, stop it and promote this slave";
 const MASTER_COPIES: &str = "waiting for the master to copy what this slave has more";
 
 /// Before each connection for the log. Fails while the log is not a part of the master's.
@@ -30,13 +35,14 @@ pub(in crate::cluster) async fn prepare_log(cluster: &Cluster, client: &Client) 
     let master = leading_master(cluster, client).await;
     let compared = compare_logs(cluster, client).await;
     let Some((address, master)) = master else {
-        let compared = compared.map_err(|difference| format!("{difference}. {START_OVER}"));
-        match &compared {
-            Ok(_) => drop(cluster.configured.end_wait()),
-            Err(difference) => drop(cluster.configured.must_wait(&diverged(difference), None)),
+        if let Err(difference) = compared {
+            return Err(await_empty_store(cluster, &difference, is_master_serving(cluster, client).await));
         }
-        compared?;
         bucket_slave::skip_deleted(cluster, client).await;
+        match reported_gap(cluster, client).await {
+            Some(gap) => saved::offer_store(cluster, &gap),
+            None => drop(cluster.configured.end_wait()),
+        }
         return Ok(());
     };
     let own = Report::of(cluster);
@@ -64,6 +70,37 @@ async fn leading_master(cluster: &Cluster, client: &Client) -> Option<(String, R
     let address = cluster.registrar.log_master_addr().filter(|_| is_past_known)?;
     let report = Report::fetch(client, &address).await.ok()?.filter(Report::is_leading)?;
     Some((address, report))
+}
+
+/// A master that sends no reports is taken to serve if it responds.
+async fn is_master_serving(cluster: &Cluster, client: &Client) -> bool {
+    let Some(address) = cluster.registrar.log_master_addr() else { return false };
+    Report::fetch(client, &address).await.is_ok_and(|report| report.is_none_or(|report| report.is_leading()))
+}
+
+/// Records the wait of a log that cannot be cut to fit the master's, and returns its reason. No store is given up for
+/// a master that is empty, or may still copy from it.
+fn await_empty_store(cluster: &Cluster, difference: &str, is_master_serving: bool) -> String {
+    let may_start_over = is_master_serving && cluster.core.role.has_diverged();
+    let reason = format!("{difference}. {}", if may_start_over { START_OVER } else { KEEP_LOG });
+    if may_start_over {
+        saved::offer_store(cluster, &diverged(&reason));
+    } else {
+        cluster.configured.must_wait(&diverged(&reason), None);
+    }
+    reason
+}
+
+/// Without histories: the reason to wait, if the master has deleted what follows this log.
+async fn reported_gap(cluster: &Cluster, client: &Client) -> Option<String> {
+    let end = cluster.core.store.log_max_offset();
+    let is_reported = cluster.gap_reported_at.load(Ordering::Relaxed) == end;
+    let address = cluster.registrar.log_master_addr().filter(|_| is_reported)?;
+    let info: KVTable = peer::fetch(client, &address, RequestCode::GET_BROKER_RUNTIME_INFO).await.ok()?;
+    let start: i64 = info.table.get("commitLogMinOffset")?.parse().ok()?;
+    (start > end).then(|| {
+        format!("this slave's commit log ends at offset {end}, but the master's begins at {start}. {START_OVER}")
+    })
 }
 
 /// Before each copy of the tables. `has_same_log` is whether this log is known to be a part of the master's. Returns
@@ -120,20 +157,18 @@ async fn give_up_tail(
         let reason = format!("{difference}; {detail}");
         if cluster.configured.must_wait(&diverged(&reason), loss) { Err(reason) } else { Ok(()) }
     };
+    let start_over = |detail: &str| Err(await_empty_store(cluster, &format!("{difference}; {detail}"), true));
     let corrected = without_bucket_copy(cluster, client, address, &own, master).await?;
     let Some(tail) = rules::tail(&own, &corrected) else {
-        return wait(&format!("their histories do not show where they part. {START_OVER}"), None);
+        return start_over("their histories do not show where they part");
     };
     if master.role == Role::IdleMaster && master.log_end() == tail.start {
         Query::SlaveHasMore.send(client, address).await?;
         return wait(MASTER_COPIES, None);
     } else if !is_confirmed(cluster, client, address, master, &tail).await? {
-        return wait(&format!("their records or the bucket contradict their histories. {START_OVER}"), None);
+        return start_over("their records or the bucket contradict their histories");
     } else if core.deletions.applied().values().any(|deletion| deletion.log_offset > tail.start) {
-        return wait(
-            &format!("this slave has deleted the messages of a topic that the master has. {START_OVER}"),
-            None,
-        );
+        return start_over("this slave has deleted the messages of a topic that the master has");
     } else if let Some(objection) = tail.objection {
         let detail = format!(
             "this slave keeps its records from offset {} on, because {objection}. Promote it, or run `raptormq replicas \

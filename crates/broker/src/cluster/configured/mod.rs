@@ -11,7 +11,7 @@ mod legacy;
 pub(crate) mod report;
 mod rules;
 pub(crate) mod saved;
-mod successor;
+pub(crate) mod successor;
 mod survey;
 
 pub(super) use self::successor::watch_pauses;

@@ -12,8 +12,12 @@ use crate::cluster::Cluster;
 use crate::core::Core;
 use crate::tables::{merge, peer};
 
+pub(crate) const DIRECTORY: &str = "raptormq.saved";
+pub(crate) const STORE_LOSS: &str = "all that only this slave has. It restarts, saves its whole store for `raptormq store \
+     dump`, and copies the master's. Its disks need space for both";
+
 pub(crate) fn directory(core: &Core) -> PathBuf {
-    Path::new(&core.settings().store.store_path_root_dir).join("raptormq.saved")
+    Path::new(&core.settings().store.store_path_root_dir).join(DIRECTORY)
 }
 
 /// Notices for the health check whether the directory has anything, until the future is dropped.
@@ -24,6 +28,14 @@ pub(in crate::cluster) async fn watch(cluster: Arc<Cluster>) {
     loop {
         tokio::time::sleep(peer::INTERVAL).await;
         has_data.store(has_data.load(Ordering::Relaxed) && look(), Ordering::Relaxed);
+    }
+}
+
+/// Records that only an empty store can follow the master, and has the store saved once an operator has agreed. The
+/// caller has just compared the logs, so no store is given up for a master that is gone.
+pub(in crate::cluster) fn offer_store(cluster: &Cluster, reason: &str) {
+    if !cluster.configured.must_wait(reason, Some(STORE_LOSS)) {
+        cluster.configured.start_over.notify_one();
     }
 }
 

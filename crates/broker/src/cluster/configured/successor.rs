@@ -14,6 +14,10 @@ use crate::core::role::lease::Renewer;
 use crate::core::role::{Admission, Role};
 use crate::tables::peer::INTERVAL_SHORT;
 
+/// The end of the reason of a master that has stepped aside.
+pub(crate) const CONFLICT: &str = "has the same brokerName and other messages; run `raptormq replicas resume` to make \
+     this broker its slave, or restart it with another brokerName";
+
 /// Returns when this master has been replaced during a pause of its process.
 pub(in crate::cluster) async fn watch_pauses(replica: &Replica) {
     let cluster = &*replica.cluster;
@@ -103,8 +107,5 @@ pub(super) fn step_aside(cluster: &Cluster, master: &str) {
 }
 
 pub(super) fn conflict(master: &str) -> String {
-    format!(
-        "the master at {master} has the same brokerName and other messages; restart this broker as its slave or with \
-         another brokerName"
-    )
+    format!("the master at {master} {CONFLICT}")
 }

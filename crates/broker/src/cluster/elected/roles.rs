@@ -47,6 +47,8 @@ pub(super) async fn run(context: &Context, client: &Client) {
             () = acting => true,
         };
         context.pause();
+        // The log may fit that of the next master.
+        cluster.configured.end_wait();
         if !cluster.core.is_slave() {
             context.demote();
         }
@@ -114,11 +116,13 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
     {
         term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     }
-    context
+    let taken = context
         .blocking(move |context, journal| {
             journal.take_over(context.cluster.tables(), &context.elected.floor, &own_term)
         })
-        .await?;
+        .await;
+    cluster.table_copies.tables.record(&taken);
+    taken?;
     // Before anything is appended, so that a log which is behind the bucket can still continue it.
     let Some(_elect) = bucket_master::elect(cluster).await else {
         elected.elector.resign(epoch);

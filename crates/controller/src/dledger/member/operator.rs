@@ -25,6 +25,13 @@ pub fn awaits_absent_member(member: &Member) -> bool {
     })
 }
 
+/// Whether this member stays out because its log is from another group, while a master has a majority without it.
+pub fn is_foreign_to_master(member: &Member) -> bool {
+    member.0.view.read(|view| {
+        view.has_foreign_master() || view.has_foreign_log && view.master().is_some_and(|master| master.has_majority)
+    })
+}
+
 /// Lets a copy join, and the next election choose the longest log of a majority, although an absent member may have more.
 pub fn force_election(member: &Member) {
     member.0.change(|view| view.forced_until = view.ticks + REQUEST_TICKS);

@@ -7,7 +7,9 @@ use raptormq_protocol::header::ElectMasterRequestHeader;
 use raptormq_remoting::Request;
 use raptormq_store::{Clock as _, SystemClock};
 
-use super::until;
+use super::{switch, until};
+
+const ROLE_LOSS: &str = "this broker's role, because another master serves. To let this one lead, stop that one first";
 
 pub(super) async fn run(admin: &Admin, broker: &str, is_forced: bool) -> anyhow::Result<()> {
     let request = || Request::new(RequestCode::RESUME_REPLICA);
@@ -19,15 +21,32 @@ pub(super) async fn run(admin: &Admin, broker: &str, is_forced: bool) -> anyhow:
     };
     say!("{broker} waits: {reason}");
     let Some(loss) = response.fields.get("loss") else { bail!("--force cannot end this wait") };
-    say!("continuing gives up {loss}");
+    let offers_role = response.fields.get("brokerRole").is_some();
+    // A master that has lost its bucket must not take it back from a successor that serves.
+    let has_successor = !offers_role && switch::is_replaced(admin, broker).await.unwrap_or(false);
+    let demotes = offers_role || has_successor;
+    say!("continuing gives up {}", if has_successor { ROLE_LOSS } else { loss });
     if !is_forced {
         bail!("nothing was changed; add --force to accept that");
     }
     match response.fields.get("candidateId") {
         Some(id) => elect(admin, broker, id.parse()?).await?,
+        None if demotes => switch::demote(admin, broker).await?,
         None => drop(unstable::call(admin, broker, request().field("force", "true").field("loss", loss)).await?),
     }
-    until(&format!("{broker} still waits"), async || Ok(ask().await?.fields.get("reason").map(str::to_owned))).await?;
+    let obstacle = async || {
+        // A slave that saves its store restarts meanwhile.
+        let response = match ask().await {
+            Ok(response) => response,
+            Err(error) => return Ok(Some(error.to_string())),
+        };
+        let Some(reason) = response.fields.get("reason") else { return Ok(None) };
+        if demotes && response.fields.get("loss").is_some_and(|next| next != loss) {
+            bail!("{broker} now waits for another decision: {reason}");
+        }
+        Ok(Some(reason.to_owned()))
+    };
+    until(&format!("{broker} still waits"), obstacle).await?;
     say!("{broker} has resumed");
     Ok(())
 }

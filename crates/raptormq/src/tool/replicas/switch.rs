@@ -58,19 +58,44 @@ pub(super) async fn run(admin: &Admin, address: &str) -> anyhow::Result<()> {
         }
         slave.designate().await?;
     } else {
-        swap_roles(&master, &slave, members.keys().max().map_or(1, |id| id.saturating_add(1))).await?;
+        swap_roles(&master, &slave, free_id(&members)).await?;
     }
     slave.until_listed(MASTER_ID).await?;
     until(&format!("{address} is the master, but does not serve"), async || slave.failed_check(Some("role")).await)
         .await?;
     say!("{address} is now the master of {name}, and {} its slave", master.address);
-    for Broker { address, is_unsaved, .. } in [&master, &slave] {
-        ensure!(
-            !is_unsaved.get(),
-            "{address} has not saved its role; set brokerRole and brokerId in its file before it restarts"
-        );
+    master.require_saved().and(slave.require_saved())
+}
+
+/// Whether this is a configured master that does not serve, while another of its name does.
+pub(super) async fn is_replaced(admin: &Admin, address: &str) -> anyhow::Result<bool> {
+    let broker = Broker::read(admin, address).await?;
+    let is_elected = ["enableControllerMode", "enableDLegerCommitLog"].iter().any(|key| broker.get(key) == "true");
+    if is_elected || broker.get("brokerRole") == "SLAVE" {
+        return Ok(false);
     }
-    Ok(())
+    let Some(listed) = broker.members().await?.remove(&MASTER_ID) else { return Ok(false) };
+    // In this order, because the listed master may be this one, and may begin to serve.
+    let is_serving = Broker::read(admin, &listed).await?.failed_check(Some("role")).await?.is_none();
+    Ok(is_serving && broker.failed_check(Some("role")).await?.is_some())
+}
+
+/// Makes a replaced master a slave of its successor, if that serves.
+pub(super) async fn demote(admin: &Admin, address: &str) -> anyhow::Result<()> {
+    const NO_SUCCESSOR: &str = "nothing was changed, because no other master serves; to let this one lead, restart it";
+    let replaced = Broker::read(admin, address).await?;
+    let members = replaced.members().await?;
+    let successor = members.get(&MASTER_ID).context(NO_SUCCESSOR)?;
+    let successor = Broker::read(admin, successor).await.map_err(|error| anyhow!("{NO_SUCCESSOR}: {error}"))?;
+    ensure!(successor.failed_check(Some("role")).await?.is_none(), NO_SUCCESSOR);
+    let id = free_id(&members);
+    replaced.set_role("SLAVE", id).await?;
+    say!("{address} is now a slave of {}, with brokerId={id}", successor.address);
+    replaced.require_saved()
+}
+
+fn free_id(members: &BTreeMap<i64, String>) -> i64 {
+    members.keys().max().map_or(1, |id| id.saturating_add(1))
 }
 
 async fn elect(slave: &Broker<'_>) -> anyhow::Result<()> {
@@ -143,6 +168,15 @@ impl<'a> Broker<'a> {
 
     fn require_unset(&self, key: &str) -> anyhow::Result<()> {
         ensure!(self.get(key).is_empty(), "{key} at {} chooses the master; remove that key first", self.address);
+        Ok(())
+    }
+
+    fn require_saved(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.is_unsaved.get(),
+            "{} has not saved its role; set brokerRole and brokerId in its file before it restarts",
+            self.address
+        );
         Ok(())
     }
 
