@@ -228,7 +228,7 @@ impl Disk for RealDisk {
     fn file_id(&self, path: &Path) -> Option<u64> {
         let metadata = fs::metadata(path).ok()?;
         // The time counts first: a restored file often gets the inode number of the one that it replaces.
-        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let created = os::creation_time(path);
         Some(created.filter(|time| !time.is_zero()).map_or(metadata.ino(), |time| time.as_millis() as u64))
     }
 
@@ -471,6 +471,22 @@ impl RealFile {
         self.read_at(at, &mut copy).map(|()| copy.into())
     }
 
+    fn is_in_memory(&self) -> bool {
+        *self.is_in_memory.get_or_init(|| os::is_in_memory(&self.file))
+    }
+
+    /// [`LogFile::read_cached_at`] for systems whose reads always wait. The mapping is not kept, because a store can
+    /// have more queues than a process can have mappings.
+    #[cold]
+    fn read_if_resident(&self, at: u64, into: &mut [u8]) -> io::Result<bool> {
+        let range = checked_range(at, into.len() as u64, self.len)?;
+        let is_resident = self.is_in_memory() || self.map().is_ok_and(|mapping| are_resident(&mapping[range]));
+        if is_resident {
+            self.read_at(at, into)?;
+        }
+        Ok(is_resident)
+    }
+
     /// The whole file, mapped for reading.
     fn map(&self) -> io::Result<memmap2::Mmap> {
         let mut options = memmap2::MmapOptions::new();
@@ -534,9 +550,9 @@ impl LogFile for RealFile {
                 Ok(0) => return Ok(false),
                 Ok(count) => done += count,
                 Err(Errno::INTR) => {}
-                // Not supported, for example by tmpfs on older kernels, which has everything in memory anyway.
+                // Not supported before Linux 4.14, nor by all file systems.
                 Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {
-                    return self.file.read_exact_at(&mut into[done..], at + done as u64).map(|()| true);
+                    return self.read_if_resident(at, into);
                 }
                 // EAGAIN, or EPERM in a sandbox. A device error is reported by the blocking read.
                 Err(_) => return Ok(false),
@@ -584,7 +600,7 @@ impl LogFile for RealFile {
     fn view_unwritten(&self, at: u64, len: usize) -> io::Result<Bytes> {
         let view = self.view(at, len)?;
         // On tmpfs, reading a hole through a mapping allocates a page, and raises SIGBUS if there is no space for it.
-        if view.is_empty() || !self.is_in_memory.get_or_init(|| os::is_in_memory(&self.file)) || are_resident(&view) {
+        if view.is_empty() || !self.is_in_memory() || are_resident(&view) {
             return Ok(view);
         }
         self.copy_of(at, len)
@@ -672,7 +688,7 @@ mod tests {
         let empty = RealFile::new(tempfile::tempfile().unwrap(), 8).unwrap();
         let write_only = File::options().write(true).open("/dev/null").unwrap();
         let has_call = os::read_without_waiting(&write_only, 0, &mut [0]) != Err(Errno::NOSYS);
-        let can_tell = os::read_without_waiting(&empty.file, 0, &mut [0]).is_ok();
+        let can_tell = os::read_without_waiting(&empty.file, 0, &mut [0]).is_ok() || !empty.is_in_memory();
         assert_eq!(empty.read_cached_at(0, &mut [0; 8]).ok(), can_tell.then_some(false));
         let rejected = RealFile::new(write_only, 8).unwrap().read_cached_at(0, &mut [0; 8]);
         assert_eq!(rejected.ok(), has_call.then_some(false));

@@ -10,7 +10,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::Duration;
 
 use raptormq_config::replacement;
 use serde::{Deserialize, Serialize};
@@ -91,7 +91,7 @@ struct Stamp {
 impl Stamp {
     fn of(path: &Path) -> io::Result<Stamp> {
         let metadata = path.metadata()?;
-        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let created = creation_time(path);
         Ok(Stamp { inode: metadata.ino(), created_ms: created.map(|it| it.as_millis() as u64).filter(|ms| *ms > 0) })
     }
 
@@ -103,6 +103,22 @@ impl Stamp {
     fn is_same_file(self, other: Stamp) -> bool {
         self.created_ms.zip(other.created_ms).map_or(self.inode == other.inode, |(own, other)| own == other)
     }
+}
+
+/// A file's creation time since 1970, if the system reports it. With musl, `Metadata::created` never does.
+#[cfg(target_os = "linux")]
+fn creation_time(path: &Path) -> Option<Duration> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags};
+
+    let stat = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok()?;
+    let is_recorded = StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::BTIME);
+    let seconds = u64::try_from(stat.stx_btime.tv_sec).ok().filter(|_| is_recorded)?;
+    Some(Duration::new(seconds, stat.stx_btime.tv_nsec))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn creation_time(path: &Path) -> Option<Duration> {
+    path.metadata().ok()?.created().ok()?.duration_since(std::time::UNIX_EPOCH).ok()
 }
 
 fn read_copies(path: &Path) -> io::Result<Vec<u8>> {

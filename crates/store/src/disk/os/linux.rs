@@ -5,8 +5,9 @@ use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
-use rustix::fs::{Advice, FallocateFlags};
+use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
 /// The unit of `st_blocks` in `stat(2)`.
@@ -23,6 +24,14 @@ const OVERLAYFS_MAGIC: i64 = 0x794C_7630;
 /// Whether the file is on tmpfs.
 pub(crate) fn is_in_memory(file: &File) -> bool {
     rustix::fs::fstatfs(file).is_ok_and(|stat| stat.f_type == TMPFS_MAGIC)
+}
+
+/// A file's creation time since 1970, if the system reports it. With musl, `Metadata::created` never does.
+pub(crate) fn creation_time(path: &Path) -> Option<Duration> {
+    let stat = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok()?;
+    let is_recorded = StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::BTIME);
+    let seconds = u64::try_from(stat.stx_btime.tv_sec).ok().filter(|_| is_recorded)?;
+    Some(Duration::new(seconds, stat.stx_btime.tv_nsec))
 }
 
 /// Allocates the first `len` bytes of a file without changing its length.

@@ -6,6 +6,7 @@ use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::io::Errno;
 
@@ -33,6 +34,10 @@ pub(crate) fn syncfs(_directory: &File) -> io::Result<()> {
 
 pub(crate) fn is_in_memory(_file: &File) -> bool {
     false
+}
+
+pub(crate) fn creation_time(path: &Path) -> Option<Duration> {
+    path.metadata().ok()?.created().ok()?.duration_since(UNIX_EPOCH).ok()
 }
 
 /// Allocates nothing. On a copy-on-write file system such as APFS, that would not guarantee later writes anyway.
@@ -81,6 +86,16 @@ mod tests {
         };
         assert_eq!(places.map(read), [*b"da\0\0", [0; 4], *b"\0\0ta"]);
         assert!(file.metadata().unwrap().blocks() * 512 < LEN / 2);
+    }
+
+    /// Existing stores have recorded the standard library's value.
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[test]
+    fn the_creation_time_is_the_same_as_from_statx() {
+        let directory = tempfile::tempdir().unwrap();
+        for path in [directory.path(), Path::new("/proc")] {
+            assert_eq!(creation_time(path), super::super::linux::creation_time(path));
+        }
     }
 
     #[cfg(target_os = "linux")]
