@@ -11,6 +11,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # In an RPM version, a tilde marks a pre-release.
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' "$checkout/Cargo.toml" | tr - '~')
+# The payload is gzip, because some systems default to zstd, which CentOS 7 cannot unpack.
 rpmbuild -bb --quiet -D "_topdir $work" -D "_rpmdir $out" -D '_rpmfilename %%{NAME}-%%{VERSION}-%%{RELEASE}.%%{ARCH}.rpm' \
   -D "checkout $checkout" -D "binary $binary" -D "raptormq_version $version" -D "revision ${REVISION:-1}" \
-  "$@" "$checkout/packaging/raptormq.spec"
+  -D '_binary_payload w9.gzdio' "$@" "$checkout/packaging/raptormq.spec"

@@ -10,6 +10,7 @@ Summary: RocketMQ, rebuilt in Rust: one binary for every role
 License: Apache-2.0
 Requires: systemd, gawk
 Requires(post,preun,postun): systemd
+Requires(post): /usr/sbin/useradd
 
 %description
 Name server, controller, broker, proxy, web console and mqadmin for the clients

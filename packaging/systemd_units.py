@@ -35,7 +35,9 @@ class Role:
 
 
 STOP_TIMEOUT = "# Shutdown waits for clients to disconnect and for pending writes.\nTimeoutStopSec=60"
-BROKER_TIMEOUTS = f"# After a crash, startup takes as long as store recovery.\nTimeoutStartSec=infinity\n{STOP_TIMEOUT}"
+# Before version 229, as on CentOS 7, systemd does not understand `infinity`.
+BROKER_TIMEOUTS = f"# No limit: after a crash, startup takes as long as store recovery.\nTimeoutStartSec=0\n{STOP_TIMEOUT}"
+FALLBACK_DIRECTORY = "# Before version 227, systemd ignores `~`.\nWorkingDirectory=/var/lib/raptormq"
 AFTER_NAMESRV = "raptormq-namesrv.service"
 NAMESRV = Role("namesrv", "name server", "namesrv -c", "namesrv.conf")
 CONTROLLER = Role("controller", "controller", "controller -c", "controller.conf")
@@ -66,6 +68,7 @@ def render(layout: Layout, role: Role) -> str:
         documentation="file:/usr/share/doc/raptormq/operating/install.md" if layout.is_package else "",
         after=role.after,
         user=layout.user,
+        fallback_directory=FALLBACK_DIRECTORY if layout.is_package else "",
         # Brokers and name servers of existing `dist` installations resolve relative paths against `/`.
         working_directory="~" if layout.is_package or role not in (NAMESRV, BROKER) else "",
         home=layout.home,

@@ -18,7 +18,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 OUTPUT = ROOT / "THIRD-PARTY-LICENSES"
 CONSOLE_ASSETS = ROOT / "crates/console/assets"
-TARGETS = ["x86_64-unknown-linux-gnu", "aarch64-unknown-linux-gnu"]
+TARGETS = ["x86_64-unknown-linux-gnu", "x86_64-unknown-linux-musl", "aarch64-unknown-linux-gnu"]
 LICENSE_FILE = re.compile(r"((un)?licen[cs]e|copying|copyright|notice)s?([-_.]|$)", re.IGNORECASE)
 # Zstandard is offered under BSD-3-Clause or GPL-2.0. We use it under the former.
 UNUSED_ALTERNATIVES = {("zstd-sys", "zstd/COPYING")}
@@ -46,11 +46,18 @@ class Package:
     authors: list[str] = field(default_factory=list)
 
 
+# Rust's musl target links these into the binary.
+STATIC_RUNTIME = [
+    Package("musl (static binary)", "MIT", [], ["2005-2020 Rich Felker, et al."]),
+    Package("LLVM libunwind (static binary)", "Apache-2.0 WITH LLVM-exception", [APACHE]),
+]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true", help="write nothing, and fail if the file is out of date")
     check_only = parser.parse_args().check
-    text = render([*crates(), *npm_packages()])
+    text = render([*crates(), *npm_packages(), *STATIC_RUNTIME])
     if not check_only:
         OUTPUT.write_text(text)
     elif OUTPUT.read_text() != text:

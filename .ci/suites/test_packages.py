@@ -25,6 +25,7 @@ IS_ELECTED = f"{MQADMIN} clusterList | grep -E 'elected +0 +127.0.0.1:11911'"
 INSTALL = {"deb": "dpkg --force-confold -i raptormq_*-{}_*.deb", "rpm": "rpm -U --nodeps raptormq-*-{}.*.rpm"}
 REMOVE = {"deb": "dpkg --purge raptormq", "rpm": "rpm -e raptormq"}
 LIST = {"deb": "dpkg -L raptormq", "rpm": "rpm -ql raptormq"}
+REQUIRES = {"deb": "dpkg-query -W -f '${Depends}' raptormq", "rpm": "rpm -qR raptormq"}
 VERSION = {"deb": "dpkg-query -W -f '${Version}' raptormq", "rpm": "rpm -q --qf '%{VERSION}-%{RELEASE}' raptormq"}
 # Revision 2 changes broker.conf, because only then might a package manager replace an edited one.
 BUILD = """
@@ -62,7 +63,13 @@ def test_package(job):
 
 
 def install(system, kind):
+    if kind == "rpm":
+        # As on CentOS 7. The system's /usr is an overlay.
+        system.sh("rm /usr/bin/systemd-sysusers")
     system.sh(INSTALL[kind].format(1))
+    is_static = "libc.so" not in system.exec("ldd /usr/bin/raptormq").output
+    assert ("libc" not in system.sh(REQUIRES[kind])) == is_static
+    system.sh("systemctl show raptormq-broker@broker | grep -x TimeoutStartUSec=infinity")
     assert system.exec(f"systemctl is-active {UNITS} raptormq-controller").output.split() == ["inactive"] * 5
     system.sh(f"echo 'brokerIP1=127.0.0.1\n{properties(NO_FAST_FAILURE)}' >> /etc/raptormq/broker.conf")
     # No wait is needed here: when systemctl returns, every port is open.
@@ -132,10 +139,11 @@ def test_static(job):
     """`cargo install --git` makes a static binary that works.
 
     Installs the HEAD commit. `--only static:PROFILE` selects a profile other than release, such as dev or dist.
+    The binary stays in target/static/bin, for other jobs to test with RAPTORMQ_BIN.
     """
-    target, binary = f"{platform.machine()}-unknown-linux-musl", job.directory / "installed/bin/raptormq"
+    target, binary = f"{platform.machine()}-unknown-linux-musl", ROOT / "target/static/bin/raptormq"
     commit = subprocess.check_output(["git", "-C", ROOT, "rev-parse", "HEAD"], text=True).strip()
-    cargo = ["cargo", "install", "--git", ROOT.as_uri(), "--rev", commit, "--locked", "raptormq", "--target", target]
+    cargo = ["cargo", "install", "--git", ROOT.as_uri(), "--rev", commit, "--locked", "--force", "raptormq", "--target", target]
     cargo += ["--profile", *(job.cases or ["release"]), "--root", binary.parents[1], "--target-dir", CACHE / "static"]
     # These download, so they run outside the job's network.
     for command in [["rustup", "target", "add", target], cargo]:
@@ -143,7 +151,7 @@ def test_static(job):
         assert ended.returncode == 0, ended.stderr[-3000:]
     assert f"(commit {commit[:12]})" in job.run("version", binary, "--version").output
     # Run it in a root directory without any shared libraries.
-    (binary.parents[1] / "tmp").mkdir()
+    (binary.parents[1] / "tmp").mkdir(exist_ok=True)
     job.succeeds(job.start("alone", "chroot", binary.parents[1], "/bin/raptormq", "quickstart", HOME="/tmp", TMPDIR="/tmp"))
     job.succeeds(job.start("dist", binary, "dist", job.directory / "opt"))
     job.succeeds(job.start("script", "sh", job.directory / "opt/bin/mqbroker", "-m", RAPTORMQ_BIN=""))

@@ -1,4 +1,5 @@
-# For a tag vVERSION, builds the tarball, packages and image of each architecture and attaches them to a draft release.
+# For a tag vVERSION, builds the tarball, packages and image of each architecture, and a static tarball and packages for amd64,
+# and attaches them to a draft release.
 #
 # This workflow has not run on GitHub yet. Only actionlint has checked it.
 name: Release
@@ -14,14 +15,18 @@ jobs:
   build:
     strategy:
       matrix:
-        # The binary requires the glibc of the system that built it, or a newer one.
+        # Unless it is static, the binary requires the glibc of the system that built it, or a newer one.
         include:
-          - { architecture: amd64, runner: ubuntu-22.04 }
-          - { architecture: arm64, runner: ubuntu-22.04-arm }
+          - { architecture: amd64, runner: ubuntu-22.04, target: x86_64-unknown-linux-gnu }
+          - { architecture: arm64, runner: ubuntu-22.04-arm, target: aarch64-unknown-linux-gnu }
+          - { architecture: amd64-static, runner: ubuntu-22.04, target: x86_64-unknown-linux-musl, static: true }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     env:
       ARCHITECTURE: ${{ matrix.architecture }}
+      TARGET: ${{ matrix.target }}
+      BINARY: target/${{ matrix.target }}/dist/raptormq
+      REVISION: ${{ matrix.static && '1.static' || '1' }}
     steps:
       - uses: actions/checkout@v4
       - name: Check that the tag matches Cargo.toml
@@ -32,20 +37,27 @@ jobs:
             exit 1
           fi
           echo "VERSION=$version" >> "$GITHUB_ENV"
-      - run: sudo apt-get update -qq && sudo apt-get install -y -qq --no-install-recommends rpm
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq --no-install-recommends rpm musl-tools
       - name: Build and smoke-test the binary
         run: |
-          cargo build --profile dist --locked
-          strip target/dist/raptormq
-          target/dist/raptormq quickstart
+          rustup target add "$TARGET"
+          cargo build --profile dist --locked --target "$TARGET"
+          strip "$BINARY"
+          "$BINARY" quickstart
+      - name: Check that the binary needs no library and no kernel newer than 3.10
+        if: matrix.static
+        run: |
+          test "$(readelf --dynamic "$BINARY" | grep -c NEEDED)" = 0
+          python3 -I .ci/runner/old_kernel.py "$BINARY" quickstart
       - name: Build the tarball and the packages
         run: |
           mkdir artifacts
-          target/dist/raptormq dist "target/raptormq-$VERSION"
+          "$BINARY" dist "target/raptormq-$VERSION"
           tar -C target --owner=0 --group=0 -czf "artifacts/raptormq-$VERSION-linux-$ARCHITECTURE.tar.gz" "raptormq-$VERSION"
-          packaging/build-deb.sh target/dist/raptormq artifacts
-          packaging/build-rpm.sh target/dist/raptormq artifacts
+          packaging/build-deb.sh "$BINARY" artifacts
+          packaging/build-rpm.sh "$BINARY" artifacts
       - name: Build the image
+        if: ${{ !matrix.static }}
         run: |
           docker build -f "target/raptormq-$VERSION/docker/Dockerfile" -t "raptormq:$VERSION" "target/raptormq-$VERSION"
           docker run --rm "raptormq:$VERSION" raptormq --version
