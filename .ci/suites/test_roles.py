@@ -12,7 +12,9 @@ from runner.machine import until, until_delivered
 pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.55, minutes=1, needs=["binary", "kits"])]
 PROXY = "127.0.0.1:8080"
 COMMON_CASES = ["retry", "orderly", "txn", "reply"]
-CASES = {"java-5.3.3": [*COMMON_CASES, "pull", "pop"], "java-4.9.8": [*COMMON_CASES, "pull"], "go": COMMON_CASES}
+# These groups begin with POP and are switched to PULL. The second is always behind the proxy.
+SWITCHED = ("switched", "proxied")
+CASES = {"java-5.3.3": [*COMMON_CASES, "pull", "pop", *SWITCHED], "java-4.9.8": [*COMMON_CASES, "pull"], "go": COMMON_CASES}
 QUICK = {"messageDelayLevel": " ".join(["1s"] * 18), "transactionCheckInterval": 1000, "transactionTimeOut": 1000}
 
 
@@ -47,12 +49,16 @@ def run_cases(job, servers, is_java=False):
             cluster.broker("a", "--enable-proxy", "-pc", file, **users.CHECKING, **QUICK)
         cluster.registered(BROKER_A)
         prefixes = {client: client.replace(".", "") for client in servers}
-        names = [name for client, prefix in prefixes.items() for name in prepare(cluster, prefix, CASES[client], is_java)]
+        cases = {client: [case for case in CASES[client] if not (is_java and case in SWITCHED)] for client in servers}
+        names = [name for client, prefix in prefixes.items() for name in prepare(cluster, prefix, cases[client], is_java)]
         programs = []
         for client, server in servers.items():
             program = [GO / "Roles"] if client == "go" else [*java(job.directory / "clients", client), "Roles"]
-            programs.append(job.start(client, *program, server, prefixes[client], *CASES[client]))
+            programs.append(job.start(client, *program, server, prefixes[client], *cases[client], ROLES_PROXY=PROXY))
         try:
+            for name in (name for name in names if name.endswith(SWITCHED)):
+                until_delivered(f"{name} has popped", lambda name=name: f"POPPED {name}" in outputs(programs))
+                cluster.change("setConsumeMode", "-t", name, "-g", name, "-m", "PULL")
             until_delivered(
                 "each case has finished", lambda: len(re.findall("(?m)^(PASS|FAIL)", outputs(programs))) == len(names)
             )
@@ -87,8 +93,8 @@ def prepare(cluster, prefix, cases, is_java):
     users.create(cluster, prefix, "secret", f"producer -t {','.join(names)}")
     for name in names:
         users.create(cluster, name, "secret", f"consumer -t {name} -g {name} {'--reply' * name.endswith('reply')}")
-    if "pop" in cases:
-        cluster.change("setConsumeMode", "-t", f"{prefix}-pop", "-g", f"{prefix}-pop", "-m", "POP")
+        if name.endswith(("pop", *SWITCHED)):
+            cluster.change("setConsumeMode", "-t", name, "-g", name, "-m", "POP")
     if is_java:
         for user, resource, action in [
             (prefix, "Topic:RMQ_SYS_TRANS_HALF_TOPIC", "Pub"),

@@ -12,16 +12,16 @@ use raptormq_protocol::code::RequestCode as Code;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::heartbeat::HeartbeatData;
 use raptormq_protocol::json;
-use raptormq_protocol::names::{AUTO_CREATE_TOPIC, RETRY_PREFIX, TRANS_HALF_TOPIC};
+use raptormq_protocol::names::{AUTO_CREATE_TOPIC, TRANS_HALF_TOPIC};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use self::Need::{All, Cluster, Custom, Field, FieldIfGiven};
+use self::Need::{All, Cluster, Consumed, Custom, Field, FieldIfGiven, Inspected};
 use crate::error::AccessError;
 use crate::principal::Principal;
 use crate::want::Action::{self, Create, Delete, Get, List, Pub, Sub, Update};
 use crate::want::Kind::{self, Group, Topic};
-use crate::want::Want;
+use crate::want::{Want, pop_retry_owners};
 
 type Checked = Result<(), AccessError>;
 
@@ -30,6 +30,11 @@ enum Need {
     /// This header field names the resource. If it is missing, the permission must cover every resource of the kind.
     Field(Kind, &'static str, &'static [Action]),
     FieldIfGiven(Kind, &'static str, &'static [Action]),
+    /// The field `topic`, which may name a pop retry topic of `consumerGroup`.
+    Consumed(&'static [Action]),
+    /// The field `topic` of a request that names no group and returns no message. It may name a pop retry topic of any of
+    /// the sender's groups.
+    Inspected(&'static [Action]),
     All(Kind, &'static [Action]),
     Cluster(&'static [Action]),
     /// This function finds and checks the resource. The text describes it in the manual.
@@ -54,7 +59,7 @@ fn needs(code: Code) -> &'static [Need] {
         Code::CONSUME_MESSAGE_DIRECTLY => &[Field(Group, CONSUMERS, &[Sub]), FieldIfGiven(Topic, TOPIC, &[Sub])],
         Code::RESUME_CHECK_HALF_MESSAGE => &[Field(Topic, TOPIC, &[Update])],
 
-        Code::PULL_MESSAGE | Code::LITE_PULL_MESSAGE => &[Field(Topic, TOPIC, &[Sub]), Field(Group, CONSUMERS, &[Sub])],
+        Code::PULL_MESSAGE | Code::LITE_PULL_MESSAGE => &[Consumed(&[Sub]), Field(Group, CONSUMERS, &[Sub])],
         Code::POP_MESSAGE | Code::PEEK_MESSAGE | Code::NOTIFICATION
             => &[Field(Group, CONSUMERS, &[Sub]), Field(Topic, TOPIC, &[Sub])],
         Code::ACK_MESSAGE | Code::CHANGE_MESSAGE_INVISIBLETIME => &[Custom(ack, "Sub on `consumerGroup` and `topic`")],
@@ -65,12 +70,13 @@ fn needs(code: Code) -> &'static [Need] {
         Code::LOCK_BATCH_MQ | Code::UNLOCK_BATCH_MQ => &[Custom(locks, "Sub on the body's group and topics")],
         Code::UNREGISTER_CLIENT => &[FieldIfGiven(Group, CONSUMERS, &[Sub])],
         Code::GET_CONSUMER_LIST_BY_GROUP => &[Field(Group, CONSUMERS, &[Sub, Get])],
-        Code::QUERY_CONSUMER_OFFSET => &[Field(Topic, TOPIC, &[Sub, Get]), Field(Group, CONSUMERS, &[Sub, Get])],
-        Code::UPDATE_CONSUMER_OFFSET => &[Field(Topic, TOPIC, &[Sub, Update]), Field(Group, CONSUMERS, &[Sub, Update])],
+        Code::QUERY_CONSUMER_OFFSET => &[Consumed(&[Sub, Get]), Field(Group, CONSUMERS, &[Sub, Get])],
+        Code::UPDATE_CONSUMER_OFFSET => &[Consumed(&[Sub, Update]), Field(Group, CONSUMERS, &[Sub, Update])],
         Code::QUERY_MESSAGE => &[Field(Topic, TOPIC, &[Sub, Get])],
 
         Code::SEARCH_OFFSET_BY_TIMESTAMP | Code::GET_MAX_OFFSET | Code::GET_MIN_OFFSET | Code::GET_EARLIEST_MSG_STORETIME
-        | Code::GET_TOPIC_STATS_INFO | Code::QUERY_TOPIC_CONSUME_BY_WHO | Code::GET_TOPIC_CONFIG
+            => &[Inspected(&[Get])],
+        Code::GET_TOPIC_STATS_INFO | Code::QUERY_TOPIC_CONSUME_BY_WHO | Code::GET_TOPIC_CONFIG
         | Code::CHECK_ROCKSDB_CQ_WRITE_PROGRESS => &[Field(Topic, TOPIC, &[Get])],
         Code::GET_CONSUMER_CONNECTION_LIST | Code::GET_CONSUMER_RUNNING_INFO => &[Field(Group, CONSUMERS, &[Get])],
         Code::QUERY_TOPICS_BY_CONSUMER | Code::GET_SUBSCRIPTIONGROUP_CONFIG => &[Field(Group, GROUP, &[Get])],
@@ -133,6 +139,13 @@ pub(crate) fn check(principal: &Principal, request: &Command<'_>, cluster: &str)
         FieldIfGiven(kind, name, actions) => {
             field(name).map_or(Ok(()), |name| principal.may(Want::new(kind, name, actions)))
         }
+        Consumed(actions) => {
+            let topic = field(TOPIC).unwrap_or("*");
+            principal.may(Want::new(Topic, topic, actions)).or_else(|error| {
+                own_retries(principal, field(CONSUMERS).unwrap_or("*"), topic, actions).unwrap_or(Err(error))
+            })
+        }
+        Inspected(actions) => inspected_topic(principal, field(TOPIC).unwrap_or("*"), actions),
         All(kind, actions) => principal.may(Want::new(kind, "*", actions)),
         Cluster(actions) => principal.may(Want::new(Kind::Cluster, cluster, actions)),
         Custom(check, _) => check(principal, request),
@@ -145,14 +158,40 @@ fn body<T: DeserializeOwned>(request: &Command<'_>) -> Result<T, AccessError> {
 
 fn consume<'t>(principal: &Principal, group: &str, topics: impl IntoIterator<Item = &'t str>) -> Checked {
     principal.may(Want::group(group))?;
-    topics.into_iter().try_for_each(|topic| principal.may(Want::subscribe(topic)))
+    topics.into_iter().try_for_each(|topic| {
+        principal
+            .may(Want::subscribe(topic))
+            .or_else(|error| own_retries(principal, group, topic, &[Sub]).unwrap_or(Err(error)))
+    })
+}
+
+/// Checks a pop retry topic of the group as its original topic; `None` for any other name. A Java consumer that gets its
+/// queues from the broker pulls that topic too. Only the broker knows whether another group uses the same name.
+#[cold]
+fn own_retries(principal: &Principal, group: &str, topic: &str, actions: &'static [Action]) -> Option<Checked> {
+    Some(principal.may(Want::new(Topic, retried_topic(group, topic)?, actions)))
+}
+
+fn retried_topic<'t>(group: &str, topic: &'t str) -> Option<&'t str> {
+    pop_retry_owners(topic).find(|(owner, _)| *owner == group).map(|(_, origin)| origin)
+}
+
+fn inspected_topic(principal: &Principal, topic: &str, actions: &'static [Action]) -> Checked {
+    let is_own = |(group, origin)| {
+        [Want::group(group), Want::subscribe(origin), Want::new(Topic, origin, actions)]
+            .into_iter()
+            .all(|want| principal.may(want).is_ok())
+    };
+    principal
+        .may(Want::new(Topic, topic, actions))
+        .or_else(|error| if pop_retry_owners(topic).any(is_own) { Ok(()) } else { Err(error) })
 }
 
 /// Clients query the route of the template for new topics on their own, whatever they are allowed to do.
 fn route(principal: &Principal, request: &Command<'_>) -> Checked {
     match request.fields.get(TOPIC).filter(|topic| !topic.is_empty()) {
         Some(AUTO_CREATE_TOPIC) => Ok(()),
-        topic => principal.may(Want::new(Topic, topic.unwrap_or("*"), &[Pub, Sub, Get])),
+        topic => inspected_topic(principal, topic.unwrap_or("*"), &[Pub, Sub, Get]),
     }
 }
 
@@ -171,8 +210,7 @@ fn topic_list(principal: &Principal, request: &Command<'_>) -> Checked {
 fn ack(principal: &Principal, request: &Command<'_>) -> Checked {
     let [group, topic] = [CONSUMERS, TOPIC].map(|name| request.fields.get(name).unwrap_or("*"));
     // A message that was popped again is in `%RETRY%group_topic`.
-    let retried = topic.strip_prefix(RETRY_PREFIX).and_then(|rest| rest.strip_prefix(group)?.strip_prefix(['_', '+']));
-    consume(principal, group, [retried.unwrap_or(topic)])
+    consume(principal, group, [retried_topic(group, topic).unwrap_or(topic)])
 }
 
 fn acks(principal: &Principal, request: &Command<'_>) -> Checked {
@@ -263,6 +301,7 @@ mod tests {
         let describe = |need: &Need| match *need {
             Field(_, name, actions) => format!("{} on `{name}`", any(actions)),
             FieldIfGiven(_, name, actions) => format!("{} on `{name}`?", any(actions)),
+            Consumed(actions) | Inspected(actions) => format!("{} on `{TOPIC}`", any(actions)),
             All(kind, actions) => format!("{} on {kind:?}:*", any(actions)),
             Cluster(actions) => format!("{} on the cluster", any(actions)),
             Custom(_, text) => text.to_owned(),

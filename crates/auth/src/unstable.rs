@@ -4,3 +4,4 @@ pub use crate::binding::BOUND;
 pub use crate::users::latest::LatestUsers;
 pub use crate::users::sealed::SealedUsers;
 pub use crate::users::table::{Revisions, UserTable};
+pub use crate::want::pop_retry_owners;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use raptormq_protocol::lite::split_queue_name;
-use raptormq_protocol::names::group_of_retry_topic;
+use raptormq_protocol::names::{GROUP_TOPIC_BYTES_MAX, group_of_retry_topic};
 use raptormq_protocol::state::WAITING_TOPICS;
 use serde::{Deserialize, Serialize};
 
@@ -94,6 +94,14 @@ pub(crate) fn resource(topic: &str) -> (Kind, &str) {
         Some((parent, _)) => (Kind::Topic, parent),
         None => group_of_retry_topic(topic).map_or((Kind::Topic, topic), |group| (Kind::Group, group)),
     }
+}
+
+/// Each group and topic whose pop retry topic, `%RETRY%group_topic` or `%RETRY%group+topic`, would have this name.
+pub fn pop_retry_owners(name: &str) -> impl Iterator<Item = (&str, &str)> + Clone {
+    let rest = group_of_retry_topic(name).unwrap_or_default();
+    // No group has a longer name, so this only bounds the work for an invalid request.
+    let separators = rest.match_indices(['_', '+']).take(GROUP_TOPIC_BYTES_MAX);
+    separators.map(|(at, _)| (&rest[..at], &rest[at + 1..]))
 }
 
 impl fmt::Display for Want<'_> {

@@ -77,6 +77,8 @@ public class Roles {
                 case "orderly" -> orderly(name);
                 case "pull" -> pull(name);
                 case "pop" -> pop(name);
+                case "switched" -> switched(name, namesrv);
+                case "proxied" -> switched(name, System.getenv("ROLES_PROXY"));
                 case "txn" -> transactions(name);
                 case "reply" -> reply(name);
                 default -> throw new IllegalArgumentException("no such case");
@@ -141,6 +143,25 @@ public class Roles {
         List<MessageExt> received = listen(consumer, message -> message.getReconsumeTimes() > 0);
         producer.send(message(name));
         until("a popped retry", () -> received.stream().anyMatch(one -> one.getReconsumeTimes() > 0 && one.getProperty("POP_CK") != null));
+    }
+
+    /** The group is switched from POP to PULL, so the consumer subscribes to its pop retry topic and pulls the retry. */
+    static void switched(String name, String server) throws Exception {
+        DefaultMQPushConsumer consumer = consumer(name);
+        consumer.setNamesrvAddr(server);
+        // Each rebalance, here every second, raises the version of that subscription above the last heartbeat's.
+        consumer.setPostSubscriptionWhenPull(true);
+        DefaultMQPushConsumer.class.getMethod("setClientRebalance", boolean.class).invoke(consumer, false);
+        // The last pop outlasts the switch, and may hide the retry once more.
+        DefaultMQPushConsumer.class.getMethod("setPopInvisibleTime", long.class).invoke(consumer, 10_000L);
+        Predicate<MessageExt> isPulled = message -> message.getProperty("POP_CK") == null;
+        List<MessageExt> received = listen(consumer, isPulled);
+        producer.send(message(name));
+        until("a pop", () -> !received.isEmpty());
+        System.out.println("POPPED " + name);
+        until("a pulled retry", () -> received.stream().filter(isPulled).anyMatch(one -> one.getReconsumeTimes() > 0));
+        producer.send(new Message(name, "later", name.getBytes()));
+        until("a later message", () -> received.stream().anyMatch(one -> one.getTags().equals("later")));
     }
 
     /** One is committed at once, the other when the broker checks it. */

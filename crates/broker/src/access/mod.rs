@@ -30,6 +30,7 @@ use raptormq_remoting::{Connection, Request};
 use crate::base::failure::Failure;
 use crate::core::Core;
 use crate::core::access_control::EXCEPTION;
+use crate::metadata::retry_topics;
 
 /// A request and the connection that it arrived on.
 #[derive(Clone, Copy)]
@@ -76,10 +77,7 @@ pub(crate) fn check(core: &Core, call: Incoming<'_, '_>, need: Requirement) -> R
             Some(account) => allow(core, account, call.request, need)?,
             None => who.authorize(call.request, &settings.broker.broker_cluster_name).map_err(rejected)?,
         }
-        let (Requirement::Publish(topic) | Requirement::Reply(topic) | Requirement::Subscribe(topic, _)) = need else {
-            return Ok(());
-        };
-        retry_names::check_request(core, &who, call.request, topic).map_err(rejected)
+        retry_names::check_request(core, &who, call.request, need).map_err(rejected)
     });
     checked
         .or_else(|failure| if is_public(core, call.request) { Ok(()) } else { Err(failure) })
@@ -172,8 +170,15 @@ fn allow(core: &Core, account: &Account, request: &Command<'_>, need: Requiremen
         }
         Requirement::Group(group) => Ok(field(group).map_or(Ok(()), |group| account.check_group(group))?),
         Requirement::Subscribe(topic, group) => {
-            field(topic).map_or(Ok(()), |topic| account.check_topic(topic, Permissions::SUB))?;
-            Ok(field(group).map_or(Ok(()), |group| account.check_group(group))?)
+            let group = field(group);
+            match (field(topic), group) {
+                (Some(topic), Some(group)) if retry_names::is_pulling(request) => {
+                    allow_consumed(account, group, topic)?
+                }
+                (Some(topic), _) => account.check_topic(topic, Permissions::SUB)?,
+                (None, _) => {}
+            }
+            Ok(group.map_or(Ok(()), |group| account.check_group(group))?)
         }
         Requirement::Reply(topic) => {
             match field(topic).and_then(|topic| topic.strip_suffix(crate::metadata::names::REPLY_TOPIC_SUFFIX)) {
@@ -188,7 +193,7 @@ fn allow(core: &Core, account: &Account, request: &Command<'_>, need: Requiremen
         Requirement::Locks => {
             let body: LockBatchRequestBody = json::from_slice(request.body).map_err(Failure::body)?;
             account.check_group(&body.consumer_group)?;
-            Ok(body.mq_set.iter().try_for_each(|queue| account.check_topic(&queue.topic, Permissions::SUB))?)
+            Ok(body.mq_set.iter().try_for_each(|queue| allow_consumed(account, &body.consumer_group, &queue.topic))?)
         }
         Requirement::LiteSubscriptions if request.body.is_empty() => Ok(()),
         Requirement::LiteSubscriptions => {
@@ -204,12 +209,18 @@ fn allow(core: &Core, account: &Account, request: &Command<'_>, need: Requiremen
             for group in &data.consumer_data_set {
                 account.check_group(&group.group_name)?;
                 for subscription in &group.subscription_data_set {
-                    account.check_topic(&subscription.topic, Permissions::SUB)?;
+                    allow_consumed(account, &group.group_name, &subscription.topic)?;
                 }
             }
             Ok(())
         }
     }
+}
+
+/// Checks a topic that the group pulls. For one of its pop retry topics, the original topic suffices.
+fn allow_consumed(account: &Account, group: &str, topic: &str) -> Result<(), Denied> {
+    let check = |topic| account.check_topic(topic, Permissions::SUB);
+    check(topic).or_else(|_| check(retry_topics::origin(topic, group)))
 }
 
 /// Whether `account` is the account of `innerClientAuthenticationCredentials`.

@@ -133,7 +133,8 @@ impl Sender {
     #[cold]
     pub(crate) fn may_still_consume(&self, core: &Core, topic: &str, group: &str) -> Result<(), Failure> {
         let checked = core.access.control.authority().renew(&self.0).and_then(|now| {
-            now.may(Want::subscribe(topic))?;
+            now.may(Want::subscribe(topic))
+                .or_else(|_| now.may(Want::subscribe(retry_topics::origin(topic, group))))?;
             now.may(Want::group(group))
         });
         self.logged(core, checked.map_err(|rejection| core.access.failure(&rejection)))

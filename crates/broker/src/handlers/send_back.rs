@@ -11,6 +11,7 @@ use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
 pub(crate) use raptormq_protocol::send_back::{ignores_errors, is_temporary};
 use raptormq_protocol::state::ATTEMPTS_FIELD;
+use raptormq_protocol::unstable::inner_batch;
 use raptormq_remoting::{Exchange, Responder};
 use raptormq_store::{NewMessage, PutError, PutStatus, Queue, ReadError, Slot, Staging, Wait, is_archive_error};
 
@@ -21,6 +22,7 @@ use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::base::responses;
 use crate::broker::Broker;
+use crate::consume::reader::shared_retries;
 use crate::core::Core;
 use crate::core::quorum::{self, Scope};
 use crate::deferred::redelivery;
@@ -64,6 +66,7 @@ pub(crate) fn send_back(
         sender: Sender::of(&broker.core, call.incoming())?,
         ignores_errors: ignores_errors(call.request),
         log_offset: header.offset,
+        message_id: header.origin_msg_id.map(Into::into),
         delay_level: header.delay_level,
         max_reconsume_times: header.max_reconsume_times.filter(|_| call.request.version >= Version::V3_4_9),
         attempts: call.request.fields.get(ATTEMPTS_FIELD).and_then(|text| text.parse().ok()).filter(|count| *count > 0),
@@ -136,6 +139,8 @@ struct SendBack {
     sender: Sender,
     ignores_errors: bool,
     log_offset: i64,
+    /// Tells the messages of an inner batch apart.
+    message_id: Option<Box<str>>,
     group: Arc<SubscriptionGroupConfig>,
     retry_topic: String,
     /// The queue in the retry topic.
@@ -170,6 +175,13 @@ impl SendBack {
     ) -> Result<Staged, Failure> {
         let view = RecordView::parse(record).map_err(|_| missing(self.log_offset))?;
         self.sender.may_send_back(&broker.core, record, &self.group.group_name, wait)?;
+        if self.sender.restricted().is_some() && shared_retries::is_foreign(&broker.core, &self.group.group_name, &view)
+        {
+            let failure = Failure::forbidden("no permission to send back another group's retry; check the offset");
+            self.sender.logged(&broker.core, Err(failure))?;
+        }
+        let inner = self.message_id.as_deref().and_then(|id| inner_batch::record_with_id(&view, id));
+        let view = inner.as_deref().and_then(|record| RecordView::parse(record).ok()).unwrap_or(view);
         let level = self.level(&view);
         // A broker that is being drained rejects a retry, which the consumer then sends to another broker. A dead
         // letter, or a retry from a consumer that mistakes the error for success, has no such fallback and is accepted.

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use raptormq_auth::Want;
+use raptormq_auth::unstable::pop_retry_owners;
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_remoting::Response;
@@ -50,7 +52,10 @@ pub(super) async fn poll(
     // The permissions may have ended while the request was waiting.
     if caller.name().is_some() && !response.body.is_empty() {
         let [group, topic] = ["consumerGroup", "topic"].map(|name| request.fields.get(name).unwrap_or_default());
-        caller.may_consume(group, topic)?;
+        // For a pop retry topic of the group, the original topic suffices.
+        let retried =
+            pop_retry_owners(topic).find(|(owner, origin)| *owner == group && caller.has(Want::subscribe(origin)));
+        caller.may_consume(group, retried.map_or(topic, |(_, origin)| origin))?;
     }
     Ok(response)
 }

@@ -2,6 +2,7 @@
 //! topic `b_c`, to `a_b` of `c`, and to the pulling group `a_b_c`.
 
 use raptormq_protocol::message::properties::{Properties, name};
+use raptormq_protocol::message::record::RecordView;
 
 use crate::core::Core;
 use crate::metadata::{names, retry_topics};
@@ -13,20 +14,28 @@ pub(crate) fn may_be_shared(topic: &str, group: &str) -> bool {
         .is_some_and(|rest| rest.contains('_') && (rest == group || retry_topics::origin(topic, group) != topic))
 }
 
-/// Whether a message in a retry topic of `group` is proven to be another group's retry of another topic.
+/// Whether a record of any topic is another group's retry in a retry topic of `group`.
+pub(crate) fn is_foreign(core: &Core, group: &str, record: &RecordView<'_>) -> bool {
+    may_be_shared(record.topic, group) && is_of_other_group(core, group, record.topic, Properties(&record.properties()))
+}
+
+/// Whether a message in a retry topic of `group` is proven to be another group's retry.
 pub(crate) fn is_of_other_group(core: &Core, group: &str, retry_topic: &str, message: Properties<'_>) -> bool {
     let (topic, first_topic) = (retry_topics::origin(retry_topic, group), message.get(name::RETRY_TOPIC));
     let is_pull_retry_topic = topic == retry_topic;
+    let puller = || names::group_of_retry_topic(retry_topic).filter(|puller| core.groups.stored(puller).is_some());
     if let Some(owner) = message.get(name::ORIGIN_GROUP) {
         let owners_topic = retry_topics::origin(retry_topic, owner);
+        if owners_topic == retry_topic {
+            // No pop of that group has stored it here, so the pulling group has got it after an earlier pop.
+            return !is_pull_retry_topic && first_topic.is_some() && puller().is_some();
+        }
         // An application may have forwarded a retry with its properties, which a send-back keeps.
         let may_be_sent_back = |first| {
             retry_topics::origin(first, owner) != owners_topic
                 || (first == owners_topic && core.offsets.has_any(group, first))
         };
-        return owner != group
-            && owners_topic != retry_topic
-            && !(is_pull_retry_topic && first_topic.is_some_and(may_be_sent_back));
+        return owner != group && !(is_pull_retry_topic && first_topic.is_some_and(may_be_sent_back));
     }
     if is_pull_retry_topic {
         // RocketMQ 5.3.3 names no group in the retry of a pop, but a message that was sent back always names its topic.
@@ -35,7 +44,6 @@ pub(crate) fn is_of_other_group(core: &Core, group: &str, retry_topic: &str, mes
             && group.match_indices('_').any(|(end, _)| core.offsets.has_any(&group[..end], retry_topic));
     }
     // Only the retries of a pulling group name their topic and were never popped.
-    first_topic.is_some_and(|first| retry_topics::origin(first, group) != topic)
-        && message.get(name::FIRST_POP_TIME).is_none()
-        && names::group_of_retry_topic(retry_topic).is_some_and(|puller| core.groups.stored(puller).is_some())
+    let Some(first) = first_topic.filter(|_| message.get(name::FIRST_POP_TIME).is_none()) else { return false };
+    puller().is_some_and(|puller| retry_topics::origin(first, group) != topic || core.offsets.has_any(puller, first))
 }
