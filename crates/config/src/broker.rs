@@ -136,7 +136,8 @@ config! {
         pub register_broker_timeout_mills: u64 = "registerBrokerTimeoutMills" in Milliseconds => 24_000, dynamic;
         /// Timeout in milliseconds for a heartbeat to a name server or controller.
         pub send_heartbeat_timeout_millis: u64 = "sendHeartbeatTimeoutMillis" in Milliseconds => 1000, no_effect;
-        /// Allow slaves to serve pulls, and let the master redirect lagging consumers to a slave.
+        /// Allow slaves to serve pulls, and let the master redirect lagging consumers to a slave. If the key is absent
+        /// or empty, a slave serves pulls only while its master is unreachable. An explicit false forbids that too.
         pub slave_read_enable: bool = "slaveReadEnable" => false, dynamic;
         /// Disable groups that lag by more than consumerFallbehindThreshold until an administrator enables them again
         /// (updateSubGroup).

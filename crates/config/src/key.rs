@@ -155,7 +155,7 @@ pub trait Family: Clone {
     fn apply(&mut self, properties: &Properties) -> Result<(), ConfigError> {
         let before = self.clone();
         for entry in &properties.entries {
-            self.set(&entry.key, &entry.value).map_err(|value| ConfigError::Value {
+            self.set(&entry.key, crate::unset::text_for_field(entry)).map_err(|value| ConfigError::Value {
                 origin: properties.origin(entry),
                 default: before.get(&entry.key).unwrap_or_default(),
                 value,

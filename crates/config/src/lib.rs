@@ -47,6 +47,7 @@ pub mod text;
 mod tier;
 mod tls;
 mod unit;
+mod unset;
 mod value;
 
 pub use auth::AuthConfig;

@@ -23,6 +23,7 @@ pub(crate) mod role_change;
 pub(crate) mod routes;
 pub(crate) mod slave;
 pub(crate) mod slave_lag;
+pub(crate) mod slave_reads;
 pub(crate) mod snapshot;
 pub(crate) mod static_topics;
 

@@ -22,6 +22,8 @@ use tokio::time::Instant;
 use super::Consumers;
 use super::pull::{self, Pull};
 use crate::base::budget::{Budget, Reservation};
+use crate::base::failure::Failure;
+use crate::base::responses::reject_pending;
 
 /// Maximum number of suspended pulls; further ones get a response at once. Clients have one for each queue of each
 /// group.
@@ -156,6 +158,19 @@ impl SuspendedPulls {
         let keys = table.connections.get(&connection_id).cloned().unwrap_or_default();
         for key in keys {
             table.remove(key);
+        }
+    }
+
+    /// Responds to all suspended pulls with this failure.
+    pub(crate) fn reject_all(&self, failure: &Failure) {
+        let mut table = self.table.lock();
+        let mut all = Vec::new();
+        while let Some(key) = table.holds.keys().next().copied() {
+            all.extend(table.remove(key));
+        }
+        drop(table);
+        for suspended in all {
+            reject_pending(suspended.responder, failure);
         }
     }
 

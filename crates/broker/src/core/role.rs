@@ -48,6 +48,7 @@ pub(crate) struct Role {
     /// Sends may have to wait for slaves.
     is_sync: AtomicBool,
     has_diverged: AtomicBool,
+    is_fallback: AtomicBool,
     broker_id: AtomicI64,
     changed_at: Mutex<Instant>,
     /// Empty at a slave, even if it acts as master.
@@ -69,6 +70,7 @@ impl Role {
             lease: Lease::default(),
             is_sync: is_sync(settings).into(),
             has_diverged: false.into(),
+            is_fallback: false.into(),
             broker_id: settings.broker.broker_id.into(),
             changed_at: Mutex::new(Instant::now()),
             master: TermSlot::default(),
@@ -104,6 +106,15 @@ impl Role {
     pub(crate) fn set_diverged(&self, has_diverged: bool) {
         // An elected master's slave truncates its log instead.
         self.has_diverged.store(has_diverged && !self.is_elected, Ordering::Relaxed);
+    }
+
+    /// Whether this slave's master is unreachable, and its log is fit to be read instead.
+    pub(crate) fn is_fallback(&self) -> bool {
+        self.is_fallback.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_fallback(&self, is_fallback: bool) {
+        self.is_fallback.store(is_fallback, Ordering::Relaxed);
     }
 
     /// Whether the broker currently accepts writes.
@@ -183,6 +194,7 @@ impl Role {
         if self.is_slave.swap(is_slave, Ordering::AcqRel) != is_slave {
             *self.changed_at.lock() = Instant::now();
             self.set_diverged(false);
+            self.set_fallback(false);
         }
         self.broker_id.store(broker_id, Ordering::Relaxed);
     }

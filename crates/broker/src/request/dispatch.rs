@@ -10,6 +10,7 @@ use crate::access::{self, Requirement};
 use crate::base::failure::{self, Failure};
 use crate::broker::Broker;
 use crate::cluster::elected::forwarding;
+use crate::cluster::slave_reads;
 use crate::core::role::Admission;
 use crate::handlers::call::{Awaited, Call, Reply};
 use crate::handlers::change;
@@ -282,10 +283,10 @@ fn admit(broker: &Broker, call: &Call<'_, '_>, class: RequestClass, requirement:
         RequestClass::Reply if core.limits.replies.is_full() => Err(Failure::overload().into()),
         RequestClass::Admin if core.limits.admin.is_full() => Err(Failure::overload().into()),
         RequestClass::Pull
-            if core.is_slave() && (!core.settings().broker.slave_read_enable || core.role.has_diverged()) =>
+            if core.is_slave()
+                && let Err(failure) = slave_reads::check(core) =>
         {
-            Err(if core.role.has_diverged() { Failure::slave_has_diverged() } else { Failure::slave_not_readable() }
-                .into())
+            Err(failure.into())
         }
         RequestClass::Pull | RequestClass::Pop if call.peer.listener() == VIP_LISTENER => {
             Err(Failure::not_supported(call.request.code).into())

@@ -8,7 +8,7 @@ use raptormq_remoting::task;
 use tokio::sync::oneshot;
 
 use crate::broker::Broker;
-use crate::cluster::{address_server, membership, registration, routes, slave_lag, static_topics};
+use crate::cluster::{address_server, membership, registration, routes, slave_lag, slave_reads, static_topics};
 use crate::consume::{long_polling, read_pools, rebalance, slow_groups};
 use crate::core::access_control;
 use crate::group_state::deletion;
@@ -68,6 +68,7 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
         task::spawn(address_server::run(Arc::clone(&broker.cluster)));
         let registering = task::spawn(registration::run(Arc::clone(&broker.cluster), client.clone()));
         task::spawn(membership::run(Arc::clone(&broker.cluster), client.clone()));
+        task::spawn(slave_reads::run(Arc::clone(&broker.cluster), client.clone()));
         task::spawn(routes::run(Arc::clone(&broker.cluster), client.clone()));
         task::spawn(static_topics::cleanup::run(Arc::clone(&broker.cluster)));
         if metrics::is_watched(&broker.core.settings().broker) {

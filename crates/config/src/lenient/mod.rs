@@ -11,7 +11,7 @@ mod values;
 
 use self::values::Invalid;
 use crate::key::AnyFamily;
-use crate::{Family, Properties, deletion};
+use crate::{Family, Properties, deletion, unset};
 
 impl Properties {
     /// Replaces each value that `family` rejects with its intended or its safest reading, or removes the entry if there
@@ -25,6 +25,9 @@ impl Properties {
 pub(crate) fn repair(file: &mut Properties, families: &mut [&mut dyn AnyFamily]) -> Vec<String> {
     let (written, mut warnings) = (file.clone(), Vec::new());
     file.entries.retain_mut(|entry| {
+        if unset::is_unsetting(entry) {
+            return true;
+        }
         for family in families.iter_mut() {
             if let Some(default) = values::raised_to_default(&entry.key, entry.value.trim()) {
                 warnings.push(format!(

@@ -11,7 +11,7 @@ use super::warnings::{LoadWarnings, collect_warnings};
 use crate::key::{AnyFamily, Family, Flags, Key};
 use crate::{
     AuthConfig, BrokerConfig, BrokerRole, ClientNetConfig, ConfigError, Entry, Environment, Properties, ServerConfig,
-    StoreConfig, SystemConfig, TierConfig, TlsConfig, deletion, file_sizes, tier,
+    StoreConfig, SystemConfig, TierConfig, TlsConfig, deletion, file_sizes, tier, unset,
 };
 
 /// The source label of system properties.
@@ -102,9 +102,18 @@ impl BrokerSettings {
         }
         derive_use_tls(&loaded.tls, &mut loaded.client, properties);
         loaded.is_in_sync_replicas_set |= properties.get("inSyncReplicas").is_some();
-        loaded.origins.extend(properties.entries.iter().map(|entry| (entry.key.clone(), properties.origin(entry))));
+        loaded.record_origins(properties);
         *self = loaded;
         Ok(warnings)
+    }
+
+    fn record_origins(&mut self, properties: &Properties) {
+        for entry in &properties.entries {
+            match unset::is_unsetting(entry) {
+                true => self.origins.remove(&entry.key),
+                false => self.origins.insert(entry.key.clone(), properties.origin(entry)),
+            };
+        }
     }
 
     /// Records the invalid values of keys that cause deletion, and replaces them with the safest ones.
@@ -317,7 +326,10 @@ impl BrokerSettings {
 
     /// The lines of `-p`, or those of `-m` when only important keys are wanted.
     pub fn printed(&self, only_important: bool) -> Vec<(&'static str, String)> {
-        print(&[&self.broker, &self.server, &self.client, &self.store, &self.tier], only_important)
+        self.with_unset_empty(print(
+            &[&self.broker, &self.server, &self.client, &self.store, &self.tier],
+            only_important,
+        ))
     }
 
     /// The keys and values for a GET_BROKER_CONFIG response. Hidden keys are included. Keys that are null in Java
@@ -336,6 +348,14 @@ impl BrokerSettings {
         pairs.extend(self.changed_pairs(&self.store, |flags| flags.is_later));
         pairs.extend(self.changed_pairs(&self.tier, |flags| flags.is_later && !flags.is_hidden));
         pairs.extend(self.changed_pairs(&self.auth, |_| true));
+        self.with_unset_empty(pairs)
+    }
+
+    fn with_unset_empty(&self, mut pairs: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
+        let is_unset = !self.broker.slave_read_enable && self.origin(unset::KEY).is_none();
+        if is_unset && let Some((_, value)) = pairs.iter_mut().find(|(key, _)| *key == unset::KEY) {
+            value.clear();
+        }
         pairs
     }
 
@@ -358,7 +378,7 @@ impl BrokerSettings {
         let black_list = self.broker.config_black_list.clone();
         let changed = update(&mut updated.families_mut(), changes, &black_list, &self.environment)?;
         updated.is_in_sync_replicas_set |= changes.get("inSyncReplicas").is_some();
-        updated.origins.extend(changes.entries.iter().map(|entry| (entry.key.clone(), changes.origin(entry))));
+        updated.record_origins(changes);
         updated.invalid.retain(|key, _| changes.get(key).is_none());
         if changes.get("brokerId").is_some() || updated.broker.broker_id > 0 {
             updated.slave_id = updated.broker.broker_id;

@@ -1,7 +1,7 @@
 //! Applies the entries of a file to families of keys.
 
 use crate::key::AnyFamily;
-use crate::{ClientNetConfig, ConfigError, Entry, Properties, TlsConfig, TlsMode};
+use crate::{ClientNetConfig, ConfigError, Entry, Properties, TlsConfig, TlsMode, unset};
 
 /// Sets every known key and returns the unknown entries.
 pub(crate) fn load<'p>(
@@ -13,7 +13,7 @@ pub(crate) fn load<'p>(
         let key = entry.key.as_str();
         let mut is_known = false;
         for family in families.iter_mut() {
-            is_known |= family.set_text(key, &entry.value).map_err(|value| ConfigError::Value {
+            is_known |= family.set_text(key, unset::text_for_field(entry)).map_err(|value| ConfigError::Value {
                 origin: properties.origin(entry),
                 default: family.text_of(key).unwrap_or_default(),
                 value,

@@ -1,7 +1,7 @@
 //! Changes settings at runtime.
 
 use crate::key::{AnyFamily, Key};
-use crate::{ConfigError, Environment, Properties};
+use crate::{ConfigError, Environment, Properties, unset};
 
 /// Applies `changes` and returns the keys whose values changed. An error can leave some changes applied, so callers
 /// pass a copy of their settings.
@@ -25,7 +25,7 @@ pub(super) fn update(
             }
             is_known = true;
             let before = family.text_of(key.name);
-            family.set_text(key.name, &entry.value).map_err(|value| ConfigError::Value {
+            family.set_text(key.name, unset::text_for_field(entry)).map_err(|value| ConfigError::Value {
                 origin: changes.origin(entry),
                 default: family.default_of(key.name, environment).unwrap_or_default(),
                 value,

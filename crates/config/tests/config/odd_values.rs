@@ -221,3 +221,20 @@ fn a_proxy_starts_with_what_its_json_parser_accepts_in_rocketmq() {
     assert_eq!((proxy.trace_on, proxy.grpc_server_port, &*proxy.namesrv_addr), (true, 18081, "a:9876;b:1"));
     assert_eq!(warnings.lines().filter(|line| line.contains("line 2: ")).count(), 3, "{warnings}");
 }
+
+#[test]
+fn slave_read_enable_is_listed_as_it_was_set() {
+    let home = tempfile::tempdir().unwrap();
+    let key = "slaveReadEnable";
+    let is_listed = |settings: &BrokerSettings, text: &str| {
+        [settings.pairs(), settings.printed(false)].iter().all(|pairs| pairs.contains(&(key, text.to_owned())))
+    };
+    for written in ["", "false", "true"] {
+        let (mut settings, warnings) = read(home.path(), format!("{key}={written}")).unwrap();
+        assert!(is_listed(&settings, written) && warnings.is_empty(), "{written}: {warnings}");
+        for changed in ["", "false", "", "true"] {
+            settings.update(&Properties::from_pairs("the request", [(key, changed)])).unwrap();
+            assert!(is_listed(&settings, changed), "from {written} to {changed}");
+        }
+    }
+}

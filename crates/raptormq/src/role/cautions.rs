@@ -14,14 +14,6 @@ pub(super) fn warnings(settings: &BrokerSettings) -> Vec<String> {
              brokerRole=SLAVE for a slave, or brokerId=0"
         ));
     }
-    let is_read_unset = !broker.slave_read_enable && settings.origin("slaveReadEnable").is_none();
-    if is_slave && is_read_unset && !settings.elects_master() {
-        warnings.push(
-            "slaveReadEnable is not set, so consumers cannot read from this slave while its master is down; set \
-             slaveReadEnable=true, or false to confirm"
-                .to_owned(),
-        );
-    }
     if broker.enable_controller_mode && !waits_for_sync_state_set(settings) {
         warnings.push(
             "allAckInSyncStateSet=false: the master does not wait for the whole sync state set, so a failover loses \

@@ -339,7 +339,6 @@ mod tests {
             ("-Dtls.server.mode=enforce", "", "-D: tls.server.mode=enforce is read as enforcing"),
             ("", "bindAddress=localhost", "bindAddress=localhost is read as "),
             ("", "timerWheelEnable=false", "gRPC consumers"),
-            ("", "brokerRole=SLAVE\nbrokerId=1", "slaveReadEnable is not set"),
             ("", "brokerId=1", "brokerId=1 with brokerRole=ASYNC_MASTER"),
             ("", "enableControllerMode=true\nallAckInSyncStateSet=false", "loses acknowledged messages"),
             ("", "lockInStrictMode=true", "lockInStrictMode (queues are locked on this broker only"),
@@ -400,7 +399,7 @@ mod tests {
         for text in [
             "",
             "brokerRole=SYNC_MASTER",
-            "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=false",
+            "brokerRole=SLAVE\nbrokerId=1",
             "allAckInSyncStateSet=false",
             "enableControllerMode=true\nbrokerRole=SLAVE\nbrokerId=-1",
             "enableControllerMode=true\nbrokerId=1\nallAckInSyncStateSet=true",

@@ -1,0 +1,132 @@
+//! Decides whether a slave serves pulls. Unless `slaveReadEnable` is set, it does so while its master is unreachable.
+//!
+//! Its responses then suggest the master, so consumers return as soon as their route has one. With elections, the store
+//! ends every read at the confirm offset. A log that may have diverged is not read at all.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use raptormq_controller::{Role, unstable as dledger};
+use raptormq_protocol::body::HARuntimeInfo;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_remoting::{Client, Request};
+
+use super::Cluster;
+use crate::base::failure::Failure;
+use crate::core::Core;
+use crate::tables::peer;
+
+/// How often the decision is renewed.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// Checks that this slave serves pulls now.
+#[inline(never)]
+pub(crate) fn check(core: &Core) -> Result<(), Failure> {
+    match setting(core) {
+        _ if core.role.has_diverged() => Err(Failure::slave_has_diverged()),
+        Some(true) => Ok(()),
+        Some(false) => Err(Failure::slave_not_readable()),
+        None if core.role.is_fallback() => Ok(()),
+        None => Err(Failure::new(
+            ResponseCode::SYSTEM_BUSY,
+            "[REJECTREQUEST]this broker is a slave whose master is reachable, or whose log may differ from the \
+             master's; pull from the master, or set slaveReadEnable=true here",
+        )),
+    }
+}
+
+/// The value of `slaveReadEnable`, if it is set.
+fn setting(core: &Core) -> Option<bool> {
+    let settings = core.settings();
+    let is_enabled = settings.broker.slave_read_enable;
+    (is_enabled || settings.origin("slaveReadEnable").is_some()).then_some(is_enabled)
+}
+
+/// Watches the master, and rejects the suspended pulls that a slave may no longer serve, until the future is dropped.
+pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
+    let core = &*cluster.core;
+    let mut divergence = DivergenceMark::read(core);
+    loop {
+        let is_candidate = core.is_slave() && setting(core).is_none();
+        let lacks_master = is_candidate && !is_master_reachable(&cluster, &client).await;
+        divergence.update(&cluster);
+        let is_fallback = lacks_master && !divergence.is_set && !was_last_master(core);
+        if is_fallback && !core.role.is_fallback() {
+            tracing::info!("serving pulls at this slave until its master is reachable");
+        }
+        core.role.set_fallback(is_fallback);
+        if core.is_slave()
+            && let Err(failure) = check(core)
+        {
+            cluster.consumers.suspended_pulls.reject_all(&failure);
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// A master from which the log cannot be copied may still serve consumers, so its main port is tried too.
+async fn is_master_reachable(cluster: &Cluster, client: &Client) -> bool {
+    let is_copying = || cluster.following.status().is_connected;
+    if is_copying() {
+        return true;
+    }
+    let Some(address) = master_address(cluster).await else { return is_copying() };
+    let response = client.call(&address, Request::new(RequestCode::GET_BROKER_HA_STATUS), peer::TIMEOUT).await;
+    let Ok(response) = response else { return is_copying() };
+    let is_demoted = peer::body_of::<HARuntimeInfo>(&response).is_ok_and(|status| !status.master);
+    !is_demoted || is_copying()
+}
+
+async fn master_address(cluster: &Cluster) -> Option<String> {
+    let Some(elected) = &cluster.elected else {
+        cluster.registrar.first_attempts_done().await;
+        return cluster.registrar.master_addr();
+    };
+    match &*elected.elector.role().borrow() {
+        Role::Slave { master_address, .. } => Some(master_address.clone()),
+        Role::Master { .. } | Role::None => None,
+    }
+}
+
+/// Whether this is a former master that has not followed another since. Its successor may lack the end of its log.
+fn was_last_master(core: &Core) -> bool {
+    let record = core.lineage.snapshot(&core.store);
+    !record.is_follower && !record.history.terms.is_empty()
+}
+
+/// Whether only an empty store can follow the elected master.
+fn contradicts_elected_master(cluster: &Cluster) -> bool {
+    let Some(elected) = &cluster.elected else { return false };
+    cluster.configured.wait().is_some() || elected.member.as_ref().is_some_and(dledger::is_foreign_to_master)
+}
+
+/// The file `raptormq.diverged`. A slave that restarts while its master is down cannot compare their logs again.
+struct DivergenceMark {
+    path: PathBuf,
+    is_set: bool,
+}
+
+impl DivergenceMark {
+    fn read(core: &Core) -> DivergenceMark {
+        let path = Path::new(&core.settings().store.store_path_root_dir).join("raptormq.diverged");
+        let is_set = core.persister.disk().modified_ms(&path).is_ok();
+        DivergenceMark { path, is_set }
+    }
+
+    /// Keeps the mark until the broker copies a master's log again, or is the master.
+    fn update(&mut self, cluster: &Cluster) {
+        let core = &*cluster.core;
+        let is_resolved = || core.role.master.get().is_some() || cluster.following.status().is_connected;
+        let is_known = self.is_set || contradicts_elected_master(cluster);
+        let is_set = core.role.has_diverged() || (is_known && !is_resolved());
+        if std::mem::replace(&mut self.is_set, is_set) == is_set {
+            return;
+        }
+        let disk = core.persister.disk();
+        let written = if is_set { disk.replace(&self.path, &[]) } else { disk.remove(&self.path) };
+        if let Err(error) = written {
+            tracing::warn!(%error, path = %self.path.display(), "cannot record whether the commit log has diverged");
+        }
+    }
+}
