@@ -20,6 +20,8 @@ const BATCHES: usize = 4;
 /// Size of a batch queue entry, and the range of its unused bytes.
 const BATCH_ENTRY_BYTES: usize = 46;
 const BATCH_UNUSED: Range<usize> = 38..46;
+/// The lowest byte of an index header's count of used slots, which has a range of valid values.
+const SLOT_COUNT_BYTE: usize = 35;
 const LOG: &str = "/store/commitlog/00000000000000000000";
 
 /// Checks the store; nothing of it may change.
@@ -125,6 +127,9 @@ fn every_bit_that_the_formats_check_counts() {
             if name == LOG && in_record.is_some_and(is_unprotected) {
                 continue;
             }
+            if name.starts_with("/store/index/") && at == SLOT_COUNT_BYTE {
+                continue;
+            }
             let is_batch = name.starts_with("/store/batchconsumequeue/");
             if is_batch && BATCH_UNUSED.contains(&(at % BATCH_ENTRY_BYTES)) {
                 continue;
@@ -143,6 +148,20 @@ fn every_bit_that_the_formats_check_counts() {
     assert!(flipped > 15_000 / stride, "{flipped}");
     assert!(batch_flipped >= (BATCHES * BATCH_UNUSED.start * (8 / stride)) as u64, "{batch_flipped}");
     assert_eq!(check(&disk).unwrap().1, []);
+}
+
+/// RocketMQ 4.4 counts a slot for each entry, and may have written any number of a file's entries.
+#[test]
+fn an_index_counts_at_least_its_used_slots_and_at_most_its_entries() {
+    let (disk, _) = sample(true);
+    let (path, bytes) = disk.files().into_iter().find(|(path, _)| path.starts_with("/store/index")).unwrap();
+    let used = bytes[SLOT_COUNT_BYTE];
+    let entries = 2 * COUNT as u8;
+    for count in 0..=u8::MAX {
+        disk.damage(&path, |bytes| bytes[SLOT_COUNT_BYTE] = count);
+        let (_, findings) = check(&disk).unwrap();
+        assert_eq!(findings.is_empty(), (used..=entries).contains(&count), "{count}: {findings:?}");
+    }
 }
 
 #[test]

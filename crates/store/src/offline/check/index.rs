@@ -268,12 +268,12 @@ impl FileCursor {
         let used = self.slots_in_memory().iter().filter(|number| **number > 0).count() as u32;
         if let (Some((begin_ms, begin_offset)), Some((end_ms, end_offset))) = (self.first, self.last) {
             let next_entry = self.next;
-            let expected = Header { begin_ms, end_ms, begin_offset, end_offset, slots_used: used, next_entry };
+            // Older RocketMQ releases count a slot for every entry, and may have written any part of the file.
+            let slots_used = self.header.slots_used.min(next_entry - 1).max(used);
+            let expected = Header { begin_ms, end_ms, begin_offset, end_offset, slots_used, next_entry };
             let is_deleted = begin_offset < check.summary.log_min;
             let is_right = self.header == expected || is_deleted && self.header.end_offset == end_offset;
-            // RocketMQ before version 5 increments the count of used slots for every entry.
-            let old = Header { slots_used: self.next - 1, ..expected };
-            if !is_right && self.header != old {
+            if !is_right {
                 check.lag(&self.path, 0, "the header does not match the entries".to_owned());
             }
         } else if self.header.next_entry > 1 {
