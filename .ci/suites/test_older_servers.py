@@ -20,9 +20,11 @@ DONE = '"ok":true'
 # The cases of crates/client/examples/cases.rs, by the first release that has their feature.
 CLIENT_CASES = {
     (4, 3): "send oneway enqueue batch big tag share broadcast resume retry read key split linger compress delay txn check "
-    "ordered poll assign sql batches dead timeout namespace",
+    "ordered poll assign sql batches timeout namespace",
     (4, 4): "trace",
     (4, 6): "request",
+    # Older brokers create dead-letter topics without read permission.
+    (4, 9): "dead",
     (5, 0): "pop pop_in_order",
 }
 # What all releases can store.
