@@ -238,7 +238,15 @@ impl Cursor {
         let (topic, group) = (self.topic.to_string(), self.group.to_string());
         let id = PopId { topic, group, queue_id: self.queue_id, start_offset, pop_time_ms };
         let Buffered { receipt, offsets, is_suspended, .. } = buffered;
-        Record { id, is_ack: false, due_ms: receipt.due_ms(), offsets, revive_queue_id, is_suspended }
+        Record {
+            id,
+            is_ack: false,
+            due_ms: receipt.due_ms(),
+            offsets,
+            revive_queue_id,
+            is_suspended,
+            is_unpacked: true,
+        }
     }
 
     /// Stores the offset, unless another one was set in the meantime.

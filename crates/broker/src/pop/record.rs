@@ -5,7 +5,7 @@ use raptormq_protocol::json;
 use raptormq_protocol::message::properties::{self, name};
 use raptormq_protocol::receipt::HandleFields;
 use raptormq_store::timer::REFERENCE_PROPERTY;
-use raptormq_store::{PutError, Queue, Slot, Staging};
+use raptormq_store::{PutError, Queue, QueueType, Slot, Staging};
 use serde::{Deserialize, Serialize};
 
 use super::{PopTerm, revive};
@@ -93,6 +93,9 @@ pub(super) struct Record {
     pub(super) revive_queue_id: i32,
     /// The consumer has suspended the message, so its redelivery does not count as a retry.
     pub(super) is_suspended: bool,
+    /// In a batch queue, an offset stands for one message. RocketMQ and releases up to 0.4.0 pop a whole batch under its
+    /// first offset.
+    pub(super) is_unpacked: bool,
 }
 
 /// The JSON body of a checkpoint, an ack or a batch ack, with Java's names in Java's order; `docs/internals/formats.md`
@@ -129,6 +132,8 @@ struct Body {
     sp: bool,
     #[serde(alias = "topic")]
     t: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unpacked: bool,
 }
 
 /// A record, encoded as the parts of a message.
@@ -154,7 +159,8 @@ impl Record {
             _ => return None,
         };
         let id = PopId { topic: body.t, group: body.c, queue_id: body.q, start_offset: body.so, pop_time_ms: body.pt };
-        Some(Record { id, is_ack: tags != CHECKPOINT_TAG, offsets, due_ms, revive_queue_id, is_suspended: body.sp })
+        let is_ack = tags != CHECKPOINT_TAG;
+        Some(Record { id, is_ack, offsets, due_ms, revive_queue_id, is_suspended: body.sp, is_unpacked: body.unpacked })
     }
 
     fn encode(&self, broker_name: &str) -> Encoded {
@@ -195,9 +201,11 @@ impl Record {
     /// files that contain its messages.
     pub(super) fn stage(&self, pops: &PopTerm, staging: &mut Staging) -> Result<Slot, PutError> {
         let config = &pops.core.settings().broker;
-        let Encoded { tags, unique_key, body, deliver_ms } = self.encode(&config.broker_name);
+        let Encoded { tags, unique_key, mut body, deliver_ms } = self.encode(&config.broker_name);
         let mut text = properties::encode([(name::TAGS, tags), (name::UNIQ_KEY, unique_key.as_str())]);
         if !self.is_ack {
+            let queue = pops.core.store.queue(&self.id.topic, self.id.queue_id);
+            body.unpacked = self.is_unpacked && queue.is_some_and(|queue| queue.queue_type == QueueType::Batch);
             let (name, log_offset) = match self.first_log_offset(&pops.core) {
                 Some(log_offset) => (REFERENCE_PROPERTY, log_offset),
                 None => (LOG_END_PROPERTY, pops.core.store.log_max_offset()),

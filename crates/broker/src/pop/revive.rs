@@ -277,7 +277,7 @@ fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offse
         tracing::warn!(?id, offset, "an unacknowledged message has expired or was deleted");
         return Ok(None);
     };
-    let bytes = super::inner_batch::popped_record(&queue, bytes, offset);
+    let bytes = if checkpoint.is_unpacked { super::inner_batch::popped_record(&queue, bytes, offset) } else { bytes };
     let view = RecordView::parse(&bytes).map_err(io::Error::other)?;
     // A client can change the invisible time of any offset, and the copy would count as its group's.
     if shared_retries::is_foreign(core, &id.group, &view) {

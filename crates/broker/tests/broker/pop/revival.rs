@@ -2,6 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use raptormq_protocol::message::record::RecordView;
+use raptormq_store::{NewMessage, Store, StoreOptions};
+
 use super::*;
 
 /// Pops, and waits until the checkpoint is in the log.
@@ -111,4 +114,43 @@ async fn checkpoints_are_revived_after_the_cluster_was_renamed() {
     popper.rig.settle().await;
     assert_eq!(popper.end_of(TIMER).await, 2);
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "0 2");
+}
+
+#[tokio::test]
+async fn a_batch_that_an_earlier_release_has_popped_whole_is_retried_whole() {
+    let mut popper = Popper::new(0, |_| ()).await;
+    let create = crate::group::create("Batched").field("attributes", "+queue.type=BatchCQ");
+    assert!(popper.peer.call(create).await.is_success());
+    assert!(popper.peer.call(crate::dedup::batch_of("Batched", 0, &["a", "b", "c"])).await.is_success());
+    let batch = popper.peer.try_pull(Pull { group: "g", ..Pull::new("Batched", 0) }).await;
+    popper.rig.stop().await;
+
+    let options = StoreOptions {
+        segment_bytes: popper.rig.settings.store.mapped_file_size_commit_log,
+        index_enabled: false,
+        batch_topics: ["Batched".to_owned()].into(),
+        ..StoreOptions::new(popper.rig.store_path(""))
+    };
+    let store = Store::open_manual(options, popper.rig.disk.clone(), popper.clock.clone()).unwrap();
+    let checkpoint = NewMessage {
+        sys_flag: 0,
+        body: br#"{"bm":0,"c":"g","d":[0],"it":1,"n":1,"pt":1,"q":0,"so":0,"t":"Batched"}"#,
+        ..NewMessage::again(&RecordView::parse(&batch.body).unwrap(), &["TAGS\u{1}ck"])
+    };
+    let mut staging = store.staging();
+    staging.put(&store.queue_or_create("rmq_sys_REVIVE_LOG_DefaultCluster", 0).unwrap(), &checkpoint).unwrap();
+    store.append(&mut staging);
+    store.close().unwrap();
+    drop(staging);
+    drop(store);
+
+    popper.rig.start();
+    popper.peer = popper.rig.peer();
+    repeat_until("the retry is stored", async || {
+        popper.clock.advance(1000);
+        popper.end_of("%RETRY%g_Batched").await > 0
+    })
+    .await;
+    let retry = popper.peer.try_pull(Pull { group: "g", ..Pull::new("%RETRY%g_Batched", 0) }).await;
+    assert_eq!(messages(&retry)[0].body, messages(&batch)[0].body);
 }
