@@ -1,9 +1,10 @@
 //! For RaptorMQ's own tools. Any release may change this module.
 
 use raptormq_protocol::body::KVTable;
+use raptormq_protocol::names::GROUP_BYTES_MAX;
 use raptormq_remoting::{Request, Response};
 
-use crate::{Admin, Result};
+use crate::{Admin, Result, names};
 
 /// Sends a request that [`Admin`] has no method for.
 ///
@@ -19,4 +20,13 @@ pub async fn call(admin: &Admin, address: &str, request: Request) -> Result<Resp
 /// No name server responds, or one rejects the request.
 pub async fn kv_table(admin: &Admin, namespace: &str) -> Result<KVTable> {
     admin.kv_table(namespace).await
+}
+
+/// Checks the name of a group as a broker does. Unlike a client, it accepts a dot between two words.
+///
+/// # Errors
+/// The name is empty or too long, or has another illegal character.
+pub fn check_broker_group(group: &str) -> Result<()> {
+    let has_legal_words = group.split('.').all(|word| names::check_group(word).is_ok());
+    if has_legal_words && group.len() <= GROUP_BYTES_MAX { Ok(()) } else { names::check_group(group) }
 }

@@ -382,10 +382,12 @@ async fn check_known(session: &Session<'_>, addresses: &[String], group: &str) -
 
 /// Rejects an illegal group name, which RocketMQ's brokers would accept.
 fn check_name(group: &str) -> Result<()> {
-    if !group.is_empty() && has_legal_characters(group) {
+    if group.split('.').all(|word| !word.is_empty() && has_legal_characters(word)) {
         return Ok(());
     }
-    Err(Failure::argument(format!("-g {group}: a group name may contain only letters, digits and %|_-")))
+    Err(Failure::argument(format!(
+        "-g {group}: a group name may contain only letters, digits and %|_-, and dots between them"
+    )))
 }
 
 async fn get(session: &Session<'_>, arguments: &Arguments) -> Result<()> {

@@ -100,3 +100,13 @@ async fn a_topic_without_write_queues_stays_so_until_a_count_is_given() {
         assert!(printed.contains(&format!("readQueueNums=2, writeQueueNums={write},")), "{options}: {printed}");
     }
 }
+
+#[tokio::test]
+async fn a_group_name_may_have_dots_between_words() {
+    let cluster = Cluster::start().await.unwrap();
+    for (name, is_legal) in [("shop.orders", true), ("shop..orders", false), (".shop", false), ("shop.a/b", false)] {
+        assert_eq!(raptormq_client::unstable::check_broker_group(name).is_ok(), is_legal, "{name}");
+    }
+    let printed = ok(&cluster, &format!("updateSubGroup {ALL} -g shop.orders")).await;
+    assert!(printed.contains("success"), "{printed}");
+}

@@ -1,6 +1,6 @@
 //! Consumer groups.
 
-use raptormq_client::names::check_group;
+use raptormq_client::unstable::check_broker_group;
 use raptormq_protocol::body::SubscriptionGroupConfig;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -119,7 +119,7 @@ pub(super) struct SaveGroupRequest {
 pub(super) async fn save(call: &Call, request: SaveGroupRequest) -> Result<Outcomes> {
     let (name, admin) = (request.group.as_str(), &call.cluster.slow_admin);
     call.permit(name)?;
-    check_group(name)?;
+    check_broker_group(name)?;
     let fields = &request.config.unwrap_or_default();
     let new = &patched(SubscriptionGroupConfig::default(), name, fields)?;
     let servers = call.cluster.brokers(&super::targets(request.clusters, request.brokers)?).await?;
@@ -185,7 +185,7 @@ pub(super) async fn monitor(call: &Call, request: MonitorRequest) -> Result<Outc
 }
 
 pub(crate) async fn set_monitor(call: &Call, group: &str, monitor: Option<Monitor>) -> Result<()> {
-    check_group(group)?;
+    check_broker_group(group)?;
     call.console
         .edit(&|settings| {
             settings.monitors.remove(group);

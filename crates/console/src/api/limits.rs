@@ -141,7 +141,7 @@ pub(super) struct ColdReadsRequest {
 
 pub(super) async fn save_cold_reads(call: &Call, request: ColdReadsRequest) -> Result<Outcomes> {
     let (cluster, group) = (&call.cluster, request.group.as_str());
-    raptormq_client::names::check_group(group)?;
+    raptormq_client::unstable::check_broker_group(group)?;
     let bytes = request.threshold.map(|bytes| bytes.0.unsigned_abs());
     let servers = cluster.members(&super::targets(request.clusters, request.brokers)?).await?;
     let results = concurrently(&servers, |server| async move {

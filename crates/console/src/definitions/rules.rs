@@ -1,7 +1,8 @@
 //! What brokers would reject, so that it is found before the first write, and which changes lose data.
 
 use raptormq_auth::{AclInfo, PolicyInfo, UserInfo, Users};
-use raptormq_client::names::{check_group, check_topic};
+use raptormq_client::names::check_topic;
+use raptormq_client::unstable::check_broker_group;
 use raptormq_config::{RateLimits, Value as _};
 use raptormq_protocol::attributes::{
     BATCH_QUEUES, CLEANUP_POLICY, COMPACTION, DEDUP_WINDOW, LITE, LITE_BIND_TOPIC, LITE_EXPIRATION, MESSAGE_TYPE,
@@ -62,7 +63,7 @@ pub(super) fn check(member: &Member, key: &Key, after: &Settings) -> Vec<String>
         Kind::Group if is_internal_group(&key.name) => Err("this is a system group; remove it from the file".into()),
         // RocketMQ 4 creates groups of any name.
         Kind::Group if before.is_some() => Ok(()),
-        Kind::Group => check_group(&key.name).map_err(|error| error.to_string()),
+        Kind::Group => check_broker_group(&key.name).map_err(|error| error.to_string()),
         Kind::PopMode => Ok(()),
         Kind::Policy | Kind::DefaultPolicy => policy(member, key, after),
         _ => limit(key, after),
@@ -192,7 +193,7 @@ fn limit(key: &Key, settings: &Settings) -> Result<(), String> {
     }
     let name = &key.name;
     match key.kind {
-        Kind::ColdReadLimit => check_group(name).map_err(|error| error.to_string()),
+        Kind::ColdReadLimit => check_broker_group(name).map_err(|error| error.to_string()),
         _ if RateLimits::read(&format!("{name}:sendMessages=1")).is_some_and(|all| all.contains(name)) => Ok(()),
         _ => Err("expected \"*\" or a name of up to 255 bytes without any of ; , = *".into()),
     }

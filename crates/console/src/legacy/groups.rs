@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use raptormq_client::names;
+use raptormq_client::unstable::check_broker_group;
 use raptormq_protocol::body::{Connection, ConsumerConnection, GroupRetryPolicyType, SubscriptionGroupConfig};
 use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::command::Version;
@@ -239,7 +239,7 @@ pub(super) async fn save(call: &Call) -> Result<()> {
     fields.retain(|_, value| !value.is_null());
     let config: SubscriptionGroupConfig = call::parse("subscriptionGroupConfig", &fields.into())?;
     call.permit(&config.group_name)?;
-    names::check_group(&config.group_name)?;
+    check_broker_group(&config.group_name)?;
     let servers = call.cluster.brokers(&super::targets(call)?).await?;
     call.cluster
         .change(&servers, |address| Box::pin(call.cluster.slow_admin.put_group(address, &config)))
