@@ -388,3 +388,12 @@ async fn without_auto_creation_only_an_operators_template_creates_topics() {
         assert_eq!(peer.call(crate::acl::request(&send)).await.code, expected, "{template}");
     }
 }
+
+#[tokio::test]
+async fn a_topic_without_queues_rejects_a_delayed_message_for_any_queue() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    peer.ok(crate::acl::request("- - 17 topic=T readQueueNums=0 writeQueueNums=0 perm=6")).await;
+    let (_, remark) = peer.rejected(Message::new("T").queue(-1).property("DELAY", "1").request("x")).await;
+    assert!(remark.contains("has no queues"), "{remark}");
+}

@@ -92,11 +92,18 @@ pub(crate) fn target(
         return dead_letters(core, group);
     }
     let queue_id = match send.queue_id {
+        // A deferred message would be acknowledged, and later stored where nobody reads it.
+        any if any < 0 && topic.queue_count() == 0 => return Err(without_queues(send.topic)),
         // The result is below the topic's queue count, so it fits an `i32`.
         any if any < 0 => call.turn.random_below(topic.config.write_queue_nums.max(1) as u32) as i32,
         chosen => chosen,
     };
     Ok(Target { topic, queue_id, is_new, is_dead: false })
+}
+
+#[cold]
+fn without_queues(topic: &str) -> Failure {
+    Failure::system(format!("the topic {topic} has no queues at this broker; refresh its route, or add queues"))
 }
 
 /// Whether a send to an unknown topic is to be held until the name servers have reported the lost topics.
