@@ -2,6 +2,7 @@
 
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::names::GROUP_BYTES_MAX;
+use raptormq_protocol::unstable::group_names::is_legal_for_group;
 use raptormq_remoting::{Request, Response};
 
 use crate::{Admin, Result, names};
@@ -27,6 +28,5 @@ pub async fn kv_table(admin: &Admin, namespace: &str) -> Result<KVTable> {
 /// # Errors
 /// The name is empty or too long, or has another illegal character.
 pub fn check_broker_group(group: &str) -> Result<()> {
-    let has_legal_words = group.split('.').all(|word| names::check_group(word).is_ok());
-    if has_legal_words && group.len() <= GROUP_BYTES_MAX { Ok(()) } else { names::check_group(group) }
+    if is_legal_for_group(group) && group.len() <= GROUP_BYTES_MAX { Ok(()) } else { names::check_group(group) }
 }

@@ -9,6 +9,7 @@ use raptormq_protocol::body::{
 use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
 use raptormq_protocol::names::{dead_letter_topic, has_legal_characters, is_lmq, retry_topic};
+use raptormq_protocol::unstable::group_names::is_legal_for_group;
 
 use crate::cluster::settings;
 use crate::cluster::targets;
@@ -382,7 +383,7 @@ async fn check_known(session: &Session<'_>, addresses: &[String], group: &str) -
 
 /// Rejects an illegal group name, which RocketMQ's brokers would accept.
 fn check_name(group: &str) -> Result<()> {
-    if group.split('.').all(|word| !word.is_empty() && has_legal_characters(word)) {
+    if is_legal_for_group(group) {
         return Ok(());
     }
     Err(Failure::argument(format!(

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use parking_lot::RwLock;
 use raptormq_protocol::body::MessageQueue;
 pub(crate) use raptormq_protocol::names::*;
+use raptormq_protocol::unstable::group_names::is_legal_for_group;
 
 use crate::base::failure::Failure;
 
@@ -56,12 +57,6 @@ pub(crate) fn check_topic_to_send(topic: &str) -> Result<(), Failure> {
 /// Checks the name of a group.
 pub(crate) fn check_group(group: &str) -> Result<(), Failure> {
     check(group, "group", is_legal_for_group(group), GROUP_BYTES_MAX)
-}
-
-/// RocketMQ 4 leaves the check of group names to clients, and some have none. Most other punctuation separates names in
-/// keys, policies or paths, but a dot between two words is safe.
-fn is_legal_for_group(name: &str) -> bool {
-    name.split('.').all(|word| !word.is_empty() && has_legal_characters(word))
 }
 
 /// Whether a topic can have a directory. A table from RocketMQ may have such names that [`check_topic`] rejects.
