@@ -68,14 +68,15 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
 /// A master from which the log cannot be copied may still serve consumers, so its main port is tried too.
 async fn is_master_reachable(cluster: &Cluster, client: &Client) -> bool {
     let is_copying = || cluster.following.status().is_connected;
-    if is_copying() {
+    // A demoted master still sends its log, but not its tables.
+    if is_copying() && cluster.table_copies.tables.failure().is_none() {
         return true;
     }
     let Some(address) = master_address(cluster).await else { return is_copying() };
     let response = client.call(&address, Request::new(RequestCode::GET_BROKER_HA_STATUS), peer::TIMEOUT).await;
     let Ok(response) = response else { return is_copying() };
     let is_demoted = peer::body_of::<HARuntimeInfo>(&response).is_ok_and(|status| !status.master);
-    !is_demoted || is_copying()
+    !is_demoted
 }
 
 async fn master_address(cluster: &Cluster) -> Option<String> {
