@@ -133,6 +133,24 @@ async fn a_pull_does_not_join_the_retry_topic_of_another_group() {
 }
 
 #[tokio::test]
+async fn send_backs_stay_with_their_group_after_a_switch_to_pop_and_before_a_commit() {
+    let home = tempfile::tempdir().unwrap();
+    for rig in brokers(home.path()).await {
+        let peer = &rig.peer();
+        let user = &login(POPPER);
+        ok(peer, user, "36 group=billing offset=0 delayLevel=1").await;
+        ok(peer, user, &about(15, POPPER, "Orders").replace("commitOffset=0", "commitOffset=1")).await;
+        let pop = about(200050, POPPER, "Orders").replace("invisibleTime=1", "invisibleTime=600000");
+        until("the moved retry", async || peer.call(request(&format!("{user} {pop}"))).await.is_success()).await;
+        ok(peer, &login(PULLER), &format!("36 group={PULLER} offset=0 delayLevel=1")).await;
+        until("the retry of the pull", async || !pulled(peer, PULLER).await.is_empty()).await;
+        assert!(matches!(pulled(peer, POPPER).await[..], [(0, _)]));
+        ok(peer, &login(PULLER), &about(15, PULLER, "Orders")).await;
+        assert!(matches!(pulled(peer, PULLER).await[..], [(1, _)]));
+    }
+}
+
+#[tokio::test]
 async fn groups_that_share_a_retry_topic_get_only_their_own_retries() {
     let home = tempfile::tempdir().unwrap();
     for rig in brokers(home.path()).await {

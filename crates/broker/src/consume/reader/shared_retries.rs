@@ -24,11 +24,17 @@ pub(crate) fn is_of_other_group(core: &Core, group: &str, retry_topic: &str, mes
     let (topic, first_topic) = (retry_topics::origin(retry_topic, group), message.get(name::RETRY_TOPIC));
     let is_pull_retry_topic = topic == retry_topic;
     let puller = || names::group_of_retry_topic(retry_topic).filter(|puller| core.groups.stored(puller).is_some());
+    // A message that was sent back retains the topic for which it has last waited.
+    let was_sent_back_by = |group| message.get(name::REAL_TOPIC).and_then(names::group_of_retry_topic) == Some(group);
     if let Some(owner) = message.get(name::ORIGIN_GROUP) {
         let owners_topic = retry_topics::origin(retry_topic, owner);
         if owners_topic == retry_topic {
             // No pop of that group has stored it here, so the pulling group has got it after an earlier pop.
             return !is_pull_retry_topic && first_topic.is_some() && puller().is_some();
+        }
+        // The owner has switched from pull to pop. A later send-back would have set the delay again.
+        if was_sent_back_by(owner) && message.get(name::DELAY).is_none() {
+            return owner != group;
         }
         // An application may have forwarded a retry with its properties, which a send-back keeps.
         let may_be_sent_back = |first| {
@@ -45,5 +51,7 @@ pub(crate) fn is_of_other_group(core: &Core, group: &str, retry_topic: &str, mes
     }
     // Only the retries of a pulling group name their topic and were never popped.
     let Some(first) = first_topic.filter(|_| message.get(name::FIRST_POP_TIME).is_none()) else { return false };
-    puller().is_some_and(|puller| retry_topics::origin(first, group) != topic || core.offsets.has_any(puller, first))
+    puller().is_some_and(|puller| {
+        was_sent_back_by(puller) || retry_topics::origin(first, group) != topic || core.offsets.has_any(puller, first)
+    })
 }
