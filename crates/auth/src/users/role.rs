@@ -1,6 +1,7 @@
 //! Producer and consumer roles: the ordinary policy entries that each needs, and how to grant or revoke them.
 
 use raptormq_protocol::names::{REPLY_TOPIC_SUFFIX, RETRY_PREFIX, TRACE_TOPIC, has_legal_characters};
+use raptormq_protocol::unstable::group_names::is_legal_for_group;
 
 use super::policy::{self, Decision, Entry, PolicyType, Resource, Source};
 use super::{AclInfo, PolicyInfo, Result, UserError, UserInfo};
@@ -384,7 +385,8 @@ impl RolePlan {
 
 fn resource(kind: Kind, name: &str) -> Result<Resource> {
     let (what, stem) = (format!("{kind:?}").to_lowercase(), name.strip_suffix('*').unwrap_or(name));
-    if name.is_empty() || name.len() > NAME_BYTES_MAX || !has_legal_characters(stem) {
+    let is_legal = has_legal_characters(stem) || kind == Kind::Group && is_legal_for_group(stem);
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || !is_legal {
         return Err(UserError(format!(
             "the {what} {name:.NAME_BYTES_MAX$} is invalid; expected 1 to {NAME_BYTES_MAX} letters, digits, %, |, _ or -, and * only at the end"
         )));

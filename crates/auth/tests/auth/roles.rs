@@ -199,6 +199,14 @@ fn a_slave_that_is_behind_gets_the_entries_of_its_master() {
 }
 
 #[test]
+fn only_a_group_may_have_a_dot_in_its_name() {
+    let check = |topic, group| ClientRole::named("consumer", &[topic], Some(group)).and_then(|role| role.check(Grant));
+    assert!(check("t", "x.y").is_ok());
+    assert!(check("t", "x..y").is_err());
+    assert!(check("x.y", "g").is_err());
+}
+
+#[test]
 fn an_invalid_role_is_rejected() {
     for (role, topics, group, reason) in [
         ("admin", &["t"][..], None, "expected producer or consumer"),
