@@ -51,7 +51,7 @@ pub(super) enum Extent {
 }
 
 /// A change of a client's subscriptions.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Change {
     pub(super) action: Action,
     pub(super) names: Vec<String>,
@@ -213,12 +213,20 @@ impl Set {
             Extent::Complete => Change::new(Action::CompleteAdd, names()),
             Extent::Ended => return None,
         };
-        let missed = self.missed.get(broker).into_iter().flatten();
-        let missed =
-            missed.map(|(name, &(action, offset_option))| Change { action, names: vec![name.clone()], offset_option });
-        // A removal resets the offset only if it finds the subscription, which a complete copy would have ended.
-        let (removals, additions): (Vec<_>, Vec<_>) = missed.partition(|change| change.action == Action::PartialRemove);
-        Some(removals.into_iter().chain([copy]).chain(additions).collect())
+        let mut changes = self.after_missed_removals(broker, copy);
+        changes.extend(self.missed_changes(broker, Action::PartialAdd));
+        Some(changes)
+    }
+
+    /// The removals that a broker has missed, and then this change. A removal resets the offset only if it finds the
+    /// subscription, which a complete set would have ended.
+    pub(super) fn after_missed_removals(&self, broker: &str, change: Change) -> Vec<Change> {
+        self.missed_changes(broker, Action::PartialRemove).chain([change]).collect()
+    }
+
+    fn missed_changes(&self, broker: &str, wanted: Action) -> impl Iterator<Item = Change> {
+        let missed = self.missed.get(broker).into_iter().flatten().filter(move |(_, (action, _))| *action == wanted);
+        missed.map(|(name, &(action, offset_option))| Change { action, names: vec![name.clone()], offset_option })
     }
 
     /// Records that a broker has got a [restoration](Set::restoration) that was made at this [`Set::miss_count`].

@@ -243,7 +243,8 @@ impl Subscriber {
             timeout(call.timeout(TIMEOUT), link.lock()).await.map_err(|_| BrokerError::NoMaster(broker.to_string()))?;
         let before = std::mem::take(&mut *link).connection;
         for attempt in 0..ATTEMPTS_MAX {
-            let request = call.on_behalf(self.request(std::slice::from_ref(change), &self.header(version)));
+            let changes = self.set.lock().after_missed_removals(broker, change.clone());
+            let request = call.on_behalf(self.request(&changes, &self.header(version)));
             let response = brokers.call(broker, request, call.timeout(TIMEOUT)).await?;
             if !response.is_success() {
                 return Ok(response);

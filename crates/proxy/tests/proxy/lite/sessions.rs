@@ -110,6 +110,15 @@ async fn a_broker_that_returns_to_the_route_gets_the_changes_of_its_absence() {
 
 #[tokio::test]
 async fn a_broker_that_has_missed_a_takeover_or_a_removal_gets_it_before_the_next_receive() {
+    miss_takeover_and_removal(false).await;
+}
+
+#[tokio::test]
+async fn a_missed_removal_resets_the_offset_although_a_complete_set_arrives_first() {
+    miss_takeover_and_removal(true).await;
+}
+
+async fn miss_takeover_and_removal(syncs_before_receiving: bool) {
     let exclusive = [("lite.sub.model", "Exclusive"), ("lite.sub.reset.offset.unsubscribe", "true")];
     let fixture = lite_fixture(Mode::Cluster, &exclusive, &[]).await;
     let alone = [("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b"), ("namesrvAddr", "")];
@@ -141,6 +150,9 @@ async fn a_broker_that_has_missed_a_takeover_or_a_removal_gets_it_before_the_nex
     synced(&new, PartialRemove, &[&name]).await;
     synced(&new, CompleteAdd, &[]).await;
     is_down.store(false, Ordering::Relaxed);
+    if syncs_before_receiving {
+        synced(&new, CompleteAdd, &[]).await;
+    }
     let is_removed = async || {
         assert_nothing_arrives(&new).await;
         (subscription_count(&peer, "new").await == 0).then_some(())
