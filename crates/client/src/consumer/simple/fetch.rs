@@ -138,6 +138,7 @@ async fn group(shared: &Shared, source: &Source) -> Result<Group> {
             }
             SubscriptionGroupConfig::default()
         }
+        Err(error) if is_not_created_yet(&error) => SubscriptionGroupConfig::default(),
         Err(error) => return Err(explain(error)),
     };
     let group = Group {
@@ -147,6 +148,11 @@ async fn group(shared: &Shared, source: &Source) -> Result<Group> {
     };
     source.session.lock().group = Some(group);
     Ok(group)
+}
+
+/// RocketMQ 5.1 does not create a group when its settings are read. The pop creates it, or reports that it is missing.
+fn is_not_created_yet(error: &Error) -> bool {
+    error.code() == Some(ResponseCode::SYSTEM_ERROR) && error.remark() == Some("No group in this broker")
 }
 
 /// Returns the message as a delivery, or disposes of it if the application must not get it.
