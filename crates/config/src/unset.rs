@@ -1,11 +1,10 @@
 //! `slaveReadEnable` has a third state, unset, for which its `bool` is false and it has no origin.
 //!
-//! Its text is empty, so that settings which are listed and applied again keep their effect. The key cannot be left out
-//! of such a list, because RocketMQ's tools expect it.
+//! An empty value restores that state. It is listed as `false`, because programs read the listed value as a boolean.
 
 use crate::Entry;
 
-pub(crate) const KEY: &str = "slaveReadEnable";
+const KEY: &str = "slaveReadEnable";
 
 /// Whether the entry unsets its key.
 pub(crate) fn is_unsetting(entry: &Entry) -> bool {

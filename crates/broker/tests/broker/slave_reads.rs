@@ -100,7 +100,7 @@ async fn only_an_explicit_false_forbids_it() {
     set(peer, "fileReservedTime=99").await;
     assert!(!file().contains("slaveReadEnable"));
     let listed = peer.ok(Request::new(RequestCode::GET_BROKER_CONFIG)).await.body;
-    assert!(String::from_utf8_lossy(&listed).contains("\nslaveReadEnable=\n"));
+    assert!(String::from_utf8_lossy(&listed).contains("\nslaveReadEnable=false\n"));
     master.kill();
     wait_until_served(peer).await;
     assert_ends_long_poll(peer, "slaveReadEnable=false", set(peer, "slaveReadEnable=false")).await;

@@ -326,10 +326,7 @@ impl BrokerSettings {
 
     /// The lines of `-p`, or those of `-m` when only important keys are wanted.
     pub fn printed(&self, only_important: bool) -> Vec<(&'static str, String)> {
-        self.with_unset_empty(print(
-            &[&self.broker, &self.server, &self.client, &self.store, &self.tier],
-            only_important,
-        ))
+        print(&[&self.broker, &self.server, &self.client, &self.store, &self.tier], only_important)
     }
 
     /// The keys and values for a GET_BROKER_CONFIG response. Hidden keys are included. Keys that are null in Java
@@ -348,14 +345,6 @@ impl BrokerSettings {
         pairs.extend(self.changed_pairs(&self.store, |flags| flags.is_later));
         pairs.extend(self.changed_pairs(&self.tier, |flags| flags.is_later && !flags.is_hidden));
         pairs.extend(self.changed_pairs(&self.auth, |_| true));
-        self.with_unset_empty(pairs)
-    }
-
-    fn with_unset_empty(&self, mut pairs: Vec<(&'static str, String)>) -> Vec<(&'static str, String)> {
-        let is_unset = !self.broker.slave_read_enable && self.origin(unset::KEY).is_none();
-        if is_unset && let Some((_, value)) = pairs.iter_mut().find(|(key, _)| *key == unset::KEY) {
-            value.clear();
-        }
         pairs
     }
 

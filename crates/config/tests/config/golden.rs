@@ -42,8 +42,6 @@ fn the_broker_prints_every_key_of_java_in_its_order() {
     settings.settle().unwrap();
     // Java prints a port that it never opens.
     let printed = BROKER.replace("listenPort=6888", "listenPort=10911");
-    // Java does not tell unset from false.
-    let printed = printed.replace("slaveReadEnable=false", "slaveReadEnable=");
     let expected = recorded(&printed, "# Every key", "# Accepted in the file but not printed");
     assert_eq!(lines(settings.printed(false), &own_keys()), expected);
 }

@@ -223,11 +223,13 @@ fn a_proxy_starts_with_what_its_json_parser_accepts_in_rocketmq() {
 }
 
 #[test]
-fn slave_read_enable_is_listed_as_it_was_set() {
+fn slave_read_enable_is_listed_as_a_boolean_and_unset_by_an_empty_value() {
     let home = tempfile::tempdir().unwrap();
     let key = "slaveReadEnable";
     let is_listed = |settings: &BrokerSettings, text: &str| {
-        [settings.pairs(), settings.printed(false)].iter().all(|pairs| pairs.contains(&(key, text.to_owned())))
+        let pair = (key, (text == "true").to_string());
+        settings.origin(key).is_none() == text.is_empty()
+            && [settings.pairs(), settings.printed(false)].iter().all(|pairs| pairs.contains(&pair))
     };
     for written in ["", "false", "true"] {
         let (mut settings, warnings) = read(home.path(), format!("{key}={written}")).unwrap();
