@@ -8,6 +8,7 @@
 
 mod admission;
 mod all_brokers;
+mod checked_body;
 mod client;
 mod forward;
 mod limits;
@@ -164,6 +165,12 @@ async fn serve(
     Requester { version, is_oneway, .. }: Requester,
     permits: &Permits,
 ) -> Result<Response, Failure> {
+    if caller.name().is_some()
+        && let Some(body) = checked_body::encode(request.code, &request.body)
+    {
+        let body = body.map_err(Failure::system)?;
+        request = request.map(|request| request.body(body));
+    }
     let broker = match kind {
         RequestKind::Route => return route::serve(client, &request, version).await,
         RequestKind::AllBrokers => return all_brokers::forward(client, request, version).await,
