@@ -187,7 +187,7 @@ impl Subject<'_> {
     }
 
     fn unacked(&self, unacked: Unacked, is_discarded: bool) -> Reading {
-        let Unacked { pop_time_ms, due_ms, is_postponed, is_suspended, repeats, is_settled } = unacked;
+        let Unacked { pop_time_ms, due_ms, is_postponed, is_suspended, repeats, is_settled, .. } = unacked;
         let is_returned = due_ms <= self.pops.core.now_ms() || is_suspended || (is_postponed && self.history.is_push);
         let reading = match (is_discarded, is_returned) {
             // If it was revived, its retry supersedes this.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_store::Queue;
+use raptormq_store::{Queue, QueueType};
 
 use super::cursor::{ACKS_MAX, Cursor, State};
 use super::record::{ORDER_QUEUE_ID, Receipt};
@@ -143,6 +143,7 @@ impl<'a> Acker<'a> {
             if state.has_ended(old, offset) {
                 return Ok(new);
             }
+            let may_be_packed = self.queue.queue_type == QueueType::Batch && state.may_be_packed(old);
             let held_since_ms = state.ack(&pops.buffer, old, offset);
             while state.checkpoints.contains_key(&new.key()) || state.acks.contains_key(&new.key()) {
                 new.pop_time_ms += 1;
@@ -151,6 +152,7 @@ impl<'a> Acker<'a> {
             if let Some(checkpoint) = state.checkpoints.get_mut(&new.key()) {
                 checkpoint.is_postponed = change != Change::Renewal;
                 checkpoint.is_suspended = change == Change::Suspension;
+                checkpoint.may_be_packed = may_be_packed;
             }
             Ok(new)
         })

@@ -101,12 +101,22 @@ pub(super) struct Buffered {
     pub(super) is_postponed: bool,
     /// See [`Record::is_suspended`].
     pub(super) is_suspended: bool,
+    /// See [`Unacked::may_be_packed`].
+    pub(super) may_be_packed: bool,
     _counted: Buffer,
 }
 
 impl Buffered {
     fn new(buffer: &Buffer, receipt: Receipt, offsets: Vec<i64>, held_since_ms: Option<i64>) -> Buffered {
-        Buffered { receipt, offsets, held_since_ms, is_postponed: false, is_suspended: false, _counted: buffer.clone() }
+        Buffered {
+            receipt,
+            offsets,
+            held_since_ms,
+            is_postponed: false,
+            is_suspended: false,
+            may_be_packed: false,
+            _counted: buffer.clone(),
+        }
     }
 
     fn unacked(&self) -> Unacked {
@@ -115,6 +125,7 @@ impl Buffered {
             due_ms: self.receipt.due_ms(),
             is_postponed: self.is_postponed,
             is_suspended: self.is_suspended,
+            may_be_packed: self.may_be_packed,
             ..Unacked::default()
         }
     }
@@ -237,7 +248,7 @@ impl Cursor {
         let Receipt { start_offset, pop_time_ms, revive_queue_id, .. } = buffered.receipt;
         let (topic, group) = (self.topic.to_string(), self.group.to_string());
         let id = PopId { topic, group, queue_id: self.queue_id, start_offset, pop_time_ms };
-        let Buffered { receipt, offsets, is_suspended, .. } = buffered;
+        let Buffered { receipt, offsets, is_suspended, may_be_packed, .. } = buffered;
         Record {
             id,
             is_ack: false,
@@ -245,7 +256,7 @@ impl Cursor {
             offsets,
             revive_queue_id,
             is_suspended,
-            is_unpacked: true,
+            is_unpacked: !may_be_packed,
         }
     }
 
@@ -324,6 +335,12 @@ impl State {
                     || self.written.has_ended(receipt, offset)
             }
         }
+    }
+
+    /// Whether this receipt may stand for a whole inner batch.
+    pub(super) fn may_be_packed(&self, receipt: Receipt) -> bool {
+        let buffered = self.checkpoints.get(&receipt.key()).map(Buffered::unacked);
+        buffered.or_else(|| self.written.pop_of(receipt)).is_none_or(|pop| pop.may_be_packed)
     }
 
     /// Adds a checkpoint for these offsets, which ascend.

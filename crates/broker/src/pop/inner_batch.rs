@@ -36,12 +36,17 @@ pub(super) fn unpack(result: &mut GetResult, from: i64, count_max: usize) {
     result.bytes = result.slices.iter().map(Bytes::len).sum();
 }
 
-/// What a pop has returned for an offset of this stored record.
-pub(super) fn popped_record(queue: &Queue, record: Bytes, offset: i64) -> Bytes {
-    if queue.queue_type != QueueType::Batch {
-        return record;
+/// A record for each message that a pop has returned under an offset of this stored record. Only the first offset can
+/// stand for the whole batch.
+pub(super) fn popped_records(queue: &Queue, record: Bytes, offset: i64, is_unpacked: bool) -> Vec<Bytes> {
+    if queue.queue_type == QueueType::Batch
+        && let Ok(view) = RecordView::parse(&record)
+    {
+        let is_whole = !is_unpacked && view.queue_offset == offset;
+        let inner = inner_batch::records(&view, &|own, _| is_whole || own == offset).unwrap_or_default();
+        if !inner.is_empty() {
+            return inner.into_iter().map(Bytes::from).collect();
+        }
     }
-    let view = RecordView::parse(&record).ok();
-    let inner = view.and_then(|view| inner_batch::records(&view, &|own, _| own == offset)?.pop());
-    inner.map_or(record, Bytes::from)
+    vec![record]
 }

@@ -34,6 +34,8 @@ pub(crate) struct Unacked {
     pub(crate) repeats: i32,
     /// The checkpoint has been revived or discarded.
     pub(crate) is_settled: bool,
+    /// The receipt descends from an unknown pop, which may have returned a whole inner batch.
+    pub(crate) may_be_packed: bool,
 }
 
 /// What the memory knows about the pops of a message.

@@ -231,7 +231,7 @@ fn is_of_deleted_topic(core: &Core, checkpoint: &Record, log_offset_max: Option<
 
 /// Stages a checkpoint's message for its retry topic. If that fails, stages a new checkpoint so that it is attempted
 /// again later.
-fn revive(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i64) -> Result<Option<Slot>, String> {
+fn revive(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i64) -> Result<Vec<Slot>, String> {
     let id = &checkpoint.id;
     stage_retry(pops, staging, checkpoint, offset).or_else(|reason| {
         // The archive reports its own failures.
@@ -241,7 +241,7 @@ fn revive(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i6
         let id = PopId { start_offset: offset, ..id.clone() };
         let later = Record { id, offsets: vec![offset], due_ms: pops.core.now_ms() + POSTPONE_MS, ..*checkpoint };
         keep_open(pops, &later);
-        later.stage(pops, staging).map(Some).map_err(|error| error.to_string())
+        later.stage(pops, staging).map(|slot| vec![slot]).map_err(|error| error.to_string())
     })
 }
 
@@ -253,39 +253,40 @@ fn keep_open(pops: &PopTerm, checkpoint: &Record) {
     }
 }
 
-/// Stages the message at `offset` for its retry topic. Returns `None` if the message has expired, it or its group was
+/// Stages the message at `offset` for its retry topic. Stages nothing if the message has expired, it or its group was
 /// deleted, or a reset has skipped it.
 ///
 /// A group that was reset to before the message gets it twice: the reset may be undone before it pops that far.
-fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i64) -> io::Result<Option<Slot>> {
+fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i64) -> io::Result<Vec<Slot>> {
     let (core, id) = (&*pops.core, &checkpoint.id);
     // A group that was deleted without its offsets continues after this message when it is recreated.
     let is_wanted =
         core.groups.get(&id.group).is_some() || core.offsets.get(&id.group, &id.topic, id.queue_id).is_some();
     let queue = core.store.queue(&id.topic, id.queue_id).filter(|_| is_wanted && id.topic != METADATA_TOPIC);
-    let Some(queue) = queue else { return Ok(None) };
+    let Some(queue) = queue else { return Ok(Vec::new()) };
     if offset >= queue.max_offset() {
         // The topic was deleted and created again.
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let cursor = pops.cursor(&core.offsets, &id.group, &id.topic, id.queue_id);
     if offset < cursor.progress.skipped() {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     cursor.with(|state| state.revive(id, offset));
     let Some(bytes) = core.store.record_of(&queue, offset, Wait::No)? else {
         tracing::warn!(?id, offset, "an unacknowledged message has expired or was deleted");
-        return Ok(None);
+        return Ok(Vec::new());
     };
-    let bytes = if checkpoint.is_unpacked { super::inner_batch::popped_record(&queue, bytes, offset) } else { bytes };
-    let view = RecordView::parse(&bytes).map_err(io::Error::other)?;
-    // A client can change the invisible time of any offset, and the copy would count as its group's.
-    if shared_retries::is_foreign(core, &id.group, &view) {
-        return Ok(None);
+    let mut slots = Vec::new();
+    for record in super::inner_batch::popped_records(&queue, bytes, offset, checkpoint.is_unpacked) {
+        let view = RecordView::parse(&record).map_err(io::Error::other)?;
+        // A client can change the invisible time of any offset, and the copy would count as its group's.
+        if !shared_retries::is_foreign(core, &id.group, &view) {
+            slots.push(retry::stage(pops, staging, id, &view, !checkpoint.is_suspended).map_err(io::Error::other)?);
+            pops.stats.events.revived(&id.group, &id.topic);
+        }
     }
-    let slot = retry::stage(pops, staging, id, &view, !checkpoint.is_suspended).map_err(io::Error::other)?;
-    pops.stats.events.revived(&id.group, &id.topic);
-    Ok(Some(slot))
+    Ok(slots)
 }
 
 /// Reads an entry's record. Returns `None` if it was deleted, and an error if that cannot be determined.

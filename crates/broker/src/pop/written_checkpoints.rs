@@ -105,6 +105,10 @@ impl WrittenCheckpoints {
         self.open.values().flat_map(|open| open.offsets.iter().copied())
     }
 
+    pub(super) fn pop_of(&self, receipt: Receipt) -> Option<Unacked> {
+        self.open.get(&receipt.key()).map(|open| open.pop)
+    }
+
     /// The remembered pops of a message that have no ack.
     pub(super) fn pops_of(&self, offset: i64) -> impl Iterator<Item = Unacked> {
         self.open.values().filter(move |open| open.offsets.contains(&offset)).map(|open| open.pop)

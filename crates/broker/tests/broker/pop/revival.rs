@@ -152,5 +152,28 @@ async fn a_batch_that_an_earlier_release_has_popped_whole_is_retried_whole() {
     })
     .await;
     let retry = popper.peer.try_pull(Pull { group: "g", ..Pull::new("%RETRY%g_Batched", 0) }).await;
-    assert_eq!(messages(&retry)[0].body, messages(&batch)[0].body);
+    assert_eq!(bodies(&retry), ["<a>", "<b>", "<c>"]);
+}
+
+#[tokio::test]
+async fn a_changed_receipt_covers_its_whole_batch_only_if_it_may_be_from_an_earlier_release() {
+    for (is_forgotten, kept, retried) in [(false, 0, "<a>"), (true, 1, "<b>"), (true, 0, "<a> <b> <c>")] {
+        let mut popper = Popper::new(0, |_| ()).await;
+        popper.peer.ok(crate::group::create("T").field("attributes", "+queue.type=BatchCQ")).await;
+        let batch = crate::dedup::batch_of("T", 0, &["a", "b", "c"]).body;
+        let send =
+            Request::new(RequestCode::SEND_BATCH_MESSAGE).header(&Message::new("T").header("UNIQ_KEY\u{1}whole"));
+        popper.peer.ok(send.body(batch)).await;
+        let mut popped = popper.pop(3).await;
+        let open = popped.remove(kept);
+        for message in &popped {
+            popper.ack(message).await;
+        }
+        if is_forgotten {
+            popper.restart().await;
+        }
+        let renewed = popper.change(&open, INVISIBLE_MS).await;
+        popper.change(&renewed, INVISIBLE_MS).await;
+        assert_eq!(names(&popper.after(INVISIBLE_MS).await), retried);
+    }
 }
