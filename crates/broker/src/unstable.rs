@@ -16,6 +16,7 @@ use crate::startup::{RunningBroker, saved_store};
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The hooks poll, so that the broker's threads have nobody to wake.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+const STILL_OPEN: &str = "timed out waiting for a stopped broker's threads to release its store";
 
 /// Returns when delayed delivery, the pop worker, the timer, the flush, compaction, the persister and the upload have
 /// each finished a round that began after the call.
@@ -59,7 +60,7 @@ pub fn kill(running: RunningBroker) {
     // The runtimes of these threads may close their sockets after they have released the core.
     let threads = [&running.replication, &running.housekeeping].map(|thread| thread.handle.lock().take());
     drop(running);
-    let core = take_from_threads(core);
+    let Some(core) = take_from_threads(core) else { panic!("{STILL_OPEN}") };
     raptormq_store::unstable::stop_flushing(&core.store);
     drop(core);
     for thread in threads.into_iter().flatten() {
@@ -75,7 +76,7 @@ pub fn kill(running: RunningBroker) {
 pub async fn shutdown(running: RunningBroker) {
     let core = Arc::clone(&running.broker.core);
     running.shutdown().await;
-    drop(take_from_threads(core));
+    assert!(take_from_threads(core).is_some(), "{STILL_OPEN}");
 }
 
 /// Returns when an operator has told this slave to save its store and copy its master's. The caller then
@@ -86,13 +87,15 @@ pub async fn until_told_to_start_over(running: &RunningBroker) {
 
 /// Stops a slave, and has its next start save the store. Returns its current settings, for that start.
 ///
-/// # Panics
-/// A thread keeps the store open.
+/// The store is left unchanged if a thread keeps it open.
 pub async fn stop_to_start_over(running: RunningBroker) -> BrokerSettings {
     let core = Arc::clone(&running.broker.core);
     running.shutdown().await;
-    let core = take_from_threads(core);
     let settings = BrokerSettings::clone(&core.settings());
+    let Some(core) = take_from_threads(core) else {
+        tracing::error!(target: TERMINAL, "{STILL_OPEN}, so it is unchanged; check the disk, restart the broker and repeat the command");
+        return settings;
+    };
     let was_promoted = !settings.elects_master() && settings.store.broker_role != BrokerRole::Slave;
     if !was_promoted && let Err(error) = saved_store::begin(&settings, core.now_ms()) {
         tracing::error!(target: TERMINAL, "cannot create a directory in raptormq.saved, so the store is unchanged: {error}");
@@ -101,16 +104,16 @@ pub async fn stop_to_start_over(running: RunningBroker) -> BrokerSettings {
 }
 
 /// Waits until no other thread has the core. Each one that can reach the store has it.
-fn take_from_threads(mut core: Arc<Core>) -> Core {
+fn take_from_threads(mut core: Arc<Core>) -> Option<Core> {
     let began = Instant::now();
-    loop {
+    while began.elapsed() < TIMEOUT {
         match Arc::try_unwrap(core) {
-            Ok(core) => return core,
+            Ok(core) => return Some(core),
             Err(shared) => core = shared,
         }
-        assert!(began.elapsed() < TIMEOUT, "timed out waiting for a stopped broker's threads to release its store");
         std::thread::sleep(POLL_INTERVAL);
     }
+    None
 }
 
 async fn deliver(broker: &Broker) {
