@@ -12,7 +12,7 @@ use raptormq_remoting::{Output, task};
 use serde::Serialize;
 
 use super::call::{Call, Reply};
-use super::offset::disk_failure;
+use super::store_reads::disk_failure;
 use crate::base::failure::Failure;
 use crate::base::responses::{reject_pending, write_body};
 use crate::broker::Broker;

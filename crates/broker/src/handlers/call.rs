@@ -12,7 +12,8 @@ use raptormq_remoting::{Connection, Exchange, Output, Responder, Response};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-use super::turn::{StagedResponse, Turn};
+use super::staged::StagedResponse;
+use super::turn::Turn;
 use crate::access::Incoming;
 use crate::base::failure::Failure;
 use crate::base::responses::{reject, reject_pending, write_body, write_success};

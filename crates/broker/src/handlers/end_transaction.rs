@@ -16,9 +16,9 @@ use raptormq_remoting::{Exchange, Output, Responder};
 use raptormq_store::{NewMessage, PutError, PutStatus, Queue, Slot, Staging};
 
 use super::call::{Awaited, Call, Reply};
-use super::offset::disk_failure;
 use super::send_back::fits_turn;
-use super::turn::StagedResponse;
+use super::staged::{StagedEnd, StagedResponse};
+use super::store_reads::disk_failure;
 use crate::access::sender::Sender;
 use crate::base::failure::{Failure, not_master};
 use crate::base::responses::{self, reject_pending};
@@ -30,14 +30,6 @@ use crate::deferred::schedule::Delay;
 use crate::deferred::transaction::checker::immunity_ms;
 use crate::deferred::transaction::{End, TransactionTerm, record_ends};
 use crate::metadata::names;
-
-/// A staged commit or rollback.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct StagedEnd {
-    pub(crate) to: Exchange,
-    /// The message of a commit.
-    pub(crate) slot: Option<Slot>,
-}
 
 /// END_TRANSACTION (37).
 pub(crate) fn end_transaction(

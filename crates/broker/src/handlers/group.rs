@@ -13,7 +13,7 @@ use raptormq_protocol::json;
 
 use super::call::{Call, Reply};
 use super::topic::Page;
-use super::{change, offset};
+use super::{change, store_reads};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::core::Core;
@@ -118,7 +118,7 @@ pub(crate) fn delete(
 /// Returns whether retry topics were deleted with the group.
 pub(super) fn delete_one(broker: &Broker, name: &str, with_offsets: bool, by: SocketAddr) -> Result<bool, Failure> {
     tracing::info!(group = name, %by, "deleting subscription group");
-    tables::delete_group(broker.cluster.tables(), name, with_offsets).map_err(offset::disk_failure)
+    tables::delete_group(broker.cluster.tables(), name, with_offsets).map_err(store_reads::disk_failure)
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201): all groups or, for 5.x clients, one page.

@@ -1,7 +1,8 @@
 //! One function for each request, grouped in families. A handler takes the broker, the [`call`] and the request header.
 //! It responds through the call, stages work in the [`turn`], or returns a failure.
 //!
-//! Layer: above `broker` and `metrics`, below `request`.
+//! Layer: above `broker` and `metrics`, below `request`. No modules in here import each other in a cycle, so what two
+//! families share has its own module.
 
 pub(crate) mod ack;
 pub(crate) mod acl;
@@ -22,19 +23,27 @@ pub(crate) mod ha;
 pub(crate) mod lite;
 pub(crate) mod lock;
 pub(crate) mod offset;
+mod pending_sends;
+mod physical_offset;
+mod physical_pull;
 pub(crate) mod pop;
 pub(crate) mod progress;
 pub(crate) mod pull;
+mod pull_result;
 pub(crate) mod query;
 pub(crate) mod recall;
+mod recall_result;
 pub(crate) mod relay;
 pub(crate) mod replica;
 pub(crate) mod reply;
 pub(crate) mod reset;
 pub(crate) mod send;
 pub(crate) mod send_back;
+pub(crate) mod send_result;
+pub(crate) mod staged;
 pub(crate) mod state;
 pub(crate) mod static_topic;
+mod store_reads;
 pub(crate) mod stored_request;
 pub(crate) mod timer;
 pub(crate) mod topic;

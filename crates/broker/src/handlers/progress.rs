@@ -20,7 +20,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::state::ConsumeMode;
 
 use super::call::{Call, Reply};
-use super::offset;
+use super::store_reads;
 use crate::access::sender::Sender;
 use crate::base::failure::{Failure, not_master};
 use crate::broker::Broker;
@@ -117,7 +117,10 @@ fn parent_of(core: &Core, group: &str) -> Option<String> {
 fn lite_totals(broker: &Broker, group: &str, topic: &str) -> Result<Option<lite::lag::Totals>, Failure> {
     let config = broker.core.groups.get(group);
     let settings = config.as_deref().and_then(LiteGroup::of).filter(|settings| settings.parent == topic);
-    settings.map(|settings| lite::lag::totals(&broker.lite, group, &settings)).transpose().map_err(offset::disk_failure)
+    settings
+        .map(|settings| lite::lag::totals(&broker.lite, group, &settings))
+        .transpose()
+        .map_err(store_reads::disk_failure)
 }
 
 /// The first `listed_count` queues, which RocketMQ lists for the request, and the topic's other queues if they have
@@ -129,7 +132,7 @@ fn listed_queues(broker: &Broker, group: &str, topic: &Topic, listed_count: i32)
         return Ok(Vec::new());
     }
     let mut queues: Vec<_> =
-        lag::of_topic(&broker.pops, group, topic).collect::<Result<_, _>>().map_err(offset::disk_failure)?;
+        lag::of_topic(&broker.pops, group, topic).collect::<Result<_, _>>().map_err(store_reads::disk_failure)?;
     queues.retain(|lag| lag.queue_id < listed_count || lag.messages() > 0);
     Ok(queues)
 }
@@ -165,7 +168,7 @@ fn add_progress(
                 .core
                 .store
                 .approximate_timestamp_at(&queue, consumer_offset - 1)
-                .map_err(offset::disk_failure)?;
+                .map_err(store_reads::disk_failure)?;
             wrapper.last_timestamp = last.max(0);
         }
         stats.offset_table.insert(names::message_queue(name, broker_name, lag.queue_id), wrapper);
@@ -294,7 +297,7 @@ fn time_spans(broker: &Broker, group: &str, topic: &Topic) -> Result<QueryConsum
         };
         if let Some(queue) = lag.queue {
             let stored_at = |offset: i64| match offset {
-                0.. => core.store.approximate_timestamp_at(&queue, offset).map_err(offset::disk_failure),
+                0.. => core.store.approximate_timestamp_at(&queue, offset).map_err(store_reads::disk_failure),
                 _ => Ok(-1),
             };
             let (max, consumed) = (lag.end, lag.offset);
@@ -340,7 +343,7 @@ pub(crate) fn correction(
             continue;
         }
         for (queue_id, offset) in core.offsets.consumed_of(&group, header.topic) {
-            let min = offset::find_queue(core, header.topic, queue_id).map_or(0, |queue| queue.min_offset());
+            let min = store_reads::find_queue(core, header.topic, queue_id).map_or(0, |queue| queue.min_offset());
             if offset >= min {
                 let least = offsets.entry(queue_id).or_insert(i64::MAX);
                 *least = (*least).min(offset);
@@ -385,7 +388,8 @@ pub(crate) fn clone_offsets(
     let (from, to) = (from.to_owned(), to.to_owned());
     Ok(call.change_later(broker, &broker.consumers.read_pools.admin, Changed::Offsets, move |broker| {
         if let Some(parent) = parent {
-            group_state::lite_group::clone(&broker.lite, &master, &parent, &from, &to).map_err(offset::disk_failure)?;
+            group_state::lite_group::clone(&broker.lite, &master, &parent, &from, &to)
+                .map_err(store_reads::disk_failure)?;
         }
         master.check_not_over().map(|()| Vec::new())
     }))

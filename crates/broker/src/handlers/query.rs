@@ -20,7 +20,7 @@ use raptormq_remoting::Output;
 use raptormq_store::{Extension, IndexKey, Queue, QueueEntry, Wait};
 
 use super::call::{Call, Reply};
-use super::offset;
+use super::store_reads;
 use crate::access::sender::Sender;
 use crate::access::{record_access, rejection};
 use crate::base::failure::Failure;
@@ -54,7 +54,7 @@ pub(crate) fn view_message(
     Ok(call.respond_later(broker, pools.for_record(&broker.core.store, log_offset, &pools.queries), move |broker| {
         // A slave's last record may have expired, or belong to a deleted topic.
         let compared = comparison.and_then(|_| broker.core.store.local_record(log_offset).ok());
-        match compared.map_or_else(|| offset::record_at(&broker.core, log_offset), |record| Ok(Some(record)))? {
+        match compared.map_or_else(|| store_reads::record_at(&broker.core, log_offset), |record| Ok(Some(record)))? {
             Some(record) => {
                 if !comparison.is_some_and(|comparison| comparison.is_exempt(&broker.core, &record)) {
                     sender.may_read(&broker.core, &record)?;
@@ -85,12 +85,12 @@ pub(crate) fn query_message(
         let wanted = if is_tag { IndexKey::Tag(&key) } else { IndexKey::Key(&key) };
         let wait = if received.elapsed() < QUEUED_MAX { Wait::Yes } else { Wait::No };
         let found = broker.core.store.query_partly(&topic, wanted, count_max, times, wait);
-        let (found, archive_error) = found.map_err(offset::disk_failure)?;
+        let (found, archive_error) = found.map_err(store_reads::disk_failure)?;
         let matching = found.records.into_iter().filter(|record| is_match(record, &topic, &key, is_tag));
         let records: Vec<Bytes> = matching.collect();
         if records.is_empty() {
             if let Some(error) = archive_error {
-                return Err(offset::disk_failure(error));
+                return Err(store_reads::disk_failure(error));
             }
             let remark = match is_tag && !broker.core.settings().store.index_tags_enable {
                 true => "tags are not indexed; set indexTagsEnable=true and restart the broker to index new messages",
@@ -145,7 +145,7 @@ pub(crate) fn query_consume_queue(
     let pools = &broker.consumers.read_pools;
     let is_archived = broker.core.store.has_archive() && from < queue.local_min_offset();
     Ok(call.json_later(broker, if is_archived { &pools.archive } else { &pools.admin }, move |broker| {
-        let entries = broker.core.store.entries(&queue, from, count).map_err(offset::disk_failure)?;
+        let entries = broker.core.store.entries(&queue, from, count).map_err(store_reads::disk_failure)?;
         let to_data = |entry: &QueueEntry| queue_data(&broker.core, &queue, entry, group_filter.as_ref());
         body.queue_data = Some(entries.iter().map(to_data).collect());
         Ok(body)

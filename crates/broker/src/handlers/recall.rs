@@ -4,44 +4,27 @@
 //! alone. Either may be a slave or take over the store, so both are stored.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use raptormq_protocol::body::PERM_WRITE;
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::header::{FieldSink, FieldValue, RecallMessageRequestHeader, RecallMessageResponseHeader};
-use raptormq_protocol::message::properties::{self, Properties, name};
-use raptormq_protocol::message::record::RecordView;
-use raptormq_remoting::Responder;
+use raptormq_protocol::header::RecallMessageRequestHeader;
+use raptormq_protocol::message::properties::{self, name};
 use raptormq_store::timer::RECALL_ALIAS_PROPERTY;
 use raptormq_store::{NewMessage, Staging};
 
 use super::call::{Awaited, Call, Reply};
+use super::recall_result::{failed, not_stored};
 use super::send::idempotent;
-use super::send::response::{SendKind, StagedSend};
-use super::turn::StagedResponse;
+use super::staged::{SendKind, StagedResponse, StagedSend};
 use crate::base::failure::Failure;
-use crate::base::responses::reject_pending;
 use crate::broker::Broker;
 use crate::core::{Core, replicas};
 use crate::deferred::timer;
-use crate::metadata::names;
 
 const MARKER_TAG: &str = "_RECALL_TAG_";
 /// Every `timerPrecisionMs` is a multiple of this.
 const PRECISION_MS_MIN: i64 = 100;
 const NOT_AVAILABLE: &str = "broker service not available";
-
-/// Returns the recall handle of the timer message that was just appended at `log_offset`.
-#[cold]
-pub(crate) fn handle_of(core: &Core, log_offset: i64) -> Option<String> {
-    let record = core.store.record_cached(log_offset).ok()??;
-    let text = RecordView::parse(&record).ok()?.properties();
-    let [topic, slot, key] =
-        [name::REAL_TOPIC, name::TIMER_OUT_MS, name::UNIQ_KEY].map(|name| Properties(&text).get(name));
-    let topic = topic.filter(|topic| names::group_of_retry_topic(topic).is_none())?;
-    // The earliest delivery time that falls into the same slot.
-    let deliver_ms = slot?.parse::<i64>().ok()? + 1;
-    Some(URL_SAFE.encode(format!("v1 {topic} {} {deliver_ms} {}", core.settings().broker.broker_name, key?)))
-}
 
 /// RECALL_MESSAGE (370). Success means that the marker is stored, not that the message exists.
 pub(crate) fn recall(
@@ -104,20 +87,6 @@ pub(crate) fn recall(
     })))
 }
 
-/// Responds to a recall whose marker has been appended. `code` is the result that a send would get.
-pub(crate) fn respond(core: &Core, responder: Responder, code: ResponseCode, key: &str) {
-    // RocketMQ treats a flush or slave timeout as success. With elections, however, the marker may still be truncated.
-    if code != ResponseCode::SUCCESS && core.store.confirmed().is_some() {
-        return reject_pending(responder, &not_stored());
-    }
-    responder.write_response(|to, out| {
-        if let Some(mut writer) = out.write_response(to, ResponseCode::SUCCESS, None) {
-            writer.field(name::MSG_REGION, FieldValue::Text(&core.settings().broker.region_id));
-            writer.header(&RecallMessageResponseHeader { msg_id: key }).finish(&[]);
-        }
-    });
-}
-
 /// The checks that do not depend on the handle, in RocketMQ's order.
 fn admit(core: &Core, topic: &str, now_ms: i64) -> Result<(), Failure> {
     let config = &core.settings().broker;
@@ -163,12 +132,4 @@ fn read_handle(core: &Core, header: &RecallMessageRequestHeader<'_>, now_ms: i64
 /// Whether `text` is a valid property value.
 fn is_value(text: &str) -> bool {
     !text.is_empty() && !text.contains(properties::PROPERTY_SEPARATOR)
-}
-
-pub(crate) fn not_stored() -> Failure {
-    failed(ResponseCode::SYSTEM_ERROR, "execute error")
-}
-
-fn failed(code: ResponseCode, reason: &str) -> Failure {
-    Failure::new(code, format!("recall failed, {reason}"))
 }

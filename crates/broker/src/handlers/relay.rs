@@ -60,7 +60,7 @@ pub(crate) fn consume_directly(
     // A read pool thread loads the message; the I/O thread then calls the client.
     let (found, reading) = oneshot::channel();
     broker.consumers.read_pools.admin.run(&broker.this, call.responder(), move |broker, responder| {
-        let record = match super::offset::record_at(&broker.core, message_id.log_offset) {
+        let record = match super::store_reads::record_at(&broker.core, message_id.log_offset) {
             Ok(record) => record,
             Err(failure) => return reject_pending(responder, &failure),
         };

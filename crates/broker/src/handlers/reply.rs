@@ -7,16 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
-    Header, ReplyMessageRequestHeader, SendMessageRequestHeader, SendMessageRequestHeaderV2, SendMessageResponseHeader,
+    ReplyMessageRequestHeader, SendMessageRequestHeader, SendMessageRequestHeaderV2, SendMessageResponseHeader,
 };
 use raptormq_protocol::message::properties::{self, Properties, name};
-use raptormq_remoting::{Connection, Exchange, Request, Responder};
-use raptormq_store::{NewMessage, PutStatus, Slot, Staging};
+use raptormq_remoting::{Connection, Request, Responder};
+use raptormq_store::{NewMessage, PutStatus, Staging};
 
 use super::call::{Awaited, Call, Reply};
-use super::send::response::write_fields;
 use super::send::{Send, rate_limit, reply_properties, validation};
-use super::turn::StagedResponse;
+use super::send_result::write_fields;
+use super::staged::{StagedReply, StagedResponse};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::core::Core;
@@ -24,18 +24,6 @@ use crate::metadata::policy::Feature;
 
 /// The timeout for pushing a reply to the client. Java: `Broker2Client.callClient`.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// A reply whose message is staged, if it is to be stored.
-#[derive(Clone, Debug)]
-pub(crate) struct StagedReply {
-    to: Exchange,
-    queue_id: i32,
-    slot: Option<Slot>,
-    /// The requesting client and the request to push to it, or why it was not found.
-    push: Result<(Connection, Request), String>,
-    /// The id of the requesting client.
-    client_id: String,
-}
 
 /// SEND_REPLY_MESSAGE (324).
 pub(crate) fn reply(

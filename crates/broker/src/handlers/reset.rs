@@ -21,10 +21,10 @@ use raptormq_store::Boundary;
 
 use super::call::{Call, Reply};
 use super::change;
-use super::offset;
 use super::progress::ALL_LITE_TOPICS;
 use super::static_topic::queue_offsets::rewinds;
 use super::static_topic::{self, Task};
+use super::store_reads;
 use crate::base::failure::{Failure, not_master};
 use crate::base::parallel;
 use crate::broker::Broker;
@@ -128,15 +128,16 @@ fn in_lite_topics(
         }
         (
             ALL_LITE_TOPICS,
-            lite_group::reset_all(lite, &master, group, settings, header.timestamp).map_err(offset::disk_failure)?,
+            lite_group::reset_all(lite, &master, group, settings, header.timestamp)
+                .map_err(store_reads::disk_failure)?,
         )
     } else {
         let missing = || Failure::new(ResponseCode::TOPIC_NOT_EXIST, format!("Topic {name} does not exist"));
         let queue = core.store.queue(name, 0).ok_or_else(missing)?;
         let offset = match requested {
             Some(offset) => checked(core, &ResetOffsetRequestHeader { queue_id: 0, ..*header }, offset)?
-                .min(offset::end_of(core, &queue)?),
-            None => lite_group::offset_by_time(lite, &queue, header.timestamp).map_err(offset::disk_failure)?,
+                .min(store_reads::end_of(core, &queue)?),
+            None => lite_group::offset_by_time(lite, &queue, header.timestamp).map_err(store_reads::disk_failure)?,
         };
         lite_group::reset(lite, &master, group, &queue, offset);
         (0, offset)
@@ -182,7 +183,7 @@ fn on_broker(
     let time_ms = requested.is_none().then_some(if header.timestamp < 0 { i64::MAX } else { header.timestamp });
     // The search by time may have outlasted the term.
     core.require_master("reset offset")?;
-    Reset { group, topic: name, offsets: &offsets, time_ms }.apply(&broker.pops).map_err(offset::disk_failure)?;
+    Reset { group, topic: name, offsets: &offsets, time_ms }.apply(&broker.pops).map_err(store_reads::disk_failure)?;
     if let Some(mapping) = &topic.mapping {
         // Only the leader of a logical queue redirects its consumers.
         let led_ids: BTreeSet<i32> = mapping.led_queues().map(|queue| queue.leader().queue_id).collect_tree();
@@ -221,9 +222,9 @@ pub(super) fn check_queue(topic: &Topic, queue_id: i32) -> Result<(), Failure> {
 
 /// Validates an explicit target offset against the queue's range.
 fn checked(core: &Core, header: &ResetOffsetRequestHeader<'_>, offset: i64) -> Result<i64, Failure> {
-    let queue = offset::find_queue(core, header.topic, header.queue_id);
+    let queue = store_reads::find_queue(core, header.topic, header.queue_id);
     let (min, max) = match queue {
-        Some(queue) => (queue.min_offset(), offset::end_of(core, &queue)?),
+        Some(queue) => (queue.min_offset(), store_reads::end_of(core, &queue)?),
         None => (0, 0),
     };
     if offset < min.max(0) || offset > max + 1 {
@@ -243,9 +244,11 @@ fn all_by_time(core: &Core, topic: &str, count: i32, timestamp_ms: i64) -> Resul
 
 /// The offset for a timestamp. A negative timestamp means the end of the queue.
 fn by_time(core: &Core, topic: &str, queue_id: i32, timestamp_ms: i64) -> Result<i64, Failure> {
-    match offset::find_queue(core, topic, queue_id) {
-        Some(queue) if timestamp_ms < 0 => offset::end_of(core, &queue),
-        Some(queue) => core.store.offset_by_time(&queue, timestamp_ms, Boundary::Lower).map_err(offset::disk_failure),
+    match store_reads::find_queue(core, topic, queue_id) {
+        Some(queue) if timestamp_ms < 0 => store_reads::end_of(core, &queue),
+        Some(queue) => {
+            core.store.offset_by_time(&queue, timestamp_ms, Boundary::Lower).map_err(store_reads::disk_failure)
+        }
         None => Ok(0),
     }
 }

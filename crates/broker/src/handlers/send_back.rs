@@ -12,12 +12,12 @@ use raptormq_protocol::message::record::RecordView;
 pub(crate) use raptormq_protocol::send_back::{ignores_errors, is_temporary};
 use raptormq_protocol::state::ATTEMPTS_FIELD;
 use raptormq_protocol::unstable::inner_batch;
-use raptormq_remoting::{Exchange, Responder};
+use raptormq_remoting::Responder;
 use raptormq_store::{NewMessage, PutError, PutStatus, Queue, ReadError, Slot, Staging, Wait, is_archive_error};
 
 use super::call::{Call, Reply};
-use super::send::response;
-use super::turn::StagedResponse;
+use super::send_result;
+use super::staged::{StagedResponse, StagedRetry, StagedSendBack};
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::base::responses;
@@ -32,13 +32,6 @@ use crate::stats::Event;
 
 /// The delay level of a message's first retry.
 const FIRST_LEVEL: i32 = 3;
-
-/// A staged send-back.
-#[derive(Clone, Debug)]
-pub(crate) struct StagedSendBack {
-    pub(crate) to: Exchange,
-    pub(crate) staged: Staged,
-}
 
 /// CONSUMER_SEND_MSG_BACK (36).
 pub(crate) fn send_back(
@@ -152,18 +145,6 @@ struct SendBack {
     attempts: Option<i32>,
 }
 
-/// The result of staging a send-back.
-#[derive(Clone, Debug)]
-pub(crate) struct Staged {
-    slot: Slot,
-    ignores_errors: bool,
-    /// The message's original topic, and the group that sent it back.
-    topic: Arc<str>,
-    group: Arc<str>,
-    /// When the retry is due.
-    due_ms: Option<i64>,
-}
-
 impl SendBack {
     /// Builds the retry or dead letter and passes it to `put`.
     fn stage(
@@ -172,7 +153,7 @@ impl SendBack {
         record: &[u8],
         wait: Wait,
         put: impl FnOnce(&Arc<Queue>, &NewMessage<'_>) -> Result<Slot, PutError>,
-    ) -> Result<Staged, Failure> {
+    ) -> Result<StagedRetry, Failure> {
         let view = RecordView::parse(record).map_err(|_| missing(self.log_offset))?;
         self.sender.may_send_back(&broker.core, record, &self.group.group_name, wait)?;
         if self.sender.restricted().is_some() && shared_retries::is_foreign(&broker.core, &self.group.group_name, &view)
@@ -213,7 +194,7 @@ impl SendBack {
             broker.stats.events.dead_letter(&broker.core, &self.group.group_name, view.topic, view_properties.0);
         }
         let due_ms = delay.map(|delay| broker.core.now_ms().saturating_add(delay.delay_ms));
-        Ok(Staged {
+        Ok(StagedRetry {
             slot,
             ignores_errors: self.ignores_errors,
             topic: Arc::from(first_topic),
@@ -298,7 +279,7 @@ fn changed(
 }
 
 /// Responds after the turn's append.
-pub(crate) fn finish(broker: &Broker, responder: Responder, staged: Staged, staging: &Staging) {
+pub(crate) fn finish(broker: &Broker, responder: Responder, staged: StagedRetry, staging: &Staging) {
     let failure = match staging.placed(staged.slot).status {
         PutStatus::PutOk => {
             broker.stats.note(Event::SendBack, &staged.topic, &staged.group, 1);
@@ -308,14 +289,14 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, staged: Staged, stag
                 staged.respond(responder, outcome);
             });
         }
-        PutStatus::ServiceNotAvailable if broker.core.role.is_elected() => response::not_available(&broker.core),
+        PutStatus::ServiceNotAvailable if broker.core.role.is_elected() => send_result::not_available(&broker.core),
         status => Failure::system(status.name()),
     };
     broker.stats.counters.count_failed_append(&broker.core.store, staging.placed(staged.slot).status);
     staged.respond(responder, Err(failure));
 }
 
-impl Staged {
+impl StagedRetry {
     fn respond(&self, responder: Responder, outcome: Result<(), Failure>) {
         match outcome {
             Ok(()) => responder.write_response(responses::write_success),

@@ -14,7 +14,7 @@ use raptormq_remoting::Output;
 use serde::Serialize;
 
 use super::call::{Call, Reply};
-use super::offset::disk_failure;
+use super::store_reads::disk_failure;
 use super::{reset, send_back};
 use crate::access::sender::Sender;
 use crate::base::failure::{Failure, not_master};

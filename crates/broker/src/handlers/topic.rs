@@ -18,7 +18,7 @@ use raptormq_protocol::json;
 use raptormq_remoting::Output;
 
 use super::call::{Call, Reply, respond_when_persisted};
-use super::offset;
+use super::store_reads;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::static_topics::LOGICAL_FIELD;
@@ -260,7 +260,7 @@ pub(super) fn delete_one(broker: &Broker, name: &str, by: SocketAddr) -> Result<
         return Ok(());
     }
     tracing::info!(topic = name, %by, "deleting topic");
-    tables::delete_topic(broker.cluster.tables(), name).map_err(offset::disk_failure)
+    tables::delete_topic(broker.cluster.tables(), name).map_err(store_reads::disk_failure)
 }
 
 /// GET_ALL_TOPIC_CONFIG (21): all topics or, for 5.x clients, one page.
@@ -369,10 +369,10 @@ fn topic_stats(broker: &Broker, topic: &Topic) -> Result<TopicStatsTable, Failur
         let mut offsets = TopicOffset::default();
         if let Some(queue) = broker.core.store.queue(name, queue_id) {
             offsets.min_offset = queue.min_offset().max(0);
-            offsets.max_offset = offset::end_of(&broker.core, &queue)?.max(0);
+            offsets.max_offset = store_reads::end_of(&broker.core, &queue)?.max(0);
             if offsets.max_offset > 0 {
                 let last = broker.core.store.approximate_timestamp_at(&queue, offsets.max_offset - 1);
-                offsets.last_update_timestamp = last.map_err(offset::disk_failure)?;
+                offsets.last_update_timestamp = last.map_err(store_reads::disk_failure)?;
             }
         }
         let queue = names::message_queue(name, &broker.core.settings().broker.broker_name, queue_id);

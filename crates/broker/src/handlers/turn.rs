@@ -9,11 +9,7 @@ use arc_swap::{ArcSwap, Cache};
 use raptormq_remoting::Responder;
 use raptormq_store::Staging;
 
-use super::end_transaction::StagedEnd;
-use super::reply::StagedReply;
-use super::send::pending::PendingSends;
-use super::send::response::StagedSend;
-use super::send_back::StagedSendBack;
+use super::pending_sends::PendingSends;
 use crate::core::Core;
 use crate::core::identity::Precomputed;
 use crate::dedup::turn::Candidates;
@@ -56,22 +52,6 @@ pub(crate) struct Turn {
     random: RefCell<fastrand::Rng>,
     /// When the first of the turn's delayed messages is due.
     pub(crate) delayed_until_ms: Cell<i64>,
-}
-
-/// A response that is written at the end of the turn.
-#[derive(Clone, Debug)]
-pub(crate) enum StagedResponse {
-    Send(StagedSend),
-    SendBack(StagedSendBack),
-    End(StagedEnd),
-    Reply(Box<StagedReply>),
-}
-
-impl StagedResponse {
-    /// Whether the response waits until the message is on disk.
-    pub(crate) fn waits_for_flush(&self) -> bool {
-        matches!(self, StagedResponse::Send(send) if send.waits_for_flush)
-    }
 }
 
 impl Turn {

@@ -14,7 +14,7 @@ use crate::cluster::slave_reads;
 use crate::core::role::Admission;
 use crate::handlers::call::{Awaited, Call, Reply};
 use crate::handlers::change;
-use crate::handlers::send::response;
+use crate::handlers::send_result;
 use crate::options::VIP_LISTENER;
 
 /// A class of requests that share admission rules.
@@ -260,7 +260,7 @@ fn slave_failure(broker: &Broker, request: &Command<'_>) -> Failure {
         RequestCode::CONSUMER_SEND_MSG_BACK if !send_back::ignores_errors(request) => {
             Failure::system(format!("no master available along with {}", config.broker_ip1))
         }
-        _ => response::not_available(&broker.core),
+        _ => send_result::not_available(&broker.core),
     }
 }
 

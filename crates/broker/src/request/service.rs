@@ -21,9 +21,10 @@ use crate::consume::{long_polling, rebalance};
 use crate::deferred::transaction;
 use crate::handlers::call::{Awaited, Call, Reply};
 use crate::handlers::send::response::{self, AppendedSend};
+use crate::handlers::staged::StagedResponse;
 use crate::handlers::stored_request::StoredRequest;
-use crate::handlers::turn::{StagedResponse, Turn};
-use crate::handlers::{end_transaction, reply, send_back};
+use crate::handlers::turn::Turn;
+use crate::handlers::{end_transaction, reply, send_back, send_result};
 
 /// The broker on one I/O thread.
 pub(crate) struct BrokerService {
@@ -99,7 +100,7 @@ impl BrokerService {
     fn reject(&self, call: &mut Call<'_, '_>, failure: &Failure, was_held: bool) {
         if is_send(call.request.code) {
             let out = (!was_held).then_some(&mut *call.out);
-            response::reject(&self.broker.core, call.peer, out, call.request.into(), failure);
+            send_result::reject(&self.broker.core, call.peer, out, call.request.into(), failure);
         } else if was_held {
             reject_pending(call.responder(), failure);
         } else {

@@ -1,5 +1,5 @@
-//! Enforces the layer order of the crate's top-level modules by reading their sources. `src/lib.rs` explains the
-//! layers.
+//! Enforces the layer order of the crate's top-level modules, and the absence of import cycles in `handlers`, by
+//! reading their sources. `src/lib.rs` explains the layers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -49,6 +49,9 @@ type Sources = BTreeMap<String, String>;
 /// A word, `::` or a single other character, with its line number.
 type Token<'a> = (&'a str, usize);
 
+/// The segments of a path from the crate root, with its line number.
+type UsedPath<'a> = (Vec<&'a str>, usize);
+
 #[test]
 fn modules_use_only_lower_layers() {
     let mut sources = Sources::new();
@@ -58,6 +61,28 @@ fn modules_use_only_lower_layers() {
     assert!(stale.is_empty(), "LAYERS lists modules that do not exist: {stale:?}");
     let violations = violations(&sources);
     assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
+}
+
+#[test]
+fn handlers_do_not_import_each_other_in_a_cycle() {
+    let mut sources = Sources::new();
+    read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src/handlers"), "handlers/", &mut sources);
+    let imports = cyclic_imports(&sources);
+    assert!(imports.is_empty(), "Move what these modules share into its own module:\n{}", imports.join("\n"));
+}
+
+#[test]
+fn cycles_are_reported_among_files_and_directories() {
+    for (source, expected) in [
+        ("use super::Shared;", vec![]),
+        ("use crate::h::{c, a::X};", vec!["h::a uses h::b", "h::b uses h::a"]),
+        ("fn f() { super::super::a::f() }", vec!["h::a uses h::b", "h::b uses h::a"]),
+        ("use super::{y::Y};", vec!["h::b::x uses h::b::y", "h::b::y uses h::b::x"]),
+    ] {
+        let files = [("h/a.rs", "use super::b;"), ("h/b/y.rs", "use super::x;"), ("h/b/x.rs", source)];
+        let sources = files.map(|(file, source)| (file.to_owned(), source.to_owned()));
+        assert_eq!(cyclic_imports(&sources.into()), expected, "{source}");
+    }
 }
 
 #[test]
@@ -134,7 +159,8 @@ fn violations(sources: &Sources) -> Vec<String> {
             ));
             continue;
         }
-        for (name, line) in root_names(&tokenize(source), path.len()) {
+        for (used, line) in used_paths(&tokenize(source), &path) {
+            let name = used[0];
             let to = if rank(name).is_some() { name } else { exports.get(name).copied().unwrap_or(name) };
             let problem = if matches!(to, "*" | "self") {
                 "imports the whole crate root. Name the modules that it needs.".to_owned()
@@ -150,7 +176,28 @@ fn violations(sources: &Sources) -> Vec<String> {
             violations.push(format!("src/{file}:{line}: `{from}` {problem}"));
         }
     }
+    violations.dedup();
     violations
+}
+
+/// The imports between sibling modules that are part of a cycle. A directory has the imports of all its files.
+fn cyclic_imports(sources: &Sources) -> Vec<String> {
+    let mut imports = BTreeSet::new();
+    for (file, source) in sources {
+        let from = module_path(file);
+        for (to, _) in used_paths(&tokenize(source), &from) {
+            if let Some(level) = from.iter().zip(&to).position(|(one, other)| one != other) {
+                imports.insert((from[..=level].join("::"), to[..=level].join("::")));
+            }
+        }
+    }
+    loop {
+        let (users, used): (BTreeSet<_>, BTreeSet<_>) = imports.iter().cloned().unzip();
+        if users == used {
+            return imports.iter().map(|(from, to)| format!("{from} uses {to}")).collect();
+        }
+        imports.retain(|(from, to)| used.contains(from) && users.contains(to));
+    }
 }
 
 /// Maps each name in a `use` declaration of `lib.rs` to the top-level module that it comes from.
@@ -166,46 +213,50 @@ fn exports<'a>(tokens: &[Token<'a>]) -> BTreeMap<&'a str, &'a str> {
     exports
 }
 
-/// The names that a file looks up in the crate root, through `crate::` or enough `super::`. `depth` is the length of
-/// its module path.
-fn root_names<'a>(tokens: &[Token<'a>], depth: usize) -> Vec<Token<'a>> {
+/// The paths that the file of `module` names through `crate::` or `super::`.
+fn used_paths<'a>(tokens: &[Token<'a>], module: &[&'a str]) -> Vec<UsedPath<'a>> {
     let text = |index: usize| tokens.get(index).map_or("", |(text, _)| *text);
-    // For each open brace, whether it starts an inline module.
+    // For each open brace, the name of the inline module that it starts.
     let mut braces = Vec::new();
-    let mut names = Vec::new();
+    let mut paths = Vec::new();
     for index in 0..tokens.len() {
         match text(index) {
-            "{" => braces.push(text(index.wrapping_sub(2)) == "mod"),
+            "{" => braces.push((text(index.wrapping_sub(2)) == "mod").then(|| text(index - 1))),
             "}" => _ = braces.pop(),
-            "crate" if text(index + 1) == "::" => names.extend(first_segments(&tokens[index + 2..])),
-            "super" => {
-                let depth = depth + braces.iter().filter(|is_module| **is_module).count();
-                if (0..depth).all(|level| text(index + 2 * level) == "super" && text(index + 2 * level + 1) == "::") {
-                    names.extend(first_segments(&tokens[index + 2 * depth..]));
-                }
+            "crate" | "super" if text(index + 1) == "::" && text(index.wrapping_sub(1)) != "::" => {
+                let current = module.iter().chain(braces.iter().flatten()).copied().collect();
+                paths.extend(expand(current, &tokens[index..]));
             }
             _ => {}
         }
     }
-    names
+    paths
 }
 
-/// The first segment of the path that `tokens` start with, or of each path in a `{...}` group.
-fn first_segments<'a>(tokens: &[Token<'a>]) -> Vec<Token<'a>> {
-    if tokens[0].0 != "{" {
-        return vec![tokens[0]];
+/// Continues `path` with the path that `tokens` start with, or with each path in a `{...}` group.
+fn expand<'a>(mut path: Vec<&'a str>, tokens: &[Token<'a>]) -> Vec<UsedPath<'a>> {
+    match tokens[0].0 {
+        "{" => return expand_group(&path, tokens),
+        "crate" => path.clear(),
+        "super" => _ = path.pop(),
+        segment => path.push(segment),
     }
-    let (mut segments, mut depth) = (Vec::new(), 0);
+    if tokens[1].0 == "::" { expand(path, &tokens[2..]) } else { vec![(path, tokens[0].1)] }
+}
+
+fn expand_group<'a>(prefix: &[&'a str], tokens: &[Token<'a>]) -> Vec<UsedPath<'a>> {
+    let mut paths = Vec::new();
+    let mut depth = 0;
     for (index, (text, _)) in tokens.iter().enumerate() {
         depth += i32::from(*text == "{") - i32::from(*text == "}");
         if depth == 0 {
             break;
         }
         if depth == 1 && matches!(*text, "{" | ",") && tokens[index + 1].0 != "}" {
-            segments.extend(first_segments(&tokens[index + 1..]));
+            paths.extend(expand(prefix.to_vec(), &tokens[index + 1..]));
         }
     }
-    segments
+    paths
 }
 
 fn is_word(character: char) -> bool {

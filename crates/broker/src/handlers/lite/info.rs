@@ -29,7 +29,7 @@ use crate::broker::Broker;
 use crate::cluster::{Cluster, routes};
 use crate::core::Core;
 use crate::handlers::call::{Call, Reply};
-use crate::handlers::offset::{disk_failure, end_of};
+use crate::handlers::store_reads::{disk_failure, end_of};
 use crate::lite::Lite;
 use crate::lite::lag::{self, Position};
 use crate::metadata::names::METADATA_TOPIC;

@@ -45,7 +45,7 @@ pub(crate) fn pull(
     pull.progress = Arc::default();
     if let Some(queue) = broker.core.store.queue(&queue_name(header.topic, name), 0) {
         pull.queue = queue;
-        return crate::handlers::pull::serve(broker, call, header, pull);
+        return crate::handlers::pull_result::serve(broker, call, header, pull);
     }
     let response = without_queue(&broker.consumers, &pull);
     let waits = header.sys_flag & pull_flag::SUSPEND != 0 && header.queue_offset == 0;

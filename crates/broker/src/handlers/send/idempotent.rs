@@ -10,15 +10,16 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Connection, Output};
 use raptormq_store::Slot;
 
-use super::pending::{Flush, PendingSend, PendingSends};
-use super::response::{self, SendKind, StagedSend};
 use super::send_properties::SendProperties;
 use super::{Message, Send};
 use crate::broker::Broker;
 use crate::core::{Core, quorum, replicas};
 use crate::dedup::turn::{Candidate, Duplicate, Withdrawn};
 use crate::dedup::{self, Placement, RecordKind};
-use crate::handlers::recall;
+use crate::handlers::pending_sends::{Flush, PendingSend, PendingSends};
+use crate::handlers::recall_result;
+use crate::handlers::send_result;
+use crate::handlers::staged::{SendKind, StagedSend};
 use crate::handlers::turn::Turn;
 use crate::metadata::topics::Topic;
 
@@ -92,15 +93,15 @@ pub(super) struct WithdrawnSend<'a> {
 pub(super) fn finish(broker: &Arc<Broker>, peer: &Connection, send: WithdrawnSend<'_>, out: Option<&mut Output>) {
     let (core, WithdrawnSend { staged, key, reason, pending }) = (&*broker.core, send);
     let Withdrawn::Duplicate(Duplicate { topic, placements, term }) = reason else {
-        let failure = if core.role.is_elected() { quorum::unconfirmed() } else { response::not_available(core) };
-        return response::reject(core, peer, out, staged.to, &failure);
+        let failure = if core.role.is_elected() { quorum::unconfirmed() } else { send_result::not_available(core) };
+        return send_result::reject(core, peer, out, staged.to, &failure);
     };
-    if let Err(failure) = placements.iter().try_for_each(|placement| response::put_result(core, placement.status)) {
-        return response::reject(core, peer, out, staged.to, &failure);
+    if let Err(failure) = placements.iter().try_for_each(|placement| send_result::put_result(core, placement.status)) {
+        return send_result::reject(core, peer, out, staged.to, &failure);
     }
     // After a failure of the disk, the first send may never become durable.
     if core.store.failure().is_some() {
-        return response::reject(core, peer, out, staged.to, &response::not_available(core));
+        return send_result::reject(core, peer, out, staged.to, &send_result::not_available(core));
     }
     let Some(first) = placements.first().filter(|_| !staged.to.oneway) else { return };
     let log_end = placements.iter().map(|one| one.log_offset + i64::from(one.size)).max().unwrap_or_default();
@@ -117,7 +118,7 @@ pub(super) fn finish(broker: &Arc<Broker>, peer: &Connection, send: WithdrawnSen
         key: key.to_owned(),
         // The response for a single message would be written with this broker's address.
         kind: if is_timed { SendKind::Timed } else { SendKind::Batch },
-        recall_handle: is_timed.then(|| recall::handle_of(core, first.log_offset)).flatten(),
+        recall_handle: is_timed.then(|| recall_result::handle_of(core, first.log_offset)).flatten(),
         is_inner_batch: staged.is_inner_batch,
         queue_id,
         queue_offset,

@@ -1,10 +1,10 @@
 //! Sends to a logical queue of a static topic.
 
 use super::Send;
-use super::response::StagedSend;
 use super::send_properties::SendProperties;
 use crate::base::failure::Failure;
 use crate::core::Core;
+use crate::handlers::staged::StagedSend;
 use crate::handlers::turn::Turn;
 use crate::metadata::policy::Feature;
 use crate::metadata::queue_mappings::{WriteGuard, offset_delta, to_logical};

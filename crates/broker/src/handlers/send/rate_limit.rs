@@ -5,12 +5,12 @@ use std::sync::Arc;
 use raptormq_protocol::message::batch;
 
 use super::Send;
-use super::response::reject_pending;
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::escape::ESCAPED_FIELD;
 use crate::handlers::call::{Call, Reply};
+use crate::handlers::send_result::reject_pending;
 use crate::metadata::names;
 
 /// Charges the send, or returns the outcome of its rejection.

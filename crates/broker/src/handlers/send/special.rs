@@ -10,7 +10,7 @@ use super::{
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::handlers::call::{Awaited, Call, Reply};
-use crate::handlers::turn::StagedResponse;
+use crate::handlers::staged::StagedResponse;
 use crate::metadata::policy::TopicKind;
 use crate::metadata::topics::Topic;
 

@@ -19,7 +19,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::static_topics::{NO_OFFSET, PhysicalQueue, REWOUND_FIELD};
 use crate::handlers::call::{Call, Reply};
-use crate::handlers::offset;
+use crate::handlers::physical_offset;
 use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_physical};
 
 /// QUERY_CONSUMER_OFFSET (14).
@@ -54,7 +54,7 @@ pub(in crate::handlers) fn query(
         let (consumer_group, topic, queue_id) = (&*group, queue.mapping.topic(), first.item.queue_id);
         let header = QueryConsumerOffsetRequestHeader { consumer_group, topic, queue_id, set_zero_if_not_found };
         let start = match first.is_local() {
-            true => Some(offset::consumer_offset(&task.broker, &header)?),
+            true => Some(physical_offset::consumer_offset(&task.broker, &header)?),
             false => first.query_remote_offset(&group, set_zero_if_not_found).await?,
         };
         let not_found =
@@ -122,7 +122,7 @@ pub(in crate::handlers) fn update(
 ) -> Result<Reply, Failure> {
     let (offsets, group, topic) = (&broker.core.offsets, header.consumer_group, header.topic);
     if offsets.progress(group, topic, queue.leader().queue_id).is_some_and(|progress| progress.is_reset()) {
-        return Ok(offset::ignore_after_reset(call));
+        return Ok(physical_offset::ignore_after_reset(call));
     }
     let index = queue.index_of(offset)?;
     let item = &queue.items()[index];
@@ -132,7 +132,7 @@ pub(in crate::handlers) fn update(
     unset_local_after(broker, &queue, index, group, |offset| offset >= 0);
     if index + 1 == queue.items().len() {
         note_commit(broker, &queue, index, group);
-        return offset::commit(broker, call, header, item.queue_id, physical_offset);
+        return physical_offset::commit(broker, call, header, item.queue_id, physical_offset);
     }
     let group = group.to_owned();
     Task::spawn(broker, call, async move |task| {

@@ -14,7 +14,7 @@ use crate::consume::pull::Pull;
 use crate::consume::pull::logical::{Position, is_empty_result};
 use crate::consume::pull::validation::{pull_flag, validate};
 use crate::handlers::call::{Call, Reply};
-use crate::handlers::pull as physical;
+use crate::handlers::physical_pull;
 use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_physical};
 
 /// How long a long poll waits at the end of an item that it cannot leave yet. Clients repeat it at once.
@@ -29,12 +29,12 @@ pub(in crate::handlers) fn pull(
     is_lite: bool,
 ) -> Result<Reply, Failure> {
     let Some(mapping) = mapping_of(broker, call, header.topic) else {
-        return physical::run(broker, call, header, is_lite, None);
+        return physical_pull::run(broker, call, header, is_lite, None);
     };
     if is_physical(call) {
         require_complete(broker)?;
         let position = call.request.fields.get(FINAL_FIELD).map(|_| Box::new(Position::FORWARDED));
-        return physical::run(broker, call, header, is_lite, position);
+        return physical_pull::run(broker, call, header, is_lite, position);
     }
     let queue = mapping.queue(header.queue_id)?;
     let mut position = Position::of(&queue, header.queue_offset)?;
@@ -54,7 +54,7 @@ pub(in crate::handlers) fn pull(
         if inner.sys_flag & pull_flag::COMMIT_OFFSET != 0 {
             consumer_offsets::note_commit(broker, &queue, position.index, header.consumer_group);
         }
-        return physical::run(broker, call, &inner, is_lite, Some(Box::new(position)));
+        return physical_pull::run(broker, call, &inner, is_lite, Some(Box::new(position)));
     }
     // The leader's rules apply to all of the queue, and the leader's physical queue has the group's reset.
     let at_leader = PullMessageRequestHeader { queue_id: queue.leader().queue_id, ..header.clone() };
@@ -67,7 +67,7 @@ pub(in crate::handlers) fn pull(
     if mapping.is_local(item) {
         require_complete(broker)?;
         position.appended_end = broker.core.store.queue(header.topic, item.queue_id).map_or(0, |it| it.max_offset());
-        return physical::run(broker, call, &inner, is_lite, Some(Box::new(position)));
+        return physical_pull::run(broker, call, &inner, is_lite, Some(Box::new(position)));
     }
     let request = Request::new(RequestCode::PULL_MESSAGE).header(&inner).field(FINAL_FIELD, "true");
     let wait_ms = if header.sys_flag & pull_flag::SUSPEND != 0 { header.suspend_timeout_millis } else { 0 };

@@ -15,7 +15,7 @@ use super::Task;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::handlers::call::{Call, Reply};
-use crate::handlers::offset::{disk_failure, find_queue};
+use crate::handlers::store_reads::{disk_failure, find_queue};
 use crate::metadata::queue_mappings::{LogicalQueue, Mapping, offset_delta};
 
 /// GET_MAX_OFFSET (30).

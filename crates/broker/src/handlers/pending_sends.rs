@@ -18,14 +18,15 @@ use raptormq_store::Term;
 use tokio::task::spawn_local;
 use tokio::time::Instant;
 
-use super::response::{SendKind, is_usual, reject_pending, write_sent};
+use super::recall_result;
+use super::send_result::{is_usual, reject_pending, write_sent};
+use super::staged::SendKind;
 use crate::base::failure::Failure;
 use crate::base::limits::Permit;
 use crate::broker::Broker;
 use crate::core::quorum::Quorum;
 use crate::core::replicas::{self, SyncRule};
 use crate::core::{Core, quorum};
-use crate::handlers::recall;
 use crate::metadata::persister::Table;
 use crate::stats::Unconfirmed;
 
@@ -163,7 +164,7 @@ impl PendingSend {
         let confirmed = replicated.and(flushed).inspect_err(|code| broker.stats.counters.count_response(*code));
         let code = confirmed.err().unwrap_or(ResponseCode::SUCCESS);
         if self.kind == SendKind::Recall {
-            return recall::respond(core, self.responder, code, &self.key);
+            return recall_result::respond(core, self.responder, code, &self.key);
         }
         let PendingSend { log_offset, queue_id, queue_offset, .. } = self;
         let key = self.key.as_str();

@@ -1,0 +1,39 @@
+//! The last step of every kind of pull.
+
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::header::PullMessageRequestHeader;
+
+use super::call::{Call, Reply};
+use crate::base::failure::Failure;
+use crate::broker::Broker;
+use crate::consume::pull::response::read_cached;
+use crate::consume::pull::validation::pull_flag;
+use crate::consume::pull::{Pull, read_later, suspend, throttle};
+
+/// Responds with the pull's messages, or suspends it.
+#[inline(always)]
+pub(super) fn serve(
+    broker: &Broker,
+    call: &mut Call<'_, '_>,
+    header: &PullMessageRequestHeader<'_>,
+    mut pull: Pull,
+) -> Result<Reply, Failure> {
+    let wait_ms = (header.sys_flag & pull_flag::SUSPEND != 0).then_some(header.suspend_timeout_millis);
+    pull.reader.limit(&broker.consumers, call.incoming(), header.topic, header.consumer_group);
+    let is_throttled = throttle::apply(&mut pull);
+    if is_throttled || wait_ms.is_some() {
+        pull.reader.keep_sender(&broker.core, call.incoming())?;
+    }
+    if is_throttled {
+        throttle::spawn(&broker.consumers, pull, call.responder(), wait_ms);
+        return Ok(Reply::Done);
+    }
+    match (read_cached(&broker.consumers, &pull), wait_ms) {
+        (Some(response), Some(wait_ms)) if response.code == ResponseCode::PULL_NOT_FOUND => {
+            suspend(&broker.consumers, pull, call.responder(), wait_ms);
+        }
+        (Some(response), _) => response.write(call.exchange(), call.out),
+        (None, _) => read_later(&broker.consumers, pull, call.responder(), wait_ms),
+    }
+    Ok(Reply::Done)
+}
