@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use super::inspect::{Popped, Unacked};
 use super::order::OrderInfo;
 use super::pull_retries::Search;
-use super::record::{PopId, Receipt, Record};
+use super::record::{MESSAGES_MAX, PopId, Receipt, Record};
 use super::written_checkpoints::{Round, WrittenCheckpoints};
 use super::{PopPosition, PopTerm};
 use crate::metadata::offsets::{GroupQueue, Offsets, Progress};
@@ -103,7 +104,8 @@ pub(super) struct Buffered {
     pub(super) is_suspended: bool,
     /// See [`Unacked::may_be_packed`].
     pub(super) may_be_packed: bool,
-    _counted: Buffer,
+    /// One for each pop's worth of offsets, because a short bit set can acknowledge many more.
+    counted: SmallVec<[Buffer; 1]>,
 }
 
 impl Buffered {
@@ -115,7 +117,7 @@ impl Buffered {
             is_postponed: false,
             is_suspended: false,
             may_be_packed: false,
-            _counted: buffer.clone(),
+            counted: SmallVec::from_buf([buffer.clone()]),
         }
     }
 
@@ -426,11 +428,14 @@ impl State {
         let Some(checkpoint) = self.checkpoints.get_mut(&receipt.key()) else {
             self.written.ack(receipt, offset);
             let new = || Buffered::new(buffer, receipt, Vec::new(), None);
-            let acked = &mut self.acks.entry(receipt.key()).or_insert_with(new).offsets;
+            let Buffered { offsets: acked, counted, .. } = self.acks.entry(receipt.key()).or_insert_with(new);
             if let Err(at) = acked.binary_search(&offset)
                 && acked.len() < ACKS_MAX
             {
                 acked.insert(at, offset);
+                if acked.len() > counted.len() * MESSAGES_MAX {
+                    counted.push(buffer.clone());
+                }
             }
             return None;
         };
