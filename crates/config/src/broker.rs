@@ -57,7 +57,8 @@ config! {
         pub process_reply_message_thread_pool_nums: u32 = "processReplyMessageThreadPoolNums" (env) => 16 + 2 * env.cores, no_effect;
         /// Threads for message queries.
         pub query_message_thread_pool_nums: u32 = "queryMessageThreadPoolNums" (env) => 8 + env.cores;
-        /// Threads for admin requests that may read from disk. The others are handled on the I/O threads.
+        /// Threads for admin requests that may read from disk, and separately for those that change topics, groups or
+        /// users.
         pub admin_broker_thread_pool_nums: u32 = "adminBrokerThreadPoolNums" => 16;
         /// Threads for client management. RaptorMQ does this on its I/O threads.
         pub client_manage_thread_pool_nums: u32 = "clientManageThreadPoolNums" => 32, no_effect;
