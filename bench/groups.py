@@ -116,10 +116,14 @@ class ControlledGroup(Group):
             keys = f"controllerDLegerGroup=g\ncontrollerDLegerPeers={peers}\ncontrollerDLegerSelfId=n{number}\n"
             self.add("controller", port, f"{keys}controllerStorePath={bench.work}/store-{port}\n")
         self.wait_for_leader()
-        keys = f"enableControllerMode=true\ncontrollerAddr={';'.join(addresses)}\nallAckInSyncStateSet=true\n"
         for port in self.brokers:
-            self.add_broker(port, f"{keys}brokerId=-1\nbrokerRole=SLAVE\nbrokerIP2=127.0.0.1\nhaListenPort={port + 1}\n")
+            self.add_replica(port)
         self.create_topic()
+
+    def add_replica(self, port: int) -> None:
+        addresses = ";".join(f"127.0.0.1:{controller}" for controller in self.controllers)
+        keys = f"enableControllerMode=true\ncontrollerAddr={addresses}\nallAckInSyncStateSet=true\n"
+        self.add_broker(port, f"{keys}brokerId=-1\nbrokerRole=SLAVE\nbrokerIP2=127.0.0.1\nhaListenPort={port + 1}\n")
 
     def leader(self) -> int | None:
         """The leader of the controllers, if all of them agree on one."""

@@ -1,0 +1,1 @@
+"""The parts of bench/scale. `steps` has the order of a run."""
