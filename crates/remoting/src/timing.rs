@@ -99,6 +99,10 @@ impl<S: Service> Service for Timed<S> {
         self.service.end_turn();
     }
 
+    fn is_turn_full(&self) -> bool {
+        self.service.is_turn_full()
+    }
+
     fn finish(&self, peer: &Connection, (ticket, start): Self::Ticket, out: &mut Output) {
         self.step(start, out, |out| {
             self.service.finish(peer, ticket, out);

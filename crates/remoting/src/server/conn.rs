@@ -175,8 +175,8 @@ impl<S: Service> Conn<S> {
 
     /// Reads the available data, handles it and sends the output that is ready.
     fn poll(self: &Rc<Self>, thread: &Thread<S>, context: &mut Context<'_>) -> Poll<()> {
-        let mut state = self.state.borrow_mut();
-        let state = &mut *state;
+        let mut borrowed = self.state.borrow_mut();
+        let state = &mut *borrowed;
         if state.waker.is_none() {
             state.waker = Some(context.waker().clone());
         }
@@ -196,6 +196,11 @@ impl<S: Service> Conn<S> {
             }
         }
         if self.in_turn.get() {
+            if state.has_backlog && thread.service.is_turn_full() {
+                // The other ready connections are read in the next turn, before this one continues.
+                drop(borrowed);
+                thread.end_turn();
+            }
             // The end of the turn sends the output, and wakes this task if there is more to do.
             return Poll::Pending;
         }
@@ -272,6 +277,10 @@ impl<S: Service> Conn<S> {
                 self.deliver_response(&command);
             } else if let Outcome::Turn(pending) = self.request(thread, &command, output) {
                 pending_responses.push(pending);
+                if thread.service.is_turn_full() {
+                    pass.frames = 0;
+                    return Flow::Stop;
+                }
             }
             pass.frames = pass.frames.saturating_sub(1);
             if pass.frames == 0 || output.len() >= options.output_bytes_max { Flow::Stop } else { Flow::Continue }

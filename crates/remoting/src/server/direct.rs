@@ -126,6 +126,7 @@ impl<S: Service> Callee for Thread<S> {
         let mut pending = self.direct.pending.try_borrow_mut().ok()?;
         let bytes = request.size_hint();
         let has_capacity = pending.len() < options.turn_frames_max
+            && (pending.is_empty() || !self.service.is_turn_full())
             && bytes <= options.frame_bytes_max
             && ends.client.has_capacity_for(bytes);
         if !has_capacity || self.phase.get() != Phase::Running {

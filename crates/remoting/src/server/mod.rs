@@ -52,6 +52,13 @@ pub trait Service: 'static {
     /// Called when all ready connections have been read and at least one response is pending.
     fn end_turn(&self);
 
+    /// Whether the turn holds so much memory that it must end before the next request. Called only while a response
+    /// is pending. For RaptorMQ's own crates.
+    #[doc(hidden)]
+    fn is_turn_full(&self) -> bool {
+        false
+    }
+
     /// Writes a pending response. Called once for each, after [`Service::end_turn`].
     fn finish(&self, peer: &Connection, pending: Self::Ticket, out: &mut Output);
 

@@ -240,7 +240,7 @@ impl<S: Service> Thread<S> {
         self.mailbox.wake();
     }
 
-    fn end_turn(&self) {
+    pub(super) fn end_turn(&self) {
         let mut turn = std::mem::take(&mut *self.turn.borrow_mut());
         let has_direct_calls = self.direct.has_pending();
         if (!turn.is_empty() || has_direct_calls) && catch_unwind(AssertUnwindSafe(|| self.service.end_turn())).is_err()

@@ -1,12 +1,15 @@
 //! Tests the server through sockets.
 
+use std::cell::Cell;
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::command::{FLAG_ONEWAY, Head, Version};
-use raptormq_remoting::{CallError, Request, ServerOptions};
+use raptormq_protocol::command::{Command, FLAG_ONEWAY, Head, Version};
+use raptormq_remoting::{
+    CallError, Connection, Exchange, Listen, Outcome, Output, Request, Server, ServerOptions, Service,
+};
 use tokio::io::AsyncWriteExt;
 
 use crate::support::*;
@@ -51,6 +54,50 @@ async fn one_turn_spans_all_connections_that_are_ready() {
     }
     assert_eq!(*seen.pending_counts.lock(), [80], "one end of turn for all of them");
     assert_eq!(numbers.len(), 80);
+    server.shutdown().await;
+}
+
+/// Counts the requests of a turn, which is full with three. A response has its request's position as the remark.
+struct ShortTurns(Cell<usize>);
+
+impl Service for ShortTurns {
+    type Ticket = (Exchange, usize);
+
+    fn handle(&self, _: &Connection, request: &Command<'_>, _: &mut Output) -> Outcome<Self::Ticket> {
+        Outcome::Turn((request.into(), self.0.replace(self.0.get() + 1)))
+    }
+
+    fn is_turn_full(&self) -> bool {
+        self.0.get() >= 3
+    }
+
+    fn end_turn(&self) {
+        self.0.set(0);
+    }
+
+    fn finish(&self, _: &Connection, (exchange, position): Self::Ticket, out: &mut Output) {
+        out.respond(exchange, ResponseCode::SUCCESS, Some(&position.to_string()));
+    }
+
+    fn closed(&self, _: &Connection) {}
+}
+
+#[tokio::test]
+async fn a_full_turn_ends_before_any_other_request_and_the_rest_follows_in_order() {
+    let listen = vec![Listen { address: ([127, 0, 0, 1], 0).into(), key: "listenPort" }];
+    let options = ServerOptions { listen, io_threads: 1, ..ServerOptions::default() };
+    let server = Server::start(options, |_| ShortTurns(Cell::new(0))).unwrap();
+    let requests: Vec<_> = (0..200).flat_map(|opaque| empty_request(TURN, opaque)).collect();
+    let client = async |_| {
+        let mut raw = Raw::connect(&server).await;
+        raw.send(&requests).await;
+        for opaque in 0..200 {
+            let response = raw.read().await.unwrap();
+            assert_eq!(response.opaque, opaque);
+            assert!(matches!(response.remark.as_deref(), Some("0" | "1" | "2")), "{:?}", response.remark);
+        }
+    };
+    futures_util::future::join_all((0..8).map(&client)).await;
     server.shutdown().await;
 }
 
