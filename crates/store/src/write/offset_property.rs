@@ -3,11 +3,12 @@
 //! They are staged as the record's last properties, with the likely offsets, and rewritten when the offsets are
 //! assigned. The record changes size only if the number of digits has changed.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raptormq_protocol::message::properties::{self, PROPERTY_SEPARATOR, name};
-use raptormq_protocol::message::record;
+use raptormq_protocol::message::record::{self, RecordView};
 use smallvec::SmallVec;
 
 use crate::consume_queue::Queue;
@@ -66,6 +67,12 @@ impl OffsetProperty {
         DIGITS_MAX * self.lmqs.len().max(1)
     }
 
+    /// Where the value is, in a record that ends at `record_end`.
+    fn range(&self, record_end: usize) -> Range<usize> {
+        let end = record_end - self.suffix_bytes;
+        end - self.len..end
+    }
+
     fn value(&self, queue_offset: i64) -> Value {
         let (mut value, mut digits) = (Value::new(), itoa::Buffer::new());
         if self.lmqs.is_empty() {
@@ -80,6 +87,22 @@ impl OffsetProperty {
             }
         }
         value
+    }
+
+    /// Replaces the value in the last record of `buffer`, which begins at `start`. Changes nothing and returns `false`
+    /// if its properties would become too long.
+    fn rewrite(&mut self, queue_offset: i64, buffer: &mut Vec<u8>, start: usize) -> bool {
+        let text = self.value(queue_offset);
+        let fits = |view: RecordView<'_>| view.properties_bytes.len() - self.len + text.len() <= properties::BYTES_MAX;
+        if !RecordView::parse(&buffer[start..]).is_ok_and(fits) {
+            return false;
+        }
+        let grown = text.len() as isize - self.len as isize;
+        let old = self.range(buffer.len());
+        self.len = text.len();
+        buffer.splice(old, text);
+        record::resize_properties(&mut buffer[start..], grown);
+        true
     }
 
     /// Takes the current offsets of the LMQs, and returns whether the value may have changed. A lite topic that was
@@ -120,13 +143,14 @@ impl Staging {
         let put = &self.puts[position];
         let mut next = put.queue.next_offset.load(Ordering::Relaxed);
         let (records, is_batch) = (put.records.clone(), put.records.len() > 1);
-        let mut lacks_end = false;
+        let mut is_rejected = false;
+        let mut needs_resize = false;
         for number in records.clone() {
             let record = &mut self.records[number];
             let queue_offset = next;
             next += record.taken();
             let Some(offset_property) = &mut record.offset_property else { continue };
-            let has_changed = offset_property.refresh(&self.queues, &mut lacks_end);
+            let has_changed = offset_property.refresh(&self.queues, &mut is_rejected);
             if is_batch {
                 // The next record may have the same LMQ.
                 offset_property.take_offsets(1);
@@ -135,41 +159,53 @@ impl Staging {
                 continue;
             }
             let text = offset_property.value(queue_offset);
-            let end = record.bytes.end - offset_property.suffix_bytes;
-            let value = end - offset_property.len..end;
             if text.len() == offset_property.len {
-                self.buffer[value].copy_from_slice(&text);
+                self.buffer[offset_property.range(record.bytes.end)].copy_from_slice(&text);
             } else {
-                let grown = text.len() as isize - offset_property.len as isize;
-                offset_property.len = text.len();
-                self.buffer.splice(value, text);
-                self.grow(position, number, grown);
+                needs_resize = true;
             }
         }
         if is_batch {
             let properties = self.records[records].iter().filter_map(|record| record.offset_property.as_ref());
             properties.for_each(|offset_property| offset_property.take_offsets(-1));
         }
-        if lacks_end {
-            // The append then rejects the put like any other whose queue lacks its end, and needs no further test.
+        if needs_resize {
+            is_rejected |= !self.resize(position);
+        }
+        if is_rejected {
+            // The append then rejects the put like one whose queue lacks its end, and needs no further test.
             self.puts[position].queue = Arc::new(self.queues.without_end(&self.puts[position].queue.topic));
         }
     }
 
-    /// Shifts everything after a record whose length changed by `grown`.
-    fn grow(&mut self, position: usize, number: usize, grown: isize) {
-        // A record never shrinks by more than its length.
-        let moved = |at: &mut usize| *at = at.wrapping_add_signed(grown);
-        moved(&mut self.records[number].bytes.end);
-        for record in &mut self.records[number + 1..] {
-            moved(&mut record.bytes.start);
-            moved(&mut record.bytes.end);
+    /// Writes the values of a put again after their lengths have changed, in one pass for a whole batch. Returns whether
+    /// all of them fit into the properties of their records.
+    #[cold]
+    fn resize(&mut self, position: usize) -> bool {
+        let put = &mut self.puts[position];
+        let records = &mut self.records[put.records.clone()];
+        let offset_properties = records.iter().filter_map(|record| record.offset_property.as_deref());
+        let growth_max: usize = offset_properties.map(OffsetProperty::growth_max).sum();
+        let mut resized = Vec::with_capacity(put.bytes.len() + growth_max);
+        let mut queue_offset = put.queue.next_offset.load(Ordering::Relaxed);
+        let mut all_fit = true;
+        for record in records {
+            let start = resized.len();
+            resized.extend_from_slice(&self.buffer[record.bytes.clone()]);
+            if let Some(offset_property) = &mut record.offset_property {
+                all_fit &= offset_property.rewrite(queue_offset, &mut resized, start);
+            }
+            record.bytes = put.bytes.start + start..put.bytes.start + resized.len();
+            queue_offset += record.taken();
         }
-        moved(&mut self.puts[position].bytes.end);
-        for put in &mut self.puts[position + 1..] {
-            moved(&mut put.bytes.start);
-            moved(&mut put.bytes.end);
-        }
-        record::resize_properties(&mut self.buffer[self.records[number].bytes.clone()], grown);
+
+        let old_end = put.bytes.end;
+        let new_end = put.bytes.start + resized.len();
+        self.buffer.splice(put.bytes.clone(), resized);
+        put.bytes.end = new_end;
+        let shift = |bytes: &mut Range<usize>| *bytes = bytes.start - old_end + new_end..bytes.end - old_end + new_end;
+        self.records[put.records.end..].iter_mut().for_each(|record| shift(&mut record.bytes));
+        self.puts[position + 1..].iter_mut().for_each(|put| shift(&mut put.bytes));
+        all_fit
     }
 }

@@ -25,8 +25,6 @@ use crate::options::StoreOptions;
 use crate::options::limits::Limits;
 use crate::write::offset_property::{LmqSlot, LmqSlots, OffsetProperty};
 
-/// Maximum size of a record in addition to its body.
-const RECORD_OVERHEAD_MAX: usize = 64 << 10;
 /// Buffer capacity retained between turns; any excess is freed.
 const RETAINED_BUFFER_BYTES: usize = 1 << 20;
 /// Usually enough for the properties that the store adds to a record.
@@ -87,7 +85,7 @@ pub enum PutError {
     /// The topic is longer than 127 bytes. If long topics are enabled, retry and dead-letter topics may have 255.
     #[error("a topic of {0} bytes is too long")]
     TopicTooLong(usize),
-    /// The body exceeds `maxMessageSize`, or the record exceeds that limit plus 64 KiB or the size of a log file.
+    /// The body exceeds `maxMessageSize`, or the record exceeds the size of a log file.
     #[error("a message of {0} bytes is too long")]
     MessageSizeExceeded(usize),
     /// The properties are longer than 32,767 bytes.
@@ -560,9 +558,6 @@ impl Staging {
                 EncodeError::Properties(len) => PutError::PropertiesSizeExceeded(len),
                 EncodeError::Size(len) => PutError::MessageSizeExceeded(len),
             })?;
-        if size > body_bytes_max.max(message.body.len()).saturating_add(RECORD_OVERHEAD_MAX) {
-            return Err(PutError::MessageSizeExceeded(size));
-        }
         let keys_start = self.keys.len();
         if options.index_enabled && is_indexed(message.sys_flag) {
             facts.key_hashes(queue.key_hash, |hash| self.keys.push(hash));
@@ -798,5 +793,3 @@ struct Mark {
     records: usize,
     keys: usize,
 }
-
-const _: () = assert!(properties::BYTES_MAX < RECORD_OVERHEAD_MAX, "properties alone never exceed the overhead");

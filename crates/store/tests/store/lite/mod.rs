@@ -137,6 +137,27 @@ fn the_messages_of_a_batch_get_consecutive_offsets() {
 }
 
 #[test]
+fn a_message_is_rejected_if_its_assigned_offset_makes_its_properties_too_long() {
+    let options = StoreOptions { segment_bytes: 1 << 17, ..small_options() };
+    let store = open_with(options, &MemoryDisk::default(), &clock());
+    send(&store, "a", 0..9);
+    let queue = store.queue_or_create("P", 0).unwrap();
+    let name = lite_names("P", "a").1;
+    let mut staging = store.staging();
+    let mut stage = |number: u32, padding_bytes: usize| {
+        let padding = format!("p\u{1}{}\u{2}", "x".repeat(padding_bytes));
+        staging.put(&queue, &message(&number.to_be_bytes(), &[&padding, &name])).ok()
+    };
+    // All three are staged with the offset 9.
+    stage(9, 1).unwrap();
+    let longest = (0..32_767).rev().find_map(|padding_bytes| stage(99, padding_bytes)).unwrap();
+    stage(10, 1).unwrap();
+    store.append(&mut staging);
+    assert_eq!(staging.placed(longest).status, PutStatus::ServiceNotAvailable);
+    assert_holds(&store, "a", 0..11);
+}
+
+#[test]
 fn quotas_reject_only_new_messages_for_new_lite_topics() {
     let store = open_with(StoreOptions { light_queues_max: 1, ..small_options() }, &MemoryDisk::default(), &clock());
     store.set_lite_quotas(2, false);
