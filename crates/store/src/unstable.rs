@@ -15,3 +15,9 @@ pub fn stop_flushing(store: &Store) {
 pub fn log_restart_count(store: &Store) -> u64 {
     store.shared.compaction.log_restart_count.load(Ordering::Acquire)
 }
+
+/// Allocates the memory for a large batch at once.
+pub fn reserve(staging: &mut crate::Staging, record_count: usize, bytes: usize) {
+    staging.records.reserve(record_count);
+    staging.buffer.reserve(bytes);
+}

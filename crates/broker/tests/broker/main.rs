@@ -6,6 +6,7 @@ mod addresses;
 mod admin;
 mod background;
 mod batch_deletion;
+mod bounds;
 mod busy;
 mod clean;
 mod clients;

@@ -111,12 +111,18 @@ pub(super) fn rewrite_batch(
     body: &[u8],
     change: impl Fn(&str) -> Result<String, Failure>,
 ) -> Result<Vec<u8>, Failure> {
+    let bytes_max = core.settings().store.max_message_size as usize;
     let mut rewritten = Vec::with_capacity(body.len());
     for message in batch::decode(body) {
         let message = message.map_err(|error| illegal(error.to_string()))?;
         let properties = &change(message.properties)?;
         batch::encode(&InnerMessage { properties, ..message }, &mut rewritten)
             .map_err(|_| validation::illegal(core))?;
+        if rewritten.len() > bytes_max {
+            return Err(illegal(format!(
+                "with the names of its messages' lite topics, the batch exceeds maxMessageSize={bytes_max}; split it"
+            )));
+        }
     }
     Ok(rewritten)
 }

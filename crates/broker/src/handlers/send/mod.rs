@@ -6,6 +6,7 @@
 //! static topics. Java:
 //! `processor/SendMessageProcessor.java`, `processor/AbstractSendMessageProcessor.java`, `util/HookUtils.java`.
 
+mod batch_limits;
 mod client_properties;
 mod compacted;
 mod delivery_time;
@@ -286,6 +287,9 @@ fn stage(
     let is_unmodified =
         matches!(own_properties, Cow::Borrowed(_)) && generated_key.is_empty() && routing_properties.is_empty();
     let is_inner_batch = send.is_batch && parsed.facts.unique_key.is_some() && target.topic.is_batch();
+    if send.is_batch && !is_inner_batch {
+        batch_limits::check(broker, call.turn, send.topic, &message)?;
+    }
     let put = |staging: &mut Staging| match (send.is_batch, is_inner_batch) {
         (_, true) => staging.put_inner_batch(&queue, &NewBatch { common: message }),
         (true, false) => staging.put_batch(&queue, &NewBatch { common: message }),
