@@ -6,9 +6,13 @@ use crate::code::RequestCode as Code;
 
 /// The size limit of a [`BodyLimit::Small`] body.
 const SMALL_BYTES_MAX: usize = 1 << 20;
-const OBJECTS_MAX: usize = 250_000;
-const ENTRIES_MAX: usize = 2_000_000;
-/// Above the default frame size the limits grow with the body. Real bodies have more bytes for each object and entry.
+const OBJECTS_MAX: usize = 125_000;
+const ENTRIES_MAX: usize = 1_000_000;
+/// A registration may have this many times as many. In its compressed form, a topic has few bytes.
+const REGISTRATION_FACTOR: usize = 2;
+/// In a list of objects, each of these words becomes an object with default values.
+const NULL_WORDS: [&str; 4] = ["null", "NaN", "undefined", "Infinity"];
+/// For larger bodies the limits grow with the size. Real bodies have more bytes for each object and entry.
 const OBJECT_BYTES_MIN: usize = 64;
 const ENTRY_BYTES_MIN: usize = 8;
 
@@ -35,8 +39,9 @@ pub struct BodyTooLarge {
 }
 
 /// The objects and entries in one or more JSON texts.
-#[derive(Default)]
 pub(crate) struct JsonTally {
+    /// Multiplies the fixed limits.
+    factor: usize,
     bytes: usize,
     objects: usize,
     entries: usize,
@@ -74,20 +79,31 @@ pub fn check(code: i32, body: &[u8]) -> Result<(), BodyTooLarge> {
 fn check_large(code: Code, body: &[u8]) -> Result<(), BodyTooLarge> {
     match BodyLimit::of(code) {
         BodyLimit::Opaque => Ok(()),
-        BodyLimit::List => JsonTally::default().add(body),
-        BodyLimit::Small => within(body.len(), "bytes", SMALL_BYTES_MAX).and_then(|()| JsonTally::default().add(body)),
+        BodyLimit::List => JsonTally::new(code).add(body),
+        BodyLimit::Small => within(body.len(), "bytes", SMALL_BYTES_MAX).and_then(|()| JsonTally::new(code).add(body)),
     }
 }
 
 impl JsonTally {
-    /// Counts braces and commas, also those in strings. That is quick, and no quirk of the dialect can hide one.
+    pub(crate) fn new(code: Code) -> JsonTally {
+        let factor = if code == Code::REGISTER_BROKER { REGISTRATION_FACTOR } else { 1 };
+        JsonTally { factor, bytes: 0, objects: 0, entries: 0 }
+    }
+
+    /// Counts braces, nulls and commas, also those in strings. That is quick, and no quirk of the dialect can hide one.
     pub(crate) fn add(&mut self, text: &[u8]) -> Result<(), BodyTooLarge> {
         self.bytes += text.len();
-        self.objects += memchr::memchr_iter(b'{', text).count();
+        self.objects += memchr::memchr_iter(b'{', text).count() + null_element_count(text);
         self.entries += memchr::memchr_iter(b',', text).count();
-        within(self.objects, "JSON objects", OBJECTS_MAX.max(self.bytes / OBJECT_BYTES_MIN))?;
-        within(self.entries, "JSON entries", ENTRIES_MAX.max(self.bytes / ENTRY_BYTES_MIN))
+        within(self.objects, "JSON objects", (self.factor * OBJECTS_MAX).max(self.bytes / OBJECT_BYTES_MIN))?;
+        within(self.entries, "JSON entries", (self.factor * ENTRIES_MAX).max(self.bytes / ENTRY_BYTES_MIN))
     }
+}
+
+/// An upper bound of the nulls in lists. A member of an object is dropped if it is null.
+fn null_element_count(text: &[u8]) -> usize {
+    let starts = NULL_WORDS.iter().flat_map(|word| memchr::memmem::find_iter(text, word));
+    starts.filter(|start| !text[..*start].ends_with(b":")).count()
 }
 
 pub(crate) fn within(count: usize, unit: &'static str, max: usize) -> Result<(), BodyTooLarge> {
@@ -109,6 +125,11 @@ mod tests {
         assert_eq!(unit(Code::SEND_MESSAGE_V2, "{},", 1_000_000), None);
         assert_eq!(unit(Code::HEART_BEAT, "{},", OBJECTS_MAX), None);
         assert_eq!(unit(Code::HEART_BEAT, "{},", OBJECTS_MAX + 1), Some("JSON objects"));
+        for null in ["null,", "NaN,", "undefined,", "-Infinity,"] {
+            assert_eq!(unit(Code::HEART_BEAT, null, OBJECTS_MAX + 1), Some("JSON objects"));
+        }
+        assert_eq!(unit(Code::HEART_BEAT, "a:null,", OBJECTS_MAX + 1), None);
+        assert_eq!(unit(Code::REGISTER_BROKER, "{},", 2 * OBJECTS_MAX), None);
         assert_eq!(unit(Code::HEART_BEAT, "1,", ENTRIES_MAX + 1), Some("JSON entries"));
         assert_eq!(unit(Code::QUERY_ASSIGNMENT, "{},", OBJECTS_MAX + 1), Some("JSON objects"));
         assert_eq!(unit(Code(7777), " ", SMALL_BYTES_MAX + 1), Some("bytes"));

@@ -215,6 +215,6 @@ async fn with_plain_acl() {
 #[tokio::test]
 async fn a_long_list_is_rejected_before_it_is_parsed_for_its_permissions() {
     let rig = with_policies().await;
-    let text = format!(r#"200071 body={{"subscriptionSet":[{}{{}}]}}"#, "{},".repeat(250_000));
-    rejected(&rig.peer(), APP, &text, "250002 JSON objects, which exceeds the limit of 250000").await;
+    let text = format!(r#"200071 body={{"subscriptionSet":[{}{{}}]}}"#, "{},".repeat(125_000));
+    rejected(&rig.peer(), APP, &text, "125002 JSON objects, which exceeds the limit of 125000").await;
 }

@@ -18,6 +18,9 @@ pub(super) const HEARTBEAT_TIMEOUT_MS: i64 = 120_000;
 /// topic name, is about 400 bytes.
 const NAME_BYTES_MAX: usize = 1024;
 
+/// The limit on the copies of its broker's name that a registration leaves in the routes: one for each topic.
+const COPIED_BYTES_MAX: usize = 32 << 20;
+
 /// Maximum filter servers per broker. RocketMQ has removed the feature; old brokers have one or two.
 const FILTER_SERVERS_MAX: usize = 64;
 
@@ -68,6 +71,9 @@ pub(crate) enum RegisterError {
     /// A name or address is too long.
     #[error("register broker failed: {0} is longer than {NAME_BYTES_MAX} bytes")]
     TooLong(&'static str),
+    /// The broker's name is too long for this many topics.
+    #[error("register broker failed: brokerName for each of {0} topics exceeds {COPIED_BYTES_MAX} bytes; shorten it")]
+    TooManyCopies(usize),
     /// The group already has a live master.
     #[error("register broker failed: {description}")]
     SecondMaster {
@@ -267,8 +273,13 @@ fn check_names(registration: &Registration<'_>) -> Result<(), RegisterError> {
         ("haServerAddr", header.ha_server_addr),
         ("zone", registration.zone_name.unwrap_or_default()),
     ];
+    let topics = &registration.topics;
+    let topic_count = topics.topic_config_table.len() + topics.topic_queue_mapping_info_map.len();
     match names.into_iter().chain(further).find(|(_, value)| value.len() > NAME_BYTES_MAX) {
         Some((field, _)) => Err(RegisterError::TooLong(field)),
+        None if header.broker_name.len() * topic_count > COPIED_BYTES_MAX => {
+            Err(RegisterError::TooManyCopies(topic_count))
+        }
         None => Ok(()),
     }
 }
@@ -344,6 +355,15 @@ mod tests {
         assert_eq!(routes.clusters["C"].iter().collect::<Vec<_>>(), ["a"]);
         assert_eq!(addrs(&routes, "a"), [(0, "a:0".to_owned())]);
         assert_eq!((perm(&routes, "A", "a"), perm(&routes, "B", "a"), perm(&routes, "C", "a")), (6, 6, -1));
+    }
+
+    #[test]
+    fn a_long_broker_name_is_not_copied_for_very_many_topics() {
+        let name = "b".repeat(NAME_BYTES_MAX);
+        let mut registration = broker(&name, 0, "a:0");
+        let table = &mut registration.topics.topic_config_table;
+        table.extend((0..33_000).map(|number| (number.to_string(), TopicConfig::default())));
+        assert_eq!(Routes::default().register(registration, &config()), Err(RegisterError::TooManyCopies(33_000)));
     }
 
     #[test]

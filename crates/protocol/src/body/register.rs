@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{TopicConfig, TopicConfigAndMappingSerializeWrapper, TopicFilterType};
 use crate::body_limit::{JsonTally, within};
+use crate::code::RequestCode;
 use crate::command::Version;
 use crate::json::{self, JsonError};
 
@@ -105,7 +106,6 @@ impl RegisterBrokerBody {
 }
 
 /// The section that was read last, and the JSON of all sections so far.
-#[derive(Default)]
 struct Piece {
     bytes: Vec<u8>,
     tally: JsonTally,
@@ -113,7 +113,7 @@ struct Piece {
 
 fn inflate(body: &[u8]) -> Result<RegisterBrokerBody, RegisterBodyError> {
     let mut stream = ZlibDecoder::new(body).take(INFLATED_BYTES_MAX);
-    let mut piece = Piece::default();
+    let mut piece = Piece { bytes: Vec::new(), tally: JsonTally::new(RequestCode::REGISTER_BROKER) };
     let mut wrapper = TopicConfigAndMappingSerializeWrapper {
         data_version: json::from_slice(read_piece(&mut stream, &mut piece)?)?,
         ..Default::default()

@@ -86,7 +86,11 @@ impl serde::ser::Error for JsonError {
 /// Reads a value from JSON in any form that Java would accept.
 pub fn from_slice<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
     let mut value = None;
-    parse_leniently(text, &mut |lenient| T::deserialize(lenient).map(|read| value = Some(read)))?;
+    parse_leniently(text, &mut |lenient| {
+        // The values of two attempts would take twice the memory.
+        value = None;
+        T::deserialize(lenient).map(|read| value = Some(read))
+    })?;
     Ok(value.expect("a successful attempt has stored it"))
 }
 
@@ -106,7 +110,11 @@ fn parse_leniently(
         let second = read(&mut similar).and_then(|()| similar.reader.finish());
         // A text that is valid by its exact names stays valid, whatever its other members hold.
         let keeps_first = second.is_err() && (first.is_err() || similar.names == Names::Similar { has_exact: true });
-        (if keeps_first { first } else { second }, similar.reader.is_malformed())
+        let result = match keeps_first {
+            true => first.and_then(|()| read(&mut Lenient::new(standard, Names::Exact { has_similar: true }))),
+            false => second,
+        };
+        (result, similar.reader.is_malformed())
     })
 }
 
