@@ -18,6 +18,8 @@ use crate::{Proxy, auto_create, validate};
 /// Limited because the endpoints of a request are repeated for every queue in the response.
 const ADDRESSES_MAX: usize = 64;
 const HOST_BYTES_MAX: usize = 255;
+/// The limit on all copies of a request's addresses and namespace in its response.
+const COPIED_BYTES_MAX: usize = 16 << 20;
 const ALL_QUEUES: i32 = -1;
 
 /// The queues of a topic at each master and slave.
@@ -45,6 +47,7 @@ pub(crate) async fn query_route(
             count => count,
         };
         for &broker_id in brokers.flat_map(|broker| broker.broker_addrs.keys()) {
+            check_copies(&template, message_queues.len() + count as usize)?;
             message_queues.extend((0..count).map(|id| queue(&template, queues, broker_id, id)));
         }
     }
@@ -70,6 +73,7 @@ pub(crate) async fn query_assignment(
     let is_readable = |queues: &&QueueData| route.readable.iter().any(|broker| **broker == *queues.broker_name);
     for queues in route.data.queue_datas.iter().filter(is_readable) {
         let ids = if is_fifo { 0..usable(queues).0 } else { ALL_QUEUES..0 };
+        check_copies(&template, assignments.len() + ids.len())?;
         assignments.extend(ids.map(|id| pb::Assignment { message_queue: Some(queue(&template, queues, 0, id)) }));
     }
     Ok(pb::QueryAssignmentResponse { status: Some(pb::Status::ok()), assignments })
@@ -100,6 +104,21 @@ fn template(
     }
     let broker = Some(pb::Broker { endpoints: Some(endpoints), ..Default::default() });
     Ok(pb::MessageQueue { topic: topic.clone(), broker, ..Default::default() })
+}
+
+/// Rejects a request whose fields are too long to be repeated for this many queues.
+fn check_copies(template: &pb::MessageQueue, queue_count: usize) -> Result<(), RpcError> {
+    let endpoints = template.broker.iter().flat_map(|broker| &broker.endpoints);
+    let addresses = endpoints.flat_map(|endpoints| &endpoints.addresses);
+    let address_bytes: usize = addresses.map(|address| size_of::<pb::Address>() + address.host.len()).sum();
+    let bytes = address_bytes + template.topic.as_ref().map_or(0, |topic| topic.resource_namespace.len());
+    require!(
+        bytes * queue_count <= COPIED_BYTES_MAX,
+        Code::IllegalAccessPoint,
+        "endpoints of {bytes} bytes for each of {queue_count} queues exceed the limit of {COPIED_BYTES_MAX} bytes; \
+         give the client fewer addresses"
+    );
+    Ok(())
 }
 
 fn queue(template: &pb::MessageQueue, queues: &QueueData, broker_id: i64, id: i32) -> pb::MessageQueue {

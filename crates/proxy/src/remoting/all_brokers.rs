@@ -8,12 +8,11 @@ use futures_util::stream::FuturesUnordered;
 use raptormq_protocol::body::ClientOrigin;
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::command::Version;
-use raptormq_protocol::heartbeat::HeartbeatData;
-use raptormq_protocol::json;
 use raptormq_remoting::Response;
 use raptormq_remoting::task;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::limits::Permits;
 use super::{Client, Failure, set_field, target};
 use crate::brokers::{self, Attributed};
 
@@ -21,27 +20,34 @@ use crate::brokers::{self, Attributed};
 /// its topics.
 const SLOW_WAIT: Duration = Duration::from_secs(1);
 
-pub(super) async fn forward(client: &Rc<Client>, request: Attributed, version: Version) -> Result<Response, Failure> {
+pub(super) async fn forward(
+    client: &Rc<Client>,
+    request: Attributed,
+    version: Version,
+    permits: &Permits,
+) -> Result<Response, Failure> {
     match request.code {
-        Code::HEART_BEAT => return heartbeat(client, request, version).await,
+        Code::HEART_BEAT => return heartbeat(client, request, version, permits).await,
         Code::GET_CONSUMER_LIST_BY_GROUP | Code::QUERY_ASSIGNMENT => return members(client, &request).await,
-        Code::UNREGISTER_CLIENT => client.registration.unregister(&request),
+        Code::UNREGISTER_CLIENT => client.registration.unregister(&request, permits),
         _ => {}
     }
     fullest_response(client, &request).await.map(|(response, _)| response)
 }
 
 /// The response has no fields, so that clients never omit their subscriptions: any one broker may have lost them.
-async fn heartbeat(client: &Rc<Client>, mut request: Attributed, version: Version) -> Result<Response, Failure> {
+async fn heartbeat(
+    client: &Rc<Client>,
+    mut request: Attributed,
+    version: Version,
+    permits: &Permits,
+) -> Result<Response, Failure> {
     if !client.registration.is_repeated(&request) {
-        let data: HeartbeatData = json::from_slice(&request.body).map_err(Failure::system)?;
-        let subscriptions = data.consumer_data_set.iter().flat_map(|group| &group.subscription_data_set);
-        let topics: Vec<_> = subscriptions.map(|subscription| subscription.topic.clone()).collect();
         // RaptorMQ brokers list the client with this version and address instead of the proxy's.
         set_field(&mut request.fields, "proxiedVersion", &version.0.to_string());
         set_field(&mut request.fields, "proxiedAddress", &client.connection.client_addr().to_string());
         set_field(&mut request.fields, ClientOrigin::FIELD, &client.proxy.sessions.identity.remoting_origin());
-        client.registration.set_heartbeat(request.clone(), data);
+        let topics = client.registration.set_heartbeat(request.clone(), permits)?;
         let deadline = Instant::now() + SLOW_WAIT;
         for topic in &topics {
             let Ok(brokers) = timeout_at(deadline, target::brokers_in_route(&client.proxy, topic)).await else { break };

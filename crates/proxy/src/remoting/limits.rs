@@ -21,12 +21,16 @@ use super::{Failure, RequestKind};
 const SHARE_FACTOR: usize = 3;
 /// What a request counts at least while it waits to be authenticated.
 const UNVERIFIED_BYTES_MIN: usize = 4096;
+/// This much of each client's heartbeat is not counted, so that large heartbeats cannot keep the usual ones out.
+const FREE_HEARTBEAT_BYTES: usize = 64 << 10;
 
 pub(crate) struct RequestLimits {
     sends: Limit,
     polls: Limit,
     others: Limit,
     bytes: Limit,
+    /// For the last heartbeats of all clients.
+    heartbeat_bytes: Limit,
     /// For the bytes of rejected requests that wait for a new copy of the users.
     unverified: Arc<Semaphore>,
     is_stopping: AtomicBool,
@@ -83,6 +87,7 @@ impl RequestLimits {
             polls: limit(proxy.remoting_pull_thread_pool_queue_capacity, "remotingPullThreadPoolQueueCapacity"),
             others: limit(proxy.remoting_default_thread_pool_queue_capacity, "remotingDefaultThreadPoolQueueCapacity"),
             bytes: limit(bytes.max(server.frame_bytes_max), "unfinishedBytesMax"),
+            heartbeat_bytes: limit(bytes.max(server.frame_bytes_max), "unfinishedBytesMax"),
             unverified: Arc::new(Semaphore::new(server.frame_bytes_max as usize)),
             is_stopping: AtomicBool::new(false),
         }
@@ -138,6 +143,25 @@ impl RequestLimits {
 }
 
 impl Permits {
+    /// Counts the bytes by which the request has grown in the proxy.
+    pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Failure> {
+        let limit = &self.limits.bytes;
+        let mut shares = limit.client_shares.lock();
+        let share = shares.entry(self.client.clone()).or_default();
+        if *share + bytes > SHARE_FACTOR * limit.semaphore.available_permits().saturating_sub(bytes) {
+            return Err(limit.share_exceeded());
+        }
+        self.bytes.merge(limit.take(u32::try_from(bytes).unwrap_or(u32::MAX))?);
+        *share += bytes;
+        Ok(())
+    }
+
+    /// Counts a heartbeat that is kept after its request.
+    pub(super) fn keep_heartbeat(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
+        let counted = bytes.saturating_sub(FREE_HEARTBEAT_BYTES);
+        self.limits.heartbeat_bytes.take(u32::try_from(counted).unwrap_or(u32::MAX))
+    }
+
     /// Counts these permits against the share of `broker`.
     pub(super) fn share<'a>(&'a self, broker: &'a str) -> Share<'a> {
         let (amounts, mut exceeded) = (self.amounts(), None);
@@ -171,9 +195,13 @@ impl Limit {
         if share <= SHARE_FACTOR * self.semaphore.available_permits() {
             return Ok(());
         }
+        Err(self.share_exceeded())
+    }
+
+    fn share_exceeded(&self) -> Failure {
         let Limit { key, size, .. } = self;
         let remark = format!("[OVERLOAD]system busy: this client has used up its share of the proxy's {key}={size}");
-        Err(Failure::new(ResponseCode::SYSTEM_BUSY, remark))
+        Failure::new(ResponseCode::SYSTEM_BUSY, remark)
     }
 
     fn take(&self, count: u32) -> Result<OwnedSemaphorePermit, Failure> {

@@ -140,13 +140,18 @@ impl Thread {
         };
         let client = self.clients.borrow_mut().entry(peer.id()).or_insert_with(new).clone();
         let admission = Admission::begin(&self.limits, &client, kind, command)?;
-        let (requester, responder) = (Requester::of(command), peer.responder(command));
+        let requester = Requester::of(command);
+        let responder = match kind {
+            // A list of connections may exceed a frame.
+            RequestKind::AllBrokers => raptormq_remoting::unstable::table_responder(peer, command),
+            _ => peer.responder(command),
+        };
         let (limits, warnings) = (self.limits.clone(), self.warnings.clone());
         tokio::task::spawn_local(async move {
             // The permits last until the response is queued, because a stop waits for them.
             let (result, _permits) = match admission.complete(&limits, &client, kind).await {
-                Ok(Admitted { request, caller, permits }) => {
-                    (serve(&client, kind, (request, &caller), requester, &permits).await, Some(permits))
+                Ok(Admitted { request, caller, mut permits }) => {
+                    (serve(&client, kind, (request, &caller), requester, &mut permits).await, Some(permits))
                 }
                 Err(failure) => (Err(failure), None),
             };
@@ -163,17 +168,21 @@ async fn serve(
     kind: RequestKind,
     (mut request, caller): (Attributed, &Caller),
     Requester { version, is_oneway, .. }: Requester,
-    permits: &Permits,
+    permits: &mut Permits,
 ) -> Result<Response, Failure> {
     if caller.name().is_some()
         && let Some(body) = checked_body::encode(request.code, &request.body)
     {
         let body = body.map_err(Failure::system)?;
+        // All fields that the client has omitted are written now.
+        if body.len() > request.body.len() {
+            permits.grow(body.len() - request.body.len())?;
+        }
         request = request.map(|request| request.body(body));
     }
     let broker = match kind {
         RequestKind::Route => return route::serve(client, &request, version).await,
-        RequestKind::AllBrokers => return all_brokers::forward(client, request, version).await,
+        RequestKind::AllBrokers => return all_brokers::forward(client, request, version, permits).await,
         RequestKind::Broker | RequestKind::Send | RequestKind::Poll(_) => {
             target::broker_of(client, &mut request).await?
         }

@@ -15,9 +15,11 @@ use parking_lot::Mutex;
 use raptormq_protocol::heartbeat::HeartbeatData;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
-use super::{Client, target};
+use super::limits::Permits;
+use super::{Client, Failure, target};
 use crate::brokers::{self, Attributed};
 
 /// A client sends its heartbeat once for each broker. An identical one within this time is not forwarded again.
@@ -30,6 +32,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The time within which all other clients reconnect to a broker after the first has: the longest pause between two
 /// connection attempts (1 s), one [`RETRY_INTERVAL`], and a margin.
 const SETTLE_TIME: Duration = Duration::from_millis(1500);
+/// About what a group or topic of a heartbeat takes besides its name.
+const NAME_OVERHEAD_BYTES: usize = 64;
 
 /// A client's last heartbeat, and the brokers that it is connected to.
 #[derive(Default)]
@@ -44,9 +48,11 @@ struct State {
 
 struct Heartbeat {
     request: Attributed,
-    data: HeartbeatData,
+    /// The consumer groups with their topics. The whole parsed body could take many times its size.
+    groups: Vec<(String, Vec<String>)>,
     received_at: Instant,
     is_accepted: bool,
+    _permit: OwnedSemaphorePermit,
 }
 
 #[derive(Default)]
@@ -64,8 +70,16 @@ impl Registration {
         })
     }
 
-    pub(super) fn set_heartbeat(&self, request: Attributed, data: HeartbeatData) {
-        self.0.lock().heartbeat = Some(Heartbeat { request, data, received_at: Instant::now(), is_accepted: false });
+    /// Replaces the last heartbeat, and returns the topics of the new one.
+    pub(super) fn set_heartbeat(&self, request: Attributed, permits: &Permits) -> Result<BTreeSet<String>, Failure> {
+        let data = json::from_slice(&request.body).map_err(Failure::system)?;
+        let mut state = self.0.lock();
+        // Releases its memory for the new one.
+        state.heartbeat = None;
+        let heartbeat = state.heartbeat.insert(Heartbeat::new(request, &data, permits)?);
+        let mut topics = BTreeSet::new();
+        topics.extend(heartbeat.groups.iter().flat_map(|(_, topics)| topics).cloned());
+        Ok(topics)
     }
 
     pub(super) fn record_accepted(&self, request: &Request) {
@@ -75,23 +89,27 @@ impl Registration {
     }
 
     /// Removes the groups of an UNREGISTER_CLIENT from the heartbeat. The client's other groups stay.
-    pub(super) fn unregister(&self, request: &Request) {
+    pub(super) fn unregister(&self, request: &Request, permits: &Permits) {
         let [producers, consumers] = ["producerGroup", "consumerGroup"].map(|name| request.fields.get(name));
         let mut state = self.0.lock();
-        let Some(mut last) = state.heartbeat.take() else { return };
-        last.data.producer_data_set.retain(|group| Some(&*group.group_name) != producers);
-        last.data.consumer_data_set.retain(|group| Some(&*group.group_name) != consumers);
-        if let Ok(body) = json::to_vec(&last.data) {
-            state.heartbeat =
-                Some(Heartbeat { request: last.request.map(|request| request.body(body)), is_accepted: false, ..last });
+        let Some((last, received_at)) = state.heartbeat.take().map(|last| (last.request, last.received_at)) else {
+            return;
+        };
+        let Ok(mut data) = json::from_slice::<HeartbeatData>(&last.body) else { return };
+        data.producer_data_set.retain(|group| Some(&*group.group_name) != producers);
+        data.consumer_data_set.retain(|group| Some(&*group.group_name) != consumers);
+        if let Ok(body) = json::to_vec(&data)
+            && let Ok(heartbeat) = Heartbeat::new(last.map(|request| request.body(body)), &data, permits)
+        {
+            state.heartbeat = Some(Heartbeat { received_at, ..heartbeat });
         }
     }
 
     /// The topics that the client subscribes to in a group, if it is a member.
     pub(super) fn topics_of(&self, group: &str) -> Option<Vec<String>> {
         let state = self.0.lock();
-        let member = state.heartbeat.as_ref()?.data.consumer_data_set.iter().find(|one| one.group_name == group)?;
-        Some(member.subscription_data_set.iter().map(|subscription| subscription.topic.clone()).collect())
+        let (_, topics) = state.heartbeat.as_ref()?.groups.iter().find(|(name, _)| name == group)?;
+        Some(topics.clone())
     }
 
     /// Records a new connection to a broker, and returns the heartbeat to send on it.
@@ -126,6 +144,22 @@ impl Registration {
         let state = self.0.lock();
         let is_open = state.links.get(address).is_some_and(|link| link.open_count > 0);
         state.recent_heartbeat().filter(|_| !is_open).cloned()
+    }
+}
+
+impl Heartbeat {
+    /// `data` is the request's body.
+    fn new(request: Attributed, data: &HeartbeatData, permits: &Permits) -> Result<Heartbeat, Failure> {
+        let mut groups = Vec::with_capacity(data.consumer_data_set.len());
+        let mut bytes = request.body.len() + request.fields.text_bytes();
+        for group in &data.consumer_data_set {
+            let topics: Vec<_> = group.subscription_data_set.iter().map(|one| one.topic.clone()).collect();
+            let names = topics.iter().chain([&group.group_name]);
+            bytes += names.map(|name| NAME_OVERHEAD_BYTES + name.len()).sum::<usize>();
+            groups.push((group.group_name.clone(), topics));
+        }
+        let permit = permits.keep_heartbeat(bytes)?;
+        Ok(Heartbeat { request, groups, received_at: Instant::now(), is_accepted: false, _permit: permit })
     }
 }
 

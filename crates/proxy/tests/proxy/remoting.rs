@@ -169,6 +169,26 @@ async fn errors_have_the_same_codes_as_in_rocketmq() {
 }
 
 #[tokio::test]
+async fn large_heartbeats_are_kept_within_a_budget_that_usual_ones_do_not_need() {
+    let (_cluster, proxy) = started(&[("frameBytesMax", "1048576"), ("unfinishedBytesMax", "4194304")]).await;
+    let large = |id: &str| {
+        let request = heartbeat(id, &["T"]);
+        let padded = [&request.body[..], &vec![b' '; 1_000_000]].concat();
+        request.body(padded)
+    };
+    let [late, others @ ..] = [(); 5].map(|()| client(&proxy));
+    for peer in &others {
+        call_until(peer, large("first"), Response::is_success).await;
+    }
+    let (code, remark) = late.rejected(large("late")).await;
+    assert!(code == ResponseCode::SYSTEM_BUSY && remark.contains("unfinishedBytesMax"), "{remark}");
+    call_until(&late, heartbeat("late", &["T"]), Response::is_success).await;
+    call_until(&others[0], large("changed"), Response::is_success).await;
+    others[0].disconnect();
+    call_until(&late, large("late"), Response::is_success).await;
+}
+
+#[tokio::test]
 async fn a_group_has_its_members_at_every_proxy_and_at_the_broker() {
     let (cluster, first) = started(&[]).await;
     let second = proxy(cluster.namesrv_addr(), &[]);

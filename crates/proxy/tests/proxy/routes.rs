@@ -42,6 +42,23 @@ async fn a_route_lists_each_queue_at_the_endpoints_that_the_client_used() {
 }
 
 #[tokio::test]
+async fn long_endpoints_are_not_repeated_for_many_queues() {
+    let fixture = Fixture::start().await;
+    fixture.topic("Wide", "FIFO", Queues { read: 1024, write: 1024, perm: 6 }).await;
+    create_ordered_group(&fixture).await;
+    let client = fixture.client("consumer");
+    for (address_count, expected) in [(2, 20000), (64, 40001)] {
+        let addresses = vec![pb::Address { host: "h".repeat(255), port: 443 }; address_count];
+        let endpoints = Some(pb::Endpoints { scheme: pb::AddressScheme::DomainName.into(), addresses });
+        let request = pb::QueryRouteRequest { topic: pb::resource("Wide"), endpoints: endpoints.clone() };
+        assert_eq!(code(call!(client.query_route(request)).status), expected);
+        let request =
+            pb::QueryAssignmentRequest { topic: pb::resource("Wide"), group: pb::resource("Ordered"), endpoints };
+        assert_eq!(code(call!(client.query_assignment(request)).status), expected);
+    }
+}
+
+#[tokio::test]
 async fn only_an_ordered_group_is_assigned_single_queues() {
     let fixture = Fixture::start().await;
     fixture.topic("Two", "FIFO", Queues { read: 2, write: 2, perm: 6 }).await;
