@@ -1,5 +1,6 @@
 """Runs brokers and proxies with the memory limit and the budgets of docs/operating/security.md, and sends their ports the most
 expensive input that they accept. No server may reach the limit, and every call of another client must succeed.
+The budgets give each server two I/O threads, so it builds two requests of an input at once.
 
 A case is named MODE-PORT-INPUT. `--only memory_cap:PART` selects those that contain PART, so `memory_cap:cluster,local` runs
 every input in both modes. `peaks.txt` in the job's directory has the memory and the responses of each case.
@@ -26,7 +27,7 @@ from runner.machine import until
 from runner.result import Failure
 from runner.wire import Grpc, Peer, Remoting, command, headers, prefixed, proto, values
 
-pytestmark = pytest.mark.job(cores=0.6, minutes=3, needs=["binary"])
+pytestmark = pytest.mark.job(cores=0.6, minutes=5, needs=["binary"])
 
 PAGE = (ROOT / "docs/operating/security.md").read_text().partition("## Running under a memory limit")[2]
 BYTES_MAX = int(re.search(r"limit of (\d+) MiB", PAGE)[1]) * MIB
@@ -44,15 +45,18 @@ ADMIN, GOOD, GREEDY = tuple(users.ROOT.values()), ("good", "good-secret"), ("gre
 SEND, PULL, CREATE_TOPIC, HEARTBEAT, LOCK, CREATE_GROUP, SEND_BATCH = 10, 11, 17, 34, 41, 200, 320
 CREATE_USER, CREATE_ACL, POP, LITE_SUBSCRIPTIONS, BATCH_ACK = 3001, 3006, 200050, 200071, 200151
 OK, BAD_REQUEST, ILLEGAL_TOPIC, MESSAGE_NOT_FOUND = 20_000, 40_000, 40_002, 40_401
+SEND_BACK, SYSTEM_ERROR, MESSAGE_ILLEGAL, ILLEGAL_ACCESS_POINT = 36, 1, 13, 40_001
 # The limits that are not configured above. An input stays just below them, unless its name says otherwise.
 CALLS_MAX, ENTRIES_MAX, ACKS_MAX, FIELDS_BYTES_MAX, FILTER_BYTES_MAX = 4096, 200_000, 4096, 4 * MIB, 64 << 10
-JSON_OBJECTS_MAX, JSON_ENTRIES_MAX, SUBSCRIPTIONS_MAX, BODY_BYTES_MAX = 250_000, 2_000_000, 65_536, 4 * MIB
+JSON_OBJECTS_MAX, JSON_ENTRIES_MAX, SUBSCRIPTIONS_MAX, BODY_BYTES_MAX = 125_000, 1_000_000, 65_536, 4 * MIB
 GROUP_POPS_MAX = 1024
+BATCH_STORED_BYTES_MAX, BATCH_ENTRIES_MAX, BATCH_LMQS_MAX = 48 * MIB, 1_000_000, 20_000
 # Short tags of this length fill the 1 MiB that the proxy keeps for one client.
 CLIENT_TAGS_BYTES_MAX = 36_000
 HEALTH, REFLECTION = "/grpc.health.v1.Health/", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
 # `Large` has messages of the largest size, `Idle` has none, and `Sink` takes what the inputs send.
 TOPICS = {"Good-grpc": 1, "Good-remoting": 1, "Good-broker": 1, "Large": 1, "Idle": 16, "Sink": 1, "Wide": 64}
+TOPICS |= {"Wider": 900, "Widest": 16_384}
 LARGE_COUNT = 4
 READERS = [f"Reader{number}" for number in range(40)]
 
@@ -85,6 +89,20 @@ def route(topic, hosts=("127.0.0.1",)):
 def send(user, topic, body):
     fields = {"producerGroup": "p", "defaultTopic": "TBW102", "defaultTopicQueueNums": 1, "sysFlag": 0, "bornTimestamp": 1}
     return command(SEND, user, body, topic=topic, queueId=0, flag=0, bname="broker-a", **fields)
+
+
+def batch(body: bytes, header: str = "") -> bytes:
+    fields = {"a": "p", "b": "Sink", "c": "TBW102", "d": "1", "e": "0", "f": "0", "g": "1", "h": "0", "m": "true"}
+    return command(SEND_BATCH, GREEDY, body, i=header, n="broker-a", **fields)
+
+
+def batched(properties: str = "") -> bytes:
+    """A message of one byte in the body of a batch."""
+    return struct.pack(">5ich", 23 + len(properties), 0, 0, 0, 1, b"x", len(properties)) + properties.encode()
+
+
+def lmqs(first: int, count: int) -> str:
+    return "INNER_MULTI_DISPATCH\1" + ",".join(f"%LMQ%{number:x}" for number in range(first, first + count))
 
 
 def pull(user, topic, group, offset=0, expression="*"):
@@ -383,6 +401,18 @@ async def unread_routes(load):
     await load.stalled()
 
 
+@at("grpc", expects=OK)
+async def largest_routes(load: Load) -> None:
+    load.calls(4, 2, "QueryRoute", GREEDY, prefixed(route("Wider", ["h" * 255] * 64)))
+    await load.answered()
+
+
+@at("grpc", expects=ILLEGAL_ACCESS_POINT)
+async def routes_above_the_limit(load: Load) -> None:
+    load.calls(4, 2, "QueryRoute", GREEDY, prefixed(route("Widest", ["h" * 255] * 64)))
+    await load.answered()
+
+
 @at("grpc", in_both_modes=True)
 async def unread_messages(load):
     for group in READERS:
@@ -482,6 +512,43 @@ async def most_objects(load):
     await load.answered()
 
 
+@at(*REMOTING, expects=SYSTEM_ERROR)
+async def nulls_above_the_limit(load: Load) -> None:
+    """Each would become a subscription."""
+    load.requests(4, 1, heartbeat(GREEDY, "Greedy", repeated(b"NaN", JSON_ENTRIES_MAX - 10)))
+    await load.answered()
+
+
+def largest_heartbeat() -> bytes:
+    """Each set takes a tree node, and the spelling of `CodeSet` makes a server parse the body twice."""
+    subscription = b'{"topic":"Idle","tagsSet":[1,2,3,4,5,6],"CodeSet":[1]}'
+    return heartbeat(GREEDY, "Greedy", repeated(subscription, JSON_OBJECTS_MAX - 2))
+
+
+@at("remoting", in_both_modes=True)
+@at("broker", expects=0)
+async def largest_objects(load: Load) -> None:
+    load.requests(4, 1, largest_heartbeat())
+    await load.answered()
+
+
+@at("remoting")
+async def kept_heartbeats(load: Load) -> None:
+    """The proxy keeps the last one of each client."""
+    request = heartbeat(GREEDY, "Greedy", compact([{"topic": "Idle", "subString": "t" * (4 * MIB)}]))
+    for _ in range(130):
+        load.requests(1, 1, request)
+        await load.peers[-1].answered()
+    await load.answered()
+
+
+@at("broker", expects=SYSTEM_ERROR)
+async def groups_above_the_limit(load: Load) -> None:
+    body = compact({"clientID": "c", "consumerDataSet": [{"groupName": name} for name in names(JSON_OBJECTS_MAX - 1)]})
+    load.requests(4, 1, command(HEARTBEAT, GREEDY, body))
+    await load.answered()
+
+
 @at(*REMOTING)
 async def most_entries(load):
     entries = repeated(b'"a"', JSON_ENTRIES_MAX - 10)
@@ -493,7 +560,7 @@ async def most_entries(load):
 async def most_lite_topics(load):
     change = compact({"action": "COMPLETE_ADD", "clientId": "c", "group": "Lite", "topic": "Lite", "liteTopicSet": "LIST"})
     body = b'{"subscriptionSet":[' + change.replace(b'"LIST"', repeated(b'"a"', JSON_ENTRIES_MAX - 10)) + b"]}"
-    load.requests(2, 1, command(LITE_SUBSCRIPTIONS, GREEDY, body))
+    load.requests(4, 4, command(LITE_SUBSCRIPTIONS, GREEDY, body))
     await load.answered()
 
 
@@ -510,11 +577,72 @@ async def largest_remoting_sends(load):
     await load.answered()
 
 
-@at(*REMOTING)
-async def largest_remoting_batches(load):
-    entry = struct.pack(">5i", 23, 0, 0, 0, 1) + b"x\0\0"
-    fields = {"a": "p", "b": "Sink", "c": "TBW102", "d": 1, "e": 0, "f": 0, "g": 1, "h": 0, "m": "true", "n": "broker-a"}
-    load.requests(4, 1, command(SEND_BATCH, GREEDY, entry * (BODY_BYTES_MAX // len(entry)), **fields))
+def largest_batch() -> bytes:
+    """The most messages, with a header that fills the stored size. A record has less than 160 bytes besides that."""
+    count = BODY_BYTES_MAX // len(batched())
+    return batch(batched() * count, "note\1".ljust(BATCH_STORED_BYTES_MAX // count - 160, "v"))
+
+
+@at("remoting")
+@at("broker", expects=0)
+async def largest_remoting_batches(load: Load) -> None:
+    load.requests(4, 1, largest_batch())
+    await load.answered()
+
+
+@at("broker", expects=0)
+async def largest_batches_and_objects(load: Load) -> None:
+    for request in [largest_heartbeat(), largest_batch()]:
+        load.requests(2, 1, request)
+    await load.answered()
+
+
+@at(*REMOTING, expects=MESSAGE_ILLEGAL)
+async def batch_headers_above_the_limit(load: Load) -> None:
+    for header in ["note\1" + "v" * 30_000, "KEYS\1" + "k " * 500, lmqs(0, 100)]:
+        load.requests(2, 1, batch(batched() * 20_000, header))
+    await load.answered()
+
+
+@at("broker", expects=0)
+async def longest_batch_headers(load: Load) -> None:
+    """So short that all of them arrive together."""
+    load.requests(4, 3, batch(batched() * (BATCH_STORED_BYTES_MAX // 30_200), "note\1" + "v" * 30_000))
+    await load.answered()
+
+
+@at("broker", expects=0)
+async def most_keys(load: Load) -> None:
+    load.requests(4, 2, batch(batched() * (BATCH_ENTRIES_MAX // 1000), "KEYS\1" + " ".join(names(1000))))
+    await load.answered()
+
+
+@at("broker", expects=0)
+async def most_lmq_entries(load: Load) -> None:
+    load.requests(4, 1, batch(batched() * (BATCH_ENTRIES_MAX // 100), lmqs(0, 100)))
+    await load.answered()
+
+
+@at("broker", expects=0)
+async def most_lmqs(load: Load) -> None:
+    load.requests(4, 1, batch(b"".join(batched(lmqs(first, 100)) for first in range(0, BATCH_LMQS_MAX, 100))))
+    await load.answered()
+
+
+@at("broker", expects=SYSTEM_ERROR)
+async def bit_sets_above_the_limit(load: Load) -> None:
+    acks = [{"c": "Greedy", "t": "Sink", "pt": number, "b": "/" * 172} for number in range(35_000)]
+    load.requests(4, 1, command(BATCH_ACK, GREEDY, compact({"acks": acks})))
+    await load.answered()
+
+
+@at("broker", expects=0)
+async def largest_dead_letters(load: Load) -> None:
+    """Each short request stores a whole message again."""
+    sender = Remoting(load.port)
+    sent, _ = await sender.call(send(GREEDY, "Sink", bytes(BODY_BYTES_MAX - 1024)))
+    await sender.close()
+    load.requests(2, 70, command(SEND_BACK, GREEDY, group="Greedy", offset=int(sent["msgId"][-16:], 16), delayLevel=-1))
     await load.answered()
 
 
