@@ -2,18 +2,20 @@
 //!
 //! A master rolls the waiting records early, in the order of the log. So each copy can state that every record before
 //! a log offset was carried, and the entries of those records are *void* at each replica that has enqueued it. Void
-//! entries are cut from the start of their slot's list, so the timer log does not grow with the number of copies.
+//! entries are [trimmed](super::trim), so the timer log does not grow with the number of copies.
 
 use std::io;
 
 use foldhash::HashMap;
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::names::REVIVE_TOPIC_PREFIX;
 
+use super::Timer;
 use super::dequeue::{DueRecord, STEP_BYTES_MAX, STEP_COUNT_MAX, Stamps};
-use super::format::{TimerEntry, WheelSlot};
+use super::format::TimerEntry;
 use super::records::{Records, Timed};
-use super::{Timer, least};
+use super::spans::Span;
 use crate::{PutStatus, QueueEntry, Staging, Store};
 
 /// The timer's records that wait in the beginning of the commit log, in 32 bytes each.
@@ -35,8 +37,17 @@ struct WaitingRecord {
     log_offset: i64,
     size: i32,
     slot_ms: i64,
-    /// The position of the slot's last entry, which tells it from a later slot of the same time.
-    slot_last: i64,
+    /// Where its entry is in the timer log.
+    position: i64,
+}
+
+/// A search for waiting entries, with the timer's state when it began.
+struct Search {
+    spans: Vec<Span>,
+    /// The first record of the queue that had no entry.
+    next: i64,
+    carried_to: i64,
+    postponements: u64,
 }
 
 /// The slot that is being delivered.
@@ -76,39 +87,25 @@ impl Timer {
     /// `WouldBlock` if entries have moved meanwhile.
     pub fn waiting_before(&self, store: &Store, log_offset: i64) -> io::Result<Waiting> {
         let log = store.log_min_offset()..log_offset;
-        let state = self.state.lock();
-        let (next, carried_to, postponements) = (state.next, state.carried_to, state.postponements);
-        let is_early = |slot: &WheelSlot| slot.reference.unwrap_or(i64::MAX).min(slot.log_offset) < log_offset;
-        let slots: Vec<_> =
-            state.slots.iter().filter(|(_, slot)| is_early(slot)).map(|(ms, slot)| (*ms, *slot)).collect();
-        drop(state);
-        let unread_count = store.offsets_in_log(&self.queue, next, log.clone())?.count() as u64;
-        let mut waiting = Waiting { unread_count, postponements, ..Waiting::default() };
-        for (slot_ms, slot) in slots {
-            let entries = match self.entries_in(slot_ms, slot) {
-                // Its part of the timer log may have been deleted with it.
-                Err(_) if !self.has_entry(slot_ms, slot.last) => continue,
-                entries => entries?,
-            };
-            self.drop_void(slot_ms, slot, &entries, carried_to);
-            if entries.iter().any(|entry| entry.log_offset < carried_to) {
-                // The next flush then deletes the files that are no longer needed.
-                self.state.lock().version.next(store.shared.clock.now_ms());
+        let uncarried = log.start.max(self.state.lock().carried_to)..log.end;
+        let search = self.begin_search(&|span, first_slot_ms| {
+            let may_wait = span.slot_ms_max >= first_slot_ms && span.log_offsets.overlaps(&uncarried);
+            let may_refer = span.pop_slot_ms_max >= first_slot_ms && span.references.overlaps(&log);
+            may_wait || may_refer
+        });
+        let unread_count = store.offsets_in_log(&self.queue, search.next, log.clone())?.count() as u64;
+        let mut waiting = Waiting { unread_count, postponements: search.postponements, ..Waiting::default() };
+        self.for_each_waiting(&search, &mut |position, entry| {
+            let TimerEntry { log_offset, size, slot_ms, .. } = *entry;
+            if log.contains(&log_offset) {
+                waiting.records.push(WaitingRecord { log_offset, size, slot_ms, position });
+                *waiting.counts.entry(entry.topic_hash).or_default() += 1;
+            } else if entry.reference.is_some_and(|reference| log.contains(&reference)) {
+                waiting.referring_count += 1;
             }
-            for entry in entries.iter().filter(|entry| entry.log_offset >= carried_to) {
-                if log.contains(&entry.log_offset) {
-                    let TimerEntry { log_offset, size, .. } = *entry;
-                    waiting.records.push(WaitingRecord { log_offset, size, slot_ms, slot_last: slot.last });
-                    *waiting.counts.entry(entry.topic_hash).or_default() += 1;
-                } else if entry.reference.is_some_and(|reference| log.contains(&reference)) {
-                    waiting.referring_count += 1;
-                }
-            }
-        }
-        if self.state.lock().postponements != postponements {
-            return Err(io::Error::new(io::ErrorKind::WouldBlock, "timer entries were moved while they were listed"));
-        }
-        waiting.records.sort_unstable_by_key(|record| std::cmp::Reverse(record.log_offset));
+        })?;
+        // A record that is being postponed has two entries, of which the later one remains.
+        waiting.records.sort_unstable_by_key(|record| std::cmp::Reverse((record.log_offset, record.position)));
         // After being killed, RocketMQ enqueues some records a second time.
         waiting.records.dedup_by_key(|record| record.log_offset);
         Ok(waiting)
@@ -119,28 +116,17 @@ impl Timer {
     #[doc(hidden)]
     pub fn waiting_for(&self, topics: &[&str]) -> io::Result<(Vec<QueueEntry>, i64)> {
         let hashes: Vec<_> = topics.iter().map(|topic| java_hash(topic)).collect();
-        let state = self.state.lock();
-        let (next, carried_to, postponements) = (state.next, state.carried_to, state.postponements);
-        let slots: Vec<_> = state.slots.iter().map(|(slot_ms, slot)| (*slot_ms, *slot)).collect();
-        drop(state);
+        let wants_only_pops = topics.iter().all(|topic| topic.starts_with(REVIVE_TOPIC_PREFIX));
+        let search = self.begin_search(&|span, first_slot_ms| {
+            first_slot_ms <= if wants_only_pops { span.pop_slot_ms_max } else { span.slot_ms_max }
+        });
         let mut records = Vec::new();
-        for (slot_ms, slot) in slots {
-            let entries = match self.entries_in(slot_ms, slot) {
-                Err(_) if !self.has_entry(slot_ms, slot.last) => continue,
-                entries => entries?,
-            };
-            let own =
-                entries.iter().filter(|entry| entry.log_offset >= carried_to && hashes.contains(&entry.topic_hash));
-            records.extend(own.map(|entry| QueueEntry {
-                log_offset: entry.log_offset,
-                size: entry.size,
-                tags_code: 0,
-            }));
-        }
-        if self.state.lock().postponements != postponements {
-            return Err(io::Error::new(io::ErrorKind::WouldBlock, "timer entries were moved while they were listed"));
-        }
-        Ok((records, next))
+        self.for_each_waiting(&search, &mut |_, entry| {
+            if hashes.contains(&entry.topic_hash) {
+                records.push(QueueEntry { log_offset: entry.log_offset, size: entry.size, tags_code: 0 });
+            }
+        })?;
+        Ok((records, search.next))
     }
 
     /// Makes [`Dequeue::step`](super::Dequeue::step) carry these records of this timer forward. After an error it drops
@@ -186,7 +172,7 @@ impl Timer {
         for _ in 0..STEP_COUNT_MAX {
             let has_room = staging.bytes() < STEP_BYTES_MAX;
             let Some(record) = waiting.records.pop_if(|record| has_room && !is_unhandled(record)) else { break };
-            if record.log_offset < carried_to || !self.has_entry(record.slot_ms, record.slot_last) {
+            if record.log_offset < carried_to || !self.state.lock().wheel.contains(record.slot_ms, record.position) {
                 continue;
             }
             carried_to = record.log_offset + 1;
@@ -220,45 +206,34 @@ impl Timer {
         Ok(true)
     }
 
-    /// Whether a slot still has the entry that it had at a position.
-    fn has_entry(&self, slot_ms: i64, position: i64) -> bool {
-        self.state.lock().slots.get(&slot_ms).is_some_and(|slot| slot.first <= position)
+    /// Selects the spans to read. `is_wanted` also gets the start of the first slot in use.
+    fn begin_search(&self, is_wanted: &dyn Fn(&Span, i64) -> bool) -> Search {
+        let state = self.state.lock();
+        let first_slot_ms = state.wheel.first_slot_ms().unwrap_or(i64::MAX);
+        let spans = state.wheel.spans().filter(|span| is_wanted(span, first_slot_ms)).cloned().collect();
+        Search { spans, next: state.next, carried_to: state.carried_to, postponements: state.postponements }
     }
 
-    /// Takes the void ones among a slot's entries out of the statistics, and out of what the slot needs of both logs.
-    fn drop_void(&self, slot_ms: i64, listed: WheelSlot, entries: &[TimerEntry], carried_to: i64) {
-        let (mut log_offset, mut reference, mut kept_count) = (i64::MAX, None, 1);
-        let mut void: HashMap<i32, (i64, u64)> = HashMap::default();
-        for (count, entry) in (1..).zip(entries) {
-            if entry.log_offset >= carried_to {
-                (log_offset, reference) = (log_offset.min(entry.log_offset), least(reference, entry.reference));
-                kept_count = count;
-            } else if entry.log_offset >= listed.void_to {
-                let (weight, count) = void.entry(entry.topic_hash).or_default();
-                (*weight, *count) = (*weight + entry.weight(), *count + 1);
+    /// Visits the waiting entries of a search's spans, with their positions.
+    fn for_each_waiting(&self, search: &Search, visit: &mut dyn FnMut(i64, &TimerEntry)) -> io::Result<()> {
+        for span in &search.spans {
+            let block = self.state.lock().log.block(span.positions.clone());
+            let read = span.read(block);
+            let state = self.state.lock();
+            // Its file may have been deleted meanwhile.
+            if !state.wheel.needs(span.positions.end - 1) {
+                continue;
             }
+            let mut entries = read?;
+            entries.retain(|(position, entry)| {
+                entry.log_offset >= search.carried_to && state.is_in_slot(*position, entry)
+            });
+            drop(state);
+            entries.iter().for_each(|(position, entry)| visit(*position, entry));
         }
-        let (kept, cut) = entries.split_at(kept_count);
-        let cut_weight: i64 = cut.iter().map(TimerEntry::weight).sum();
-        let state = &mut *self.state.lock();
-        let is_same = |slot: &WheelSlot| (slot.first, slot.void_to) == (listed.first, listed.void_to);
-        let Some(slot) = state.slots.get_mut(&slot_ms).filter(|slot| is_same(slot) && !slot.is_ending) else { return };
-        // Each entry has the position of the one before it.
-        slot.first = kept.iter().nth_back(1).map_or(listed.last, |second| second.previous);
-        (slot.count, slot.void_count, slot.void_to) =
-            (slot.count - cut_weight, slot.void_count - cut_weight, carried_to);
-        if slot.last == listed.last {
-            (slot.log_offset, slot.reference) = (log_offset, reference);
+        if self.state.lock().postponements != search.postponements {
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, "timer entries were moved while they were listed"));
         }
-        for (topic_hash, (weight, count)) in void {
-            slot.void_count += weight;
-            if let Some(of_topic) = state.topics.get_mut(&topic_hash) {
-                of_topic.waiting_count -= weight;
-                of_topic.dequeued_count += count;
-            }
-        }
-        if slot.log_offset == i64::MAX {
-            state.slots.remove(&slot_ms);
-        }
+        Ok(())
     }
 }

@@ -156,8 +156,9 @@ impl<'a> Dequeue<'a> {
             let delivered = self.deliver(&mut due, to, now_ms);
             if due.entries.is_empty() {
                 let mut state = timer.state.lock();
-                let last = state.remove_slot(due.slot_ms).map(|slot| slot.last);
-                assert_eq!(last, Some(due.last_position), "the read time must not pass an unhandled entry");
+                let last = state.wheel.last_of(due.slot_ms);
+                assert_eq!(last, due.last_position, "the read time must not pass an unhandled entry");
+                state.remove_slot(due.slot_ms);
                 state.advance(&timer.options, now_ms);
             } else {
                 self.due = Some(due);
@@ -166,7 +167,11 @@ impl<'a> Dequeue<'a> {
         }
         let (horizon_ms, end) = *self.horizon.get_or_insert_with(|| (now_ms, timer.queue.max_offset()));
         let own_from = *self.own_from.get_or_insert(end);
-        if timer.catch_up(store, now_ms)? || !self.stops_enqueue && timer.enqueue(store, end, own_from, now_ms)? {
+        if timer.apply_progress(store, now_ms)? || !self.stops_enqueue && timer.enqueue(store, end, own_from, now_ms)? {
+            return Ok(true);
+        }
+        // After enqueuing, so that a slot gets its copies before it loses their void originals.
+        if timer.trim()? {
             return Ok(true);
         }
         // Reset for each slot: a message rolled from one slot may belong in the next.
@@ -178,7 +183,8 @@ impl<'a> Dequeue<'a> {
         let (first_ms, last_position) = {
             let state = timer.state.lock();
             assert_eq!(state.passed_slot(), None, "a slot that waits must not precede {:?}", state.done.current);
-            state.slots.first_key_value().map_or((i64::MAX, -1), |(slot_ms, slot)| (*slot_ms, slot.last))
+            let first_ms = state.wheel.first_slot_ms().unwrap_or(i64::MAX);
+            (first_ms, state.wheel.last_of(first_ms))
         };
         if !self.stops_enqueue {
             self.delivered_until_ms = first_ms.min(over_ms);
@@ -187,10 +193,6 @@ impl<'a> Dequeue<'a> {
             return Ok(over_ms < timer.options.floor_ms(now_ms) || timer.is_carrying());
         }
         let mut entries = timer.begin_ending(first_ms)?;
-        // The slot had only void entries, and was dropped meanwhile.
-        if entries.is_empty() {
-            return Ok(true);
-        }
         entries.sort_unstable_by_key(|entry| (entry.is_recall, Reverse(entry.log_offset)));
         self.due = Some(Due { slot_ms: first_ms, last_position, entries, recalled: HashMap::default(), last: -1 });
         Ok(true)

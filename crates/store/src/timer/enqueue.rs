@@ -16,6 +16,11 @@ impl Timer {
     /// Performs one step of reconciling the wheel with the progress, after a load or [`Timer::follow`]. Returns whether
     /// there was work to do. Errors are those of [`Dequeue::step`](super::Dequeue::step).
     pub fn catch_up(&self, store: &Store, now_ms: i64) -> io::Result<bool> {
+        Ok(self.apply_progress(store, now_ms)? || self.trim()?)
+    }
+
+    /// Enqueues some records or retires a slot that the progress has passed. Returns whether there were any.
+    pub(super) fn apply_progress(&self, store: &Store, now_ms: i64) -> io::Result<bool> {
         let progress = self.state.lock().done.current;
         if self.enqueue(store, progress.queue_offset, i64::MAX, now_ms)? {
             return Ok(true);

@@ -12,7 +12,7 @@ use super::format::{
     WheelSlot,
 };
 use super::load::read_checkpoint;
-use super::{REFERENCE_GRACE_MS, Timer};
+use super::{REFERENCE_GRACE_MS, Timer, least};
 use crate::Store;
 use crate::disk::{LogFile, Space};
 use crate::startup::layout::file_start;
@@ -62,9 +62,12 @@ impl Timer {
         write_checkpoint(store, &CheckpointFile { checkpoint: snapshot.checkpoint, extension })?;
         {
             let mut state = self.state.lock();
-            state.flushed = Some((snapshot.checkpoint, snapshot.extension.retired_ms));
+            state.flushed = Some((snapshot.checkpoint, snapshot.extension.clone()));
             state.log.written = snapshot.checkpoint.timer_log_end;
             state.log.tail = state.log.tail.split_off(snapshot.tail.len());
+            state.unflushed.retain(|_, slot| slot.last >= snapshot.checkpoint.timer_log_end);
+            // Otherwise each flush would cost as much as the largest one.
+            state.unflushed.shrink_to_fit();
         }
         self.release(store, &snapshot)
     }
@@ -80,18 +83,27 @@ impl Timer {
     fn snapshot(&self) -> Option<Snapshot> {
         let state = self.state.lock();
         let checkpoint = state.checkpoint();
-        let retired_ms = state.passed_slot().unwrap_or(checkpoint.progress.read_ms);
-        if state.flushed == Some((checkpoint, retired_ms)) {
+        let extension = Extension {
+            oldest_position: state.wheel.head_position().unwrap_or(checkpoint.timer_log_end),
+            retired_ms: state.passed_slot().unwrap_or(checkpoint.progress.read_ms),
+            earlier: state.done.earlier.clone(),
+            carried_to: state.carried_to,
+        };
+        if state.flushed.as_ref().is_some_and(|(old, old_extension)| *old == checkpoint && *old_extension == extension)
+        {
             return None;
         }
-        let (is_first, written) = (state.flushed.is_none(), state.log.written);
-        let changed = state.slots.iter().filter(|(_, slot)| is_first || slot.last >= written);
-        let slots = changed.map(|(slot_ms, slot)| (slot_ms / self.options.precision_ms, *slot)).collect();
-        let oldest_position = state.slots.values().map(|slot| slot.first).min().unwrap_or(checkpoint.timer_log_end);
-        let (earlier, carried_to) = (state.done.earlier.clone(), state.carried_to);
-        let extension = Extension { oldest_position, retired_ms, earlier, carried_to };
-        let log_offset = state.slots.values().map(|slot| slot.reference.unwrap_or(i64::MAX).min(slot.log_offset)).min();
-        let (reference, tail) = (state.slots.values().filter_map(|slot| slot.reference).min(), state.log.tail.clone());
+        let is_first = state.flushed.is_none();
+        let changed = if is_first { state.wheel.slots() } else { &state.unflushed };
+        let mut slots = Vec::from_iter(changed.iter().map(|(slot_ms, slot)| (*slot_ms, *slot)));
+        let reference = state.wheel.reference_min();
+        let first_record = state.wheel.log_offset_min().map(|log_offset| log_offset.max(state.carried_to));
+        let log_offset = least(first_record, reference);
+        let written = state.log.written;
+        let tail = state.log.tail.clone();
+        drop(state);
+        slots.sort_unstable_by_key(|(slot_ms, _)| *slot_ms);
+        slots.iter_mut().for_each(|(start, _)| *start /= self.options.precision_ms);
         Some(Snapshot { checkpoint, extension, is_first, written, tail, slots, log_offset, reference })
     }
 

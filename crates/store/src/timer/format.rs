@@ -118,20 +118,12 @@ pub(super) fn blank(len: usize) -> Vec<u8> {
 }
 
 /// A slot of the wheel that is in use.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct WheelSlot {
     /// Positions of its first and last entry in the timer log.
     pub(super) first: i64,
     pub(super) last: i64,
     pub(super) count: i64,
-    /// The lowest log offset of its records, and the lowest that they reference. Not stored in the file.
-    pub(super) log_offset: i64,
-    pub(super) reference: Option<i64>,
-    /// The statistics omit its entries before this log offset, which have this share of `count`. Not stored either.
-    pub(super) void_to: i64,
-    pub(super) void_count: i64,
-    /// Whether its entries are being delivered or dropped.
-    pub(super) is_ending: bool,
 }
 
 impl WheelSlot {
@@ -181,7 +173,7 @@ impl TimerCheckpoint {
 /// RaptorMQ's fields, which follow RocketMQ's in `config/timercheck`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Extension {
-    /// The position of the oldest entry that is pending, or else the end of the timer log.
+    /// No entry before this position is pending.
     pub(super) oldest_position: i64,
     /// The read time, or an earlier slot that is not retired yet: the entries from there on are loaded.
     pub(super) retired_ms: i64,

@@ -51,7 +51,7 @@ impl Timer {
     }
 
     /// Reads the timer log up to the first entry that is invalid or that the progress does not cover.
-    fn replay(&self, store: &Store, file: &CheckpointFile, done: &Done) -> io::Result<()> {
+    fn replay(&mut self, store: &Store, file: &CheckpointFile, done: &Done) -> io::Result<()> {
         // Finds the commit log offset of the last record that a progress value covers.
         let last_of = |progress: &Progress| -> io::Result<Option<i64>> {
             Ok(store.entries(&self.queue, progress.queue_offset - 1, 1)?.first().map(|queued| queued.log_offset))
@@ -70,8 +70,8 @@ impl Timer {
                 && !earlier.iter().any(|(last, read_ms)| Some(entry.log_offset) <= *last && entry.slot_ms < *read_ms)
         };
         // The entries before it may have been cut from their slots, provided that they are still void.
-        let has_void = self.state.lock().carried_to > 0;
-        let cut_before = file.extension.as_ref().filter(|_| has_void).map_or(0, |of| of.oldest_position);
+        let carried_to = self.state.get_mut().carried_to;
+        let mut cut_before = file.extension.as_ref().filter(|_| carried_to > 0).map_or(0, |of| of.oldest_position);
         let (disk, directory) = (&store.shared.disk, store.shared.options.root.join(LOG_DIRECTORY));
         let file_bytes = self.options.file_bytes;
         let entries_bytes = (file_bytes as usize - BLANK_BYTES) / ENTRY_BYTES * ENTRY_BYTES;
@@ -92,18 +92,21 @@ impl Timer {
                 for (position, bytes) in (start + at as i64..).step_by(ENTRY_BYTES).zip(bytes.chunks(ENTRY_BYTES)) {
                     let entry = TimerEntry::decode(bytes).filter(|entry| entry.log_offset <= covered);
                     let Some(entry) = entry else { return Ok(()) };
-                    {
-                        let state = &mut *self.state.lock();
-                        state.log.written = position + ENTRY_BYTES as i64;
-                        // An entry that was postponed follows those of later records.
-                        if state.newest.is_none_or(|newest| newest.log_offset < entry.log_offset) {
-                            state.newest = Some(entry);
-                        }
-                        if (read_ms.saturating_sub(REFERENCE_GRACE_MS)..read_ms).contains(&entry.slot_ms) {
-                            state.new_reference = least(state.new_reference, entry.reference);
-                        }
+                    let state = self.state.get_mut();
+                    state.log.written = position + ENTRY_BYTES as i64;
+                    // An entry that was postponed follows those of later records.
+                    if state.newest.is_none_or(|newest| newest.log_offset < entry.log_offset) {
+                        state.newest = Some(entry);
                     }
-                    if waits(position, &entry) {
+                    if (read_ms.saturating_sub(REFERENCE_GRACE_MS)..read_ms).contains(&entry.slot_ms) {
+                        state.new_reference = least(state.new_reference, entry.reference);
+                    }
+                    let is_cut = entry.log_offset < carried_to && !state.wheel.needs(position);
+                    if !waits(position, &entry) {
+                        state.wheel.skip(position, &entry);
+                    } else if is_cut {
+                        cut_before = cut_before.max(state.log.written);
+                    } else {
                         self.restore(store, position, &entry, cut_before)?;
                     }
                 }
@@ -130,11 +133,10 @@ impl Timer {
     }
 
     /// Puts an entry that is pending into its slot.
-    fn restore(&self, store: &Store, position: i64, entry: &TimerEntry, cut_before: i64) -> io::Result<()> {
-        let state = self.state.lock();
-        let last = state.slots.get(&entry.slot_ms).map_or(-1, |slot| slot.last);
+    fn restore(&mut self, store: &Store, position: i64, entry: &TimerEntry, cut_before: i64) -> io::Result<()> {
+        let state = self.state.get_mut();
+        let last = state.wheel.last_of(entry.slot_ms);
         let is_named = state.topics.get(&entry.topic_hash).is_some_and(|known| known.topic != TOPIC);
-        drop(state);
         match entry.previous {
             previous if previous == last || last == -1 && previous < cut_before => {}
             // The slot was delivered, and then received new entries.
@@ -144,7 +146,7 @@ impl Timer {
         let mut records = Records::new(store);
         let record = if is_named { None } else { records.read(entry.log_offset, entry.size, None)? };
         let topic = record.as_ref().and_then(|(_, text)| Timed::read(text)).map_or(TOPIC, |timed| timed.topic);
-        self.state.lock().link(position, entry, topic);
+        self.state.get_mut().link(position, entry, topic);
         Ok(())
     }
 

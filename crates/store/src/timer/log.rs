@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::format::{self, BLANK_BYTES, ENTRY_BYTES, TimerEntry};
@@ -23,8 +24,9 @@ pub(super) struct TimerLog {
 pub(super) struct Block {
     start: i64,
     bytes: Vec<u8>,
-    /// The file and the place in it from which the bytes are still to be read.
+    /// The file and the place in it from which the first `unread_bytes` are still to be read.
     source: Option<(Arc<dyn LogFile>, u64)>,
+    unread_bytes: usize,
 }
 
 impl TimerLog {
@@ -43,18 +45,29 @@ impl TimerLog {
         position
     }
 
-    /// The block that ends with the entry at a position.
-    pub(super) fn block_up_to(&self, position: i64) -> Block {
+    /// The block that ends with the entry at a position. If the last block began far after it, at `last_start`, the
+    /// slot's entries are scattered, and it has only that entry.
+    pub(super) fn block_up_to(&self, position: i64, last_start: i64) -> Block {
         let end = position + ENTRY_BYTES as i64;
-        if position >= self.written {
-            let start = (end - BLOCK_BYTES).max(self.written);
-            let bytes = self.tail[(start - self.written) as usize..(end - self.written) as usize].to_vec();
-            return Block { start, bytes, source: None };
+        if last_start - position > BLOCK_BYTES {
+            return self.block(position..end);
         }
-        let file = self.files.range(..=position).next_back();
-        let start = (end - BLOCK_BYTES).max(file.map_or(0, |(first, _)| *first));
+        let first = match position >= self.written {
+            true => self.written,
+            false => self.files.range(..=position).next_back().map_or(0, |(first, _)| *first),
+        };
+        self.block((end - BLOCK_BYTES).max(first)..end)
+    }
+
+    /// The block of these positions. Those that are flushed must be in one file.
+    pub(super) fn block(&self, Range { start, end }: Range<i64>) -> Block {
+        let unread_bytes = (self.written.clamp(start, end) - start) as usize;
+        let in_tail = |position: i64| (position - self.written).max(0) as usize;
+        let mut bytes = vec![0; unread_bytes];
+        bytes.extend_from_slice(&self.tail[in_tail(start)..in_tail(end)]);
+        let file = self.files.range(..=start).next_back().filter(|_| unread_bytes > 0);
         let source = file.map(|(first, file)| (Arc::clone(file), (start - first) as u64));
-        Block { start, bytes: vec![0; (end - start) as usize], source }
+        Block { start, bytes, source, unread_bytes }
     }
 }
 
@@ -62,7 +75,7 @@ impl Block {
     /// Its first position and its bytes.
     pub(super) fn read(mut self) -> io::Result<(i64, Vec<u8>)> {
         if let Some((file, at)) = self.source {
-            file.read_at(at, &mut self.bytes)?;
+            file.read_at(at, &mut self.bytes[..self.unread_bytes])?;
         }
         Ok((self.start, self.bytes))
     }

@@ -18,8 +18,11 @@ mod log;
 mod pending;
 mod records;
 mod roll;
+mod spans;
+mod trim;
+mod wheel;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -27,16 +30,18 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use raptormq_protocol::body::{DataVersion, TimerMetric, TimerMetricsSerializeWrapper};
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::names::REVIVE_TOPIC_PREFIX;
 use smol_str::SmolStr;
 
 pub use self::carry::Waiting;
 use self::completion::Done;
 pub use self::dequeue::{Dequeue, Destination};
 pub use self::format::TimerCheckpoint;
-use self::format::{ENTRY_BYTES, TimerEntry, WHEEL_SLOTS, WheelSlot};
+use self::format::{ENTRY_BYTES, Extension, TimerEntry, WHEEL_SLOTS, WheelSlot};
 use self::log::TimerLog;
 pub use self::pending::PendingTimers;
 use self::roll::Successors;
+use self::wheel::Wheel;
 use crate::Queue;
 
 // Names used by earlier releases.
@@ -61,7 +66,7 @@ const FIRST_OFFSET_PROPERTY: &str = "TIMER_FIRST_OFFSET";
 
 /// Maximum bytes of unflushed entries; beyond that, enqueuing pauses.
 const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
-/// Entries that are handled while the lock is held once.
+/// Entries or slots that are handled while the lock is held once.
 const CHUNK_COUNT: usize = 1024;
 /// How long a [`REFERENCE_PROPERTY`] stays in effect after its slot: a checkpoint is revived seconds later, or after a
 /// backlog.
@@ -165,8 +170,11 @@ pub struct Timer {
 
 #[derive(Default)]
 struct State {
-    /// The slots in use by their start; the roll window bounds them.
-    slots: BTreeMap<i64, WheelSlot>,
+    wheel: Wheel,
+    /// The slots that have unflushed entries, by their start.
+    unflushed: HashMap<i64, WheelSlot>,
+    /// Whether a slot's entries are being delivered or dropped. None are cut meanwhile.
+    is_slot_ending: bool,
     /// Real topics by their hash.
     topics: HashMap<i32, TopicStatistics>,
     log: TimerLog,
@@ -189,8 +197,8 @@ struct State {
     postponements: u64,
     /// Changes with the progress.
     version: DataVersion,
-    /// What the last flush wrote, with the time up to which slots were retired; `None` before the first.
-    flushed: Option<(TimerCheckpoint, i64)>,
+    /// What the last flush wrote; `None` before the first.
+    flushed: Option<(TimerCheckpoint, Extension)>,
     enqueued_count: u64,
     dequeued_count: u64,
 }
@@ -205,7 +213,8 @@ impl Timer {
     pub fn follow(&self, master: Progress, now_ms: i64) {
         let master = Progress { queue_offset: master.queue_offset.min(self.queue.max_offset()), ..master };
         let mut state = self.state.lock();
-        let has_news = master.queue_offset > state.next || state.first_slot_ms().is_some_and(|ms| ms < master.read_ms);
+        let has_news =
+            master.queue_offset > state.next || state.wheel.first_slot_ms().is_some_and(|ms| ms < master.read_ms);
         let own = state.done.current;
         // A slot must not get pending entries while it has completed ones.
         let is_too_soon =
@@ -228,12 +237,19 @@ impl Timer {
 
     /// How many messages wait in a slot.
     pub fn count_of(&self, slot_ms: i64) -> i64 {
-        self.state.lock().slots.get(&slot_ms).map_or(0, |slot| slot.count - slot.void_count)
+        self.state.lock().wheel.get(slot_ms).map_or(0, |slot| slot.count)
     }
 
     /// How many messages wait in the slots that begin in a span of time, which must not run backwards.
-    pub fn count_in(&self, span_ms: std::ops::Range<i64>) -> i64 {
-        self.state.lock().slots.range(span_ms).map(|(_, slot)| (slot.count - slot.void_count).max(0)).sum()
+    pub fn count_in(&self, mut span_ms: std::ops::Range<i64>) -> i64 {
+        let mut count = 0;
+        loop {
+            let state = self.state.lock();
+            let mut slots = state.wheel.range(span_ms.clone());
+            count += slots.by_ref().take(CHUNK_COUNT).map(|(_, slot)| slot.count.max(0)).sum::<i64>();
+            let Some((next_ms, _)) = slots.next() else { return count };
+            span_ms.start = next_ms;
+        }
     }
 
     /// The statistics of each topic.
@@ -245,7 +261,7 @@ impl Timer {
     pub fn statistics(&self) -> TimerStatistics {
         let state = self.state.lock();
         TimerStatistics {
-            first_slot_ms: state.first_slot_ms(),
+            first_slot_ms: state.wheel.first_slot_ms(),
             behind_count: (self.queue.max_offset() - state.next).max(0),
             waiting_count: state.topics.values().map(|of| of.waiting_count.max(0)).sum(),
             enqueued_count: state.enqueued_count,
@@ -262,23 +278,17 @@ impl Timer {
         TimerMetricsSerializeWrapper { data_version: state.version, timing_count }
     }
 
-    /// Returns the entries of a slot that is about to be emptied, the last one first. No other thread changes it from
-    /// now on.
+    /// Returns the entries of a slot that is about to be emptied, the last one first.
     fn begin_ending(&self, slot_ms: i64) -> io::Result<Vec<TimerEntry>> {
-        let slot = self.state.lock().slots.get_mut(&slot_ms).map(|slot| {
-            slot.is_ending = true;
-            *slot
-        });
-        slot.map_or(Ok(Vec::new()), |slot| self.entries_in(slot_ms, slot))
-    }
-
-    /// The entries that a slot had when it was copied.
-    fn entries_in(&self, slot_ms: i64, slot: WheelSlot) -> io::Result<Vec<TimerEntry>> {
+        let state = self.state.lock();
+        let Some(slot) = state.wheel.get(slot_ms) else { return Ok(Vec::new()) };
+        let first = slot.first.max(state.wheel.head_position().unwrap_or(0));
+        drop(state);
         let (mut entries, mut position) = (Vec::new(), slot.last);
         let (mut start, mut block) = (i64::MAX, Vec::new());
-        while position >= slot.first {
+        while position >= first {
             if position < start {
-                let unread = self.state.lock().log.block_up_to(position);
+                let unread = self.state.lock().log.block_up_to(position, start);
                 (start, block) = unread.read()?;
             }
             let entry = TimerEntry::decode(&block[(position - start) as usize..]);
@@ -291,6 +301,7 @@ impl Timer {
         if entries.iter().map(TimerEntry::weight).sum::<i64>() != slot.count {
             return Err(log::damaged(slot.last));
         }
+        self.state.lock().is_slot_ending = true;
         Ok(entries)
     }
 
@@ -302,13 +313,9 @@ impl Timer {
 }
 
 impl State {
-    fn first_slot_ms(&self) -> Option<i64> {
-        self.slots.keys().next().copied()
-    }
-
     /// The first slot, if it is before the read time. Only [`Timer::catch_up`] finds one.
     fn passed_slot(&self) -> Option<i64> {
-        self.first_slot_ms().filter(|slot_ms| *slot_ms < self.done.current.read_ms)
+        self.wheel.first_slot_ms().filter(|slot_ms| *slot_ms < self.done.current.read_ms)
     }
 
     fn require_space(&self) -> io::Result<()> {
@@ -329,28 +336,21 @@ impl State {
 
     /// Appends an entry to the timer log and to its slot.
     fn append(&mut self, options: &TimerOptions, mut entry: TimerEntry, topic: &str) {
-        entry.previous = self.slots.get(&entry.slot_ms).map_or(-1, |slot| slot.last);
+        entry.previous = self.wheel.last_of(entry.slot_ms);
         let position = self.log.push(&entry, options.file_bytes);
-        self.link(position, &entry, topic);
+        let slot = self.link(position, &entry, topic);
+        self.unflushed.insert(entry.slot_ms, slot);
     }
 
-    /// Makes the entry at a position of the timer log the last of its slot.
-    fn link(&mut self, position: i64, entry: &TimerEntry, topic: &str) {
-        let new = WheelSlot {
-            first: position,
-            log_offset: entry.log_offset,
-            void_to: self.carried_to,
-            ..WheelSlot::default()
-        };
-        let slot = self.slots.entry(entry.slot_ms).or_insert(new);
-        slot.last = position;
-        slot.count += entry.weight();
-        slot.log_offset = slot.log_offset.min(entry.log_offset);
-        slot.reference = least(slot.reference, entry.reference);
-        if entry.log_offset < slot.void_to {
-            slot.void_count += entry.weight();
-            return;
-        }
+    /// Appends the [marker](TimerEntry::marker) of an entry to the timer log.
+    fn append_marker(&mut self, options: &TimerOptions, entry: TimerEntry, read_ms: i64) {
+        let marker = entry.marker(options.free_ms(read_ms));
+        let position = self.log.push(&marker, options.file_bytes);
+        self.wheel.skip(position, &marker);
+    }
+
+    /// Makes the entry at a position of the timer log the last of its slot, and returns that slot.
+    fn link(&mut self, position: i64, entry: &TimerEntry, topic: &str) -> WheelSlot {
         let new = || TopicStatistics { topic: topic.into(), ..TopicStatistics::default() };
         let of_topic = self.topics.entry(entry.topic_hash).or_insert_with(new);
         // After a crash, a load may meet entries whose records were carried forward and deleted.
@@ -359,19 +359,22 @@ impl State {
         }
         of_topic.waiting_count += entry.weight();
         of_topic.enqueued_count += 1;
+        self.wheel.link(position, entry, of_topic.topic.starts_with(REVIVE_TOPIC_PREFIX))
     }
 
-    fn remove_slot(&mut self, slot_ms: i64) -> Option<WheelSlot> {
-        let slot = self.slots.remove(&slot_ms)?;
-        self.new_reference = least(self.new_reference, slot.reference);
-        Some(slot)
+    /// Whether the entry at a position of the timer log is still in its slot.
+    fn is_in_slot(&self, position: i64, entry: &TimerEntry) -> bool {
+        !entry.is_marker() && self.wheel.contains(entry.slot_ms, position)
+    }
+
+    fn remove_slot(&mut self, slot_ms: i64) {
+        self.new_reference = least(self.new_reference, self.wheel.remove(slot_ms));
+        self.unflushed.remove(&slot_ms);
+        self.is_slot_ending = false;
     }
 
     fn uncount(&mut self, entries: &[TimerEntry]) {
         for entry in entries {
-            if self.slots.get(&entry.slot_ms).is_some_and(|slot| entry.log_offset < slot.void_to) {
-                continue;
-            }
             if let Some(of_topic) = self.topics.get_mut(&entry.topic_hash) {
                 of_topic.waiting_count -= entry.weight();
                 of_topic.dequeued_count += 1;
@@ -381,7 +384,7 @@ impl State {
 
     /// Sets a master's progress. The read time goes back when the clock does, or a record comes after its slot.
     fn advance(&mut self, options: &TimerOptions, now_ms: i64) {
-        let read_ms = options.floor_ms(self.first_slot_ms().map_or(now_ms, |first_ms| first_ms.min(now_ms)));
+        let read_ms = options.floor_ms(self.wheel.first_slot_ms().map_or(now_ms, |first_ms| first_ms.min(now_ms)));
         self.done.set(Progress { queue_offset: self.next, read_ms });
         self.version.next(now_ms);
     }

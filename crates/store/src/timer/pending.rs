@@ -125,7 +125,7 @@ impl PendingTimers {
         }
         // Enqueuing resumes after the record of the last entry.
         if let Some(last) = self.last {
-            timer.state.lock().log.push(&last.marker(options.free_ms(read_ms)), options.file_bytes);
+            timer.state.lock().append_marker(options, last, read_ms);
         }
         timer.flush(store, |_| true)?;
         timer.write_metrics(store)

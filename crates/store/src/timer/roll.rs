@@ -102,7 +102,7 @@ impl Timer {
             }
             // RocketMQ and earlier releases resume after the record of the last entry.
             if let Some(newest) = state.newest {
-                state.log.push(&newest.marker(self.options.free_ms(read_ms)), self.options.file_bytes);
+                state.append_marker(&self.options, newest, read_ms);
             }
         }
         self.drop_entries(slot_ms, &entries);

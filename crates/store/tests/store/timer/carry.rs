@@ -1,5 +1,10 @@
 //! Carrying waiting records forward, out of the beginning of the commit log.
 
+use std::collections::HashMap;
+
+use raptormq_store::timer::Progress;
+use raptormq_wait::usual_or_full;
+
 use super::*;
 
 /// Three messages, one of them recalled and one due after a roll. Returns the end of their records.
@@ -162,4 +167,66 @@ fn a_slot_whose_first_entries_were_cut_delivers_and_carries_the_others() {
         let expected = if is_carried_again { "0 1 2 3 4 5 6 7 8" } else { "7 8 0 1 2 3 4 5 6" };
         assert_eq!([rig.run(&timer, 5000), rig.run(&rig.load(), 5000)], [expected; 2]);
     }
+}
+
+#[test]
+fn a_corrupt_entry_does_not_pass_for_a_finished_one() {
+    let disk = MemoryDisk::default();
+    let rig = Rig::on(&disk, 0);
+    let end = fill(&rig);
+    let timer = rig.load();
+    rig.run(&timer, 0);
+    rig.flush(&timer);
+    // The last byte of the first entry's slot.
+    disk.damage(FIRST_LOG.as_ref(), |bytes| bytes[27] ^= 1);
+    let error = timer.waiting_before(&rig.store, end).err().unwrap();
+    assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+}
+
+#[test]
+fn a_postponed_entry_is_listed_and_keeps_its_record() {
+    let rig = Rig::on(&MemoryDisk::default(), 0);
+    rig.send("postponed", 60_000);
+    let end = rig.store.log_max_offset();
+    rig.clock.advance(10_000);
+    (0..7).for_each(|_| rig.send("later", 20_000));
+    let timer = rig.load();
+    timer.follow(Progress { queue_offset: 8, read_ms: START_MS + 14_000 }, rig.clock.now_ms());
+    while timer.catch_up(&rig.store, rig.clock.now_ms()).unwrap() {}
+    rig.flush(&timer);
+    assert_eq!((count_before(&rig, &timer, end), rig.store.retained_from()), (1, 0));
+    carry(&rig, &timer, end);
+    assert_eq!(count_before(&rig, &timer, end), 0);
+    assert_eq!(rig.run(&timer, 60_000), "later ".repeat(7) + "postponed");
+    assert_eq!(timer.statistics().waiting_count, 0);
+}
+
+/// `TIMER_CARRY_CASES=N` runs more cases, `TIMER_CARRY_SEED=N` one again.
+#[test]
+fn exactly_the_newest_records_of_undelivered_messages_are_listed_and_kept() {
+    run_cases("TIMER_CARRY", usual_or_full(3, 100), |random| {
+        let rig = Rig::on(&MemoryDisk::default(), 0);
+        rig.send("first", 3000);
+        let mut timer = rig.load();
+        let mut now_ms = 0;
+        for number in 0..60 {
+            let end = random.i64(0..=rig.store.log_max_offset());
+            match random.usize(..10) {
+                0..5 => rig.send(&number.to_string(), now_ms + pick(random, &[1000, 4000, 9000, 14_000, 30_000])),
+                5..7 => carry(&rig, &timer, end),
+                7 => timer = rig.load(),
+                _ => now_ms += pick(random, &[1000, 2000, 7000]),
+            }
+            rig.run(&timer, now_ms);
+            rig.flush(&timer);
+            let located =
+                |record: MessageExt| (record.property("UNIQ_KEY").unwrap().to_owned(), record.commit_log_offset);
+            let mut waiting: HashMap<_, _> = rig.messages(TOPIC).into_iter().map(located).collect();
+            assert!(rig.keys().iter().all(|key| waiting.remove(key).is_some()), "a message came twice");
+            assert_eq!(count_before(&rig, &timer, end), waiting.values().filter(|at| **at < end).count() as u64);
+            assert_eq!([timer.statistics().waiting_count, timer.count_in(0..i64::MAX)], [waiting.len() as i64; 2]);
+            assert_eq!(rig.store.retained_from(), waiting.into_values().min().unwrap_or(i64::MAX));
+        }
+        true
+    });
 }

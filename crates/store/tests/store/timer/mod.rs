@@ -2,6 +2,7 @@
 //! failures, in [`java`] against RocketMQ's files, and in [`replica`] on a slave.
 
 mod carry;
+mod cost;
 mod crash;
 mod java;
 mod replica;

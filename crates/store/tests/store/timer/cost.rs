@@ -1,0 +1,51 @@
+//! The work for a part of the commit log does not depend on the messages that wait elsewhere.
+
+use raptormq_store::disk::faulty::FaultyDisk;
+
+use super::*;
+
+const REVIVE_TOPIC: &str = "rmq_sys_REVIVE_LOG_c";
+
+/// The calls to the disk with which 21 records are searched for pops, listed, carried forward and listed again.
+fn disk_calls(other_count: i64) -> [usize; 4] {
+    let disk = FaultyDisk::new(MemoryDisk::default(), None);
+    let clock = clock();
+    let sizes =
+        StoreOptions { segment_bytes: 2 << 20, queue_file_bytes: 200_000, index_enabled: false, ..small_options() };
+    let rig = Rig { store: open_with(sizes, &disk, &clock), clock };
+    let send = |count: i64| (0..count).for_each(|number| rig.send("a", 1000 + number % 10 * 1000));
+    send(20);
+    rig.put("ack", 5000, &format!("REAL_TOPIC={REVIVE_TOPIC}"));
+    let end = rig.store.log_max_offset();
+    send(other_count);
+    let options = TimerOptions::new(1000, 12, 1 << 20).with_wheel_slots(WHEEL_SLOTS);
+    let load = || Timer::load(&rig.store, options).unwrap().unwrap();
+    let earlier = load();
+    rig.run(&earlier, 0);
+    rig.flush(&earlier);
+
+    let timer = load();
+    let mut before = disk.calls();
+    let mut calls = || disk.calls() - std::mem::replace(&mut before, disk.calls());
+    assert_eq!(timer.waiting_for(&[REVIVE_TOPIC]).unwrap().0.len(), 1);
+    let searching = calls();
+    let waiting = timer.waiting_before(&rig.store, end).unwrap();
+    assert_eq!(waiting.count(), 21);
+    let listing = calls();
+    timer.carry(waiting);
+    rig.run(&timer, 0);
+    let carrying = calls();
+    assert_eq!(timer.waiting_before(&rig.store, end).unwrap().count(), 0);
+    let confirming = calls();
+
+    rig.flush(&timer);
+    assert_eq!((timer.statistics().waiting_count, rig.store.retained_from()), (21 + other_count, end));
+    [searching, listing, carrying, confirming]
+}
+
+#[test]
+fn emptying_a_file_takes_the_same_reads_with_ten_times_as_many_other_messages() {
+    let calls = disk_calls(600);
+    assert_eq!(calls[..2], [1, 1]);
+    assert_eq!(disk_calls(6000), calls);
+}
