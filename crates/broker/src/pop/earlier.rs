@@ -2,18 +2,20 @@
 //!
 //! They are in the timer or in a revive queue. The search is repeated until all that it found at first have ended.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raptormq_protocol::hash::java_hash;
+use raptormq_store::timer::Progress;
 use raptormq_store::{Queue, QueueEntry};
 
 use super::record::{ACK_TAGS, CHECKPOINT_TAG, PopId};
 use super::{Pops, revive};
 use crate::core::Core;
+use crate::deferred::timer;
 use crate::metadata::names::TIMER_TOPIC;
 
 /// Queue entries per read.
@@ -36,8 +38,28 @@ pub(super) struct EarlierPops {
 struct Found {
     /// When its term began; `None` if it had not yet.
     since_ms: Option<i64>,
-    open: HashMap<PopId, Checkpoint>,
+    open: HashSet<PopId>,
+    /// Their messages in the order of the offsets, by topic, group and queue id.
+    unacked: HashMap<(String, String, i32), Vec<Unacked>>,
+    /// As they were before the search.
+    sources: Sources,
     rests_until: Instant,
+}
+
+/// A message of an open checkpoint.
+struct Unacked {
+    offset: i64,
+    /// See [`Checkpoint::log_offset_max`].
+    log_offset_max: Option<i64>,
+}
+
+/// The state of what a search reads. While it stays the same, so does the result.
+#[derive(PartialEq, Eq)]
+struct Sources {
+    timer_end: i64,
+    timer_progress: Option<Progress>,
+    /// The last settled offset and the end of each revive queue.
+    revive_queues: Vec<(Option<i64>, i64)>,
 }
 
 #[derive(Default)]
@@ -66,12 +88,18 @@ impl Pops {
         if of_term.is_some_and(|found| found.open.is_empty() || Instant::now() < found.rests_until) {
             return Ok(());
         }
+        let sources = self.sources();
+        if of_term.is_some_and(|found| found.sources == sources) {
+            return Ok(());
+        }
         let began = Instant::now();
         match self.search() {
             Ok(mut open) => {
-                open.retain(|id, _| of_term.is_none_or(|found| found.open.contains_key(id)));
+                open.retain(|id, _| of_term.is_none_or(|found| found.open.contains(id)));
+                let unacked = unacked_by_queue(&open);
+                let open = open.into_keys().collect();
                 let rests_until = Instant::now() + began.elapsed() * REST_FACTOR;
-                (*found, *failing) = (Some(Found { since_ms, open, rests_until }), None);
+                (*found, *failing) = (Some(Found { since_ms, open, unacked, sources, rests_until }), None);
             }
             // The timer is gone when the broker stops. An older result only repeats more messages.
             Err(_) if found.is_some() => {}
@@ -87,27 +115,37 @@ impl Pops {
         Ok(())
     }
 
-    /// Visits the topic, group, queue id and oldest unacknowledged offset of each open checkpoint of an earlier term.
+    /// Visits the topic, group, queue id and oldest unacknowledged offset of each queue with open pops of an earlier term.
     pub(super) fn for_each_earlier(&self, mut visit: impl FnMut(&str, &str, i32, i64)) {
         let earlier = self.earlier.lock();
-        for (id, checkpoint) in earlier.found.iter().flat_map(|found| &found.open) {
-            let is_deleted = |log_offset| self.core.deletions.is_of_earlier_topic(&id.topic, log_offset);
-            let progress = self.core.offsets.view(&id.group, &id.topic, id.queue_id);
-            let oldest = progress.and_then(|progress| checkpoint.offsets.range(progress.skipped()..).next());
-            if let Some(oldest) = oldest.filter(|_| !checkpoint.log_offset_max.is_some_and(is_deleted)) {
-                visit(&id.topic, &id.group, id.queue_id, *oldest);
+        for ((topic, group, queue_id), unacked) in earlier.found.iter().flat_map(|found| &found.unacked) {
+            let Some(progress) = self.core.offsets.view(group, topic, *queue_id) else { continue };
+            let skipped = progress.skipped();
+            let wanted = &unacked[unacked.partition_point(|message| message.offset < skipped)..];
+            let is_deleted = |log_offset| self.core.deletions.is_of_earlier_topic(topic, log_offset);
+            if let Some(oldest) = wanted.iter().find(|message| !message.log_offset_max.is_some_and(is_deleted)) {
+                visit(topic, group, *queue_id, oldest.offset);
             }
+        }
+    }
+
+    fn sources(&self) -> Sources {
+        let core = &*self.core;
+        let settled = |queue: &Queue| core.offsets.get(revive::GROUP, &queue.topic, queue.queue_id);
+        Sources {
+            timer_end: timer::queue_end(core),
+            timer_progress: self.deferred.timer.wheel.load_full().map(|wheel| wheel.checkpoint().progress),
+            revive_queues: revive_queues(core).iter().map(|queue| (settled(queue), queue.max_offset())).collect(),
         }
     }
 
     /// Returns the open checkpoints. Follows the way of the records, so it misses none that moves on meanwhile.
     fn search(&self) -> io::Result<HashMap<PopId, Checkpoint>> {
         let (core, mut search, mut has_delivered) = (&*self.core, Search::default(), false);
-        let revive_queues = || Vec::from_iter(core.store.queues().into_iter().filter(|of| revive::is_topic(&of.topic)));
         if let Some(timers) = core.store.queue(TIMER_TOPIC, 0).filter(|_| core.settings().store.timer_wheel_enable) {
             let is_current = !core.store.is_timer_outdated();
             let wheel = self.deferred.timer.wheel.load_full().filter(|wheel| is_current && !wheel.is_stale());
-            let (own, queues) = (revive::topic(&core.settings().broker), revive_queues());
+            let (own, queues) = (revive::topic(&core.settings().broker), revive_queues(core));
             let topics = Vec::from_iter(queues.iter().map(|queue| &*queue.topic).chain([&*own]));
             let (waiting, next) = wheel.map(|wheel| wheel.waiting_for(&topics)).transpose()?.unwrap_or_default();
             let next = next.max(timers.min_offset());
@@ -120,7 +158,7 @@ impl Pops {
             has_delivered = next == timers.min_offset() && !search.checkpoints.is_empty();
         }
         let mut ended = Search::default();
-        for queue in revive_queues() {
+        for queue in revive_queues(core) {
             let settled = core.offsets.get(revive::GROUP, &queue.topic, queue.queue_id);
             let next = settled.map_or(0, |last| last.saturating_add(1)).min(queue.max_offset());
             search.add_from(core, &queue, next..queue.max_offset())?;
@@ -172,4 +210,20 @@ impl Search {
         }
         Ok(())
     }
+}
+
+/// The queues of all revive topics. There are several after `brokerClusterName` was changed.
+fn revive_queues(core: &Core) -> Vec<Arc<Queue>> {
+    core.store.queues().into_iter().filter(|queue| revive::is_topic(&queue.topic)).collect()
+}
+
+fn unacked_by_queue(open: &HashMap<PopId, Checkpoint>) -> HashMap<(String, String, i32), Vec<Unacked>> {
+    let mut queues = HashMap::<_, Vec<Unacked>>::new();
+    for (id, checkpoint) in open {
+        let unacked = queues.entry((id.topic.clone(), id.group.clone(), id.queue_id)).or_default();
+        let log_offset_max = checkpoint.log_offset_max;
+        unacked.extend(checkpoint.offsets.iter().map(|&offset| Unacked { offset, log_offset_max }));
+    }
+    queues.values_mut().for_each(|unacked| unacked.sort_unstable_by_key(|message| message.offset));
+    queues
 }
