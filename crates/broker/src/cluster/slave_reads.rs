@@ -17,7 +17,7 @@ use crate::base::failure::Failure;
 use crate::core::Core;
 use crate::tables::peer;
 
-/// How often the decision is renewed.
+/// How often a slave renews the decision.
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks that this slave serves pulls now.
@@ -60,6 +60,10 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
             && let Err(failure) = check(core)
         {
             cluster.consumers.suspended_pulls.reject_all(&failure);
+        }
+        let is_settled_master = core.role.master.get().is_some() && !divergence.is_set && !is_fallback;
+        if is_settled_master {
+            core.role.demoted().await;
         }
         tokio::time::sleep(INTERVAL).await;
     }

@@ -56,6 +56,7 @@ pub(crate) struct Role {
     /// Set when the settings name another role. The sender is dropped once the broker has that role.
     configured: Mutex<Option<mpsc::Sender<()>>>,
     is_configured: Notify,
+    has_switched: Notify,
 }
 
 impl Role {
@@ -76,6 +77,7 @@ impl Role {
             master: TermSlot::default(),
             configured: Mutex::default(),
             is_configured: Notify::new(),
+            has_switched: Notify::new(),
         }
     }
 
@@ -195,8 +197,20 @@ impl Role {
             *self.changed_at.lock() = Instant::now();
             self.set_diverged(false);
             self.set_fallback(false);
+            self.has_switched.notify_waiters();
         }
         self.broker_id.store(broker_id, Ordering::Relaxed);
+    }
+
+    /// Waits until the broker is a slave.
+    pub(crate) async fn demoted(&self) {
+        loop {
+            let switched = self.has_switched.notified();
+            if self.is_slave() {
+                return;
+            }
+            switched.await;
+        }
     }
 
     /// Waits until the settings name another role. The thread that changed them waits until the result is dropped.
