@@ -15,6 +15,11 @@ pub async fn call(admin: &Admin, address: &str, request: Request) -> Result<Resp
     admin.call(address, request).await
 }
 
+/// A copy whose consume statistics and time spans may lack all times but the delay, which saves the broker's disk reads.
+pub fn lag_only(admin: &Admin) -> Admin {
+    admin.lag_only()
+}
+
 /// The entries of a namespace at a name server.
 ///
 /// # Errors

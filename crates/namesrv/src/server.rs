@@ -15,7 +15,9 @@ use raptormq_config::NamesrvSettings;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::NotifyMinBrokerIdChangeRequestHeader;
+use raptormq_protocol::unstable::tables::returns_table;
 use raptormq_remoting::task;
+use raptormq_remoting::unstable::table_responder;
 use raptormq_remoting::{
     Client, ClientOptions, ClientTls, Connection, Listen, Outcome, Output, Request, Server, ServerOptions, Service,
 };
@@ -185,6 +187,9 @@ impl Service for Requests {
         let is_balanced = peer.client_addr() != peer.peer_addr();
         let endpoints = (!is_balanced).then(|| Endpoints { peer: from.0, local: peer.local_addr().ip() });
         match handlers::dispatch(&self.namesrv, &Call { request, connection: peer.id(), from, endpoints }) {
+            Reply::Now(response) if returns_table(RequestCode(request.code)) => {
+                table_responder(peer, request).respond_with(&response);
+            }
             Reply::Now(response) => out.respond_with(request, &response),
             Reply::Persist(change) => self.persister.put(change, peer.responder(request)),
         }

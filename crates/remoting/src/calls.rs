@@ -82,6 +82,8 @@ pub(crate) type ResponseSender = oneshot::Sender<Result<Response, NoResponse>>;
 pub(crate) enum Recipient {
     /// A future, which needs an owned copy of the response.
     Future(ResponseSender),
+    /// The future of a table, and the parts of its body that have arrived.
+    Table(Box<(ResponseSender, Vec<u8>)>),
     /// A callback, which borrows the response from the read buffer.
     Callback(Box<dyn Callback>),
     /// The future of a direct call, whose request and response bypass the connection's task.
@@ -134,13 +136,17 @@ impl Waiter {
             // The caller may have stopped waiting.
             Recipient::Future(sender) | Recipient::Direct(sender) => drop(sender.send(response.map(Response::of))),
             Recipient::Callback(callback_request) => callback_request.complete(response),
+            Recipient::Table(table) => {
+                let (sender, parts) = *table;
+                drop(sender.send(response.map(|last| Response::of(last).after_parts(parts))));
+            }
             Recipient::Unclaimed(_) => {}
         }
     }
 
     /// Whether the request was written to the connection, so that a timeout may mean that the connection is dead.
     pub(crate) fn was_written(&self) -> bool {
-        matches!(self.recipient, Recipient::Future(_) | Recipient::Callback(_))
+        matches!(self.recipient, Recipient::Future(_) | Recipient::Table(_) | Recipient::Callback(_))
     }
 }
 
@@ -182,6 +188,11 @@ impl Calls {
             self.next_deadline = Some(waiter.timing.deadline);
         }
         self.waiters.insert(opaque, waiter);
+    }
+
+    /// The call with this opaque. Its deadline may only be postponed.
+    pub(crate) fn get_mut(&mut self, opaque: i32) -> Option<&mut Waiter> {
+        self.waiters.get_mut(&opaque)
     }
 
     /// Removes the call with this opaque.

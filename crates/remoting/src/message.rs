@@ -178,6 +178,15 @@ impl Response {
         }
     }
 
+    /// Puts the parts that preceded this response before its own body.
+    pub(crate) fn after_parts(self, mut parts: Vec<u8>) -> Response {
+        if parts.is_empty() {
+            return self;
+        }
+        parts.extend_from_slice(&self.body);
+        self.body(parts)
+    }
+
     /// A response with the fields of `header`.
     #[inline]
     pub(crate) fn of_header<'f>(code: ResponseCode, remark: Option<&str>, header: &impl Header<'f>) -> Response {
@@ -282,7 +291,7 @@ impl FieldSink for Counted {
 const SEALED: &str = "!Sealed";
 
 /// Upper bound of a command's size without its fields and body.
-const HEAD_BYTES: usize = 160;
+pub(crate) const HEAD_BYTES: usize = 160;
 /// Upper bound of a field's size without its key and value.
 const FIELD_BYTES: usize = 8;
 

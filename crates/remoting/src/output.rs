@@ -197,6 +197,26 @@ impl Output {
         other.reset();
     }
 
+    /// Removes and returns the commands that were written after [`Output::mark`] returned `mark`.
+    pub(crate) fn split_off(&mut self, mark: usize) -> Output {
+        let mut tail = Output { buffer: self.buffer.split_off(mark), ..Output::new(self.serialization) };
+        while let Some((at, bytes)) = self.slices.pop_back_if(|(at, _)| *at > mark) {
+            tail.slice_bytes += bytes.len();
+            tail.slices.push_front((at - mark, bytes));
+        }
+        self.slice_bytes -= tail.slice_bytes;
+        tail
+    }
+
+    /// Separates this output's only command into a frame without a body, and the body.
+    pub(crate) fn into_header_and_body(mut self) -> (Vec<u8>, Bytes) {
+        let [.., high, middle, low] = *self.buffer.first_chunk::<PREFIX_BYTES>().expect("a command was written");
+        let end = PREFIX_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
+        let total = (end - size_of::<u32>()) as u32;
+        let frame = [&total.to_be_bytes(), &self.buffer[size_of::<u32>()..end]].concat();
+        (frame, self.take_after(end))
+    }
+
     /// Takes the buffer so that it can be reused. Unsent data is discarded.
     #[inline]
     pub(crate) fn take_buffer(&mut self) -> Vec<u8> {

@@ -1,3 +1,6 @@
 //! For RaptorMQ's own crates. Any release may change this module.
 
 pub use crate::client::versions::{known_version, version};
+pub use crate::connection::begin_call;
+pub use crate::connection::parts::accepts_parts;
+pub use crate::connection::responder::table_responder;

@@ -143,7 +143,7 @@ impl Admin {
     pub async fn all_consume_stats(&self, address: &str, is_order: bool) -> Result<ConsumeStatsList> {
         let header = GetConsumeStatsInBrokerHeader { is_order };
         let request = Request::new(RequestCode::GET_BROKER_CONSUME_STATS).header(&header);
-        self.fetch(address, self.consume_stats_request(request), "a list of offsets").await
+        self.fetch_slow(address, self.consume_stats_request(request), "a list of offsets").await
     }
 
     /// Deletes a broker's consume queues whose messages have expired.

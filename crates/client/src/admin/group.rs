@@ -32,13 +32,15 @@ impl Admin {
         self.call(address, request).await.map(drop)
     }
 
-    /// Creates or changes several groups on a broker at once.
+    /// Creates or changes several groups on a broker, with one request for every 10,000.
     #[doc(alias = "createAndUpdateSubscriptionGroupConfigList")]
     pub async fn put_groups(&self, address: &str, groups: Vec<SubscriptionGroupConfig>) -> Result<()> {
         let unwritable = |error| Error::invalid("cannot encode the groups").with_source(error);
-        let body = json::to_vec(&SubscriptionGroupList { group_config_list: groups }).map_err(unwritable)?;
-        let request = Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST).body(body);
-        self.call(address, request).await.map(drop)
+        for group_config_list in super::lists::requests(&groups) {
+            let body = json::to_vec(&SubscriptionGroupList { group_config_list }).map_err(unwritable)?;
+            self.call(address, Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST).body(body)).await?;
+        }
+        Ok(())
     }
 
     /// Deletes a group on a broker, with its offsets when `clean_offset` is set.

@@ -13,6 +13,7 @@ mod find;
 mod flow_control;
 mod group;
 mod key_queue;
+mod lists;
 mod lite;
 mod message;
 mod name_server;
@@ -73,11 +74,12 @@ pub struct Admin {
     /// cluster.
     failed: Option<Arc<Mutex<BTreeMap<String, Error>>>>,
     counts_unacked: bool,
+    is_lag_only: bool,
 }
 
 impl Admin {
     pub(crate) fn new(client: Client) -> Admin {
-        Admin { client, timeout: TIMEOUT, failed: None, counts_unacked: false }
+        Admin { client, timeout: TIMEOUT, failed: None, counts_unacked: false, is_lag_only: false }
     }
 
     /// Returns a copy that fails fast. Once a server is unreachable or times out, further requests to it return the
@@ -113,7 +115,17 @@ impl Admin {
         Admin { counts_unacked: true, ..self.clone() }
     }
 
+    /// See [`unstable::lag_only`](crate::unstable::lag_only).
+    pub(crate) fn lag_only(&self) -> Admin {
+        Admin { is_lag_only: true, ..self.clone() }
+    }
+
+    fn lag_request(&self, request: Request) -> Request {
+        if self.is_lag_only { request.field("lagOnly", "true") } else { request }
+    }
+
     fn consume_stats_request(&self, request: Request) -> Request {
+        let request = self.lag_request(request);
         if self.counts_unacked { request.field("countUnacked", "true") } else { request }
     }
 

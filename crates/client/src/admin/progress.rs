@@ -134,7 +134,7 @@ impl Admin {
     pub async fn time_spans(&self, address: &str, group: &str, topic: &str) -> Result<Vec<QueueTimeSpan>> {
         let header = QueryConsumeTimeSpanRequestHeader { topic, group };
         let request = Request::new(RequestCode::QUERY_CONSUME_TIME_SPAN).header(&header);
-        let body: QueryConsumeTimeSpanBody = self.fetch(address, request, "time spans").await?;
+        let body: QueryConsumeTimeSpanBody = self.fetch(address, self.lag_request(request), "time spans").await?;
         Ok(body.consume_time_span_set)
     }
 

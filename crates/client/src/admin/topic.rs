@@ -60,7 +60,7 @@ impl Admin {
         Ok(warning(response))
     }
 
-    /// Creates or updates several topics on a broker in one request. Prefix attribute names with `+`.
+    /// Creates or updates several topics on a broker, with one request for every 10,000. Prefix attribute names with `+`.
     #[doc(alias = "createAndUpdateTopicConfigList")]
     pub async fn put_topics(&self, address: &str, topics: Vec<TopicConfig>) -> Result<()> {
         self.configure_topics(address, topics).await.map(drop)
@@ -69,9 +69,13 @@ impl Admin {
     /// Like [`Admin::put_topics`], but returns the broker's remark.
     pub async fn configure_topics(&self, address: &str, topics: Vec<TopicConfig>) -> Result<Option<String>> {
         let unwritable = |error| Error::invalid("cannot encode the topics").with_source(error);
-        let body = json::to_vec(&CreateTopicListRequestBody { topic_config_list: topics }).map_err(unwritable)?;
-        let request = Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST).body(body);
-        Ok(warning(self.call(address, request).await?))
+        let mut remarks = Vec::new();
+        for topic_config_list in super::lists::requests(&topics) {
+            let body = json::to_vec(&CreateTopicListRequestBody { topic_config_list }).map_err(unwritable)?;
+            let request = Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST).body(body);
+            remarks.extend(warning(self.call(address, request).await?));
+        }
+        Ok((!remarks.is_empty()).then(|| remarks.join("; ")))
     }
 
     /// Deletes a topic on a broker. Succeeds if the topic does not exist.

@@ -28,6 +28,9 @@ const AGE_MAX: Duration = Duration::from_secs(90);
 const MISSING_RETENTION: Duration = Duration::from_secs(3600);
 /// A request that fails faster than this is cheap to repeat, so its server is not marked unresponsive.
 const FAST_FAILURE: Duration = Duration::from_millis(200);
+/// A snapshot is reused for one second for each this many offsets, so that open pages do not keep large brokers busy.
+const OFFSETS_PER_SECOND: usize = 20_000;
+const REUSE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Surveys {
@@ -47,6 +50,14 @@ struct SurveyState {
     tables: BTreeMap<String, Tables>,
     configs: Configs,
     controllers: Controllers,
+}
+
+impl SurveyState {
+    /// How long the last snapshot is reused, unless the console changes something.
+    fn reuse_time(&self) -> Duration {
+        let offset_count: usize = self.tables.values().map(|tables| tables.offset_count).sum();
+        Duration::from_secs((offset_count / OFFSETS_PER_SECOND) as u64).clamp(CACHE_TTL, REUSE_MAX)
+    }
 }
 
 impl Surveys {
@@ -75,7 +86,7 @@ pub(super) async fn fresh(cluster: Arc<Cluster>) -> Arc<Snapshot> {
     let surveys = &cluster.surveys;
     let wanted = surveys.changes.load(Ordering::Relaxed);
     let mut state = surveys.state.lock().await;
-    if let Some(snapshot) = surveys.newer_than(CACHE_TTL, wanted) {
+    if let Some(snapshot) = surveys.newer_than(state.reuse_time(), wanted) {
         return snapshot;
     }
     let changes = surveys.changes.load(Ordering::Relaxed);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raptormq_client::{Admin, MessageQueue};
+use raptormq_client::{Admin, MessageQueue, unstable};
 use raptormq_protocol::body::{
     ConsumeStats, ConsumerConnection, SubscriptionGroupConfig, TopicConfig, TopicStatsTable,
 };
@@ -41,6 +41,8 @@ pub(super) struct Tables {
     pub(super) sizes: HashMap<String, Size>,
     pub(super) progress: HashMap<String, Progress>,
     pub(super) presence: HashMap<String, Presence>,
+    /// The number of pairs of a group and a queue, which determines the cost of a survey.
+    pub(super) offset_count: usize,
     /// How long an offset must stay unchanged to count as stuck.
     pub(super) standstill: Duration,
 }
@@ -93,7 +95,8 @@ impl Tables {
     }
 
     async fn read(&mut self, cluster: &Cluster, node: &Node) -> Result<()> {
-        let (admin, address) = (&cluster.slow_admin.giving_up(), &node.server.address);
+        let admin = &unstable::lag_only(&cluster.slow_admin.giving_up());
+        let address = &node.server.address;
         self.system_topics = admin.system_topics(address).await?.into_iter().collect_tree();
         let topics = admin.all_topics_with_mappings(address).await?;
         self.topics = topics.topic_config_table;
@@ -102,7 +105,8 @@ impl Tables {
         self.groups = groups.into_iter().map(|(name, config)| (name, Arc::new(config))).collect();
         let all = admin.counting_unacked().all_consume_stats(address, false).await?.consume_stats_list;
         let mut all: Vec<_> = all.into_iter().flatten().collect();
-        correct_static_offsets(cluster, admin, address, &mut all).await;
+        self.offset_count = all.iter().flat_map(|(_, stats)| stats).map(|stats| stats.offset_table.len()).sum();
+        correct_static_offsets(cluster, admin, address, &self.static_topics, &mut all).await;
         let mut before = std::mem::take(&mut self.progress);
         for (group, stats) in all {
             let progress = Progress::new(stats, before.remove(&group), Instant::now());
@@ -154,11 +158,12 @@ async fn correct_static_offsets(
     cluster: &Cluster,
     admin: &Admin,
     address: &str,
+    static_names: &BTreeSet<String>,
     all: &mut [(String, Vec<ConsumeStats>)],
 ) {
     let queues = all.iter().flat_map(|(_, stats)| stats).flat_map(|stats| &stats.offset_table);
-    let lagging =
-        queues.filter(|(_, offset)| groups::lag(offset) > 0).map(|(queue, _)| queue.topic.clone()).collect_tree();
+    let lagging = queues.filter(|(queue, offset)| groups::lag(offset) > 0 && static_names.contains(&queue.topic));
+    let lagging = lagging.map(|(queue, _)| queue.topic.clone()).collect_tree();
     let mappings = &cluster.ordinary_topics.mappings(admin, address, lagging).await;
     if !mappings.is_empty() {
         let each = all.iter_mut().flat_map(|(group, stats)| stats.iter_mut().map(|stats| (group.as_str(), stats)));

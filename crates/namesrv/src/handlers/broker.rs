@@ -4,6 +4,7 @@ use raptormq_protocol::body::{
     DataVersion, GetBrokerMemberGroupResponseBody, PERM_READ, PERM_WRITE, RegisterBrokerBody,
 };
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::command::HEADER_BYTES_MAX;
 use raptormq_protocol::header::{
     AddWritePermOfBrokerResponseHeader, BrokerHeartbeatRequestHeader, GetBrokerMemberGroupRequestHeader,
     QueryDataVersionRequestHeader, QueryDataVersionResponseHeader, RegisterBrokerRequestHeader,
@@ -13,6 +14,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json;
 use raptormq_protocol::message::record::body_crc;
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
+use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
 use raptormq_remoting::Response;
 
 use super::addresses::Adapter;
@@ -26,6 +28,8 @@ use crate::routes::{BrokerKey, Departure, MASTER_ID, RegisterError, Registration
 
 /// The field with which RaptorMQ brokers mark a registration that contains only some of their topics.
 const PARTIAL: &str = "partial";
+/// Leaves space for the rest of the header.
+const LOST_TOPICS_BYTES_MAX: usize = HEADER_BYTES_MAX - (16 << 10);
 
 /// REGISTER_BROKER (103).
 pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failure> {
@@ -44,7 +48,7 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
         let mut names = remembered::topics_of(&namesrv.kv_config.read(), header.broker_name);
         names.extend(namesrv.routes.read().static_topics().cloned());
         names.retain(|name| !topics.topic_config_table.contains_key(name));
-        Vec::from_iter(names).join(",")
+        cut_to_header(header.broker_name, Vec::from_iter(names).join(","))
     });
     let registration = Registration {
         header: header.clone(),
@@ -107,6 +111,20 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
     Ok(reply(response, registered.has_changed_drain))
 }
 
+/// Shortens a list of topics to what a header can carry. Otherwise the broker could not read the response.
+fn cut_to_header(broker: &str, mut list: String) -> String {
+    if list.len() > LOST_TOPICS_BYTES_MAX {
+        tracing::warn!(
+            broker,
+            bytes = list.len(),
+            "too many compacted and static topics to tell a broker all that it may lack"
+        );
+        let end = list.as_bytes()[..LOST_TOPICS_BYTES_MAX].iter().rposition(|byte| *byte == b',');
+        list.truncate(end.unwrap_or(0));
+    }
+    list
+}
+
 /// Responds once a changed drain is saved.
 fn reply(response: Response, has_changed_drain: bool) -> Reply {
     if has_changed_drain { Reply::Persist(Change::Drains(response)) } else { Reply::Now(response) }
@@ -162,6 +180,10 @@ pub(super) fn query_data_version(namesrv: &NameServer, call: &Call<'_, '_>) -> R
     };
     let changed = known.is_none() || known != of_broker;
     let response = Response::new(ResponseCode::SUCCESS).with_header(&QueryDataVersionResponseHeader { changed });
+    let response = match call.request.fields.get(FRAME_LIMIT_FIELD) {
+        Some(_) => response.field(FRAME_LIMIT_FIELD, &namesrv.settings().server.frame_bytes_max.to_string()),
+        None => response,
+    };
     Ok(Reply::Now(match known {
         Some(version) => response.body(json::to_vec(&version)?),
         None => response,

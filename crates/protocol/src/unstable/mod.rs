@@ -2,4 +2,6 @@
 
 pub mod group_names;
 pub mod inner_batch;
+pub mod pop_space;
 pub mod releases;
+pub mod tables;

@@ -8,8 +8,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::command::Command;
+use raptormq_protocol::command::{Command, FLAG_RESPONSE};
 use raptormq_protocol::frame::Frame;
+use raptormq_protocol::unstable::tables::FLAG_PART;
 use tokio::time::{Instant, Sleep};
 
 use super::pool::Pool;
@@ -159,16 +160,22 @@ impl Link {
         let Link { connection, inbox, input, output, pool, address, .. } = self;
         let mut decode_error = None;
         let mut scratch = Vec::new();
-        let max = pool.options.frame_bytes_max.max(pool.received_bytes_max.load(Ordering::Relaxed));
+        let max = connection.received_bytes_max().max(pool.received_bytes_max.load(Ordering::Relaxed));
         let drained = inbox.drain(&input[..count], max, &mut |bytes: &[u8], frame: &Frame| {
             let mut command = Command::empty();
             if let Err(error) = command.read(bytes, frame, &mut scratch) {
                 decode_error = Some(error.to_string());
                 return Flow::Stop;
             }
-            if !command.is_response() {
-                pool.inbound.handle(connection, &command, output);
-                return Flow::Continue;
+            if command.flag != FLAG_RESPONSE {
+                if !command.is_response() {
+                    pool.inbound.handle(connection, &command, output);
+                    return Flow::Continue;
+                }
+                if command.flag & FLAG_PART != 0 {
+                    decode_error = connection.deliver_part(&command).err();
+                    return if decode_error.is_some() { Flow::Stop } else { Flow::Continue };
+                }
             }
             if command.code == ResponseCode::GO_AWAY.0 {
                 // Retire it before delivering the response, so that a retry uses another connection.

@@ -99,7 +99,8 @@ pub struct ClientOptions {
     pub retry_min: Duration,
     /// Maximum backoff. Default: 1 s.
     pub retry_max: Duration,
-    /// Maximum size of a frame sent or received, including its length prefix. Default: 16 MiB, as in Java.
+    /// Maximum size of a frame sent or received, including its length prefix. Default: 16 MiB, as in Java. A
+    /// connection on which a whole table was requested, such as all offsets, receives up to 512 MiB.
     pub frame_bytes_max: usize,
     /// Unsent bytes per address above which [`Client::call`] waits and other requests are rejected. Default: 64 MiB.
     pub outbox_bytes_max: usize,
@@ -197,6 +198,7 @@ impl Client {
     /// Sends a request to `address` (`host:port`) and waits for the response. `timeout` includes the time to connect.
     /// The request is retried once on a new connection if the server responds with GO_AWAY, or if the connection closed
     /// just before the request was sent.
+    /// The timeout starts again with every 256 KiB of a table that arrives in parts.
     ///
     /// The response is REQUEST_CODE_NOT_SUPPORTED if the server is an old RocketMQ that would send none.
     pub async fn call(&self, address: &str, request: Request, timeout: Duration) -> Result<Response, CallError> {

@@ -3,12 +3,13 @@
 //! The *owner* of a connection is the task that does its I/O.
 
 mod direct;
-mod responder;
+pub(crate) mod parts;
+pub(crate) mod responder;
 mod wait_queue;
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{Command, Head, Language, Version};
 use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::unstable::releases::Feature;
+use raptormq_protocol::unstable::tables::returns_table;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -41,6 +43,9 @@ pub(crate) struct Peer {
     listener: usize,
     is_in_process: bool,
     settings: Settings,
+    /// The largest frame of a [part](parts). An outbox with no more than this is within all limits.
+    part_bytes: usize,
+    received_bytes_max: AtomicUsize,
     notifier: Notifier,
     /// Whether the owner has been notified and has not checked the outbox yet.
     notified: AtomicBool,
@@ -185,6 +190,8 @@ impl Connection {
             listener,
             is_in_process,
             settings,
+            part_bytes: parts::PART_BYTES.min(settings.frame_bytes_max).min(settings.outbox_bytes_max),
+            received_bytes_max: settings.frame_bytes_max.into(),
             notifier,
             notified: false.into(),
             outbox: Mutex::new(outbox),
@@ -301,6 +308,9 @@ impl Connection {
     /// Sends a request and returns a future of its response. The future has no timer: the deadline is enforced by
     /// whoever calls [`Connection::take_expired`], or by the caller.
     pub(crate) fn begin(&self, request: &Request, timing: Timing) -> Result<ResponseFuture, EnqueueError> {
+        if returns_table(request.code) && matches!(self.peer.notifier, Notifier::Task(_)) {
+            return self.begin_table(request, timing);
+        }
         self.admit(request.size_hint(), true).map(|outbox| self.put_call(outbox, request, None, timing))
     }
 
@@ -553,6 +563,12 @@ impl Connection {
             waiter.complete(Err(NoResponse::Lost(reason.to_owned())));
         }
     }
+}
+
+/// Sends a server's request to a client, without a runtime. The response has no timeout; drop it to give up.
+pub fn begin_call(connection: &Connection, request: &Request) -> Result<ResponseFuture, CallError> {
+    let timing = Timing::new(Instant::now(), Duration::MAX);
+    connection.begin(request, timing).map_err(|error| connection.call_error(error, request))
 }
 
 impl fmt::Debug for Connection {

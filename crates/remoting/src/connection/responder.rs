@@ -1,8 +1,12 @@
 //! Deferred responses, and the limit on how many bytes of them may be queued.
 
-use raptormq_protocol::code::ResponseCode;
+use parking_lot::MutexGuard;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::command::Command;
+use raptormq_protocol::unstable::tables::returns_table;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::parts::{self, Framing};
 use super::{Close, Connection, Notifier, Outbox, Peer};
 use crate::timing::Deferred;
 use crate::{Exchange, Output, Response};
@@ -14,12 +18,22 @@ pub struct Responder {
     connection: Connection,
     to: Exchange,
     has_responded: bool,
+    /// `None` unless the response is a table.
+    framing: Option<Framing>,
     timing: Option<Box<Deferred>>,
+}
+
+/// Like [`Connection::responder`], but a large table is sent in parts, or rejected if the requester cannot receive it.
+pub fn table_responder(peer: &Connection, request: &Command<'_>) -> Responder {
+    let framing = if parts::accepts_parts(request) { Framing::Parts } else { Framing::OneFrame };
+    let mut responder = peer.responder(request);
+    responder.framing = returns_table(RequestCode(request.code)).then_some(framing);
+    responder
 }
 
 impl Responder {
     pub(super) fn new(connection: Connection, to: Exchange) -> Responder {
-        Responder { connection, to, has_responded: false, timing: Deferred::current() }
+        Responder { connection, to, has_responded: false, framing: None, timing: Deferred::current() }
     }
 
     /// Notes that the request waits for messages, so that a [`Timed`](crate::Timed) service reports it separately.
@@ -68,8 +82,22 @@ impl Responder {
         if is_direct {
             return self.connection.respond_directly(outbox, self.to.opaque);
         }
-        let waiting = outbox.output.len();
-        if waiting > peer.settings.outbox_bytes_max && !overflow(peer, &mut outbox) {
+        if outbox.output.len() > peer.part_bytes {
+            return self.queue_within_limits(outbox, mark);
+        }
+        drop(outbox);
+        self.connection.notify();
+    }
+
+    /// Applies the limits to an outbox whose last response begins at `mark`, and notifies the owner.
+    #[inline(never)]
+    fn queue_within_limits(&self, mut outbox: MutexGuard<'_, Outbox>, mark: usize) {
+        let peer = &self.connection.peer;
+        if let Some(framing) = self.framing {
+            parts::fit(peer, &mut outbox, mark, self.to, framing);
+        }
+        if !outbox.reserve(peer) {
+            let waiting = outbox.output.len();
             let reason =
                 format!("the peer is not reading, and {waiting} bytes of responses are queued; see outboxBytesMax");
             outbox.close = Some(Close { reason, immediate: true });
@@ -96,6 +124,13 @@ impl Drop for Responder {
         if !self.has_responded && !self.to.oneway {
             tracing::debug!(peer = %self.connection.peer_addr(), opaque = self.to.opaque, "a responder was dropped without a response");
         }
+    }
+}
+
+impl Outbox {
+    /// Reserves the memory for everything that is queued. Returns `false` if there is not enough.
+    pub(super) fn reserve(&mut self, peer: &Peer) -> bool {
+        self.output.len() <= peer.settings.outbox_bytes_max || overflow(peer, self)
     }
 }
 

@@ -11,4 +11,5 @@ mod peer_tls;
 mod server;
 #[path = "../support/mod.rs"]
 mod support;
+mod tables;
 mod tls;

@@ -47,6 +47,8 @@ pub const LEAP_TIME: Duration = Duration::from_secs(60);
 pub const EARLY: i32 = 9;
 /// Responds from a local task.
 pub const TASK: i32 = 10;
+/// Like [`LATER`], with the code of a request that returns a table.
+pub const TABLE: i32 = 43;
 
 /// Blocks an I/O thread, so that a test can control what is ready when it resumes.
 #[derive(Default)]
@@ -125,6 +127,7 @@ impl Service for Counting {
                 return Outcome::Turn((request.into(), *put));
             }
             LATER => self.seen.deferred.lock().push(peer.responder(request)),
+            TABLE => self.seen.deferred.lock().push(raptormq_remoting::unstable::table_responder(peer, request)),
             BIG => {
                 let bytes = request.fields.get("bytes").and_then(|text| text.parse().ok()).unwrap_or(0);
                 out.respond_with(request, &Response::new(ResponseCode::SUCCESS).body(vec![7; bytes]));

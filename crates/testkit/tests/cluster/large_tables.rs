@@ -1,16 +1,21 @@
-//! Tables of topics and groups that are too large to send for each change, or in one frame.
+//! Tables of topics, groups and offsets that are too large to send for each change, or in one frame.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc;
 
 use parking_lot::Mutex;
-use raptormq_protocol::body::{DataVersion, RegisterBrokerBody, TopicConfig, TopicConfigSerializeWrapper};
+use raptormq_client::{Client, MessageQueue, UserInfo};
+use raptormq_protocol::body::{
+    DataVersion, RegisterBrokerBody, SubscriptionGroupConfig, TopicConfig, TopicConfigSerializeWrapper,
+};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::frame::FRAME_BYTES_MAX;
 use raptormq_protocol::header::QueryDataVersionResponseHeader;
 use raptormq_protocol::json;
+use raptormq_protocol::unstable::tables::FLAG_ACCEPTS_PARTS;
 use raptormq_remoting::{Connection, Listen, Outcome, Output, Request, Response, Server, ServerOptions, Service};
+use raptormq_testkit::raw::{self, Raw};
 use raptormq_testkit::{Cluster, Peer, TIMEOUT};
 use tokio::sync::watch;
 
@@ -140,6 +145,113 @@ async fn a_reader_of_pages_continues_in_its_version_while_topics_are_created() {
 
     let whole = broker.ok(Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG)).await;
     assert_eq!(client.admin().all_groups(cluster.broker_addr()).await.unwrap(), json::from_slice(&whole.body).unwrap());
+}
+
+#[tokio::test]
+async fn a_registration_is_split_for_a_name_server_with_a_small_frame() {
+    for is_single in ["false", "true"] {
+        let builder = Cluster::builder().set("splitRegistrationSize", "2").set("enableSingleTopicRegister", is_single);
+        let cluster = builder.set_namesrv("frameBytesMax", "2048").start().await.unwrap();
+        let admin = client(&cluster).await.admin().with_timeout(TIMEOUT);
+        let names = Vec::from_iter((0..30).map(|number| format!("T{number:0>100}")));
+        let topic = |name: &String| TopicConfig { topic_name: name.clone(), ..TopicConfig::default() };
+        admin.put_topics(cluster.broker_addr(), names.iter().map(topic).collect()).await.unwrap();
+        let has_all = |listed: Vec<String>| names.iter().all(|name| listed.contains(name));
+        until("all topics are listed", async || has_all(admin.topics().await.unwrap())).await;
+        assert_is_split(cluster.namesrv_addr(), RequestCode::GET_ALL_TOPIC_LIST_FROM_NAMESERVER).await;
+    }
+}
+
+/// Checks that one request gets several frames.
+async fn assert_is_split(address: &str, code: RequestCode) {
+    let mut socket = Raw::connect(address).await.unwrap();
+    let header = format!(r#"{{"code":{},"flag":{FLAG_ACCEPTS_PARTS},"extFields":{{"isOrder":"false"}}}}"#, code.0);
+    socket.say(&raw::frame(header.as_bytes(), b"")).await;
+    for _ in 0..2 {
+        assert_eq!(socket.outcome().await, raw::Outcome::Answered(ResponseCode::SUCCESS, String::new()), "{code}");
+    }
+}
+
+#[tokio::test]
+async fn a_broker_sends_its_tables_in_parts() {
+    let cluster = Cluster::builder().set("frameBytesMax", "1024").start().await.unwrap();
+    commit_offsets(&client(&cluster).await, cluster.broker_addr()).await;
+    for code in [
+        RequestCode::GET_ALL_TOPIC_CONFIG,
+        RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG,
+        RequestCode::GET_ALL_CONSUMER_OFFSET,
+        RequestCode::GET_BROKER_CONSUME_STATS,
+    ] {
+        assert_is_split(cluster.broker_addr(), code).await;
+    }
+}
+
+#[tokio::test]
+async fn a_survey_of_the_lag_omits_the_store_times() {
+    let cluster = Cluster::builder().start().await.unwrap();
+    let address = cluster.broker_addr();
+    let tool = client(&cluster).await;
+    let (groups, queue) = commit_offsets(&tool, address).await;
+    let admin = tool.admin().with_timeout(TIMEOUT);
+    for body in ["consumed", "waiting"] {
+        Peer::new(address).send(&queue.topic, 0, body).await;
+    }
+    admin.commit_offset(address, &groups[0], &queue, 1).await.unwrap();
+    for (admin, has_times) in [(raptormq_client::unstable::lag_only(&admin), false), (admin, true)] {
+        let all = admin.all_consume_stats(address, false).await.unwrap().consume_stats_list;
+        let topics = all.iter().find_map(|entry| entry.get(&groups[0])).unwrap();
+        let offsets = topics[0].offset_table.values().next().unwrap();
+        assert_eq!((offsets.consumer_offset, offsets.broker_offset, offsets.last_timestamp > 0), (1, 2, has_times));
+        let span = async || admin.time_spans(address, &groups[0], &queue.topic).await.unwrap().remove(0);
+        until("the waiting message has a delay", async || span().await.delay_time > 0).await;
+        assert_eq!(span().await.max_time_stamp > 0, has_times);
+    }
+}
+
+/// Creates groups whose offsets need more than 2 KiB, and returns their names and their queue.
+async fn commit_offsets(client: &Client, address: &str) -> (Vec<String>, MessageQueue) {
+    let admin = client.admin().with_timeout(TIMEOUT);
+    let topic = TopicConfig { topic_name: "T".repeat(100), ..TopicConfig::default() };
+    let queue = MessageQueue { topic: topic.topic_name.clone(), ..MessageQueue::default() };
+    admin.put_topics(address, vec![topic]).await.unwrap();
+    let names = Vec::from_iter((0..12).map(|number| format!("g{number:0>100}")));
+    for name in &names {
+        let group = SubscriptionGroupConfig { group_name: name.clone(), ..SubscriptionGroupConfig::default() };
+        admin.put_group(address, &group).await.unwrap();
+        admin.commit_offset(address, name, &queue, 0).await.unwrap();
+    }
+    (names, queue)
+}
+
+#[tokio::test]
+async fn a_slave_and_a_tool_read_tables_in_parts_under_access_control() {
+    let keys = [
+        ("frameBytesMax", "2048"),
+        ("authenticationEnabled", "true"),
+        ("authorizationEnabled", "true"),
+        ("innerClientAuthenticationCredentials", r#"{"accessKey":"brokers","secretKey":"secret"}"#),
+    ];
+    let builder = keys.iter().fold(Cluster::builder(), |builder, (key, value)| builder.set(key, value));
+    let cluster = builder.start().await.unwrap();
+    let tool = Client::builder().namesrv(cluster.namesrv_addr()).credentials("brokers", "secret").bind_signatures();
+    let tool = tool.connect().await.unwrap();
+    let admin = tool.admin().with_timeout(TIMEOUT);
+    let (groups, queue) = commit_offsets(&tool, cluster.broker_addr()).await;
+    for number in 0..20 {
+        let user = format!(r#"{{"username":"u{number:0>50}","password":"{number:0>50}"}}"#);
+        let user: UserInfo = serde_json::from_str(&user).unwrap();
+        admin.create_user(cluster.broker_addr(), &user).await.unwrap();
+    }
+    let user_count = admin.users(cluster.broker_addr()).await.unwrap().len();
+
+    let slave = cluster.slave(1, &keys).await.unwrap();
+    until("the slave has the users", async || admin.users(slave.addr()).await.unwrap().len() == user_count).await;
+    until("the slave has the offsets", async || {
+        let all = admin.all_consume_stats(slave.addr(), false).await.unwrap().consume_stats_list;
+        let queues = all.iter().flatten().flat_map(|(_, topics)| topics).flat_map(|stats| stats.offset_table.keys());
+        queues.filter(|listed| listed.topic == queue.topic && listed.queue_id == 0).count() == groups.len()
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -17,6 +17,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json;
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
 use raptormq_protocol::unstable::releases::{Feature, ServerKind};
+use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
 use raptormq_remoting::{CallError, Client, Connection, Request, Response};
 use raptormq_remoting::{task, unstable};
 
@@ -131,9 +132,16 @@ impl NameServer<'_> {
         })
     }
 
-    /// Whether it has a different version of the topics. Returns `true` if the response is inconclusive.
-    pub(super) async fn needs_register(self, version: DataVersion) -> Result<bool, NotRegistered> {
-        let NameServer { cluster, client, address } = self;
+    /// The largest frame that it accepts, if it reports that. Such a name server deletes no topics for a part.
+    pub(super) async fn frame_limit(self) -> Result<Option<usize>, NotRegistered> {
+        let core = &*self.cluster.core;
+        let request = self.version_query(core.topics.version())?.field(FRAME_LIMIT_FIELD, "true");
+        let response = self.client.call(self.address, request, timeout(core)).await?;
+        Ok(response.fields.get(FRAME_LIMIT_FIELD).and_then(|bytes| bytes.parse().ok()))
+    }
+
+    fn version_query(self, version: DataVersion) -> Result<Request, NotRegistered> {
+        let cluster = self.cluster;
         let identity = &cluster.core.settings().broker;
         let header = QueryDataVersionRequestHeader {
             broker_name: &identity.broker_name,
@@ -141,9 +149,14 @@ impl NameServer<'_> {
             cluster_name: &identity.broker_cluster_name,
             broker_id: cluster.core.role.broker_id(),
         };
-        let Ok(body) = json::to_vec(&version) else { return Ok(true) };
-        let request = Request::new(RequestCode::QUERY_DATA_VERSION).header(&header).body(body);
-        let response = client.call(address, request, timeout(&cluster.core)).await?;
+        let body = json::to_vec(&version).map_err(|error| NotRegistered::Rejected(error.to_string()))?;
+        Ok(Request::new(RequestCode::QUERY_DATA_VERSION).header(&header).body(body))
+    }
+
+    /// Whether it has a different version of the topics. Returns `true` if the response is inconclusive.
+    pub(super) async fn needs_register(self, version: DataVersion) -> Result<bool, NotRegistered> {
+        let response =
+            self.client.call(self.address, self.version_query(version)?, timeout(&self.cluster.core)).await?;
         let changed = response.header::<QueryDataVersionResponseHeader>().is_ok_and(|header| header.changed);
         let theirs = json::from_slice::<DataVersion>(&response.body).ok();
         let has_state = Feature::StateVersion.is_in(response.version);

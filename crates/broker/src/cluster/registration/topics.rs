@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use raptormq_protocol::body::{DataVersion, TopicConfig};
+use raptormq_protocol::body::{DataVersion, RegisterBrokerBody, TopicConfig};
 use raptormq_protocol::change_log::Delta;
+use raptormq_protocol::command::Version;
 use raptormq_remoting::Connection;
 
 use super::requests::{self, NameServer, NotRegistered};
@@ -26,6 +27,8 @@ use crate::peers::registrar::{Addresses, TopicTable};
 const PART_TOPICS_MIN: usize = 2;
 /// The space in a frame that is left for the header.
 const HEADER_BYTES_MAX: usize = 16 << 10;
+/// A compressed table with more topics may fit into a frame, and yet exceed what a name server decompresses.
+const COMPRESSED_TOPICS_UNCHECKED: usize = 50_000;
 
 /// What one name server has of this broker.
 #[derive(Default)]
@@ -37,6 +40,8 @@ pub(super) struct Registered {
     /// Requests with only some topics were not all accepted on one connection. The name server may have restarted, and
     /// now have the version without the other topics.
     is_in_doubt: bool,
+    /// The last table was sent in parts, which delete nothing.
+    was_split: bool,
 }
 
 /// What a registration says apart from the topics. A change of it needs the whole table.
@@ -58,7 +63,7 @@ impl Registered {
         }
         // A name server with `deleteTopicWithBrokerRegistration` keeps exactly the topics of the last request. So the
         // whole table follows a deletion, and any change while that is cheap.
-        if core.topics.len() <= part_size(core) || !removed.is_empty() && !TopicTable::was_split(server.cluster) {
+        if core.topics.len() <= part_size(core) || !removed.is_empty() && !self.was_split {
             return Ok(false);
         }
         self.send_changes(server, old, changed.topic_config_table, revision).await
@@ -67,10 +72,10 @@ impl Registered {
     /// Sends the whole table.
     pub(super) async fn register(&mut self, server: NameServer<'_>) -> Result<(), NotRegistered> {
         let cluster = server.cluster;
-        // Each change causes an attempt, so a large table is not encoded for a name server that is down.
-        if server.connection().is_none() && cluster.core.topics.len() > part_size(&cluster.core) {
-            server.needs_register(cluster.core.topics.version()).await?;
-        }
+        // Each change causes an attempt. The query comes first, so that a large table is not encoded for a name server
+        // that is down.
+        let is_large = cluster.core.topics.len() > part_size(&cluster.core);
+        let frame_limit = if is_large { server.frame_limit().await? } else { None };
         let (identity, table) = (Identity::of(cluster), TopicTable::current(cluster));
         let revision = table.listing.revision;
         // After the changes, the table has a known version, so it only adds and deletes topics.
@@ -85,7 +90,10 @@ impl Registered {
             server.register_part(BTreeMap::new(), variant(revision.version, 1)).await?;
             self.accepted = None;
         }
-        self.connection = match table.body(&cluster.core)? {
+        let bytes_max = frame_limit.map_or(usize::MAX, |limit| limit.min(frame_bytes_max(&cluster.core.settings())));
+        let whole = table.body(&cluster.core)?.filter(|body| body.len() + HEADER_BYTES_MAX <= bytes_max);
+        self.was_split = whole.is_none();
+        self.connection = match whole {
             Some(body) => {
                 requests::apply_response(cluster, &server.register(body).await?);
                 self.is_in_doubt = false;
@@ -183,11 +191,6 @@ impl TopicTable {
         Arc::clone(cached.get_or_insert_with(|| Arc::new(TopicTable { listing: topics.list(), body: OnceLock::new() })))
     }
 
-    /// Whether the last table was sent in parts, which delete nothing.
-    fn was_split(cluster: &Cluster) -> bool {
-        cluster.registrar.table.lock().as_ref().is_some_and(|table| table.body.get() == Some(&None))
-    }
-
     fn find(&self, name: &str) -> Option<TopicConfig> {
         let entries = &self.listing.entries;
         let index = entries.binary_search_by(|topic| topic.config.topic_name.as_str().cmp(name)).ok()?;
@@ -203,7 +206,9 @@ impl TopicTable {
         let mut body = None;
         if !settings.broker.enable_split_registration || entries.len() <= part_size(core) {
             let whole = requests::encode(core, topics::configs(entries), revision.version)?;
-            let fits = whole.len() + HEADER_BYTES_MAX <= frame_bytes_max(&settings);
+            let needs_check = settings.broker.compressed_register && entries.len() > COMPRESSED_TOPICS_UNCHECKED;
+            let is_readable = !needs_check || RegisterBrokerBody::decode(&whole, Version::CURRENT).is_ok();
+            let fits = is_readable && whole.len() + HEADER_BYTES_MAX <= frame_bytes_max(&settings);
             body = (fits || settings.broker.enable_single_topic_register).then_some(whole);
         }
         Ok(self.body.get_or_init(|| body).clone())
