@@ -71,8 +71,8 @@ class Cluster(ControlledGroup):
         """The master's process."""
         return self.servers[self.master]
 
-    def log_files(self, broker: int) -> list[Path]:
-        return sorted((self.work / f"store-{broker}/commitlog").glob("0*"))
+    def log_files(self) -> list[Path]:
+        return sorted((self.work / f"store-{self.master}/commitlog").glob("0*"))
 
     def add_slave(self) -> None:
         port = self.bench.port("slave")

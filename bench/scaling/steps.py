@@ -54,9 +54,10 @@ def run(size: Size, form: Form) -> Result:
             steps.requests()
             with clients.responding():
                 steps.monitoring()
-            steps.retention("retention without a bucket")
             steps.failover()
         steps.restarts()
+        # After the failover, because a slave is not elected without files that its master last reported as unexpired.
+        steps.retention("retention without a bucket")
         steps.upload()
         steps.retention("retention with a bucket")
         steps.consumption()
@@ -114,14 +115,13 @@ class Steps:
         console.stop()
 
     def retention(self, name: str) -> None:
-        files = [file for port in self.cluster.brokers for file in self.cluster.log_files(port)[: state.EXPIRING_FILES]]
+        files = self.cluster.log_files()[: state.EXPIRING_FILES]
         written_s = time.time() - EXPIRED_AGE_S
+        self.cluster.server.settle()
         with self.measure(name):
             for file in reversed(files):
                 os.utime(file, (written_s, written_s))
-            for port in self.cluster.brokers:
-                with Connection(port) as broker:
-                    broker.call(request(DELETE_EXPIRED_FILES, {}))
+            self.cluster.call(request(DELETE_EXPIRED_FILES, {}))
             self.cluster.wait("the expired files are deleted", lambda: not any(file.exists() for file in files))
             # The queues are trimmed afterwards.
             self.cluster.server.settle()
