@@ -23,7 +23,7 @@ use super::filter::Subscription;
 use crate::base::budget::{Budget, Exhausted, Reservation};
 
 /// Maximum number of groups that one connection may join.
-const GROUPS_PER_CONNECTION_MAX: usize = 4096;
+pub(crate) const GROUPS_PER_CONNECTION_MAX: usize = 4096;
 /// Maximum number of topics that a group may subscribe to.
 const SUBSCRIPTIONS_MAX: usize = 65_536;
 
@@ -69,6 +69,11 @@ impl Member {
     /// The time of its last heartbeat.
     pub(crate) fn last_update_ms(&self) -> i64 {
         self.last_update_ms.load(Ordering::Relaxed)
+    }
+
+    /// Whether its proxy responds to transaction checks.
+    pub(crate) fn confirms_checks(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.confirms_checks)
     }
 
     /// Whether this producer may send to the topic now. Anybody may join a producer group.
@@ -387,6 +392,11 @@ impl Clients {
     /// The group's producers, each client once however many connections it has.
     pub(crate) fn producers(&self, group: &str) -> Vec<Arc<Member>> {
         self.producers.pin().get(group).map(|members| members.clients()).unwrap_or_default()
+    }
+
+    /// Whether any producer of the group meets the condition.
+    pub(crate) fn has_producer(&self, group: &str, condition: &dyn Fn(&Member) -> bool) -> bool {
+        self.producers.pin().get(group).is_some_and(|members| members.0.read().values().any(|member| condition(member)))
     }
 
     /// Whether the connection is known as a producer of the group.

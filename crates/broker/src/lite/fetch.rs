@@ -19,6 +19,7 @@ use crate::base::budget::Exhausted;
 use crate::base::failure::Failure;
 use crate::consume::pop_polling::Kind;
 use crate::consume::reader::admission::Admission;
+use crate::consume::reader::space::Space;
 use crate::consume::reader::{self, Delivery, ReadMode, Reader};
 use crate::pop::fetch::{BYTES_MAX, Batch};
 use crate::pop::record::{ORDER_QUEUE_ID, Receipt};
@@ -38,6 +39,7 @@ pub(crate) struct Request {
     /// The sender wants an error if the client has not sent its complete set to this broker.
     pub(crate) requires_subscription: bool,
     pub(crate) reader: Reader,
+    pub(crate) space: Space,
 }
 
 /// The result of a pass.
@@ -73,6 +75,7 @@ struct Pass<'a> {
     mode: ReadMode,
     /// The remaining capacity of the response.
     remaining: GetLimits,
+    space: Space,
     claimed: Vec<Arc<Queue>>,
     popped: Popped,
 }
@@ -115,7 +118,17 @@ impl Request {
         };
         let remaining = self.reader.clamp(GetLimits { count: self.count, bytes: BYTES_MAX });
         let mode = if may_wait { ReadMode::Disk } else { ReadMode::Memory };
-        let mut pass = Pass { lite, request: self, group, config, mode, remaining, claimed: Vec::new(), popped };
+        let mut pass = Pass {
+            lite,
+            request: self,
+            group,
+            config,
+            mode,
+            remaining,
+            space: self.space,
+            claimed: Vec::new(),
+            popped,
+        };
         let outcome = pass.run();
         if pass.claimed.is_empty() {
             return outcome.map(|outcome| Popped { outcome, ..pass.popped });
@@ -209,6 +222,11 @@ impl Pass<'_> {
                 self.popped.signal.wake();
                 return Ok(Outcome::Found);
             }
+            if !self.space.admits(&result, queue.max_offset() - from, self.remaining) {
+                self.put_back(queue);
+                self.popped.signal.wake();
+                return self.space.shortage().map_or(Ok(Outcome::Found), Err);
+            }
             if result.next_offset > from {
                 self.claim(&queue, from, &result)?;
             } else if lite.core.store.visible_end(&queue).is_ok_and(|end| end <= from) {
@@ -262,6 +280,7 @@ impl Pass<'_> {
             request.reader.account(&lite.pops.consumers, &delivery);
             self.remaining.count = self.remaining.count.saturating_sub(result.count);
             self.remaining.bytes = self.remaining.bytes.saturating_sub(result.bytes);
+            self.space.take(result);
             self.popped.slices.extend_from_slice(&result.slices);
             self.claimed.push(Arc::clone(queue));
         }

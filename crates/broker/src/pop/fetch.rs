@@ -29,6 +29,7 @@ use crate::base::location::{Location, locate};
 use crate::consume::filter::TagFilter;
 use crate::consume::pop_polling::Kind;
 use crate::consume::reader::shared_retries::is_of_other_group;
+use crate::consume::reader::space::Space;
 use crate::consume::reader::{self, Delivery, ReadMode};
 use crate::consume::start_offsets;
 use crate::core::quorum::{self, Scope};
@@ -87,6 +88,7 @@ struct Pass<'a> {
     mode: ReadMode,
     /// The remaining capacity of the response.
     remaining: GetLimits,
+    space: Space,
     popped: Popped,
     is_by_priority: bool,
     /// The pass has come to an archived queue that has a turn.
@@ -129,6 +131,7 @@ impl<'a> Pass<'a> {
             pop,
             mode: ReadMode::Memory,
             remaining,
+            space: pop.request.space,
             popped,
             is_by_priority: false,
             has_turn: false,
@@ -176,6 +179,11 @@ impl<'a> Pass<'a> {
         // Other groups, or queues of this one that are blocked, must not keep all turns from it.
         if let Some(reader) = self.passed_over.filter(|_| !self.has_turn) {
             pops.turns.take(reader, Instant::now());
+        }
+        if let Some(shortage) = self.space.shortage() {
+            // The pop that comes back should begin at the same queue, or one with large messages could starve.
+            pops.count.fetch_sub(1, Ordering::Relaxed);
+            return Err(shortage);
         }
         if let Some(error) = failed.filter(|_| self.popped.batches.is_empty()) {
             return Err(Failure::system(format!("cannot read from the store: {error}")));
@@ -237,8 +245,12 @@ impl<'a> Pass<'a> {
                 self.await_archive();
                 break from;
             };
+            if !self.has_space_for(&result, end - from) {
+                break from;
+            }
             let mut batch = Batch::new(queue, from, &result);
-            if is_pop && !source.cursor.with(|state| self.claim(state, &mut batch, result.next_offset)) {
+            if is_pop && !source.cursor.with(|state| self.claim(&source.cursor, state, &mut batch, result.next_offset))
+            {
                 continue;
             }
             if is_archived {
@@ -257,6 +269,15 @@ impl<'a> Pass<'a> {
 
     fn is_full(&self) -> bool {
         self.remaining.count == 0 || self.remaining.bytes == 0
+    }
+
+    /// If not, the response is full.
+    fn has_space_for(&mut self, result: &GetResult, backlog_count: i64) -> bool {
+        let fits = self.space.admits(result, backlog_count, self.remaining);
+        if !fits {
+            self.remaining.count = 0;
+        }
+        fits
     }
 
     fn is_archived(&self, queue: &Queue, offset: i64) -> bool {
@@ -356,6 +377,9 @@ impl<'a> Pass<'a> {
             self.await_archive();
             return Ok(false);
         };
+        if !self.has_space_for(&result, count as i64) {
+            return Ok(false);
+        }
         let batch = Batch::new(source.queue, from, &result);
         let (buffer, new) = (&self.pops.buffer, Receipt { start_offset: from, ..self.popped.receipt });
         let is_taken = source.cursor.with(|state| {
@@ -485,7 +509,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Makes the messages invisible; `false` when another pop has taken them, or the cursor has moved past them.
-    fn claim(&mut self, state: &mut State, batch: &mut Batch, next_offset: i64) -> bool {
+    fn claim(&mut self, cursor: &Cursor, state: &mut State, batch: &mut Batch, next_offset: i64) -> bool {
         if state.next != Some(batch.start_offset) || !self.is_open(state) {
             return false;
         }
@@ -500,6 +524,9 @@ impl<'a> Pass<'a> {
             if first < batch.start_offset && state.order.as_ref().is_some_and(is_acked) {
                 state.move_to(batch.offsets.get(1).copied().unwrap_or(next_offset));
                 return false;
+            }
+            if state.order.is_none() {
+                pops.cursors.note_ordered(cursor);
             }
             let mut info =
                 state.order.take().unwrap_or_default().next(receipt, &batch.offsets, request.attempt_id.as_deref());
@@ -521,6 +548,7 @@ impl<'a> Pass<'a> {
         let (pops, request) = (self.pops, &self.pop.request);
         self.remaining.count = self.remaining.count.saturating_sub(result.count);
         self.remaining.bytes = self.remaining.bytes.saturating_sub(result.bytes);
+        self.space.take(result);
         let (group, progress, from) = (&self.pop.allowed.group, Some(&cursor.progress), batch.start_offset);
         self.pop
             .reader

@@ -19,6 +19,7 @@ use crate::consume::filter::sql::Expression;
 use crate::consume::pop_polling::{Kind, Target};
 use crate::consume::reader::Reader;
 use crate::consume::reader::admission::Admission;
+use crate::consume::reader::space::Space;
 use crate::core::Core;
 use crate::metadata::names::{GROUP_TOPIC_BYTES_MAX, RETRY_PREFIX, is_lmq};
 use crate::metadata::offsets::Row;
@@ -39,6 +40,7 @@ pub(crate) struct Request {
     pub(crate) is_order: bool,
     pub(crate) attempt_id: Option<String>,
     pub(crate) peer: SocketAddr,
+    pub(crate) space: Space,
 }
 
 /// A validated request. [`Pop::take_cached`] executes it.

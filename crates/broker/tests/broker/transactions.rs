@@ -345,6 +345,27 @@ async fn a_transaction_uses_no_checks_while_its_group_has_no_producer() {
 }
 
 #[tokio::test]
+async fn a_round_that_exceeds_the_outbox_of_its_producer_loses_no_check() {
+    let rig = Rig::with(|settings| {
+        settings.broker.transaction_check_interval = 50;
+        settings.broker.transaction_time_out = 3_600_000;
+        settings.broker.transaction_check_max = 1;
+        settings.server.outbox_bytes_max = 64 << 10;
+    });
+    let peer = rig.peer();
+    peer.heartbeat("p1", &[]).await;
+    for number in 0..30 {
+        peer.ok(half(&number.to_string()).request(&"x".repeat(40_000))).await;
+    }
+    peer.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("transactionTimeOut=0")).await;
+    for _ in 0..30 {
+        let (message, _) = MessageExt::decode(&peer.next_request().await.body, 1 << 20).unwrap();
+        assert_eq!(message.property("TRANSACTION_CHECK_TIMES"), Some("1"));
+    }
+    until("all are discarded", async || peer.max_offset(GIVEN_UP, 0).await == 30).await;
+}
+
+#[tokio::test]
 async fn half_messages_that_are_old_or_large_are_discarded_without_a_producer() {
     let rig = Rig::with(|settings| {
         (settings.broker.transaction_check_interval, settings.broker.transaction_time_out) = (10, 0);

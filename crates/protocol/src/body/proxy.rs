@@ -50,6 +50,10 @@ pub struct ClientOrigin {
     pub sdk_language: String,
     /// The version in a gRPC client's settings; may be empty.
     pub sdk_version: String,
+    /// Whether the proxy responds to a transaction check that is not one-way. Only for RaptorMQ's own crates.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub confirms_checks: bool,
 }
 
 impl ClientOrigin {

@@ -9,8 +9,11 @@ use thiserror::Error;
 /// A request to a broker failed in transit, or was rejected.
 #[derive(Clone, Debug, Error)]
 pub(crate) enum BrokerError {
-    /// No broker has this topic.
-    #[error("No topic route info in name server for the topic: {0}; create it with mqadmin updateTopic")]
+    /// No registered broker has this topic. The name servers forget the topics of a broker that is down.
+    #[error(
+        "No topic route info in name server for the topic: {0}; either its brokers are down (see mqadmin clusterList), \
+         or it does not exist (create it with mqadmin updateTopic)"
+    )]
     NoRoute(String),
     /// Only slaves of this name are registered.
     #[error("the broker {0} has no master; see mqadmin clusterList")]

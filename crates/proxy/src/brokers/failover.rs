@@ -159,7 +159,7 @@ impl Brokers {
         let MasterCall { broker, request, began, timeout } = *call;
         check_header(request).ok()?;
         let (receiver, timeout) = (Some((BROKER_FIELD, broker)), self.extended_timeout(timeout));
-        self.client(address).try_begin(address, &Outgoing { request, receiver, began, timeout })
+        self.client_for(request.code, address).try_begin(address, &Outgoing { request, receiver, began, timeout })
     }
 
     /// Continues a call that could not begin at once, or whose `first` attempt has failed. Boxed, so that the future of
@@ -183,7 +183,10 @@ impl Brokers {
                     let request = addressed(call.request.clone(), call.broker);
                     check_header(&request)?;
                     let address = self.master(call.broker).await?;
-                    Attempt { result: self.client(&address).call(&address, request, timeout).await, address }
+                    Attempt {
+                        result: self.client_for(request.code, &address).call(&address, request, timeout).await,
+                        address,
+                    }
                 }
             };
             if Symptom::of(code, &attempt.result).is_none() {
@@ -229,7 +232,10 @@ impl Brokers {
             let Some(address) = next.or_else(|| masters.address(broker).ok()) else { continue };
             let (request, left) = (addressed(shortened(request, began.elapsed()), broker), deadline - Instant::now());
             last = Attempt {
-                result: self.client(&address).call(&address, request, self.extended_timeout(left)).await,
+                result: self
+                    .client_for(request.code, &address)
+                    .call(&address, request, self.extended_timeout(left))
+                    .await,
                 address,
             };
         }
@@ -259,7 +265,7 @@ impl Brokers {
         tokio::join!(query, probe, self.leave_former_masters(), self.watch_name_servers());
     }
 
-    /// Closes this handle's connection to each master that has been replaced. This moves the calls still waiting there
+    /// Closes this handle's connections to each master that has been replaced. This moves the calls still waiting there
     /// to the successor, and lets a broker that is shutting down see its clients disconnect. Never returns.
     pub(crate) async fn leave_former_masters(&self) {
         let masters = &self.shared.masters;
@@ -270,7 +276,7 @@ impl Brokers {
             let current = masters.all();
             let is_master = |address| before.iter().chain(&current).any(|(_, other)| other == address);
             for (_, address) in former.iter().filter(|(_, address)| !is_master(address)) {
-                if let Some(connection) = self.client(address).connection(address) {
+                for connection in self.clients().filter_map(|client| client.connection(address)) {
                     connection.close("another broker is the master now");
                 }
             }
@@ -306,9 +312,13 @@ pub(crate) fn with_poll_time(pop: &Attributed, time: Duration) -> Attributed {
 }
 
 fn retimed(pop: &Request, time: Duration) -> Request {
-    let others = pop.fields.iter().filter(|(key, _)| *key != "pollTime");
-    let copy = others.fold(Request::new(pop.code), |copy, (key, value)| copy.field(key, value));
-    copy.field("pollTime", &time.as_millis().to_string())
+    with_field(pop, "pollTime", &time.as_millis().to_string())
+}
+
+/// Copies a pop request with a different value for one field.
+pub(crate) fn with_field(pop: &Request, name: &str, value: &str) -> Request {
+    let others = pop.fields.iter().filter(|(key, _)| *key != name);
+    others.fold(Request::new(pop.code), |copy, (key, value)| copy.field(key, value)).field(name, value)
 }
 
 /// Subtracts the elapsed time from a long poll that the broker times from its arrival. Other requests are unchanged.

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_auth::Credentials;
+use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{HEADER_BYTES_MAX, Language};
 use raptormq_remoting::{Client, ClientOptions, Connection, InProcess, Inbound, NameServerFailover, Request, Response};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -31,7 +32,7 @@ pub(crate) use self::cache::CacheLimits;
 pub(crate) use self::error::{BrokerError, success};
 #[cfg(test)]
 pub(crate) use self::failover::REPEATABLE;
-pub(crate) use self::failover::{is_master_failure, with_poll_time};
+pub(crate) use self::failover::{is_master_failure, with_field, with_poll_time};
 use self::masters::Masters;
 pub(crate) use self::masters::{SendHealth, master_of, serving_address};
 use self::metadata::Metadata;
@@ -87,6 +88,8 @@ pub(crate) struct BrokersOptions {
 pub(crate) struct Brokers {
     shared: Arc<Shared>,
     sockets: Client,
+    /// For the pops of gRPC clients, so that other responses do not wait behind their messages.
+    pop_sockets: Option<Client>,
     in_process: Option<Client>,
 }
 
@@ -130,8 +133,10 @@ impl Brokers {
             suspended_calls,
             master_failed,
         };
+        let pop_sockets = Client::new(shared.options.clone(), Arc::new(()));
+        let pop_sockets = Some(pop_sockets.receiving_up_to(RESPONSE_BYTES_MAX).coalescing_writes());
         let brokers = Brokers::of(Arc::new(shared), language, inbound);
-        Brokers { sockets: brokers.sockets.coalescing_writes(), ..brokers }
+        Brokers { sockets: brokers.sockets.coalescing_writes(), pop_sockets, ..brokers }
     }
 
     /// The same brokers over separate connections, which close when the last clone of the result is dropped.
@@ -145,14 +150,16 @@ impl Brokers {
         let in_process =
             shared.local.as_ref().map(|local| Client::in_process(local.door.clone(), unsigned, inbound.clone()));
         let in_process = in_process.map(|client| client.receiving_up_to(RESPONSE_BYTES_MAX));
-        Brokers { shared, sockets: Client::new(options, inbound).receiving_up_to(RESPONSE_BYTES_MAX), in_process }
+        let sockets = Client::new(options, inbound).receiving_up_to(RESPONSE_BYTES_MAX);
+        Brokers { shared, sockets, pop_sockets: None, in_process }
     }
 
     /// Sends a one-way request to the master of `broker`.
     pub(crate) async fn oneway(&self, broker: &str, request: &Attributed) -> Result<(), BrokerError> {
         check_header(request)?;
         let address = self.master(broker).await?;
-        Ok(self.client(&address).oneway(&address, &addressed(Request::clone(request), broker)).await?)
+        let client = self.client_for(request.code, &address);
+        Ok(client.oneway(&address, &addressed(Request::clone(request), broker)).await?)
     }
 
     /// Sends a request to an address, without failover.
@@ -217,8 +224,7 @@ impl Brokers {
 
     /// Closes the connections to brokers. Later calls fail.
     pub(crate) fn close(&self) {
-        self.sockets.close();
-        self.in_process.iter().for_each(Client::close);
+        self.clients().for_each(Client::close);
     }
 
     async fn master(&self, broker: &str) -> Result<Arc<str>, BrokerError> {
@@ -234,9 +240,29 @@ impl Brokers {
         timeout + self.shared.options.connect_timeout.saturating_sub(TIMEOUT)
     }
 
+    fn clients(&self) -> impl Iterator<Item = &Client> {
+        std::iter::once(&self.sockets).chain(&self.pop_sockets).chain(&self.in_process)
+    }
+
+    /// The client for everything but pops.
     fn client(&self, address: &str) -> &Client {
+        self.local_client(address).unwrap_or(&self.sockets)
+    }
+
+    #[inline]
+    fn client_for(&self, code: RequestCode, address: &str) -> &Client {
+        self.local_client(address).unwrap_or_else(|| match code {
+            // A pop can be withdrawn only on its own connection.
+            RequestCode::POP_MESSAGE | RequestCode::POP_LITE_MESSAGE | RequestCode::POLLING_INFO => {
+                self.pop_sockets.as_ref().unwrap_or(&self.sockets)
+            }
+            _ => &self.sockets,
+        })
+    }
+
+    fn local_client(&self, address: &str) -> Option<&Client> {
         let is_local = self.local().is_some_and(|local| local.address == address);
-        self.in_process.as_ref().filter(|_| is_local).unwrap_or(&self.sockets)
+        self.in_process.as_ref().filter(|_| is_local)
     }
 }
 

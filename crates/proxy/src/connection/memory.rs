@@ -127,6 +127,17 @@ impl Memory {
         if self.is_scarce() { self.output_bytes_max } else { self.outbox_bytes_max }
     }
 
+    /// The most that one pop reserves. That much is available unless memory is scarce, so waiting for it evicts those
+    /// that have stalled.
+    pub(super) fn delivery_bytes_max(&self) -> usize {
+        self.bytes_max / 4
+    }
+
+    /// Whether a quarter of the total would stay free, for what needs no reservation.
+    pub(super) fn has_space_for(&self, bytes: usize) -> bool {
+        self.used_bytes.load(Relaxed) + bytes <= self.bytes_max - self.bytes_max / 4
+    }
+
     pub(super) fn unqueued_bytes_max(&self) -> usize {
         if self.is_scarce() { UNQUEUED_SCARCE_BYTES } else { self.share_bytes / UNQUEUED_DIVISOR }
     }
@@ -143,7 +154,7 @@ impl Memory {
             let Some(connection) = entry.connection.upgrade() else { continue };
             let expected =
                 entry.upload.end_period(connection.uploaded_bytes.load(Relaxed), connection.bytes(Use::Expected));
-            let unread = entry.download.end_period(connection.downloaded_bytes(), connection.bytes(Use::Unread));
+            let unread = entry.download.end_period(connection.downloaded_bytes(), connection.owed_bytes());
             let needed = if is_scarce { expected + unread } else { expected * usize::from(has_waiters) };
             if needed > 0 {
                 stalled.push((needed, connection));
@@ -265,6 +276,20 @@ mod tests {
         assert!(all[0].is_full());
         memory.end_period();
         assert_eq!(ended(&all), [true, false, false]);
+    }
+
+    #[tokio::test]
+    async fn reservations_for_pops_stay_within_each_share_and_evict_nobody() {
+        let (memory, all) = connections::<100>();
+        let reserve = |connection: &Arc<Connection>| connection.reserve_delivery(4 * MIB).now_or_never();
+        let own = Vec::from_iter(std::iter::from_fn(|| reserve(&all[0])));
+        assert_eq!(own.len(), 8);
+        let others = Vec::from_iter(all[1..].iter().map_while(reserve));
+        assert_eq!(others.len(), 64);
+        (0..STALLED_PERIODS).for_each(|_| memory.end_period());
+        assert_eq!(ended(&all), [false; 100]);
+        drop(own);
+        assert!(reserve(&all[1]).is_none() && reserve(&all[99]).is_some());
     }
 
     #[tokio::test]

@@ -1,8 +1,8 @@
 //! A client's connection as its calls see it: the memory that they use, and their share of the threads for slow work.
 //!
 //! Each byte of a call is a [`Charge`] of its connection, until the response is written. A large request needs a
-//! [`Reservation`] before it is read further. [`memory`] has the totals, and evicts connections. Of a
-//! remoting client, only large responses are charged.
+//! [`Reservation`] before it is read further, and large messages need [space](Connection::reserve_delivery) before they
+//! are popped. [`memory`] has the totals, and evicts connections. Of a remoting client, only large responses are charged.
 
 mod memory;
 
@@ -16,11 +16,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use raptormq_grpc::unstable::Code;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 pub(crate) use self::memory::Memory;
-use crate::status::{RpcError, require};
 
 /// What `h2` keeps for a stream whose response has not been written.
 pub(crate) const STREAM_BYTES: usize = 1024;
@@ -32,7 +30,7 @@ pub(crate) struct Connection {
     memory: Arc<Memory>,
     peer: SocketAddr,
     /// Indexed by [`Use`].
-    bytes: [AtomicUsize; 4],
+    bytes: [AtomicUsize; 6],
     /// All bytes that a gRPC connection has written.
     pub(crate) written_bytes: AtomicU64,
     /// All bytes that have arrived for requests with reservations.
@@ -49,6 +47,7 @@ pub(crate) struct Connection {
     /// A permit for each byte that its requests may still reserve.
     share: Arc<Semaphore>,
     room_queue: Mutex<()>,
+    delivery_queue: Mutex<()>,
     work_queue: Mutex<()>,
 }
 
@@ -63,6 +62,10 @@ pub(crate) enum Use {
     Expected,
     /// Parts of requests for which the client gets no flow-control credit yet.
     Withheld,
+    /// Reserved for messages that a broker has yet to return.
+    Popping,
+    /// A broker's messages, until the client has read them.
+    Popped,
 }
 
 /// Memory that counts for a connection until this is dropped.
@@ -98,6 +101,7 @@ impl Connection {
             driver: AtomicWaker::new(),
             share: Arc::new(Semaphore::new(memory.share_bytes)),
             room_queue: Mutex::default(),
+            delivery_queue: Mutex::default(),
             work_queue: Mutex::default(),
         });
         memory.register(&connection);
@@ -211,24 +215,42 @@ impl Connection {
         tokio::task::spawn_blocking(move || (work(), drop(worker)).0).await.ok()
     }
 
-    pub(crate) fn may_pop(&self) -> Result<(), RpcError> {
-        self.check_unread(1)
+    /// Waits for its turn to pop this many bytes. They count twice: as records, and as the response.
+    pub(crate) async fn reserve_delivery(self: &Arc<Self>, bytes: usize) -> Charge {
+        let bytes = bytes.saturating_mul(2).min(self.memory.delivery_bytes_max());
+        let _first = self.delivery_queue.lock().await;
+        while !self.has_space_for_delivery(bytes) {
+            tokio::time::sleep(ROOM_INTERVAL).await;
+        }
+        self.charge(Use::Popping, bytes)
     }
 
-    /// The check for pops that have already started. Their limit is higher, because releasing a message costs it a
-    /// delivery attempt.
-    pub(crate) fn may_deliver(&self) -> Result<(), RpcError> {
-        self.check_unread(2)
+    /// While memory is scarce, each connection gets one delivery at a time.
+    fn has_space_for_delivery(&self, bytes: usize) -> bool {
+        let is_only = self.bytes(Use::Popping) + self.bytes(Use::Popped) == 0;
+        let is_within_share = self.bytes(Use::Popping) + self.owed_bytes() < self.memory.unread_bytes_max();
+        is_within_share && (is_only || !self.memory.is_scarce()) && self.memory.has_space_for(bytes)
     }
 
-    fn check_unread(&self, factor: usize) -> Result<(), RpcError> {
-        let unread = self.bytes(Use::Unread);
-        require!(
-            unread < factor * self.memory.outbox_bytes_max,
-            Code::TooManyRequests,
-            "this connection has {unread} bytes of unread messages; read them before receiving more"
-        );
-        Ok(())
+    /// Wraps a broker's records, so that they count while any slice of them is alive.
+    #[inline]
+    pub(crate) fn popped(self: &Arc<Self>, records: Bytes) -> Bytes {
+        Bytes::from_owner(Charged { _charge: self.charge(Use::Popped, records.len()), bytes: records })
+    }
+
+    /// Whether more messages would risk an eviction, which releases all that the client has yet to read.
+    pub(crate) fn is_overrun(&self) -> bool {
+        self.memory.is_scarce() && self.owed_bytes() >= 2 * self.memory.outbox_bytes_max
+    }
+
+    /// Whether the client should read responses before it gets a command that can wait elsewhere.
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.bytes(Use::Unread) > self.memory.unread_bytes_max() / 2
+    }
+
+    /// What only the client can free, by reading.
+    fn owed_bytes(&self) -> usize {
+        self.bytes(Use::Unread) + self.bytes(Use::Popped)
     }
 
     #[inline]

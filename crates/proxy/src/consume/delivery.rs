@@ -120,6 +120,11 @@ impl Delivery {
         self.0.messages.iter().any(|popped| !popped.is_plain())
     }
 
+    /// Whether any message has yet to be built.
+    pub(crate) fn has_messages_left(&self) -> bool {
+        self.0.taken_count <= self.0.messages.len()
+    }
+
     /// Builds the next part in place of the previous one. Bodies are decompressed and digested here, so call it only
     /// when the client can accept the part.
     pub(crate) fn next_part(&mut self) -> Option<&pb::ReceiveMessageResponse> {

@@ -34,8 +34,8 @@ use crate::status::RpcError;
 
 /// The maximum number of messages that a broker returns for one pop.
 const BATCH_MAX: i32 = 32;
-/// The maximum number of concurrent pops. A connection to a broker carries 65,535 calls, and sends and acks need some
-/// of them.
+/// The maximum number of concurrent pops. A connection to a broker carries 65,535 calls, and in local mode sends and
+/// acks need some of them.
 const POPS_MAX: usize = 50_000;
 /// The maximum number of requests in flight for one batch of acks or renewals.
 const CONCURRENT_CALLS_MAX: usize = 64;

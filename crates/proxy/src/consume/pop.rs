@@ -1,4 +1,7 @@
 //! Runs the pops of one receive, and selects the messages that the client gets.
+//!
+//! A pop that may wait reserves no memory, and accepts only a small response. If the broker has larger messages, it takes
+//! none and names their size. The receive then reserves that, and pops again without waiting.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -13,6 +16,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PopMessageResponseHeader;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::unstable::pop_space;
 use raptormq_remoting::{Request, Response};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -23,13 +27,15 @@ use super::lite::{self, LiteConsumer};
 use super::receipt::{Location, Receipt, Source};
 use super::{BATCH_MAX, arrival};
 use crate::Proxy;
-use crate::brokers::{Attributed, BrokerError, Route, TIMEOUT, is_master_failure, success, with_poll_time};
+use crate::brokers::{Attributed, BrokerError, Route, TIMEOUT, is_master_failure, success, with_field, with_poll_time};
 use crate::connection::{Charge, Connection};
-use crate::status::RpcError;
+use crate::status::{RpcError, require};
 
 /// How long a pop waits after a notification. This prevents a busy loop when a broker reports messages but returns
 /// none.
 const NOTIFIED_POLL: Duration = Duration::from_millis(150);
+/// What a pop accepts without a reservation.
+pub(super) const UNRESERVED_BYTES: usize = 256 << 10;
 
 /// Receives the result of a pop. Closed when the client has cancelled the call.
 type DeliverySender = oneshot::Sender<Result<Delivery, RpcError>>;
@@ -45,12 +51,22 @@ pub(super) struct Pop {
     /// Set if `request` is a lite pop.
     pub(super) lite: Option<Arc<LiteConsumer>>,
     pub(super) is_ordered: bool,
+    /// How long the next pop may wait.
     pub(super) polling: Duration,
+    pub(super) window: PollWindow,
     /// Empty to accept all tags. Checked here because the broker compares only their hash codes.
     pub(super) tags: BTreeSet<String>,
     pub(super) retries_max: i32,
     /// For the copies of a long filter. Here, because a pop may outlive its call.
     pub(super) _charge: Option<Charge>,
+}
+
+/// How long a receive may wait.
+pub(super) struct PollWindow {
+    /// For memory. A client that has made it wait needs the rest of the time to read the messages.
+    pub(super) space_deadline: Instant,
+    /// For messages.
+    pub(super) deadline: Instant,
 }
 
 /// A popped message that is not delivered to the client.
@@ -71,15 +87,33 @@ impl Pop {
 
     async fn deliver(&mut self, client: &mut DeliverySender) -> Result<Delivery, RpcError> {
         let permit = self.proxy.consumers.admit()?;
-        let response = match &self.route {
-            None => {
-                let response = self.pop(client, &self.source, &self.request, self.polling).await;
-                response.map_err(|error| self.error(error))?
+        let mut is_overrun = false;
+        let response = loop {
+            let response = match &self.route {
+                None => {
+                    let response = self.pop(client, &self.source, &self.request, self.polling).await;
+                    response.map_err(|error| self.error(error))?
+                }
+                Some(route) => {
+                    let (source, response) = Box::pin(self.pop_anywhere(client, route)).await?;
+                    self.source = source;
+                    response
+                }
+            };
+            let Some(bytes) = needed_bytes(&response) else {
+                // Only a broker that knows no reservations returns that much.
+                is_overrun = response.body.len() > UNRESERVED_BYTES && self.connection.is_overrun();
+                break response;
+            };
+            drop(response);
+            let response = Box::pin(self.pop_reserved(client, bytes)).await?;
+            self.polling = self.window.deadline - Instant::now();
+            if !may_repeat(&response) || self.polling.is_zero() || client.is_closed() {
+                break response;
             }
-            Some(route) => {
-                let (source, response) = Box::pin(self.pop_anywhere(client, route)).await?;
-                self.source = source;
-                response
+            // Another consumer was faster.
+            if self.route.is_none() {
+                self.request = with_poll_time(&self.request, self.polling);
             }
         };
         drop(permit);
@@ -95,6 +129,11 @@ impl Pop {
         let delivery = Delivery::new(self.proxy.clone(), self.holder.clone(), pb::Status::ok(), messages);
         // The permissions may have ended while the pop was waiting. Dropping the delivery releases its messages.
         self.holder.caller.may_consume(&self.source.group, &self.source.topic)?;
+        require!(
+            !is_overrun,
+            Code::TooManyRequests,
+            "the unread messages of this connection exceed twice outboxBytesMax; receive fewer at a time"
+        );
         if !undeliverable.is_empty() {
             // Must precede the response, or a pop with the same attempt id would return them again.
             join_all(undeliverable.into_iter().map(|message| message.dispose(&self.proxy))).await;
@@ -102,7 +141,28 @@ impl Pop {
         if is_empty { Err(RpcError::new(Code::MessageNotFound, "no match message")) } else { Ok(delivery) }
     }
 
-    /// Pops from the chosen broker, and then from each one that reports a message, until one returns messages or the
+    /// Reserves the space that the broker has asked for, and pops what is there.
+    async fn pop_reserved(&self, client: &mut DeliverySender, mut bytes: usize) -> Result<Response, RpcError> {
+        let immediate = with_poll_time(&self.request, Duration::ZERO);
+        loop {
+            let _space = tokio::select! {
+                biased;
+                () = self.cancelled(client) => return Err(no_new_message()),
+                space = self.connection.reserve_delivery(bytes) => space,
+                () = sleep_until(self.window.space_deadline) => return Err(no_new_message()),
+            };
+            let request = immediate.clone().map(|pop| with_field(&pop, pop_space::FIELD, &bytes.to_string()));
+            // A slow link from the broker gets all the time that is left.
+            let response = self.pop(client, &self.source, &request, self.window.deadline - Instant::now()).await;
+            let response = response.map_err(|error| self.error(error))?;
+            match needed_bytes(&response) {
+                Some(needed) if needed > bytes => bytes = needed,
+                _ => return Ok(response),
+            }
+        }
+    }
+
+    /// Pops from the chosen broker, and then from each one that reports a message, until one has messages or the
     /// poll times out.
     async fn pop_anywhere(
         &self,
@@ -110,7 +170,6 @@ impl Pop {
         route: &Route,
     ) -> Result<(Arc<Source>, Response), RpcError> {
         const POP: RequestCode = RequestCode::POP_MESSAGE;
-        let until = Instant::now() + self.polling;
         let mut last = self.pop(client, &self.source, &self.request, Duration::ZERO).await;
         if !last.as_ref().is_ok_and(may_repeat) && !is_master_failure(POP, &last) {
             return Ok((self.source.clone(), last.map_err(|error| self.error(error))?));
@@ -124,13 +183,15 @@ impl Pop {
             let arrival = tokio::select! {
                 biased;
                 () = self.cancelled(client) => break,
-                () = sleep_until(until) => break,
+                () = sleep_until(self.window.deadline) => break,
                 (arrival, ..) = select_all(waits) => arrival,
             };
             let request = with_poll_time(&self.request, NOTIFIED_POLL);
             last = self.pop(client, &arrival.source, &request, Duration::ZERO).await;
             match last {
-                Ok(response) if response.is_success() => return Ok((arrival.source, response)),
+                Ok(response) if response.is_success() || needed_bytes(&response).is_some() => {
+                    return Ok((arrival.source, response));
+                }
                 Ok(ref response) if may_repeat(response) => {}
                 _ if is_master_failure(POP, &last) => {}
                 // The client sees this error when it names that broker.
@@ -199,7 +260,7 @@ impl Pop {
         let PopMessageResponseHeader { pop_time: pop_time_ms, invisible_time: invisible_ms, revive_qid, .. } = header;
         self.proxy.consumers.clocks.record(&self.source.broker, pop_time_ms);
         let (mut messages, mut undeliverable) = (Vec::with_capacity(pop_entries.len()), Vec::new());
-        let body = self.connection.unread(response.body.clone(), response.body.len());
+        let body = self.connection.popped(response.body.clone());
         let mut rest = &body[..];
         for PopEntry { retry, lite_topic, queue_id, start_offset, queue_offset, repeats } in pop_entries {
             let view = RecordView::parse_after(rest, &self.source.topic).map_err(BrokerError::malformed)?;
@@ -249,7 +310,12 @@ fn is_empty(response: &Response) -> bool {
 
 /// Whether a receive that has time left should pop again. A broker delays a pop before it rejects it for a rate limit.
 fn may_repeat(response: &Response) -> bool {
-    is_empty(response) || response.code == ResponseCode::FLOW_CONTROL
+    (is_empty(response) && needed_bytes(response).is_none()) || response.code == ResponseCode::FLOW_CONTROL
+}
+
+/// The space that the broker's next messages need, if the pop had less.
+fn needed_bytes(response: &Response) -> Option<usize> {
+    pop_space::needed_bytes(response.remark.as_deref()?)
 }
 
 pub(super) fn no_new_message() -> RpcError {

@@ -10,15 +10,16 @@ use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::PopMessageRequestHeader;
+use raptormq_protocol::unstable::pop_space;
 use raptormq_remoting::Request;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::completion::run_to_completion;
 use super::delivery::Delivery;
 use super::lease::Holder;
 use super::lite::LiteConsumer;
-use super::pop::{Pop, no_new_message};
+use super::pop::{PollWindow, Pop, UNRESERVED_BYTES, no_new_message};
 use super::receipt::Source;
 use super::{BATCH_MAX, order_warning, renewal, settle, signed};
 use crate::brokers::{BrokerError, Route, TIMEOUT};
@@ -68,7 +69,6 @@ pub(crate) async fn receive(
     if !proxy.sessions.contains(&call.client_id) {
         return Err(RpcError::new(Code::MessageNotFound, format!("The client [{}] is disconnected.", call.client_id)));
     }
-    call.connection.may_deliver()?;
     if is_renewed {
         let count_max = proxy.config.receipt_handles_max as usize;
         proxy.consumers.renewals.insert(delivery.leases().iter(), &call.connection, attempt, count_max);
@@ -96,10 +96,9 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
     };
     let filter = validate::subscription(topic, request.filter_expression.as_ref())?;
     require!(request.batch_size > 0, Code::BadRequest, "batch_size must be between 1 and {BATCH_MAX}");
-    call.connection.may_pop()?;
-    // Only while memory is scarce, which is not this client's fault.
+    let window = PollWindow { space_deadline: began + polling / 2, deadline: began + polling };
     if call.connection.is_full() {
-        let room = Box::pin(timeout(polling, call.connection.room()));
+        let room = Box::pin(timeout_at(window.space_deadline, call.connection.room()));
         room.await.map_err(|_| no_new_message())?;
     }
     let number = proxy.consumers.count.fetch_add(1, Ordering::Relaxed);
@@ -152,6 +151,7 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
         Some(lite) => lite.request(&header),
         None => Request::new(RequestCode::POP_MESSAGE).header(&header),
     };
+    let pop = pop.field(pop_space::FIELD, itoa::Buffer::new().format(UNRESERVED_BYTES));
     let text_bytes = filter.sub_string.len() + header.attempt_id.map_or(0, str::len);
     let kept_bytes = || (COPIES + route.readable.len()) * text_bytes + filter.tags_set.len() * TAG_BYTES;
     Ok(Pop {
@@ -165,6 +165,7 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
         route: waits_at_all.then_some(route),
         is_ordered: header.order,
         polling,
+        window,
         tags: filter.tags_set,
         retries_max: group_config.retry_max_times,
     })

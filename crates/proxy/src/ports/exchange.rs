@@ -265,11 +265,15 @@ impl Reply for Delivery {
 
 /// Sends a large delivery in chunks, each of which is built only when the client has accepted the one before.
 async fn stream_delivery(mut delivery: Delivery, mut stream: ResponseStream, link: Arc<Link>) -> Result<(), Cancelled> {
-    // Other deliveries may have reached the limit while this task was waiting to run.
-    if let Err(error) = link.connection.may_deliver() {
-        delivery = Delivery::failed(link.services.proxy.clone(), error);
-    }
     loop {
+        // No reservation covers what a body decompresses to.
+        if delivery.has_messages_left() {
+            tokio::select! {
+                biased;
+                () = link.connection.room() => {}
+                cancelled = stream.cancelled() => return Err(cancelled),
+            }
+        }
         let (mut chunk, mut is_last) = (Vec::new(), false);
         while !is_last && chunk.len() < INLINE_BYTES_MAX {
             match delivery.next_part() {

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
-use raptormq_remoting::{Connection, Inbound, Output, Request};
+use raptormq_remoting::{CallError, Connection, Inbound, Output, Request};
 
 use super::register::Registration;
 use super::{Failure, anonymous, transaction};
@@ -24,17 +24,27 @@ pub(super) struct Relay {
 impl Inbound for Relay {
     fn handle(&self, broker: &Connection, command: &Command<'_>, _: &mut Output) {
         let (client, request) = (self.client.clone(), anonymous(command));
-        if !command.is_oneway() {
+        if request.code == RequestCode::CHECK_TRANSACTION_STATE {
+            let proxy = self.proxy.clone();
+            let responder = broker.responder(command);
+            // A broker that waits for the response repeats the check after SYSTEM_BUSY, without counting it.
+            let is_repeatable = !command.is_oneway();
+            // Short-lived: it waits only for the cached list of brokers.
+            tokio::spawn(async move {
+                let check = transaction::check_for_client(&proxy, request, responder.connection().peer_addr()).await;
+                let code = match is_repeatable && client.is_congested() {
+                    true => ResponseCode::SYSTEM_BUSY,
+                    false => notify(&client, &check),
+                };
+                responder.respond(code, None);
+            });
+        } else if !command.is_oneway() {
             let responder = broker.responder(command);
             // Bounded, because the broker limits its calls on a connection.
             tokio::spawn(async move {
                 let response = client.call(request, TIMEOUT).await;
                 responder.respond_with(&response.unwrap_or_else(|error| Failure::system(error).into()));
             });
-        } else if request.code == RequestCode::CHECK_TRANSACTION_STATE {
-            let (proxy, from) = (self.proxy.clone(), broker.peer_addr());
-            // Short-lived: it waits only for the cached list of brokers.
-            tokio::spawn(async move { notify(&client, &transaction::check_for_client(&proxy, request, from).await) });
         } else {
             notify(&client, &request);
         }
@@ -50,8 +60,9 @@ impl Inbound for Relay {
     }
 }
 
-fn notify(client: &Connection, request: &Request) {
-    if let Err(error) = client.oneway(request) {
-        tracing::debug!(%error, "cannot forward a broker's request to the client");
-    }
+/// Sends a one-way request, and returns the code that tells a broker the result.
+fn notify(client: &Connection, request: &Request) -> ResponseCode {
+    let Err(error) = client.oneway(request) else { return ResponseCode::SUCCESS };
+    tracing::debug!(%error, "cannot forward a broker's request to the client");
+    if matches!(error, CallError::TooLong { .. }) { ResponseCode::SYSTEM_ERROR } else { ResponseCode::SYSTEM_BUSY }
 }

@@ -50,7 +50,8 @@ impl Identity {
 
     fn origin(&self, mut origin: ClientOrigin) -> String {
         origin.proxy_id.clone_from(&self.0.id);
-        serde_json::to_string(&origin).expect("an origin has only strings")
+        origin.confirms_checks = true;
+        serde_json::to_string(&origin).expect("an origin has only strings and flags")
     }
 }
 

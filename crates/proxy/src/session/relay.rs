@@ -28,7 +28,7 @@ use crate::access::Want;
 use crate::produce::TransactionId;
 use crate::{Proxy, message};
 
-/// The maximum number of requests waiting to be relayed. A broker repeats a check that is dropped.
+/// The maximum number of requests waiting to be relayed.
 const REQUESTS_MAX: usize = 4096;
 const RELAYED: [RequestCode; 4] = [
     RequestCode::CHECK_TRANSACTION_STATE,
@@ -96,15 +96,28 @@ pub(super) async fn run(proxy: &Arc<Proxy>, mut requests: mpsc::Receiver<(Reques
         } else if request.code != RequestCode::CHECK_TRANSACTION_STATE {
             // These tasks are bounded: each ends within its timeout, and brokers limit how many tools may wait.
             task::spawn(respond(Arc::clone(proxy), request, responder));
-        } else if let Err(reason) = check(proxy, &request, responder.connection(), &mut random) {
-            tracing::info!(%reason, "cannot forward a transaction check; the broker will retry");
+        } else {
+            match check(proxy, &request, responder.connection(), &mut random) {
+                Ok(code) => responder.respond(code, None),
+                Err(reason) => {
+                    tracing::info!(%reason, "cannot forward a transaction check; the broker will retry");
+                    responder.respond(ResponseCode::SYSTEM_ERROR, Some(&reason.to_string()));
+                }
+            }
         }
     }
 }
 
-/// Sends the check to a producer of the half message's topic. It is chosen at random, so that repeated checks do not
-/// all go to one that cannot respond.
-fn check(proxy: &Proxy, request: &Request, from: &Connection, random: &mut fastrand::Rng) -> Result<(), Failure> {
+/// Sends the check to the producer that it names, or else to any producer of the half message's topic. That is chosen at
+/// random, so that repeated checks do not all go to one that cannot respond.
+///
+/// A broker that names a producer waits for the returned code. After SYSTEM_BUSY it repeats the check without counting it.
+fn check(
+    proxy: &Proxy,
+    request: &Request,
+    from: &Connection,
+    random: &mut fastrand::Rng,
+) -> Result<ResponseCode, Failure> {
     let header = CheckTransactionStateRequestHeader::decode(request.fields.iter())?;
     let half = RecordView::parse(&request.body)?;
     if Properties(&half.properties()).get(name::PGROUP) != Some(half.topic) {
@@ -116,15 +129,29 @@ fn check(proxy: &Proxy, request: &Request, from: &Connection, random: &mut fastr
         queue_offset: header.tran_state_table_offset,
         broker: &broker.ok_or("the broker that sent the check is not a master")?,
     };
-    let command = Command::RecoverOrphanedTransactionCommand(pb::RecoverOrphanedTransactionCommand {
-        message: Some(message::to_client(proxy, &half, &request.body)),
-        transaction_id: id.to_string(),
-    });
+    let command = || {
+        Command::RecoverOrphanedTransactionCommand(pb::RecoverOrphanedTransactionCommand {
+            message: Some(message::to_client(proxy, &half, &request.body)),
+            transaction_id: id.to_string(),
+        })
+    };
+    let client_id = request.fields.get("clientId");
+    let is_repeatable = client_id.is_some();
+    let send = |stream: &Arc<Outbox>| {
+        let must_wait = is_repeatable && stream.is_busy();
+        !must_wait && stream.caller.has(Want::publish(half.topic)) && stream.send(command())
+    };
+    let named = client_id.and_then(|id| proxy.sessions.find(id));
+    if named.is_some_and(|(_, streams)| streams.last().is_some_and(send)) {
+        return Ok(ResponseCode::SUCCESS);
+    }
     let mut producers = proxy.sessions.producers(half.topic);
     random.shuffle(&mut producers);
-    match producers.iter().any(|one| one.caller.has(Want::publish(half.topic)) && one.send(command.clone())) {
-        true => Ok(()),
-        false => Err(format!("no producer of {} has a Telemetry stream", half.topic).into()),
+    match producers.iter().any(send) {
+        true => Ok(ResponseCode::SUCCESS),
+        false if is_repeatable => Ok(ResponseCode::SYSTEM_BUSY),
+        false if producers.is_empty() => Err(format!("no producer of {} has a Telemetry stream", half.topic).into()),
+        false => Err(format!("the producers of {} have too many unread checks, or no permission", half.topic).into()),
     }
 }
 

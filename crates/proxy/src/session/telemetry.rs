@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_grpc::unstable::{self as pb, Code, TelemetryCommand};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use super::settings;
 use crate::Proxy;
@@ -15,20 +15,16 @@ use crate::call::Call;
 use crate::connection::{Charge, Connection, Use};
 use crate::status::RpcError;
 
-/// The maximum size of the commands queued for a client that is not reading.
-const WAITING_BYTES_MAX: usize = 16 << 20;
-
 /// Boxed, because a channel allocates 32 slots at a time.
-type Waiting = Box<(TelemetryCommand, OwnedSemaphorePermit, Charge)>;
+type Waiting = Box<(TelemetryCommand, Charge)>;
 
 /// The sending side of a stream. The stream ends when its session drops this.
 pub(super) struct Outbox {
     /// The caller who opened the stream, and who receives its commands.
     pub(super) caller: Caller,
     connection: Arc<Connection>,
-    /// Bounded by `capacity`.
+    /// Bounded by the connection's memory.
     commands: mpsc::UnboundedSender<Waiting>,
-    capacity: Arc<Semaphore>,
     state: Mutex<State>,
 }
 
@@ -56,12 +52,10 @@ impl Telemetry {
 
     pub(crate) fn open(proxy: Arc<Proxy>, call: Call) -> Result<Box<Telemetry>, RpcError> {
         let (sender, commands) = mpsc::unbounded_channel();
-        let capacity = Arc::new(Semaphore::new(WAITING_BYTES_MAX));
         let owned = Arc::new(Outbox {
             caller: call.caller.clone(),
             connection: call.connection.clone(),
             commands: sender,
-            capacity,
             state: Mutex::default(),
         });
         let outbox = Arc::downgrade(&owned);
@@ -142,14 +136,19 @@ impl Drop for Telemetry {
 }
 
 impl Outbox {
-    /// Queues a command. Returns `false` if the stream has ended or the queue is full.
+    /// Queues a command. Returns `false` if the stream has ended, or memory is scarce and the connection is full.
     pub(super) fn send(&self, what: Command) -> bool {
+        if self.connection.is_memory_scarce() && self.connection.is_full() {
+            return false;
+        }
         let command = command(what);
-        let bytes = (size_of::<TelemetryCommand>() + command.encoded_len()).min(WAITING_BYTES_MAX);
-        let capacity = Arc::clone(&self.capacity).try_acquire_many_owned(bytes as u32);
-        let waiting =
-            capacity.map(|capacity| Box::new((command, capacity, self.connection.charge(Use::Unread, bytes))));
-        waiting.is_ok_and(|waiting| self.commands.send(waiting).is_ok())
+        let charge = self.connection.charge(Use::Unread, size_of::<TelemetryCommand>() + command.encoded_len());
+        self.commands.send(Box::new((command, charge))).is_ok()
+    }
+
+    /// Whether a command that its sender can repeat should wait there. It must not make the client's calls wait.
+    pub(super) fn is_busy(&self) -> bool {
+        self.connection.is_half_full()
     }
 
     /// Sends the command that `with_nonce` builds, and returns a receiver for the client's result.

@@ -8,6 +8,7 @@ mod compaction;
 mod conformance;
 mod dedup;
 mod failover;
+mod flow_control;
 mod health;
 mod lite;
 mod memory;

@@ -82,15 +82,16 @@ async fn connections_that_do_not_read_are_evicted_and_others_still_receive() {
     let client = fixture.client("c");
     client.sent(large(900_000)).await;
     let mut unread = Vec::new();
-    for group in 0..16 {
+    // Each counts twice, so that no further one has space.
+    for group in 0..6 {
         let request = prefixed(&receive_request(|request| request.group = pb::resource(format!("G{group}"))));
         let raw = Raw::connect(&fixture).await;
         let mut body = raw.call("ReceiveMessage", &[], &[&request]).await.into_body();
         assert_eq!(receive_code(&mut body).await, 20000);
         unread.push((raw, body));
     }
-    until("an eviction", async || unread[0].0.is_closed().await).await;
     assert_eq!(client.received(1).await[0].body.len(), 900_000);
+    until("an eviction", async || unread[0].0.is_closed().await).await;
 }
 
 #[tokio::test]

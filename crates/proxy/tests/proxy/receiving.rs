@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::messaging_service_client::MessagingServiceClient;
 use raptormq_grpc::unstable::receive_message_response::Content;
 use raptormq_protocol::body::SubscriptionGroupConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
 use raptormq_protocol::message::compress::{Compression, compress};
 use raptormq_remoting::Request;
-use tonic::transport::Endpoint;
 
 use crate::support::*;
 
@@ -494,13 +492,15 @@ async fn a_connection_that_does_not_read_blocks_only_itself() {
     let client = fixture.client("c");
     let body = compress(Compression::Zlib, 1, &vec![0; 3 << 20]).unwrap().into();
     client.sent(pb::Message { body, ..message("T", "a", |system| system.set_body_encoding(pb::Encoding::Gzip)) }).await;
-    let endpoint = Endpoint::from_shared(format!("http://{}", fixture.proxy.grpc_address().unwrap())).unwrap();
-    let mut slow = MessagingServiceClient::new(endpoint.initial_stream_window_size(65_535).connect_lazy());
+    let mut slow = Client::with_small_window(&fixture.proxy, "c").stub();
     let mut round = 0;
     // Reads only the status. Each new group gets the message.
     let mut begin = async || {
         round += 1;
-        let request = client.request(receive_request(|request| request.group = pb::resource(format!("G{round}"))));
+        let request = client.request(receive_request(|request| {
+            request.group = pb::resource(format!("G{round}"));
+            request.long_polling_timeout = Some(pb::duration(0));
+        }));
         let mut parts = slow.receive_message(request).await.unwrap().into_inner();
         let Some(Content::Status(status)) = parts.message().await.unwrap().unwrap().content else {
             panic!("no status")
@@ -514,7 +514,7 @@ async fn a_connection_that_does_not_read_blocks_only_itself() {
         assert_eq!(code, 20000);
         unread.push(parts);
     }
-    assert_eq!(begin().await.0, 42900);
+    assert_eq!(begin().await.0, 40401);
     assert_eq!(take(&client, receive_request(|_| ())).await.names.len(), 1);
     drop(unread);
     until("free capacity", async || begin().await.0 == 20000).await;

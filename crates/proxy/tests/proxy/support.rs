@@ -133,6 +133,12 @@ impl Client {
         Client { channel, headers: Vec::new() }.with("x-mq-client-id", id)
     }
 
+    /// A client whose calls accept 64 KiB each until the test reads them.
+    pub(crate) fn with_small_window(proxy: &RunningProxy, id: &str) -> Client {
+        let endpoint = Endpoint::from_shared(format!("http://{}", proxy.grpc_address().unwrap())).unwrap();
+        Client { channel: endpoint.initial_stream_window_size(65_535).connect_lazy(), ..Client::new(proxy, id) }
+    }
+
     /// The same connection with one more header.
     pub(crate) fn with(&self, name: &'static str, value: &str) -> Client {
         let mut client = self.clone();

@@ -1,5 +1,7 @@
 //! EndTransaction and the brokers' checks.
 
+use std::collections::HashSet;
+
 use raptormq_grpc::unstable::TransactionResolution::{self, Commit, Rollback, Unspecified};
 use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_grpc::unstable::{self as pb, MessageType};
@@ -122,4 +124,32 @@ async fn a_producer_gets_checks_without_settings_and_is_registered_only_while_it
     assert!(matches!(stream.command().await, Command::RecoverOrphanedTransactionCommand(_)));
     drop(stream);
     until("no producer", async || client.heartbeat().await == 20000 && !is_registered().await).await;
+}
+
+#[tokio::test]
+async fn checks_that_wait_for_a_slow_producer_do_not_count() {
+    const COUNT: usize = 30;
+    let checks = [("transactionCheckInterval", "200"), ("transactionCheckMax", "1"), ("transactionTimeOut", "7200000")];
+    let fixture = Fixture::with(Mode::Cluster, &checks, &[("outboxBytesMax", "64KiB")]).await;
+    let client = Client::with_small_window(&fixture.proxy, "producer");
+    let (mut stream, _) = client.exchange_settings(producer("T")).await;
+    for number in 0..COUNT {
+        let half = message("T", &number.to_string(), |system| system.set_message_type(MessageType::Transaction));
+        client.sent(pb::Message { body: vec![7; 8 << 10].into(), ..half }).await;
+    }
+    let list = Request::new(RequestCode::GET_PRODUCER_CONNECTION_LIST).field("producerGroup", "T");
+    until("the producer", async || fixture.broker.call(list.clone()).await.is_success()).await;
+    fixture.broker.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("transactionTimeOut=0")).await;
+    until("a second round", async || fixture.broker.max_offset("RMQ_SYS_TRANS_HALF_TOPIC", 0).await > 2 * COUNT as i64)
+        .await;
+
+    let mut checked = HashSet::new();
+    while checked.len() < COUNT {
+        let Command::RecoverOrphanedTransactionCommand(check) = stream.command().await else { panic!("no check") };
+        checked.insert(check.message.unwrap().system_properties.unwrap().message_id);
+    }
+    until("those that were sent have counted", async || {
+        fixture.broker.max_offset("TRANS_CHECK_MAX_TIME_TOPIC", 0).await == COUNT as i64
+    })
+    .await;
 }

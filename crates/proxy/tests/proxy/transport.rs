@@ -4,6 +4,8 @@ use std::future::poll_fn;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::HeaderMap;
@@ -223,21 +225,29 @@ async fn a_large_delivery_is_built_only_as_fast_as_it_is_read() {
 
 #[tokio::test]
 async fn concurrent_receives_that_are_not_read_stay_within_the_memory_limit() {
-    let fixture = receiving::fixture(Mode::Local, &[("ioThreads", "1")]).await;
-    let body = compress(Compression::Zlib, 1, &vec![0; 4_000_000]).unwrap().into();
+    let fixture = receiving::fixture(Mode::Local, &[("ioThreads", "1"), ("outboxBytesMax", "1MiB")]).await;
+    let body = compress(Compression::Zlib, 1, &vec![0; 400_000]).unwrap().into();
     let message = message("T", "a", |system| system.set_body_encoding(pb::Encoding::Gzip));
     fixture.client("c").sent(pb::Message { body, ..message }).await;
     let raw = &Raw::connect(&fixture).await;
     // Each new group gets the message.
-    let receives = (0..48).map(|group| async move {
+    let receives = (0..12).map(|group| async move {
         let request = prefixed(&receive_request(|request| request.group = pb::resource(format!("G{group}"))));
         let mut body = raw.call("ReceiveMessage", &[], &[&request]).await.into_body();
         (receive_code(&mut body).await, body)
     });
-    let unread = join_all(receives).await;
-    let delivered = unread.iter().filter(|(code, _)| *code == 20000).count();
-    // 34 of them exceed 128 MiB.
-    assert!((1..=34).contains(&delivered), "{delivered}");
+    let mut receives = FuturesUnordered::from_iter(receives);
+    // Three of them exceed the limit.
+    let unread: Vec<_> = receives.by_ref().take(3).collect().await;
+    assert!(unread.iter().all(|(code, _)| *code == 20000));
+    fixture.client("marker").received(1).await;
+    while let Some(Some((code, _))) = receives.next().now_or_never() {
+        assert_eq!(code, 40401);
+    }
+    drop(unread);
+    while let Some((code, _)) = receives.next().await {
+        assert!([20000, 40401].contains(&code), "{code}");
+    }
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod shared_retries;
+pub(crate) mod space;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Transaction checks: queries producers about the transactions that they left open.
 //!
 //! Every `transactionCheckInterval`, a round scans the half messages from the first one that is not done, skipping the
-//! ended ones. One that is old enough is appended to the queue again, and its producer is sent a check. One that was
+//! ended ones. One that is old enough is appended to the queue again, and the [`Dispatcher`] sends its check. One that was
 //! checked too often moves to TRANS_CHECK_MAX_TIME_TOPIC. While its group has no producer, it is appended without a
 //! check, until it is older than the log's retention. The round ends at the first one that is too young. It runs in
 //! steps, so that it does not block delayed messages.
@@ -16,18 +16,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raptormq_config::BrokerSettings;
-use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::header::CheckTransactionStateRequestHeader;
 use raptormq_protocol::message::properties::{self, Properties, name};
-use raptormq_protocol::message::record::{self, Placement, RecordParts, RecordView};
-use raptormq_remoting::Request;
-use raptormq_store::{NewMessage, PutResult, PutStatus, Queue, ReadError, Slot, Staging, Store};
+use raptormq_protocol::message::record::RecordView;
+use raptormq_store::{NewMessage, PutStatus, Queue, ReadError, Slot, Staging, Store};
 
-use super::{COPIES_MAX, GROUP, TransactionTerm, done, parse_op_body};
-use crate::consume::clients::Member;
+use super::copies::TRANSACTIONS_MAX;
+use super::dispatcher::{Audience, Dispatcher};
+use super::{GROUP, TransactionTerm, done, parse_op_body};
 use crate::consume::long_polling;
 use crate::core::Core;
-use crate::core::quorum::{self, Scope};
 use crate::deferred::{Deferred, redelivery};
 use crate::metadata::names;
 use crate::metadata::offsets::QueueOffset;
@@ -40,8 +37,6 @@ const SKIPPED_MAX: usize = 65_536;
 const ROUND_MAX: Duration = Duration::from_secs(60);
 /// The delay before a retry, and between two checks of the flushed offset.
 const RETRY_MS: i64 = 1_000;
-/// How many producers of a group are tried for one check.
-const PRODUCERS_TRIED: usize = 3;
 /// With tiered storage `fileReservedTime` only sizes the disk, so a transaction may stay open for at least its default.
 const TIERED_OPEN_HOURS_MIN: i64 = 72;
 /// How often a half message is checked before its age can discard it. That age may stem from an outage or a wrong clock.
@@ -68,8 +63,7 @@ pub(crate) struct Checker {
     carry_failed_at: Option<Instant>,
     /// The offsets that a round has reached, to be committed once the log is flushed.
     pending_offsets: Option<PendingOffsets>,
-    /// Selects the producer of a group for the next check.
-    producer_index: usize,
+    dispatcher: Dispatcher,
 }
 
 struct Round {
@@ -138,7 +132,7 @@ struct Staged {
 }
 
 impl Checker {
-    pub(crate) fn new(deferred: &Deferred, transactions: Arc<TransactionTerm>, now_ms: i64) -> Checker {
+    pub(crate) fn new(deferred: &Arc<Deferred>, transactions: Arc<TransactionTerm>, now_ms: i64) -> Checker {
         let core = &*deferred.core;
         let op_done = done(&core.offsets, &deferred.transactions.op);
         Checker {
@@ -156,12 +150,18 @@ impl Checker {
             next_round_ms: now_ms + interval_ms(&core.settings()),
             carry_failed_at: None,
             pending_offsets: None,
-            producer_index: 0,
+            dispatcher: Dispatcher::new(deferred),
         }
     }
 
     /// Does a bounded amount of due work, and returns when to call again.
     pub(crate) fn step(&mut self, deferred: &Deferred, now_ms: i64) -> i64 {
+        self.dispatcher.collect_confirmations(&self.transactions);
+        let round_due_ms = self.step_rounds(deferred, now_ms);
+        round_due_ms.min(self.dispatcher.step(deferred, &self.transactions, now_ms))
+    }
+
+    fn step_rounds(&mut self, deferred: &Deferred, now_ms: i64) -> i64 {
         if let Some(from) = self.ops_from {
             return self.read_ops(deferred, from, now_ms);
         }
@@ -188,6 +188,7 @@ impl Checker {
             }
             let end = deferred.transactions.half.max_offset();
             self.round = Some(Round::new(now_ms, self.half_done..end, false));
+            self.dispatcher.begin_round();
         }
         if self.step_round(deferred, now_ms) {
             return now_ms;
@@ -304,10 +305,11 @@ impl Checker {
         if let Some(round) = &mut self.round {
             round.position = reached;
         }
+        self.dispatcher.forget_before(reached);
         continues
     }
 
-    /// Appends the staged messages and sends their checks.
+    /// Appends the staged messages and queues their checks.
     fn store(&mut self, deferred: &Deferred, staged: &[Staged]) -> Result<(), AppendError> {
         let Some(first) = staged.first() else { return Ok(()) };
         let is_carrying = self.is_carrying();
@@ -325,14 +327,14 @@ impl Checker {
             for one in staged.iter().filter(|one| one.is_copy) {
                 let placed = self.staging.placed(one.slot);
                 if placed.status == PutStatus::PutOk {
-                    state.copied(one.position, placed.queue_offset);
-                    if one.check.is_none() {
-                        state.shorten_chain(placed.queue_offset);
-                    }
+                    state.copies.add(one.position, placed.queue_offset, one.check.is_some());
                 }
             }
         }
         long_polling::wake(&deferred.consumers, &self.staging);
+        if staged.iter().any(|one| one.check.is_some()) {
+            self.dispatcher.await_quorum(&deferred.core);
+        }
         for one in staged {
             let placed = *self.staging.placed(one.slot);
             if placed.status != PutStatus::PutOk {
@@ -347,7 +349,7 @@ impl Checker {
             if let Some((record, text)) = &one.check
                 && let Ok(view) = RecordView::parse(record)
             {
-                self.check(deferred, &view, text, &placed);
+                self.dispatcher.push(&view, Properties(text), &placed);
             }
         }
         Ok(())
@@ -366,7 +368,10 @@ impl Checker {
             }
         };
         let Ok(view) = RecordView::parse(&record) else { return Inspection::Skipped };
-        let text = view.properties();
+        let mut text = view.properties();
+        if let Some(count) = self.dispatcher.corrected_count(position) {
+            text = properties::changed(&text, &[(name::TRANSACTION_CHECK_TIMES, Some(&count.to_string()))]).into();
+        }
         // A copy from an earlier run may have been ended under its first offset.
         let first = Properties(&text).get(name::TRAN_PREPARED_QUEUE_OFFSET).and_then(|text| text.parse().ok());
         let is_ended = first.is_some_and(|first| self.transactions.is_ended(first));
@@ -380,10 +385,16 @@ impl Checker {
         let (text, is_checked) = match verdict {
             Verdict::Young => return Inspection::Stop,
             Verdict::Discard => return self.discard(&deferred.core, &view, &text, position),
+            Verdict::Check(_) if self.dispatcher.is_full() => (unchecked(Properties(&text)), false),
+            Verdict::Check(counted) if Audience::of(Properties(&text)).has_producer(deferred) => (counted, true),
             Verdict::Check(_) if self.awaits_producer(deferred, &view, Properties(&text)) => {
                 (unchecked(Properties(&text)), false)
             }
-            Verdict::Check(text) => (text, true),
+            Verdict::Check(counted) => {
+                let group = Properties(&text).get(name::PGROUP).unwrap_or_default();
+                tracing::warn!(group, "no producer is available for a transaction check; will retry");
+                (counted, false)
+            }
             Verdict::Postpone(text) => (text, false),
         };
         match self.staging.put(&deferred.transactions.half, &NewMessage::again(&view, &[&text])) {
@@ -400,13 +411,12 @@ impl Checker {
         }
     }
 
-    /// Whether a half message waits for a producer of its group instead of using up a check.
+    /// Whether a half message without a producer waits for one instead of using up a check.
     fn awaits_producer(&mut self, deferred: &Deferred, half: &RecordView<'_>, half_properties: Properties<'_>) -> bool {
         let Some(round) = &mut self.round else { return false };
         let waits = round.unchecked_bytes + half.size <= UNCHECKED_BYTES_MAX
             && half_properties.get(name::PGROUP).is_some()
-            && !is_overage(&deferred.core, half)
-            && producers_of(deferred, half_properties).is_empty();
+            && !is_overage(&deferred.core, half);
         if waits {
             round.unchecked_bytes += half.size;
         }
@@ -435,46 +445,17 @@ impl Checker {
         }
     }
 
-    /// Sends CHECK_TRANSACTION_STATE (39) to a producer of the half message's group. Java:
-    /// `transaction/AbstractTransactionalMessageCheckListener.java`.
-    fn check(&mut self, deferred: &Deferred, view: &RecordView<'_>, text: &str, placed: &PutResult) {
-        let properties = Properties(text);
-        let group = properties.get(name::PGROUP).unwrap_or_default();
-        let Some(body) = check_body(view, properties, placed) else {
-            tracing::error!(
-                offset = placed.queue_offset,
-                "half message has no valid destination; skipping the transaction check"
-            );
-            return;
-        };
-        let unique_key = properties.get(name::UNIQ_KEY);
-        let header = CheckTransactionStateRequestHeader {
-            topic: names::TRANS_HALF_TOPIC,
-            tran_state_table_offset: placed.queue_offset,
-            commit_log_offset: placed.log_offset,
-            msg_id: unique_key,
-            transaction_id: unique_key,
-            offset_msg_id: Some(&deferred.core.message_id(placed.log_offset)),
-            broker_name: Some(&deferred.core.settings().broker.broker_name),
-        };
-        let request = Request::new(RequestCode::CHECK_TRANSACTION_STATE).header(&header).body(body);
-        let producers = producers_of(deferred, properties);
-        self.producer_index = self.producer_index.wrapping_add(1);
-        let (group, producer_index) = (group.to_owned(), self.producer_index);
-        // The producer's reply names a log offset, which the next master must not reuse for another half message.
-        quorum::on_confirmation(&deferred.core, Scope::Log, move |confirmed| {
-            if confirmed.is_ok() {
-                send_check(&producers, producer_index, &group, &request);
-            }
-        });
-    }
-
     fn end_round(&mut self, deferred: &Deferred, now_ms: i64) {
         let Some(round) = self.round.take() else { return };
         match round.is_carrying {
             true => self.carry_failed_at = (round.position < round.end).then(Instant::now),
             false => self.next_round_ms = now_ms + interval_ms(&deferred.core.settings()),
         }
+        if !round.is_carrying {
+            self.transactions.state.lock().forget_retries_before(round.position);
+        }
+        // In steps, because commits need the lock.
+        while self.transactions.state.lock().copies.forget_before(round.position) {}
         let op = self.op_done;
         self.op_done = self.transactions.state.lock().advance(round.position, op);
         // A slave keeps its files until the stored offset has passed their half messages.
@@ -488,34 +469,13 @@ impl Checker {
     }
 }
 
-/// The producers that may get the check of a half message. It contains the message, and only those who may send to its
-/// topic can respond.
-fn producers_of(deferred: &Deferred, half_properties: Properties<'_>) -> Vec<Arc<Member>> {
-    let (authority, topic) = (deferred.core.access.control.authority(), half_properties.get(name::REAL_TOPIC));
-    let mut producers = deferred.consumers.clients.producers(half_properties.get(name::PGROUP).unwrap_or_default());
-    producers.retain(|producer| producer.may_publish(&authority, topic.unwrap_or_default()));
-    producers
-}
-
-/// Sends the check to the producer at `producer_index`, or to a following one if that fails.
-fn send_check(producers: &[Arc<Member>], producer_index: usize, group: &str, request: &Request) {
-    let count = producers.len();
-    for producer in producers.iter().cycle().skip(producer_index % count.max(1)).take(count.min(PRODUCERS_TRIED)) {
-        match producer.connection.oneway(request) {
-            Ok(()) => return,
-            Err(error) => tracing::debug!(group, %error, "cannot send a transaction check to a producer"),
-        }
-    }
-    tracing::warn!(group, "no producer is available for a transaction check; will retry");
-}
-
 /// Finds which open half messages are copies of others, so that a transaction is not checked twice after a restart.
 struct CopySearch {
     position: i64,
     /// The end of the queue at the start.
     end: i64,
     /// The last half message for each unique key, born timestamp and born host; a producer's retry has the same key.
-    /// Bounded by the open transactions and by [`COPIES_MAX`].
+    /// Bounded by the open transactions and by [`TRANSACTIONS_MAX`].
     last: HashMap<(Box<str>, i64, SocketAddr), i64>,
 }
 
@@ -542,12 +502,12 @@ impl CopySearch {
         let Ok(view) = RecordView::parse(record) else { return };
         let text = view.properties();
         let properties = Properties(&text);
-        let Some(key) = properties.get(name::UNIQ_KEY).filter(|_| self.last.len() < COPIES_MAX) else { return };
+        let Some(key) = properties.get(name::UNIQ_KEY).filter(|_| self.last.len() < TRANSACTIONS_MAX) else { return };
         let is_copy = properties.get(name::TRANSACTION_CHECK_TIMES).is_some();
         if let Some(first) =
             self.last.insert((key.into(), view.born_timestamp_ms, view.born_host), offset).filter(|_| is_copy)
         {
-            transactions.state.lock().copied(first, offset);
+            transactions.state.lock().copies.add(first, offset, true);
         }
     }
 }
@@ -654,30 +614,4 @@ fn requested_immunity_ms(text: &str) -> Option<i64> {
 /// How long a producer that set an immunity time may end its transaction without a check, in milliseconds.
 pub(crate) fn immunity_ms(text: &str, timeout_ms: i64) -> i64 {
     requested_immunity_ms(text).unwrap_or(0).max(timeout_ms)
-}
-
-/// The body of a check: the message as its producer sent it, with the offsets of its newest copy.
-fn check_body(half: &RecordView<'_>, message_properties: Properties<'_>, placed: &PutResult) -> Option<Vec<u8>> {
-    let parts = RecordParts {
-        topic: message_properties.get(name::REAL_TOPIC)?,
-        queue_id: message_properties.get(name::REAL_QID)?.parse().ok()?,
-        flag: half.flag,
-        sys_flag: half.sys_flag,
-        born_timestamp_ms: half.born_timestamp_ms,
-        born_host: half.born_host,
-        store_host: half.store_host,
-        reconsume_times: half.reconsume_times,
-        prepared_transaction_offset: 0,
-        body: half.body,
-        properties: &[message_properties.0, "WAIT\u{1}false\u{2}"],
-    };
-    let mut bytes = Vec::new();
-    record::encode(&parts, &mut bytes).ok()?;
-    let place = Placement {
-        queue_offset: placed.queue_offset,
-        log_offset: placed.log_offset,
-        store_timestamp_ms: half.store_timestamp_ms,
-    };
-    record::patch(&mut bytes, &place);
-    Some(bytes)
 }

@@ -10,7 +10,10 @@
 //! of them. As in RocketMQ, the producer's own commit still counts after a check has rolled it back. Both hold after a
 //! crash.
 
+mod check_request;
 pub(crate) mod checker;
+mod copies;
+mod dispatcher;
 mod ended_set;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -23,6 +26,7 @@ use parking_lot::{Condvar, Mutex};
 use raptormq_protocol::message::properties::{self, name};
 use raptormq_store::{NewMessage, PutStatus, Queue, QueueNameError, Slot, Staging, Store};
 
+use self::copies::{Copies, TRANSACTIONS_MAX};
 use self::ended_set::Ended;
 use super::repeats::EarlierDeliveries;
 use super::{Deferred, redelivery};
@@ -37,10 +41,6 @@ pub(crate) const GROUP: &str = names::TRANSACTION_GROUP;
 const OP_TAGS: &str = "d";
 /// Separates the offsets in an op message. RocketMQ before 5.1 reads only one that has a single offset and no separator.
 const OP_SEPARATOR: char = ',';
-/// Maximum number of tracked copies, and of retries. Beyond that, a producer may have to end a transaction twice.
-const COPIES_MAX: usize = 1 << 18;
-/// How many copies of one half message are tracked while it gets no checks, which can go on for thousands of rounds.
-const CHAIN_COPIES_MAX: usize = 32;
 /// The number of done half messages for which it is remembered whether they were ended (128 KiB of bits), because a
 /// repeated commit may arrive late.
 const DONE_RETAINED_COUNT: i64 = 1 << 20;
@@ -75,16 +75,13 @@ struct State {
     pending: HashSet<i64>,
     /// The op messages that are not done: their offset, and the highest half message offset that they list.
     ops: BTreeMap<i64, i64>,
-    /// Maps the offset of a half message to that of its copy.
-    copies: HashMap<i64, i64>,
-    /// The inverse of `copies`.
-    origins: HashMap<i64, i64>,
+    copies: Copies,
     /// Maps the offset of a half message to that of the producer's next attempt to send it.
     retries: HashMap<i64, i64>,
     /// The inverse of `retries`.
     retried: HashMap<i64, i64>,
     /// The half messages that a check has rolled back, and that their producers may still commit. At most
-    /// [`COPIES_MAX`], the newest.
+    /// [`TRANSACTIONS_MAX`], the newest.
     revocable: BTreeSet<i64>,
 }
 
@@ -154,7 +151,7 @@ impl TransactionTerm {
     /// ends only its own, because the producer rolls back an attempt to which it has had no response.
     pub(crate) fn link_attempts(&self, first: i64, retry: i64) {
         let mut state = self.state.lock();
-        if !state.ended.contains(first) && state.retries.len() < COPIES_MAX && first < retry {
+        if !state.ended.contains(first) && state.retries.len() < TRANSACTIONS_MAX && first < retry {
             state.retries.insert(first, retry);
             state.retried.insert(retry, first);
         }
@@ -173,7 +170,7 @@ impl TransactionTerm {
         }
         if !is_commit && let Some(&first) = claimed.as_ref()?.first().filter(|first| **first != half_offset) {
             state.revocable.insert(first);
-            if state.revocable.len() > COPIES_MAX {
+            if state.revocable.len() > TRANSACTIONS_MAX {
                 state.revocable.pop_first();
             }
         }
@@ -203,7 +200,7 @@ impl TransactionTerm {
         half_offsets.step_by(STEP).flat_map(move |first| {
             let state = self.state.lock();
             let is_open =
-                |offset: &i64| state.is_known && !state.ended.contains(*offset) && !state.copies.contains_key(offset);
+                |offset: &i64| state.is_known && !state.ended.contains(*offset) && !state.copies.is_copied(*offset);
             Vec::from_iter((first..end).take(STEP).filter(is_open))
         })
     }
@@ -211,7 +208,7 @@ impl TransactionTerm {
     /// Whether the transaction of a half message is open; `None` until recovery is complete.
     pub(crate) fn is_open(&self, offsets: &Offsets, half_offset: i64) -> Option<bool> {
         let (done, state) = (done(offsets, &self.half), self.state.lock());
-        let newest = state.newest(half_offset);
+        let newest = state.copies.newest(half_offset);
         state.is_known.then(|| newest >= done && !state.ended.contains(newest) && !state.ended.contains(half_offset))
     }
 
@@ -221,7 +218,7 @@ impl TransactionTerm {
 
     /// Whether the half message was appended again.
     fn is_copied(&self, half_offset: i64) -> bool {
-        self.state.lock().copies.contains_key(&half_offset)
+        self.state.lock().copies.is_copied(half_offset)
     }
 
     fn is_pending(&self, half_offset: i64) -> bool {
@@ -335,8 +332,7 @@ impl State {
             is_known: false,
             pending: HashSet::new(),
             ops: BTreeMap::new(),
-            copies: HashMap::new(),
-            origins: HashMap::new(),
+            copies: Copies::new(half_done),
             retries: HashMap::new(),
             retried: HashMap::new(),
             revocable: BTreeSet::new(),
@@ -344,65 +340,27 @@ impl State {
     }
 
     fn claim(&mut self, half_offset: i64) -> Option<Vec<i64>> {
-        let newest = self.newest(half_offset);
+        let newest = self.copies.newest(half_offset);
         let is_taken = |offset: i64| self.ended.contains(offset) || self.pending.contains(&offset);
         if is_taken(half_offset) || is_taken(newest) {
             return None;
         }
         // Include the earlier copies: after a restart the checks may begin there.
-        let mut offsets = Vec::from_iter(successors(Some(newest), |offset| self.origins.get(offset).copied()));
-        offsets.reverse();
+        let offsets = self.copies.all(half_offset);
         self.pending.extend(&offsets);
         Some(offsets)
     }
 
-    /// The offset of the newest copy of a half message.
-    fn newest(&self, half_offset: i64) -> i64 {
-        let mut offset = half_offset;
-        // A copy always follows its source, so this terminates.
-        while let Some(copy) = self.copies.get(&offset).filter(|copy| **copy > offset) {
-            offset = *copy;
-        }
-        offset
-    }
-
-    /// Records that a half message was appended again.
-    fn copied(&mut self, half_offset: i64, copy_offset: i64) {
-        // A copy always follows its source, so there are no cycles.
-        if self.copies.len() < COPIES_MAX && half_offset < copy_offset {
-            self.copies.insert(half_offset, copy_offset);
-            self.origins.insert(copy_offset, half_offset);
-        }
-    }
-
-    /// Forgets the oldest copies that lead to this newest one. The first half message stays, because its producer may
-    /// still end it.
-    fn shorten_chain(&mut self, newest: i64) {
-        let chain = Vec::from_iter(successors(Some(newest), |offset| self.origins.get(offset).copied()));
-        let Some([kept, forgotten @ .., first]) = chain.get(CHAIN_COPIES_MAX - 1..) else { return };
-        for offset in forgotten {
-            self.copies.remove(offset);
-            self.origins.remove(offset);
-        }
-        self.copies.insert(*first, *kept);
-        self.origins.insert(*kept, *first);
+    /// Forgets the links between attempts of which one has its newest copy before `half_offset`.
+    fn forget_retries_before(&mut self, half_offset: i64) {
+        self.retries.retain(|first, retry| self.copies.newest(*first).min(self.copies.newest(*retry)) >= half_offset);
+        self.retried.retain(|_, first| self.retries.contains_key(first));
     }
 
     /// Marks all half messages before `half_offset` as done. Returns the first op message from `op_offset` on that is
     /// not done.
     fn advance(&mut self, half_offset: i64, op_offset: i64) -> i64 {
         self.ended.advance(half_offset - DONE_RETAINED_COUNT);
-        let mut retries = std::mem::take(&mut self.retries);
-        retries.retain(|first, retry| self.newest(*first).min(self.newest(*retry)) >= half_offset);
-        self.retried.retain(|_, first| retries.contains_key(first));
-        self.retries = retries;
-        let chains: Vec<i64> =
-            self.copies.keys().copied().filter(|offset| self.newest(*offset) < half_offset).collect();
-        for offset in chains {
-            if let Some(copy) = self.copies.remove(&offset) {
-                self.origins.remove(&copy);
-            }
-        }
         let mut first = op_offset;
         while let Some((offset, highest)) = self.ops.first_key_value()
             && *offset <= first
@@ -468,17 +426,5 @@ mod tests {
         assert_eq!(state.advance(13, 5), 7);
         assert_eq!(state.advance(20, 7), 7);
         assert_eq!(state.advance(21, 7), 8);
-    }
-
-    #[test]
-    fn a_copy_is_found_and_forgotten() {
-        let mut state = state();
-        state.copied(10, 15);
-        state.copied(15, 30);
-        assert_eq!((state.newest(10), state.newest(15), state.newest(11)), (30, 30, 11));
-        state.advance(20, 0);
-        assert_eq!(state.newest(10), 30, "the copy is not done");
-        state.advance(31, 0);
-        assert!(state.copies.is_empty() && state.origins.is_empty());
     }
 }
