@@ -106,7 +106,11 @@ impl Locks {
     /// entry of a queue for a new lock, and so also counts all locks as renewed whenever it reads the table.
     pub(crate) fn holders(&self, now_ms: i64) -> BTreeMap<String, Vec<Holder>> {
         let mut all: BTreeMap<String, Vec<Holder>> = BTreeMap::new();
-        for (group, locks) in self.table.lock().iter() {
+        let groups: Vec<Box<str>> = self.table.lock().keys().cloned().collect();
+        for group in groups {
+            // Locked for one group at a time, because I/O threads wait for it.
+            let table = self.table.lock();
+            let Some(locks) = table.get(&group) else { continue };
             let valid = locks.iter().filter(|(_, lock)| !lock.is_expired(now_ms));
             let holders = valid.map(|(queue, lock)| Holder {
                 queue: queue.clone(),

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DataVersion};
-use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::header::{FieldSink, FieldValue};
 use raptormq_protocol::json;
+use raptormq_remoting::Response;
+use raptormq_remoting::unstable::accepts_parts;
 use raptormq_remoting::{Output, task};
 use serde::Serialize;
 
 use super::call::{Call, Reply};
+use super::pooled::{PoolCall, json_response, success};
 use super::store_reads::disk_failure;
 use crate::base::failure::Failure;
 use crate::base::responses::{reject_pending, write_body};
@@ -20,66 +20,50 @@ use crate::core::Core;
 use crate::metadata::history::{self, HistoryTable};
 use crate::metadata::offsets::Selection;
 use crate::tables::offset_sync::{SESSION_PART_COUNT_FIELD, SESSION_PART_FIELD};
-use crate::tables::{lite_offsets, polling};
+use crate::tables::{lite_offsets, offset_changes, polling};
 
-/// A slave must get its offsets in one frame of 16 MiB, so anything else that would come close to that is left out.
+/// For a slave that must get its offsets in one frame of 16 MiB, anything else that would exceed this is left out.
 const BODY_BYTES_MAX: usize = 15 << 20;
 /// No offset of a lite topic takes less in that frame.
 const LITE_ROW_BYTES_MIN: usize = 20;
 /// Offsets that follow from a group's start are sent up to this number of rows, which fits with names of 150 bytes.
 const LITE_DERIVED_ROWS_MAX: usize = 90_000;
-/// A larger table is encoded on a pool, because it would delay the other connections of an I/O thread.
-const IO_THREAD_ROWS_MAX: usize = 10_000;
 
 /// GET_ALL_CONSUMER_OFFSET (43). RaptorMQ brokers get the offsets of lite topics separately; see [`lite_offsets`].
 /// Sessions that do not fit are left out, and the response says in how many parts they can be requested.
-pub(crate) fn all_consumer_offsets(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn all_consumer_offsets(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
     let core = &*broker.core;
     if let Some(cursor) = call.request.fields.get(lite_offsets::CURSOR_FIELD) {
-        let cursor = cursor.to_owned();
-        return Ok(body_later(broker, call, move |broker| {
-            lite_offsets::page(&broker.core, &cursor).map_err(Failure::encoding)
-        }));
+        return Ok(success().body(lite_offsets::page(core, cursor).map_err(Failure::encoding)?));
     }
     if let Some(part) = call.request.fields.get(SESSION_PART_FIELD) {
         let numbers = part.split_once('/').and_then(|(part, count)| part.parse().ok().zip(count.parse().ok()));
         let (part, count) = numbers.filter(|(part, count)| part < count).ok_or_else(|| {
             Failure::invalid(format!("{SESSION_PART_FIELD} must be a part and the number of parts, such as 0/2"))
         })?;
-        return Ok(body_later(broker, call, move |broker| {
-            json::to_vec(&broker.core.offsets.snapshot_of(Selection::Sessions { part, count }))
-                .map_err(Failure::encoding)
-        }));
+        return json_response(&core.offsets.snapshot_of(Selection::Sessions { part, count }));
     }
-    let known_history = call.request.fields.get(history::VERSION_FIELD).map(str::to_owned);
+    let known_history = call.request.fields.get(history::VERSION_FIELD);
     let lite_state = call.request.fields.get(lite_offsets::SEPARATE_FIELD).map(|_| lite_offsets::state(core));
     let has_lite_topics = known_history.is_none() && lite_state.is_none() && core.lite_offsets.count() > 0;
-    let encode = move |broker: &Broker| {
-        let core = &*broker.core;
-        let part_count = core.offsets.session_part_count();
-        let selection = if part_count > 1 { Selection::WithoutSessions } else { Selection::All };
-        let body = Bytes::from(match known_history {
-            Some(known) => with_history(core, selection, &known)?,
-            None if has_lite_topics => with_lite_topics(core, selection)?,
-            None => json::to_vec(&core.offsets.snapshot_of(selection)).map_err(Failure::encoding)?,
-        });
-        Ok(move |to, out: &mut Output| {
-            let Some(mut writer) = out.write_response(to, ResponseCode::SUCCESS, None) else { return };
-            if let Some(state) = lite_state {
-                writer.field(lite_offsets::SEPARATE_FIELD, FieldValue::Text(state));
-            }
-            if part_count > 1 {
-                writer.field(SESSION_PART_COUNT_FIELD, FieldValue::Integer(part_count as i64));
-            }
-            writer.finish_detached(body.len());
-            out.attach(body);
-        })
+    let part_count = core.offsets.session_part_count();
+    let selection = if part_count > 1 { Selection::WithoutSessions } else { Selection::All };
+    let body = match known_history {
+        _ if let Some(known) = call.request.fields.get(offset_changes::REVISIONS_FIELD) => {
+            offset_changes::encode(&core.offsets, selection, known).map_err(Failure::encoding)?
+        }
+        Some(known) => with_history(core, selection, known, accepts_parts(call.request))?,
+        None if has_lite_topics => with_lite_topics(core, selection)?,
+        None => json::to_vec(&core.offsets.snapshot_of(selection)).map_err(Failure::encoding)?,
     };
-    if has_lite_topics || core.offsets.row_count() > IO_THREAD_ROWS_MAX {
-        return Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, encode));
+    let mut response = success().body(body);
+    if let Some(state) = lite_state {
+        response = response.field(lite_offsets::SEPARATE_FIELD, state);
     }
-    encode(broker)?(call.request.into(), call.out);
-    Ok(Reply::Done)
+    if part_count > 1 {
+        response = response.field(SESSION_PART_COUNT_FIELD, &part_count.to_string());
+    }
+    Ok(response)
 }
 
 /// GET_TABLE_ROWS (29030): a page of a table that RocketMQ has no request for.
@@ -98,11 +82,19 @@ pub(crate) fn table_rows(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Rep
         });
         return Ok(Reply::Done);
     }
-    Ok(body_later(broker, call, move |broker| query.respond(broker.cluster.tables()).map_err(Failure::encoding)))
+    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
+        let body = query.respond(broker.cluster.tables()).map_err(Failure::encoding)?;
+        Ok(move |to, out: &mut Output| write_body(body.into(), to, out))
+    }))
 }
 
-/// For a RaptorMQ slave, which also gets the consumer history unless it has the current version.
-fn with_history(core: &Core, selection: Selection, known_version: &str) -> Result<Vec<u8>, Failure> {
+/// For a RaptorMQ slave up to 0.4.0, which also gets the consumer history unless it has the current version.
+fn with_history(
+    core: &Core,
+    selection: Selection,
+    known_version: &str,
+    accepts_parts: bool,
+) -> Result<Vec<u8>, Failure> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct WithHistory {
@@ -117,7 +109,7 @@ fn with_history(core: &Core, selection: Selection, known_version: &str) -> Resul
     let history = (known_version.parse() != Ok(history_version)).then(|| core.offsets.histories.snapshot());
     let mut all = WithHistory { data_version, history, history_version, offset_table };
     let body = json::to_vec(&all).map_err(Failure::encoding)?;
-    if body.len() <= BODY_BYTES_MAX || all.history.is_none() {
+    if accepts_parts || body.len() <= BODY_BYTES_MAX || all.history.is_none() {
         return Ok(body);
     }
     // The slave gets an empty history with the current version, so that it does not request this one again.
@@ -144,15 +136,4 @@ fn with_lite_topics(core: &Core, selection: Selection) -> Result<Vec<u8>, Failur
         "the offsets of lite topics do not fit in one response, so a RocketMQ slave does not get them"
     );
     json::to_vec(&core.offsets.snapshot_of(selection)).map_err(Failure::encoding)
-}
-
-fn body_later(
-    broker: &Broker,
-    call: &Call<'_, '_>,
-    encode: impl FnOnce(&Broker) -> Result<Vec<u8>, Failure> + Send + 'static,
-) -> Reply {
-    call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        let body = Bytes::from(encode(broker)?);
-        Ok(move |to, out: &mut Output| write_body(body, to, out))
-    })
 }

@@ -19,7 +19,6 @@ use std::sync::atomic::Ordering;
 
 use raptormq_controller::Epoch;
 use raptormq_protocol::change_log::Delta;
-use raptormq_protocol::collections::CollectTree;
 use raptormq_store::{Queue, Term};
 use serde_json::value::RawValue;
 
@@ -28,7 +27,8 @@ use self::floor::Floor;
 use crate::core::Core;
 use crate::metadata::change_feed::Revision;
 use crate::metadata::names;
-use crate::tables::rows::Rows;
+use crate::tables::rows::{Feed, Rows};
+use crate::tables::topics::TOPICS;
 use crate::tables::users::USERS;
 use crate::tables::{self, State, offsets};
 
@@ -49,7 +49,8 @@ pub(crate) struct Journal {
     tables: BTreeMap<String, Rows>,
     /// Tables that were read but not yet applied to the broker, with the changed keys of those that have a feed.
     untaken: BTreeMap<String, BTreeSet<String>>,
-    /// The revision at which each table with a feed last equaled its rows here. Other tables are compared in full.
+    /// For each table with a feed: only the rows that have changed after this revision, and the untaken ones, can
+    /// differ from those here. Other tables are compared in full.
     revisions: BTreeMap<&'static str, Revision>,
     /// Queue offset of the first record that was not read.
     next: i64,
@@ -99,11 +100,13 @@ impl Journal {
         if self.snapshot.is_none() {
             tracing::info!("the commit log has no current metadata; using this broker's topics, groups and offsets");
         }
-        self.untaken = self.tables.keys().map(|name| (name.clone(), BTreeSet::new())).collect_tree();
-        self.revisions.clear();
+        for name in self.tables.keys() {
+            self.untaken.entry(name.clone()).or_default();
+        }
         self.take(state)?;
+        state.core.offsets.forget_pulls();
         // The journal may lack built-in topics of this broker.
-        self.revisions.clear();
+        self.revisions.remove(TOPICS.name);
         // The journal's users have replaced those that this broker created at its start.
         state.core.access.file.add_initial(&state.core.access.control);
         Ok(())
@@ -253,15 +256,21 @@ impl Journal {
         let mut users_applied = Ok(());
         for (name, table) in tables::journaled() {
             let Some((keys, rows)) = self.untaken.get(name).zip(self.tables.get(name)) else { continue };
-            let (feed, old) = (table.feed.as_ref(), self.revisions.remove(name));
-            // Replacing the whole table also undoes any changes that this slave has made itself.
-            match feed.filter(|feed| old == Some((feed.revision)(core))) {
-                Some(feed) => (feed.apply)(core, rows, keys)?,
+            let old = self.revisions.remove(name);
+            match &table.feed {
+                Some(feed) => {
+                    // First, so that a change that this slave makes meanwhile is found the next time.
+                    let revision = (feed.revision)(core);
+                    match old.and_then(|old| differing_keys(core, feed, old, rows)) {
+                        Some(differing) => (feed.apply)(core, rows, &(&differing | keys))?,
+                        None => (table.apply)(state, rows)?,
+                    }
+                    self.revisions.insert(name, revision);
+                }
                 // Users that cannot be decrypted must not hold up the other tables.
                 None if name == USERS.name => users_applied = (table.apply)(state, rows),
                 None => (table.apply)(state, rows)?,
             }
-            self.revisions.extend(feed.map(|feed| (name, (feed.revision)(core))));
         }
         self.untaken.retain(|name, _| name == USERS.name && users_applied.is_err());
         users_applied.map_err(|error| io::Error::new(UNREADABLE_USERS, error))
@@ -270,6 +279,12 @@ impl Journal {
 
 fn queue(core: &Core) -> io::Result<Arc<Queue>> {
     core.store.queue_or_create(names::METADATA_TOPIC, names::JOURNAL_QUEUE_ID).map_err(io::Error::other)
+}
+
+/// The rows that a slave has changed after `old`, and that differ from the journal's; `None` if they are not known.
+fn differing_keys(core: &Core, feed: &Feed, old: Revision, rows: &Rows) -> Option<BTreeSet<String>> {
+    let delta = (feed.read)(core, old)?.ok()?;
+    Some(changes(rows, delta).into_keys().collect())
 }
 
 /// Replaces all rows of `before` with those of `now`.

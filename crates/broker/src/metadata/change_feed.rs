@@ -4,6 +4,7 @@
 //! from there, so a change costs them the same whatever the size of the table.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 
 use raptormq_protocol::body::DataVersion;
 use raptormq_protocol::change_log::{self, Delta};
@@ -52,6 +53,20 @@ impl ChangeFeed {
             version.timestamp = now_ms;
         }
         ChangeFeed { version, change_count: 0, names: VecDeque::new() }
+    }
+
+    /// A feed whose version is random and constant, so that a revision of another run or broker is recognized.
+    pub(super) fn of_this_run() -> ChangeFeed {
+        let run_id = RandomState::new().hash_one(0_u8) >> 1;
+        ChangeFeed::new(DataVersion::default(), run_id.cast_signed())
+    }
+
+    /// Like [`ChangeFeed::names_since`], for a feed [of this run](ChangeFeed::of_this_run).
+    pub(super) fn keys_in_this_run(&self, old: Revision) -> Option<(Vec<String>, Revision)> {
+        if old.version != self.version {
+            return None;
+        }
+        Some((self.names_since(old)?.into_iter().map(str::to_owned).collect(), self.revision()))
     }
 
     pub(super) fn revision(&self) -> Revision {

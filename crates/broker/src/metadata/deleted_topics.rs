@@ -5,8 +5,9 @@
 //! Those consumers are redirected to the start of each queue until they have requested it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 /// How long a deletion is remembered: the default message retention.
@@ -48,27 +49,41 @@ pub(crate) struct Reader<'a> {
 
 /// The readers of all topics that were deleted recently.
 #[derive(Debug)]
-pub(crate) struct DeletedTopics(Mutex<ReaderTable>);
+pub(crate) struct DeletedTopics {
+    table: Mutex<ReaderTable>,
+    version: AtomicU64,
+}
 
 impl DeletedTopics {
     /// Restores the persisted table.
     pub(crate) fn new(persisted: ReaderTable) -> DeletedTopics {
-        DeletedTopics(Mutex::new(persisted))
+        DeletedTopics { table: Mutex::new(persisted), version: AtomicU64::new(0) }
+    }
+
+    /// A number that changes whenever the table does.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    fn lock_to_change(&self) -> MutexGuard<'_, ReaderTable> {
+        let table = self.table.lock();
+        self.version.fetch_add(1, Ordering::Release);
+        table
     }
 
     /// Records at a master that a topic is being deleted, whether or not it has readers.
     pub(crate) fn note_topic(&self, topic: &str, now_ms: i64) {
-        entry(&mut self.0.lock(), topic, now_ms).is_certain = true;
+        entry(&mut self.lock_to_change(), topic, now_ms).is_certain = true;
     }
 
     /// Whether a master is known to have deleted the topic. It may have been created again.
     pub(crate) fn contains(&self, topic: &str) -> bool {
-        self.0.lock().get(topic).is_some_and(|deletion| deletion.is_certain)
+        self.table.lock().get(topic).is_some_and(|deletion| deletion.is_certain)
     }
 
     /// Records that the reader's queue is being deleted, possibly not for the first time.
     pub(crate) fn note(&self, reader: Reader<'_>, old: OldQueue, now_ms: i64) {
-        let mut topics = self.0.lock();
+        let mut topics = self.lock_to_change();
         let deletion = entry(&mut topics, reader.topic, now_ms);
         let known = deletion.groups.entry(reader.group.to_owned()).or_default().entry(reader.queue_id).or_default();
         *known = OldQueue { max_offset: known.max_offset.max(old.max_offset), ..old };
@@ -76,13 +91,13 @@ impl DeletedTopics {
 
     /// The deleted queue that the reader's offsets may still refer to.
     pub(crate) fn old_queue(&self, reader: Reader<'_>) -> Option<OldQueue> {
-        self.0.lock().get(reader.topic)?.groups.get(reader.group)?.get(&reader.queue_id).cloned()
+        self.table.lock().get(reader.topic)?.groups.get(reader.group)?.get(&reader.queue_id).cloned()
     }
 
     /// Records that one member of a broadcasting group, or the whole group without `client_id`, has an offset of the
     /// new queue. Returns whether the queue was listed for the group.
     pub(crate) fn forget(&self, reader: Reader<'_>, client_id: Option<&str>) -> bool {
-        let mut topics = self.0.lock();
+        let mut topics = self.lock_to_change();
         let Some(deletion) = topics.get_mut(reader.topic) else { return false };
         let Some(queues) = deletion.groups.get_mut(reader.group) else { return false };
         let Some(old) = queues.get_mut(&reader.queue_id) else { return false };
@@ -101,13 +116,13 @@ impl DeletedTopics {
 
     /// Whether the group is still listed for any queue of the deleted topic.
     pub(crate) fn has_group(&self, topic: &str, group: &str) -> bool {
-        self.0.lock().get(topic).is_some_and(|deletion| deletion.groups.contains_key(group))
+        self.table.lock().get(topic).is_some_and(|deletion| deletion.groups.contains_key(group))
     }
 
     /// Removes a group from all topics, but remembers that a master deleted them. Returns whether the group was listed.
     pub(crate) fn forget_group(&self, group: &str) -> bool {
         let mut was_noted = false;
-        self.0.lock().retain(|_, deletion| {
+        self.lock_to_change().retain(|_, deletion| {
             was_noted |= deletion.groups.remove(group).is_some();
             deletion.is_certain || !deletion.groups.is_empty()
         });
@@ -116,21 +131,25 @@ impl DeletedTopics {
 
     /// Removes expired deletions; returns whether there were any.
     pub(crate) fn expire(&self, now_ms: i64) -> bool {
-        let mut topics = self.0.lock();
-        let before = topics.len();
-        topics.retain(|_, deletion| now_ms.saturating_sub(deletion.timestamp) < RETENTION_MS);
-        topics.len() < before
+        let is_expired = |deletion: &OldReaders| now_ms.saturating_sub(deletion.timestamp) >= RETENTION_MS;
+        let has_expired = self.table.lock().values().any(is_expired);
+        if has_expired {
+            self.lock_to_change().retain(|_, deletion| !is_expired(deletion));
+        }
+        has_expired
     }
 
     /// Replaces the table; returns whether it may have changed.
     pub(crate) fn replace(&self, all: ReaderTable) -> bool {
         let is_any = !all.is_empty();
-        !std::mem::replace(&mut *self.0.lock(), all).is_empty() || is_any
+        !std::mem::replace(&mut *self.lock_to_change(), all).is_empty() || is_any
     }
 
-    /// The whole table.
+    /// The whole table. It is copied topic by topic, because first pulls wait for the lock.
     pub(crate) fn snapshot(&self) -> ReaderTable {
-        self.0.lock().clone()
+        let topics: Vec<String> = self.table.lock().keys().cloned().collect();
+        let copy = |topic: String| self.table.lock().get(&topic).cloned().map(|readers| (topic, readers));
+        topics.into_iter().filter_map(copy).collect()
     }
 }
 

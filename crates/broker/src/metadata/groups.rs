@@ -16,6 +16,7 @@ use super::change_feed::{ChangeFeed, Revision, Tracked};
 use super::listings::{Listing, Listings};
 use super::names;
 use crate::base::failure::Failure;
+use crate::base::io_thread::assert_off_io_thread;
 
 /// Maximum number of groups. Clients can create groups, so there must be a limit.
 const GROUPS_MAX: usize = 1 << 20;
@@ -294,6 +295,7 @@ impl Groups {
 
     /// All groups, without copying them.
     pub(crate) fn list(&self) -> Listing<SubscriptionGroupConfig> {
+        assert_off_io_thread();
         let feed = self.feed.lock();
         let (revision, mut entries) = (feed.revision(), Vec::from_iter(self.table.pin().values().cloned()));
         drop(feed);

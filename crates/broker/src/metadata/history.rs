@@ -5,23 +5,19 @@
 //! records nothing. The oldest records are dropped, and the messages that they cover are then reported as unknown.
 
 mod queue_map;
+mod table;
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
 use raptormq_protocol::heartbeat::{EXPRESSION_TAG, SUBSCRIBE_ALL};
 use raptormq_protocol::state::ConsumeMode;
 use serde::{Deserialize, Serialize};
 
 use self::queue_map::QueueMap;
-use super::names;
+pub(crate) use self::table::Histories;
 
-/// The pairs of a group and a topic that have a history. The messages of further ones are reported as unknown.
-const HISTORIES_MAX: usize = 100_000;
-const SNAPSHOT_STEP_COUNT: usize = 256;
 /// The moves and the subscriptions that are kept for a group in a topic.
 const MOVES_MAX: usize = 32;
 const PERIODS_MAX: usize = 8;
@@ -37,32 +33,6 @@ pub(crate) type HistoryTable = BTreeMap<String, History>;
 
 /// The field in which a slave names the version of the table that it has, when it requests the consumer offsets.
 pub(crate) const VERSION_FIELD: &str = "historyVersion";
-
-/// What the response to such a request has besides the offsets. Both are missing if the master keeps no history.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct HistoryUpdate {
-    /// `None` if the slave's version is current.
-    pub(crate) history: Option<HistoryTable>,
-    pub(crate) history_version: Option<i64>,
-}
-
-/// The histories of all groups. There is at most one for each existing group and topic.
-#[derive(Debug, Default)]
-pub(crate) struct Histories {
-    table: Mutex<HistoryTable>,
-    /// Changes with the table, so that a slave copies it only then.
-    version: AtomicI64,
-    pub(super) written: Written,
-}
-
-/// What the [files](super::history_files) contain.
-#[derive(Debug, Default)]
-pub(super) struct Written {
-    pub(super) version: AtomicI64,
-    /// The fingerprint of the offsets.
-    pub(super) offsets: AtomicI64,
-}
 
 /// The history of one group in one topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -148,107 +118,6 @@ pub(crate) struct Passage {
     pub(crate) is_before_history: bool,
     /// The moves over the message, oldest first.
     pub(crate) moves: Vec<(MoveKind, i64)>,
-}
-
-impl Histories {
-    /// Runs `change` on a history, which is created if necessary. It must not use this table.
-    ///
-    /// Tools have none, because they read wherever they like. Neither have LMQs and their groups, of which there can be
-    /// millions.
-    pub(crate) fn change(&self, group: &str, topic: &str, change: impl FnOnce(&mut History)) {
-        if names::is_system_group(group) || names::is_lmq(topic) || names::is_lmq(group) {
-            return;
-        }
-        let (key, mut table) = (key(group, topic), self.table.lock());
-        if table.len() >= HISTORIES_MAX && !table.contains_key(&key) {
-            return;
-        }
-        let history = table.entry(key).or_default();
-        let flags = |history: &History| (history.mode, history.has_popped, history.is_push, history.is_remoting_push);
-        let before = flags(history);
-        change(history);
-        if std::mem::take(&mut history.is_changed) || flags(history) != before {
-            self.changed();
-        }
-    }
-
-    /// A group's history in a topic; an empty one if it has none.
-    pub(crate) fn get(&self, group: &str, topic: &str) -> History {
-        self.table.lock().get(&key(group, topic)).map(History::persisted).unwrap_or_default()
-    }
-
-    /// See [`History::mode`].
-    pub(crate) fn mode(&self, group: &str, topic: &str) -> Option<ConsumeMode> {
-        self.table.lock().get(&key(group, topic))?.mode
-    }
-
-    /// The groups that have read the topic, including those that broadcast and so have no offsets.
-    pub(crate) fn groups_of(&self, topic: &str) -> Vec<String> {
-        let (prefix, table) = (key("", topic), self.table.lock());
-        let own = table.range(prefix.clone()..).map_while(|(key, history)| Some((key.strip_prefix(&prefix)?, history)));
-        own.filter(|(_, history)| history.mode.is_some()).map(|(group, _)| group.to_owned()).collect()
-    }
-
-    /// Removes the histories for whose group and topic `is_chosen` holds.
-    pub(super) fn remove(&self, is_chosen: impl Fn(&str, &str) -> bool) {
-        let mut table = self.table.lock();
-        let count = table.len();
-        table.retain(|key, _| key.split_once('@').is_some_and(|(topic, group)| !is_chosen(group, topic)));
-        if table.len() != count {
-            self.changed();
-        }
-    }
-
-    /// The whole table. It is copied in steps, because heartbeats wait for the lock on I/O threads.
-    pub(crate) fn snapshot(&self) -> HistoryTable {
-        let mut copy = HistoryTable::new();
-        loop {
-            let from = copy.keys().next_back().cloned().map_or(Bound::Unbounded, Bound::Excluded);
-            let (count, table) = (copy.len(), self.table.lock());
-            let step = table.range::<String, _>((from, Bound::Unbounded)).take(SNAPSHOT_STEP_COUNT);
-            copy.extend(step.map(|(key, history)| (key.clone(), history.persisted())));
-            MutexGuard::unlock_fair(table);
-            if copy.len() - count < SNAPSHOT_STEP_COUNT {
-                return copy;
-            }
-        }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.table.lock().is_empty()
-    }
-
-    /// Installs the persisted table.
-    pub(super) fn load(&self, table: HistoryTable, version: i64) {
-        *self.table.lock() = table;
-        self.version.store(version, Ordering::Release);
-    }
-
-    /// Installs a master's table.
-    pub(crate) fn replace(&self, table: HistoryTable) {
-        let mut own = self.table.lock();
-        if *own != table {
-            *own = table;
-            self.changed();
-        }
-    }
-
-    pub(crate) fn version(&self) -> i64 {
-        self.version.load(Ordering::Acquire)
-    }
-
-    fn changed(&self) {
-        self.version.fetch_add(1, Ordering::AcqRel);
-    }
-
-    /// Whether the table has changed since it was written.
-    pub(crate) fn is_dirty(&self) -> bool {
-        self.written.version.load(Ordering::Relaxed) != self.version()
-    }
-}
-
-fn key(group: &str, topic: &str) -> String {
-    format!("{topic}@{group}")
 }
 
 impl History {
@@ -449,16 +318,6 @@ mod tests {
         assert!(history.passage(7, 1009).is_before_history);
         let at = |offset| Vec::from_iter(history.filters_at(7, offset, 0).iter().map(|filter| &*filter.expression));
         assert_eq!([at(1010), at(2005), at(2010)], [vec!["1"], vec!["1", "2"], vec!["2"]]);
-    }
-
-    #[test]
-    fn a_snapshot_has_every_history_and_none_of_tools_or_lmqs() {
-        let histories = Histories::default();
-        let observe = |group: &str, topic: &str| histories.change(group, topic, |history| history.observe(0, 0));
-        (0..2 * SNAPSHOT_STEP_COUNT + 1).for_each(|number| observe("g", &number.to_string()));
-        observe("g", "%LMQ%a");
-        observe("TOOLS_CONSUMER", "T");
-        assert_eq!(histories.snapshot().len(), 2 * SNAPSHOT_STEP_COUNT + 1);
     }
 
     #[test]

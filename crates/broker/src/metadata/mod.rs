@@ -18,6 +18,7 @@ pub(crate) mod lite_offsets;
 pub(crate) mod master_state;
 pub(crate) mod names;
 pub(crate) mod offsets;
+mod pair_index;
 pub(crate) mod persister;
 pub(crate) mod policy;
 pub(crate) mod queue_mappings;

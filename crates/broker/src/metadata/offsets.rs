@@ -9,7 +9,7 @@ mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DataVersion};
@@ -62,8 +62,10 @@ pub(crate) struct Offsets {
     commits: AtomicU64,
     /// `consumerOffsetUpdateVersionStep`.
     version_step: AtomicU64,
-    /// Something changed since the table was last written.
-    dirty: AtomicBool,
+    /// The keys of the rows that may have a pending reset. Locked before a row.
+    reset_keys: Mutex<BTreeSet<String>>,
+    /// See [`Offsets::take_removed`].
+    removed: Mutex<Vec<Arc<Progress>>>,
     /// The queues that were read since the last [`Offsets::take_activity`].
     activity: Mutex<Vec<ReadActivity>>,
     /// Deleted, written and replicated together with the offsets.
@@ -82,12 +84,13 @@ impl Offsets {
             version: Mutex::new(version),
             commits: AtomicU64::new(0),
             version_step: AtomicU64::new(version_step),
-            dirty: AtomicBool::new(false),
+            reset_keys: Mutex::default(),
+            removed: Mutex::default(),
             activity: Mutex::default(),
             histories: Histories::default(),
         };
         offsets.apply_rows(persisted.offset_table);
-        offsets.dirty.store(false, Ordering::Relaxed);
+        offsets.take_dirty();
         offsets
     }
 
@@ -143,7 +146,7 @@ impl Offsets {
         let progress = self.progress_or_new(group, topic, queue_id);
         let if_none = |known: i64| (known < 0).then_some(offset);
         let known = progress.consumed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, if_none).err();
-        self.dirty.store(true, Ordering::Release);
+        self.table.note_change();
         known.unwrap_or(offset)
     }
 
@@ -170,6 +173,7 @@ impl Offsets {
         let progress = self.progress_or_new(group, topic, queue_id);
         self.set(&progress, offset);
         progress.is_reset.store(true, Ordering::Release);
+        self.reset_keys.lock().insert(Key { group, topic }.joined());
     }
 
     fn set(&self, progress: &Progress, offset: i64) {
@@ -177,7 +181,7 @@ impl Offsets {
             if offset < progress.skipped.load(Ordering::Relaxed) {
                 progress.skipped.store(0, Ordering::Relaxed);
             }
-            self.dirty.store(true, Ordering::Release);
+            self.table.note_change();
         }
     }
 
@@ -191,7 +195,7 @@ impl Offsets {
         let offset = if Some(offset) <= progress.consumed() { offset.max(0) } else { 0 };
         if progress.skipped() != offset {
             progress.skipped.store(offset, Ordering::Relaxed);
-            self.dirty.store(true, Ordering::Release);
+            self.table.note_change();
         }
     }
 
@@ -225,8 +229,8 @@ impl Offsets {
     /// The topics in which the group has committed an offset.
     pub(crate) fn topics_of(&self, group: &str) -> BTreeSet<String> {
         let mut topics = BTreeSet::new();
-        self.table.for_each(Selection::for_group(group), |key, row| {
-            topics.extend((*key.group == *group && row.has_offset_from(i64::MIN)).then(|| key.topic.to_string()));
+        self.table.for_each_of_group(group, &mut |key, row| {
+            topics.extend(row.has_offset_from(i64::MIN).then(|| key.topic.to_string()));
         });
         topics
     }
@@ -234,8 +238,8 @@ impl Offsets {
     /// The groups that have committed an offset in the topic.
     pub(crate) fn groups_of(&self, topic: &str) -> BTreeSet<String> {
         let mut groups = BTreeSet::new();
-        self.table.for_each(self.table.selection_for(topic), |key, row| {
-            groups.extend((*key.topic == *topic && row.has_offset_from(i64::MIN)).then(|| key.group.to_string()));
+        self.table.for_each_in_topic(topic, &mut |key, row| {
+            groups.extend(row.has_offset_from(i64::MIN).then(|| key.group.to_string()));
         });
         groups
     }
@@ -258,7 +262,9 @@ impl Offsets {
             } else if let Some((topic, group)) = key.strip_suffix(SKIPPED_SUFFIX).and_then(split_key) {
                 for (queue_id, offset) in queues {
                     let Some(progress) = self.progress(group, topic, queue_id) else { continue };
-                    progress.skipped.fetch_max(0, Ordering::Relaxed);
+                    if progress.skipped.fetch_max(0, Ordering::Relaxed) < 0 {
+                        self.table.note_change();
+                    }
                     self.skip_to(&progress, offset);
                 }
             }
@@ -332,10 +338,8 @@ impl Offsets {
         let new = offset_table.get(&key.joined());
         row.update_all(|queue_id, progress| {
             self.set(progress, new.and_then(|new| new.get(&queue_id)).copied().unwrap_or(UNKNOWN));
-            progress.pulled.store(UNKNOWN, Ordering::Relaxed);
-            progress.pulled_before.store(UNKNOWN, Ordering::Relaxed);
-            progress.is_current.store(false, Ordering::Relaxed);
         });
+        row.forget_pulls();
         if !is_lmq(&key.group) {
             self.replace_skipped_in(key, row, offset_table);
         } else if new.is_none() {
@@ -346,12 +350,14 @@ impl Offsets {
     /// The queues with a pending reset, by `topic@group`.
     pub(crate) fn resets(&self) -> BTreeMap<String, BTreeSet<i32>> {
         let mut resets: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
-        self.table.for_each_active(|key, row| {
-            row.for_each(|queue_id, progress| {
+        self.reset_keys.lock().retain(|key| {
+            let Some((topic, group)) = split_key(key) else { return false };
+            self.for_each_of(group, topic, |queue_id, progress| {
                 if progress.is_reset() {
-                    resets.entry(key.joined()).or_default().insert(queue_id);
+                    resets.entry(key.clone()).or_default().insert(queue_id);
                 }
             });
+            resets.contains_key(key)
         });
         resets
     }
@@ -366,6 +372,7 @@ impl Offsets {
                 row.update_all(|queue_id, progress| progress.is_reset.store(is_reset(queue_id), Ordering::Release));
             });
         }
+        self.reset_keys.lock().extend(resets.keys().cloned());
     }
 
     /// Merges the offsets that a slave received while the master was down, unless this table is newer. If the versions
@@ -420,11 +427,23 @@ impl Offsets {
         groups: &Groups,
         mut each: impl FnMut(&str, &str, &BTreeMap<i32, Arc<Progress>>),
     ) {
+        self.for_each_listed_row(groups, &mut |group, topic, row| each(group, topic, &row.views()));
+    }
+
+    /// Like [`Offsets::for_each_listed`], without copying the queues.
+    pub(crate) fn for_each_listed_row(&self, groups: &Groups, each: &mut dyn FnMut(&str, &str, &Row)) {
         let selection = if groups.stores_lmq_group() { Selection::All } else { Selection::WithoutSessions };
         self.table.for_each(selection, |key, row| {
             if !is_lmq(&key.group) || groups.stored(&key.group).is_some() {
-                each(&key.group, &key.topic, &row.views());
+                each(&key.group, &key.topic, row);
             }
+        });
+    }
+
+    /// Like [`Offsets::for_each`], with the group and queue id of each entry of a topic.
+    pub(crate) fn for_each_in_topic(&self, topic: &str, mut each: impl FnMut(&str, i32, &Progress)) {
+        self.table.for_each_in_topic(topic, &mut |key, row| {
+            row.for_each(|queue_id, progress| each(&key.group, queue_id, progress));
         });
     }
 
@@ -437,6 +456,11 @@ impl Offsets {
     pub(crate) fn pack(&self) {
         self.table.for_each(Selection::WithoutSessions, |_, row| row.pack());
         self.table.compare_sessions();
+    }
+
+    /// Forgets the pulls that this broker has served, because it was not the master then.
+    pub(crate) fn forget_pulls(&self) {
+        self.table.for_each(Selection::All, |_, row| row.forget_pulls());
     }
 
     /// Forgets what earlier pops have recorded here, because another broker may have served pops since.
@@ -461,22 +485,26 @@ impl Offsets {
 
     /// Removes the offsets of all groups in the topic.
     pub(crate) fn remove_topic(&self, topic: &str) {
-        self.remove(self.table.selection_for(topic), |_, other| other == topic);
+        self.table.for_each_in_topic(topic, &mut |key, row| self.remove(key, row));
+        self.histories.remove_topic(topic);
     }
 
     /// Removes the group's offsets in all topics.
     pub(crate) fn remove_group(&self, group: &str) {
-        self.remove(Selection::for_group(group), |other, _| other == group);
+        self.table.for_each_of_group(group, &mut |key, row| self.remove(key, row));
+        self.histories.remove_group(group);
     }
 
     /// Removes the group's offset in one queue.
     pub(crate) fn remove_queue(&self, group: &str, topic: &str, queue_id: i32) {
         let key = Key { group, topic };
+        let progress = self.view(group, topic, queue_id);
         let Some(is_empty) = self.table.get(key, |row| row.remove(queue_id)) else { return };
         if is_empty {
             self.table.remove(key);
         }
-        self.dirty.store(true, Ordering::Release);
+        self.removed.lock().extend(progress.filter(|progress| Arc::strong_count(progress) > 1));
+        self.table.note_change();
     }
 
     /// Removes the rows without an offset in the topics that `is_chosen` selects. A pull leaves such a row. Sessions
@@ -496,21 +524,21 @@ impl Offsets {
         });
     }
 
-    /// Removes the selected entries for whose group and topic `is_chosen` holds.
-    fn remove(&self, selection: Selection, is_chosen: impl Fn(&str, &str) -> bool) {
-        self.table.remove_if(selection, |key, _| is_chosen(&key.group, &key.topic));
-        self.histories.remove(is_chosen);
-        self.dirty.store(true, Ordering::Release);
+    fn remove(&self, key: &OwnedKey, row: &Row) {
+        self.table.remove(key.borrowed());
+        self.table.note_change();
+        let in_use = row.in_use();
+        self.removed.lock().extend(in_use);
+    }
+
+    /// The entries that were deleted since the last call while something referred to them, such as a pop cursor.
+    pub(crate) fn take_removed(&self) -> Vec<Arc<Progress>> {
+        std::mem::take(&mut *self.removed.lock())
     }
 
     /// Whether something changed since the last call. The caller writes a [`snapshot`](Offsets::snapshot) then.
     pub(crate) fn take_dirty(&self) -> bool {
-        self.dirty.swap(false, Ordering::AcqRel)
-    }
-
-    /// The number of pairs of group and topic.
-    pub(crate) fn row_count(&self) -> usize {
-        self.table.row_count()
+        self.table.take_unsaved()
     }
 
     /// Into how many parts the sessions must be divided, so that each fits in a response.
@@ -525,11 +553,21 @@ impl Offsets {
 
     /// The rows that have changed after `old`; `None` if they are no longer known.
     pub(crate) fn changes_since(&self, old: Revision) -> Option<(Delta<OffsetTable>, Revision)> {
+        self.revision();
+        self.compared_changes_since(old)
+    }
+
+    /// Like [`Offsets::changes_since`], but may omit the changes after the last [`Offsets::revision`].
+    pub(crate) fn compared_changes_since(&self, old: Revision) -> Option<(Delta<OffsetTable>, Revision)> {
         let (keys, revision) = self.table.keys_since(old)?;
         let mut changed = OffsetTable::new();
         self.for_each_named(keys.iter(), |key, row| changed.extend(self.entries_of(key, row)));
         let removed = keys.iter().flat_map(|key| row_keys(key)).filter(|key| !changed.contains_key(key)).collect();
         Some((Delta { changed, removed }, revision))
+    }
+
+    pub(crate) fn version(&self) -> DataVersion {
+        *self.version.lock()
     }
 
     /// The whole table.
@@ -539,7 +577,7 @@ impl Offsets {
 
     /// The selected rows.
     pub(crate) fn snapshot_of(&self, selection: Selection) -> ConsumerOffsetSerializeWrapper {
-        let data_version = Some(*self.version.lock());
+        let data_version = Some(self.version());
         let mut entries = Vec::new();
         self.table.for_each(selection, |key, row| entries.extend(self.entries_of(key, row)));
         ConsumerOffsetSerializeWrapper { data_version, offset_table: entries.into_iter().collect() }
@@ -692,5 +730,55 @@ mod tests {
         assert_eq!((skipped(&offsets), skipped(&member)), (0, 0));
         let restarted = Offsets::new(offsets.snapshot(), 2, 5).snapshot();
         assert_eq!(restarted.offset_table["T@g@skipped"], [(0, 0)].into(), "for slaves that delete no row");
+    }
+
+    /// Each group reads its own topic, and `g1` and a session read `T2` too.
+    fn with_groups(count: usize) -> Offsets {
+        let offsets = offsets();
+        let commit = |group: &str, topic: &str| offsets.commit(group, topic, QueueOffset::new(0, 1), 6);
+        (0..count).for_each(|number| commit(&format!("g{number}"), &format!("T{number}")));
+        commit("g1", "T2");
+        commit("%LMQ%session", "T2");
+        offsets
+    }
+
+    fn take_visited_count(offsets: &Offsets) -> usize {
+        offsets.table.visited_count.swap(0, Ordering::Relaxed)
+    }
+
+    #[test]
+    fn the_rows_of_a_topic_or_group_are_found_and_removed_without_a_walk() {
+        for count in [30, 300] {
+            let offsets = with_groups(count);
+            let pulled = offsets.progress_or_new("puller", "T2", 3);
+            assert_eq!(Vec::from_iter(offsets.groups_of("T2")), ["%LMQ%session", "g1", "g2"]);
+            assert_eq!(Vec::from_iter(offsets.topics_of("g1")), ["T1", "T2"]);
+            let mut queue_ids = Vec::new();
+            offsets.for_each_in_topic("T2", |_, queue_id, _| queue_ids.push(queue_id));
+            assert_eq!(queue_ids, [0, 0, 0, 3]);
+
+            offsets.remove_topic("T2");
+            offsets.remove_group("g1");
+            assert!(matches!(&offsets.take_removed()[..], [removed] if Arc::ptr_eq(removed, &pulled)));
+            assert_eq!((offsets.table.row_count(), take_visited_count(&offsets)), (count - 2, 0));
+        }
+    }
+
+    #[test]
+    fn an_unchanged_table_is_not_walked_for_changes_or_resets() {
+        for count in [30, 300] {
+            let offsets = with_groups(count);
+            offsets.reset("g1", "T1", 0, 0);
+            let revision = offsets.revision();
+            take_visited_count(&offsets);
+            offsets.commit("g2", "T2", QueueOffset::new(0, 1), 6);
+            assert_eq!(offsets.changes_since(revision), Some((Delta::default(), revision)));
+            assert_eq!(offsets.resets(), [("T1@g1".to_owned(), [0].into())].into());
+            assert_eq!(take_visited_count(&offsets), 0);
+
+            offsets.commit("g2", "T2", QueueOffset::new(0, 2), 6);
+            assert!(offsets.take_dirty(), "the persister must not hide the change from the feed");
+            assert_eq!(Vec::from_iter(offsets.changes_since(revision).unwrap().0.changed.keys()), ["T2@g2"]);
+        }
     }
 }

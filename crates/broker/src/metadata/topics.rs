@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use foldhash::quality::RandomState;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use raptormq_config::BrokerSettings;
 pub(crate) use raptormq_protocol::attributes::{has_batch_queues as is_batch, is_compacted};
 use raptormq_protocol::body::{
@@ -28,6 +28,7 @@ use super::names::{self, SystemTopics};
 pub(crate) use super::policy::TopicKind;
 use super::policy::TopicPolicy;
 use super::queue_mappings::{Details, Mapping, MappingFile, Mappings};
+use crate::base::io_thread::assert_off_io_thread;
 
 /// Queue count of the benchmark topic.
 const BENCHMARK_QUEUES: i32 = 1024;
@@ -182,6 +183,10 @@ pub(crate) struct Topics {
     table: papaya::HashMap<SmolStr, Arc<Topic>, RandomState>,
     /// Locked while the table changes, so that a version identifies one state.
     feed: Mutex<ChangeFeed>,
+    /// Held while a topic's data is deleted, so I/O threads must not wait for it. Locked directly before `feed`.
+    deletion: Mutex<()>,
+    /// The topic whose data is being deleted. Set while `feed` is locked.
+    deleted_name: Mutex<Option<SmolStr>>,
     /// Locked before `feed`.
     listings: Listings<Topic>,
     /// See [`Topics::exclusively`]. Locked before `feed`.
@@ -207,6 +212,8 @@ impl Topics {
         let topics = Topics {
             table: papaya::HashMap::default(),
             feed: Mutex::new(ChangeFeed::new(persisted.data_version, now_ms)),
+            deletion: Mutex::default(),
+            deleted_name: Mutex::default(),
             listings: Listings::new(),
             requested_change: Mutex::default(),
             mappings: Mappings::default(),
@@ -254,7 +261,7 @@ impl Topics {
         }
         // Each topic is registered with the broker's permission applied.
         if old.broker.broker_permission != new.broker.broker_permission {
-            let mut feed = self.feed.lock();
+            let mut feed = self.settled_feed();
             feed.record_all();
             feed.version.next(now_ms);
             is_changed = true;
@@ -313,7 +320,7 @@ impl Topics {
     }
 
     pub(crate) fn version(&self) -> DataVersion {
-        self.feed.lock().version
+        self.settled_feed().version
     }
 
     /// The first result of `look` for any topic, in no particular order.
@@ -342,7 +349,8 @@ impl Topics {
 
     /// All topics, without copying them.
     pub(crate) fn list(&self) -> Listing<Topic> {
-        let feed = self.feed.lock();
+        assert_off_io_thread();
+        let feed = self.settled_feed();
         let (revision, mut entries) = (feed.revision(), Vec::from_iter(self.table.pin().values().cloned()));
         drop(feed);
         entries.sort_unstable_by(|one, other| one.config.topic_name.cmp(&other.config.topic_name));
@@ -398,14 +406,15 @@ impl Topics {
         self.create(config, now_ms)
     }
 
-    /// Creates the topic unless another thread just has, and returns the entry.
+    /// Creates the topic unless another thread just has, and returns the entry. `None` if the table is full, or an
+    /// earlier topic with its name is being deleted.
     fn create(&self, config: TopicConfig, now_ms: i64) -> Option<Arc<Topic>> {
         let mut feed = self.feed.lock();
         let pin = self.table.pin();
         if let Some(topic) = pin.get(config.topic_name.as_str()) {
             return Some(Arc::clone(topic));
         }
-        if pin.len() >= TOPICS_MAX {
+        if pin.len() >= TOPICS_MAX || self.is_being_deleted(&config.topic_name) {
             return None;
         }
         let topic = self.insert(&mut feed, config);
@@ -432,14 +441,14 @@ impl Topics {
 
     /// Creates or replaces a topic.
     pub(crate) fn put(&self, config: TopicConfig, now_ms: i64) {
-        let mut feed = self.feed.lock();
+        let mut feed = self.feed_for(&config.topic_name);
         self.insert(&mut feed, config);
         feed.version.next(now_ms);
     }
 
     /// Creates or replaces a static topic.
     pub(crate) fn put_static(&self, config: TopicConfig, detail: TopicQueueMappingDetail, now_ms: i64) {
-        let mut feed = self.feed.lock();
+        let mut feed = self.feed_for(&config.topic_name);
         self.mappings.set(&config.topic_name, Some(detail), now_ms);
         self.insert(&mut feed, config);
         feed.version.next(now_ms);
@@ -447,7 +456,7 @@ impl Topics {
 
     /// Replaces all mappings with the master's. Returns whether any has changed.
     pub(crate) fn replace_mappings(&self, details: Details, now_ms: i64) -> bool {
-        let mut feed = self.feed.lock();
+        let mut feed = self.settled_feed();
         let removed = self.mappings.all().into_keys().filter(|name| !details.contains_key(name));
         let mut changes: Vec<_> = removed.map(|name| (name, None)).collect();
         changes.extend(details.into_iter().map(|(name, detail)| (name, Some(detail))));
@@ -468,7 +477,7 @@ impl Topics {
     /// Replaces the table and its version with the master's. Unchanged topics keep their entries. Returns whether the
     /// version changed.
     pub(crate) fn copy_from_master(&self, table: BTreeMap<String, TopicConfig>, data_version: DataVersion) -> bool {
-        let mut feed = self.feed.lock();
+        let mut feed = self.settled_feed();
         let removed = self.absent_from(&table);
         self.update(&mut feed, Delta { changed: table, removed });
         std::mem::replace(&mut feed.version, data_version) != data_version
@@ -477,7 +486,7 @@ impl Topics {
     /// Applies the master's changes after the version `old`. A table that has changed here meanwhile keeps its own
     /// version, so that it is copied again.
     pub(crate) fn copy_changes(&self, delta: Delta<BTreeMap<String, TopicConfig>>, old: DataVersion, new: DataVersion) {
-        let mut feed = self.feed.lock();
+        let mut feed = self.settled_feed();
         self.update(&mut feed, delta);
         if feed.version == old {
             feed.version = new;
@@ -501,7 +510,8 @@ impl Topics {
     ) {
         let defaults = builtin_topics(settings).into_iter().filter(|config| delta.removed.contains(&config.topic_name));
         delta.changed.extend(defaults.map(|config| (config.topic_name.clone(), config)));
-        let mut feed = self.feed.lock();
+        delta.removed.retain(|name| !delta.changed.contains_key(name));
+        let mut feed = self.settled_feed();
         self.update(&mut feed, delta);
         feed.version.next(now_ms);
     }
@@ -526,27 +536,49 @@ impl Topics {
 
     /// Makes a topic look up its queues again, after those of an earlier topic with its name were deleted.
     pub(crate) fn reopen_queues(&self, name: &str) {
-        // Tested without the lock, which is held while a removed topic's data is deleted.
-        if self.table.pin().contains_key(name) {
-            let _feed = self.feed.lock();
-            self.table.pin().get(name).map(|topic| self.insert_entry(topic.config.clone()));
-        }
+        let _feed = self.feed.lock();
+        self.table.pin().get(name).map(|topic| self.insert_entry(topic.config.clone()));
     }
 
     /// Sets the epoch that is reported to the name servers.
     pub(crate) fn set_state_version(&self, epoch: i64) {
-        self.feed.lock().version.state_version = epoch;
+        self.settled_feed().version.state_version = epoch;
     }
 
     /// Removes a topic, if it exists, and calls `delete` for its data. It cannot be recreated until that returns: it
     /// would adopt queues that are about to be deleted, and lose the messages sent to them.
     pub(crate) fn remove<T>(&self, name: &str, now_ms: i64, delete: impl FnOnce() -> T) -> T {
+        let _deletion = self.deletion.lock();
         let mut feed = self.feed.lock();
         if self.remove_entry(&mut feed, name) {
             feed.version.next(now_ms);
         }
         self.mappings.set(name, None, now_ms);
-        delete()
+        *self.deleted_name.lock() = Some(name.into());
+        drop(feed);
+        let outcome = delete();
+        *self.deleted_name.lock() = None;
+        outcome
+    }
+
+    fn is_being_deleted(&self, name: &str) -> bool {
+        self.deleted_name.lock().as_deref() == Some(name)
+    }
+
+    /// Locks `feed` between two deletions, so that no file or replica lacks a topic whose data is still here.
+    fn settled_feed(&self) -> MutexGuard<'_, ChangeFeed> {
+        let _deletion = self.deletion.lock();
+        self.feed.lock()
+    }
+
+    /// Locks `feed` for a change of one topic, which waits only for the deletion of that name.
+    fn feed_for(&self, name: &str) -> MutexGuard<'_, ChangeFeed> {
+        let feed = self.feed.lock();
+        if !self.is_being_deleted(name) {
+            return feed;
+        }
+        drop(feed);
+        self.settled_feed()
     }
 }
 
@@ -564,7 +596,7 @@ impl Tracked for Topics {
     }
 
     fn changes_since(&self, old: Revision) -> Option<(Delta<Self::Content>, Revision)> {
-        let (feed, pin) = (self.feed.lock(), self.table.pin());
+        let (feed, pin) = (self.settled_feed(), self.table.pin());
         let mut delta = Delta::<Self::Content>::default();
         delta.changed.data_version = feed.version;
         for name in feed.names_since(old)? {

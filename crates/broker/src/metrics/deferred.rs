@@ -1,10 +1,6 @@
 //! Metrics of deferred work: timer messages, half messages and pop checkpoints.
 
-use std::time::{Duration, Instant};
-
 use raptormq_metrics::{Metric, Snapshot};
-use raptormq_protocol::message::properties::{Properties, name};
-use raptormq_protocol::message::record::RecordView;
 
 use super::store_times::age_ms;
 use crate::broker::Broker;
@@ -52,31 +48,6 @@ pub(super) fn timer(broker: &Broker, out: &mut Snapshot) {
         out.add(ENQUEUED, &labels, of.enqueued_count as f64);
         out.add(DEQUEUED, &labels, of.dequeued_count as f64);
     }
-}
-
-const HALF_MESSAGES: Metric = Metric::gauge("rocketmq_half_messages", "Half messages without commit or rollback.");
-/// A half message's real topic must be read from its record. Those not read within this time are counted under the half
-/// topic.
-const READ_TIME_MAX: Duration = Duration::from_secs(1);
-
-pub(super) fn half_messages(broker: &Broker, out: &mut Snapshot) {
-    let (deadline, mut unread) = (Instant::now() + READ_TIME_MAX, 0_u64);
-    let Some(transactions) = broker.deferred.transactions.current.get() else { return };
-    for offset in transactions.open(&broker.core.offsets) {
-        match (Instant::now() < deadline).then(|| topic_of_half(broker, offset)).flatten() {
-            Some(topic) => out.add(HALF_MESSAGES, &[("topic", &topic)], 1.0),
-            None => unread += 1,
-        }
-    }
-    if unread > 0 {
-        out.add(HALF_MESSAGES, &[("topic", names::TRANS_HALF_TOPIC)], unread as f64);
-    }
-}
-
-fn topic_of_half(broker: &Broker, offset: i64) -> Option<String> {
-    let log_offset = broker.core.store.log_offset_of(&broker.deferred.transactions.half, offset).ok()??;
-    let record = broker.core.store.local_record(log_offset).ok()?;
-    Properties(&RecordView::parse(&record).ok()?.properties()).get(name::REAL_TOPIC).map(str::to_owned)
 }
 
 const CHECKPOINTS: Metric = Metric::gauge("rocketmq_pop_checkpoint_buffer_size", "Pop checkpoints and acks in memory.");

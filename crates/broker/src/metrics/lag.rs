@@ -80,7 +80,7 @@ fn collect_lite(broker: &Broker, out: &mut Snapshot) {
 pub(super) fn for_each(broker: &Broker, times: &mut StoreTimes, mut each: impl FnMut(&str, &str, &Lag)) {
     let deadline = Instant::now() + READ_TIME_MAX;
     times.begin_scrape(&broker.core);
-    broker.core.offsets.for_each_listed(&broker.core.groups, |group, topic, _| {
+    broker.core.offsets.for_each_listed_row(&broker.core.groups, &mut |group, topic, _| {
         let Some(known) = broker.core.topics.get(topic).filter(|_| is_consumed(broker, group, topic)) else { return };
         let mut lag = Lag { ages_ms: Some([0; 2]), ..Lag::default() };
         // A group without any offset has no lag, because broadcasting clients store their own offsets. Once it has one,

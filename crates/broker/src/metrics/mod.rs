@@ -11,6 +11,7 @@ pub(crate) mod compaction;
 mod dedup;
 mod deferred;
 mod flow_control;
+mod half_messages;
 mod health;
 mod lag;
 mod legacy;
@@ -34,6 +35,7 @@ use raptormq_config::{BrokerConfig, BrokerSettings};
 use raptormq_metrics::{Exporter, Health, Node, Options, Snapshot, Source, StartError, Status};
 use raptormq_remoting::ServerProbe;
 
+use self::half_messages::HalfMessages;
 use self::store_times::StoreTimes;
 use self::watchdog::Watchdog;
 use crate::broker::Broker;
@@ -51,6 +53,7 @@ pub(crate) struct Monitor {
     is_stopping: AtomicBool,
     survey: legacy::Survey,
     store_times: Mutex<StoreTimes>,
+    half_messages: Mutex<HalfMessages>,
 }
 
 /// Starts the exporter. A failure only logs a warning, because messages matter more than metrics.
@@ -72,6 +75,7 @@ pub(crate) fn start(settings: &BrokerSettings) -> (Exporter, Arc<Monitor>) {
         is_stopping: AtomicBool::new(false),
         survey: legacy::Survey::default(),
         store_times: Mutex::default(),
+        half_messages: Mutex::default(),
     });
     exporter.add(monitor.clone());
     (exporter, monitor)
@@ -142,7 +146,6 @@ impl Source for Monitor {
             (true, flow_control::collect),
             (true, dedup::collect),
             (config.enable_message_store_metrics && is_master, deferred::timer),
-            (config.enable_transaction_metrics, deferred::half_messages),
             (config.enable_pop_metrics && is_master, deferred::pops),
             (config.enable_request_metrics && is_master, traffic::incoming),
             (config.enable_request_metrics, traffic::outgoing),
@@ -150,6 +153,9 @@ impl Source for Monitor {
             (config.enable_connection_metrics, clients::connections),
         ];
         parts.into_iter().filter(|(is_wanted, _)| *is_wanted).for_each(|(_, collect)| collect(&broker, out));
+        if config.enable_transaction_metrics {
+            self.half_messages.lock().collect(&broker, out);
+        }
         if config.enable_lag_and_dlq_metrics && is_master {
             lag::collect(&broker, &mut self.store_times.lock(), out);
         }

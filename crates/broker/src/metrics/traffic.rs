@@ -63,16 +63,20 @@ pub(super) fn failures(broker: &Broker, out: &mut Snapshot) {
 }
 
 pub(super) fn outgoing(broker: &Broker, out: &mut Snapshot) {
-    broker.core.offsets.for_each_listed(&broker.core.groups, |group, topic, queues| {
+    broker.core.offsets.for_each_listed_row(&broker.core.groups, &mut |group, topic, row| {
         let origin = retry_topics::origin(topic, group);
-        let messages: u64 = queues.values().map(|progress| progress.reads.messages.load(Relaxed)).sum();
-        let bytes: u64 = queues.values().map(|progress| progress.reads.bytes.load(Relaxed)).sum();
+        let mut messages = 0;
+        let mut bytes = 0;
+        row.for_each(|_, progress| {
+            messages += progress.reads.messages.load(Relaxed);
+            bytes += progress.reads.bytes.load(Relaxed);
+        });
         if messages == 0 || !is_counted(origin) {
             return;
         }
         let labels = retry_labels(&broker.core, group, origin, origin != topic);
         // Only groups that pop have the last label.
-        let is_popped = queues.values().any(|progress| broker.pops.in_flight(progress).is_some());
+        let is_popped = row.views().values().any(|progress| broker.pops.in_flight(progress).is_some());
         let labels = &labels[..labels.len() - usize::from(!is_popped)];
         out.add(MESSAGES_OUT, labels, messages as f64);
         out.add(BYTES_OUT, labels, bytes as f64);

@@ -36,14 +36,38 @@ impl Buffer {
 
 /// The cursors that have checkpoints, acks or an offset to store. The worker visits no others.
 #[derive(Clone, Default)]
-pub(super) struct Active(Arc<Mutex<Vec<Weak<Cursor>>>>);
+pub(super) struct Active(Arc<Lists>);
+
+#[derive(Default)]
+struct Lists {
+    listed: Mutex<Vec<Weak<Cursor>>>,
+    /// The cursors with written checkpoints, by [`State::expiry_ms`] and address. Locked after a cursor.
+    expiring: Mutex<BTreeMap<(i64, usize), Weak<Cursor>>>,
+}
 
 impl Active {
     /// Removes and returns the active cursors. The caller must drain or settle each one, which lists it again if it
     /// still has work.
     pub(super) fn take(&self) -> Vec<Arc<Cursor>> {
-        let listed = std::mem::take(&mut *self.0.lock());
+        let listed = std::mem::take(&mut *self.0.listed.lock());
         listed.iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Lists the cursors with written checkpoints that have ended, given that the revive queues are settled up to the
+    /// due time `settled_ms`.
+    pub(super) fn list_expired(&self, settled_ms: i64) {
+        let expired = Vec::from_iter(self.0.expiring.lock().extract_if(..=(settled_ms, usize::MAX), |_, _| true));
+        for cursor in expired.iter().filter_map(|(_, cursor)| cursor.upgrade()) {
+            cursor.with(|state| {
+                state.expiry_ms = None;
+                state.written.needs_visit = true;
+            });
+        }
+    }
+
+    /// The number of cursors with written checkpoints.
+    pub(super) fn expiring_count(&self) -> usize {
+        self.0.expiring.lock().len()
     }
 }
 
@@ -71,6 +95,8 @@ pub(super) struct State {
     /// This is no longer the group's cursor. Requests in flight may still use it, but their changes are not stored.
     is_retired: bool,
     pub(super) written: WrittenCheckpoints,
+    /// The settled due time at which the worker visits the cursor for `written`.
+    expiry_ms: Option<i64>,
     /// Messages without an ack, by [`Receipt::key`].
     pub(super) checkpoints: BTreeMap<(i64, i64), Buffered>,
     /// Acks whose checkpoints are not here, by the same key.
@@ -157,6 +183,7 @@ impl Cursor {
                 && now_ms.saturating_sub(info.pop_time_ms) >= ENDED_ORDER_KEEP_MS
         };
         let is_idle = !state.has_work()
+            && state.written.is_empty()
             && state.in_flight == 0
             && state.next >= state.rewound_from
             && state.search.is_none()
@@ -185,7 +212,7 @@ impl Cursor {
 
     #[cold]
     fn list(self: &Arc<Self>) {
-        self.active.0.lock().push(Arc::downgrade(self));
+        self.active.0.listed.lock().push(Arc::downgrade(self));
     }
 
     /// Drops the state permanently; returns whether it had a FIFO lock.
@@ -234,11 +261,29 @@ impl Cursor {
                     state.written.add(round, checkpoint.receipt, &checkpoint.offsets, checkpoint.unacked());
                     records.push(self.record(checkpoint));
                 }
+                self.schedule_expiry(state);
                 let acks = std::mem::take(&mut state.acks).into_values();
                 records.extend(acks.map(|acks| Record { is_ack: true, ..self.record(acks) }));
             }
             state.settle()
         })
+    }
+
+    /// Lets the worker leave the written checkpoints alone until the first one ends.
+    fn schedule_expiry(self: &Arc<Self>, state: &mut State) {
+        state.written.needs_visit = false;
+        let expiry_ms = state.written.first_expiry_ms();
+        if expiry_ms == state.expiry_ms {
+            return;
+        }
+        let address = Arc::as_ptr(self).addr();
+        let mut expiring = self.active.0.expiring.lock();
+        if let Some(old_ms) = std::mem::replace(&mut state.expiry_ms, expiry_ms) {
+            expiring.remove(&(old_ms, address));
+        }
+        if let Some(new_ms) = expiry_ms {
+            expiring.insert((new_ms, address), Arc::downgrade(self));
+        }
     }
 
     /// Like `drain`, but writes no records: returns the offset that can be stored without them.
@@ -290,7 +335,8 @@ impl State {
     }
 
     fn has_work(&self) -> bool {
-        !(self.checkpoints.is_empty() && self.acks.is_empty() && self.written.is_empty())
+        !(self.checkpoints.is_empty() && self.acks.is_empty())
+            || self.written.needs_visit
             || (self.next.is_some() && self.next != self.stored)
             || self.uncounted.checkpoints + self.uncounted.acks > 0
     }
@@ -445,5 +491,51 @@ impl State {
             self.checkpoints.remove(&receipt.key());
         }
         held_since_ms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A cursor with a checkpoint that is due at this time.
+    fn with_checkpoint(active: &Active, due_ms: i64) -> Arc<Cursor> {
+        let cursor = Arc::new(Cursor {
+            group: "g".into(),
+            topic: "T".into(),
+            queue_id: 0,
+            progress: Arc::default(),
+            state: Mutex::default(),
+            active: active.clone(),
+        });
+        let receipt = Receipt { invisible_ms: due_ms, ..Receipt::default() };
+        cursor.with(|state| state.open(&Buffer::default(), receipt, vec![0], None));
+        cursor
+    }
+
+    /// Returns the number of visited cursors.
+    fn run_round(active: &Active, settled_ms: i64) -> usize {
+        let round = Round { now_ms: settled_ms, settled_ms, remembered: &Buffer::default() };
+        active.list_expired(settled_ms);
+        let cursors = active.take();
+        for cursor in &cursors {
+            cursor.drain(round, 0, &mut Vec::new());
+        }
+        cursors.len()
+    }
+
+    #[test]
+    fn written_checkpoints_are_visited_only_when_they_end() {
+        for count in [10, 100] {
+            let active = Active::default();
+            let mut cursors = Vec::from_iter((1..=count).map(|minute| with_checkpoint(&active, minute * 60_000)));
+            let visited = [0, 1000, 90_000, 91_000].map(|settled_ms| run_round(&active, settled_ms));
+            assert_eq!(visited, [cursors.len(), 0, 1, 0]);
+            assert!(cursors[0].with(|state| state.written.is_empty()));
+
+            cursors[5].with(|state| state.ack(&Buffer::default(), Receipt::default(), 0));
+            assert_eq!((run_round(&active, 92_000), active.expiring_count()), (1, cursors.len() - 2));
+            assert!(Arc::get_mut(&mut cursors[5]).unwrap().evict(92_000).is_some());
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! The table of cursors. A cursor exists only while its queue is in use: without checkpoints, acks or a FIFO lock, the
 //! stored offset says everything.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use foldhash::quality::RandomState;
@@ -13,9 +13,14 @@ use crate::metadata::offsets::Progress;
 /// A prime, because the keys are multiples of one allocation size.
 const SHARD_COUNT: usize = 61;
 
-/// Keyed by the memory address of the [`Progress`] that each cursor keeps alive, so there is at most one cursor per
-/// consumer offset.
-type Shard = HashMap<usize, Arc<Cursor>, RandomState>;
+#[derive(Default)]
+struct Shard {
+    /// Keyed by the memory address of the [`Progress`] that each cursor keeps alive, so there is at most one cursor per
+    /// consumer offset.
+    cursors: HashMap<usize, Arc<Cursor>, RandomState>,
+    /// The keys of the cursors that may have a FIFO lock.
+    ordered: HashSet<usize, RandomState>,
+}
 
 /// References are only taken under a shard's lock, so an eviction can tell that nobody uses a cursor. No other lock is
 /// taken under it.
@@ -30,34 +35,49 @@ impl Default for Cursors {
 impl Cursors {
     pub(super) fn get(&self, progress: &Progress) -> Option<Arc<Cursor>> {
         let (shard, address) = self.lock(progress);
-        shard.get(&address).cloned()
+        shard.cursors.get(&address).cloned()
     }
 
     /// `new` returns a cursor for this progress.
     pub(super) fn get_or_insert(&self, progress: &Progress, new: impl FnOnce() -> Cursor) -> Arc<Cursor> {
         let (mut shard, address) = self.lock(progress);
-        Arc::clone(shard.entry(address).or_insert_with(|| Arc::new(new())))
+        Arc::clone(shard.cursors.entry(address).or_insert_with(|| Arc::new(new())))
     }
 
     /// Removes a cursor, unless another one has replaced it.
     pub(super) fn remove(&self, cursor: &Arc<Cursor>) {
         let (mut shard, address) = self.lock(&cursor.progress);
-        if shard.get(&address).is_some_and(|current| Arc::ptr_eq(current, cursor)) {
-            shard.remove(&address);
+        if shard.cursors.get(&address).is_some_and(|current| Arc::ptr_eq(current, cursor)) {
+            shard.cursors.remove(&address);
         }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = Arc<Cursor>> {
-        self.0.iter().flat_map(|shard| shard.lock().values().cloned().collect::<Vec<_>>())
+        self.0.iter().flat_map(|shard| shard.lock().cursors.values().cloned().collect::<Vec<_>>())
+    }
+
+    /// Must be called when a cursor without a FIFO lock gets one.
+    pub(super) fn note_ordered(&self, cursor: &Cursor) {
+        let (mut shard, address) = self.lock(&cursor.progress);
+        shard.ordered.insert(address);
+    }
+
+    /// The cursors that may have a FIFO lock.
+    pub(super) fn ordered(&self) -> impl Iterator<Item = Arc<Cursor>> {
+        self.0.iter().flat_map(|shard| {
+            let shard = shard.lock();
+            shard.ordered.iter().filter_map(|address| shard.cursors.get(address)).cloned().collect::<Vec<_>>()
+        })
     }
 
     /// Offers `evict` each cursor that no request and no list of the worker refers to, and drops those that it accepts.
     pub(super) fn evict(&self, mut evict: impl FnMut(&mut Cursor) -> bool) {
         for shard in &self.0 {
-            let mut shard = shard.lock();
-            shard.retain(|_, cursor| !Arc::get_mut(cursor).is_some_and(&mut evict));
-            let count = shard.len();
-            shard.shrink_to(2 * count);
+            let Shard { cursors, ordered } = &mut *shard.lock();
+            cursors.retain(|_, cursor| !Arc::get_mut(cursor).is_some_and(&mut evict));
+            cursors.shrink_to(2 * cursors.len());
+            ordered.retain(|address| cursors.contains_key(address));
+            ordered.shrink_to(2 * ordered.len());
         }
     }
 

@@ -189,10 +189,10 @@ impl Pops {
 
     /// Forgets the pops of topics and groups whose offsets were deleted.
     pub(crate) fn forget_deleted(&self, offsets: &Offsets) {
+        let deleted = offsets.take_removed();
         if let Some(pops) = self.current.get() {
-            pops.remove_deleted(offsets);
-        }
-        if self.order.lock().retain(|queue| offsets.view(queue.group, queue.topic, queue.queue_id).is_some()) {
+            pops.remove_deleted(&deleted);
+        } else if self.order.lock().retain(|queue| offsets.view(queue.group, queue.topic, queue.queue_id).is_some()) {
             self.is_order_dirty.store(true, Ordering::Release);
         }
     }

@@ -1,7 +1,7 @@
 //! The state of pops during one term as master or acting master.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
@@ -19,6 +19,9 @@ use crate::core::term::MasterTerm;
 use crate::deferred::Deferred;
 use crate::metadata::offsets::{GroupQueue, Offsets, Progress};
 use crate::stats::Stats;
+
+/// An eviction visits all cursors, but must keep those with written checkpoints. For each this many, one is skipped.
+const KEPT_CURSORS_PER_EVICTION: usize = 50_000;
 
 /// The cursors and checkpoints of one term.
 pub(crate) struct PopTerm {
@@ -39,6 +42,9 @@ pub(crate) struct PopTerm {
     /// Pops in this term.
     pub(super) count: AtomicU32,
     pub(super) is_order_dirty: AtomicBool,
+    /// Offsets have been deleted since the last eviction.
+    has_deletions: AtomicBool,
+    skipped_eviction_count: AtomicUsize,
     /// Whether this slave serves pops in place of its master. See [`acting_master`](super::acting_master).
     pub(super) is_acting: bool,
     pub(super) worker: Mutex<Worker>,
@@ -62,6 +68,8 @@ impl PopTerm {
             is_crowded: AtomicBool::new(false),
             count: AtomicU32::new(0),
             is_order_dirty: AtomicBool::new(false),
+            has_deletions: AtomicBool::new(false),
+            skipped_eviction_count: AtomicUsize::new(0),
             is_acting: layer.core.is_slave(),
             worker: Mutex::default(),
         };
@@ -71,7 +79,9 @@ impl PopTerm {
                 pops.order_changed();
                 continue;
             }
-            pops.cursor(&pops.core.offsets, group, topic, queue_id).with(|state| state.order = Some(info.clone()));
+            let cursor = pops.cursor(&pops.core.offsets, group, topic, queue_id);
+            pops.cursors.note_ordered(&cursor);
+            cursor.with(|state| state.order = Some(info.clone()));
         }
         pops
     }
@@ -108,6 +118,14 @@ impl PopTerm {
 
     /// Drops the cursors that are not in use, and packs their offsets.
     pub(super) fn evict(&self) {
+        if self.has_deletions.swap(false, Ordering::AcqRel) {
+            self.remove_orphans();
+        }
+        let skipped_count = self.skipped_eviction_count.fetch_add(1, Ordering::Relaxed);
+        if skipped_count < self.active.expiring_count() / KEPT_CURSORS_PER_EVICTION {
+            return;
+        }
+        self.skipped_eviction_count.store(0, Ordering::Relaxed);
         let now_ms = self.core.now_ms();
         self.cursors.evict(|cursor| {
             let had_order = cursor.evict(now_ms);
@@ -119,18 +137,27 @@ impl PopTerm {
         self.core.offsets.pack();
     }
 
-    /// Removes the cursors whose offsets were deleted.
-    pub(super) fn remove_deleted(&self, offsets: &Offsets) {
+    /// Removes the cursors of these deleted offsets.
+    pub(super) fn remove_deleted(&self, deleted: &[Arc<Progress>]) {
+        deleted.iter().filter_map(|progress| self.cursors.get(progress)).for_each(|cursor| self.remove(&cursor));
+        self.has_deletions.store(true, Ordering::Release);
+    }
+
+    /// Removes the cursors that requests in flight have created for deleted offsets.
+    fn remove_orphans(&self) {
         for cursor in self.cursors.all() {
-            let current = offsets.view(&cursor.group, &cursor.topic, cursor.queue_id);
-            if current.is_some_and(|current| Arc::ptr_eq(&current, &cursor.progress)) {
-                continue;
+            let current = self.core.offsets.view(&cursor.group, &cursor.topic, cursor.queue_id);
+            if !current.is_some_and(|current| Arc::ptr_eq(&current, &cursor.progress)) {
+                self.remove(&cursor);
             }
-            self.cursors.remove(&cursor);
-            // A request may keep the cursor alive, but retiring it releases its buffer capacity now.
-            if cursor.retire() {
-                self.order_changed();
-            }
+        }
+    }
+
+    fn remove(&self, cursor: &Arc<Cursor>) {
+        self.cursors.remove(cursor);
+        // A request may keep the cursor alive, but retiring it releases its buffer capacity now.
+        if cursor.retire() {
+            self.order_changed();
         }
     }
 
@@ -140,7 +167,7 @@ impl PopTerm {
 
     pub(super) fn order_table(&self) -> OrderTable {
         let mut all = OrderTable::default();
-        for cursor in self.cursors.all() {
+        for cursor in self.cursors.ordered() {
             if let Some(info) = cursor.with(|state| state.order.clone()) {
                 let key = format!("{}@{}", cursor.topic, cursor.group);
                 all.table.entry(key).or_default().insert(cursor.queue_id, info);

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use raptormq_config::BrokerConfig;
 use raptormq_store::{PutStatus, Slot, Staging};
 
 use super::cursor::{Buffer, Cursor, Settled};
@@ -142,6 +143,11 @@ pub(crate) fn safe_end(core: &Core) -> i64 {
     core.store.confirmed().map_or(flushed, |confirmed| confirmed.value().min(flushed))
 }
 
+/// How long a checkpoint stays in memory.
+pub(super) fn stay_ms(config: &BrokerConfig) -> i64 {
+    i64::try_from(config.pop_ck_stay_buffer_time.min(config.flush_consumer_offset_interval)).unwrap_or(i64::MAX)
+}
+
 impl Worker {
     fn begin_round(&mut self, pops: &PopTerm) -> Result<(), String> {
         let config = &pops.core.settings().broker;
@@ -153,9 +159,7 @@ impl Worker {
         let until_ms =
             pops.deferred.timer.delivered_until_ms().saturating_sub(GRACE_MS / 2).min(pops.core.now_ms() - GRACE_MS);
         let is_crowded = pops.buffer.len() > config.pop_ck_max_buffer_size as usize / 2;
-        let stay_ms =
-            if is_crowded { 0 } else { config.pop_ck_stay_buffer_time.min(config.flush_consumer_offset_interval) };
-        self.write(pops, i64::try_from(stay_ms).unwrap_or(i64::MAX))?;
+        self.write(pops, if is_crowded { 0 } else { stay_ms(config) })?;
         self.revivers.retain(|_, reviver| !reviver.queue.is_deleted());
         let queues = match std::mem::replace(&mut self.has_other_revivers, true) {
             true => pops.core.store.queues_of(&revive::topic(config)),
@@ -182,6 +186,7 @@ impl Worker {
         let (mut records, mut free, begun, now_ms) = (Vec::new(), Vec::new(), Instant::now(), pops.core.now_ms());
         // The clock may have been set back.
         let round = Round { now_ms, settled_ms: self.settled_ms.min(now_ms), remembered: &self.remembered };
+        pops.active.list_expired(round.settled_ms);
         for cursor in pops.active.take() {
             let (address, drained) = (Arc::as_ptr(&cursor).addr(), records.len());
             let (settled, counts) = match earlier {

@@ -27,6 +27,8 @@ pub(super) struct WrittenCheckpoints {
     forgotten_min: BTreeMap<i64, i64>,
     /// By [`Receipt::key`].
     open: BTreeMap<(i64, i64), Open>,
+    /// The worker must look at [`WrittenCheckpoints::first_expiry_ms`] again.
+    pub(super) needs_visit: bool,
 }
 
 /// What the cursors share in one round of the worker.
@@ -74,6 +76,7 @@ impl WrittenCheckpoints {
     /// Keeps only the range of these messages, whose checkpoint may be open until `due_ms`.
     pub(super) fn forget(&mut self, offsets: &[i64], due_ms: i64) {
         let Some(first) = offsets.iter().copied().min() else { return };
+        self.needs_visit = true;
         let end_ms = (due_ms / FORGOTTEN_INTERVAL_MS + 1).saturating_mul(FORGOTTEN_INTERVAL_MS);
         self.forgotten_min.entry(end_ms).and_modify(|min| *min = first.min(*min)).or_insert(first);
         self.forgotten_max = self.forgotten_max.max(offsets.iter().copied().max());
@@ -90,6 +93,7 @@ impl WrittenCheckpoints {
         open.offsets.retain(|other| *other != offset);
         if open.offsets.is_empty() {
             self.open.remove(&receipt.key());
+            self.needs_visit = true;
         }
     }
 
@@ -127,6 +131,12 @@ impl WrittenCheckpoints {
         for (_, open) in self.open.extract_if(.., |_, open| open.due_ms <= ended_ms) {
             self.forgotten_max = self.forgotten_max.max(open.offsets.last().copied());
         }
+    }
+
+    /// The first `settled_ms` at which [`WrittenCheckpoints::expire`] drops something.
+    pub(super) fn first_expiry_ms(&self) -> Option<i64> {
+        let due_times = self.open.values().map(|open| open.due_ms).chain(self.forgotten_min.keys().next().copied());
+        Some(due_times.min()?.saturating_add(LATE_MS))
     }
 
     pub(super) fn is_empty(&self) -> bool {

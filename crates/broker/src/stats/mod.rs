@@ -34,6 +34,7 @@ pub(crate) use self::put_times::PutTimes;
 use self::samples::Samples;
 use self::series::{Count, Selector};
 pub(crate) use self::totals::{Counters, History, Totals};
+use crate::base::io_thread::assert_off_io_thread;
 use crate::core::Core;
 use crate::metadata::offsets::Reads;
 
@@ -148,6 +149,7 @@ impl Stats {
 
     /// The totals since the start. Messages delivered since the last sample count as messages of user topics.
     pub(crate) fn totals(&self, core: &Core) -> Totals {
+        assert_off_io_thread();
         let Totals { system_messages_in, system_messages_out, .. } = self.history.last();
         let system_messages_in = system_messages_in + self.unsampled_system_puts(core);
         let now = self.counters.totals(core.store.statistics().appended_count);

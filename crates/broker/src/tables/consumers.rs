@@ -27,7 +27,7 @@ pub(super) const REQUEST_MODES: Declaration = Declaration {
             replace_modes(state.core, MessageRequestModeSerializeWrapper { message_request_mode_map: decode(rows)? });
             Ok(())
         },
-        version: None,
+        version: Some(|core| core.request_modes.version()),
         feed: None,
         is_handed_over: false,
         is_perishable: false,

@@ -25,6 +25,7 @@ mod deferred;
 pub(crate) mod deletions;
 pub(crate) mod groups;
 pub(crate) mod lite_offsets;
+pub(crate) mod offset_changes;
 pub(crate) mod offset_sync;
 pub(crate) mod offsets;
 mod session_sync;

@@ -18,12 +18,12 @@ use super::State;
 use super::deletions;
 use super::deletions::follower::Follower;
 use super::lite_offsets::{self, MasterOffsets};
+use super::offset_changes::LastCopy;
 use super::peer::{self, Master, SCAN_TIMEOUT, TIMEOUT, body_of, log_end_of, wait_for_log};
 use super::polling::Session;
 use crate::core::Core;
 use crate::deferred::transaction;
 use crate::group_state::deletion;
-use crate::metadata::history::{self, HistoryUpdate};
 use crate::metadata::lite_offsets::rocketmq;
 use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::offsets::{OffsetTable, Selection, is_session_key, split_key};
@@ -41,10 +41,11 @@ const SESSION_PARTS_MAX: u32 = 1024;
 pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), String> {
     let core = master.state.core;
     let (request, log_end) = (lite_offsets::ordinary_offsets_request(), core.settled_log_end());
-    let request = request.field(history::VERSION_FIELD, &session.offsets.history_version.to_string());
+    let request = session.offsets.last_copy.add_to(request);
     let (mut theirs, response) = offsets_of(master.client, master.address, request).await?;
     let part_count = session_part_count(&response)?;
-    session.offsets.take_history(core, body_of(&response).unwrap_or_default());
+    let update = session.offsets.last_copy.decode(&response)?;
+    session.offsets.last_copy.advance(&core.offsets.histories, update, &mut theirs);
     session.lite.listed =
         Some(MasterOffsets { response, rows: rocketmq::take_rows(&mut theirs.offset_table), log_end });
     let sessions = take_sessions(&mut theirs.offset_table);
@@ -78,7 +79,8 @@ async fn offsets_of(
     address: &str,
     request: Request,
 ) -> Result<(ConsumerOffsetSerializeWrapper, Response), String> {
-    let (offsets, response): (LmqConsumerOffsetSerializeWrapper, _) = peer::call(client, address, request).await?;
+    let response = client.call(address, request, SCAN_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let offsets: LmqConsumerOffsetSerializeWrapper = body_of(&response)?;
     Ok((offsets.into(), response))
 }
 
@@ -118,8 +120,7 @@ pub(super) struct OffsetSync {
     before_last: OffsetTable,
     /// The master has been unreachable since the last copy.
     was_away: bool,
-    /// The master's version of the consumer history that was last copied, or -1.
-    history_version: i64,
+    last_copy: LastCopy,
     /// At a lagging slave: the master's offsets, and the log offset from which they are valid here. The oldest such copy
     /// is retained, so that a slave that always lags still makes progress.
     ahead: Option<(OffsetTable, i64)>,
@@ -128,19 +129,11 @@ pub(super) struct OffsetSync {
 impl OffsetSync {
     pub(super) fn new(core: &Core) -> OffsetSync {
         let last = core.offsets.snapshot_of(Selection::WithoutSessions).offset_table;
-        OffsetSync { before_last: last.clone(), last, was_away: true, history_version: -1, ahead: None }
+        OffsetSync { before_last: last.clone(), last, was_away: true, last_copy: LastCopy::default(), ahead: None }
     }
 
     pub(super) fn master_is_away(&mut self) {
         (self.was_away, self.ahead) = (true, None);
-    }
-
-    /// Adopts the master's consumer history. If it keeps none, the local one no longer explains the offsets.
-    fn take_history(&mut self, core: &Core, update: HistoryUpdate) {
-        if update.history.is_some() || update.history_version.is_none() {
-            core.offsets.histories.replace(update.history.unwrap_or_default());
-        }
-        self.history_version = update.history_version.unwrap_or(-1);
     }
 
     /// Sends local commits to the master, then adopts its offsets. On error, the slave's offsets are unchanged.
@@ -317,8 +310,13 @@ mod tests {
             ("consumers have not gone back yet", false, 50, 10, Some(50)),
             ("reset while both run", false, 50, 8, None),
         ] {
-            let sync =
-                OffsetSync { last: table(10), before_last: table(5), was_away, history_version: -1, ahead: None };
+            let sync = OffsetSync {
+                last: table(10),
+                before_last: table(5),
+                was_away,
+                last_copy: LastCopy::default(),
+                ahead: None,
+            };
             let own = table(own);
             let commits = sync.commits(&own, &table(theirs), |_, _| 100);
             assert_eq!(commits.first().and_then(|header| header.commit_offset), told, "{case}");

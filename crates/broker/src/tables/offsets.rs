@@ -39,7 +39,7 @@ pub(crate) const OFFSETS: Declaration = Declaration {
         feed: Some(Feed {
             revision: |core| core.offsets.revision(),
             read: |core, old| {
-                let (Delta { changed, removed }, _) = core.offsets.changes_since(old)?;
+                let (Delta { changed, removed }, _) = core.offsets.compared_changes_since(old)?;
                 Some(encode(changed).map(|changed| Delta { changed, removed }))
             },
             apply: |core, rows, keys| {
@@ -83,8 +83,15 @@ pub(crate) const HISTORY: Declaration = Declaration {
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.core.offsets.histories.snapshot()),
         apply: |state, rows| decode(rows).map(|table| state.core.offsets.histories.replace(table)),
-        version: Some(|core| core.offsets.histories.version().cast_unsigned()),
-        feed: None,
+        version: None,
+        feed: Some(Feed {
+            revision: |core| core.offsets.histories.revision(),
+            read: |core, old| {
+                let (Delta { changed, removed }, _) = core.offsets.histories.changes_since(old)?;
+                Some(encode(changed).map(|changed| Delta { changed, removed }))
+            },
+            apply: |core, rows, keys| decode_keys(rows, keys).map(|delta| core.offsets.histories.apply(delta)),
+        }),
         is_handed_over: true,
         is_perishable: false,
     }),

@@ -37,7 +37,8 @@ pub(crate) struct RowAccess {
 /// Access to single rows, through a [change feed](crate::metadata::change_feed).
 pub(crate) struct Feed {
     pub(crate) revision: fn(&Core) -> Revision,
-    /// The rows that may have changed after a revision; `None` if they are no longer known.
+    /// The rows that may have changed after a revision, at least up to the last call of `revision`; `None` if they are
+    /// no longer known.
     pub(crate) read: fn(&Core, Revision) -> Option<Result<Delta<Rows>>>,
     /// Applies the rows with these keys.
     pub(crate) apply: fn(&Core, &Rows, &BTreeSet<String>) -> Result<()>,

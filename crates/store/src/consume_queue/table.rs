@@ -325,6 +325,11 @@ impl QueueTable {
         remove_files().map(|()| true)
     }
 
+    /// The number of [all](QueueTable::all) queues.
+    pub(crate) fn count(&self) -> usize {
+        self.topics.pin().values().map(|topic| topic.queues.read().0.len()).sum()
+    }
+
     /// Every queue, by topic and id.
     pub(crate) fn all(&self) -> Vec<Arc<Queue>> {
         self.all_of(|_| true)

@@ -46,7 +46,7 @@ impl Store {
             appended_bytes: shared.appended_bytes.load(Ordering::Relaxed),
             opened_at_ms: shared.opened_at_ms,
             earliest_ms: self.log_earliest_time(),
-            queue_count: shared.queues.all().len(),
+            queue_count: shared.queues.count(),
             checkpoint: shared.checkpoint.value(),
         }
     }

@@ -47,6 +47,13 @@ pub(super) struct Key<'a> {
     pub(super) topic: &'a str,
 }
 
+impl Key<'_> {
+    /// The key as it appears in files.
+    pub(super) fn joined(self) -> String {
+        format!("{}{SEPARATOR}{}", self.topic, self.group)
+    }
+}
+
 /// An owned key of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct OwnedKey {
@@ -57,7 +64,7 @@ pub(super) struct OwnedKey {
 impl OwnedKey {
     /// The key as it appears in files.
     pub(super) fn joined(&self) -> String {
-        format!("{}{SEPARATOR}{}", self.topic, self.group)
+        self.borrowed().joined()
     }
 
     pub(super) fn borrowed(&self) -> Key<'_> {

@@ -86,7 +86,7 @@ impl Row {
     }
 
     /// The [`view`](Row::view) of each queue.
-    pub(super) fn views(&self) -> BTreeMap<i32, Arc<Progress>> {
+    pub(crate) fn views(&self) -> BTreeMap<i32, Arc<Progress>> {
         let queues = self.queues.read();
         let shared = queues.shared.iter().map(|(queue_id, progress)| (*queue_id, Arc::clone(progress)));
         queues.all_unpacked().map(|(queue_id, progress)| (queue_id, Arc::new(progress))).chain(shared).collect()
@@ -112,7 +112,7 @@ impl Row {
 
     /// Calls `each` for every queue, in no particular order. It must not use this row, and its changes to packed queues
     /// are lost.
-    pub(super) fn for_each(&self, mut each: impl FnMut(i32, &Progress)) {
+    pub(crate) fn for_each(&self, mut each: impl FnMut(i32, &Progress)) {
         let queues = self.queues.read();
         queues.all_unpacked().for_each(|(queue_id, progress)| each(queue_id, &progress));
         queues.shared.iter().for_each(|(queue_id, progress)| each(*queue_id, progress));
@@ -158,14 +158,30 @@ impl Row {
         queues.shared.is_empty() && queues.all_unpacked().next().is_none()
     }
 
-    /// Whether the row has a pending reset, or can be changed through a reference outside the table.
+    /// Whether the row can be changed through a reference outside the table.
     pub(super) fn is_in_use(self: &Arc<Self>) -> bool {
         let is_shared = Arc::strong_count(self) > 1;
         let queues = self.queues.read();
         let is_shared = is_shared || queues.shared.values().any(|progress| Arc::strong_count(progress) > 1);
         // Pairs with the release of the last other reference, whose holder may have changed something.
         atomic::fence(atomic::Ordering::Acquire);
-        is_shared || queues.shared.values().any(|progress| progress.is_reset())
+        is_shared
+    }
+
+    /// The queues to which a request or a pop cursor refers.
+    pub(super) fn in_use(&self) -> Vec<Arc<Progress>> {
+        self.queues.read().shared.values().filter(|progress| Arc::strong_count(progress) > 1).cloned().collect()
+    }
+
+    /// Clears the state derived from local pulls.
+    pub(super) fn forget_pulls(&self) {
+        let mut queues = self.queues.write();
+        queues.packed.iter_mut().for_each(|packed| packed.is_popped = false);
+        for progress in queues.shared.values() {
+            progress.pulled.store(UNKNOWN, Relaxed);
+            progress.pulled_before.store(UNKNOWN, Relaxed);
+            progress.is_current.store(false, Relaxed);
+        }
     }
 
     /// Packs the queues that are not in use.

@@ -4,7 +4,6 @@ use raptormq_protocol::hash;
 
 use super::OffsetTable;
 use super::key::OwnedKey;
-use crate::metadata::names::is_lmq;
 
 /// The approximate size of a [`Selection::Sessions`] as JSON. It is half a frame, because parts differ in size.
 pub(super) const PART_BYTES: usize = 8 << 20;
@@ -28,24 +27,15 @@ impl Selection {
     /// All sessions.
     pub(crate) const SESSIONS: Selection = Selection::Sessions { part: 0, count: 1 };
 
-    /// The rows that can be about this group.
-    pub(super) fn for_group(group: &str) -> Selection {
-        if is_lmq(group) { Selection::SESSIONS } else { Selection::WithoutSessions }
-    }
-
     /// Whether these rows are no larger than one part.
     pub(crate) fn fits_in_part(rows: &OffsetTable) -> bool {
         rows.keys().map(|key| key.len() + ROW_BYTES).sum::<usize>() <= PART_BYTES
     }
 
-    pub(super) fn contains(self, key: &OwnedKey) -> bool {
-        let hash = || hash::extend(hash::java_hash(&key.topic), &key.group);
-        match self {
-            Selection::All => true,
-            Selection::WithoutSessions => !is_lmq(&key.group),
-            Selection::Sessions { part, count } => {
-                is_lmq(&key.group) && (count == 1 || hash::jump_hash(hash(), count as usize) == part as usize)
-            }
-        }
+    /// Whether a row of the selected kind is in the selected part.
+    pub(super) fn has_in_part(self, key: &OwnedKey) -> bool {
+        let Selection::Sessions { part, count: count @ 2.. } = self else { return true };
+        let hash = hash::extend(hash::java_hash(&key.topic), &key.group);
+        hash::jump_hash(hash, count as usize) == part as usize
     }
 }

@@ -2,27 +2,42 @@
 //!
 //! A commit only stores a number, so changes are found afterwards, by comparing each row with its digest. There may be
 //! millions of sessions, so they have a map of their own, and only those are compared that a request has used.
+//! Nothing is compared while no offset changes.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
+use std::iter::successors;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
 use foldhash::quality::RandomState;
 use parking_lot::Mutex;
-use raptormq_protocol::body::DataVersion;
 
 use super::key::{Key, OwnedKey};
 use super::progress::known;
 use super::row::Row;
 use super::selection::{ROW_BYTES, Selection};
+use crate::base::io_thread::assert_off_io_thread;
 use crate::metadata::change_feed::{ChangeFeed, Revision};
 use crate::metadata::names::is_lmq;
+use crate::metadata::pair_index::PairIndex;
 
 /// The feed keeps at most this many keys, in about 20 MiB.
 const FEED_KEYS_MAX: usize = 1 << 18;
 
+/// Bit of [`Table::changes`]: something has changed since the file was last written.
+const UNSAVED: u8 = 1;
+/// Bit of [`Table::changes`]: something has changed since the rows were last compared.
+const UNCOMPARED: u8 = 2;
+
 type Rows = papaya::HashMap<OwnedKey, Arc<Row>, RandomState>;
+
+/// The keys of all rows except those of sessions in LMQs, which would take too much memory.
+#[derive(Debug, Default)]
+struct Index {
+    by_topic: PairIndex,
+    by_group: PairIndex,
+}
 
 #[derive(Debug)]
 pub(super) struct Table {
@@ -30,29 +45,35 @@ pub(super) struct Table {
     sessions: Rows,
     /// The approximate size of the sessions as JSON.
     session_bytes: AtomicUsize,
-    /// Whether a session has ever read a topic that is not an LMQ.
-    has_sessions_in_topics: AtomicBool,
-    /// The sessions that were used since they were last compared, are still in use, or have a pending reset.
+    /// Locked while a row is added or removed.
+    index: Mutex<Index>,
+    /// Both bits are in one value, so that a commit sets them with one store.
+    changes: AtomicU8,
+    /// The sessions that were used since they were last compared, or are still in use.
     active: Mutex<HashSet<OwnedKey>>,
-    /// Held while the active sessions are compared. Locked before everything else.
+    /// Held while rows are compared. Locked before everything else.
     comparing: Mutex<()>,
-    /// Its version is random and constant, so that a revision of another run or broker is recognized.
     feed: Mutex<ChangeFeed>,
     hasher: RandomState,
+    /// The rows that walks have visited.
+    #[cfg(test)]
+    pub(super) visited_count: AtomicUsize,
 }
 
 impl Table {
     pub(super) fn new() -> Table {
-        let run_id = std::hash::RandomState::new().hash_one(0_u8) >> 1;
         Table {
             ordinary: Rows::default(),
             sessions: Rows::default(),
             session_bytes: AtomicUsize::new(0),
-            has_sessions_in_topics: AtomicBool::new(false),
+            index: Mutex::default(),
+            changes: AtomicU8::new(0),
             active: Mutex::default(),
             comparing: Mutex::default(),
-            feed: Mutex::new(ChangeFeed::new(DataVersion::default(), run_id.cast_signed())),
+            feed: Mutex::new(ChangeFeed::of_this_run()),
             hasher: RandomState::default(),
+            #[cfg(test)]
+            visited_count: AtomicUsize::new(0),
         }
     }
 
@@ -64,10 +85,19 @@ impl Table {
         self.session_bytes.load(Ordering::Relaxed)
     }
 
-    /// The rows that can be about this topic.
-    pub(super) fn selection_for(&self, topic: &str) -> Selection {
-        let has_sessions = is_lmq(topic) || self.has_sessions_in_topics.load(Ordering::Relaxed);
-        if has_sessions { Selection::All } else { Selection::WithoutSessions }
+    /// Must follow each change of an offset.
+    #[inline]
+    pub(super) fn note_change(&self) {
+        self.changes.store(UNSAVED | UNCOMPARED, Ordering::Release);
+    }
+
+    /// Whether something has changed since the last call.
+    pub(super) fn take_unsaved(&self) -> bool {
+        self.take_change(UNSAVED)
+    }
+
+    fn take_change(&self, bit: u8) -> bool {
+        self.changes.fetch_and(!bit, Ordering::AcqRel) & bit != 0
     }
 
     /// Passes a row to `work`. A caller that changes its offsets must then [compare](Table::compare) it.
@@ -122,17 +152,26 @@ impl Table {
         if let Some((key, row)) = pin.get_key_value(&key) {
             return work(key, row);
         }
-        if is_lmq(key.group) && !is_lmq(key.topic) {
-            self.has_sessions_in_topics.store(true, Ordering::Relaxed);
+        let (owned, row) = self.add(key);
+        work(&owned, &row)
+    }
+
+    /// Adds a row, unless another thread just has.
+    fn add(&self, key: Key<'_>) -> (OwnedKey, Arc<Row>) {
+        let owned = OwnedKey { group: key.group.into(), topic: key.topic.into() };
+        let pin = self.rows_of(key).pin();
+        let mut index = self.index.lock();
+        if let Some(row) = pin.get(&key) {
+            return (owned, Arc::clone(row));
         }
-        let (owned, new) = (OwnedKey { group: key.group.into(), topic: key.topic.into() }, Arc::<Row>::default());
-        // Counted first, so that a removal cannot make the sum negative.
+        let row = Arc::<Row>::default();
+        pin.insert(owned.clone(), Arc::clone(&row));
         self.session_bytes.fetch_add(session_bytes(key), Ordering::Relaxed);
-        let row = pin.get_or_insert_with(owned.clone(), || Arc::clone(&new));
-        if !Arc::ptr_eq(row, &new) {
-            self.session_bytes.fetch_sub(session_bytes(key), Ordering::Relaxed);
+        if !is_lmq(key.group) || !is_lmq(key.topic) {
+            index.by_topic.insert(owned.topic.clone(), owned.group.clone());
+            index.by_group.insert(owned.group.clone(), owned.topic.clone());
         }
-        work(&owned, row)
+        (owned, row)
     }
 
     /// Takes the result of using the row, because a comparison that misses this call must see that reference or change.
@@ -149,32 +188,58 @@ impl Table {
 
     /// Like [`Table::read`], for each selected row.
     pub(super) fn for_each(&self, selection: Selection, mut each: impl FnMut(&OwnedKey, &Row)) {
+        assert_off_io_thread();
         let maps: &[&Rows] = match selection {
             Selection::All => &[&self.ordinary, &self.sessions],
             Selection::WithoutSessions => &[&self.ordinary],
             Selection::Sessions { .. } => &[&self.sessions],
         };
         for rows in maps {
-            rows.pin().iter().filter(|(key, _)| selection.contains(key)).for_each(|(key, row)| each(key, row));
+            #[cfg(test)]
+            self.visited_count.fetch_add(rows.len(), Ordering::Relaxed);
+            rows.pin().iter().filter(|(key, _)| selection.has_in_part(key)).for_each(|(key, row)| each(key, row));
         }
     }
 
-    /// Like [`Table::for_each`], for all rows except the sessions that are not active.
-    pub(super) fn for_each_active(&self, mut each: impl FnMut(&OwnedKey, &Row)) {
-        self.for_each(Selection::WithoutSessions, &mut each);
-        let _comparing = self.comparing.lock();
-        let active = self.active.lock().clone();
-        for key in &active {
-            self.read(key.borrowed(), &mut each);
+    /// Like [`Table::for_each`], for the rows of a topic.
+    pub(super) fn for_each_in_topic(&self, topic: &str, each: &mut dyn FnMut(&OwnedKey, &Row)) {
+        let next = |previous| self.index.lock().by_topic.next(topic, previous);
+        for group in successors(next(None), |group| next(Some(Arc::clone(group)))) {
+            self.read(Key { group: &group, topic }, &mut *each);
+        }
+        if is_lmq(topic) {
+            self.for_each(Selection::SESSIONS, |key, row| {
+                if *key.topic == *topic {
+                    each(key, row);
+                }
+            });
+        }
+    }
+
+    /// Like [`Table::for_each`], for the rows of a group.
+    pub(super) fn for_each_of_group(&self, group: &str, each: &mut dyn FnMut(&OwnedKey, &Row)) {
+        if is_lmq(group) {
+            return self.for_each(Selection::SESSIONS, |key, row| {
+                if *key.group == *group {
+                    each(key, row);
+                }
+            });
+        }
+        let next = |previous| self.index.lock().by_group.next(group, previous);
+        for topic in successors(next(None), |topic| next(Some(Arc::clone(topic)))) {
+            self.read(Key { group, topic: &topic }, &mut *each);
         }
     }
 
     pub(super) fn remove(&self, key: Key<'_>) {
         let pin = self.rows_of(key).pin();
-        if let Some((owned, row)) = pin.remove_entry(&key) {
-            self.session_bytes.fetch_sub(session_bytes(key), Ordering::Relaxed);
-            self.note_digest(owned, row, 0);
-        }
+        let mut index = self.index.lock();
+        let Some((owned, row)) = pin.remove_entry(&key) else { return };
+        self.session_bytes.fetch_sub(session_bytes(key), Ordering::Relaxed);
+        index.by_topic.remove(owned.topic.clone(), owned.group.clone());
+        index.by_group.remove(owned.group.clone(), owned.topic.clone());
+        drop(index);
+        self.note_digest(owned, row, 0);
     }
 
     pub(super) fn remove_if(&self, selection: Selection, is_chosen: impl Fn(&OwnedKey, &Row) -> bool) {
@@ -232,18 +297,18 @@ impl Table {
 
     /// A revision that includes all earlier changes.
     pub(super) fn revision(&self) -> Revision {
-        self.for_each(Selection::WithoutSessions, |key, row| self.compare(key, row));
+        let comparing = self.comparing.lock();
+        if self.take_change(UNCOMPARED) {
+            self.for_each(Selection::WithoutSessions, |key, row| self.compare(key, row));
+        }
+        drop(comparing);
         self.compare_sessions();
         self.feed.lock().revision()
     }
 
-    /// The keys of the rows that have changed after `old`; `None` if they are no longer known.
+    /// The keys of the rows that were found changed after `old`; `None` if they are no longer known.
     pub(super) fn keys_since(&self, old: Revision) -> Option<(Vec<String>, Revision)> {
-        if self.revision().version != old.version {
-            return None;
-        }
-        let feed = self.feed.lock();
-        Some((feed.names_since(old)?.into_iter().map(str::to_owned).collect(), feed.revision()))
+        self.feed.lock().keys_in_this_run(old)
     }
 }
 

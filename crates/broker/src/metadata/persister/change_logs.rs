@@ -1,4 +1,5 @@
-//! Persists topics, groups and the offsets of a broker with LMQs at a cost that does not grow with their number.
+//! Persists topics, groups, the consumer history and the offsets of a broker with LMQs at a cost that does not grow with
+//! their number.
 //!
 //! A small table is rewritten for each change. The changes to a large one are appended to its [`change_log`], and its
 //! JSON file is rewritten some time later, which removes the log. So the log is always relative to the file, and
@@ -41,7 +42,8 @@ pub(super) struct ChangeLog {
     base: Base,
     /// What the JSON file and the log contain together.
     revision: Revision,
-    rewrite_delay: Duration,
+    /// `None` if the file is only rewritten when the log is full, and at the stop.
+    rewrite_delay: Option<Duration>,
     /// `None` until the first change after a rewrite.
     open: Option<OpenLog>,
 }
@@ -49,11 +51,11 @@ pub(super) struct ChangeLog {
 struct OpenLog {
     file: Arc<dyn LogFile>,
     end: u64,
-    rewrite_at: Instant,
+    rewrite_at: Option<Instant>,
 }
 
 impl<C> Persister<C> {
-    /// Loads the topics or groups with the changes in their log. Does not modify the disk.
+    /// Loads a table with the changes in its log. Does not modify the disk.
     pub(crate) fn load_logged<T: change_log::Table>(&self, table: Table) -> Result<T, KeptError> {
         Ok(self.load_if_present(table)?.unwrap_or_default())
     }
@@ -72,7 +74,11 @@ impl<C> Persister<C> {
             Err(error) => return Err(LayoutError::Io { path, error }.into()),
         };
         let (mut content, base) = loaded.unwrap_or_else(|| (T::default(), Base::of(&[])));
-        self.replayed.lock().insert(table, change_log::replay(&mut content, base, &log));
+        let replay = change_log::replay(&mut content, base, &log);
+        // The history's seal shows whether something is missing.
+        if table != Table::History {
+            self.replayed.lock().insert(table, replay);
+        }
         Ok(Some(content))
     }
 
@@ -104,7 +110,7 @@ impl<C> Persister<C> {
         }
     }
 
-    /// Makes the current state of the topics or groups durable.
+    /// Makes the current state of a table durable.
     pub(crate) fn write_logged(&self, table: Table, source: &impl Tracked) -> Result<(), String> {
         if self.append_logged(table, |old| source.changes_since(old)) {
             return Ok(());
@@ -140,8 +146,10 @@ impl<C> Persister<C> {
     /// After a rewrite that `took` this long: lets the next changes of a large table go to its log.
     pub(super) fn begin_log(&self, table: Table, base: Base, revision: Revision, took: Duration) {
         let rewrite_delay = match table {
-            Table::Offsets => (took * OFFSETS_DELAY_FACTOR).clamp(DELAY_MIN, OFFSETS_DELAY_MAX),
-            _ => (took * DELAY_FACTOR).clamp(DELAY_MIN, DELAY_MAX),
+            // RocketMQ does not read it, and earlier releases can start without it.
+            Table::History => None,
+            Table::Offsets => Some((took * OFFSETS_DELAY_FACTOR).clamp(DELAY_MIN, OFFSETS_DELAY_MAX)),
+            _ => Some((took * DELAY_FACTOR).clamp(DELAY_MIN, DELAY_MAX)),
         };
         if base.file_bytes > SMALL_FILE_BYTES {
             let log = ChangeLog { path: self.log_path(table), base, revision, rewrite_delay, open: None };
@@ -151,7 +159,9 @@ impl<C> Persister<C> {
 
     /// Rewrites the JSON file of a table, and removes its log.
     pub(crate) fn replace_logged(&self, table: Table, content: &impl Serialize) -> Result<Base, String> {
-        let text = json::to_pretty(content).map_err(|error| error.to_string())?;
+        // Indentation would be most of the history.
+        let text = if table == Table::History { json::to_vec(content) } else { json::to_pretty(content) };
+        let text = text.map_err(|error| error.to_string())?;
         self.files.replace(logged_file(table), &text)?;
         let (disk, path) = (&self.files.disk, self.log_path(table));
         match disk.remove(&path).and_then(|()| disk.sync_folder(&self.files.directory)) {
@@ -164,7 +174,12 @@ impl<C> Persister<C> {
 
     /// The tables whose JSON file lacks changes, and when each is rewritten.
     pub(super) fn rewrites(&self) -> Vec<(Table, Instant)> {
-        self.logs.lock().iter().filter_map(|(table, log)| Some((*table, log.open.as_ref()?.rewrite_at))).collect()
+        self.logs.lock().iter().filter_map(|(table, log)| Some((*table, log.open.as_ref()?.rewrite_at?))).collect()
+    }
+
+    /// Whether the table's JSON file lacks changes that this run has logged.
+    pub(crate) fn has_open_log(&self, table: Table) -> bool {
+        self.logs.lock().get(&table).is_some_and(|log| log.open.is_some())
     }
 
     pub(super) fn log_path(&self, table: Table) -> PathBuf {
@@ -174,7 +189,7 @@ impl<C> Persister<C> {
 
 impl ChangeLog {
     fn is_due(&self, now: Instant) -> bool {
-        self.open.as_ref().is_some_and(|open| now >= open.rewrite_at)
+        self.open.as_ref().and_then(|open| open.rewrite_at).is_some_and(|due| now >= due)
     }
 
     /// Appends and syncs the latest changes. Returns `false` if the table must be rewritten instead.
@@ -190,7 +205,8 @@ impl ChangeLog {
                 let file =
                     disk.create(&self.path, self.base.file_bytes.clamp(LOG_BYTES_MIN, FILE_BYTES_MAX), Space::Sparse)?;
                 disk.sync_folder(self.path.parent().unwrap_or(Path::new(".")))?;
-                self.open.insert(OpenLog { file, end: 0, rewrite_at: Instant::now() + self.rewrite_delay })
+                let rewrite_at = self.rewrite_delay.map(|delay| Instant::now() + delay);
+                self.open.insert(OpenLog { file, end: 0, rewrite_at })
             }
         };
         change_log::put_frame(&mut frames, delta).map_err(io::Error::other)?;

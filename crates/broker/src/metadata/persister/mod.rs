@@ -2,7 +2,7 @@
 //!
 //! One thread writes them ([`run`]), so that no I/O thread waits for the disk. A request that must not respond before
 //! its change is durable waits for [`Persister::persist`]. Changes that arrive during a write are batched into the next
-//! one. Large tables of topics and groups have [`change_logs`].
+//! one. Large tables have [`change_logs`].
 //! Java: `common/ConfigManager.java`.
 
 mod change_logs;
@@ -45,6 +45,8 @@ pub(crate) enum Table {
     Topics,
     Groups,
     Offsets,
+    /// Only written with the offsets.
+    History,
     DelayOffsets,
     RequestModes,
     Filters,
@@ -63,6 +65,7 @@ impl Table {
             Table::Topics => "topics.json",
             Table::Groups => "subscriptionGroup.json",
             Table::Offsets => "consumerOffset.json",
+            Table::History => "consumerHistory.json",
             Table::DelayOffsets => "delayOffset.json",
             Table::RequestModes => "messageRequestMode.json",
             Table::Filters => "consumerFilter.json",

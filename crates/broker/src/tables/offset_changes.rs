@@ -1,0 +1,176 @@
+//! Lets a slave with a configured role request only the offsets and histories that have changed since its last copy.
+
+use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DataVersion};
+use raptormq_protocol::change_log::Delta;
+use raptormq_protocol::json::{self, JsonError};
+use raptormq_remoting::{Request, Response};
+use serde::{Deserialize, Serialize};
+
+use super::peer::body_of;
+use crate::metadata::change_feed::Revision;
+use crate::metadata::history::{Histories, HistoryTable, VERSION_FIELD};
+use crate::metadata::offsets::{OffsetTable, Offsets, Selection};
+
+/// In GET_ALL_CONSUMER_OFFSET: the [`Revisions`] of the last response, as JSON.
+pub(crate) const REVISIONS_FIELD: &str = "knownRevisions";
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Revisions {
+    /// `None` if the master has sessions, of which a slave keeps no second copy.
+    offsets: Option<Revision>,
+    history: Option<Revision>,
+}
+
+/// The body of the response. A table with a list of removed rows has only the changed ones.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Update {
+    /// A slave reads this and the offsets as from any other master.
+    #[serde(skip_deserializing)]
+    data_version: Option<DataVersion>,
+    #[serde(skip_deserializing)]
+    offset_table: OffsetTable,
+    removed_offsets: Option<Vec<String>>,
+    /// A master up to 0.4.0 omits it if the slave's version is current.
+    history: Option<HistoryTable>,
+    removed_history: Option<Vec<String>>,
+    /// `None` if the master keeps no history.
+    history_version: Option<i64>,
+    revisions: Revisions,
+}
+
+/// At a master: the response to a slave that has the revisions `known`. Invalid ones count as unknown.
+pub(crate) fn encode(offsets: &Offsets, selection: Selection, known: &str) -> Result<Vec<u8>, JsonError> {
+    let known: Revisions = serde_json::from_str(known).unwrap_or_default();
+    let data_version = Some(offsets.version());
+    let of_offsets = (offsets.session_part_count() == 0).then(|| offsets.revision());
+    let offset_changes = of_offsets.and(known.offsets).and_then(|old| offsets.compared_changes_since(old));
+    let (offset_table, removed_offsets) = match offset_changes {
+        Some((Delta { changed, removed }, _)) => (changed, Some(removed)),
+        None => (offsets.snapshot_of(selection).offset_table, None),
+    };
+    // The history is read after the offsets, so that it covers them.
+    let histories = &offsets.histories;
+    let of_history = histories.revision();
+    let (history, removed_history) = match known.history.and_then(|old| histories.changes_since(old)) {
+        Some((Delta { changed, removed }, _)) => (changed, Some(removed)),
+        None => (histories.snapshot(), None),
+    };
+    json::to_vec(&Update {
+        data_version,
+        offset_table,
+        removed_offsets,
+        history: Some(history),
+        removed_history,
+        history_version: Some(histories.version_at(of_history)),
+        revisions: Revisions { offsets: of_offsets, history: Some(of_history) },
+    })
+}
+
+/// What a slave has of its master's last response.
+#[derive(Default)]
+pub(super) struct LastCopy {
+    revisions: Revisions,
+    history_version: Option<i64>,
+    /// The master's offsets, if they have a revision.
+    offset_table: OffsetTable,
+}
+
+impl LastCopy {
+    pub(super) fn add_to(&self, request: Request) -> Request {
+        let history_version = self.history_version.unwrap_or(-1).to_string();
+        request.field(VERSION_FIELD, &history_version).field(REVISIONS_FIELD, &self.revisions_text())
+    }
+
+    fn revisions_text(&self) -> String {
+        serde_json::to_string(&self.revisions).unwrap_or_default()
+    }
+
+    /// Decodes a response. An unreadable history is dropped, so that it does not hold up the offsets.
+    pub(super) fn decode(&mut self, response: &Response) -> Result<Update, String> {
+        body_of(response).or_else(|reason| {
+            let may_lack_offsets = std::mem::take(self).revisions.offsets.is_some();
+            if may_lack_offsets { Err(reason) } else { Ok(Update::default()) }
+        })
+    }
+
+    /// Adopts the master's history, and adds the unchanged rows to the offsets of the same response.
+    pub(super) fn advance(
+        &mut self,
+        histories: &Histories,
+        update: Update,
+        theirs: &mut ConsumerOffsetSerializeWrapper,
+    ) {
+        match (update.history, update.removed_history) {
+            (Some(changed), Some(removed)) => histories.apply(Delta { changed, removed }),
+            (Some(whole), None) => histories.replace(whole),
+            // The local history does not explain the offsets of a master that keeps none.
+            (None, _) if update.history_version.is_none() => histories.replace(HistoryTable::new()),
+            (None, _) => {}
+        }
+        let mut known = std::mem::take(&mut self.offset_table);
+        if let Some(removed) = update.removed_offsets {
+            removed.iter().for_each(|key| drop(known.remove(key)));
+            known.append(&mut theirs.offset_table);
+            theirs.offset_table = known;
+        }
+        if update.revisions.offsets.is_some() {
+            self.offset_table = theirs.offset_table.clone();
+        }
+        self.revisions = update.revisions;
+        self.history_version = update.history_version;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::offsets::QueueOffset;
+
+    fn read(master: &Offsets, group: &str, offset: i64) {
+        master.commit(group, "T", QueueOffset::new(0, offset), 1);
+        master.histories.change(group, "T", |history| history.observe(0, offset));
+    }
+
+    fn master(group_count: usize) -> Offsets {
+        let master = Offsets::new(ConsumerOffsetSerializeWrapper::default(), 1, 1);
+        (0..group_count).for_each(|number| read(&master, &format!("g{number}"), 1));
+        master
+    }
+
+    /// Checks that the slave has the master's tables after one request, and returns the size of the response.
+    fn copy(master: &Offsets, (last, histories): &mut (LastCopy, Histories)) -> usize {
+        let body = encode(master, Selection::All, &last.revisions_text()).unwrap();
+        let mut theirs = json::from_slice(&body).unwrap();
+        last.advance(histories, json::from_slice(&body).unwrap(), &mut theirs);
+        assert_eq!((theirs, histories.snapshot()), (master.snapshot(), master.histories.snapshot()));
+        body.len()
+    }
+
+    #[test]
+    fn a_slave_gets_only_the_changed_rows() {
+        for group_count in [30, 300] {
+            let master = master(group_count);
+            let mut slave = Default::default();
+            assert!(copy(&master, &mut slave) > 50 * group_count);
+            assert!(copy(&master, &mut slave) < 500);
+            read(&master, "g1", 2);
+            read(&master, "new", 3);
+            master.remove_group("g2");
+            assert!(copy(&master, &mut slave) < 800);
+        }
+    }
+
+    #[test]
+    fn another_master_or_one_with_sessions_sends_all_offsets() {
+        let mut slave = Default::default();
+        copy(&master(3), &mut slave);
+        let other = master(5);
+        other.remove_group("g1");
+        copy(&other, &mut slave);
+        read(&other, "%LMQ%session", 1);
+        copy(&other, &mut slave);
+        assert!(slave.0.offset_table.is_empty());
+    }
+}
