@@ -59,7 +59,7 @@ impl Span {
 }
 
 /// Surrounds the fields that `encode` writes with a magic number, the version and a checksum.
-pub(super) fn seal(magic: &[u8; 8], encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+pub(crate) fn seal(magic: &[u8; 8], encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = magic.to_vec();
     out.put_u32(VERSION);
     encode(&mut out);
@@ -77,7 +77,7 @@ pub(super) fn check_prefix<'a>(magic: &[u8; 8], bytes: &'a [u8], path: &Path) ->
 }
 
 /// The fields of what [`seal`] returned.
-pub(super) fn unseal<'a>(magic: &[u8; 8], bytes: &'a [u8], path: &Path) -> io::Result<&'a [u8]> {
+pub(crate) fn unseal<'a>(magic: &[u8; 8], bytes: &'a [u8], path: &Path) -> io::Result<&'a [u8]> {
     match check_prefix(magic, bytes, path)?.split_last_chunk() {
         Some((fields, crc)) if u32::from_be_bytes(*crc) == crc32fast::hash(&bytes[..bytes.len() - CRC_BYTES]) => {
             Ok(fields)

@@ -19,7 +19,7 @@ pub(crate) mod awaited;
 mod clean;
 mod copy;
 mod deletion;
-mod encoding;
+pub(crate) mod encoding;
 pub(crate) mod import;
 mod key_map;
 pub(crate) mod log;

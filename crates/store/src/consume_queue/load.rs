@@ -109,6 +109,37 @@ fn queue_id(name: &str) -> Option<i32> {
 }
 
 impl Loading<'_> {
+    /// Loads one simple queue, if it has files.
+    pub(super) fn load_one(
+        &self,
+        topic: &str,
+        queue_id: i32,
+        leftovers: &mut Vec<Leftover>,
+    ) -> Result<(), LayoutError> {
+        let directory = self.files.directory(QueueType::Simple).join(topic).join(queue_id.to_string());
+        if !is_directory_name(topic) || self.disk.list(&directory).map_err(LayoutError::io(&directory))?.is_empty() {
+            return Ok(());
+        }
+        self.queue(topic, queue_id, QueueType::Simple)?.map_or(Ok(()), |queue| queue.load(self, leftovers))
+    }
+
+    /// Trims the queues of a snapshot that was taken when the log began earlier.
+    pub(super) fn follow_log(&self) -> io::Result<()> {
+        let entries = self.files.entries_per_file(QueueType::Simple);
+        for queue in self.table.all() {
+            let may_lack_files = queue.first() / entries < (queue.end() - 1) / entries;
+            if may_lack_files && let Some(first) = self.files.first_position(&queue)? {
+                // If this entry has expired, so have those in the missing files.
+                let is_expired = |entry: QueueEntry| entry.is_blank() || entry.log_offset < self.log_min;
+                if queue.entry(self.files, first)?.is_some_and(is_expired) {
+                    queue.set_local_min_offset(first.max(queue.first()));
+                }
+            }
+            queue.correct_min_offset(self.files, self.log_min)?;
+        }
+        Ok(())
+    }
+
     /// The queue for a directory, if its name is valid.
     fn queue(&self, topic: &str, queue_id: i32, queue_type: QueueType) -> Result<Option<Arc<Queue>>, LayoutError> {
         self.table.load_type(topic, queue_type).map_err(|other| {

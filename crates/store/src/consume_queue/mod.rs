@@ -29,6 +29,7 @@ pub(crate) mod lmq;
 mod lmq_ends;
 pub(crate) mod load;
 pub(crate) mod policy;
+pub(crate) mod removed;
 pub(crate) mod table;
 pub(crate) mod tails;
 mod truncate;

@@ -18,6 +18,9 @@
 //! removes `abort` in the root, and adding or removing topics changes the queues' directory. After a clean shutdown the
 //! first two stamps must match; they are written last. The third must always match, and after a crash every topic must
 //! still have its directory.
+//!
+//! Neither deletions nor retention invalidate the file. After a crash, the queues that were [removed](super::removed)
+//! since are loaded from their own files, and all are trimmed to the start of the log.
 
 use std::collections::HashSet;
 use std::io;
@@ -25,16 +28,23 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raptormq_protocol::names::is_lmq;
 
 use super::entry::{ENTRY_BYTES, QueueEntry};
-use super::table::QueueTable;
+use super::files::QueueFiles;
+use super::load::Loading;
+use super::removed::{LastRecord, QueueName, RemovedQueues};
 use super::{Queue, QueueType, WrittenTail};
 use crate::commit_log::CommitLog;
 use crate::disk::Disk;
 use crate::options::StoreOptions;
+use crate::startup::layout::Leftover;
 
 const MAGIC: &[u8; 8] = b"RaptorQT";
 const VERSION: u32 = 2;
+/// The version of a file that is valid only together with the removed queues. Releases that know none reject it.
+const AMENDED_VERSION: u32 = 3;
+const VERSION_AT: u64 = 8;
 /// Where the checked part begins.
 const BODY_AT: usize = 40;
 const STAMPS_AT: u64 = 16;
@@ -90,8 +100,22 @@ pub(crate) struct TailsFile {
 struct State {
     /// The file's first log offset, if the file would be trusted after a crash now.
     valid_min: Option<i64>,
-    /// Counts changes that the log does not record. A snapshot that was started before one is discarded.
+    /// Counts changes that the log does not record.
     generation: u64,
+    /// A snapshot that was started before this generation is discarded.
+    generation_min: u64,
+    /// How many queues were removed since the file's snapshot was started.
+    outdated_count: u64,
+    removed: RemovedQueues,
+}
+
+/// What a trusted file has supplied.
+pub(crate) struct LoadedTails {
+    /// The log range that it covers.
+    pub(crate) log: LogEnds,
+    /// The queues that were loaded from their own files instead, and those of the files that are unusable.
+    pub(crate) reloaded: Vec<Arc<Queue>>,
+    pub(crate) leftovers: Vec<Leftover>,
 }
 
 /// The change time of a store's `lock` file. Call this before locking the store.
@@ -126,9 +150,15 @@ impl TailsFile {
         Ok(root.map(joined))
     }
 
-    /// Whether the file would be trusted after a crash now, for a log that starts at `log_min`.
-    pub(crate) fn is_valid(&self, log_min: i64) -> bool {
-        self.state.lock().valid_min == Some(log_min)
+    /// Whether the file would be trusted as it is after a crash now, for a log that starts at `log_min`.
+    pub(crate) fn is_current(&self, log_min: i64) -> bool {
+        let state = self.state.lock();
+        state.valid_min == Some(log_min) && state.outdated_count == 0
+    }
+
+    /// How many queues were removed since the last snapshot.
+    pub(crate) fn outdated_count(&self) -> u64 {
+        self.state.lock().outdated_count
     }
 
     /// Call this before reading the queues for [`TailsFile::write`].
@@ -139,10 +169,17 @@ impl TailsFile {
     /// Writes the file, unless it was [invalidated](TailsFile::forget) since generation `seen`, and returns its length.
     /// It is trusted after a crash from now on, but after a clean shutdown only following [`TailsFile::stamp`].
     pub(crate) fn write(&self, log: LogEnds, queues: &[(WrittenTail, Arc<Queue>)], seen: u64) -> io::Result<usize> {
-        let bytes = self.encode(log, queues)?;
+        let mut bytes = self.encode(log, queues)?;
         let mut state = self.state.lock();
-        if state.generation == seen {
+        if seen >= state.generation_min {
+            let outdated_count = state.generation - seen;
+            if outdated_count > 0 {
+                bytes[8..12].copy_from_slice(&AMENDED_VERSION.to_be_bytes());
+            }
+            // After an error, either file may be in place, so the next removal must set the version again.
+            state.outdated_count = 0;
             self.disk.replace(&self.path(), &bytes)?;
+            state.outdated_count = outdated_count;
             state.valid_min = Some(log.min);
         }
         Ok(bytes.len())
@@ -184,11 +221,64 @@ impl TailsFile {
         Ok(())
     }
 
-    /// Invalidates the file because queues are being deleted, which the log does not record. Call this after removing
-    /// them from the table and before removing their files.
+    /// Durably records that queues are being removed, or restarted at offset 0. Call this before their files change, and
+    /// either after removing them from the table or under the dispatch lock.
+    #[cold]
+    pub(crate) fn note_removed(&self, log: &CommitLog, files: &QueueFiles, queues: &[Arc<Queue>]) -> io::Result<()> {
+        if queues.is_empty() {
+            return Ok(());
+        }
+        let last_record = |queue: &Arc<Queue>| {
+            let log_offset = queue.last_entry(files).ok()??.log_offset;
+            Some(LastRecord { log_offset, store_timestamp_ms: log.probe(log_offset)? })
+        };
+        let last_records: Vec<_> = queues.iter().map(last_record).collect();
+        let state = &mut *self.state.lock();
+        state.generation += queues.len() as u64;
+        for (queue, last) in queues.iter().zip(last_records) {
+            state.removed.insert((queue.topic.clone(), queue.queue_id), last, state.generation);
+        }
+        self.write_removed(state)?;
+        if state.outdated_count == 0 {
+            self.overwrite(VERSION_AT, &AMENDED_VERSION.to_be_bytes())?;
+        }
+        state.outdated_count += queues.len() as u64;
+        Ok(())
+    }
+
+    /// The queues that were removed recently.
+    pub(crate) fn removed(&self) -> RemovedQueues {
+        self.state.lock().removed.clone()
+    }
+
+    /// Forgets the last records of removed queues that the log no longer has, before others take their place.
+    pub(crate) fn forget_removed_records(&self, is_gone: &dyn Fn(LastRecord) -> bool) -> io::Result<()> {
+        let state = &mut *self.state.lock();
+        if state.removed.forget_records(is_gone) { self.write_removed(state) } else { Ok(()) }
+    }
+
+    /// Forgets the removals that recovery no longer needs. No snapshot from before generation `seen` may be in place.
+    pub(crate) fn trim_removed(&self, seen: u64, may_be_scanned: &dyn Fn(LastRecord) -> bool) -> io::Result<()> {
+        let state = &mut *self.state.lock();
+        if state.removed.trim(seen, may_be_scanned) { self.write_removed(state) } else { Ok(()) }
+    }
+
+    /// A full disk must not prevent a deletion, so a failure only costs the snapshot.
+    fn write_removed(&self, state: &mut State) -> io::Result<()> {
+        state.removed.write(&*self.disk, &self.options.root).or_else(|error| {
+            tracing::warn!(%error, "cannot write raptormq.removed; a start after a crash will take longer");
+            self.invalidate(state)
+        })
+    }
+
+    /// Invalidates the file, before queue files change in another way that the log does not record.
     pub(crate) fn forget(&self) -> io::Result<()> {
-        let mut state = self.state.lock();
+        self.invalidate(&mut self.state.lock())
+    }
+
+    fn invalidate(&self, state: &mut State) -> io::Result<()> {
         state.generation += 1;
+        state.generation_min = state.generation;
         if state.valid_min.take().is_none() {
             return Ok(());
         }
@@ -203,6 +293,11 @@ impl TailsFile {
     }
 
     fn write_void(&self) -> io::Result<()> {
+        self.overwrite(LOCK_STAMP_AT, &0_u64.to_be_bytes())
+    }
+
+    /// Durably changes a field that the CRC does not cover, if there is a file.
+    fn overwrite(&self, at: u64, field: &[u8]) -> io::Result<()> {
         let file = match self.disk.open(&self.path()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             file => file?,
@@ -210,20 +305,27 @@ impl TailsFile {
         if file.len() < BODY_AT as u64 {
             return Ok(());
         }
-        file.write_at(LOCK_STAMP_AT, &0_u64.to_be_bytes())?;
+        file.write_at(at, field)?;
         file.sync()
     }
 
-    /// Fills the table from the file, if the file is trusted and matches the log. Returns the log range that it covers.
-    /// Changes nothing on disk.
-    pub(crate) fn load(&self, log: &CommitLog, table: &QueueTable, left: LastShutdown) -> Option<LogEnds> {
+    /// Fills the table from the file, if the file is trusted and matches the log. Changes nothing on disk.
+    pub(crate) fn load(&self, log: &CommitLog, loading: &Loading<'_>, left: LastShutdown) -> Option<LoadedTails> {
+        let table = loading.table;
+        let removed = RemovedQueues::read(&*self.disk, &self.options.root);
+        self.state.lock().removed = removed.clone().unwrap_or_default();
+        // The snapshot does not cover queue extensions.
+        if self.options.ext_enabled {
+            return None;
+        }
         // On any problem, fall back to the queues' own files.
         let bytes = self.disk.read(&self.path(), FILE_BYTES_MAX).ok()?;
         let (head, body) = bytes.split_at_checked(BODY_AT)?;
         let lock_at = LOCK_STAMP_AT as usize;
         let is_stamped = head[lock_at..] == left.lock.filter(|stamp| *stamp != 0)?.to_be_bytes()
             && (left.has_crashed || head[STAMPS_AT as usize..lock_at] == self.stamps().ok()??);
-        let is_ours = &head[..8] == MAGIC && head[8..12] == VERSION.to_be_bytes();
+        let is_amended = left.has_crashed && head[8..12] == AMENDED_VERSION.to_be_bytes();
+        let is_ours = &head[..8] == MAGIC && (is_amended || head[8..12] == VERSION.to_be_bytes());
         if !is_ours || !is_stamped || head[12..16] != crc32fast::hash(body).to_be_bytes() {
             return None;
         }
@@ -233,10 +335,18 @@ impl TailsFile {
             return None;
         }
         let count = reader.i64()?;
+        let removed = if is_amended { removed? } else { RemovedQueues::default() };
+        let mut outdated: Vec<QueueName> = removed.names().cloned().collect();
         let mut queues = Vec::new();
         let mut topic = "";
         for _ in 0..count {
-            queues.push(reader.queue(&mut topic)?);
+            let queue = reader.queue(&mut topic)?;
+            if is_amended && removed.contains(topic, queue.queue_id) {
+                continue;
+            }
+            // The removal of an empty LMQ is recorded with its end.
+            let may_be_removed = left.has_crashed && is_lmq(topic) && table.lmq_ends.get(topic) >= queue.max.max(1);
+            if may_be_removed { outdated.push((topic.into(), queue.queue_id)) } else { queues.push(queue) }
         }
         if left.has_crashed && !self.have_directories(&queues) {
             return None;
@@ -245,8 +355,18 @@ impl TailsFile {
             let tails = of_topic.iter().map(|queue| (queue.queue_id, queue.min, queue.max, queue.last));
             table.fill(of_topic[0].topic, tails).ok()?;
         }
-        self.state.lock().valid_min = Some(ends.min);
-        Some(ends)
+        if ends.min < loading.log_min {
+            loading.follow_log().ok()?;
+        }
+        let mut loaded = LoadedTails { log: ends, reloaded: Vec::new(), leftovers: Vec::new() };
+        for (topic, queue_id) in outdated {
+            loading.load_one(&topic, queue_id, &mut loaded.leftovers).ok()?;
+            loaded.reloaded.extend(table.get(&topic, queue_id));
+        }
+        let mut state = self.state.lock();
+        state.valid_min = Some(ends.min);
+        state.outdated_count = removed.names().count() as u64;
+        Some(loaded)
     }
 
     /// Topic and id of the queues that had messages, if the file was written when the log ended at `log_end`.
@@ -288,7 +408,8 @@ impl TailsFile {
 
 /// Whether the log is still the one that the file was written for.
 fn is_same_log(log: &CommitLog, ends: LogEnds, left: LastShutdown) -> bool {
-    if log.min_offset() != ends.min {
+    let has_expired_files = left.has_crashed && log.min_offset() > ends.min;
+    if log.min_offset() != ends.min && !has_expired_files {
         return false;
     }
     match ends.last_record == ends.end {

@@ -153,6 +153,7 @@ impl Shared {
                 checkpoint.queues_timestamp_ms = checkpoint.queues_timestamp_ms.min(until_ms);
                 checkpoint.index_timestamp_ms = checkpoint.index_timestamp_ms.min(until_ms.max(1) - 1);
             })?;
+            self.tails.forget_removed_records(&|last| last.log_offset >= end.offset)?;
             change()
         });
         changed.inspect_err(|error| self.fuse.blow(format!("cannot truncate the commit log: {error}")))?;

@@ -243,12 +243,25 @@ impl IndexFile {
     /// Rereads the entries and keeps the consistent prefix: each entry is in log order, is before `log_end`, and links
     /// to its slot's previous entry. The last one may be torn, so it must match a key of its record. The slots are
     /// recomputed and the rest of the file is zeroed.
-    pub(super) fn verify(&mut self, log_end: i64, log: &dyn Records) -> io::Result<()> {
-        let Some(file) = self.file.clone() else { return Ok(()) };
-        let mut slots = vec![0_u32; self.layout.slots as usize];
-        let mut next = self.count_linked(&*file, log_end, log, &mut slots)?;
+    ///
+    /// The entries that `synced` counts are not read, so their slots come from the file. Returns `false`, and changes
+    /// nothing, if those do not fit the later entries, as after some power failures. [`Header::EMPTY`] always succeeds.
+    pub(super) fn verify_after(&mut self, synced: &Header, log_end: i64, log: &dyn Records) -> io::Result<bool> {
+        let Some(file) = self.file.clone() else { return Ok(true) };
+        let last_synced = synced.next_entry - 1;
+        if last_synced > 0 && read_entry(&*file, self.layout, last_synced)?.log_offset != synced.end_offset {
+            return Ok(false);
+        }
+        let mut links = Links::read(&*file, self.layout, synced)?;
+        let mut next = self.count_linked(&*file, log_end, log, &mut links)?;
+        if !links.are_complete() {
+            return Ok(false);
+        }
+        let mut slots = links.slots;
         let last = loop {
-            if next == 1 {
+            if next < synced.next_entry {
+                return Ok(false);
+            } else if next == 1 {
                 break None;
             }
             let entry = read_entry(&*file, self.layout, next - 1)?;
@@ -279,14 +292,14 @@ impl IndexFile {
         // On a full disk, the slots stay in memory until they can be written.
         unless_full(self.adopt(header, &slots))?;
         let at = self.layout.entry_at(next);
-        file.zero(at, self.layout.file_bytes() - at)
+        file.zero(at, self.layout.file_bytes() - at).map(|()| true)
     }
 
-    /// The number of the first inconsistent entry. `slots` is filled from the entries before it.
-    fn count_linked(&self, file: &dyn LogFile, log_end: i64, log: &dyn Records, slots: &mut [u32]) -> io::Result<u32> {
+    /// The number of the first inconsistent entry. The entries before it are added to `links`.
+    fn count_linked(&self, file: &dyn LogFile, log_end: i64, log: &dyn Records, links: &mut Links) -> io::Result<u32> {
         const UNWRITTEN: Entry = Entry { key_hash: 0, log_offset: 0, seconds: 0, previous: 0 };
-        let mut next = 1;
-        let mut log_offset = 0;
+        let mut next = links.synced.next_entry;
+        let mut log_offset = links.synced.end_offset;
         while next < self.layout.entries {
             let count = ((self.layout.entries - next) as usize).min(VERIFY_ENTRIES);
             let mut bytes = vec![0; count * ENTRY_BYTES];
@@ -296,14 +309,19 @@ impl IndexFile {
                 if entry == UNWRITTEN || !in_order || entry.key_hash < 0 || entry.seconds < 0 {
                     return Ok(next);
                 }
-                let slot = &mut slots[self.layout.slot_of(entry.key_hash) as usize];
-                if entry.previous != *slot {
+                let slot = &mut links.slots[self.layout.slot_of(entry.key_hash) as usize];
+                let is_linked = match *slot {
+                    OVERWRITTEN => entry.previous < links.synced.next_entry,
+                    newest => entry.previous == newest,
+                };
+                if !is_linked {
                     return Ok(next);
                 }
                 if may_miss_a_part(&entry, self.layout.entry_at(next)) && !self.is_of_its_record(file, &entry, log)? {
                     return Ok(next);
                 }
                 *slot = next;
+                links.used_count += usize::from(entry.previous == 0);
                 log_offset = entry.log_offset;
                 next += 1;
             }
@@ -341,6 +359,42 @@ impl IndexFile {
             from = next;
         }
         Ok(())
+    }
+}
+
+/// The slots of a file that is being verified.
+struct Links {
+    /// The header up to which the file is trusted.
+    synced: Header,
+    slots: Vec<u32>,
+    /// How many slots are in use, according to that header and the entries after it.
+    used_count: usize,
+}
+
+/// In place of a slot whose synced value was overwritten on disk. The slot's next entry links to that value.
+const OVERWRITTEN: u32 = u32::MAX;
+
+impl Links {
+    fn read(file: &dyn LogFile, layout: Layout, synced: &Header) -> io::Result<Links> {
+        let mut slots = vec![0; layout.slots as usize];
+        if synced.next_entry > 1 {
+            let run_len = PAGES_AT_ONCE * PAGE_SLOTS;
+            let mut encoded = vec![[0; SLOT_BYTES as usize]; run_len.min(slots.len())];
+            for (number, run) in slots.chunks_mut(run_len).enumerate() {
+                file.read_at(layout.slot_at((number * run_len) as u32), encoded[..run.len()].as_flattened_mut())?;
+                for (slot, bytes) in run.iter_mut().zip(&encoded) {
+                    let newest = u32::from_be_bytes(*bytes);
+                    *slot = if newest < synced.next_entry { newest } else { OVERWRITTEN };
+                }
+            }
+        }
+        Ok(Links { synced: *synced, slots, used_count: synced.slots_used as usize })
+    }
+
+    /// False if a slot has reached the disk without its entries. The count also reveals a link that a torn write has
+    /// left 0, which an overwritten slot cannot.
+    fn are_complete(&self) -> bool {
+        !self.slots.contains(&OVERWRITTEN) && self.slots.iter().filter(|newest| **newest > 0).count() == self.used_count
     }
 }
 
@@ -386,7 +440,7 @@ pub(crate) enum Keys {
 }
 
 impl Keys {
-    fn timestamp_ms(&self) -> Option<i64> {
+    pub(super) fn timestamp_ms(&self) -> Option<i64> {
         match self {
             Keys::Known { store_timestamp_ms, .. } => Some(*store_timestamp_ms),
             Keys::Deleted | Keys::Nothing => None,

@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use parking_lot::Mutex;
 
 use super::file::IndexFile;
-use super::format::Layout;
+use super::format::{Header, Layout};
 use super::{Index, Records, Resume, State};
 use crate::disk::Disk;
 use crate::options::StoreOptions;
@@ -93,10 +93,17 @@ impl Index {
         }
         let safe = state.files.iter().take_while(|file| file.is_full() && file.header.end_ms <= safe_until_ms).count();
         let mut kept = safe;
-        for file in &mut state.files[safe..] {
-            file.verify(log_end, log)?;
+        let mut indexed_until = 0;
+        while let Some(file) = state.files.get_mut(kept) {
+            match state.sync_point.as_ref().filter(|point| point.path == file.path) {
+                Some(point) if file.verify_after(&point.header, log_end, log)? => indexed_until = point.log_offset,
+                _ => {
+                    self.remove_sync_point(state)?;
+                    state.files[kept].verify_after(&Header::EMPTY, log_end, log)?;
+                }
+            }
             kept += 1;
-            if !file.is_full() {
+            if !state.files[kept - 1].is_full() {
                 break;
             }
         }
@@ -104,11 +111,12 @@ impl Index {
         state.finished = state.finished.min(safe);
         state.synced = state.synced.min(safe);
         state.resume = state.resume()?;
-        Ok(Some(state.resume.log_offset.max(0)))
+        Ok(Some(state.resume.log_offset.max(indexed_until)))
     }
 
     /// Drops the entries of records at or after `log_end`, which the log does not have.
     pub(crate) fn cut(&self, log_end: i64, log: &dyn Records) -> io::Result<()> {
+        self.truncate_sync_point(&mut self.state.lock(), log_end)?;
         if self.state.lock().files.iter().any(|file| file.header.next_entry > 1 && file.header.end_offset >= log_end) {
             self.verify(0, log_end, log)?;
         }

@@ -18,11 +18,13 @@ mod file;
 pub(crate) mod format;
 mod load;
 mod page;
+mod sync_point;
 mod truncate;
 
 use file::{IndexFile, read_entry};
 pub(crate) use file::{Keys, Records};
 use format::{Entry, Header, Layout, index_hash};
+use sync_point::SyncPoint;
 
 /// When this many bytes of entries are unwritten, the appending thread writes them out itself.
 const UNWRITTEN_BYTES_MAX: usize = 256 << 10;
@@ -56,6 +58,7 @@ struct State {
     resume: Resume,
     /// The last file, once its name was created durable.
     settled: Option<PathBuf>,
+    sync_point: Option<SyncPoint>,
 }
 
 /// Where indexing resumes when records are replayed.

@@ -10,6 +10,7 @@ impl Index {
     pub(crate) fn truncate(&self, log_end: i64, log: &dyn Records) -> io::Result<()> {
         let is_touched = |file: &IndexFile| file.header.next_entry > 1 && file.header.end_offset >= log_end;
         let mut state = self.state.lock();
+        self.truncate_sync_point(&mut state, log_end)?;
         let Some(first) = state.files.iter().position(is_touched) else { return Ok(()) };
         (state.finished, state.synced, state.settled) = (state.finished.min(first), state.synced.min(first), None);
         let is_dropped = |file: &mut IndexFile| file.header.next_entry <= 1 || file.header.begin_offset >= log_end;

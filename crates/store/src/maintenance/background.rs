@@ -46,6 +46,8 @@ const TAILS_LOG_BYTES: i64 = 128 << 20;
 const TAILS_TIMES: i64 = 32;
 /// A snapshot is only taken once the log has grown by this fraction of the snapshot's size.
 const TAILS_PART: i64 = 4;
+/// A snapshot is also taken after the removal of this many queues, because each removal rewrites their list.
+const TAILS_REMOVED_MAX: u64 = 4096;
 
 /// Interval for writing changed index slots. They can be derived from the entries, so a delay is harmless, and a page
 /// costs the same to write however many of its slots changed.
@@ -116,7 +118,7 @@ pub(crate) struct Schedule {
 #[derive(Default)]
 struct TailsSchedule {
     pause: Pause,
-    /// The end of the log at the last snapshot.
+    /// The log offset from which recovery would scan with the last snapshot.
     log_end: i64,
     /// Size of the last snapshot.
     bytes: i64,
@@ -212,12 +214,12 @@ impl Shared {
         schedule.tails = TailsSchedule::default();
     }
 
-    /// Records the end of the log that recovery found, all of which is durable. `has_tails` is whether the last
-    /// snapshot of the queue ends was trusted.
-    pub(crate) fn note_recovered(&self, end: LogEnd, has_tails: bool) {
+    /// Records the end of the log that recovery found, all of which is durable. `tails` is the range of the last
+    /// snapshot of the queue ends, if it was trusted.
+    pub(crate) fn note_recovered(&self, end: LogEnd, tails: Option<LogEnds>) {
         self.note_flushed(end);
-        if has_tails {
-            self.schedule.lock().tails.log_end = end.offset;
+        if let Some(tails) = tails {
+            self.schedule.lock().tails.log_end = tails.end;
         }
     }
 
@@ -358,35 +360,52 @@ impl Shared {
     /// Takes a snapshot of the queue ends if one is due; see [`crate::consume_queue::tails`]. Every record before
     /// `from_offset` has its entry in the files.
     fn persist_tails(&self, now_ms: i64, from_offset: i64) -> io::Result<()> {
+        if self.options.ext_enabled {
+            return self.trim_removed_queues(self.tails.generation(), i64::MAX);
+        }
         let log = LogEnds::at(self.log.min_offset(), from_offset.min(self.schedule.lock().log_last_record));
-        let appended = self.log.appended.value();
         let is_due = {
             let TailsSchedule { pause, log_end, bytes } = self.schedule.lock().tails;
-            let grown = appended - log_end;
-            let is_worth_it = grown > bytes / TAILS_PART || !self.tails.is_valid(log.min);
-            grown >= TAILS_LOG_BYTES.max(bytes * TAILS_TIMES) || pause.is_over(now_ms) && is_worth_it
+            // This also grows while no message arrives, as the waiting queues are written.
+            let grown = log.end - log_end;
+            let is_worth_it = grown > bytes / TAILS_PART || !self.tails.is_current(log.min);
+            let is_urgent =
+                grown >= TAILS_LOG_BYTES.max(bytes * TAILS_TIMES) || self.tails.outdated_count() > TAILS_REMOVED_MAX;
+            is_urgent || pause.is_over(now_ms) && is_worth_it
         };
         // While retention is still trimming the queues, some of them start before the log does.
-        if !is_due || log.end < log.min || self.options.ext_enabled || !self.has_followed_log() {
+        if !is_due || log.end < log.min || !self.has_followed_log() {
             return Ok(());
         }
         let begun = Instant::now();
         let seen = self.tails.generation();
+        // Waits for a queue that replication is restarting.
+        drop(self.dispatch.lock());
         let queues = self.queues.written_tails();
         // The entries that the snapshot covers must be durable, and so must the existence of the index.
         self.index.settle()?;
         self.files.sync()?;
         let written = self.tails.write(log, &queues, seen);
+        if written.is_ok() {
+            self.trim_removed_queues(seen, log.end)?;
+        }
         let mut schedule = self.schedule.lock();
         let took_ms = i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX);
         schedule.tails.pause = Pause::new(now_ms, took_ms.saturating_mul(TAILS_COST).max(TAILS_INTERVAL_MS));
-        schedule.tails.log_end = appended;
+        schedule.tails.log_end = log.end;
         match written {
             Ok(bytes) => schedule.tails.bytes = bytes as i64,
             // The snapshot only speeds up the next start.
             Err(error) => tracing::warn!(%error, "cannot write raptormq.queues; will retry"),
         }
         Ok(())
+    }
+
+    /// Forgets the removed queues whose records precede both the end of the last snapshot and the checkpoint.
+    fn trim_removed_queues(&self, seen: u64, snapshot_end: i64) -> io::Result<()> {
+        let checkpoint_ms = self.checkpoint.value().min_timestamp_ms();
+        self.tails
+            .trim_removed(seen, &|last| last.log_offset >= snapshot_end || last.store_timestamp_ms > checkpoint_ms)
     }
 
     /// Makes the queue entries of all messages so far durable.
@@ -404,7 +423,9 @@ impl Shared {
             self.schedule.lock().slots = Pause::new(now_ms, SLOTS_INTERVAL_MS);
         }
         self.index.write(slots)?;
-        self.note_full_index()
+        self.note_full_index()?;
+        let last_record = self.dispatch.lock().last_record;
+        self.index.sync_if_due(last_record, self)
     }
 
     fn note_full_index(&self) -> io::Result<()> {

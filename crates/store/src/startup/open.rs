@@ -3,12 +3,12 @@
 use crate::clock::Clock;
 use crate::commit_log::CommitLog;
 use crate::compaction::table::Compaction;
-use crate::consume_queue::QueueType;
 use crate::consume_queue::ends::EndsFile;
 use crate::consume_queue::files::QueueFiles;
 use crate::consume_queue::load::{self, Loading};
 use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::tails::{self, LastShutdown, LogEnds, TailsFile};
+use crate::consume_queue::{Queue, QueueType};
 use crate::disk::Disk;
 use crate::disk::fuse::{Fuse, FusedDisk};
 use crate::index::Index;
@@ -43,6 +43,8 @@ pub(crate) struct Loaded {
     lock: Option<Box<dyn Send + Sync>>,
     /// The log range of the queue snapshot, if the snapshot is trusted.
     pub(crate) tails: Option<LogEnds>,
+    /// The simple queues that were loaded from their files nevertheless.
+    pub(crate) reloaded: Vec<Arc<Queue>>,
     /// Unusable files, to be removed.
     pub(crate) leftovers: Vec<Leftover>,
 }
@@ -163,10 +165,12 @@ impl Shared {
         queues.lmq_ends.load(&*disk, &options.root)?;
         options.batch_topics.iter().for_each(|topic| queues.set_type(topic, QueueType::Batch));
         let tails = TailsFile::new(disk.clone(), options.clone());
-        // The snapshot does not cover queue extensions.
-        found.tails = if options.ext_enabled { None } else { tails.load(&log, &queues, left) };
         let loading = Loading { disk: &*disk, files: &files, table: &queues, log_min: log.min_offset() };
-        if found.tails.is_none() {
+        if let Some(loaded) = tails.load(&log, &loading, left) {
+            found.tails = Some(loaded.log);
+            found.reloaded = loaded.reloaded;
+            leftovers.extend(loaded.leftovers);
+        } else {
             queues.clear();
             load::load(&loading, QueueType::Simple, leftovers)?;
         }

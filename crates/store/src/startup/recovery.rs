@@ -1,8 +1,8 @@
 //! Recovery: finding the end of the log, and rebuilding missing queue and index entries.
 //!
 //! This module carries out what the decision [`table`] prescribes. Each valid record is replayed into its queue, which
-//! ignores records that it already has. If a queue lacks earlier entries, the scan restarts one file earlier. Data past
-//! the end of the log is erased, and the queues are truncated to match.
+//! ignores records that it already has. If a queue lacks earlier entries, and was not removed, the scan restarts
+//! earlier. Data past the end of the log is erased, and the queues are truncated to match.
 
 use std::cell::Cell;
 use std::io;
@@ -18,6 +18,7 @@ use crate::consume_queue::ends::QueueEnd;
 use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::lite::names;
 use crate::consume_queue::load::{self, Loading, Replayed};
+use crate::consume_queue::removed::RemovedQueues;
 use crate::consume_queue::tails::LogEnds;
 use crate::consume_queue::{NewEntry, Queue, QueueType};
 use crate::disk::{Space, is_full, unless_full};
@@ -86,13 +87,16 @@ impl Recovered {
 
 /// How records are replayed into queues.
 #[derive(Clone, Copy)]
-struct ReplayMode {
+struct ReplayMode<'a> {
     /// Whether a gap in a queue ends the scan, because there is a fallback.
     may_start_earlier: bool,
     /// Whether the queues come from the snapshot, so that the existence of their files is unverified.
     is_from_snapshot: bool,
     /// Earlier records are read only for the index. A queue that lacks one of them was deleted.
     queues_from: i64,
+    /// The queues whose records are skipped. A rebuild skips none, because a replica may have removed a queue that its
+    /// master continues.
+    removed: Option<&'a RemovedQueues>,
 }
 
 /// Progress reporting for long scans.
@@ -122,8 +126,11 @@ impl Shared {
         let mut recovered = Recovered { was_clean: !found.abort, ..Recovered::default() };
         let saved_ends = self.ends.load()?.into_iter().filter(|end| end.log_offset < self.log.min_offset());
         let (lite_ends, ends): (Vec<_>, Vec<_>) = saved_ends.partition(|end| names::is_lite(&end.topic));
+        self.index.load_sync_point(self)?;
+        self.tails.forget_removed_records(&|last| self.log.probe(last.log_offset) != Some(last.store_timestamp_ms))?;
         let ReplayOutcome { walked, entries, end, known, first_lite_record } =
-            self.replay_loaded(found.tails, &ends, &mut recovered)?;
+            self.replay_loaded(found, &ends, &mut recovered)?;
+        self.tails.forget_removed_records(&|last| last.log_offset >= walked.end)?;
         recovered.log_end = walked.end;
         recovered.end = end.name;
         if walked.is_torn {
@@ -131,7 +138,8 @@ impl Shared {
             tracing::warn!(file, at, log_end = walked.end, "truncating a torn record at the end of the commit log");
         }
         self.log.cut(walked, end.then != EndAction::End)?;
-        self.cut_queues(entries, walked.end)?;
+        self.cut_queues(&self.queues_to_cut(entries, &found.reloaded), walked.end)?;
+        self.drop_removed_queues();
         let lost = |(max, queue): &(i64, Arc<Queue>)| (max - queue.max_offset()).max(0) as u64;
         recovered.lost_count = known.iter().map(lost).sum();
         self.index.cut(walked.end, self)?;
@@ -142,7 +150,7 @@ impl Shared {
         self.dispatched.advance(walked.end);
         // The scanned range was durable, and changes to it were synced.
         self.log.flushed.advance(walked.end);
-        self.note_recovered(self.log.end(), found.tails.is_some());
+        self.note_recovered(self.log.end(), found.tails);
         self.report(&recovered, walked.store_timestamp_ms);
         self.write_rebuilt(&walked, recovered.walked_from)?;
         let may_have_directories = found.abort || found.tails.is_none();
@@ -152,18 +160,15 @@ impl Shared {
     }
 
     /// Scans the log. If the queues do not match their snapshot, loads them from their files and scans again.
-    fn replay_loaded(
-        &self,
-        tails: Option<LogEnds>,
-        ends: &[QueueEnd],
-        recovered: &mut Recovered,
-    ) -> io::Result<ReplayOutcome> {
-        let mut tails = tails;
+    fn replay_loaded(&self, found: &Loaded, ends: &[QueueEnd], recovered: &mut Recovered) -> io::Result<ReplayOutcome> {
+        let mut tails = found.tails;
+        let removed = self.tails.removed();
         loop {
             // Queues from a trusted snapshot lose nothing.
             let known = if tails.is_some() { Vec::new() } else { self.queues.all() };
-            let known: Vec<_> = known.into_iter().map(|queue| (queue.max_offset(), queue)).collect();
-            match self.replay_log(tails, ends, recovered) {
+            let known = known.into_iter().filter(|queue| !removed.contains(&queue.topic, queue.queue_id));
+            let known: Vec<_> = known.map(|queue| (queue.max_offset(), queue)).collect();
+            match self.replay_log(tails, &found.reloaded, ends, recovered) {
                 Ok(Some(replayed)) => return Ok(ReplayOutcome { known, ..replayed }),
                 Err(error) if tails.is_none() || self.fuse.is_blown() => return Err(error),
                 Err(error) => tracing::warn!(%error, "cannot read a consume queue"),
@@ -172,6 +177,15 @@ impl Shared {
             tracing::warn!("the consume queues do not match raptormq.queues; scanning their files");
             tails = None;
             self.load_queues()?;
+        }
+    }
+
+    /// Drops the empty queues that the scan has created for the records of removed ones.
+    fn drop_removed_queues(&self) {
+        for (topic, queue_id) in self.tails.removed().names() {
+            if let Some(queue) = self.queues.get(topic, *queue_id).filter(|queue| queue.max_offset() == 0) {
+                self.queues.remove_queue(&queue);
+            }
         }
     }
 
@@ -253,6 +267,7 @@ impl Shared {
     fn replay_log(
         &self,
         tails: Option<LogEnds>,
+        reloaded: &[Arc<Queue>],
         ends: &[QueueEnd],
         recovered: &mut Recovered,
     ) -> io::Result<Option<ReplayOutcome>> {
@@ -291,14 +306,19 @@ impl Shared {
         }
         let progress = Progress::new(self.clock.now_ms(), from);
         let mut keeps_checkpointed_entries = row.from != From::First;
+        let removed = self.tails.removed();
         loop {
             if row.entries == QueueAction::Cut && !keeps_checkpointed_entries {
                 // Until they are rebuilt, the queues lack entries that the checkpoint covers. Reset it in case of
                 // another crash.
                 self.checkpoint.update(|checkpoint| checkpoint.queues_timestamp_ms = 0)?;
             }
-            self.cut_queues(row.entries, cut_at)?;
-            self.cut_dangling_entries(row.entries)?;
+            let unverified = self.queues_to_cut(row.entries, reloaded);
+            if let Some(snapshot) = tails.filter(|_| !unverified.is_empty()) {
+                self.lower_checkpoint_to(snapshot)?;
+            }
+            self.cut_queues(&unverified, cut_at)?;
+            self.cut_dangling_entries(&unverified)?;
             self.restore_ends(ends)?;
             if stop == Stop::Unclean {
                 // An entry must not be written before its message is durable, and the killed process may not have
@@ -307,11 +327,13 @@ impl Shared {
             }
             recovered.walked_from = from;
             let is_from_snapshot = row.entries == QueueAction::FromSnapshot;
-            let earlier = starts.iter().copied().find(|start| *start < from);
+            let earlier = starts.iter().copied().find(|start| *start < cut_at);
+            let may_start_earlier = is_from_snapshot || earlier.is_some();
             let mode = ReplayMode {
-                may_start_earlier: is_from_snapshot || earlier.is_some(),
+                may_start_earlier,
                 is_from_snapshot,
-                queues_from: if is_from_snapshot { cut_at } else { 0 },
+                queues_from: cut_at,
+                removed: (may_start_earlier && keeps_checkpointed_entries).then_some(&removed),
             };
             let (walked, end) = self.walk_on(from, mode, recovered, &progress)?;
             if is_from_snapshot && walked.was_stopped {
@@ -337,6 +359,15 @@ impl Shared {
         }
     }
 
+    /// Called before queues are truncated to the snapshot's end, because a later scan may rely on the checkpoint.
+    fn lower_checkpoint_to(&self, snapshot: LogEnds) -> io::Result<()> {
+        let stored_ms = self.log.probe(snapshot.last_record).unwrap_or(0);
+        self.checkpoint.update_with_offset(|checkpoint, queues_offset| {
+            checkpoint.queues_timestamp_ms = checkpoint.queues_timestamp_ms.min(stored_ms);
+            *queues_offset = (*queues_offset).min(snapshot.end);
+        })
+    }
+
     /// Lets queues continue after messages whose log file was deleted before their entries were written.
     fn restore_ends(&self, ends: &[QueueEnd]) -> io::Result<()> {
         for end in ends {
@@ -351,17 +382,18 @@ impl Shared {
     fn walk_on(
         &self,
         from: i64,
-        mode: ReplayMode,
+        mode: ReplayMode<'_>,
         recovered: &mut Recovered,
         progress: &Progress,
     ) -> io::Result<(Walked, &'static End)> {
         let mut from = from;
         recovered.damaged_bytes = 0;
         progress.rebuilt.set(0);
+        let mut recent = RecentQueues::default();
         loop {
             let walked = self.log.walk(from, |record| {
                 progress.report(self, record.log_offset);
-                self.replay(record, mode, progress)
+                self.replay(record, mode, progress, &mut recent)
             })?;
             let content = if walked.is_torn { Content::Damaged } else { Content::Unwritten };
             let (next_file, next) = self.next_file(walked.end)?;
@@ -455,10 +487,16 @@ impl Shared {
     }
 
     /// Replays a record into the index and its queues. Stops the scan at a gap if it can restart earlier.
-    fn replay(&self, record: &RecordView<'_>, mode: ReplayMode, progress: &Progress) -> io::Result<Step> {
+    fn replay(
+        &self,
+        record: &RecordView<'_>,
+        mode: ReplayMode<'_>,
+        progress: &Progress,
+        recent: &mut RecentQueues,
+    ) -> io::Result<Step> {
         let properties = record.properties();
         let facts = DispatchProperties::read(&[&properties]);
-        let Some(stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default()) else {
+        let Some(stored) = self.stored(record, &properties, &facts, recent) else {
             return Ok(Step::Next);
         };
         if facts.multi_dispatch.is_some()
@@ -490,14 +528,24 @@ impl Shared {
     }
 
     /// Replays an entry into its queue. Returns whether to continue, and whether the entry was added.
-    fn replay_entry(&self, queue: &Arc<Queue>, new: &NewEntry<'_>, mode: ReplayMode) -> io::Result<(Step, bool)> {
+    fn replay_entry(&self, queue: &Arc<Queue>, new: &NewEntry<'_>, mode: ReplayMode<'_>) -> io::Result<(Step, bool)> {
         let (log_offset, queue_offset) = (new.entry.log_offset, new.queue_offset);
         let end = queue.end();
+        let has_entries = || end > self.queues.continued_at(queue).unwrap_or(0);
+        if mode.removed.is_some_and(|removed| !has_entries() && removed.has_record(queue, log_offset)) {
+            return Ok((Step::Next, false));
+        }
+        match queue.cached_last_entry().filter(|_| mode.is_from_snapshot) {
+            // The snapshot covers the record, which saves a read of its entry.
+            Some(last) if log_offset < last.log_offset => return Ok((Step::Next, false)),
+            // The topic was recreated, but no removal was recorded, so the files may be those of either one.
+            Some(last) if log_offset > last.log_offset && queue_offset == 0 => return Ok((Step::Stop, false)),
+            _ => {}
+        }
         let outcome = queue.replay(&self.files, new, mode.may_start_earlier)?;
         if let Replayed::Added = outcome {
             let is_first = !queue.is_dirty.load(Ordering::Acquire);
-            let needs_file = || end > self.queues.continued_at(queue).unwrap_or(0);
-            if mode.is_from_snapshot && is_first && needs_file() && !self.files.has_file(queue, end - 1)? {
+            if mode.is_from_snapshot && is_first && has_entries() && !self.files.has_file(queue, end - 1)? {
                 // The file was removed without invalidating the snapshot.
                 return Err(io::Error::new(io::ErrorKind::NotFound, format!("the last file of {queue:?} is missing")));
             }
@@ -541,17 +589,17 @@ impl Shared {
     }
 
     /// The queues whose entries are dropped after the start of the scan or the end of the log.
-    fn queues_to_cut(&self, entries: QueueAction) -> Vec<Arc<Queue>> {
+    fn queues_to_cut(&self, entries: QueueAction, reloaded: &[Arc<Queue>]) -> Vec<Arc<Queue>> {
         match entries {
             QueueAction::Kept => Vec::new(),
             QueueAction::Cut => self.queues.all(),
-            QueueAction::FromSnapshot => self.queues.of_type(QueueType::Batch),
+            QueueAction::FromSnapshot => [&self.queues.of_type(QueueType::Batch), reloaded].concat(),
         }
     }
 
     /// Drops the entries of messages at `log_offset` and after it.
-    fn cut_queues(&self, entries: QueueAction, log_offset: i64) -> io::Result<()> {
-        for queue in self.queues_to_cut(entries) {
+    fn cut_queues(&self, queues: &[Arc<Queue>], log_offset: i64) -> io::Result<()> {
+        for queue in queues {
             let dropped = queue.cut_at_log(&self.files, log_offset)?;
             if dropped > 0 {
                 tracing::info!(
@@ -566,8 +614,8 @@ impl Shared {
     }
 
     /// Drops entries at the ends of queues whose messages the log does not have.
-    fn cut_dangling_entries(&self, entries: QueueAction) -> io::Result<()> {
-        for queue in self.queues_to_cut(entries) {
+    fn cut_dangling_entries(&self, queues: &[Arc<Queue>]) -> io::Result<()> {
+        for queue in queues {
             let is_message = |record: &RecordView<'_>, queue_offset, entry: &QueueEntry| {
                 let content = (record.topic, record.queue_id, record.queue_offset);
                 (queue.is_lmq || content == (&*queue.topic, queue.queue_id, queue_offset))

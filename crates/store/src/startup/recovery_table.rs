@@ -67,8 +67,8 @@ pub(crate) enum From {
 pub(crate) enum QueueAction {
     /// They are unchanged since the shutdown.
     Kept,
-    /// They are restored from the snapshot, which was durable; later entries are replayed from the log. Batch queues
-    /// are truncated.
+    /// They are restored from the snapshot, which was durable; later entries are replayed from the log. Those that
+    /// were loaded from their files instead, such as batch queues, are truncated.
     FromSnapshot,
     /// They lose the entries after the start of the scan, and trailing entries whose messages are not in the log.
     Cut,

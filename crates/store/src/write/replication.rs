@@ -522,6 +522,16 @@ impl Shared {
         })
     }
 
+    /// The first message of a recreated topic may arrive before this replica has deleted the old one.
+    #[cold]
+    fn note_restart(&self, queue: &Arc<Queue>, new: &NewEntry<'_>) {
+        if queue.restarts_with(new)
+            && let Err(error) = self.tails.note_removed(&self.log, &self.files, std::slice::from_ref(queue))
+        {
+            tracing::error!(?queue, %error, "cannot record the restart of a queue; delete raptormq.queues after a crash");
+        }
+    }
+
     /// A master that lacks some timer messages reuses their queue offsets, which the local timer has passed already.
     #[cold]
     fn note_reused_offset(&self, queue: &Queue) {
@@ -537,6 +547,9 @@ impl Shared {
     #[inline(always)]
     pub(super) fn push_copied(&self, dispatch: &mut Dispatch, queue: &Arc<Queue>, new: &NewEntry<'_>) -> bool {
         let is_reused = new.queue_offset < queue.max_offset();
+        if is_reused && new.queue_offset == 0 {
+            self.note_restart(queue, new);
+        }
         let replayed = queue.replay(&self.files, new, false);
         if is_reused && matches!(replayed, Ok(Replayed::Added | Replayed::Gap)) {
             self.note_reused_offset(queue);

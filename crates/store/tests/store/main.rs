@@ -29,6 +29,7 @@ mod older_java;
 mod quick_reads;
 mod read_errors;
 mod recovery;
+mod recovery_cost;
 mod recovery_table;
 mod reports;
 mod retention;

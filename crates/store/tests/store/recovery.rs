@@ -254,7 +254,7 @@ fn a_crash_while_queues_are_built_again_costs_no_entry() {
     clock.advance(10_000);
     put(&store, "U", 0, &message(b"second", &[]));
     store.step(START_MS + 90_000);
-    assert_eq!(store.doomed_queues(|queue| &*queue.topic == "U").delete().unwrap(), 1);
+    disk.remove_folder(Path::new("/store/consumequeue/U")).unwrap();
     let disk = disk.after_kill();
     drop(open(&disk, &clock));
     let is_of_queue = |operation: &Operation| matches!(operation, Operation::Write { path, .. } if path.starts_with("/store/consumequeue/T"));

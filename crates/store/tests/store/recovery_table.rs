@@ -184,11 +184,10 @@ fn crash_with_the_queues_ends_snapshotted() {
 #[test]
 fn what_was_snapshotted_before_a_crash_is_not_trusted_after_external_changes() {
     type Change = fn(&Stopped);
-    let changes: [Change; 6] = [
+    let changes: [Change; 5] = [
         // RocketMQ writes its content at every start.
         |store| store.disk.damage(Path::new("/store/lock"), |bytes| bytes[0] = b'L'),
         |store| store.disk.remove_folder(Path::new("/store/consumequeue/T")).unwrap(),
-        |store| store.disk.remove(&store.log_file(0)).unwrap(),
         |store| store.disk.damage(Path::new(TAILS), |bytes| bytes.truncate(100)),
         |store| store.disk.remove_folder(Path::new("/store/consumequeue/T/1")).unwrap(),
         |store| {
@@ -199,13 +198,13 @@ fn what_was_snapshotted_before_a_crash_is_not_trusted_after_external_changes() {
     for (number, change) in changes.into_iter().enumerate() {
         let store = stopped(false);
         change(&store);
-        let recovered = store.holds(|message| number != 2 || store.places[message] >= 4096);
+        let recovered = store.holds(all);
         assert!(["crash", "crash, checkpoint missing, torn or too old"].contains(&recovered.case), "change {number}");
     }
 }
 
 #[test]
-fn what_was_snapshotted_counts_no_more_when_queues_were_deleted() {
+fn what_was_snapshotted_before_a_deletion_counts_only_with_the_list_of_removed_queues() {
     let (disk, clock) = (MemoryDisk::default(), clock());
     let store = open(&disk, &clock);
     for topic in ["T", "U"] {
@@ -215,6 +214,8 @@ fn what_was_snapshotted_counts_no_more_when_queues_were_deleted() {
     let crashed = |disk: &MemoryDisk| open(&disk.after_kill(), &clock).recovered().case;
     assert_eq!(crashed(&disk), "crash, queues' ends written down");
     store.delete_topic("U").unwrap();
+    assert_eq!(crashed(&disk), "crash, queues' ends written down");
+    disk.remove(Path::new("/store/raptormq.removed")).unwrap();
     assert_ne!(crashed(&disk), "crash, queues' ends written down");
     put(&store, "U", 0, &message(b"new", &[]));
     store.step(START_MS + 200_000);

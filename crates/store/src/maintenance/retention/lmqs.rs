@@ -14,7 +14,7 @@ impl Store {
     /// Returns how many were removed; a large number takes several calls. An LMQ that is used again continues at the
     /// offset where it ended.
     pub fn remove_empty_lmqs(&self) -> io::Result<usize> {
-        let Shared { queues, files, tails, disk, options, is_closed, .. } = &*self.shared;
+        let Shared { queues, files, disk, options, is_closed, .. } = &*self.shared;
         let empty = queues.unused_lmqs(REMOVED_MAX);
         let ends = empty.iter().map(|queue| (hash(&queue.topic), queue.max_offset()));
         queues.lmq_ends.record(&**disk, &options.root, ends)?;
@@ -22,12 +22,7 @@ impl Store {
         for queue in empty.iter().take_while(|_| !is_closed.load(Ordering::Acquire)) {
             // A pull creates an LMQ, but no file.
             let has_files = queue.max_offset() > 0;
-            if has_files {
-                // This may sync, so it is first done without the table's lock.
-                tails.forget()?;
-            }
             let remove_files = || {
-                tails.forget()?;
                 files.remove(queue)?;
                 files.remove_topic(&queue.topic)
             };

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use crate::consume_queue::Queue;
 use crate::store::{Shared, Store};
 
+/// Recording a removal takes a sync for each topic. Beyond this many queues, empty ones invalidate the snapshot instead.
+const NOTED_EMPTY_MAX: usize = 4096;
+
 /// Queues selected for deletion. Selecting needs no disk I/O; deleting may be slow.
 pub struct DoomedQueues {
     shared: Arc<Shared>,
@@ -23,9 +26,9 @@ impl Store {
 
 impl DoomedQueues {
     /// Removes the queues and their files, and returns how many were removed. Stops at the first error, leaving the
-    /// remaining queues unchanged.
+    /// remaining topics unchanged.
     pub fn delete(self) -> io::Result<usize> {
-        let Shared { queues, files, tails, .. } = &*self.shared;
+        let Shared { queues, files, tails, log, .. } = &*self.shared;
         let mut count = 0;
         for of_topic in self.queues.chunk_by(|one, other| one.topic == other.topic) {
             for queue in of_topic {
@@ -40,14 +43,20 @@ impl DoomedQueues {
                     i64::MAX,
                 )?;
                 self.shared.delete_compacted(&queue.topic, Some(queue.queue_id))?;
-                if queues.remove_queue(queue) {
-                    self.shared.delete_compacted(&queue.topic, Some(queue.queue_id))?;
-                    tracing::info!(?queue, "deleted a queue");
-                    tails.forget()?;
-                    files.remove(queue)?;
-                    count += 1;
-                }
             }
+            let removed: Vec<_> = of_topic.iter().filter(|queue| queues.remove_queue(queue)).cloned().collect();
+            let has_records = removed.iter().any(|queue| queue.first() < queue.end());
+            if has_records || self.queues.len() <= NOTED_EMPTY_MAX {
+                tails.note_removed(log, files, &removed)?;
+            } else {
+                tails.forget()?;
+            }
+            for queue in &removed {
+                self.shared.delete_compacted(&queue.topic, Some(queue.queue_id))?;
+                tracing::info!(?queue, "deleted a queue");
+                files.remove(queue)?;
+            }
+            count += removed.len();
             let topic = &of_topic[0].topic;
             if queues.of_topic(topic).is_empty() {
                 files.remove_topic(topic)?;

@@ -36,9 +36,7 @@ impl Store {
             return Ok(false);
         }
         shared.delete_compacted_before(topic, log_end)?;
-        if !old.is_empty() {
-            shared.tails.forget()?;
-        }
+        shared.tails.note_removed(&shared.log, &shared.files, &old)?;
         old.iter().try_for_each(|queue| shared.files.remove(queue))?;
         if self.queues_of(topic).is_empty() {
             shared.files.remove_topic(topic)?;
