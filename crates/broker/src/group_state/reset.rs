@@ -1,8 +1,9 @@
 //! Offset changes made by operators and tools: reset, skip, clone and commit.
 //!
 //! A popped, unacknowledged message is redelivered whatever the new offset is, because the change may be undone. Only a
-//! reset to a time discards messages: those sent before that time, wherever they wait.
+//! reset that skips forward to a time discards messages: those sent before that time, wherever they wait.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -41,28 +42,34 @@ impl Reset<'_> {
         let core = &*pops.core;
         let Reset { group, topic, offsets, .. } = *self;
         let progress = |queue_id: i32| core.offsets.progress_or_new(group, topic, queue_id);
-        let is_undo = pops.undoes_rewind(offsets.iter().map(|(id, offset)| (progress(*id), *offset)));
-        let is_rewind = offsets.iter().any(|(id, offset)| Some(*offset) < pops.offset(&progress(*id)));
-        let skips_before_ms = self.time_ms.filter(|_| !is_undo);
+        let skips_before_ms = self.time_ms.filter(|time_ms| self.is_skip(pops, *time_ms));
         for (&queue_id, &offset) in offsets {
             history::note_reset(pops, group, topic, queue_id, offset);
             move_consumers(pops, group, topic, queue_id, offset);
             if skips_before_ms.is_some() {
                 skip_checkpoints(pops, &progress(queue_id), offset);
-            } else if is_undo {
-                core.offsets.skip_to(&progress(queue_id), 0);
             }
         }
         // Retries do not record which queue they came from, so they are only skipped when all queues are reset.
         let is_whole = core.topics.get(topic).is_some_and(|topic| offsets.len() >= topic.readable_count());
         if let Some(time_ms) = skips_before_ms.filter(|_| is_whole) {
             self.skip_pop_retries(pops, time_ms)?;
-            if !is_rewind {
-                self.skip_pull_retries(pops, time_ms)?;
-            }
+            self.skip_pull_retries(pops, time_ms)?;
         }
         core.persister.changed(Table::Offsets);
         Ok(())
+    }
+
+    /// Whether the reset is meant to pass over messages. One to a past time that moves no offset is not: it may be a
+    /// repeated rewind, or one whose messages are all at other brokers.
+    fn is_skip(&self, pops: &Pops, time_ms: i64) -> bool {
+        let progress = |queue_id: i32| pops.core.offsets.progress_or_new(self.group, self.topic, queue_id);
+        let targets = || self.offsets.iter().map(|(queue_id, offset)| (progress(*queue_id), *offset));
+        let moves = |direction: Ordering| {
+            targets().any(|(progress, offset)| pops.offset(&progress).is_some_and(|old| offset.cmp(&old) == direction))
+        };
+        let is_forward = time_ms >= pops.core.now_ms() || moves(Ordering::Greater);
+        is_forward && !moves(Ordering::Less) && !pops.undoes_rewind(targets())
     }
 
     /// Skips retries up to the first one that may have been sent at `time_ms` or later.

@@ -74,6 +74,48 @@ async fn a_reset_that_is_undone_loses_no_message_in_flight() {
 }
 
 #[tokio::test]
+async fn moving_a_group_back_discards_no_retry_and_no_message_in_flight() {
+    // Without later messages, this is a broker at which the replay moves no offset.
+    for (later, queue_id) in [("later", -1), ("later", 0), ("", -1)] {
+        let popper = Popper::new(1, |_| ()).await;
+        popper.pop(1).await;
+        popper.clock.advance(100);
+        popper.stored(1).await;
+        popper.send_to("T", 0, "1").await;
+        popper.pop(1).await;
+        popper.send_to(RETRY, 0, "failed").await;
+        popper.clock.advance(1);
+        let replay = format!("queueId={queue_id} timestamp={}", popper.clock.now_ms());
+        if !later.is_empty() {
+            popper.send_to("T", 0, later).await;
+            popper.commit(3).await;
+        }
+        popper.clock.advance(1);
+        popper.reset(&replay).await;
+        popper.reset(&replay).await;
+        assert_eq!(names(&popper.after(INVISIBLE_MS).await), format!("0 1 failed {later}").trim_end(), "{replay}");
+    }
+}
+
+#[tokio::test]
+async fn a_reset_to_a_past_time_skips_pull_retries_only_if_it_moves_the_group_forward() {
+    let popper = Popper::new(1, |_| ()).await;
+    popper.peer.heartbeat("old", &[("g", &[("T", "*"), (PULL_RETRY, "*")])]).await;
+    popper.resend("T", "failed").await;
+    let retries = format!("consumerGroup=g topic={PULL_RETRY} queueId=0");
+    popper.call(RequestCode::UPDATE_CONSUMER_OFFSET, &format!("{retries} commitOffset=0")).await;
+    popper.clock.advance(1);
+    let time = format!("timestamp={}", popper.clock.now_ms());
+    popper.send_to("T", 0, "later").await;
+    popper.clock.advance(1);
+    for (from, skipped_count) in [(2, 0), (1, 0), (0, 1)] {
+        popper.reset(&format!("queueId=0 offset={from}")).await;
+        popper.reset(&time).await;
+        assert_eq!(offset(&popper.call(RequestCode::QUERY_CONSUMER_OFFSET, &retries).await), skipped_count, "{from}");
+    }
+}
+
+#[tokio::test]
 async fn a_skip_passes_over_waiting_retries_of_its_topic_only() {
     let popper = Popper::new(1, |_| ()).await;
     popper.peer.heartbeat("old", &[("g", &[("T", "*"), (PULL_RETRY, "*")])]).await;

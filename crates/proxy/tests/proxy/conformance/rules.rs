@@ -28,7 +28,10 @@ macro_rules! rule {
 pub(super) const RULES: &[Rule] = &[
     rule!(start_position, "A new group starts at the first message or at the end, as its consumer asks; see below."),
     rule!(added_queues, "A group gets all messages of queues that are added while its consumers are stopped."),
-    rule!(reset, "After `resetOffsetByTime`, a running consumer gets the messages since that time, and no others."),
+    rule!(
+        reset,
+        "After `resetOffsetByTime`, a running consumer gets the messages since that time, and no earlier one that it has acknowledged."
+    ),
     rule!(skip, "`skipAccumulatedMessage` skips the whole backlog of a stopped group, also where it has read nothing."),
     rule!(lag, "`consumerProgress` counts the messages that are waiting or not yet acknowledged."),
     rule!(retry, "A failed message is delivered again as its second attempt, and an acknowledged one is not."),
