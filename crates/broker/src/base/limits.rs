@@ -1,7 +1,7 @@
 //! Limits on the number of pending responses for each class of request.
 //!
-//! A request is executed in the turn in which it arrives, so nothing queues in front of the handlers. What can
-//! accumulate are responses that wait for the disk, slaves, name servers or other clients, and disk reads
+//! Clients' requests are executed in the turn in which they arrive, so nothing queues in front of them. What can
+//! accumulate are responses that wait for the disk, slaves, name servers or other clients, and work for the pools
 //! ([`crate::consume::read_pools`]). They correspond to RocketMQ's request queues and use the same limits
 //! (`sendThreadPoolQueueCapacity`, `replyThreadPoolQueueCapacity`, `adminBrokerThreadPoolQueueCapacity`). A request is
 //! only ever rejected before it has had any effect. Java: `BrokerController`'s thread pool queues.
@@ -10,6 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raptormq_config::BrokerConfig;
+use raptormq_protocol::command::Command;
+
+use super::budget::{Budget, Reservation};
+use super::failure::Failure;
+
+/// The memory for copies of admin requests whose handlers have not returned.
+const COPIES_BYTES_MAX: usize = 32 << 20;
+/// This much of each copy is limited only by their number, so that large changes do not lock out small queries.
+const COPY_FREE_BYTES: usize = 1024;
 
 /// The limit of each class of request.
 pub(crate) struct RequestLimits {
@@ -19,6 +28,7 @@ pub(crate) struct RequestLimits {
     pub(crate) replies: ConcurrencyLimit,
     /// Admin requests that wait for a file or a client.
     pub(crate) admin: ConcurrencyLimit,
+    copies: Budget,
 }
 
 impl RequestLimits {
@@ -27,7 +37,15 @@ impl RequestLimits {
             sends: ConcurrencyLimit::new(config.send_thread_pool_queue_capacity),
             replies: ConcurrencyLimit::new(config.reply_thread_pool_queue_capacity),
             admin: ConcurrencyLimit::new(config.admin_broker_thread_pool_queue_capacity),
+            copies: Budget::new(COPIES_BYTES_MAX as u64),
         }
+    }
+
+    /// Reserves the memory for a copy of an admin request. One that exceeds the limit by itself takes all of it.
+    pub(crate) fn reserve_copy(&self, request: &Command<'_>) -> Result<Reservation, Failure> {
+        let field_bytes: usize = request.fields.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let bytes = (field_bytes + request.body.len()).saturating_sub(COPY_FREE_BYTES);
+        self.copies.take(bytes.min(COPIES_BYTES_MAX)).map_err(|_| Failure::overload())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Threads that read from the disk, so that no I/O thread waits for it.
+//! Threads that use the disk or walk tables, so that no I/O thread waits for that.
 //!
 //! An I/O thread serves a pull from memory. If the messages are not cached ([`raptormq_store::Store::get_cached`]), it
 //! passes the pull to [`ReadPools::pulls`]. The same goes for old messages that are sent back for retry, and old half
@@ -8,6 +8,7 @@
 //! Java: the executors in `broker/BrokerController.java`, `broker/latency/BrokerFastFailure.java`.
 
 use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,9 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// How often the queues are checked for overdue requests while all threads are busy. Java: 10 ms.
 const OVERDUE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Threads of a pool whose work needs only the CPU. Each may hold a copy of a table.
+const TABLE_THREADS_MAX: u32 = 4;
 
 /// Executes a request and responds.
 type Work = Box<dyn FnOnce(Responder) + Send>;
@@ -69,6 +73,12 @@ pub(crate) struct ReadPools {
     /// For admin requests (`adminBrokerThreadPoolNums`, `adminBrokerThreadPoolQueueCapacity`,
     /// `waitTimeMillsInAdminBrokerQueue`).
     pub(crate) admin: ReadPool,
+    /// For changes of topics, groups and users. It has the limits of `admin`.
+    pub(crate) changes: ReadPool,
+    /// For admin requests that read only memory, and so are served while reads of the disk hang.
+    pub(crate) tables: ReadPool,
+    /// For the broker's status, which operators and other brokers need most when the other pools are blocked.
+    pub(crate) status: ReadPool,
     /// For pulls, send-backs and lookups of messages that have left the local disk. It has the limits of `pulls`.
     pub(crate) archive: ReadPool,
     /// Notified when a request is queued because no thread of its pool is free.
@@ -83,6 +93,10 @@ impl ReadPools {
             let (core, crowded) = (core.clone(), Arc::clone(&crowded));
             let shared = Shared { name, core, threads_max, waiting_max, wait_max, crowded, ..Shared::default() };
             ReadPool { shared: Arc::new(shared) }
+        };
+        let admin_pool = |name, threads_max| {
+            let waiting_max = config.admin_broker_thread_pool_queue_capacity;
+            pool(name, threads_max, waiting_max, Some(|config| config.wait_time_mills_in_admin_broker_queue))
         };
         ReadPools {
             pulls: pool(
@@ -115,12 +129,10 @@ impl ReadPools {
                 config.query_thread_pool_queue_capacity,
                 None,
             ),
-            admin: pool(
-                "broker-tools",
-                config.admin_broker_thread_pool_nums,
-                config.admin_broker_thread_pool_queue_capacity,
-                Some(|config| config.wait_time_mills_in_admin_broker_queue),
-            ),
+            admin: admin_pool("broker-tools", config.admin_broker_thread_pool_nums),
+            changes: admin_pool("broker-change", config.admin_broker_thread_pool_nums),
+            tables: admin_pool("broker-tables", TABLE_THREADS_MAX),
+            status: admin_pool("broker-status", TABLE_THREADS_MAX),
             archive: pool(
                 "broker-cold",
                 config.pull_message_thread_pool_nums,
@@ -141,13 +153,27 @@ impl ReadPools {
         if may_search_archive(store, timestamp_ms) { &self.archive } else { &self.admin }
     }
 
-    fn all(&self) -> [&ReadPool; 7] {
-        [&self.pulls, &self.lite_pulls, &self.send_backs, &self.ends, &self.queries, &self.admin, &self.archive]
+    fn all(&self) -> [&ReadPool; 10] {
+        [
+            &self.pulls,
+            &self.lite_pulls,
+            &self.send_backs,
+            &self.ends,
+            &self.queries,
+            &self.admin,
+            &self.changes,
+            &self.tables,
+            &self.status,
+            &self.archive,
+        ]
     }
 
-    /// Stops each thread after its current job. Queued jobs are dropped.
+    /// Stops each thread after its current job. Queued jobs are dropped. Waits for the running changes, so that the
+    /// last write of the tables includes them.
     pub(crate) fn stop(&self) {
         self.all().into_iter().for_each(ReadPool::stop);
+        let changes = &self.changes.shared;
+        changes.thread_ended.wait_while(&mut changes.state.lock(), |state| state.threads > 0);
     }
 
     /// Rejects overdue requests; returns whether any request is still queued.
@@ -186,6 +212,7 @@ struct Shared {
     crowded: Arc<Notify>,
     state: Mutex<State>,
     wake: Condvar,
+    thread_ended: Condvar,
 }
 
 #[derive(Default)]
@@ -254,6 +281,10 @@ impl ReadPool {
         (state.waiting.len(), state.waiting.front().map_or(0, |job| job.since.elapsed().as_millis()))
     }
 
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.shared.state.lock().is_stopped
+    }
+
     fn stop(&self) {
         let mut state = self.shared.state.lock();
         state.is_stopped = true;
@@ -293,7 +324,8 @@ impl Shared {
             let Some(core) = self.core.upgrade() else { break };
             match self.wait_max(&core.settings().broker).filter(|wait_max| job.since.elapsed() > *wait_max) {
                 Some(_) => reject(job, self.state.lock().waiting.len()),
-                None => (job.work)(job.responder),
+                // A thread that a panic had ended would still be counted. The panic hook has logged it.
+                None => drop(catch_unwind(AssertUnwindSafe(|| (job.work)(job.responder)))),
             }
         }
     }
@@ -337,6 +369,7 @@ impl Shared {
             }
         }
         state.threads -= 1;
+        self.thread_ended.notify_all();
         None
     }
 }

@@ -22,9 +22,9 @@ pub(crate) fn note_readers(consumers: &Consumers, topic: &str) {
         core.deleted_topics.note_topic(topic, core.now_ms());
     }
     let mut readers = Vec::new();
-    core.offsets.for_each(|group, read, queue_id, progress| {
+    core.offsets.for_each_in_topic(topic, |group, queue_id, progress| {
         // Tools pull from explicitly chosen offsets.
-        if read == topic && !names::is_system_group(group) {
+        if !names::is_system_group(group) {
             readers.push((group.to_owned(), queue_id, progress.consumed().unwrap_or(0)));
         }
     });

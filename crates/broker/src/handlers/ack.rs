@@ -17,6 +17,9 @@ use crate::pop::ack::{Acker, Change};
 use crate::pop::record::Receipt;
 use crate::pop::{PopTerm, not_master_to_ack};
 
+/// A batch may acknowledge this many messages, or one for each byte of its body. Clients need about three bytes.
+const BATCH_MESSAGES_MAX: usize = 4096;
+
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct BatchAckMessageRequestBody {
@@ -137,6 +140,12 @@ pub(crate) fn batch(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, F
     };
     if body.acks.is_empty() {
         return Err(Failure::new(ResponseCode::NO_MESSAGE, ""));
+    }
+    let max = BATCH_MESSAGES_MAX.max(call.request.body.len());
+    if body.acks.iter().flat_map(BatchAck::offsets).flatten().nth(max).is_some() {
+        return Err(Failure::system(format!(
+            "the bit sets in field b name more than {max} messages; name only popped ones, or split the request"
+        )));
     }
     let sender = Sender::of(&broker.core, call.incoming())?;
     body.acks

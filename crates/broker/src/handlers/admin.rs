@@ -3,8 +3,10 @@
 
 use raptormq_protocol::body::{KVTable, ProxyTable};
 use raptormq_protocol::header::ViewBrokerStatsDataRequestHeader;
+use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};
+use super::pooled::{PoolCall, json_response};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::metrics::runtime::runtime_table;
@@ -13,17 +15,17 @@ use crate::tables::peer::LAST_RECORD_FIELD;
 /// GET_BROKER_RUNTIME_INFO (28). With our own field `healthChecks=true`, the response includes the checks of `/readyz`.
 /// With `proxies=true`, it lists the proxies and their clients instead, and with `storageOfTopic=NAME` it has only that
 /// topic's size in tiered storage, its retention and its compaction statistics.
-pub(crate) fn runtime_info(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn runtime_info(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
     if call.request.fields.get(ProxyTable::FIELD) == Some("true") {
         let mut table = ProxyTable::default();
         table.proxies = Some(broker.consumers.proxies.alive(broker.core.now_ms()));
         table.clients = broker.consumers.clients.origins();
-        return call.success_json(&table);
+        return json_response(&table);
     }
     if let Some(topic) = call.request.fields.get("storageOfTopic") {
         let mut table = crate::metrics::tier::topic_table(broker, topic);
         table.extend(crate::metrics::compaction::topic_table(broker, topic));
-        return call.success_json(&KVTable { table });
+        return json_response(&KVTable { table });
     }
     let mut table = runtime_table(broker);
     if call.request.fields.get("healthChecks") == Some("true") {
@@ -33,18 +35,18 @@ pub(crate) fn runtime_info(broker: &Broker, call: &mut Call<'_, '_>) -> Result<R
         let log_offset = broker.core.store.last_record_offset();
         table.extend(log_offset.map(|log_offset| (LAST_RECORD_FIELD.to_owned(), log_offset.to_string())));
     }
-    call.success_json(&KVTable { table })
+    json_response(&KVTable { table })
 }
 
 /// VIEW_BROKER_STATS_DATA (315): one statistic over the last minute, hour and day.
 pub(crate) fn stats(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    _: &PoolCall<'_, '_>,
     header: ViewBrokerStatsDataRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let (name, key) = (header.stats_name, header.stats_key);
     match broker.stats.view(&broker.core, name, key) {
-        Some(data) => call.success_json(&data),
+        Some(data) => json_response(&data),
         None => Err(Failure::system(format!("The stats <{name}> <{key}> not exist"))),
     }
 }

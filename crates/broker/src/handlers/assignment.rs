@@ -4,8 +4,11 @@
 use raptormq_protocol::body::{QueryAssignmentRequestBody, SetMessageRequestModeRequestBody};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::json;
+use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};
+use super::change::{Applied, ChangeCall, lasting_success};
+use super::pooled::{PoolCall, json_response};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::assignment::assigned;
@@ -32,7 +35,7 @@ pub(crate) fn query(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, F
 }
 
 /// SET_MESSAGE_REQUEST_MODE (401).
-pub(crate) fn set_mode(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn set_mode(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
     let core = &*broker.core;
     let mode: SetMessageRequestModeRequestBody = json::from_slice(call.request.body).map_err(Failure::body)?;
     let topic = &mode.topic;
@@ -42,16 +45,18 @@ pub(crate) fn set_mode(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply
     if core.topics.get(topic).is_none() {
         return Err(Failure::new(ResponseCode::TOPIC_NOT_EXIST, format!("topic[{topic}] not exist")));
     }
-    if core.group_or_create(&mode.consumer_group).is_none() {
+    call.apply(|| {
+if core.group_or_create(&mode.consumer_group).is_none() {
         let remark = "subscription group does not exist";
         return Err(Failure::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
     }
     tracing::info!(topic, group = mode.consumer_group, mode = ?mode.mode, by = %call.peer.peer_addr(), "consume mode set");
-    core.request_modes.set(mode);
-    Ok(call.success_when_persisted(core, core.persister.persist(Table::RequestModes)))
+    core.request_modes.set(mode.clone());
+    Ok(lasting_success(core, Table::RequestModes))
+})
 }
 
 /// GET_ALL_MESSAGE_REQUEST_MODE (402).
-pub(crate) fn all_modes(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    call.success_json(&broker.core.request_modes.snapshot())
+pub(crate) fn all_modes(broker: &Broker, _: &PoolCall<'_, '_>) -> Result<Response, Failure> {
+    json_response(&broker.core.request_modes.snapshot())
 }

@@ -8,6 +8,7 @@ use raptormq_protocol::command::Command;
 use raptormq_protocol::header::{FieldSink, FieldValue, Header};
 use raptormq_protocol::json;
 use raptormq_remoting::task;
+use raptormq_remoting::unstable::table_responder;
 use raptormq_remoting::{Connection, Exchange, Output, Responder, Response};
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -24,7 +25,7 @@ use crate::core::quorum::{self, Scope};
 use crate::core::{Core, durability};
 use crate::metadata::persister::Table;
 
-/// A request, and what a handler needs to respond to it.
+/// A request on its I/O thread, and what a handler needs to respond to it.
 pub(crate) struct Call<'c, 'r> {
     pub(crate) request: &'c Command<'r>,
     pub(crate) peer: &'c Connection,
@@ -69,6 +70,11 @@ impl<'c, 'r> Call<'c, 'r> {
     /// Returns a handle for responding later.
     pub(crate) fn responder(&self) -> Responder {
         self.turn.responder.take().map_or_else(|| self.peer.responder(self.request), |responder| *responder)
+    }
+
+    /// Like [`Call::responder`], for a response that may exceed a frame.
+    pub(crate) fn table_responder(&self) -> Responder {
+        self.turn.responder.take().map_or_else(|| table_responder(self.peer, self.request), |responder| *responder)
     }
 
     /// Responds with SUCCESS.
@@ -125,7 +131,7 @@ impl<'c, 'r> Call<'c, 'r> {
         Ok(Reply::Done)
     }
 
-    /// Like [`Call::success_when_persisted`] for a change of the groups, with a JSON body.
+    /// Responds with a JSON body once a change of the groups [lasts](durability::lasting).
     pub(crate) fn json_when_persisted(&self, core: &Core, body: &impl Serialize) -> Result<Reply, Failure> {
         let body = json::to_vec(body).map_err(Failure::encoding)?;
         let lasting = durability::lasting(core, Changed::Definitions, Some(core.persister.persisted(Table::Groups)));
@@ -168,29 +174,6 @@ impl<'c, 'r> Call<'c, 'r> {
         Reply::Done
     }
 
-    /// Responds with SUCCESS once the change is replicated and on disk, or with SYSTEM_ERROR if it cannot be written.
-    pub(crate) fn success_when_persisted(
-        &self,
-        core: &Core,
-        persisted: oneshot::Receiver<Result<(), String>>,
-    ) -> Reply {
-        self.success_when_persisted_and(core, persisted, std::future::ready(()))
-    }
-
-    /// Like [`Call::success_when_persisted`], but also waits for `then`.
-    pub(crate) fn success_when_persisted_and(
-        &self,
-        core: &Core,
-        persisted: oneshot::Receiver<Result<(), String>>,
-        then: impl Future<Output = ()> + 'static,
-    ) -> Reply {
-        respond_when_persisted(core, self.responder(), persisted, async {
-            then.await;
-            None
-        });
-        Reply::Done
-    }
-
     /// Runs `work` on a read pool. It returns a closure that writes the response.
     pub(crate) fn respond_later<A>(
         &self,
@@ -201,7 +184,7 @@ impl<'c, 'r> Call<'c, 'r> {
     where
         A: FnOnce(Exchange, &mut Output),
     {
-        pool.run(&broker.this, self.responder(), move |broker, responder| {
+        pool.run(&broker.this, self.table_responder(), move |broker, responder| {
             let response = work(broker);
             responder.write_response(|to, out| match response {
                 Ok(write) => write(to, out),
@@ -228,20 +211,6 @@ impl<'c, 'r> Call<'c, 'r> {
     pub(crate) fn reject(&mut self, failure: &Failure) {
         reject(self.out, self.request.into(), failure);
     }
-}
-
-/// Like [`Call::success_when_persisted_and`], where `then` returns the remark.
-pub(super) fn respond_when_persisted(
-    core: &Core,
-    responder: Responder,
-    persisted: oneshot::Receiver<Result<(), String>>,
-    then: impl Future<Output = Option<String>> + 'static,
-) {
-    let lasting = durability::lasting(core, Changed::Definitions, Some(persisted));
-    respond_after(core, responder, async move {
-        lasting.await?;
-        Ok(Response { remark: then.await, ..Response::new(ResponseCode::SUCCESS) })
-    });
 }
 
 fn respond_after(core: &Core, responder: Responder, result: impl Future<Output = Result<Response, Failure>> + 'static) {

@@ -3,7 +3,7 @@
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_remoting::task;
-use raptormq_store::{DoomedQueues, Queue};
+use raptormq_store::Queue;
 
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
@@ -29,18 +29,15 @@ pub(crate) fn expired_queues(broker: &Broker, call: &mut Call<'_, '_>) -> Result
             drop(permit);
         });
     }
-    let is_expired = |queue: &Queue| queue.max_offset() > 0 && queue.min_offset() == queue.max_offset();
-    Ok(delete(
-        broker,
-        call,
-        broker.core.store.doomed_queues(|queue| is_expired(queue) && !has_queue(&broker.core, queue)),
-    ))
+    Ok(delete(broker, call, |core, queue| {
+        let is_expired = queue.max_offset() > 0 && queue.min_offset() == queue.max_offset();
+        is_expired && !has_queue(core, queue)
+    }))
 }
 
 /// CLEAN_UNUSED_TOPIC (316): deletes the queues of topics that no longer exist.
 pub(crate) fn unused_topics(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let is_unused = |queue: &Queue| !has_topic(&broker.core, queue);
-    Ok(delete(broker, call, broker.core.store.doomed_queues(is_unused)))
+    Ok(delete(broker, call, |core, queue| !has_topic(core, queue)))
 }
 
 /// DELETE_EXPIRED_COMMITLOG (329): deletes expired files now, regardless of `deleteWhen`.
@@ -60,16 +57,17 @@ fn has_queue(core: &Core, queue: &Queue) -> bool {
     core.topics.system.contains(&queue.topic) || topic.is_some_and(|topic| queue.queue_id < topic.queue_count())
 }
 
-/// Deletes queues on a thread that may wait for the disk, then responds.
-fn delete(broker: &Broker, call: &mut Call<'_, '_>, queues: DoomedQueues) -> Reply {
-    // With elections, a slave may have messages of topics that it has not yet read from the journal, and may become
-    // master.
-    if broker.core.role.is_elected() && broker.core.is_slave() {
-        return call.success();
-    }
+/// Selects and deletes queues on a thread that may wait for the disk, then responds.
+fn delete(broker: &Broker, call: &Call<'_, '_>, is_doomed: fn(&Core, &Queue) -> bool) -> Reply {
     let by = call.peer.peer_addr();
     broker.consumers.read_pools.admin.run(&broker.this, call.responder(), move |broker, responder| {
-        match queues.delete().and_then(|count| remove_expired_lmqs(&broker.core).map(|()| count)) {
+        let core = &*broker.core;
+        let select = || core.store.doomed_queues(|queue| is_doomed(core, queue));
+        // With elections, a slave may have messages of topics that it has not yet read from the journal, and may become
+        // master.
+        let queues = if core.role.is_elected() { core.role.as_master(select) } else { Some(select()) };
+        let Some(queues) = queues else { return responder.respond(ResponseCode::SUCCESS, None) };
+        match queues.delete().and_then(|count| remove_expired_lmqs(core).map(|()| count)) {
             Ok(count) => {
                 tracing::info!(%by, count, "deleted unused consume queues");
                 responder.respond(ResponseCode::SUCCESS, None);

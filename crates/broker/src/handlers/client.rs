@@ -16,14 +16,16 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::heartbeat::{ConsumeType, ConsumerData, HeartbeatData};
 use raptormq_protocol::json;
+use raptormq_remoting::Response;
 use serde::de::DeserializeOwned;
 
 use super::call::{Call, Reply};
+use super::pooled::{PoolCall, json_response};
 use crate::access;
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::consume::clients::{Caller, HeartbeatChange, Member, MemberKey};
+use crate::consume::clients::{Caller, GROUPS_PER_CONNECTION_MAX, HeartbeatChange, Member, MemberKey};
 use crate::consume::pull::filter;
 use crate::consume::rebalance;
 use crate::core::Core;
@@ -42,6 +44,13 @@ const DESCRIPTION_BYTES_MAX: usize = 2048;
 pub(crate) fn heartbeat(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let mut data: HeartbeatData = json::from_slice(call.request.body).map_err(Failure::body)?;
     drop_repeats(&mut data.consumer_data_set, |consumer| &consumer.group_name);
+    // Each may create a group and its retry topic.
+    if data.consumer_data_set.len() > GROUPS_PER_CONNECTION_MAX {
+        return Err(Failure::system(format!(
+            "consumerDataSet has {} groups, which exceeds the limit of {GROUPS_PER_CONNECTION_MAX}; use several clients",
+            data.consumer_data_set.len()
+        )));
+    }
     let proxy_header: ProxiedClientHeader<'_> = call.request.header()?;
     let is_proxied = proxy_header.proxied == Some(true);
     let origin = origin(call, &proxy_header);
@@ -211,16 +220,16 @@ pub(crate) fn check_config(broker: &Broker, call: &mut Call<'_, '_>) -> Result<R
 /// GET_CONSUMER_CONNECTION_LIST (203).
 pub(crate) fn consumer_connections(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    _: &PoolCall<'_, '_>,
     header: GetConsumerConnectionListRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let name = header.consumer_group;
     let group = broker.consumers.clients.consumer_group(name).ok_or_else(|| {
         Failure::new(ResponseCode::CONSUMER_NOT_ONLINE, format!("the consumer group[{name}] not online"))
     })?;
     let mode = group.mode();
     let subscriptions = group.subscriptions();
-    call.success_json(&ConsumerConnection {
+    json_response(&ConsumerConnection {
         connection_set: to_connections(&group.members()),
         consume_from_where: Some(mode.consume_from_where),
         consume_type: Some(mode.consume_type),
@@ -235,18 +244,18 @@ pub(crate) fn consumer_connections(
 /// GET_PRODUCER_CONNECTION_LIST (204).
 pub(crate) fn producer_connections(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    _: &PoolCall<'_, '_>,
     header: GetProducerConnectionListRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let members = broker.consumers.clients.producer_connections(header.producer_group);
     if members.is_empty() {
         return Err(Failure::system(format!("the producer group[{}] not exist", header.producer_group)));
     }
-    call.success_json(&ProducerConnection { connection_set: to_connections(&members) })
+    json_response(&ProducerConnection { connection_set: to_connections(&members) })
 }
 
 /// GET_ALL_PRODUCER_INFO (328).
-pub(crate) fn all_producers(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn all_producers(broker: &Broker, _: &PoolCall<'_, '_>) -> Result<Response, Failure> {
     let info = |member: &Arc<Member>| ProducerInfo {
         client_id: member.client_id.to_string(),
         language: member.language.name().to_owned(),
@@ -256,7 +265,7 @@ pub(crate) fn all_producers(broker: &Broker, call: &mut Call<'_, '_>) -> Result<
     };
     let groups = broker.consumers.clients.all_producers().into_iter();
     let data = groups.map(|(group, members)| (group, members.iter().map(info).collect())).collect();
-    call.success_json(&ProducerTableInfo { data })
+    json_response(&ProducerTableInfo { data })
 }
 
 fn to_connections(members: &[Arc<Member>]) -> Vec<Connection> {

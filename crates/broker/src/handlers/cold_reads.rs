@@ -8,9 +8,11 @@ use std::path::Path;
 
 use raptormq_config::{GroupThresholds, Properties};
 use raptormq_protocol::collections::{CollectTree, DynSort};
+use raptormq_remoting::Response;
 use serde::Serialize;
 
 use super::call::{Call, Reply};
+use super::pooled::{PoolCall, json_response};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::core::settings_change::SettingsChange;
@@ -87,34 +89,32 @@ struct LimitedName {
 const LIMITED_NAMES_MAX: usize = 1000;
 
 /// GET_COLD_DATA_FLOW_CTR_INFO (2003).
-pub(crate) fn info(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    Ok(call.json_later(broker, &broker.consumers.read_pools.admin, |broker| {
-        let (flow, settings, now_ms) = (&broker.consumers.flow, broker.core.settings(), broker.core.now_ms());
-        let readers = flow.cold.readers(&settings, now_ms).into_iter().map(|(group, state)| {
-            let reader = ColdReader {
-                cold_acc: state.levels[1] as u64,
-                create_time_mills: state.created_ms,
-                last_cold_read_time_mills: state.charged_ms,
-            };
-            (group.to_string(), reader)
-        });
-        let mut limited = flow.limited();
-        limited.dyn_sort_by_key(|limited| std::cmp::Reverse(limited.state.limited_ms));
-        let limited = limited.into_iter().take(LIMITED_NAMES_MAX).map(|limited| LimitedName {
-            scope: limited.scope,
-            name: limited.name.to_string(),
-            operation: limited.operation,
-            rejected: limited.state.rejected_count,
-            delayed: limited.state.delayed_count,
-            last_limited_ago_ms: (now_ms - limited.state.limited_ms).max(0),
-        });
-        Ok(Info {
-            runtime_table: readers.collect_tree(),
-            config_table: settings.broker.cold_read_group_thresholds.0.clone(),
-            cg_cold_read_threshold: settings.broker.cg_cold_read_threshold,
-            global_cold_read_threshold: settings.broker.global_cold_read_threshold,
-            global_acc: flow.cold.total_bytes(&settings, now_ms) as u64,
-            rate_limit_table: limited.collect(),
-        })
-    }))
+pub(crate) fn info(broker: &Broker, _: &PoolCall<'_, '_>) -> Result<Response, Failure> {
+    let (flow, settings, now_ms) = (&broker.consumers.flow, broker.core.settings(), broker.core.now_ms());
+    let readers = flow.cold.readers(&settings, now_ms).into_iter().map(|(group, state)| {
+        let reader = ColdReader {
+            cold_acc: state.levels[1] as u64,
+            create_time_mills: state.created_ms,
+            last_cold_read_time_mills: state.charged_ms,
+        };
+        (group.to_string(), reader)
+    });
+    let mut limited = flow.limited();
+    limited.dyn_sort_by_key(|limited| std::cmp::Reverse(limited.state.limited_ms));
+    let limited = limited.into_iter().take(LIMITED_NAMES_MAX).map(|limited| LimitedName {
+        scope: limited.scope,
+        name: limited.name.to_string(),
+        operation: limited.operation,
+        rejected: limited.state.rejected_count,
+        delayed: limited.state.delayed_count,
+        last_limited_ago_ms: (now_ms - limited.state.limited_ms).max(0),
+    });
+    json_response(&Info {
+        runtime_table: readers.collect_tree(),
+        config_table: settings.broker.cold_read_group_thresholds.0.clone(),
+        cg_cold_read_threshold: settings.broker.cg_cold_read_threshold,
+        global_cold_read_threshold: settings.broker.global_cold_read_threshold,
+        global_acc: flow.cold.total_bytes(&settings, now_ms) as u64,
+        rate_limit_table: limited.collect(),
+    })
 }

@@ -5,15 +5,19 @@ use std::net::SocketAddr;
 
 use raptormq_protocol::body::{GroupForbidden, SubscriptionGroupConfig, SubscriptionGroupList};
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::header::FieldSink;
 use raptormq_protocol::header::{
     DeleteSubscriptionGroupRequestHeader, GetAllSubscriptionGroupRequestHeader,
     GetSubscriptionGroupConfigRequestHeader, UpdateGroupForbiddenRequestHeader,
 };
 use raptormq_protocol::json;
+use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};
-use super::topic::Page;
-use super::{change, store_reads};
+use super::change::{self, Applied, ChangeCall, Gate, lasting_success};
+use super::pooled::{PoolCall, json_response};
+use super::store_reads;
+use super::topic::{Page, acknowledge_deletion};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::core::Core;
@@ -27,10 +31,10 @@ use crate::tables::changes::{self, Extent};
 const OLD_CLEAN_OFFSET_FIELD: &str = "removeOffset";
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP (200).
-pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn create(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
     let timing = broker.stats.events.creating_group();
     let config: SubscriptionGroupConfig = json::from_slice(call.request.body).map_err(Failure::body)?;
-    Ok(put_all(&broker.core, call, vec![validated(&broker.core, config)?], timing))
+    put_all(&broker.core, call, vec![validated(&broker.core, config)?], timing)
 }
 
 /// Validates `config` and merges its attribute changes with the existing group's attributes.
@@ -44,21 +48,29 @@ fn validated(core: &Core, mut config: SubscriptionGroupConfig) -> Result<Subscri
     Ok(config)
 }
 
-fn put_all(core: &Core, call: &Call<'_, '_>, configs: Vec<SubscriptionGroupConfig>, timing: Timing) -> Reply {
+fn put_all(
+    core: &Core,
+    call: &ChangeCall<'_, '_>,
+    configs: Vec<SubscriptionGroupConfig>,
+    timing: Timing,
+) -> Result<Applied, Failure> {
+    call.apply(|| {
     for config in configs {
         tracing::info!(group = config.group_name, by = %call.peer.peer_addr(), "subscription group created or updated");
         core.groups.put(config, core.now_ms());
     }
-    call.success_when_persisted_and(core, core.persister.persist(Table::Groups), async move { timing.succeed() })
+    let lasting = lasting_success(core, Table::Groups);
+Ok(async { lasting.await.inspect(|_| timing.succeed()) })
+})
 }
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST (225): applies all groups, or none if one is invalid.
-pub(crate) fn create_list(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn create_list(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
     let timing = broker.stats.events.creating_group();
     let body: SubscriptionGroupList = json::from_slice(call.request.body).map_err(Failure::body)?;
     let complete = body.group_config_list.into_iter().map(|config| validated(&broker.core, config));
     let configs = complete.collect::<Result<_, _>>()?;
-    Ok(put_all(&broker.core, call, configs, timing))
+    put_all(&broker.core, call, configs, timing)
 }
 
 /// UPDATE_AND_GET_GROUP_FORBIDDEN (353): optionally sets, then returns, whether the group may read the topic.
@@ -68,7 +80,10 @@ pub(crate) fn forbidden(
     header: UpdateGroupForbiddenRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     match header.readable {
-        Some(_) => change::at_master(broker, call, "change a group's read permission", update_forbidden),
+        Some(_) => {
+            let gate = Gate::AtMaster("change a group's read permission");
+            change::on_io_thread(broker, call, gate, Box::new(update_forbidden))
+        }
         None => update_forbidden(broker, call),
     }
 }
@@ -98,35 +113,32 @@ fn update_forbidden(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, F
 /// DELETE_SUBSCRIPTIONGROUP (207).
 pub(crate) fn delete(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &ChangeCall<'_, '_>,
     header: DeleteSubscriptionGroupRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Applied, Failure> {
     let core = &*broker.core;
     let old_flag = call.request.fields.get(OLD_CLEAN_OFFSET_FIELD);
     let with_offsets = header.clean_offset || old_flag.is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    if delete_one(broker, header.group_name, with_offsets, call.peer.peer_addr())? {
-        // Tables are written in the order of their list, so the topics are on disk once the groups are.
-        return Ok(call.success_when_persisted_and(
-            core,
-            core.persister.persist(Table::Groups),
-            broker.cluster.registrar.topics_registered(),
-        ));
+    if call.step(|| delete_one(broker, header.group_name, with_offsets, call.peer.peer_addr()))? {
+        return call.apply(|| Ok(acknowledge_deletion(broker, Table::Groups)));
     }
-    Ok(call.success_when_persisted(core, core.persister.persist(Table::Groups)))
+    call.apply(|| Ok(lasting_success(core, Table::Groups)))
 }
 
 /// Returns whether retry topics were deleted with the group.
 pub(super) fn delete_one(broker: &Broker, name: &str, with_offsets: bool, by: SocketAddr) -> Result<bool, Failure> {
     tracing::info!(group = name, %by, "deleting subscription group");
-    tables::delete_group(broker.cluster.tables(), name, with_offsets).map_err(store_reads::disk_failure)
+    let deleted = tables::delete_group(broker.cluster.tables(), name, with_offsets);
+    broker.core.persister.changed(Table::Groups);
+    deleted.map_err(store_reads::disk_failure)
 }
 
 /// GET_ALL_SUBSCRIPTIONGROUP_CONFIG (201): all groups or, for 5.x clients, one page.
 pub(crate) fn all(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &PoolCall<'_, '_>,
     header: GetAllSubscriptionGroupRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let (core, request) = (&*broker.core, call.request);
     let (wrapper, revision, extent) = if let Some((mut delta, new)) = changes::requested(core, request, &core.groups) {
         delta.changed.forbidden_table = core.groups.forbidden();
@@ -137,8 +149,9 @@ pub(crate) fn all(
         let extent = Extent::Page("totalGroupNum", listing.entries.len());
         (core.groups.wrap(page.of(&listing), listing.revision), listing.revision, extent)
     };
-    let body = json::to_vec(&wrapper).map_err(Failure::encoding)?;
-    Ok(call.success_fields_body(|field| extent.write(core, request, revision, field), body))
+    let mut response = json_response(&wrapper)?;
+    extent.write(core, request, revision, &mut |key, value| response.fields.field(key, value));
+    Ok(response)
 }
 
 /// GET_SUBSCRIPTIONGROUP_CONFIG (352). As in RocketMQ, this creates the group if auto-creation is on.

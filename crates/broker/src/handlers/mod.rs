@@ -1,5 +1,6 @@
 //! One function for each request, grouped in families. A handler takes the broker, the [`call`] and the request header.
-//! It responds through the call, stages work in the [`turn`], or returns a failure.
+//! It responds through the call, stages work in the [`turn`], or returns a failure. A handler that the request table
+//! assigns to a pool takes a [`pooled`] or a [`change`] call instead, and returns its response.
 //!
 //! Layer: above `broker` and `metrics`, below `request`. No modules in here import each other in a cycle, so what two
 //! families share has its own module.
@@ -26,6 +27,7 @@ pub(crate) mod offset;
 mod pending_sends;
 mod physical_offset;
 mod physical_pull;
+pub(crate) mod pooled;
 pub(crate) mod pop;
 pub(crate) mod progress;
 pub(crate) mod pull;

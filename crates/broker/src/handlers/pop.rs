@@ -17,6 +17,7 @@ use crate::base::responses;
 use crate::broker::Broker;
 use crate::consume::pop_polling::{Kind, Poll, Polls, Target};
 use crate::consume::reader::Reader;
+use crate::consume::reader::space::Space;
 use crate::consume::start_log;
 use crate::group_state::history;
 use crate::metadata::retry_topics;
@@ -103,6 +104,7 @@ fn request(kind: Kind, call: &Call<'_, '_>, header: &PopMessageRequestHeader<'_>
         is_order: header.order,
         attempt_id: header.attempt_id.filter(|id| !id.is_empty()).map(str::to_owned),
         peer: call.peer.peer_addr(),
+        space: Space::of(call.incoming()),
     })
 }
 
@@ -130,9 +132,7 @@ fn run(
                     let responder = call.responder();
                     tokio::task::spawn_local(async move {
                         safe.await;
-                        if let Err(failure) = waiting_pop::admit_response(responder.connection()).await {
-                            return responses::reject_pending(responder, &failure);
-                        }
+                        waiting_pop::admit_response(responder.connection()).await;
                         responder.write_response(|to, out| {
                             PopResponse { request: &pop.request, popped, is_full: false }.write(to, out)
                         });

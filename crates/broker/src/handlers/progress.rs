@@ -11,22 +11,24 @@ use raptormq_protocol::body::{
 };
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::collections::CollectTree;
-use raptormq_protocol::header::FieldValue;
 use raptormq_protocol::header::{
     CloneGroupOffsetRequestHeader, GetConsumeStatsInBrokerHeader, GetConsumeStatsRequestHeader,
     QueryConsumeTimeSpanRequestHeader, QueryCorrectionOffsetHeader, QuerySubscriptionByConsumerRequestHeader,
     QueryTopicConsumeByWhoRequestHeader, QueryTopicsByConsumerRequestHeader,
 };
 use raptormq_protocol::state::ConsumeMode;
+use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};
+use super::change::{Applied, ChangeCall};
+use super::pooled::{PoolCall, json_response, success};
 use super::store_reads;
 use crate::access::sender::Sender;
 use crate::base::failure::{Failure, not_master};
 use crate::broker::Broker;
 use crate::cluster::static_topics::NO_OFFSET;
-use crate::core::Core;
 use crate::core::copy_requests::Changed;
+use crate::core::{Core, durability};
 use crate::group_state::lag::{self, QueueLag};
 use crate::group_state::{self, is_consumed};
 use crate::lite;
@@ -50,22 +52,36 @@ enum PopOffset {
 
 impl PopOffset {
     /// Reads `countUnacked`, a request field that only RaptorMQ has.
-    fn of(call: &Call<'_, '_>) -> PopOffset {
+    fn of(call: &PoolCall<'_, '_>) -> PopOffset {
         if call.request.fields.get("countUnacked") == Some("true") { PopOffset::Consumed } else { PopOffset::Next }
+    }
+}
+
+/// What a response reports for each queue.
+#[derive(Clone, Copy)]
+struct Detail {
+    pop_offset: PopOffset,
+    /// Each store time costs two random reads. With `lagOnly`, a field that only RaptorMQ has, only the delay is read.
+    has_times: bool,
+}
+
+impl Detail {
+    fn of(call: &PoolCall<'_, '_>) -> Detail {
+        Detail { pop_offset: PopOffset::of(call), has_times: call.request.fields.get("lagOnly") != Some("true") }
     }
 }
 
 /// GET_CONSUME_STATS (208): for one topic, a list of topics, or all topics in which the group has offsets.
 pub(crate) fn consume_stats(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &PoolCall<'_, '_>,
     header: GetConsumeStatsRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let group = header.consumer_group;
     // Only RaptorMQ has this field. The lag in a static topic depends on the response.
     if let (Some("true"), Some(topic)) = (call.request.fields.get("modeOnly"), header.topic) {
         let pops = broker.core.offsets.histories.mode(group, topic) == Some(ConsumeMode::Pop);
-        return Ok(call.success_fields_body(|field| field("pops", FieldValue::Boolean(pops)), Vec::new()));
+        return Ok(success().field("pops", &pops.to_string()));
     }
     let named =
         |list: &str| list.split(';').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect_tree();
@@ -81,22 +97,21 @@ pub(crate) fn consume_stats(
         topics.retain(|topic| parent.as_ref() == Some(topic) || is_consumed(&broker.pops, group, topic));
         topics
     };
-    let (group, pop_offset) = (group.to_owned(), PopOffset::of(call));
-    Ok(call.json_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        let mut stats = ConsumeStats::default();
-        for topic in topics {
-            if let Some(known) = broker.core.topics.get(&topic) {
-                add_progress(
-                    broker,
-                    &group,
-                    TopicQueues { topic: &known, listed_count: known.config.read_queue_nums },
-                    pop_offset,
-                    &mut stats,
-                )?;
-            }
+    let detail = Detail::of(call);
+
+    let mut stats = ConsumeStats::default();
+    for topic in topics {
+        if let Some(known) = broker.core.topics.get(&topic) {
+            add_progress(
+                broker,
+                group,
+                TopicQueues { topic: &known, listed_count: known.config.read_queue_nums },
+                detail,
+                &mut stats,
+            )?;
         }
-        Ok(stats)
-    }))
+    }
+    json_response(&stats)
 }
 
 /// The topics in which the group has offsets, and the parent that it is bound to.
@@ -148,7 +163,7 @@ fn add_progress(
     broker: &Broker,
     group: &str,
     TopicQueues { topic, listed_count }: TopicQueues<'_>,
-    pop_offset: PopOffset,
+    detail: Detail,
     stats: &mut ConsumeStats,
 ) -> Result<(), Failure> {
     let broker_name = &broker.core.settings().broker.broker_name;
@@ -156,14 +171,14 @@ fn add_progress(
     for lag in listed_queues(broker, group, topic, listed_count)? {
         // Tools take a static topic's offset from the newest item that has one.
         let has_none = topic.mapping.is_some() && broker.core.offsets.get(group, name, lag.queue_id) < Some(0);
-        let consumer_offset = match pop_offset {
+        let consumer_offset = match detail.pop_offset {
             PopOffset::Next if has_none => NO_OFFSET,
             PopOffset::Next => lag.offset,
             PopOffset::Consumed => lag.consumed,
         };
         let mut wrapper =
             OffsetWrapper { broker_offset: lag.end, consumer_offset, pull_offset: lag.delivered, last_timestamp: 0 };
-        if let Some(queue) = lag.queue.filter(|_| consumer_offset > 0) {
+        if let Some(queue) = lag.queue.filter(|_| detail.has_times && consumer_offset > 0) {
             let last = broker
                 .core
                 .store
@@ -181,16 +196,13 @@ fn add_progress(
 }
 
 /// GET_BROKER_CONSUME_STATS (317): for every group and topic.
-pub(crate) fn all_consume_stats(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn all_consume_stats(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
     let header: GetConsumeStatsInBrokerHeader = call.request.header()?;
-    let (is_order, pop_offset) = (header.is_order, PopOffset::of(call));
-    Ok(call.json_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        all_progress(broker, is_order, pop_offset)
-    }))
+    json_response(&all_progress(broker, header.is_order, Detail::of(call))?)
 }
 
 /// The progress of every group, in all topics or only in ordered ones.
-fn all_progress(broker: &Broker, is_order: bool, pop_offset: PopOffset) -> Result<ConsumeStatsList, Failure> {
+fn all_progress(broker: &Broker, is_order: bool, detail: Detail) -> Result<ConsumeStatsList, Failure> {
     let mut list =
         ConsumeStatsList { broker_addr: Some(broker.cluster.registrar.broker_addr()), ..ConsumeStatsList::default() };
     let mut topics: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -214,7 +226,7 @@ fn all_progress(broker: &Broker, is_order: bool, pop_offset: PopOffset) -> Resul
                 broker,
                 &group,
                 TopicQueues { topic: &known, listed_count: known.config.write_queue_nums },
-                pop_offset,
+                detail,
                 &mut stats,
             )?;
             for offsets in stats.offset_table.values() {
@@ -231,9 +243,9 @@ fn all_progress(broker: &Broker, is_order: bool, pop_offset: PopOffset) -> Resul
 /// QUERY_TOPIC_CONSUME_BY_WHO (300): groups that are connected, have offsets, or are bound to the topic.
 pub(crate) fn groups_of_topic(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    _: &PoolCall<'_, '_>,
     header: QueryTopicConsumeByWhoRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let mut groups = broker.core.offsets.groups_of(header.topic);
     groups.extend(broker.consumers.clients.groups_of(header.topic));
     if broker.core.topics.get(header.topic).is_some_and(|topic| topic.policy.kind == TopicKind::Lite) {
@@ -241,17 +253,17 @@ pub(crate) fn groups_of_topic(
             groups.extend((settings.parent == header.topic).then(|| group.to_owned()));
         });
     }
-    call.success_json(&GroupList { group_list: groups.into_iter().collect() })
+    json_response(&GroupList { group_list: groups.into_iter().collect() })
 }
 
 /// QUERY_TOPICS_BY_CONSUMER (343): the topics in which the group has offsets.
 pub(crate) fn topics_of_group(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    _: &PoolCall<'_, '_>,
     header: QueryTopicsByConsumerRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let topic_list = topics_of(&broker.core, header.group).into_iter().collect();
-    call.success_json(&TopicList { broker_addr: Some(broker.cluster.registrar.broker_addr()), topic_list })
+    json_response(&TopicList { broker_addr: Some(broker.cluster.registrar.broker_addr()), topic_list })
 }
 
 /// QUERY_SUBSCRIPTION_BY_CONSUMER (345).
@@ -272,17 +284,21 @@ pub(crate) fn subscription(
 /// QUERY_CONSUME_TIME_SPAN (303): the time range of each queue, and the group's position in it.
 pub(crate) fn time_span(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &PoolCall<'_, '_>,
     header: QueryConsumeTimeSpanRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let name = header.topic;
     let missing = || Failure::new(ResponseCode::TOPIC_NOT_EXIST, format!("topic[{name}] not exist"));
     let topic = broker.core.topics.get(name).ok_or_else(missing)?;
-    let group = header.group.to_owned();
-    Ok(call.json_later(broker, &broker.consumers.read_pools.admin, move |broker| time_spans(broker, &group, &topic)))
+    json_response(&time_spans(broker, header.group, &topic, Detail::of(call))?)
 }
 
-fn time_spans(broker: &Broker, group: &str, topic: &Topic) -> Result<QueryConsumeTimeSpanBody, Failure> {
+fn time_spans(
+    broker: &Broker,
+    group: &str,
+    topic: &Topic,
+    detail: Detail,
+) -> Result<QueryConsumeTimeSpanBody, Failure> {
     let core = &*broker.core;
     let name = &topic.config.topic_name;
     let mut body = QueryConsumeTimeSpanBody::default();
@@ -301,11 +317,13 @@ fn time_spans(broker: &Broker, group: &str, topic: &Topic) -> Result<QueryConsum
                 _ => Ok(-1),
             };
             let (max, consumed) = (lag.end, lag.offset);
-            if queue.min_offset() < queue.max_offset() {
-                span.min_time_stamp = stored_at(queue.min_offset())?;
+            if detail.has_times {
+                if queue.min_offset() < queue.max_offset() {
+                    span.min_time_stamp = stored_at(queue.min_offset())?;
+                }
+                span.max_time_stamp = stored_at(max - 1)?;
+                span.consume_time_stamp = if consumed > 0 { stored_at(consumed - 1)? } else { span.min_time_stamp };
             }
-            span.max_time_stamp = stored_at(max - 1)?;
-            span.consume_time_stamp = if consumed > 0 { stored_at(consumed - 1)? } else { span.min_time_stamp };
             // If the group has not started consuming, the delay counts from the first message.
             let next = lag.oldest.max(queue.min_offset());
             if next < max
@@ -332,9 +350,9 @@ fn time_spans(broker: &Broker, group: &str, topic: &Topic) -> Result<QueryConsum
 /// compared group's offset is smaller still.
 pub(crate) fn correction(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    _: &PoolCall<'_, '_>,
     header: QueryCorrectionOffsetHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let core = &*broker.core;
     let filtered: BTreeSet<&str> = header.filter_groups.unwrap_or_default().split(',').collect_tree();
     let mut offsets: BTreeMap<i32, i64> = BTreeMap::new();
@@ -355,17 +373,16 @@ pub(crate) fn correction(
             *least = i64::MAX;
         }
     }
-    call.success_json(&QueryCorrectionOffsetBody { correction_offsets: offsets })
+    json_response(&QueryCorrectionOffsetBody { correction_offsets: offsets })
 }
 
 /// CLONE_GROUP_OFFSET (314).
 pub(crate) fn clone_offsets(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &ChangeCall<'_, '_>,
     header: CloneGroupOffsetRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Applied, Failure> {
     let core = &*broker.core;
-    let master = broker.lite.current.get().ok_or_else(not_master)?;
     let (from, to) = (header.src_group, header.dest_group);
     core.groups.check_name(to)?;
     let topics = match header.topic.filter(|topic| !topic.trim().is_empty()) {
@@ -381,16 +398,17 @@ pub(crate) fn clone_offsets(
     let parent = parent_of(core, from).filter(|parent| topics.contains(parent));
     for topic in topics {
         if core.topics.get(&topic).is_some() && (header.offline || is_consumed(&broker.pops, from, &topic)) {
-            let is_copied = group_state::reset::clone(&broker.pops, &topic, from, to);
+            let is_copied = call.step(|| Ok(group_state::reset::clone(&broker.pops, &topic, from, to)))?;
             tracing::info!(topic, from, to, is_copied, by = %call.peer.peer_addr(), "cloned consumer offsets");
         }
     }
-    let (from, to) = (from.to_owned(), to.to_owned());
-    Ok(call.change_later(broker, &broker.consumers.read_pools.admin, Changed::Offsets, move |broker| {
-        if let Some(parent) = parent {
-            group_state::lite_group::clone(&broker.lite, &master, &parent, &from, &to)
-                .map_err(store_reads::disk_failure)?;
-        }
-        master.check_not_over().map(|()| Vec::new())
-    }))
+    if let Some(parent) = parent {
+        // The copy is not a step, because it reads the disk, for which a demotion must not wait.
+        let master = call.step(|| broker.lite.current.get().ok_or_else(not_master))?;
+        group_state::lite_group::clone(&broker.lite, &master, &parent, from, to).map_err(store_reads::disk_failure)?;
+    }
+    call.apply(|| {
+        let lasting = durability::lasting(core, Changed::Offsets, None);
+        Ok(async { lasting.await.map(|()| success()) })
+    })
 }

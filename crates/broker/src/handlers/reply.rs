@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
-    ReplyMessageRequestHeader, SendMessageRequestHeader, SendMessageRequestHeaderV2, SendMessageResponseHeader,
+    Header, ReplyMessageRequestHeader, SendMessageRequestHeader, SendMessageRequestHeaderV2, SendMessageResponseHeader,
 };
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_remoting::{Connection, Request, Responder};

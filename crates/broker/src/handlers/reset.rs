@@ -20,7 +20,7 @@ use raptormq_remoting::{Request, Response};
 use raptormq_store::Boundary;
 
 use super::call::{Call, Reply};
-use super::change;
+use super::change::{self, Gate};
 use super::progress::ALL_LITE_TOPICS;
 use super::static_topic::queue_offsets::rewinds;
 use super::static_topic::{self, Task};
@@ -55,7 +55,11 @@ pub(crate) fn reset(
         || only_pops(core, header.group, header.topic)
         || core.topics.mappings.get(header.topic).is_some()
         || core.groups.get(header.group).is_some_and(|config| LiteGroup::of(&config).is_some());
-    if is_on_broker { change::at_master(broker, call, "reset offset", begin_reset) } else { begin_reset(broker, call) }
+    if is_on_broker {
+        change::on_io_thread(broker, call, Gate::AtMaster("reset offset"), Box::new(begin_reset))
+    } else {
+        begin_reset(broker, call)
+    }
 }
 
 /// Whether the group pops the topic, and no member pulls it. Its clients then have no offsets that they could reset.

@@ -3,24 +3,22 @@
 
 use std::net::SocketAddr;
 
-use bytes::Bytes;
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::header::{GroupStateRequestHeader, MessageStateRequestHeader, SkipMessageRequestHeader};
 use raptormq_protocol::lite::split_queue_name;
 use raptormq_protocol::state::{ConsumeMode, FindRequest, QueueState, SkipOutcome};
-use raptormq_remoting::Output;
+use raptormq_remoting::Response;
 use serde::Serialize;
 
 use super::call::{Call, Reply};
+use super::pooled::{PoolCall, success};
 use super::store_reads::disk_failure;
 use super::{reset, send_back};
 use crate::access::sender::Sender;
 use crate::base::failure::{Failure, not_master};
-use crate::base::responses;
 use crate::broker::Broker;
-use crate::consume::read_pools::ReadPool;
 use crate::core::copy_requests::Changed;
 use crate::group_state::{blocking, lite_group};
 use crate::lite::lag::Position;
@@ -32,49 +30,42 @@ const SEARCH_BYTES_MAX: usize = 4 << 20;
 const KEY_BYTES_MAX: usize = 1024;
 
 /// FIND_MESSAGES (29001).
-pub(crate) fn find(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn find(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
     if call.request.body.len() > SEARCH_BYTES_MAX {
         return Err(Failure::invalid(format!("the search is larger than {SEARCH_BYTES_MAX} bytes; name fewer topics")));
     }
     let mut request: FindRequest = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
     check_key(&request.key)?;
     request.topics.dyn_sort();
-    later(broker, call, &broker.consumers.read_pools.queries, move |broker, sender| {
-        message_state::find(&broker.pops, sender, &request).map_err(disk_failure)
-    })
+    let sender = Sender::of(&broker.core, call.incoming())?;
+    standard_json(&message_state::find(&broker.pops, &sender, &request).map_err(disk_failure)?)
 }
 
 /// QUERY_MESSAGE_STATE (29002).
 pub(crate) fn of_message(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &PoolCall<'_, '_>,
     header: MessageStateRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     header.unique_key.map_or(Ok(()), check_key)?;
-    let (topic, log_offset) = (header.topic.to_owned(), header.log_offset);
-    let (unique_key, group) = (header.unique_key.map(str::to_owned), header.group.map(str::to_owned));
-    later(broker, call, &broker.consumers.read_pools.queries, move |broker, sender| {
-        let (unique_key, group) = (unique_key.as_deref(), group.as_deref());
-        let header = MessageStateRequestHeader { topic: &topic, unique_key, log_offset, group };
-        message_state::report(&broker.lite, sender, &header).map_err(disk_failure)
-    })
+    let sender = Sender::of(&broker.core, call.incoming())?;
+    standard_json(&message_state::report(&broker.lite, &sender, &header).map_err(disk_failure)?)
 }
 
 /// QUERY_GROUP_STATE (29003).
 pub(crate) fn of_group(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &PoolCall<'_, '_>,
     header: GroupStateRequestHeader<'_>,
-) -> Result<Reply, Failure> {
-    let group = header.group.to_owned();
-    later(broker, call, &broker.consumers.read_pools.admin, move |broker, sender| {
-        let is_visible = |topic: &str| sender.can_read(&broker.core, topic);
-        let mut state = blocking::of_group(&broker.pops, &group, is_visible).map_err(disk_failure)?;
-        if parent_of(broker, &group).is_some_and(|parent| is_visible(&parent)) {
-            state.queues.extend(lite_group::unacknowledged(&broker.lite, &group).map_err(disk_failure)?);
-        }
-        Ok(state)
-    })
+) -> Result<Response, Failure> {
+    let group = header.group;
+    let sender = Sender::of(&broker.core, call.incoming())?;
+    let is_visible = |topic: &str| sender.can_read(&broker.core, topic);
+    let mut state = blocking::of_group(&broker.pops, group, is_visible).map_err(disk_failure)?;
+    if parent_of(broker, group).is_some_and(|parent| is_visible(&parent)) {
+        state.queues.extend(lite_group::unacknowledged(&broker.lite, group).map_err(disk_failure)?);
+    }
+    standard_json(&state)
 }
 
 /// SKIP_MESSAGE (29004).
@@ -184,16 +175,6 @@ fn check_key(key: &str) -> Result<(), Failure> {
     }
 }
 
-/// Runs `work` on a read pool, and responds with its result in standard JSON.
-fn later<T: Serialize>(
-    broker: &Broker,
-    call: &Call<'_, '_>,
-    pool: &ReadPool,
-    work: impl FnOnce(&Broker, &Sender) -> Result<T, Failure> + Send + 'static,
-) -> Result<Reply, Failure> {
-    let sender = Sender::of(&broker.core, call.incoming())?;
-    Ok(call.respond_later(broker, pool, move |broker| {
-        let body = Bytes::from(serde_json::to_vec(&work(broker, &sender)?).map_err(Failure::encoding)?);
-        Ok(move |to, out: &mut Output| responses::write_body(body, to, out))
-    }))
+fn standard_json(body: &impl Serialize) -> Result<Response, Failure> {
+    Ok(success().body(serde_json::to_vec(body).map_err(Failure::encoding)?))
 }

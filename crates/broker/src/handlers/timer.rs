@@ -1,17 +1,19 @@
 //! Timer state that slaves request from their master (60, 61), and the choice of the timer's engine (5001).
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::header::{FieldValue, SwitchTimerEngineRequestHeader};
+use raptormq_protocol::header::SwitchTimerEngineRequestHeader;
+use raptormq_remoting::Response;
 use raptormq_store::timer::TimerCheckpoint;
 
 use super::call::{Call, Reply};
+use super::pooled::{PoolCall, json_response, success};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::deferred::timer;
 use crate::tables::peer::LOG_END_FIELD;
 
 /// GET_TIMER_CHECK_POINT (60).
-pub(crate) fn checkpoint(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn checkpoint(broker: &Broker, _: &PoolCall<'_, '_>) -> Result<Response, Failure> {
     let (mut checkpoint, idle_ms) = match broker.deferred.timer.wheel.load_full() {
         Some(wheel) => (wheel.checkpoint(), wheel.statistics().first_slot_ms.unwrap_or(i64::MAX)),
         None if broker.core.settings().store.timer_wheel_enable && timer::queue_end(&broker.core) == 0 => {
@@ -23,15 +25,15 @@ pub(crate) fn checkpoint(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Rep
     let idle_ms = broker.deferred.timer.options.floor_ms(idle_ms.min(broker.deferred.timer.delivered_until_ms()));
     checkpoint.progress.read_ms = checkpoint.progress.read_ms.max(idle_ms);
     let log_end = broker.core.store.log_max_offset();
-    Ok(call.success_fields_body(|field| field(LOG_END_FIELD, FieldValue::Integer(log_end)), checkpoint.encode()))
+    Ok(success().field(LOG_END_FIELD, &log_end.to_string()).body(checkpoint.encode()))
 }
 
 /// GET_TIMER_METRICS (61).
-pub(crate) fn metrics(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn metrics(broker: &Broker, _: &PoolCall<'_, '_>) -> Result<Response, Failure> {
     if !broker.core.settings().store.timer_wheel_enable {
         return Err(Failure::system("The timer message store is null"));
     }
-    call.success_json(&broker.deferred.timer.wheel.load_full().map(|wheel| wheel.metrics()).unwrap_or_default())
+    json_response(&broker.deferred.timer.wheel.load_full().map(|wheel| wheel.metrics()).unwrap_or_default())
 }
 
 /// SWITCH_TIMER_ENGINE (5001). Timers are always stored in files.

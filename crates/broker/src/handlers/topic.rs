@@ -11,18 +11,21 @@ use raptormq_protocol::body::{
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Language;
 use raptormq_protocol::header::{
-    CreateTopicRequestHeader, DeleteTopicRequestHeader, FieldSink, FieldValue, GetAllTopicConfigRequestHeader,
+    CreateTopicRequestHeader, DeleteTopicRequestHeader, FieldSink, GetAllTopicConfigRequestHeader,
     GetTopicConfigRequestHeader, GetTopicStatsInfoRequestHeader,
 };
 use raptormq_protocol::json;
-use raptormq_remoting::Output;
+use raptormq_remoting::Response;
 
-use super::call::{Call, Reply, respond_when_persisted};
+use super::call::{Call, Reply};
+use super::change::{Applied, ChangeCall, lasting_success};
+use super::pooled::{PoolCall, json_response, success};
 use super::store_reads;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::static_topics::LOGICAL_FIELD;
-use crate::core::Core;
+use crate::core::copy_requests::Changed;
+use crate::core::{Core, durability};
 use crate::group_state::queue_count;
 use crate::metadata::attributes::{self, Changes, MESSAGE_TYPE};
 use crate::metadata::listings::Listing;
@@ -37,33 +40,36 @@ use crate::tables::changes::{self, Extent};
 
 /// The shortened retentions that one response describes.
 const REMARKS_MAX: usize = 20;
+/// How many topics of a list are stored at once, while sends cannot create a topic.
+const LOCKED_TOPICS_MAX: usize = 128;
 /// The number of queues that RocketMQ's `mqadmin updateTopic` requests if it is given none.
 const TOOL_DEFAULT_QUEUE_COUNT: i32 = 8;
 
 /// UPDATE_AND_CREATE_TOPIC (17).
 pub(crate) fn create(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &ChangeCall<'_, '_>,
     header: CreateTopicRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Applied, Failure> {
     let timing = broker.stats.events.creating_topic(broker.core.topics.system.contains(header.topic));
     let config = requested_config(&header);
     let core = &*broker.core;
     // The name is reported before the attributes.
     let changes = attributes::parse(header.attributes.unwrap_or_default())
         .map_err(|failure| check_own(core, header.topic).err().unwrap_or(failure))?;
-    core.topics.exclusively(|| {
+    let create = || {
         let config = validated(core, config, &changes)?;
         require_counts(call, &config)?;
         if call.request.language == Language::JAVA {
             reject_default_counts(core, &config)?;
         }
-        Ok(put_all(broker, call, vec![(config, sets_reserve_time(&changes))], timing))
-    })
+        Ok(put_all(broker, call, vec![(config, sets_reserve_time(&changes))]))
+    };
+    call.apply(|| core.topics.exclusively(create).map(|remarks| acknowledge(broker, remarks, timing)))
 }
 
 /// A missing or invalid count is decoded as 0, which would take the topic's queues out of its route.
-fn require_counts(call: &Call<'_, '_>, config: &TopicConfig) -> Result<(), Failure> {
+fn require_counts(call: &ChangeCall<'_, '_>, config: &TopicConfig) -> Result<(), Failure> {
     for (count, field) in counts(config) {
         let is_given = call.request.fields.get(field).is_some_and(|text| text.parse::<i32>().is_ok());
         if count == 0 && !is_given {
@@ -109,17 +115,25 @@ pub(super) fn requested_config(header: &CreateTopicRequestHeader<'_>) -> TopicCo
 }
 
 /// UPDATE_AND_CREATE_TOPIC_LIST (18): applies all topics, or none if one is invalid.
-pub(crate) fn create_list(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn create_list(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
     let body: CreateTopicListRequestBody = json::from_slice(call.request.body).map_err(Failure::body)?;
     let is_system = body.topic_config_list.iter().any(|config| broker.core.topics.system.contains(&config.topic_name));
     let timing = broker.stats.events.creating_topic(is_system);
-    let complete = |mut config: TopicConfig| {
+    let complete = |config: &TopicConfig| {
+        let mut config = config.clone();
         let changes = std::mem::take(&mut config.attributes);
         validated(&broker.core, config, &changes).map(|config| (config, sets_reserve_time(&changes)))
     };
-    broker.core.topics.exclusively(|| {
-        let configs = body.topic_config_list.into_iter().map(complete).collect::<Result<_, _>>()?;
-        Ok(put_all(broker, call, configs, timing))
+    body.topic_config_list.iter().try_for_each(|config| complete(config).map(drop))?;
+    call.apply(|| {
+        let mut remarks = Vec::new();
+        for part in body.topic_config_list.chunks(LOCKED_TOPICS_MAX) {
+            // Validated again, because another request may have changed a topic meanwhile.
+            let put =
+                || part.iter().map(complete).collect::<Result<_, _>>().map(|configs| put_all(broker, call, configs));
+            remarks.extend(broker.core.topics.exclusively(put)?);
+        }
+        Ok(acknowledge(broker, remarks, timing))
     })
 }
 
@@ -173,9 +187,9 @@ fn sets_reserve_time(changes: &Changes) -> bool {
     changes.iter().any(|(key, _)| key.strip_prefix(['+', '-']) == Some(attributes::RESERVE_TIME))
 }
 
-/// Stores the topics that changed, and responds once they are persisted and registered. Each comes with whether the
-/// request has set its reserve time.
-fn put_all(broker: &Broker, call: &mut Call<'_, '_>, configs: Vec<(TopicConfig, bool)>, timing: Timing) -> Reply {
+/// Stores the topics that changed. Each comes with whether the request has set its reserve time. Returns a remark for
+/// each shortened retention.
+fn put_all(broker: &Broker, call: &ChangeCall<'_, '_>, configs: Vec<(TopicConfig, bool)>) -> Vec<String> {
     let (mut is_changed, mut chosen) = (false, Vec::new());
     for (config, is_chosen) in configs {
         chosen.extend(is_chosen.then(|| config.topic_name.clone()));
@@ -198,20 +212,29 @@ fn put_all(broker: &Broker, call: &mut Call<'_, '_>, configs: Vec<(TopicConfig, 
     if is_changed {
         broker.core.topics_changed();
     }
-    let shortenings: Vec<_> = chosen.iter().filter_map(|topic| broker.tiering.choose_reserve_time(topic)).collect();
-    let mut remarks: Vec<_> = shortenings.iter().take(REMARKS_MAX).map(ToString::to_string).collect();
-    if shortenings.len() > REMARKS_MAX {
-        remarks.push(format!("the broker's log has {} more such topics", shortenings.len() - REMARKS_MAX));
+    chosen.iter().filter_map(|topic| Some(broker.tiering.choose_reserve_time(topic)?.to_string())).collect()
+}
+
+/// The response, once the topics are persisted and registered.
+fn acknowledge(
+    broker: &Broker,
+    mut remarks: Vec<String>,
+    timing: Timing,
+) -> impl Future<Output = Result<Response, Failure>> + use<> {
+    if remarks.len() > REMARKS_MAX {
+        let omitted_count = remarks.drain(REMARKS_MAX..).len();
+        remarks.push(format!("the broker's log has {omitted_count} more such topics"));
     }
     // An unchanged topic may stem from a request that is still waiting, or whose write has failed.
-    let (persisted, registered) =
-        (broker.core.persister.persisted(Table::Topics), broker.cluster.registrar.topics_registered());
-    respond_when_persisted(&broker.core, call.responder(), persisted, async move {
+    let persisted = broker.core.persister.persisted(Table::Topics);
+    let lasting = durability::lasting(&broker.core, Changed::Definitions, Some(persisted));
+    let registered = broker.cluster.registrar.topics_registered();
+    async move {
+        lasting.await?;
         registered.await;
         timing.succeed();
-        Some(remarks.join(". ")).filter(|remark| !remark.is_empty())
-    });
-    Reply::Done
+        Ok(if remarks.is_empty() { success() } else { success().remark(remarks.join(". ")) })
+    }
 }
 
 /// Rejects invalid names and system topics.
@@ -241,17 +264,30 @@ fn reject_system_topic(core: &Core, name: &str) -> Result<(), Failure> {
 /// DELETE_TOPIC_IN_BROKER (215).
 pub(crate) fn delete(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &ChangeCall<'_, '_>,
     header: DeleteTopicRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Applied, Failure> {
     let core = &*broker.core;
     check_deletable(core, header.topic)?;
-    delete_one(broker, header.topic, call.peer.peer_addr())?;
-    Ok(call.success_when_persisted_and(
-        core,
-        core.persister.persist(Table::Topics),
-        broker.cluster.registrar.topics_registered(),
-    ))
+    call.apply(|| {
+        delete_one(broker, header.topic, call.peer.peer_addr())?;
+        Ok(acknowledge_deletion(broker, Table::Topics))
+    })
+}
+
+/// The response, once `table` is persisted and the remaining topics are registered. Tables are written in the order of
+/// their list, so the topics are on disk once the groups are.
+pub(super) fn acknowledge_deletion(
+    broker: &Broker,
+    table: Table,
+) -> impl Future<Output = Result<Response, Failure>> + use<> {
+    let lasting = lasting_success(&broker.core, table);
+    let registered = broker.cluster.registrar.topics_registered();
+    async {
+        let response = lasting.await?;
+        registered.await;
+        Ok(response)
+    }
 }
 
 pub(super) fn delete_one(broker: &Broker, name: &str, by: SocketAddr) -> Result<(), Failure> {
@@ -266,9 +302,9 @@ pub(super) fn delete_one(broker: &Broker, name: &str, by: SocketAddr) -> Result<
 /// GET_ALL_TOPIC_CONFIG (21): all topics or, for 5.x clients, one page.
 pub(crate) fn all(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &PoolCall<'_, '_>,
     header: GetAllTopicConfigRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let (core, request) = (&*broker.core, call.request);
     let (topic_config_table, revision, extent) =
         if let Some((delta, new)) = changes::requested(core, request, &core.topics) {
@@ -286,8 +322,9 @@ pub(crate) fn all(
         topic_config_table,
         ..Default::default()
     };
-    let body = json::to_vec(&wrapper).map_err(Failure::encoding)?;
-    Ok(call.success_fields_body(|field| extent.write(core, request, revision, field), body))
+    let mut response = json_response(&wrapper)?;
+    extent.write(core, request, revision, &mut |key, value| response.fields.field(key, value));
+    Ok(response)
 }
 
 /// The requested page of a table.
@@ -338,9 +375,9 @@ pub(crate) fn get(
 /// GET_TOPIC_STATS_INFO (202). With our own field `withSize=true`, the response's field `size` has a [`TopicSize`].
 pub(crate) fn stats(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &PoolCall<'_, '_>,
     header: GetTopicStatsInfoRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let name = header.topic;
     let topic = broker
         .core
@@ -348,18 +385,12 @@ pub(crate) fn stats(
         .get(name)
         .ok_or_else(|| Failure::new(ResponseCode::TOPIC_NOT_EXIST, format!("topic[{name}] not exist")))?;
     let wants_size = call.request.fields.get("withSize") == Some("true");
-    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        let body = json::to_vec(&topic_stats(broker, &topic)?).map_err(Failure::encoding)?;
-        let size = wants_size.then(|| TopicSize::measure(broker, &topic)).flatten();
-        let size = size.and_then(|size| serde_json::to_string(&size).ok());
-        Ok(move |to, out: &mut Output| {
-            if let Some(mut writer) = out.write_response(to, ResponseCode::SUCCESS, None) {
-                size.iter().for_each(|size| writer.field("size", FieldValue::Text(size)));
-                writer.finish_detached(body.len());
-                out.attach(body.into());
-            }
-        })
-    }))
+    let response = json_response(&topic_stats(broker, &topic)?)?;
+    let size = wants_size.then(|| TopicSize::measure(broker, &topic)).flatten();
+    Ok(match size.and_then(|size| serde_json::to_string(&size).ok()) {
+        Some(size) => response.field("size", &size),
+        None => response,
+    })
 }
 
 fn topic_stats(broker: &Broker, topic: &Topic) -> Result<TopicStatsTable, Failure> {

@@ -14,6 +14,7 @@ use crate::core::Core;
 use crate::core::identity::Precomputed;
 use crate::dedup::turn::Candidates;
 use crate::deferred::transaction::End;
+use crate::lite::change_order::ChangeOrder;
 use crate::metadata::queue_mappings::WriteGuard;
 use crate::metadata::topics::LastTopic;
 
@@ -49,6 +50,8 @@ pub(crate) struct Turn {
     pub(crate) ops: RefCell<Staging>,
     /// For a handler that runs after its request has waited: the responder that measures the latency.
     pub(super) responder: Cell<Option<Box<Responder>>>,
+    /// The unfinished changes of metadata on this thread's connections.
+    pub(super) change_order: ChangeOrder,
     random: RefCell<fastrand::Rng>,
     /// When the first of the turn's delayed messages is due.
     pub(crate) delayed_until_ms: Cell<i64>,
@@ -73,6 +76,7 @@ impl Turn {
             ends: RefCell::default(),
             ops: RefCell::new(core.store.staging()),
             responder: Cell::new(None),
+            change_order: ChangeOrder::default(),
             random: RefCell::new(fastrand::Rng::with_seed(seed as u64)),
             delayed_until_ms: Cell::new(i64::MAX),
         }

@@ -10,12 +10,15 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::call::{Call, Reply};
+use super::change::{Applied, ChangeCall};
+use super::pooled::success;
+use crate::access::Incoming;
 use crate::access::sender::Sender;
-use crate::base::failure::{self, Failure};
+use crate::base::failure::Failure;
 use crate::base::responses::write_body;
 use crate::broker::Broker;
-use crate::core::Core;
 use crate::core::copy_requests::Changed;
+use crate::core::{Core, durability};
 
 const ONLY_SUPER_CREATES: &str = "The super user can only be create by super user";
 const ONLY_SUPER_UPDATES: &str = "The super user can only be update by super user";
@@ -34,9 +37,9 @@ impl From<UserError> for ChangeError {
 }
 
 /// AUTH_CREATE_USER (3001).
-pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn create(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
     let (user, is_super, may_repeat) =
-        (user_of(&broker.core, call)?, is_by_super(broker, call)?, may_repeat(&broker.core));
+        (user_of(&broker.core, call.incoming())?, is_by_super(broker, call.incoming())?, may_repeat(&broker.core));
     change(broker, call, user.username.clone(), move |users| {
         if !(may_repeat && users.has(&user)) {
             users.create(&user)?;
@@ -50,8 +53,8 @@ pub(crate) fn create(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
 }
 
 /// AUTH_UPDATE_USER (3002).
-pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let (user, is_super) = (user_of(&broker.core, call)?, is_by_super(broker, call)?);
+pub(crate) fn update(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
+    let (user, is_super) = (user_of(&broker.core, call.incoming())?, is_by_super(broker, call.incoming())?);
     change(broker, call, user.username.clone(), move |users| {
         if !is_super && users.is_super(&user.username) {
             return Err(ChangeError::NeedsSuperUser(Failure::forbidden(ONLY_SUPER_UPDATES)));
@@ -66,8 +69,8 @@ pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
 }
 
 /// AUTH_DELETE_USER (3003).
-pub(crate) fn delete(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let (name, is_super) = (username(&broker.core, call)?, is_by_super(broker, call)?);
+pub(crate) fn delete(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
+    let (name, is_super) = (username(&broker.core, call.incoming())?, is_by_super(broker, call.incoming())?);
     change(broker, call, name.clone(), move |users| {
         if !is_super && users.is_super(&name) {
             return Err(ChangeError::NeedsSuperUser(Failure::forbidden(ONLY_SUPER_UPDATES)));
@@ -79,34 +82,35 @@ pub(crate) fn delete(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
 
 /// AUTH_GET_USER (3004).
 pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let (name, shown) = (username(&broker.core, call)?, as_shown(broker, call)?);
+    let (name, shown) = (username(&broker.core, call.incoming())?, as_shown(broker, call)?);
     show(broker, call, move |users| Ok(users.user(&name).map(shown)))
 }
 
 /// AUTH_LIST_USER (3005).
 pub(crate) fn list(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    if call.request.fields.get(UserTable::REQUEST_FIELD) == Some("true") && is_by_super(broker, call)? {
+    if call.request.fields.get(UserTable::REQUEST_FIELD) == Some("true") && is_by_super(broker, call.incoming())? {
         return show_table(broker, call);
     }
-    let (part, shown) = (field(call, "filter"), as_shown(broker, call)?);
+    let (part, shown) = (field(call.incoming(), "filter"), as_shown(broker, call)?);
     show(broker, call, move |users| {
         Ok(Vec::from_iter(users.users().filter(|user| user.username.contains(&part)).map(shown)))
     })
 }
 
 /// AUTH_CREATE_ACL (3006) and AUTH_UPDATE_ACL (3007).
-pub(crate) fn put_acl(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    users(&broker.core, call)?;
+pub(crate) fn put_acl(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
+    users(&broker.core, call.incoming())?;
     let mut acl: AclInfo = json::from_slice(call.request.body).map_err(Failure::body)?;
     if acl.subject.is_empty() {
-        acl.subject = field(call, "subject");
+        acl.subject = field(call.incoming(), "subject");
     }
     change(broker, call, acl.subject.clone(), move |users| Ok(users.put_acl(&acl)?))
 }
 
 /// AUTH_DELETE_ACL (3008). RocketMQ deletes all entries if it cannot parse the resource; here the request is rejected.
-pub(crate) fn delete_acl(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let [subject, policy_type, resource] = ["subject", "policyType", "resource"].map(|name| field(call, name));
+pub(crate) fn delete_acl(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
+    let [subject, policy_type, resource] =
+        ["subject", "policyType", "resource"].map(|name| field(call.incoming(), name));
     let may_repeat = may_repeat(&broker.core);
     change(broker, call, subject.clone(), move |users| {
         if users.acl(&subject)?.is_none() && may_repeat {
@@ -123,18 +127,18 @@ pub(crate) fn delete_acl(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Rep
 
 /// AUTH_GET_ACL (3009).
 pub(crate) fn get_acl(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let subject = field(call, "subject");
+    let subject = field(call.incoming(), "subject");
     show(broker, call, move |users| users.acl(&subject))
 }
 
 /// AUTH_LIST_ACL (3010).
 pub(crate) fn list_acls(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let (subject, resource) = (field(call, "subjectFilter"), field(call, "resourceFilter"));
+    let (subject, resource) = (field(call.incoming(), "subjectFilter"), field(call.incoming(), "resourceFilter"));
     show(broker, call, move |users| Ok(users.acls(&subject, &resource)))
 }
 
 /// Returns the users, or an error if user management is disabled.
-fn users(core: &Core, call: &Call<'_, '_>) -> Result<Arc<Users>, Failure> {
+fn users(core: &Core, call: Incoming<'_, '_>) -> Result<Arc<Users>, Failure> {
     core.access.control.users().ok_or_else(|| {
         let code = call.request.code;
         let remark =
@@ -143,31 +147,31 @@ fn users(core: &Core, call: &Call<'_, '_>) -> Result<Arc<Users>, Failure> {
     })
 }
 
-fn field(call: &Call<'_, '_>, name: &str) -> String {
+fn field(call: Incoming<'_, '_>, name: &str) -> String {
     call.request.fields.get(name).unwrap_or_default().to_owned()
 }
 
-fn username(core: &Core, call: &Call<'_, '_>) -> Result<String, Failure> {
+fn username(core: &Core, call: Incoming<'_, '_>) -> Result<String, Failure> {
     users(core, call)?;
     Some(field(call, "username"))
         .filter(|name| !name.is_empty())
         .ok_or_else(|| Failure::invalid("The username is blank"))
 }
 
-fn user_of(core: &Core, call: &Call<'_, '_>) -> Result<UserInfo, Failure> {
+fn user_of(core: &Core, call: Incoming<'_, '_>) -> Result<UserInfo, Failure> {
     let username = username(core, call)?;
     // The parser's own error might quote the password.
     let bad = |_| Failure::body("expected password, userType and userStatus in JSON");
     Ok(UserInfo { username, ..json::from_slice(call.request.body).map_err(bad)? })
 }
 
-fn is_by_super(broker: &Broker, call: &Call<'_, '_>) -> Result<bool, Failure> {
-    Ok(Sender::of(&broker.core, call.incoming())?.is_admin())
+fn is_by_super(broker: &Broker, call: Incoming<'_, '_>) -> Result<bool, Failure> {
+    Ok(Sender::of(&broker.core, call)?.is_admin())
 }
 
 /// Hides passwords from all but Super users. RocketMQ shows them to anyone with Get on the cluster.
 fn as_shown(broker: &Broker, call: &Call<'_, '_>) -> Result<fn(UserInfo) -> UserInfo, Failure> {
-    Ok(if is_by_super(broker, call)? { |user| user } else { |user| UserInfo { password: None, ..user } })
+    Ok(if is_by_super(broker, call.incoming())? { |user| user } else { |user| UserInfo { password: None, ..user } })
 }
 
 /// Whether a change that is already in effect succeeds. `mqadmin -c` sends a change to each member of a group, and
@@ -179,39 +183,35 @@ fn may_repeat(core: &Core) -> bool {
 /// Applies a change atomically, and responds once it lasts.
 fn change(
     broker: &Broker,
-    call: &Call<'_, '_>,
+    call: &ChangeCall<'_, '_>,
     subject: String,
-    change: impl FnOnce(&mut Users) -> Result<(), ChangeError> + Send + 'static,
-) -> Result<Reply, Failure> {
-    users(&broker.core, call)?;
+    change: impl FnOnce(&mut Users) -> Result<(), ChangeError>,
+) -> Result<Applied, Failure> {
+    users(&broker.core, call.incoming())?;
     let (request, sender, from) =
         (RequestCode(call.request.code), Sender::of(&broker.core, call.incoming())?, call.peer.peer_addr());
-    Ok(call.change_later(broker, &broker.consumers.read_pools.admin, Changed::Users, move |broker| {
+    call.apply(|| {
         let mut is_changed = false;
-        let carry_out = || {
-            broker.core.access.file.change(&broker.core.access.control, broker.core.now_ms(), |users| {
-                let before = users.clone();
-                match change(users) {
-                    Err(ChangeError::NeedsSuperUser(failure)) => sender.logged(&broker.core, Err(failure)),
-                    Err(ChangeError::Invalid(error)) => Err(error.into()),
-                    Ok(()) => {
-                        is_changed = *users != before;
-                        Ok(())
-                    }
+
+        broker.core.access.file.change(&broker.core.access.control, broker.core.now_ms(), |users| {
+            let before = users.clone();
+            match change(users) {
+                Err(ChangeError::NeedsSuperUser(failure)) => sender.logged(&broker.core, Err(failure)),
+                Err(ChangeError::Invalid(error)) => Err(error.into()),
+                Ok(()) => {
+                    is_changed = *users != before;
+                    Ok(())
                 }
-            })
-        };
-        match broker.cluster.elected {
-            None => carry_out()?,
-            Some(_) => {
-                let step = || carry_out().inspect(|()| broker.core.persister.rules_changed());
-                broker.core.role.as_master(step).ok_or_else(failure::not_master)??;
             }
+        })?;
+        if broker.core.role.is_elected() {
+            broker.core.persister.rules_changed();
         }
         let effect = if is_changed { "were changed" } else { "were already as requested" };
         tracing::info!(%request, subject, by = sender.name(), %from, "users or policies {effect}");
-        Ok(Vec::new())
-    }))
+        let lasting = durability::lasting(&broker.core, Changed::Users, None);
+        Ok(async { lasting.await.map(|()| success()) })
+    })
 }
 
 /// Responds with the result of `find`. An empty result has no body.
@@ -220,7 +220,7 @@ fn show<T: Serialize>(
     call: &Call<'_, '_>,
     find: impl FnOnce(&Users) -> Result<T, UserError> + Send + 'static,
 ) -> Result<Reply, Failure> {
-    let (users, seal) = (users(&broker.core, call)?, crate::access::seal(&broker.core, call.incoming()));
+    let (users, seal) = (users(&broker.core, call.incoming())?, crate::access::seal(&broker.core, call.incoming()));
     Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |_| {
         let mut found = serde_json::to_value(find(&users)?).map_err(Failure::encoding)?;
         let body = if prune(&mut found) { found.to_string() } else { String::new() };
@@ -231,7 +231,7 @@ fn show<T: Serialize>(
 
 /// Responds with all users, policies and revisions.
 fn show_table(broker: &Broker, call: &Call<'_, '_>) -> Result<Reply, Failure> {
-    users(&broker.core, call)?;
+    users(&broker.core, call.incoming())?;
     let seal = crate::access::seal(&broker.core, call.incoming());
     Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
         let table = broker.core.access.file.table(&broker.core.access.control);

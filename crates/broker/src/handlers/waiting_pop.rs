@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::unstable::pop_space;
 use raptormq_remoting::{Connection, Exchange, Output, Responder};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -37,8 +38,8 @@ const ARCHIVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a pop waits for a congested connection before it ends without messages. Short, because it may have been
 /// woken in place of another consumer's pop.
 const CONGESTED_PASS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long messages that have been popped wait for it. After that they return when their invisible time ends.
-const CONGESTED_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a proxy has to come back with more space, before the next waiting pop is woken for the same message.
+const RESERVATION_TIME: Duration = Duration::from_millis(20);
 
 /// A request that makes passes over its queues until one finds messages.
 pub(super) trait WaitingPop: Send + Sized + 'static {
@@ -120,7 +121,7 @@ async fn respond_later<P: WaitingPop>(
     while !responder.connection().is_closed() {
         let takes_messages = pop.kind() != Kind::Notification && waited.as_ref().is_none_or(Result::is_ok);
         if takes_messages && responder.connection().is_congested() {
-            let admitted = Box::pin(uncongested(responder.connection(), CONGESTED_PASS_TIMEOUT));
+            let admitted = Box::pin(uncongested(responder.connection()));
             waited = Some(unless_abandoned(admitted, responder.connection(), withdrawn).await);
             continue;
         }
@@ -134,7 +135,13 @@ async fn respond_later<P: WaitingPop>(
                 Some(back) => (pop, responder, popped) = back,
                 None => return,
             },
-            Err(failure) => return reject_pending(responder, &failure),
+            Err(failure) => {
+                reject_pending(responder, &failure);
+                if pop_space::needed_bytes(&failure.remark).is_some() {
+                    tokio::time::sleep(RESERVATION_TIME).await;
+                }
+                return;
+            }
         }
         let status = pop.status(&popped);
         let waiting = poll.as_mut().filter(|poll| !poll.is_over());
@@ -144,11 +151,8 @@ async fn respond_later<P: WaitingPop>(
                 if let Some(safe) = start_log::pending(&broker.consumers, group, topic) {
                     safe.await;
                 }
-                if status == Status::Served
-                    && pop.kind() != Kind::Notification
-                    && let Err(failure) = admit_response(responder.connection()).await
-                {
-                    return reject_pending(responder, &failure);
+                if status == Status::Served && pop.kind() != Kind::Notification {
+                    admit_response(responder.connection()).await;
                 }
                 return responder.write_response(|to, out| pop.write(popped, is_full, to, out));
             }
@@ -176,16 +180,15 @@ async fn respond_later<P: WaitingPop>(
 }
 
 /// Waits until the connection can take a deferred response with messages. All clients of a proxy share one connection,
-/// which the responses for one of them must not overflow.
-pub(super) async fn admit_response(connection: &Connection) -> Result<(), Failure> {
-    match connection.is_congested() {
-        true => Box::pin(uncongested(connection, CONGESTED_RESPONSE_TIMEOUT)).await,
-        false => Ok(()),
+/// which the responses for one of them must not overflow. A timeout would cost the messages a delivery attempt.
+pub(super) async fn admit_response(connection: &Connection) {
+    if connection.is_congested() {
+        Box::pin(connection.wait_until_uncongested()).await;
     }
 }
 
-async fn uncongested(connection: &Connection, timeout: Duration) -> Result<(), Failure> {
-    tokio::time::timeout(timeout, connection.wait_until_uncongested()).await.map_err(|_| {
+async fn uncongested(connection: &Connection) -> Result<(), Failure> {
+    tokio::time::timeout(CONGESTED_PASS_TIMEOUT, connection.wait_until_uncongested()).await.map_err(|_| {
         let remark = "the connection has too many unread responses; read them faster, or raise outboxBytesMax";
         Failure::new(ResponseCode::POLLING_TIMEOUT, remark)
     })

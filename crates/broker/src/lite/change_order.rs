@@ -6,9 +6,18 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// The connections that have unfinished changes, by ID.
+/// While the unfinished changes take this much memory, further ones are rejected.
+const BYTES_MAX: usize = 24 << 20;
+
 #[derive(Clone, Default)]
-pub(crate) struct ChangeOrder(Arc<Mutex<HashMap<u64, Unfinished>>>);
+pub(crate) struct ChangeOrder(Arc<Mutex<Changes>>);
+
+#[derive(Default)]
+struct Changes {
+    /// The connections that have unfinished changes, by ID.
+    connections: HashMap<u64, Unfinished>,
+    bytes: usize,
+}
 
 #[derive(Default)]
 struct Unfinished {
@@ -23,18 +32,24 @@ struct Finished(oneshot::Receiver<Finished>);
 pub(crate) struct Ticket {
     order: ChangeOrder,
     connection_id: u64,
+    bytes: usize,
     previous: Option<Finished>,
     next: Option<oneshot::Sender<Finished>>,
 }
 
 impl ChangeOrder {
-    pub(crate) fn enter(&self, connection_id: u64) -> Ticket {
+    /// Adds a change that takes `bytes` of memory. `None` if the others take too much.
+    pub(crate) fn enter(&self, connection_id: u64, bytes: usize) -> Option<Ticket> {
         let (next, finished) = oneshot::channel();
-        let mut connections = self.0.lock();
-        let unfinished = connections.entry(connection_id).or_default();
+        let mut changes = self.0.lock();
+        if changes.bytes >= BYTES_MAX {
+            return None;
+        }
+        changes.bytes += bytes;
+        let unfinished = changes.connections.entry(connection_id).or_default();
         unfinished.count += 1;
         let previous = unfinished.last.replace(Finished(finished));
-        Ticket { order: self.clone(), connection_id, previous, next: Some(next) }
+        Some(Ticket { order: self.clone(), connection_id, bytes, previous, next: Some(next) })
     }
 }
 
@@ -65,11 +80,26 @@ impl Drop for Ticket {
             // The receiver may have been dropped.
             let _ = next.send(previous);
         }
-        let mut connections = self.order.0.lock();
+        let Changes { connections, bytes } = &mut *self.order.0.lock();
+        *bytes -= self.bytes;
         if let Some(unfinished) = connections.get_mut(&self.connection_id).filter(|it| it.count > 1) {
             unfinished.count -= 1;
         } else {
             connections.remove(&self.connection_id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_are_rejected_while_the_unfinished_ones_take_too_much_memory() {
+        let order = ChangeOrder::default();
+        let large = order.enter(1, 2 * BYTES_MAX).unwrap();
+        assert!(order.enter(2, 1).is_none());
+        drop(large);
+        assert!(order.enter(2, 1).unwrap().is_due());
     }
 }

@@ -13,8 +13,8 @@ use crate::cluster::elected::forwarding;
 use crate::cluster::slave_reads;
 use crate::core::role::Admission;
 use crate::handlers::call::{Awaited, Call, Reply};
-use crate::handlers::change;
-use crate::handlers::send_result;
+use crate::handlers::change::{self, Gate};
+use crate::handlers::{pooled, send_result};
 use crate::options::VIP_LISTENER;
 
 /// A class of requests that share admission rules.
@@ -36,13 +36,19 @@ pub(crate) enum RequestClass {
     Admin,
 }
 
-/// Declares the table: request code, header type (if the handler needs one), handler, request class, and the permission
-/// required under access control 1.0. A request that always changes replicated metadata also names its function in
-/// [`change`].
+/// Declares the table: request code, header type (if the handler needs one), handler, where it runs, request class, and
+/// the permission required under access control 1.0. A request that always changes replicated metadata also has a [`Gate`].
+///
+/// | Runs on | The handler takes | It may |
+/// |---|---|---|
+/// | `Io` | [`Call`] | work in proportion to its request, and pass the rest to a pool that it chooses |
+/// | `Status`, `Tables` | [`pooled::PoolCall`] | walk tables in memory |
+/// | `Tools`, `Queries` | [`pooled::PoolCall`] | also read the disk |
+/// | `Changes` | [`change::ChangeCall`] | also change tables and files |
 macro_rules! requests {
-    ($($code:ident $(($header:ident))? => $($handler:ident)::+, $class:ident,
+    ($($code:ident $(($header:ident))? => $($handler:ident)::+ on $thread:ident, $class:ident,
         $requirement:ident $(($($field:literal),*))? $(, $gate:ident $(($change:literal))?)?;)*) => {
-        /// The codes that have a handler, each with its class, its requirement and the name of its function in [`change`].
+        /// The codes that have a handler, each with its class, its requirement and the name of its [`Gate`].
         #[cfg(test)]
         const HANDLED: &[(RequestCode, RequestClass, Requirement, &str)] = &[$((
             RequestCode::$code, RequestClass::$class, Requirement::$requirement $(($($field),*))?, stringify!($($gate)?)
@@ -62,7 +68,7 @@ macro_rules! requests {
                     if let Err(obstacle) = admit(broker, call, RequestClass::$class, requirement) {
                         return obstacle.into_reply();
                     }
-                    requests!(@gate [$($gate $($change)?)?] $($handler)::+(broker, call) $($header)?)
+                    requests!(@on $thread [$(Gate::$gate $(($change))?)?] broker, call, $($handler)::+, $($header)?)
                 })*
                 code => {
                     authorize(broker, call, Requirement::Account)?;
@@ -71,13 +77,24 @@ macro_rules! requests {
             }
         }
     };
-    (@gate [] $($rest:tt)*) => {
-        requests!(@run $($rest)*)
+    (@on Io [] $broker:ident, $call:ident, $($handler:ident)::+, $($header:ident)?) => {
+        requests!(@run $($handler)::+($broker, $call) $($header)?)
     };
-    (@gate [$gate:ident $($change:literal)?] $($handler:ident)::+($broker:ident, $call:ident) $($header:ident)?) => {
-        change::$gate($broker, $call, $($change,)? |broker, call| {
-            requests!(@run $($handler)::+(broker, call) $($header)?)
-        })
+    (@on Io [$gate:expr] $broker:ident, $call:ident, $($rest:tt)*) => {
+        change::on_io_thread($broker, $call, $gate, Box::new(requests!(@closure $($rest)*)))
+    };
+    (@on Changes [$gate:expr] $broker:ident, $call:ident, $($rest:tt)*) => {
+        change::on_pool($broker, $call, $gate, requests!(@closure $($rest)*))
+    };
+    (@on $pool:ident [] $broker:ident, $call:ident, $($rest:tt)*) => {
+        pooled::run($broker, $call, requests!(@pool $pool $broker.consumers.read_pools), requests!(@closure $($rest)*))
+    };
+    (@pool Status $pools:expr) => { &$pools.status };
+    (@pool Tables $pools:expr) => { &$pools.tables };
+    (@pool Tools $pools:expr) => { &$pools.admin };
+    (@pool Queries $pools:expr) => { &$pools.queries };
+    (@closure $($handler:ident)::+, $($header:ident)?) => {
+        |broker, call| requests!(@run $($handler)::+(broker, call) $($header)?)
     };
     (@run $($handler:ident)::+($broker:ident, $call:ident)) => {
         crate::handlers::$($handler)::+($broker, $call)
@@ -89,128 +106,128 @@ macro_rules! requests {
 }
 
 requests! {
-    SEND_MESSAGE(SendMessageRequestHeader) => send::send, Send, Publish("topic");
-    SEND_MESSAGE_V2(SendMessageRequestHeaderV2) => send::send_v2, Send, Publish("b");
-    SEND_BATCH_MESSAGE(SendMessageRequestHeaderV2) => send::send_batch, Send, Publish("b");
-    CONSUMER_SEND_MSG_BACK(ConsumerSendMsgBackRequestHeader) => send_back::send_back, Send, Group("group");
-    SEND_REPLY_MESSAGE(SendMessageRequestHeader) => reply::reply, Reply, Reply("topic");
-    SEND_REPLY_MESSAGE_V2(SendMessageRequestHeaderV2) => reply::reply_v2, Reply, Reply("b");
-    END_TRANSACTION(EndTransactionRequestHeader) => end_transaction::end_transaction, End, Account;
-    RESUME_CHECK_HALF_MESSAGE(ResumeCheckHalfMessageRequestHeader) => end_transaction::resume, Admin, Admin, at_master("resume a half message");
-    PULL_MESSAGE(PullMessageRequestHeader) => pull::pull, Pull, Subscribe("topic", "consumerGroup");
-    LITE_PULL_MESSAGE(PullMessageRequestHeader) => pull::lite_pull, Pull, Subscribe("topic", "consumerGroup");
-    POP_MESSAGE(PopMessageRequestHeader) => pop::pop, Pop, Subscribe("topic", "consumerGroup");
-    PEEK_MESSAGE(PopMessageRequestHeader) => pop::peek, Pop, Subscribe("topic", "consumerGroup");
-    NOTIFICATION(PopMessageRequestHeader) => pop::notification, Pop, Subscribe("topic", "consumerGroup");
-    POLLING_INFO(PopMessageRequestHeader) => pop::polling_info, Pop, Subscribe("topic", "consumerGroup");
-    ACK_MESSAGE(AckMessageRequestHeader) => ack::ack, Client, Account;
-    BATCH_ACK_MESSAGE => ack::batch, Client, Account;
-    CHANGE_MESSAGE_INVISIBLETIME(AckMessageRequestHeader) => ack::change, Client, Account;
-    POP_LITE_MESSAGE(PopLiteMessageRequestHeader) => lite::pop, Pop, Subscribe("topic", "consumerGroup");
-    LITE_SUBSCRIPTION_CTL => lite::subscribe, Client, LiteSubscriptions;
-    TRIGGER_LITE_DISPATCH(TriggerLiteDispatchRequestHeader) => lite::trigger, Admin, Group("group");
-    GET_BROKER_LITE_INFO => lite::info::of_broker, Admin, Account;
-    GET_PARENT_TOPIC_INFO(GetParentTopicInfoRequestHeader) => lite::info::of_parent, Admin, Account;
-    GET_LITE_TOPIC_INFO(GetLiteTopicInfoRequestHeader) => lite::info::of_lite_topic, Admin, Account;
-    GET_LITE_CLIENT_INFO(GetLiteClientInfoRequestHeader) => lite::info::of_client, Admin, Account;
-    GET_LITE_GROUP_INFO(GetLiteGroupInfoRequestHeader) => lite::info::of_group, Admin, Account;
-    POP_ROLLBACK => admin::nothing_to_do, Admin, Admin;
-    VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message, Admin, Account;
-    QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message, Admin, Subscribe("topic", "");
-    QUERY_CONSUME_QUEUE(QueryConsumeQueueRequestHeader) => query::query_consume_queue, Admin, Subscribe("topic", "");
-    GET_COMPACTED_RECORDS(PullMessageRequestHeader) => compaction::records, Admin, Subscribe("topic", "");
-    FIND_MESSAGES => state::find, Admin, Account;
-    QUERY_MESSAGE_STATE(MessageStateRequestHeader) => state::of_message, Admin, Subscribe("topic", "group");
-    QUERY_GROUP_STATE(GroupStateRequestHeader) => state::of_group, Admin, Group("group");
-    SKIP_MESSAGE(SkipMessageRequestHeader) => state::skip, Admin, Subscribe("topic", "group"), at_master("skip a message");
-    QUERY_CONSUMER_OFFSET(QueryConsumerOffsetRequestHeader) => offset::query_consumer_offset, Client, Account;
-    UPDATE_CONSUMER_OFFSET(UpdateConsumerOffsetRequestHeader) => offset::update_consumer_offset, Client, Subscribe("topic", "consumerGroup");
-    SEARCH_OFFSET_BY_TIMESTAMP(SearchOffsetRequestHeader) => offset::search_offset, Client, Account;
-    GET_MAX_OFFSET(GetMaxOffsetRequestHeader) => offset::max_offset, Client, Account;
-    GET_MIN_OFFSET(GetMinOffsetRequestHeader) => offset::min_offset, Client, Account;
-    GET_EARLIEST_MSG_STORETIME(GetEarliestMsgStoretimeRequestHeader) => offset::earliest_time, Client, Account;
-    GET_ALL_CONSUMER_OFFSET => all_offsets::all_consumer_offsets, Admin, Account;
-    INVOKE_BROKER_TO_RESET_OFFSET(ResetOffsetRequestHeader) => reset::reset, Admin, Subscribe("topic", "group");
-    INVOKE_BROKER_TO_GET_CONSUMER_STATUS(GetConsumerStatusRequestHeader) => reset::status, Admin, Account;
-    GET_CONSUME_STATS(GetConsumeStatsRequestHeader) => progress::consume_stats, Admin, Account;
-    GET_BROKER_CONSUME_STATS => progress::all_consume_stats, Admin, Account;
-    QUERY_TOPIC_CONSUME_BY_WHO(QueryTopicConsumeByWhoRequestHeader) => progress::groups_of_topic, Admin, Account;
-    QUERY_TOPICS_BY_CONSUMER(QueryTopicsByConsumerRequestHeader) => progress::topics_of_group, Admin, Account;
-    QUERY_SUBSCRIPTION_BY_CONSUMER(QuerySubscriptionByConsumerRequestHeader) => progress::subscription, Admin, Account;
-    QUERY_CONSUME_TIME_SPAN(QueryConsumeTimeSpanRequestHeader) => progress::time_span, Admin, Account;
-    QUERY_CORRECTION_OFFSET(QueryCorrectionOffsetHeader) => progress::correction, Admin, Account;
-    CLONE_GROUP_OFFSET(CloneGroupOffsetRequestHeader) => progress::clone_offsets, Admin, Subscribe("topic", "destGroup"), at_master("clone offsets");
-    GET_TABLE_ROWS => all_offsets::table_rows, Admin, Account;
-    GET_ALL_DELAY_OFFSET => offset::all_delay_offsets, Admin, Account;
-    GET_TIMER_CHECK_POINT => timer::checkpoint, Admin, Account;
-    GET_TIMER_METRICS => timer::metrics, Admin, Account;
-    SWITCH_TIMER_ENGINE(SwitchTimerEngineRequestHeader) => timer::switch_engine, Admin, Admin;
-    RECALL_MESSAGE(RecallMessageRequestHeader) => recall::recall, Client, Publish("topic");
-    HEART_BEAT => client::heartbeat, Client, Heartbeat;
-    UNREGISTER_CLIENT(UnregisterClientRequestHeader) => client::unregister, Client, Group("consumerGroup");
-    GET_CONSUMER_LIST_BY_GROUP(GetConsumerListByGroupRequestHeader) => client::consumer_list, Client, Group("consumerGroup");
-    CHECK_CLIENT_CONFIG => client::check_config, Client, Account;
-    GET_CONSUMER_CONNECTION_LIST(GetConsumerConnectionListRequestHeader) => client::consumer_connections, Admin, Account;
-    GET_PRODUCER_CONNECTION_LIST(GetProducerConnectionListRequestHeader) => client::producer_connections, Admin, Account;
-    GET_ALL_PRODUCER_INFO => client::all_producers, Admin, Account;
-    GET_CONSUMER_RUNNING_INFO(GetConsumerRunningInfoRequestHeader) => relay::running_info, Admin, Account;
-    CONSUME_MESSAGE_DIRECTLY(ConsumeMessageDirectlyResultRequestHeader) => relay::consume_directly, Admin, Group("consumerGroup");
-    QUERY_ASSIGNMENT => assignment::query, Client, Account;
-    SET_MESSAGE_REQUEST_MODE => assignment::set_mode, Admin, Admin, at_master("set the consume mode");
-    GET_ALL_MESSAGE_REQUEST_MODE => assignment::all_modes, Admin, Account;
-    LOCK_BATCH_MQ => lock::lock, Client, Locks;
-    UNLOCK_BATCH_MQ => lock::unlock, Client, Locks;
-    UPDATE_AND_CREATE_TOPIC(CreateTopicRequestHeader) => topic::create, Admin, Admin, at_master("create or update a topic");
-    UPDATE_AND_CREATE_STATIC_TOPIC(CreateTopicRequestHeader) => static_topic::update, Admin, Admin, at_master("create or update a topic");
-    UPDATE_AND_CREATE_TOPIC_LIST => topic::create_list, Admin, Admin, at_master("create or update a topic");
-    DELETE_TOPIC_IN_BROKER(DeleteTopicRequestHeader) => topic::delete, Admin, Admin, at_any_member;
-    DELETE_TOPIC_IN_BROKER_LIST => batch_deletion::topics, Admin, Admin, at_any_member;
-    GET_ALL_TOPIC_CONFIG(GetAllTopicConfigRequestHeader) => topic::all, Admin, Account;
-    GET_TOPIC_CONFIG(GetTopicConfigRequestHeader) => topic::get, Admin, Account;
-    GET_TOPIC_STATS_INFO(GetTopicStatsInfoRequestHeader) => topic::stats, Admin, Account;
-    GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topic::system_topics, Admin, Account;
-    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => group::create, Admin, Admin, at_master("create or update a subscription group");
-    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => group::create_list, Admin, Admin, at_master("create or update a subscription group");
-    UPDATE_AND_GET_GROUP_FORBIDDEN(UpdateGroupForbiddenRequestHeader) => group::forbidden, Admin, Admin;
-    DELETE_SUBSCRIPTIONGROUP(DeleteSubscriptionGroupRequestHeader) => group::delete, Admin, Admin, at_any_member;
-    DELETE_SUBSCRIPTION_GROUP_LIST => batch_deletion::groups, Admin, Admin, at_any_member;
-    GET_ALL_SUBSCRIPTIONGROUP_CONFIG(GetAllSubscriptionGroupRequestHeader) => group::all, Admin, Account;
-    GET_SUBSCRIPTIONGROUP_CONFIG(GetSubscriptionGroupConfigRequestHeader) => group::get, Admin, Account;
-    CLEAN_EXPIRED_CONSUMEQUEUE => cleanup::expired_queues, Admin, Admin;
-    CLEAN_UNUSED_TOPIC => cleanup::unused_topics, Admin, Admin;
-    DELETE_EXPIRED_COMMITLOG => cleanup::expired_files, Admin, Admin;
-    UPDATE_BROKER_CONFIG => config::update, Admin, Admin;
-    GET_BROKER_CONFIG => config::get, Admin, Account;
-    UPDATE_COLD_DATA_FLOW_CTR_CONFIG => cold_reads::update, Admin, Admin;
-    REMOVE_COLD_DATA_FLOW_CTR_CONFIG => cold_reads::remove, Admin, Admin;
-    GET_COLD_DATA_FLOW_CTR_INFO => cold_reads::info, Admin, Account;
-    SET_COMMITLOG_READ_MODE => config::set_read_mode, Admin, Admin;
-    GET_BROKER_RUNTIME_INFO => admin::runtime_info, Admin, Account;
-    VIEW_BROKER_STATS_DATA(ViewBrokerStatsDataRequestHeader) => admin::stats, Admin, Account;
-    EXCHANGE_BROKER_HA_INFO(ExchangeHAInfoRequestHeader) => ha::exchange, Admin, Replica("masterHaAddress");
-    GET_REPLICA_STATE => replica::state, Admin, Account;
-    RESUME_REPLICA => replica::resume, Admin, Admin;
-    DESIGNATE_MASTER => replica::designate, Admin, Admin;
-    GET_BROKER_EPOCH_CACHE => ha::epochs, Admin, Account;
-    NOTIFY_BROKER_ROLE_CHANGED => ha::role_changed, Client, Account;
-    GET_BROKER_HA_STATUS => ha::status, Admin, Account;
-    NOTIFY_MIN_BROKER_ID_CHANGE(NotifyMinBrokerIdChangeRequestHeader) => ha::smallest_id, Admin, Replica("minBrokerAddr");
-    RESET_MASTER_FLUSH_OFFSET => admin::nothing_to_do, Admin, Account;
-    UPDATE_AND_CREATE_ACL_CONFIG(CreateAccessConfigRequestHeader) => acl::put, Admin, Admin;
-    DELETE_ACL_CONFIG(DeleteAccessConfigRequestHeader) => acl::delete, Admin, Admin;
-    GET_BROKER_CLUSTER_ACL_INFO => acl::versions, Admin, Account;
-    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG(UpdateGlobalWhiteAddrsConfigRequestHeader) => acl::set_global_addresses, Admin, Admin;
-    GET_BROKER_CLUSTER_ACL_CONFIG => acl::all, Admin, Admin;
-    AUTH_CREATE_USER => user::create, Admin, Admin, at_any_member;
-    AUTH_UPDATE_USER => user::update, Admin, Admin, at_any_member;
-    AUTH_DELETE_USER => user::delete, Admin, Admin, at_any_member;
-    AUTH_GET_USER => user::get, Admin, Admin;
-    AUTH_LIST_USER => user::list, Admin, Admin;
-    AUTH_CREATE_ACL => user::put_acl, Admin, Admin, at_any_member;
-    AUTH_UPDATE_ACL => user::put_acl, Admin, Admin, at_any_member;
-    AUTH_DELETE_ACL => user::delete_acl, Admin, Admin, at_any_member;
-    AUTH_GET_ACL => user::get_acl, Admin, Admin;
-    AUTH_LIST_ACL => user::list_acls, Admin, Admin;
+    SEND_MESSAGE(SendMessageRequestHeader) => send::send on Io, Send, Publish("topic");
+    SEND_MESSAGE_V2(SendMessageRequestHeaderV2) => send::send_v2 on Io, Send, Publish("b");
+    SEND_BATCH_MESSAGE(SendMessageRequestHeaderV2) => send::send_batch on Io, Send, Publish("b");
+    CONSUMER_SEND_MSG_BACK(ConsumerSendMsgBackRequestHeader) => send_back::send_back on Io, Send, Group("group");
+    SEND_REPLY_MESSAGE(SendMessageRequestHeader) => reply::reply on Io, Reply, Reply("topic");
+    SEND_REPLY_MESSAGE_V2(SendMessageRequestHeaderV2) => reply::reply_v2 on Io, Reply, Reply("b");
+    END_TRANSACTION(EndTransactionRequestHeader) => end_transaction::end_transaction on Io, End, Account;
+    RESUME_CHECK_HALF_MESSAGE(ResumeCheckHalfMessageRequestHeader) => end_transaction::resume on Io, Admin, Admin, AtMaster("resume a half message");
+    PULL_MESSAGE(PullMessageRequestHeader) => pull::pull on Io, Pull, Subscribe("topic", "consumerGroup");
+    LITE_PULL_MESSAGE(PullMessageRequestHeader) => pull::lite_pull on Io, Pull, Subscribe("topic", "consumerGroup");
+    POP_MESSAGE(PopMessageRequestHeader) => pop::pop on Io, Pop, Subscribe("topic", "consumerGroup");
+    PEEK_MESSAGE(PopMessageRequestHeader) => pop::peek on Io, Pop, Subscribe("topic", "consumerGroup");
+    NOTIFICATION(PopMessageRequestHeader) => pop::notification on Io, Pop, Subscribe("topic", "consumerGroup");
+    POLLING_INFO(PopMessageRequestHeader) => pop::polling_info on Io, Pop, Subscribe("topic", "consumerGroup");
+    ACK_MESSAGE(AckMessageRequestHeader) => ack::ack on Io, Client, Account;
+    BATCH_ACK_MESSAGE => ack::batch on Io, Client, Account;
+    CHANGE_MESSAGE_INVISIBLETIME(AckMessageRequestHeader) => ack::change on Io, Client, Account;
+    POP_LITE_MESSAGE(PopLiteMessageRequestHeader) => lite::pop on Io, Pop, Subscribe("topic", "consumerGroup");
+    LITE_SUBSCRIPTION_CTL => lite::subscribe on Io, Client, LiteSubscriptions;
+    TRIGGER_LITE_DISPATCH(TriggerLiteDispatchRequestHeader) => lite::trigger on Io, Admin, Group("group");
+    GET_BROKER_LITE_INFO => lite::info::of_broker on Tables, Admin, Account;
+    GET_PARENT_TOPIC_INFO(GetParentTopicInfoRequestHeader) => lite::info::of_parent on Tables, Admin, Account;
+    GET_LITE_TOPIC_INFO(GetLiteTopicInfoRequestHeader) => lite::info::of_lite_topic on Io, Admin, Account;
+    GET_LITE_CLIENT_INFO(GetLiteClientInfoRequestHeader) => lite::info::of_client on Tables, Admin, Account;
+    GET_LITE_GROUP_INFO(GetLiteGroupInfoRequestHeader) => lite::info::of_group on Tools, Admin, Account;
+    POP_ROLLBACK => admin::nothing_to_do on Io, Admin, Admin;
+    VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message on Io, Admin, Account;
+    QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message on Io, Admin, Subscribe("topic", "");
+    QUERY_CONSUME_QUEUE(QueryConsumeQueueRequestHeader) => query::query_consume_queue on Io, Admin, Subscribe("topic", "");
+    GET_COMPACTED_RECORDS(PullMessageRequestHeader) => compaction::records on Io, Admin, Subscribe("topic", "");
+    FIND_MESSAGES => state::find on Queries, Admin, Account;
+    QUERY_MESSAGE_STATE(MessageStateRequestHeader) => state::of_message on Queries, Admin, Subscribe("topic", "group");
+    QUERY_GROUP_STATE(GroupStateRequestHeader) => state::of_group on Tools, Admin, Group("group");
+    SKIP_MESSAGE(SkipMessageRequestHeader) => state::skip on Io, Admin, Subscribe("topic", "group"), AtMaster("skip a message");
+    QUERY_CONSUMER_OFFSET(QueryConsumerOffsetRequestHeader) => offset::query_consumer_offset on Io, Client, Account;
+    UPDATE_CONSUMER_OFFSET(UpdateConsumerOffsetRequestHeader) => offset::update_consumer_offset on Io, Client, Subscribe("topic", "consumerGroup");
+    SEARCH_OFFSET_BY_TIMESTAMP(SearchOffsetRequestHeader) => offset::search_offset on Io, Client, Account;
+    GET_MAX_OFFSET(GetMaxOffsetRequestHeader) => offset::max_offset on Io, Client, Account;
+    GET_MIN_OFFSET(GetMinOffsetRequestHeader) => offset::min_offset on Io, Client, Account;
+    GET_EARLIEST_MSG_STORETIME(GetEarliestMsgStoretimeRequestHeader) => offset::earliest_time on Io, Client, Account;
+    GET_ALL_CONSUMER_OFFSET => all_offsets::all_consumer_offsets on Tools, Admin, Account;
+    INVOKE_BROKER_TO_RESET_OFFSET(ResetOffsetRequestHeader) => reset::reset on Io, Admin, Subscribe("topic", "group");
+    INVOKE_BROKER_TO_GET_CONSUMER_STATUS(GetConsumerStatusRequestHeader) => reset::status on Io, Admin, Account;
+    GET_CONSUME_STATS(GetConsumeStatsRequestHeader) => progress::consume_stats on Tools, Admin, Account;
+    GET_BROKER_CONSUME_STATS => progress::all_consume_stats on Tools, Admin, Account;
+    QUERY_TOPIC_CONSUME_BY_WHO(QueryTopicConsumeByWhoRequestHeader) => progress::groups_of_topic on Tables, Admin, Account;
+    QUERY_TOPICS_BY_CONSUMER(QueryTopicsByConsumerRequestHeader) => progress::topics_of_group on Tables, Admin, Account;
+    QUERY_SUBSCRIPTION_BY_CONSUMER(QuerySubscriptionByConsumerRequestHeader) => progress::subscription on Io, Admin, Account;
+    QUERY_CONSUME_TIME_SPAN(QueryConsumeTimeSpanRequestHeader) => progress::time_span on Tools, Admin, Account;
+    QUERY_CORRECTION_OFFSET(QueryCorrectionOffsetHeader) => progress::correction on Tables, Admin, Account;
+    CLONE_GROUP_OFFSET(CloneGroupOffsetRequestHeader) => progress::clone_offsets on Changes, Admin, Subscribe("topic", "destGroup"), AtMaster("clone offsets");
+    GET_TABLE_ROWS => all_offsets::table_rows on Io, Admin, Account;
+    GET_ALL_DELAY_OFFSET => offset::all_delay_offsets on Io, Admin, Account;
+    GET_TIMER_CHECK_POINT => timer::checkpoint on Tables, Admin, Account;
+    GET_TIMER_METRICS => timer::metrics on Tables, Admin, Account;
+    SWITCH_TIMER_ENGINE(SwitchTimerEngineRequestHeader) => timer::switch_engine on Io, Admin, Admin;
+    RECALL_MESSAGE(RecallMessageRequestHeader) => recall::recall on Io, Client, Publish("topic");
+    HEART_BEAT => client::heartbeat on Io, Client, Heartbeat;
+    UNREGISTER_CLIENT(UnregisterClientRequestHeader) => client::unregister on Io, Client, Group("consumerGroup");
+    GET_CONSUMER_LIST_BY_GROUP(GetConsumerListByGroupRequestHeader) => client::consumer_list on Io, Client, Group("consumerGroup");
+    CHECK_CLIENT_CONFIG => client::check_config on Io, Client, Account;
+    GET_CONSUMER_CONNECTION_LIST(GetConsumerConnectionListRequestHeader) => client::consumer_connections on Tables, Admin, Account;
+    GET_PRODUCER_CONNECTION_LIST(GetProducerConnectionListRequestHeader) => client::producer_connections on Tables, Admin, Account;
+    GET_ALL_PRODUCER_INFO => client::all_producers on Tables, Admin, Account;
+    GET_CONSUMER_RUNNING_INFO(GetConsumerRunningInfoRequestHeader) => relay::running_info on Io, Admin, Account;
+    CONSUME_MESSAGE_DIRECTLY(ConsumeMessageDirectlyResultRequestHeader) => relay::consume_directly on Io, Admin, Group("consumerGroup");
+    QUERY_ASSIGNMENT => assignment::query on Io, Client, Account;
+    SET_MESSAGE_REQUEST_MODE => assignment::set_mode on Changes, Admin, Admin, AtMaster("set the consume mode");
+    GET_ALL_MESSAGE_REQUEST_MODE => assignment::all_modes on Tables, Admin, Account;
+    LOCK_BATCH_MQ => lock::lock on Io, Client, Locks;
+    UNLOCK_BATCH_MQ => lock::unlock on Io, Client, Locks;
+    UPDATE_AND_CREATE_TOPIC(CreateTopicRequestHeader) => topic::create on Changes, Admin, Admin, AtMaster("create or update a topic");
+    UPDATE_AND_CREATE_STATIC_TOPIC(CreateTopicRequestHeader) => static_topic::update on Changes, Admin, Admin, AtMaster("create or update a topic");
+    UPDATE_AND_CREATE_TOPIC_LIST => topic::create_list on Changes, Admin, Admin, AtMaster("create or update a topic");
+    DELETE_TOPIC_IN_BROKER(DeleteTopicRequestHeader) => topic::delete on Changes, Admin, Admin, AtAnyMember;
+    DELETE_TOPIC_IN_BROKER_LIST => batch_deletion::topics on Changes, Admin, Admin, AtAnyMember;
+    GET_ALL_TOPIC_CONFIG(GetAllTopicConfigRequestHeader) => topic::all on Tables, Admin, Account;
+    GET_TOPIC_CONFIG(GetTopicConfigRequestHeader) => topic::get on Io, Admin, Account;
+    GET_TOPIC_STATS_INFO(GetTopicStatsInfoRequestHeader) => topic::stats on Tools, Admin, Account;
+    GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topic::system_topics on Io, Admin, Account;
+    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => group::create on Changes, Admin, Admin, AtMaster("create or update a subscription group");
+    UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => group::create_list on Changes, Admin, Admin, AtMaster("create or update a subscription group");
+    UPDATE_AND_GET_GROUP_FORBIDDEN(UpdateGroupForbiddenRequestHeader) => group::forbidden on Io, Admin, Admin;
+    DELETE_SUBSCRIPTIONGROUP(DeleteSubscriptionGroupRequestHeader) => group::delete on Changes, Admin, Admin, AtAnyMember;
+    DELETE_SUBSCRIPTION_GROUP_LIST => batch_deletion::groups on Changes, Admin, Admin, AtAnyMember;
+    GET_ALL_SUBSCRIPTIONGROUP_CONFIG(GetAllSubscriptionGroupRequestHeader) => group::all on Tables, Admin, Account;
+    GET_SUBSCRIPTIONGROUP_CONFIG(GetSubscriptionGroupConfigRequestHeader) => group::get on Io, Admin, Account;
+    CLEAN_EXPIRED_CONSUMEQUEUE => cleanup::expired_queues on Io, Admin, Admin;
+    CLEAN_UNUSED_TOPIC => cleanup::unused_topics on Io, Admin, Admin;
+    DELETE_EXPIRED_COMMITLOG => cleanup::expired_files on Io, Admin, Admin;
+    UPDATE_BROKER_CONFIG => config::update on Io, Admin, Admin;
+    GET_BROKER_CONFIG => config::get on Io, Admin, Account;
+    UPDATE_COLD_DATA_FLOW_CTR_CONFIG => cold_reads::update on Io, Admin, Admin;
+    REMOVE_COLD_DATA_FLOW_CTR_CONFIG => cold_reads::remove on Io, Admin, Admin;
+    GET_COLD_DATA_FLOW_CTR_INFO => cold_reads::info on Tables, Admin, Account;
+    SET_COMMITLOG_READ_MODE => config::set_read_mode on Io, Admin, Admin;
+    GET_BROKER_RUNTIME_INFO => admin::runtime_info on Status, Admin, Account;
+    VIEW_BROKER_STATS_DATA(ViewBrokerStatsDataRequestHeader) => admin::stats on Tables, Admin, Account;
+    EXCHANGE_BROKER_HA_INFO(ExchangeHAInfoRequestHeader) => ha::exchange on Io, Admin, Replica("masterHaAddress");
+    GET_REPLICA_STATE => replica::state on Io, Admin, Account;
+    RESUME_REPLICA => replica::resume on Io, Admin, Admin;
+    DESIGNATE_MASTER => replica::designate on Io, Admin, Admin;
+    GET_BROKER_EPOCH_CACHE => ha::epochs on Io, Admin, Account;
+    NOTIFY_BROKER_ROLE_CHANGED => ha::role_changed on Io, Client, Account;
+    GET_BROKER_HA_STATUS => ha::status on Io, Admin, Account;
+    NOTIFY_MIN_BROKER_ID_CHANGE(NotifyMinBrokerIdChangeRequestHeader) => ha::smallest_id on Io, Admin, Replica("minBrokerAddr");
+    RESET_MASTER_FLUSH_OFFSET => admin::nothing_to_do on Io, Admin, Account;
+    UPDATE_AND_CREATE_ACL_CONFIG(CreateAccessConfigRequestHeader) => acl::put on Io, Admin, Admin;
+    DELETE_ACL_CONFIG(DeleteAccessConfigRequestHeader) => acl::delete on Io, Admin, Admin;
+    GET_BROKER_CLUSTER_ACL_INFO => acl::versions on Io, Admin, Account;
+    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG(UpdateGlobalWhiteAddrsConfigRequestHeader) => acl::set_global_addresses on Io, Admin, Admin;
+    GET_BROKER_CLUSTER_ACL_CONFIG => acl::all on Io, Admin, Admin;
+    AUTH_CREATE_USER => user::create on Changes, Admin, Admin, AtAnyMember;
+    AUTH_UPDATE_USER => user::update on Changes, Admin, Admin, AtAnyMember;
+    AUTH_DELETE_USER => user::delete on Changes, Admin, Admin, AtAnyMember;
+    AUTH_GET_USER => user::get on Io, Admin, Admin;
+    AUTH_LIST_USER => user::list on Io, Admin, Admin;
+    AUTH_CREATE_ACL => user::put_acl on Changes, Admin, Admin, AtAnyMember;
+    AUTH_UPDATE_ACL => user::put_acl on Changes, Admin, Admin, AtAnyMember;
+    AUTH_DELETE_ACL => user::delete_acl on Changes, Admin, Admin, AtAnyMember;
+    AUTH_GET_ACL => user::get_acl on Io, Admin, Admin;
+    AUTH_LIST_ACL => user::list_acls on Io, Admin, Admin;
 }
 
 /// Why a request is not admitted.
@@ -344,9 +361,9 @@ mod tests {
         check_requests("Slave", |code| {
             let rule = match row(code) {
                 None => "–",
-                Some((_, RequestClass::Send | RequestClass::End, ..) | (.., "at_any_member")) => "forwards",
+                Some((_, RequestClass::Send | RequestClass::End, ..) | (.., "AtAnyMember")) => "forwards",
                 Some(_) if forwarding::FOR_MASTER.contains(&code) => "forwards",
-                Some((.., "at_master")) => "rejects",
+                Some((.., "AtMaster")) => "rejects",
                 Some(_) => "handles",
             };
             rule.to_owned()

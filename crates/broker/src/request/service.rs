@@ -26,6 +26,9 @@ use crate::handlers::stored_request::StoredRequest;
 use crate::handlers::turn::Turn;
 use crate::handlers::{end_transaction, reply, send_back, send_result};
 
+/// A turn ends when it has staged this much. A short request, such as a retry or a commit, can stage a whole message.
+const TURN_BYTES_MAX: usize = 4 << 20;
+
 /// The broker on one I/O thread.
 pub(crate) struct BrokerService {
     broker: Arc<Broker>,
@@ -115,13 +118,24 @@ impl BrokerService {
         self.held.hold(&self.broker, (peer, request), awaited, new_service)
     }
 
-    /// Runs requests that were held as one turn.
+    /// Runs requests that were held, in as few turns as possible.
     pub(super) fn release(&self, requests: &[StoredRequest]) {
+        let mut rest = requests.iter();
+        while !rest.as_slice().is_empty() {
+            self.turn.begin();
+            self.release_turn(&mut rest);
+        }
+    }
+
+    fn release_turn(&self, requests: &mut std::slice::Iter<'_, StoredRequest>) {
         let (mut staged, mut out) = (Vec::new(), Output::new(Serialization::Json));
         for stored in requests {
             let mut call = Call { request: &stored.command(), peer: &stored.peer, out: &mut out, turn: &self.turn };
             if let Outcome::Turn(response) = self.run(&mut call, true) {
                 staged.push((&stored.peer, response));
+                if self.is_turn_full() {
+                    break;
+                }
             }
         }
         assert!(out.is_empty(), "the handler of a held request must respond through a responder");
@@ -186,6 +200,11 @@ impl Service for BrokerService {
     fn handle(&self, peer: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<StagedResponse> {
         let mut call = Call { request, peer, out, turn: &self.turn };
         self.run(&mut call, false)
+    }
+
+    #[inline]
+    fn is_turn_full(&self) -> bool {
+        self.turn.staging.borrow().bytes() >= TURN_BYTES_MAX
     }
 
     fn end_turn(&self) {

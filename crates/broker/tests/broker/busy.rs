@@ -4,12 +4,13 @@
 use std::sync::Arc;
 
 use raptormq_config::BrokerSettings;
+use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::*;
 use raptormq_protocol::heartbeat::{HeartbeatData, ProducerData};
 use raptormq_protocol::message::sys_flag;
-use raptormq_remoting::{Client, ClientOptions, Connection, Inbound, Output, Response};
+use raptormq_remoting::{Client, ClientOptions, Connection, Inbound, Output, PendingCall, Request, Response};
 use raptormq_store::disk::memory::MemoryDisk;
 
 use crate::support::*;
@@ -192,6 +193,75 @@ async fn pulls_and_lite_pulls_have_separate_queues() {
     let [first, second, third] = crowd(&peer, &disk, "litePullThreadPoolQueueSize", lite, plain).await;
     assert_eq!((bodies(&first), bodies(&second)), (vec!["one".to_owned()], vec!["one".to_owned()]));
     assert_rejected(&third, ResponseCode::SYSTEM_BUSY, OVERLOAD);
+}
+
+fn about(code: RequestCode, topic: &str) -> Request {
+    Request::new(code).field("topic", topic)
+}
+
+fn creation(topic: &str) -> Request {
+    let config = TopicConfig {
+        topic_name: topic.into(),
+        read_queue_nums: 1,
+        write_queue_nums: 1,
+        perm: 6,
+        ..TopicConfig::default()
+    };
+    raptormq_testkit::peer::topic_request(&config)
+}
+
+async fn exists(peer: &Peer, topic: &str) -> bool {
+    peer.call(about(RequestCode::GET_TOPIC_CONFIG, topic)).await.is_success()
+}
+
+/// Sends a request that deletes the topic `Old`, and returns while that waits for the disk.
+async fn stall_deletion(peer: &Peer, disk: &MemoryDisk, request: Request) -> PendingCall {
+    for topic in ["Old", "T"] {
+        assert!(peer.try_send(topic, "before").await.is_success());
+    }
+    disk.set_stalled(true);
+    let deletion = peer.begin(&request).await;
+    until("the deletion has begun", async || !exists(peer, "Old").await).await;
+    deletion
+}
+
+#[tokio::test]
+async fn a_deletion_that_waits_for_the_disk_delays_later_changes_but_no_send() {
+    let (rig, disk) = narrow(|_| ());
+    let peer = rig.peer();
+    let deletion = stall_deletion(&peer, &disk, about(RequestCode::DELETE_TOPIC_IN_BROKER, "Old")).await;
+    let mut changes = vec![deletion];
+    for request in [creation("Old"), creation("Brief"), about(RequestCode::DELETE_TOPIC_IN_BROKER, "Brief")] {
+        changes.push(peer.begin(&request).await);
+    }
+    assert!(peer.try_send("T", "meanwhile").await.is_success());
+    assert_eq!(peer.try_send("Old", "too early").await.code, ResponseCode::TOPIC_NOT_EXIST);
+    assert!(peer.join("client", "g", "T", "*").await.is_success());
+    assert!(exists(&peer, "%RETRY%g").await);
+    assert_eq!(peer.runtime().await["brokerActive"], "true");
+    assert!(!exists(&peer, "Brief").await);
+    disk.set_stalled(false);
+    for change in changes {
+        assert!(change.await.unwrap().is_success());
+    }
+    assert_eq!([exists(&peer, "Old").await, exists(&peer, "Brief").await], [true, false]);
+    assert_eq!(peer.send("Old", 0, "new").await, 0);
+}
+
+#[tokio::test]
+async fn a_demotion_ends_a_running_change_and_rejects_the_waiting_ones() {
+    let (rig, disk) = narrow(|_| ());
+    let peer = rig.peer();
+    let request = Request::new(RequestCode::DELETE_TOPIC_IN_BROKER_LIST).body(r#"{"topicList":["Old","T"]}"#);
+    let deletion = stall_deletion(&peer, &disk, request).await;
+    let waiting = peer.begin(&creation("Late")).await;
+    let _demotion =
+        peer.begin(&Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=SLAVE\nbrokerId=1")).await;
+    until("the term is paused", async || peer.runtime().await["brokerActive"] == "false").await;
+    disk.set_stalled(false);
+    assert!(deletion.await.unwrap().remark.unwrap().starts_with("the change may be incomplete"));
+    assert!(waiting.await.unwrap().remark.unwrap().starts_with("nothing was changed"));
+    assert_eq!([exists(&peer, "T").await, exists(&peer, "Late").await], [true, false]);
 }
 
 /// A client that receives replies and never responds.

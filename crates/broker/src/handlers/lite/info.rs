@@ -29,6 +29,7 @@ use crate::broker::Broker;
 use crate::cluster::{Cluster, routes};
 use crate::core::Core;
 use crate::handlers::call::{Call, Reply};
+use crate::handlers::pooled::{PoolCall, json_response};
 use crate::handlers::store_reads::{disk_failure, end_of};
 use crate::lite::Lite;
 use crate::lite::lag::{self, Position};
@@ -43,55 +44,49 @@ const LISTED_MAX: usize = 10_000;
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// GET_BROKER_LITE_INFO (200074).
-pub(crate) fn of_broker(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    Ok(call.json_later(broker, &broker.consumers.read_pools.admin, |broker| {
-        let (core, counts) = (&*broker.core, broker.lite.counts());
-        let config = &core.settings().store;
-        let mut topics: BTreeSet<_> = core.store.queues().iter().map(|queue| queue.topic.clone()).collect();
-        // RocketMQ has no such topic.
-        topics.remove(METADATA_TOPIC);
-        let mut offset_count = core.lite_offsets.count();
-        core.offsets.for_each_topic(|_, topic, _| offset_count += usize::from(topic != METADATA_TOPIC));
-        let parents = core.topics.lite_parents();
-        let lmqs_max = match config.enable_lmq_quota {
-            true => config.max_lmq_consume_queue_num.min(config.lite_topics_max),
-            false => config.lite_topics_max,
-        };
-        Ok(BrokerLiteInfo {
-            cq_table_size: number(topics.len() + core.store.lite_topic_count(None)),
-            current_lmq_num: number(core.lmq_count()),
-            event_map_size: number(counts.clients),
-            group_meta: groups_by_parent(core),
-            lite_subscription_count: number(counts.subscriptions),
-            max_lmq_num: number(lmqs_max as usize),
-            offset_table_size: number(offset_count),
-            order_info_count: number(counts.batches),
-            store_type: config.store_type.clone(),
-            topic_meta: parents
-                .iter()
-                .map(|topic| (topic.config.topic_name.clone(), ttl_minutes(topic)))
-                .collect_tree(),
-        })
-    }))
+pub(crate) fn of_broker(broker: &Broker, _: &PoolCall<'_, '_>) -> Result<Response, Failure> {
+    let (core, counts) = (&*broker.core, broker.lite.counts());
+    let config = &core.settings().store;
+    let mut topics: BTreeSet<_> = core.store.queues().iter().map(|queue| queue.topic.clone()).collect();
+    // RocketMQ has no such topic.
+    topics.remove(METADATA_TOPIC);
+    let mut offset_count = core.lite_offsets.count();
+    core.offsets.for_each_topic(|_, topic, _| offset_count += usize::from(topic != METADATA_TOPIC));
+    let parents = core.topics.lite_parents();
+    let lmqs_max = match config.enable_lmq_quota {
+        true => config.max_lmq_consume_queue_num.min(config.lite_topics_max),
+        false => config.lite_topics_max,
+    };
+    json_response(&BrokerLiteInfo {
+        cq_table_size: number(topics.len() + core.store.lite_topic_count(None)),
+        current_lmq_num: number(core.lmq_count()),
+        event_map_size: number(counts.clients),
+        group_meta: groups_by_parent(core),
+        lite_subscription_count: number(counts.subscriptions),
+        max_lmq_num: number(lmqs_max as usize),
+        offset_table_size: number(offset_count),
+        order_info_count: number(counts.batches),
+        store_type: config.store_type.clone(),
+        topic_meta: parents.iter().map(|topic| (topic.config.topic_name.clone(), ttl_minutes(topic))).collect_tree(),
+    })
 }
 
 /// GET_PARENT_TOPIC_INFO (200075).
 pub(crate) fn of_parent(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    _: &PoolCall<'_, '_>,
     header: GetParentTopicInfoRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let parent = find_parent(&broker.core, header.topic)?;
-    Ok(call.json_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        let (core, name) = (&*broker.core, &parent.config.topic_name);
-        Ok(ParentTopicInfo {
-            groups: groups_by_parent(core).remove(name).unwrap_or_default(),
-            lite_topic_count: number(core.store.lite_topic_count(Some(name))),
-            lmq_num: number(core.lmq_count()),
-            topic: name.clone(),
-            ttl: ttl_minutes(&parent),
-        })
-    }))
+
+    let (core, name) = (&*broker.core, &parent.config.topic_name);
+    json_response(&ParentTopicInfo {
+        groups: groups_by_parent(core).remove(name).unwrap_or_default(),
+        lite_topic_count: number(core.store.lite_topic_count(Some(name))),
+        lmq_num: number(core.lmq_count()),
+        topic: name.clone(),
+        ttl: ttl_minutes(&parent),
+    })
 }
 
 /// GET_LITE_TOPIC_INFO (200076).
@@ -136,9 +131,9 @@ pub(crate) fn of_lite_topic(
 /// GET_LITE_CLIENT_INFO (200077).
 pub(crate) fn of_client(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    _: &PoolCall<'_, '_>,
     GetLiteClientInfoRequestHeader { parent_topic, group, client_id, max_count }: GetLiteClientInfoRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     find_parent(&broker.core, parent_topic)?;
     if LiteGroup::of(&*find_group(&broker.core, group)?).is_none_or(|settings| settings.parent != parent_topic) {
         return Err(Failure::invalid(format!("Subscription [{group}]-[{parent_topic}] not match.")));
@@ -150,53 +145,51 @@ pub(crate) fn of_client(
         parent_topic: parent_topic.to_owned(),
         ..LiteClientInfo::default()
     };
-    Ok(call.json_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        let Some(client) = broker.lite.client(&unknown.group, &unknown.client_id, listed(max_count)) else {
-            return Ok(unknown);
-        };
-        Ok(LiteClientInfo {
-            last_access_time: client.last_access_ms,
-            last_consume_time: client.last_consume_ms,
-            lite_topic_count: number(client.count),
-            lite_topic_set: client.names.iter().map(|name| queue_name(&unknown.parent_topic, name)).collect(),
-            ..unknown
-        })
-    }))
+
+    let Some(client) = broker.lite.client(&unknown.group, &unknown.client_id, listed(max_count)) else {
+        return json_response(&unknown);
+    };
+    json_response(&LiteClientInfo {
+        last_access_time: client.last_access_ms,
+        last_consume_time: client.last_consume_ms,
+        lite_topic_count: number(client.count),
+        lite_topic_set: client.names.iter().map(|name| queue_name(&unknown.parent_topic, name)).collect(),
+        ..unknown
+    })
 }
 
 /// GET_LITE_GROUP_INFO (200078).
 pub(crate) fn of_group(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    _: &PoolCall<'_, '_>,
     header: GetLiteGroupInfoRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Response, Failure> {
     let config = find_group(&broker.core, header.group)?;
     let (lite_topic, count) = (header.lite_topic.map(str::to_owned), listed(header.top_k));
-    Ok(call.json_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        let group = &config.group_name;
-        let settings = LiteGroup::of(&config);
-        let settings = settings.ok_or_else(|| Failure::invalid(format!("Group [{group}] is not a LITE group.")))?;
-        let mut info = LiteGroupInfo {
-            earliest_unconsumed_timestamp: -1,
-            group: group.clone(),
-            lite_topic,
-            parent_topic: settings.parent.to_owned(),
-            total_lag_count: -1,
-            ..LiteGroupInfo::default()
-        };
-        if info.lite_topic.as_ref().is_some_and(|name| !name.is_empty()) {
-            add_position(&broker.lite, &mut info).map_err(disk_failure)?;
-            return Ok(info);
-        }
-        let report = lag::report(&broker.lite, group, &settings, count).map_err(disk_failure)?;
-        Ok(LiteGroupInfo {
-            earliest_unconsumed_timestamp: report.totals.oldest_ms.unwrap_or(-1),
-            lag_count_top_k: Some(report.by_count),
-            lag_timestamp_top_k: Some(report.by_age),
-            total_lag_count: report.totals.messages(),
-            ..info
-        })
-    }))
+
+    let group = &config.group_name;
+    let settings = LiteGroup::of(&config);
+    let settings = settings.ok_or_else(|| Failure::invalid(format!("Group [{group}] is not a LITE group.")))?;
+    let mut info = LiteGroupInfo {
+        earliest_unconsumed_timestamp: -1,
+        group: group.clone(),
+        lite_topic,
+        parent_topic: settings.parent.to_owned(),
+        total_lag_count: -1,
+        ..LiteGroupInfo::default()
+    };
+    if info.lite_topic.as_ref().is_some_and(|name| !name.is_empty()) {
+        add_position(&broker.lite, &mut info).map_err(disk_failure)?;
+        return json_response(&info);
+    }
+    let report = lag::report(&broker.lite, group, &settings, count).map_err(disk_failure)?;
+    json_response(&LiteGroupInfo {
+        earliest_unconsumed_timestamp: report.totals.oldest_ms.unwrap_or(-1),
+        lag_count_top_k: Some(report.by_count),
+        lag_timestamp_top_k: Some(report.by_age),
+        total_lag_count: report.totals.messages(),
+        ..info
+    })
 }
 
 /// Adds the group's position in the one lite topic that `info` names, if that exists.

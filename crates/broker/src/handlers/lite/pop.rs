@@ -15,6 +15,7 @@ use crate::base::responses;
 use crate::broker::Broker;
 use crate::consume::pop_polling::{Kind, Poll, Polls};
 use crate::consume::reader::Reader;
+use crate::consume::reader::space::Space;
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::waiting_pop::{self, Status, WaitingPop, exceeded_quota, left_ms, poll_timeout, require_timely};
 use crate::lite::LiteTerm;
@@ -42,6 +43,7 @@ pub(crate) fn pop(
         attempt_id: header.attempt_id.filter(|id| !id.is_empty()).map(str::to_owned),
         requires_subscription: requires_subscription(call),
         reader: Reader::default(),
+        space: Space::of(call.incoming()),
     };
     run(broker, call, request, poll_timeout(left_ms))
 }
@@ -64,6 +66,7 @@ pub(crate) fn notification(
         attempt_id: None,
         requires_subscription: requires_subscription(call),
         reader: Reader::default(),
+        space: Space::of(call.incoming()),
     };
     run(broker, call, request, poll_timeout(left_ms(&broker.core, header.born_time, header.poll_time)))
 }

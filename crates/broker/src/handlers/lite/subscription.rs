@@ -13,7 +13,7 @@ use crate::base::responses::{reject_pending, write_slices, write_success};
 use crate::broker::Broker;
 use crate::core::quorum::{self, Scope};
 use crate::handlers::call::{Call, Reply};
-use crate::handlers::change;
+use crate::handlers::change::{self, Gate};
 use crate::lite::change_order::Ticket;
 use crate::lite::sessions::Origin;
 use crate::lite::{LiteTerm, changes};
@@ -25,7 +25,9 @@ const INLINE_NAMES_MAX: usize = 4096;
 /// LITE_SUBSCRIPTION_CTL (200071).
 pub(crate) fn subscribe(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let entries = parse(call)?;
-    let mut ticket = broker.lite.change_order.enter(call.peer.id());
+    let list_bytes: usize = entries.iter().map(|entry| size_of_val(entry) + size_of_val(&*entry.lite_topic_set)).sum();
+    let bytes = call.request.body.len() + list_bytes;
+    let mut ticket = broker.lite.change_order.enter(call.peer.id(), bytes).ok_or_else(Failure::overload)?;
     let may_reset = entries.iter().any(|entry| changes::may_reset(&broker.core, entry));
     if (may_reset || !ticket.is_due()) && broker.core.limits.admin.is_full() {
         return Err(Failure::overload());
@@ -33,7 +35,7 @@ pub(crate) fn subscribe(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
     if !may_reset {
         return begin(broker, call, entries, ticket);
     }
-    change::admit(broker, call, move |broker, call| begin(broker, call, entries, ticket))
+    change::on_io_thread(broker, call, Gate::AtAnyMember, Box::new(|broker, call| begin(broker, call, entries, ticket)))
 }
 
 fn parse(call: &Call<'_, '_>) -> Result<Vec<LiteSubscriptionChange>, Failure> {

@@ -1,24 +1,22 @@
 //! Creates a static topic or changes its mapping (513).
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::body::TopicConfig;
-use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::CreateTopicRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::route::TopicQueueMappingDetail;
 use raptormq_remoting::Response;
 
-use super::Task;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::long_polling;
-use crate::core::copy_requests::Changed;
-use crate::core::{Core, durability, quorum};
+use crate::core::{Core, quorum};
 use crate::group_state::queue_count;
-use crate::handlers::call::{Call, Reply};
+use crate::handlers::change::{Applied, ChangeCall, lasting_success};
 use crate::handlers::topic;
 use crate::metadata::attributes;
 use crate::metadata::names;
@@ -37,15 +35,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// visible to consumers. The tool reads its end next, and consumers leave it there.
 pub(crate) fn update(
     broker: &Broker,
-    call: &mut Call<'_, '_>,
+    call: &ChangeCall<'_, '_>,
     header: CreateTopicRequestHeader<'_>,
-) -> Result<Reply, Failure> {
+) -> Result<Applied, Failure> {
     let core = &*broker.core;
     topic::check_own(core, header.topic)?;
     let detail: TopicQueueMappingDetail = json::from_slice(call.request.body).map_err(Failure::body)?;
     let (topic, epoch) = (header.topic, detail.epoch);
     check_names(core, topic, &detail)?;
-    core.topics.exclusively(|| {
+    let put = || {
         let old = core.topics.mappings.get(topic);
         let detail = queue_mappings::merge(old.as_ref().map(|old| &old.detail), detail, header.force == Some(true));
         let detail = detail.map_err(Failure::system)?;
@@ -55,22 +53,29 @@ pub(crate) fn update(
         }
         core.topics.put_static(config, detail, core.now_ms());
         Ok::<_, Failure>(())
-    })?;
-    core.topics_changed();
-    tracing::info!(topic, epoch, by = %call.peer.peer_addr(), "static topic created or updated");
-    let (persisted, registered) =
-        (core.persister.persisted(Table::Topics), broker.cluster.registrar.topics_registered());
-    let (topic, lasting) = (topic.to_owned(), durability::lasting(core, Changed::Definitions, Some(persisted)));
-    Task::spawn(broker, call, async move |task| {
-        let (broker, core) = (&*task.broker, &*task.broker.core);
+    };
+    let shared = broker.this.upgrade().ok_or_else(|| Failure::system("the broker is shutting down"))?;
+    call.apply(|| {
+        core.topics.exclusively(put)?;
+        core.topics_changed();
+        tracing::info!(topic, epoch, by = %call.peer.peer_addr(), "static topic created or updated");
+        Ok(acknowledge(shared, topic.to_owned()))
+    })
+}
+
+fn acknowledge(broker: Arc<Broker>, topic: String) -> impl Future<Output = Result<Response, Failure>> {
+    let lasting = lasting_success(&broker.core, Table::Topics);
+    let registered = broker.cluster.registrar.topics_registered();
+    async move {
+        let core = &*broker.core;
         let late = |_| Failure::system("the mapping is set, but earlier sends still wait for the disk; try again");
         tokio::time::timeout(SETTLE_TIMEOUT, settle_sends(core)).await.map_err(late)??;
         quorum::metadata_replicated(core).await.unwrap_or_else(|_| Err(quorum::unconfirmed()))?;
-        lasting.await?;
+        let response = lasting.await?;
         registered.await;
-        release_readers(broker, &topic);
-        Ok(Response::new(ResponseCode::SUCCESS))
-    })
+        release_readers(&broker, &topic);
+        Ok(response)
+    }
 }
 
 fn check_names(core: &Core, topic: &str, detail: &TopicQueueMappingDetail) -> Result<(), Failure> {
@@ -138,8 +143,8 @@ fn release_readers(broker: &Broker, topic: &str) {
     let Some(mapping) = core.topics.mappings.get(topic) else { return };
     let led_ids: BTreeSet<i32> = mapping.led_queues().map(|queue| queue.leader().queue_id).collect_tree();
     let mut readers = Vec::new();
-    core.offsets.for_each(|group, read, queue_id, _| {
-        if read == topic && !led_ids.contains(&queue_id) {
+    core.offsets.for_each_in_topic(topic, |group, queue_id, _| {
+        if !led_ids.contains(&queue_id) {
             readers.push((group.to_owned(), queue_id));
         }
     });

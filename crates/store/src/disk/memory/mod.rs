@@ -114,7 +114,7 @@ impl MemoryDisk {
         self.state.lock().is_cold = is_cold;
     }
 
-    /// Makes loads block until this is reset.
+    /// Makes loads and removals of directories block until this is reset.
     pub fn set_stalled(&self, is_stalled: bool) {
         self.state.lock().is_stalled = is_stalled;
         self.goes_on.notify_all();
@@ -368,6 +368,7 @@ impl Disk for MemoryDisk {
 
     fn remove_folder(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
+        self.goes_on.wait_while(&mut state, |state| state.is_stalled);
         let inside = |path: &&Arc<Path>| path.starts_with(directory);
         let inside: Vec<PathBuf> = state.live.names.keys().filter(inside).map(|path| path.to_path_buf()).collect();
         // Remove the contents before their directory.
