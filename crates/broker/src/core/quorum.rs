@@ -2,7 +2,7 @@
 //! of a DLedger group, or the whole sync state set in controller mode.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
@@ -42,7 +42,7 @@ pub(crate) struct Quorum {
     /// Set before a request for [`Scope::SyncedMetadata`] is counted.
     pub(crate) is_sync_requested: AtomicBool,
     /// The value of [`Persister::rules`](crate::metadata::persister::Persister::rules) that a quorum has confirmed.
-    pub(crate) rules: AtomicU64,
+    rules: Watermark,
     /// See [`after_confirmation`]. There is at most one for each deleted group.
     pub(crate) follow_ups: parking_lot::Mutex<Vec<FollowUp>>,
 }
@@ -130,7 +130,7 @@ pub(crate) fn has_message_now(core: &Core, term: &Term, log_end: i64) -> bool {
 
 /// Whether the quorum of `term` has its log up to `log_end`, and the topics and groups of version `rules`.
 fn is_confirmed(quorum: Option<&Quorum>, term: &Term, log_end: i64, rules: u64) -> bool {
-    let has_topic = |quorum: &Quorum| quorum.term.epoch == term.epoch && quorum.rules.load(Ordering::Acquire) >= rules;
+    let has_topic = |quorum: &Quorum| quorum.term.epoch == term.epoch && quorum.rules.value().cast_unsigned() >= rules;
     term.confirmed().value() >= log_end && quorum.is_some_and(has_topic)
 }
 
@@ -154,7 +154,7 @@ impl Quorum {
             metadata_confirmed: Watermark::new(0),
             metadata_requested: Notify::new(),
             is_sync_requested: AtomicBool::new(false),
-            rules: AtomicU64::new(0),
+            rules: Watermark::new(0),
             follow_ups: parking_lot::Mutex::default(),
         }
     }
@@ -181,9 +181,11 @@ impl Quorum {
     async fn has(&self, log_end: i64, rules: u64, deadline: Instant) -> Result<(), Failure> {
         let confirmed = async {
             self.term.confirmed().reached(log_end).await.is_ok()
-                && (self.rules.load(Ordering::Acquire) >= rules
+                && (self.rules.value().cast_unsigned() >= rules
                     || tokio::select! {
                         biased;
+                        // This is earlier than the end of a round that also deletes topics or syncs the log.
+                        Ok(()) = self.rules.reached(i64::try_from(rules).unwrap_or(i64::MAX)) => true,
                         has_metadata = self.has_metadata() => has_metadata,
                         () = self.term.over() => false,
                     })
@@ -200,6 +202,11 @@ impl Quorum {
             is_confirmed = confirmed => is_confirmed.then_some(()).ok_or_else(unconfirmed),
             () = aborted => Err(unconfirmed()),
         }
+    }
+
+    /// Records that a quorum has the topics and groups of this version.
+    pub(crate) fn confirm_rules(&self, rules: u64) {
+        self.rules.advance(rules.cast_signed());
     }
 
     /// Triggers an immediate write of the metadata, and waits until a quorum has it.

@@ -1,9 +1,10 @@
 //! The task of an elected master that appends its metadata to the [journal](crate::journal).
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
 
@@ -11,10 +12,12 @@ use super::context::Context;
 use crate::core::Core;
 use crate::core::quorum::{Quorum, append_marker};
 use crate::metadata::names::SYNC_QUEUE_ID;
-use crate::tables::deletions;
+use crate::tables::{State, deletions};
 
 /// How often changed offsets are appended. They can fall back by this much when the master fails.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// For how long topics are deleted between two writes. Sends wait until every change of the topics is written.
+const DELETION_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// Writes the metadata periodically and on request, until the future is dropped.
 pub(super) async fn run(quorum: &Quorum, context: &Context) {
@@ -42,16 +45,15 @@ pub(super) async fn run(quorum: &Quorum, context: &Context) {
 /// Writes the changes, and carries out pending topic deletions.
 async fn write(quorum: &Quorum, context: &Context, needs_sync: bool) -> io::Result<()> {
     let follow_up_count = quorum.follow_ups.lock().len();
-    let doomed = context.cluster.core.deletions.pending();
+    let mut doomed = context.cluster.core.deletions.pending();
     write_changes(quorum, context).await?;
-    if !doomed.is_empty() {
+    while !doomed.is_empty() {
         let term = Arc::clone(&quorum.term);
         let deleting = context.blocking(move |Context { cluster, .. }, _| {
-            let delete = |topic: &String| deletions::carry_out(cluster.tables(), topic);
-            let deleted = cluster.core.role.as_master(|| (!term.is_over()).then(|| doomed.iter().try_for_each(delete)));
-            deleted.flatten().unwrap_or_else(|| Err(io::Error::other("the master term has ended")))
+            let rest = cluster.core.role.as_master(|| (!term.is_over()).then(|| delete_some(cluster.tables(), doomed)));
+            rest.flatten().unwrap_or_else(|| Err(io::Error::other("the master term has ended")))
         });
-        deleting.await?;
+        doomed = deleting.await?;
         write_changes(quorum, context).await?;
     }
     if follow_up_count > 0 {
@@ -70,12 +72,24 @@ async fn write(quorum: &Quorum, context: &Context, needs_sync: bool) -> io::Resu
     Ok(())
 }
 
+/// Deletes at least one of the topics, and returns the others.
+fn delete_some(state: State<'_>, mut topics: BTreeSet<String>) -> io::Result<BTreeSet<String>> {
+    let deadline = Instant::now() + DELETION_TIME_MAX;
+    while let Some(topic) = topics.pop_first() {
+        deletions::carry_out(state, &topic)?;
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    Ok(topics)
+}
+
 /// Appends the changed metadata and waits until a quorum has it.
 pub(super) async fn write_changes(quorum: &Quorum, context: &Context) -> io::Result<()> {
     let (rules, term) = (context.cluster.core.persister.rules(), Arc::clone(&quorum.term));
     context.blocking(move |context, journal| journal.write(context.cluster.tables(), &term)).await?;
     until_confirmed(quorum, &context.cluster.core).await?;
-    quorum.rules.store(rules, Ordering::Release);
+    quorum.confirm_rules(rules);
     Ok(())
 }
 
