@@ -245,9 +245,9 @@ async fn a_slave_and_a_tool_read_tables_in_parts_under_access_control() {
     let user_count = admin.users(cluster.broker_addr()).await.unwrap().len();
 
     let slave = cluster.slave(1, &keys).await.unwrap();
-    until("the slave has the users", async || admin.users(slave.addr()).await.unwrap().len() == user_count).await;
+    until("the slave has the users", async || admin.users(&slave.addr()).await.unwrap().len() == user_count).await;
     until("the slave has the offsets", async || {
-        let all = admin.all_consume_stats(slave.addr(), false).await.unwrap().consume_stats_list;
+        let all = admin.all_consume_stats(&slave.addr(), false).await.unwrap().consume_stats_list;
         let queues = all.iter().flatten().flat_map(|(_, topics)| topics).flat_map(|stats| stats.offset_table.keys());
         queues.filter(|listed| listed.topic == queue.topic && listed.queue_id == 0).count() == groups.len()
     })
