@@ -21,7 +21,7 @@ use crate::core::Core;
 /// The broker's compacted topics, and the state of the thread `broker-compact`.
 pub(crate) struct Compaction {
     pub(crate) core: Arc<Core>,
-    marks: Mutex<Marks>,
+    marks: Marks,
     is_stopped: watch::Sender<bool>,
     rounds: Rounds,
     /// Ends the pause between two steps.
@@ -36,7 +36,7 @@ impl Compaction {
     pub(crate) fn new(core: Arc<Core>) -> Compaction {
         core.store.await_topics_after_skips();
         Compaction {
-            marks: Mutex::new(Marks::new(&core)),
+            marks: Marks::new(&core),
             core,
             is_stopped: watch::Sender::new(false),
             rounds: Rounds::default(),
@@ -58,12 +58,12 @@ impl Compaction {
     }
 
     fn update_marks(&self) {
-        self.marks.lock().update(&self.core);
+        self.marks.update(&self.core);
     }
 
     /// The names of the compacted topics, sorted.
     pub(crate) fn topics(&self) -> Vec<String> {
-        self.marks.lock().topics.iter().cloned().collect()
+        self.marks.topics.lock().iter().cloned().collect()
     }
 
     /// Makes a round over all queues due. The result tells whether it has ended.

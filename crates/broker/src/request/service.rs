@@ -14,6 +14,7 @@ use raptormq_store::Staging;
 use super::dispatch;
 use super::held::HeldSends;
 use crate::base::failure::Failure;
+use crate::base::io_thread::{self, IoThreadMark};
 use crate::base::responses::{is_send, reject_pending};
 use crate::broker::Broker;
 use crate::cluster::elected::forwarding;
@@ -31,6 +32,8 @@ const TURN_BYTES_MAX: usize = 4 << 20;
 
 /// The broker on one I/O thread.
 pub(crate) struct BrokerService {
+    /// Dropped before `broker`, whose last owner walks its tables.
+    _mark: IoThreadMark,
     broker: Arc<Broker>,
     thread: IoThread,
     turn: Turn,
@@ -43,7 +46,7 @@ impl BrokerService {
     pub(crate) fn new(broker: Arc<Broker>, thread: IoThread) -> BrokerService {
         let turn = Turn::new(&broker.core, thread.index + 1);
         let held = HeldSends::new(&turn);
-        BrokerService { broker, thread, turn, held, lease_end: Cell::new(Instant::now()) }
+        BrokerService { _mark: io_thread::mark(), broker, thread, turn, held, lease_end: Cell::new(Instant::now()) }
     }
 
     /// Whether another master has replaced this one. After a pause of the process, this blocks until that is known.
