@@ -17,10 +17,10 @@ fn disk_calls(other_count: i64) -> [usize; 4] {
     send(20);
     rig.put("ack", 5000, &format!("REAL_TOPIC={REVIVE_TOPIC}"));
     let end = rig.store.log_max_offset();
-    send(other_count - 1);
-    // The first append after a sync writes the backlog of the consume queue, which must not count as carrying.
+    send(other_count - 10);
+    // The first appends after a sync write the backlog of the consume queue, which must not count as carrying.
     rig.store.sync_log().unwrap();
-    send(1);
+    send(10);
     let options = TimerOptions::new(1000, 12, 1 << 20).with_wheel_slots(WHEEL_SLOTS);
     let load = || Timer::load(&rig.store, options).unwrap().unwrap();
     let earlier = load();
