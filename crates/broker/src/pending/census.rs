@@ -11,7 +11,7 @@ use crate::core::Core;
 use crate::deferred::{Deferred, timer};
 use crate::lite::backlog::Backlog;
 use crate::metadata::names::TIMER_TOPIC;
-use crate::pop::revive;
+use crate::pop::{Pops, revive};
 
 pub(super) struct Census {
     pub(super) counts: PendingCounts,
@@ -19,9 +19,14 @@ pub(super) struct Census {
     pub(super) timers: Option<(Arc<Wheel>, Waiting)>,
 }
 
+/// The wheel that earlier censuses have used while `timerWheelEnable` is false. Loading it reads the whole timer log.
+#[derive(Default)]
+pub(super) struct IdleWheel(Option<Arc<Wheel>>);
+
 impl Census {
     /// Waits for the disk. A message that moves on meanwhile gets a record at the end of the log, outside the file.
-    pub(super) fn take(deferred: &Deferred, inquiry: Inquiry) -> io::Result<Census> {
+    pub(super) fn take(pops: &Pops, idle: &mut IdleWheel, inquiry: Inquiry) -> io::Result<Census> {
+        let deferred = &*pops.deferred;
         let core = &*deferred.core;
         let log = core.store.log_min_offset()..inquiry.file_end;
         let count = |queue: &Arc<Queue>, from| {
@@ -30,6 +35,10 @@ impl Census {
         let mut counts = PendingCounts::default();
         for (queue, offset) in deferred.schedule.undelivered() {
             counts.add(PendingKind::Delayed, count(queue, offset)?);
+        }
+        if !core.store.keeps_pending() {
+            // Like a retry in its delay level, one that waits in its own queue has no copy that could outlast the file.
+            counts.add(PendingKind::Delayed, pops.blocking_count(log.clone())?);
         }
         counts.add(PendingKind::Half, half_count(deferred, &log)?);
         let revive_topic = revive::topic(&core.settings().broker);
@@ -41,8 +50,8 @@ impl Census {
             counts.add(PendingKind::Lite, Backlog::new(core).count_in(&log)?);
         }
         let has_timers = core.store.queue(TIMER_TOPIC, 0).map_or(Ok(0), |queue| count(&queue, 0))? > 0;
-        let Some(wheel) = wheel(deferred, has_timers)? else { return Ok(Census { counts, timers: None }) };
-        let waiting = wheel.waiting_before(&core.store, log.end)?;
+        let Some(wheel) = wheel(deferred, idle, has_timers)? else { return Ok(Census { counts, timers: None }) };
+        let waiting = wheel.waiting_before(&core.store, log.end).inspect_err(|_| idle.0 = None)?;
         let pop_count = waiting.count_of(&revive_topic);
         counts.add(PendingKind::Timer, waiting.count() - pop_count);
         counts.add(PendingKind::Pop, pop_count + if inquiry.is_archived { 0 } else { waiting.referring_count() });
@@ -70,16 +79,23 @@ fn half_count(deferred: &Deferred, log: &Range<i64>) -> io::Result<u64> {
 }
 
 /// The wheel; `None` if it is not needed. Fails with `WouldBlock` while the file has timer records and it is loading.
-fn wheel(deferred: &Deferred, has_timers: bool) -> io::Result<Option<Arc<Wheel>>> {
+fn wheel(deferred: &Deferred, idle: &mut IdleWheel, has_timers: bool) -> io::Result<Option<Arc<Wheel>>> {
     let (core, store) = (&*deferred.core, &deferred.core.store);
-    match deferred.timer.wheel.load_full().filter(|wheel| !wheel.is_stale() && !store.is_timer_outdated()) {
+    let is_current = |wheel: &Arc<Wheel>| !wheel.is_stale() && !store.is_timer_outdated();
+    match deferred.timer.wheel.load_full().filter(is_current) {
         None if has_timers && core.settings().store.timer_wheel_enable => Err(io::ErrorKind::WouldBlock.into()),
         // The messages wait until the wheel is enabled again.
         None if has_timers && store.keeps_pending() => {
-            store.discard_outdated_timer()?;
-            let Some(wheel) = Wheel::load(store, deferred.timer.options)? else { return Ok(None) };
-            timer::catch_up_idle(deferred, &wheel)?;
-            Ok(Some(Arc::new(wheel)))
+            let mut wheel = idle.0.take().filter(is_current);
+            if wheel.is_none() {
+                store.discard_outdated_timer()?;
+                wheel = Wheel::load(store, deferred.timer.options)?.map(Arc::new);
+            }
+            if let Some(wheel) = &wheel {
+                timer::catch_up_idle(deferred, wheel)?;
+            }
+            idle.0.clone_from(&wheel);
+            Ok(wheel)
         }
         wheel => Ok(wheel),
     }

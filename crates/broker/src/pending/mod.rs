@@ -17,11 +17,11 @@ use raptormq_config::backoff::Backoff;
 use raptormq_store::Inquiry;
 use raptormq_tier::Tier;
 
-use self::census::Census;
+use self::census::{Census, IdleWheel};
 use crate::core::Core;
-use crate::deferred::Deferred;
 use crate::deferred::alarm::Alarm;
 use crate::lite::backlog::Backlog;
+use crate::pop::Pops;
 use crate::pop::worker::safe_end;
 
 /// The pause between two censuses of one file.
@@ -36,18 +36,20 @@ const LITE_INTERVAL: Duration = Duration::from_secs(60);
 const QUORUM_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The thread's body. Runs until the alarm is stopped.
-pub(crate) fn run(deferred: &Deferred, tier: Option<&Tier>, alarm: &Arc<Alarm>) {
+pub(crate) fn run(pops: &Pops, tier: Option<&Tier>, alarm: &Arc<Alarm>) {
+    let deferred = &*pops.deferred;
     let store = &deferred.core.store;
     let woken = Arc::clone(alarm);
     store.on_inquiry(move || woken.ring(i64::MIN));
     let (mut last, mut pause, mut last_error) = (None, BACKOFF.min, None);
     let mut lite_entries = LiteEntries { log_min: 0, at: Instant::now(), rest: Duration::ZERO };
+    let mut idle_wheel = IdleWheel::default();
     while alarm.begin() {
         if tier.is_some() {
             store.set_pending_counts(census::estimate(deferred));
         }
         let (inquiry, began) = (store.inquiry(), Instant::now());
-        let answered = inquiry.map_or(Ok(()), |inquiry| answer(deferred, inquiry));
+        let answered = inquiry.map_or(Ok(()), |inquiry| answer(pops, &mut idle_wheel, inquiry));
         pause = if std::mem::replace(&mut last, inquiry) == inquiry { BACKOFF.after(pause) } else { BACKOFF.min };
         let rest = pause.max(began.elapsed() * REST_FACTOR);
         let released = tier.map_or(Ok(()), |tier| lite_entries.release(&deferred.core, tier));
@@ -62,7 +64,8 @@ pub(crate) fn run(deferred: &Deferred, tier: Option<&Tier>, alarm: &Arc<Alarm>) 
     }
 }
 
-fn answer(deferred: &Deferred, inquiry: Inquiry) -> io::Result<()> {
+fn answer(pops: &Pops, idle_wheel: &mut IdleWheel, inquiry: Inquiry) -> io::Result<()> {
+    let deferred = &*pops.deferred;
     let (core, store) = (&*deferred.core, &deferred.core.store);
     let is_master = core.role.is_writable();
     if is_master && deferred.timer.wheel.load_full().is_some_and(|wheel| wheel.is_carrying()) {
@@ -72,7 +75,7 @@ fn answer(deferred: &Deferred, inquiry: Inquiry) -> io::Result<()> {
     let term = core.role.master.get();
     let is_trusted = || term.as_ref().map_or_else(|| deferred.follows_master(), |term| !term.is_over());
     let was_trusted = is_trusted();
-    let Census { counts, timers } = Census::take(deferred, inquiry)?;
+    let Census { counts, timers } = Census::take(pops, idle_wheel, inquiry)?;
     if counts.is_empty() && store.keeps_pending() && !(was_trusted && is_lasting(core)? && is_trusted()) {
         return Ok(());
     }

@@ -3,12 +3,43 @@
 //! `offset/ConsumerOrderInfoManager.java`.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::Pops;
 use super::inspect::{Popped, Unacked};
 use super::record::{MESSAGES_MAX, Receipt};
 use crate::metadata::offsets::{GroupQueue, split_key};
+
+/// How long an unacknowledged message keeps its log file after it has become visible. Its group may never return.
+const VISIBLE_KEEP_MS: i64 = 600_000;
+
+impl Pops {
+    /// The number of messages in a part of the log that block an ordered group. Waits for the disk.
+    ///
+    /// Like a checkpoint in memory, a recent first delivery does not count. Otherwise any group that reads old messages
+    /// would stop their expiry.
+    pub(crate) fn blocking_count(&self, log: Range<i64>) -> io::Result<u64> {
+        let core = &*self.core;
+        let now_ms = core.now_ms();
+        let stay_ms = super::worker::stay_ms(&core.settings().broker);
+        let mut count = 0;
+        for (GroupQueue { group, topic, queue_id }, info) in self.order_table().iter() {
+            let Some(queue) = core.store.queue(topic, queue_id) else { continue };
+            let progress = core.offsets.view(group, topic, queue_id);
+            let from = progress.and_then(|progress| self.offset(&progress)).unwrap_or(0);
+            let is_late = !info.counts.is_empty() || now_ms.saturating_sub(info.pop_time_ms) >= stay_ms;
+            let is_wanted = info.visible_ms(from) > Some(now_ms - VISIBLE_KEEP_MS);
+            if is_late && is_wanted {
+                let in_log = core.store.offsets_in_log(&queue, from, log.clone())?;
+                count += info.open(from).filter(|offset| in_log.contains(offset)).count() as u64;
+            }
+        }
+        Ok(count)
+    }
+}
 
 /// The content of `config/consumerOrderInfo.json`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -151,7 +151,7 @@ fn launch(
     let pending_alarm = Arc::new(Alarm::default());
     let pending = {
         let (broker, alarm) = (Arc::clone(&broker), Arc::clone(&pending_alarm));
-        Thread::spawn("broker-pending", move |_| crate::pending::run(&broker.deferred, broker.tiering.tier(), &alarm))?
+        Thread::spawn("broker-pending", move |_| crate::pending::run(&broker.pops, broker.tiering.tier(), &alarm))?
     };
     let housekeeping = {
         let broker = Arc::clone(&broker);
