@@ -53,35 +53,65 @@ async fn acks_are_found_long_after_their_checkpoints() {
     assert_eq!(popper.after(INVISIBLE_MS).await.len(), 3);
 }
 
-#[tokio::test]
-async fn a_checkpoint_keeps_the_file_of_its_message() {
-    const FILE_BYTES: usize = 65_536;
+const FILE_BYTES: usize = 65_536;
+
+/// The message "fails" is in the second of three log files.
+async fn with_three_files() -> Popper {
     let clock = still_clock();
     let rig = Rig::with_clock(clock.clone(), |settings| {
         quick(settings);
         settings.store.mapped_file_size_commit_log = FILE_BYTES as u64;
         settings.store.timer_flush_interval_ms = 10;
+        settings.store.delete_commit_log_files_interval = 0;
         settings.store.clean_file_forcibly_enable = false;
     });
     let large = "x".repeat(FILE_BYTES * 2 / 3);
     let popper = Popper::at(rig, clock, 0).await;
-    // The message is in the second file, and its checkpoint in the third.
     for (topic, body) in [("Other", &*large), ("Other", &large), ("T", "fails"), ("Other", &large)] {
         assert!(popper.peer.try_send(topic, body).await.is_success());
     }
-    pop_written(&popper, 1).await;
-    popper.rig.settle().await;
-    let files = popper.rig.directory.path().join("store/commitlog");
-    for entry in std::fs::read_dir(&files).unwrap() {
+    popper
+}
+
+fn age_files(popper: &Popper) {
+    for entry in std::fs::read_dir(popper.rig.store_path("commitlog")).unwrap() {
         let long_ago = SystemTime::now() - Duration::from_secs(73 * 3600);
         std::fs::File::options().write(true).open(entry.unwrap().path()).unwrap().set_modified(long_ago).unwrap();
     }
-    until("the first file is deleted", async || {
+}
+
+/// Waits until retention has deleted the log file with this number.
+async fn until_deleted(popper: &Popper, number: usize) {
+    let files = popper.rig.directory.path().join("store/commitlog");
+    until("the file is deleted", async || {
         assert!(popper.peer.call(Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await.is_success());
-        !files.join(format!("{:020}", 0)).exists()
+        !files.join(format!("{:020}", number * FILE_BYTES)).exists()
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_checkpoint_keeps_the_file_of_its_message() {
+    let popper = with_three_files().await;
+    pop_written(&popper, 1).await;
+    popper.rig.settle().await;
+    age_files(&popper);
+    until_deleted(&popper, 0).await;
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "fails");
+}
+
+#[tokio::test]
+async fn an_ordered_pop_keeps_the_file_of_its_message_until_its_group_stays_away() {
+    let popper = with_three_files().await;
+    let ordered = PopMessageRequestHeader { order: true, ..wanted(1) };
+    pop(&popper.peer, ordered.clone()).await;
+    popper.clock.advance(INVISIBLE_MS + 1);
+    age_files(&popper);
+    until_deleted(&popper, 0).await;
+    popper.rig.settle().await;
+    assert_eq!(names(&pop(&popper.peer, ordered).await), "fails");
+    popper.clock.advance(INVISIBLE_MS + 600_000);
+    until_deleted(&popper, 1).await;
 }
 
 #[tokio::test]
