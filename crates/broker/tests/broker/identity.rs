@@ -234,6 +234,22 @@ async fn a_topic_that_is_recreated_with_other_settings_keeps_its_messages() {
     assert!(has_all(&master, "Batch").await);
 }
 
+#[tokio::test]
+async fn a_batch_topic_that_is_recreated_after_the_queue_snapshot_keeps_its_messages() {
+    let mut master = Rig::with(|_| ());
+    Step::Fill.run(&master.peer()).await;
+    master.restart().await;
+    let mut requests = vec![creation("Batch", "+queue.type=BatchCQ"), send("Batch", 0, "old0")];
+    requests.extend([about(RequestCode::DELETE_TOPIC_IN_BROKER, "Batch"), create("Batch")]);
+    requests.extend(NEW.map(|body| send("Batch", 0, body)));
+    for request in requests {
+        assert!(master.peer().call(request).await.is_success());
+    }
+    master.kill();
+    master.start();
+    assert_eq!(bodies(&master.peer().try_pull(Pull::new("Batch", 0)).await), NEW);
+}
+
 /// The slave gets no time to copy the tables after `last`, so it has only the log.
 async fn slave_takes_over(last: usize, is_restarted: bool) {
     let (_names, mut master, mut slave) = filled_pair(|_| ()).await;

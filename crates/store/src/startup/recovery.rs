@@ -181,9 +181,12 @@ impl Shared {
     }
 
     /// Drops the empty queues that the scan has created for the records of removed ones.
+    ///
+    /// A batch queue stays if it has passed over records of a recreated topic, so that the broker rebuilds it.
     fn drop_removed_queues(&self) {
+        let is_unused = |queue: &Arc<Queue>| queue.max_offset() == 0 && queue.next_offset.load(Ordering::Acquire) == 0;
         for (topic, queue_id) in self.tails.removed().names() {
-            if let Some(queue) = self.queues.get(topic, *queue_id).filter(|queue| queue.max_offset() == 0) {
+            if let Some(queue) = self.queues.get(topic, *queue_id).filter(is_unused) {
                 self.queues.remove_queue(&queue);
             }
         }
@@ -510,7 +513,9 @@ impl Shared {
             self.index.writer().replay(&keys, record.log_offset, record.store_timestamp_ms);
             unless_full(self.index.write_if_overdue())?;
         }
-        if record.log_offset < mode.queues_from {
+        let is_passed_over = stored.queue.queue_type == QueueType::Batch && facts.inner_count.is_none();
+        let is_removed = || mode.removed.is_some_and(|removed| removed.has_record(&stored.queue, record.log_offset));
+        if record.log_offset < mode.queues_from || is_passed_over && is_removed() {
             return Ok(Step::Next);
         }
         let mut bit_map = Vec::new();
