@@ -750,7 +750,8 @@ mod tests {
         assert_eq!(topics.get("TBW102").unwrap().queue_count(), 3);
         assert_eq!(topics.version().counter, 7);
         for now_ms in [6, 7] {
-            topics.remove("TBW102", now_ms, || assert!(topics.feed.is_locked(), "nobody makes it again meanwhile"));
+            let recreated = topics.remove("TBW102", now_ms, || topics.create_for_group("TBW102", 1, 0, now_ms));
+            assert!(recreated.is_none(), "nobody makes it again meanwhile");
         }
         assert_eq!(topics.version().counter, 8);
     }
