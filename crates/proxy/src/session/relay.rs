@@ -9,6 +9,7 @@ use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::body::{CMResult, ConsumeMessageDirectlyResult, ConsumerRunningInfo};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::header::{
     CheckTransactionStateRequestHeader, ConsumeMessageDirectlyResultRequestHeader, GetConsumerRunningInfoRequestHeader,
     Header, LiteSessionHeader, NotifyUnsubscribeLiteRequestHeader,
@@ -147,6 +148,7 @@ fn check(
     }
     let mut producers = proxy.sessions.producers(half.topic);
     random.shuffle(&mut producers);
+    producers.dyn_sort_by_cached_key(|stream| stream.is_busy());
     match producers.iter().any(send) {
         true => Ok(ResponseCode::SUCCESS),
         false if is_repeatable => Ok(ResponseCode::SYSTEM_BUSY),

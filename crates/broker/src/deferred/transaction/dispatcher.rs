@@ -50,6 +50,8 @@ pub(super) struct Dispatcher {
     backlogs: HashMap<Arc<Audience>, Backlog>,
     /// The audiences whose backlogs are [scheduled](Backlog::is_scheduled), the next one first.
     schedule: VecDeque<Arc<Audience>>,
+    /// How many audiences in a row were blocked. There is no pause until all were tried.
+    blocked_count: usize,
     /// The unconfirmed checks, by connection id.
     windows: HashMap<u64, Vec<InFlight>>,
     /// The log offset up to which the quorum has the copies. A producer's response names a log offset, which the next
@@ -109,6 +111,7 @@ impl Dispatcher {
             unsent: BTreeMap::new(),
             backlogs: HashMap::new(),
             schedule: VecDeque::new(),
+            blocked_count: 0,
             windows: HashMap::new(),
             confirmed: Arc::default(),
             waker: Arc::new(AlarmWaker(Arc::downgrade(deferred))).into(),
@@ -191,8 +194,11 @@ impl Dispatcher {
             has_progressed = true;
             self.schedule.push_back(audience);
         }
+        let blocked_count = if has_progressed { 0 } else { self.blocked_count + blocked.len() };
         self.schedule.extend(blocked);
-        match has_progressed {
+        let has_untried = blocked_count < self.schedule.len();
+        self.blocked_count = if has_untried { blocked_count } else { 0 };
+        match has_progressed || has_untried {
             true => now_ms,
             false if self.schedule.is_empty() && self.windows.is_empty() => i64::MAX,
             false => now_ms + POLL_MS,
