@@ -46,14 +46,14 @@ pub(crate) fn set_mode(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<App
         return Err(Failure::new(ResponseCode::TOPIC_NOT_EXIST, format!("topic[{topic}] not exist")));
     }
     call.apply(|| {
-if core.group_or_create(&mode.consumer_group).is_none() {
-        let remark = "subscription group does not exist";
-        return Err(Failure::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
-    }
-    tracing::info!(topic, group = mode.consumer_group, mode = ?mode.mode, by = %call.peer.peer_addr(), "consume mode set");
-    core.request_modes.set(mode.clone());
-    Ok(lasting_success(core, Table::RequestModes))
-})
+        if core.group_or_create(&mode.consumer_group).is_none() {
+            let remark = "subscription group does not exist";
+            return Err(Failure::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, remark));
+        }
+        tracing::info!(topic, group = mode.consumer_group, mode = ?mode.mode, by = %call.peer.peer_addr(), "consume mode set");
+        core.request_modes.set(mode.clone());
+        Ok(lasting_success(core, Table::RequestModes))
+    })
 }
 
 /// GET_ALL_MESSAGE_REQUEST_MODE (402).

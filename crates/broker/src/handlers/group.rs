@@ -55,13 +55,13 @@ fn put_all(
     timing: Timing,
 ) -> Result<Applied, Failure> {
     call.apply(|| {
-    for config in configs {
-        tracing::info!(group = config.group_name, by = %call.peer.peer_addr(), "subscription group created or updated");
-        core.groups.put(config, core.now_ms());
-    }
-    let lasting = lasting_success(core, Table::Groups);
-Ok(async { lasting.await.inspect(|_| timing.succeed()) })
-})
+        for config in configs {
+            tracing::info!(group = config.group_name, by = %call.peer.peer_addr(), "subscription group created or updated");
+            core.groups.put(config, core.now_ms());
+        }
+        let lasting = lasting_success(core, Table::Groups);
+        Ok(async { lasting.await.inspect(|_| timing.succeed()) })
+    })
 }
 
 /// UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST (225): applies all groups, or none if one is invalid.
