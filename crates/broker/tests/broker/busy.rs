@@ -219,6 +219,8 @@ async fn stall_deletion(peer: &Peer, disk: &MemoryDisk, request: Request) -> Pen
     for topic in ["Old", "T"] {
         assert!(peer.try_send(topic, "before").await.is_success());
     }
+    // A new store reads the time of its first message once, for the first statistics.
+    peer.runtime().await;
     disk.set_stalled(true);
     let deletion = peer.begin(&request).await;
     until("the deletion has begun", async || !exists(peer, "Old").await).await;
