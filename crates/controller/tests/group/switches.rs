@@ -42,6 +42,20 @@ fn a_killed_or_leaving_master_is_replaced_without_waiting_for_a_timeout() {
 }
 
 #[test]
+fn a_stopping_master_waits_for_slow_last_appends_but_not_for_hung_ones() {
+    for (drain_ms, is_awaited) in [(3000, true), (60_000, false)] {
+        check(3, async |world| {
+            let master = running(world).await;
+            world.machines[master].hardware.lock().drain_ms = Some(drain_ms);
+            world.broker(master).elector.leave().await;
+            assert!(matches!(world.broker(master).role(), Role::Slave { .. }));
+            assert_eq!(world.machines[master].hardware.lock().drain_ms.take().is_none(), is_awaited);
+            world.kill(master).await;
+        });
+    }
+}
+
+#[test]
 fn a_master_that_is_cut_off_stops_by_itself_and_is_replaced() {
     check(5, async |world| {
         let master = running(world).await;

@@ -36,7 +36,7 @@ const WARNING_DELAY: Duration = Duration::from_secs(5);
 
 /// A broker that is a member of a group.
 pub trait MemberHost: Host {
-    /// Appends what the successor needs before a handover. Later appends are rejected. Cancelled after one second.
+    /// Appends what the successor needs before a handover. Later appends are rejected. Cancelled if it is too slow.
     fn drain(&self) -> impl Future<Output = ()> + Send;
 
     /// See [`raptormq_controller::Host::expects_log`].

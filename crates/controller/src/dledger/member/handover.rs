@@ -14,6 +14,9 @@ use crate::{Coverage, Epoch, Group, MemberId, Position, Role, Space};
 
 /// The time for the host's last appends, and again for the slaves to copy them.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time for the last appends of a healthy master that is stopping. It has no second attempt, and the last consumer
+/// offsets are lost without them.
+const STOP_DRAIN_TIMEOUT: Duration = Duration::from_millis(3500);
 /// How long a master serves before it looks for a better member, and the interval between checks.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// The delay after an abandoned handover, because each attempt pauses sends.
@@ -153,7 +156,12 @@ fn ids<'a>(members: impl Iterator<Item = &'a Status>) -> Vec<MemberId> {
 /// Stops appends, and returns whether the log was copied in time.
 async fn drain(node: &Node, epoch: Epoch, wanted: &[MemberId]) -> bool {
     node.shared.change(|view| view.handing_over = epoch);
-    let is_drained = timeout(DRAIN_TIMEOUT, node.host.drain()).await.is_ok();
+    let is_planned_stop = node.shared.view.read(|view| view.me.is_leaving && view.me.is_writable);
+    let limit = if is_planned_stop { STOP_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
+    let is_drained = timeout(limit, node.host.drain()).await.is_ok();
+    if !is_drained {
+        tracing::warn!(epoch, "no majority confirmed the last consumer offsets within {limit:?}");
+    }
     timeout(DRAIN_TIMEOUT, copied(node, wanted, node.host.replica().log)).await == Ok(true) && is_drained
 }
 

@@ -265,7 +265,11 @@ impl Host for Broker {
 }
 
 impl MemberHost for Broker {
-    async fn drain(&self) {}
+    async fn drain(&self) {
+        let Some(drain_ms) = self.hardware.lock().drain_ms else { return };
+        sleep(ms(drain_ms)).await;
+        self.hardware.lock().drain_ms = None;
+    }
 
     fn expects_log(&self) -> bool {
         self.hardware.lock().has_copied_config

@@ -35,6 +35,8 @@ pub(crate) struct Hardware {
     pub refuses_votes: bool,
     pub refuses_fences: bool,
     pub sync_ms: u64,
+    /// How long the next handover's last appends take. Cleared once they are done.
+    pub drain_ms: Option<u64>,
     /// SIGSTOP.
     pub stopped_until: Option<Instant>,
     /// The thread that writes the log hangs, while heartbeats continue.
