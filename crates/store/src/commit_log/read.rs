@@ -79,7 +79,9 @@ impl CommitLog {
 
     /// Releases the mappings that have served at least `bytes_min`.
     pub(crate) fn release_views(&self, bytes_min: u64) {
-        self.segments.read().iter().for_each(|segment| segment.file.release_views(bytes_min));
+        // Unmapping many files is slow, and an append that begins a new file needs the lock.
+        let segments = self.segments.read().clone();
+        segments.iter().for_each(|segment| segment.file.release_views(bytes_min));
     }
 
     /// Enables or disables read-ahead.

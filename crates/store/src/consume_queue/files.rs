@@ -340,6 +340,13 @@ impl QueueFiles {
         removed
     }
 
+    /// Before a queue's first write: removes the files that the failed deletion of an earlier queue with its name has
+    /// left. A start would take their entries for this queue's.
+    #[cold]
+    pub(super) fn remove_leftovers(&self, queue: &Queue) -> io::Result<()> {
+        if self.first_position(queue)?.is_some() { self.remove(queue) } else { Ok(()) }
+    }
+
     /// Removes the directory of a topic whose queues were removed.
     pub(crate) fn remove_topic(&self, topic: &str) -> io::Result<()> {
         if !super::table::is_directory_name(topic) || topic == lite::DIRECTORY {

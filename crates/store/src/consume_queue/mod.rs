@@ -393,6 +393,9 @@ impl Queue {
         if !is_first_flushed || self.is_deleted() {
             return Ok(0);
         }
+        if tail.written == 0 {
+            files.remove_leftovers(self)?;
+        }
         if let Some(ext) = &self.ext {
             ext.write_behind(self, files)?;
         }

@@ -22,6 +22,7 @@ mod flush;
 mod hostile;
 mod index;
 mod java;
+mod leftovers;
 mod lite;
 mod log_directories;
 mod model;

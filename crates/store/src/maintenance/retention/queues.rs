@@ -26,7 +26,7 @@ impl Store {
 
 impl DoomedQueues {
     /// Removes the queues and their files, and returns how many were removed. Stops at the first error, leaving the
-    /// remaining topics unchanged.
+    /// remaining topics unchanged. If a removed queue's files remain, the next queue with its name removes them.
     pub fn delete(self) -> io::Result<usize> {
         let Shared { queues, files, tails, log, .. } = &*self.shared;
         let mut count = 0;
