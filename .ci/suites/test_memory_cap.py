@@ -42,10 +42,10 @@ BROKER, PROXY = (budgets("brokers and proxies") | budgets(title) for title in ["
 PORTS = {"grpc": 8081, "remoting": 8080, "broker": PORT_A, "replication": PORT_A + 1, "metrics": 5557}
 TIMEOUT_S = 120
 ADMIN, GOOD, GREEDY = tuple(users.ROOT.values()), ("good", "good-secret"), ("greedy", "greedy-secret")
-SEND, PULL, CREATE_TOPIC, HEARTBEAT, LOCK, CREATE_GROUP, SEND_BATCH = 10, 11, 17, 34, 41, 200, 320
+SEND, PULL, CREATE_TOPIC, HEARTBEAT, LOCK, UNLOCK, CREATE_GROUP, SEND_BATCH = 10, 11, 17, 34, 41, 42, 200, 320
 CREATE_USER, CREATE_ACL, POP, LITE_SUBSCRIPTIONS, BATCH_ACK = 3001, 3006, 200050, 200071, 200151
 OK, BAD_REQUEST, ILLEGAL_TOPIC, MESSAGE_NOT_FOUND = 20_000, 40_000, 40_002, 40_401
-SEND_BACK, SYSTEM_ERROR, MESSAGE_ILLEGAL, ILLEGAL_ACCESS_POINT = 36, 1, 13, 40_001
+SEND_BACK, SYSTEM_ERROR, SYSTEM_BUSY, MESSAGE_ILLEGAL, ILLEGAL_ACCESS_POINT = 36, 1, 2, 13, 40_001
 # The limits that are not configured above. An input stays just below them, unless its name says otherwise.
 CALLS_MAX, ENTRIES_MAX, ACKS_MAX, FIELDS_BYTES_MAX, FILTER_BYTES_MAX = 4096, 200_000, 4096, 4 * MIB, 64 << 10
 JSON_OBJECTS_MAX, JSON_ENTRIES_MAX, SUBSCRIPTIONS_MAX, BODY_BYTES_MAX = 125_000, 1_000_000, 65_536, 4 * MIB
@@ -532,7 +532,7 @@ async def largest_objects(load: Load) -> None:
     await load.answered()
 
 
-@at("remoting")
+@at("remoting", expects=SYSTEM_BUSY)
 async def kept_heartbeats(load: Load) -> None:
     """The proxy keeps the last one of each client."""
     request = heartbeat(GREEDY, "Greedy", compact([{"topic": "Idle", "subString": "t" * (4 * MIB)}]))
@@ -568,6 +568,16 @@ async def most_lite_topics(load):
 async def most_acks(load):
     body = b'{"acks":' + repeated(b'{"c":"Greedy","t":"Idle"}', JSON_OBJECTS_MAX - 1) + b"}"
     load.requests(2, 1, command(BATCH_ACK, GREEDY, body))
+    await load.answered()
+
+
+@at("remoting")
+@at("broker", expects=0)
+async def most_queues(load: Load) -> None:
+    """A list of queues may have twice as many objects."""
+    queues = [{"topic": name} for name in names(2 * JSON_OBJECTS_MAX - 1)]
+    body = compact({"clientId": "c", "consumerGroup": "Greedy", "mqSet": queues})
+    load.requests(4, 1, command(UNLOCK, GREEDY, body, bname="broker-a"))
     await load.answered()
 
 

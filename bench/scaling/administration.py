@@ -116,7 +116,7 @@ def changes(size: Size) -> dict[str, bytes]:
 
 
 def get_table(port: int, code: int) -> None:
-    """A table that exceeds a frame may be rejected, with its size."""
+    """A table that exceeds the memory for responses may be rejected, with its size."""
     with Connection(port) as master:
         response = master.attempt(request(code, {}))
     if not re.search(r"\d{8} bytes", response[0].get("remark") or ""):

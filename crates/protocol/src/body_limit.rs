@@ -8,11 +8,11 @@ use crate::code::RequestCode as Code;
 const SMALL_BYTES_MAX: usize = 1 << 20;
 const OBJECTS_MAX: usize = 125_000;
 const ENTRIES_MAX: usize = 1_000_000;
-/// A registration may have this many times as many. In its compressed form, a topic has few bytes.
-const REGISTRATION_FACTOR: usize = 2;
+/// These requests may have twice as many, because a queue or a compressed topic can be shorter than [`OBJECT_BYTES_MIN`].
+const DENSE_CODES: [Code; 3] = [Code::REGISTER_BROKER, Code::LOCK_BATCH_MQ, Code::UNLOCK_BATCH_MQ];
 /// In a list of objects, each of these words becomes an object with default values.
 const NULL_WORDS: [&str; 4] = ["null", "NaN", "undefined", "Infinity"];
-/// For larger bodies the limits grow with the size. Real bodies have more bytes for each object and entry.
+/// For larger bodies the limits grow with the size. Other real bodies have more bytes for each object and entry.
 const OBJECT_BYTES_MIN: usize = 64;
 const ENTRY_BYTES_MIN: usize = 8;
 
@@ -86,7 +86,7 @@ fn check_large(code: Code, body: &[u8]) -> Result<(), BodyTooLarge> {
 
 impl JsonTally {
     pub(crate) fn new(code: Code) -> JsonTally {
-        let factor = if code == Code::REGISTER_BROKER { REGISTRATION_FACTOR } else { 1 };
+        let factor = if DENSE_CODES.contains(&code) { 2 } else { 1 };
         JsonTally { factor, bytes: 0, objects: 0, entries: 0 }
     }
 
@@ -102,8 +102,19 @@ impl JsonTally {
 
 /// An upper bound of the nulls in lists. A member of an object is dropped if it is null.
 fn null_element_count(text: &[u8]) -> usize {
-    let starts = NULL_WORDS.iter().flat_map(|word| memchr::memmem::find_iter(text, word));
-    starts.filter(|start| !text[..*start].ends_with(b":")).count()
+    let count = |word: &&str| {
+        let is_element = |start: &usize| {
+            let is_in_name = text.get(start + word.len()).is_some_and(|byte| continues_name(*byte));
+            !is_in_name && !text[..*start].ends_with(b":")
+        };
+        memchr::memmem::find_iter(text, word).filter(is_element).count()
+    };
+    NULL_WORDS.iter().map(count).sum()
+}
+
+/// Whether a byte can follow a word in a quoted topic or group name. After a null, it would be a syntax error.
+fn continues_name(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"\"_-%|.".contains(&byte)
 }
 
 pub(crate) fn within(count: usize, unit: &'static str, max: usize) -> Result<(), BodyTooLarge> {
@@ -115,6 +126,7 @@ mod tests {
     use super::*;
     use crate::body::{RegisterBrokerBody, TopicConfig};
     use crate::command::Version;
+    use crate::frame::FRAME_BYTES_MAX;
     use crate::heartbeat::{ConsumerData, HeartbeatData, SubscriptionData};
     use crate::json;
 
@@ -129,10 +141,39 @@ mod tests {
             assert_eq!(unit(Code::HEART_BEAT, null, OBJECTS_MAX + 1), Some("JSON objects"));
         }
         assert_eq!(unit(Code::HEART_BEAT, "a:null,", OBJECTS_MAX + 1), None);
+        assert_eq!(unit(Code::HEART_BEAT, r#""Infinity_null","#, OBJECTS_MAX + 1), None);
         assert_eq!(unit(Code::REGISTER_BROKER, "{},", 2 * OBJECTS_MAX), None);
         assert_eq!(unit(Code::HEART_BEAT, "1,", ENTRIES_MAX + 1), Some("JSON entries"));
         assert_eq!(unit(Code::QUERY_ASSIGNMENT, "{},", OBJECTS_MAX + 1), Some("JSON objects"));
         assert_eq!(unit(Code(7777), " ", SMALL_BYTES_MAX + 1), Some("bytes"));
+    }
+
+    /// The shortest entries that Java writes, as many as fit into a frame and into the limits of release 0.4.0.
+    #[test]
+    fn the_longest_lists_of_java_programs_are_accepted() {
+        let queue = r#"{"brokerName":"a","queueId":0,"topic":"T"},"#;
+        let subscription =
+            r#"{"classFilterMode":false,"codeSet":[],"subString":"*","subVersion":0,"tagsSet":[],"topic":"T"},"#;
+        let topic = concat!(
+            r#"{"attributes":{},"order":false,"perm":6,"readQueueNums":8,"topicFilterType":"SINGLE_TAG","#,
+            r#""topicName":"T","topicSysFlag":0,"writeQueueNums":8},"#
+        );
+        let ack = r#"{"b":"AQ==","c":"G","it":5000,"pt":1700000000000,"q":0,"r":"0","rq":0,"so":0,"t":"T"},"#;
+        for (code, entry) in [
+            (Code::LOCK_BATCH_MQ, queue),
+            (Code::UNLOCK_BATCH_MQ, queue),
+            (Code::HEART_BEAT, subscription),
+            (Code::UPDATE_AND_CREATE_TOPIC_LIST, topic),
+            (Code::BATCH_ACK_MESSAGE, ack),
+        ] {
+            let mut tally = JsonTally::new(code);
+            tally.add(entry.as_bytes()).unwrap();
+            let count = (FRAME_BYTES_MAX / tally.bytes).min(250_000 / tally.objects);
+            tally.bytes *= count;
+            tally.objects *= count;
+            tally.entries *= count;
+            assert!(tally.add(b"").is_ok(), "{code}");
+        }
     }
 
     #[test]

@@ -30,6 +30,7 @@ mod rejections;
 mod resolve;
 mod server;
 mod socket;
+mod stored_request;
 #[doc(hidden)]
 pub mod task;
 mod timing;

@@ -36,31 +36,35 @@ pub(super) enum Framing {
 pub(super) fn fit(peer: &Peer, outbox: &mut Outbox, mark: usize, to: Exchange, framing: Framing) {
     let mut response = outbox.output.split_off(mark);
     let bytes = response.len();
-    // A lower limit applies only to what this server receives.
-    let frame_bytes_max = peer.settings.frame_bytes_max.max(FRAME_BYTES_MAX);
-    let obstacle = match framing {
-        Framing::OneFrame if bytes > frame_bytes_max => format!(
-            "the frame limit of {frame_bytes_max}; send the request with RaptorMQ 0.5.0 or later, or raise both this \
-             server's frameBytesMax and the requester's com.rocketmq.remoting.frameMaxLength"
-        ),
-        Framing::Parts if bytes > TABLE_BYTES_MAX => {
-            format!("the limit of {TABLE_BYTES_MAX} for a table; spread the topics and groups over more brokers")
+    let obstacle = if framing == Framing::Parts && bytes > TABLE_BYTES_MAX {
+        format!("the limit of {TABLE_BYTES_MAX} for a table; spread the topics and groups over more brokers")
+    } else {
+        if framing == Framing::Parts && bytes > peer.part_bytes {
+            write_parts(&mut outbox.output, response, to, peer.part_bytes);
+        } else {
+            warn_of_large_frame(peer, bytes);
+            outbox.output.append(&mut response);
         }
-        _ => {
-            if framing == Framing::Parts && bytes > peer.part_bytes {
-                write_parts(&mut outbox.output, response, to, peer.part_bytes);
-            } else {
-                outbox.output.append(&mut response);
-            }
-            if outbox.reserve(peer) {
-                return;
-            }
-            drop(outbox.output.split_off(mark));
-            "the memory that is left for responses; retry, or raise this server's outboxBytesMax".to_owned()
+        if outbox.reserve(peer) {
+            return;
         }
+        drop(outbox.output.split_off(mark));
+        "the memory that is left for responses; retry, or raise this server's outboxBytesMax".to_owned()
     };
     let remark = format!("the response has {bytes} bytes, which exceeds {obstacle}");
     outbox.output.respond(to, ResponseCode::SYSTEM_ERROR, Some(&remark));
+}
+
+/// Only the requester knows its frame limit, which may have been raised. So a large frame is no reason for an error.
+fn warn_of_large_frame(peer: &Peer, bytes: usize) {
+    if bytes > peer.settings.frame_bytes_max.max(FRAME_BYTES_MAX) {
+        tracing::warn!(
+            peer = %peer.address,
+            bytes,
+            "a response exceeds the default frame limit of 16 MiB; if the request fails, raise the requester's \
+             com.rocketmq.remoting.frameMaxLength, or send it with RaptorMQ 0.5.0 or later"
+        );
+    }
 }
 
 fn write_parts(out: &mut Output, response: Output, to: Exchange, part_bytes: usize) {

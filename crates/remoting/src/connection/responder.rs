@@ -23,7 +23,7 @@ pub struct Responder {
     timing: Option<Box<Deferred>>,
 }
 
-/// Like [`Connection::responder`], but a large table is sent in parts, or rejected if the requester cannot receive it.
+/// Like [`Connection::responder`], but a large table may be sent in parts, and is rejected if the outbox cannot hold it.
 pub fn table_responder(peer: &Connection, request: &Command<'_>) -> Responder {
     let framing = if parts::accepts_parts(request) { Framing::Parts } else { Framing::OneFrame };
     let mut responder = peer.responder(request);

@@ -96,15 +96,27 @@ async fn only_a_requester_that_accepts_parts_gets_them() {
 async fn a_table_that_cannot_be_delivered_is_rejected_with_its_size() {
     let (server, seen) = server(|options| options.outbox_bytes_max = 1 << 20);
     let mut raw = Raw::connect(&server).await;
-    for (flag, key) in [(0, "frameBytesMax"), (FLAG_ACCEPTS_PARTS, "outboxBytesMax")] {
+    for flag in [0, FLAG_ACCEPTS_PARTS] {
         raw.send(&request(Head { flag, ..Head::request(TABLE, 1) }, b"")).await;
         responder(&seen).await.respond_with(&table(0).body(vec![0; FRAME_BYTES_MAX]));
         let response = raw.read().await.unwrap();
         let remark = response.remark.unwrap();
         assert_eq!(response.code, ResponseCode::SYSTEM_ERROR.0);
-        assert!(remark.starts_with("the response has 16777") && remark.contains(key), "{remark}");
+        assert!(remark.starts_with("the response has 16777") && remark.contains("outboxBytesMax"), "{remark}");
         raw.round_trip().await;
     }
+}
+
+#[tokio::test]
+async fn a_requester_without_parts_gets_a_frame_above_the_default_limit() {
+    let (server, seen) = server(|_| {});
+    let mut socket = TcpStream::connect(server.local_addrs()[0]).await.unwrap();
+    socket.write_all(&request(Head::request(TABLE, 1), b"")).await.unwrap();
+    let sent = table(0).body(vec![1; FRAME_BYTES_MAX]);
+    responder(&seen).await.respond_with(&sent);
+    let mut frame = vec![0; socket.read_u32().await.unwrap() as usize];
+    socket.read_exact(&mut frame).await.unwrap();
+    assert!(frame.ends_with(&sent.body));
 }
 
 #[tokio::test]

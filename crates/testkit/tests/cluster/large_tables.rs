@@ -6,7 +6,8 @@ use std::sync::mpsc;
 use parking_lot::Mutex;
 use raptormq_client::{Client, MessageQueue, UserInfo};
 use raptormq_protocol::body::{
-    DataVersion, RegisterBrokerBody, SubscriptionGroupConfig, TopicConfig, TopicConfigSerializeWrapper,
+    CreateTopicListRequestBody, DataVersion, RegisterBrokerBody, SubscriptionGroupConfig, SubscriptionGroupList,
+    TopicConfig, TopicConfigSerializeWrapper,
 };
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
@@ -16,7 +17,7 @@ use raptormq_protocol::json;
 use raptormq_protocol::unstable::tables::FLAG_ACCEPTS_PARTS;
 use raptormq_remoting::{Connection, Listen, Outcome, Output, Request, Response, Server, ServerOptions, Service};
 use raptormq_testkit::raw::{self, Raw};
-use raptormq_testkit::{Cluster, Peer, TIMEOUT};
+use raptormq_testkit::{Cluster, Impostor, Peer, TIMEOUT};
 use tokio::sync::watch;
 
 use crate::common::*;
@@ -159,6 +160,33 @@ async fn a_registration_is_split_for_a_name_server_with_a_small_frame() {
         let has_all = |listed: Vec<String>| names.iter().all(|name| listed.contains(name));
         until("all topics are listed", async || has_all(admin.topics().await.unwrap())).await;
         assert_is_split(cluster.namesrv_addr(), RequestCode::GET_ALL_TOPIC_LIST_FROM_NAMESERVER).await;
+    }
+}
+
+#[tokio::test]
+async fn a_tool_splits_a_long_list_into_requests() {
+    let cluster = Cluster::builder().start().await.unwrap();
+    let broker = Impostor::start(cluster.broker_addr(), |_| Some(Response::new(ResponseCode::SUCCESS).remark("note")));
+    let admin = client(&cluster).await.admin().with_timeout(TIMEOUT);
+    let names = || (0..=10_000).map(|number| format!("N{number}"));
+
+    let topics: Vec<_> = names().map(|topic_name| TopicConfig { topic_name, ..Default::default() }).collect();
+    let remark = admin.configure_topics(&broker.addr(), topics.clone()).await.unwrap();
+    assert_eq!(remark.as_deref(), Some("note; note"));
+    for (number, expected) in [(1, &topics[..10_000]), (2, &topics[10_000..])] {
+        let request = broker.received(RequestCode::UPDATE_AND_CREATE_TOPIC_LIST, number).await;
+        let sent: CreateTopicListRequestBody = json::from_slice(&request.body).unwrap();
+        assert!(sent.topic_config_list == expected, "request {number}");
+    }
+
+    let groups: Vec<_> =
+        names().map(|group_name| SubscriptionGroupConfig { group_name, ..Default::default() }).collect();
+    admin.put_groups(&broker.addr(), groups.clone()).await.unwrap();
+    admin.put_groups(&broker.addr(), Vec::new()).await.unwrap();
+    for (number, expected) in [(2, &groups[10_000..]), (3, &groups[..0])] {
+        let request = broker.received(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST, number).await;
+        let sent: SubscriptionGroupList = json::from_slice(&request.body).unwrap();
+        assert_eq!(sent.group_config_list, expected);
     }
 }
 
