@@ -23,6 +23,7 @@ mod persister;
 mod remembered;
 mod routes;
 mod server;
+mod writer;
 
 pub use self::access::check_settings;
 pub use self::kv_config::KvConfigError;

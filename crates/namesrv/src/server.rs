@@ -1,7 +1,7 @@
 //! Starts and stops the name server's threads.
 //!
-//! I/O threads handle requests. The persister writes files ([`crate::persister`]). The watch thread expires brokers and
-//! sends them notifications.
+//! I/O threads handle requests, except for large registrations ([`crate::writer`]). The persister writes files
+//! ([`crate::persister`]). The watch thread expires brokers and sends them notifications.
 
 use std::collections::HashMap;
 use std::io;
@@ -17,7 +17,7 @@ use raptormq_protocol::command::Command;
 use raptormq_protocol::header::NotifyMinBrokerIdChangeRequestHeader;
 use raptormq_protocol::unstable::tables::returns_table;
 use raptormq_remoting::task;
-use raptormq_remoting::unstable::table_responder;
+use raptormq_remoting::unstable::{StoredRequest, table_responder};
 use raptormq_remoting::{
     Client, ClientOptions, ClientTls, Connection, Listen, Outcome, Output, Request, Server, ServerOptions, Service,
 };
@@ -31,7 +31,10 @@ use crate::name_server::{Clock, NameServer};
 use crate::networks::Endpoints;
 use crate::persister::{self, Persister};
 use crate::routes::{BrokerKey, ConnectionId, MinBrokerIdChanged};
+use crate::writer::Writer;
 
+/// The largest body of a change that an I/O thread parses. A compressed one of this size has up to 3,000 topics.
+const INLINE_BYTES_MAX: usize = 8 << 10;
 /// Timeout for notifying one broker, including connecting. Java: 300 ms in `RouteInfoManager`.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long to wait for the response to a probe. A late response still counts, unless the master has been replaced.
@@ -106,6 +109,7 @@ fn start_on(addresses: &[SocketAddr], settings: NamesrvSettings, clock: Clock) -
     let (namesrv, notices) = NameServer::new(settings, clock)?;
     let namesrv = Arc::new(namesrv);
     let brokers = Arc::new(Brokers::default());
+    let writer = Writer::start().map_err(StartError::Thread)?;
     let persister = Persister::start(namesrv.clone()).map_err(StartError::Thread)?;
     let watch = Watch::start(namesrv.clone(), brokers.clone(), notices, client_options).map_err(StartError::Thread)?;
     let queue = persister.queue();
@@ -113,6 +117,7 @@ fn start_on(addresses: &[SocketAddr], settings: NamesrvSettings, clock: Clock) -
         namesrv: namesrv.clone(),
         brokers: brokers.clone(),
         persister: queue.clone(),
+        writer: writer.clone(),
     });
     match server {
         Ok(server) => {
@@ -174,6 +179,27 @@ struct Requests {
     namesrv: Arc<NameServer>,
     brokers: Arc<Brokers>,
     persister: persister::Queue,
+    writer: Writer,
+}
+
+impl Requests {
+    fn pass_to_writer(&self, peer: &Connection, request: &Command<'_>) {
+        let namesrv = Arc::clone(&self.namesrv);
+        let persister = self.persister.clone();
+        let stored = StoredRequest::new(peer, request);
+        let responder = peer.responder(request);
+        self.writer.put(Box::new(move || match dispatch(&namesrv, &stored.peer, &stored.command()) {
+            Reply::Now(response) => responder.respond_with(&response),
+            Reply::Persist(change) => persister.put(change, responder),
+        }));
+    }
+}
+
+fn dispatch(namesrv: &NameServer, peer: &Connection, request: &Command<'_>) -> Reply {
+    let from = (peer.peer_addr().ip(), peer.client_addr().ip());
+    let is_balanced = peer.client_addr() != peer.peer_addr();
+    let endpoints = (!is_balanced).then(|| Endpoints { peer: from.0, local: peer.local_addr().ip() });
+    handlers::dispatch(namesrv, &Call { request, connection: peer.id(), from, endpoints })
 }
 
 impl Service for Requests {
@@ -183,10 +209,12 @@ impl Service for Requests {
         if request.code == RequestCode::REGISTER_BROKER.0 {
             self.brokers.insert(peer);
         }
-        let from = (peer.peer_addr().ip(), peer.client_addr().ip());
-        let is_balanced = peer.client_addr() != peer.peer_addr();
-        let endpoints = (!is_balanced).then(|| Endpoints { peer: from.0, local: peer.local_addr().ip() });
-        match handlers::dispatch(&self.namesrv, &Call { request, connection: peer.id(), from, endpoints }) {
+        let is_large = request.body.len() > INLINE_BYTES_MAX;
+        if (is_large || self.writer.is_busy()) && handlers::is_ordered(RequestCode(request.code)) {
+            self.pass_to_writer(peer, request);
+            return Outcome::Done;
+        }
+        match dispatch(&self.namesrv, peer, request) {
             Reply::Now(response) if returns_table(RequestCode(request.code)) => {
                 table_responder(peer, request).respond_with(&response);
             }
@@ -201,8 +229,15 @@ impl Service for Requests {
     fn finish(&self, _: &Connection, (): (), _: &mut Output) {}
 
     fn closed(&self, peer: &Connection) {
-        if self.brokers.remove(peer.id()).is_some() {
-            self.namesrv.connection_closed(peer.id());
+        let id = peer.id();
+        if self.brokers.remove(id).is_none() {
+            return;
+        }
+        if self.writer.is_busy() {
+            let namesrv = Arc::clone(&self.namesrv);
+            self.writer.put(Box::new(move || namesrv.connection_closed(id)));
+        } else {
+            self.namesrv.connection_closed(id);
         }
     }
 }

@@ -133,6 +133,61 @@ async fn a_broker_is_found_until_its_connection_closes() {
     namesrv.shutdown().await;
 }
 
+/// A name server with one I/O thread. Its writer stops in each registration until the sender is dropped.
+fn run_with_stopped_writer(directory: &Path) -> (RunningNamesrv, std::sync::mpsc::Sender<()>) {
+    let (closer, gate) = std::sync::mpsc::channel();
+    let gate = parking_lot::Mutex::new(gate);
+    let clock = move || {
+        if std::thread::current().name() == Some("namesrv-write") {
+            gate.lock().recv().unwrap_err();
+        }
+        0
+    };
+    let mut settings = settings(directory);
+    settings.server.io_threads = 1;
+    (start(settings, Arc::new(clock)).unwrap(), closer)
+}
+
+async fn begin_large_registration(broker: &Peer) {
+    let request = registration(0, "127.0.0.1:1");
+    let body = [request.body.to_vec(), vec![b' '; 10_000]].concat();
+    broker.client.oneway(&broker.namesrv, &request.body(body)).await.unwrap();
+    assert_eq!(broker.route("A").await, None);
+}
+
+#[tokio::test]
+async fn a_query_overtakes_a_large_registration_but_a_deletion_does_not() {
+    let directory = tempfile::tempdir().unwrap();
+    let (namesrv, closer) = run_with_stopped_writer(directory.path());
+    let peer = Peer::new(&namesrv);
+    let deletion = |topic| Request::new(RequestCode::DELETE_TOPIC_IN_NAMESRV).field("topic", topic);
+    begin_large_registration(&peer).await;
+    peer.client.oneway(&peer.namesrv, &deletion("A")).await.unwrap();
+    assert_eq!(peer.route("B").await, None);
+
+    drop(closer);
+    peer.ok(deletion("Marker")).await;
+    assert_eq!(peer.route("A").await, None);
+    assert!(peer.route("B").await.is_some());
+    namesrv.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_broker_that_disconnects_during_a_large_registration_is_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let (namesrv, closer) = run_with_stopped_writer(directory.path());
+    let broker = Peer::new(&namesrv);
+    let client = Peer::new(&namesrv);
+    begin_large_registration(&broker).await;
+    broker.client.close();
+    assert_eq!(client.route("A").await, None);
+
+    drop(closer);
+    client.ok(Request::new(RequestCode::DELETE_TOPIC_IN_NAMESRV).field("topic", "Marker")).await;
+    until("the route is gone", async || client.route("A").await.is_none()).await;
+    namesrv.shutdown().await;
+}
+
 #[tokio::test]
 async fn a_silent_broker_is_removed_and_its_connection_closed() {
     let directory = tempfile::tempdir().unwrap();

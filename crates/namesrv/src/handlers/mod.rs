@@ -88,6 +88,12 @@ const REQUESTS: &[(RequestCode, Access, Handler)] = &[
     (RequestCode::UPDATE_NAMESRV_CONFIG, Write, config::update),
 ];
 
+/// Whether a request must not overtake a registration.
+pub(crate) fn is_ordered(code: RequestCode) -> bool {
+    let is_write = REQUESTS.iter().any(|(known, access, _)| *known == code && matches!(access, Write));
+    is_write && code != RequestCode::BROKER_HEARTBEAT
+}
+
 /// Returns the response to a request, or the change that must be persisted first.
 pub(crate) fn dispatch(namesrv: &NameServer, call: &Call<'_, '_>) -> Reply {
     if let Err(error) = body_limit::check(call.request.code, call.request.body) {

@@ -196,10 +196,9 @@ impl Routes {
         }
         let max = config.topics_max;
         let broker_name = registration.header.broker_name;
-        let new_queues = new_entries(&self.topics, registration.topics.topic_config_table.keys(), broker_name);
+        let topics = registration.topics.topic_config_table.keys();
         let mappings = registration.topics.topic_queue_mapping_info_map.keys();
-        let new_mappings = new_entries(&self.mappings, mappings, broker_name);
-        if !self.topics.has_capacity(new_queues, max) || !self.mappings.has_capacity(new_mappings, max) {
+        if !fits(&self.topics, topics, broker_name, max) || !fits(&self.mappings, mappings, broker_name, max) {
             return Err(RegisterError::Full { what: "topics", max, key: "topicsMax" });
         }
         Ok(())
@@ -257,9 +256,15 @@ impl Routes {
     }
 }
 
-/// Counts the topics that do not have an entry for this broker group yet.
-fn new_entries<'a, T>(table: &ByTopic<T>, topics: impl Iterator<Item = &'a String>, broker_name: &str) -> usize {
-    topics.filter(|topic| !table.contains(topic, broker_name)).count()
+/// Whether a table can take these topics of a broker group. Route queries wait, so they are looked up only near the limit.
+fn fits<'a, T>(
+    table: &ByTopic<T>,
+    topics: impl ExactSizeIterator<Item = &'a String>,
+    broker_name: &str,
+    max: u32,
+) -> bool {
+    table.has_capacity(topics.len(), max)
+        || table.has_capacity(topics.filter(|topic| !table.contains(topic, broker_name)).count(), max)
 }
 
 fn check_names(registration: &Registration<'_>) -> Result<(), RegisterError> {
