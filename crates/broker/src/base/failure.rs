@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::fmt::Display;
+use std::num::NonZeroU8;
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
@@ -27,8 +28,12 @@ pub(crate) struct Failure {
     pub(crate) remark: Cow<'static, str>,
     /// For a forbidden pull: the rule that forbids it.
     pub(crate) forbidden: Option<Forbidden>,
+    /// For a pop that has reserved too little: the space that it needs. The logarithm keeps every `Result` small.
+    pub(crate) needed_bytes_log2: Option<NonZeroU8>,
     /// The request should be forwarded to the elected master instead. See [`not_master`].
     pub(crate) is_for_master: bool,
+    /// The request should be held instead. See [`Failure::topic_being_deleted`].
+    pub(crate) awaits_deletion: bool,
 }
 
 /// The rule that forbids a pull. Java: `header/PullMessageResponseHeader.java` through `ForbiddenType`.
@@ -43,7 +48,14 @@ pub(crate) enum Forbidden {
 
 impl Failure {
     pub(crate) fn new(code: ResponseCode, remark: impl Into<Cow<'static, str>>) -> Failure {
-        Failure { code, remark: remark.into(), forbidden: None, is_for_master: false }
+        Failure {
+            code,
+            remark: remark.into(),
+            forbidden: None,
+            needed_bytes_log2: None,
+            is_for_master: false,
+            awaits_deletion: false,
+        }
     }
 
     /// SYSTEM_ERROR (1).
@@ -82,6 +94,12 @@ impl Failure {
             ResponseCode::TOPIC_NOT_EXIST,
             "the topic was deleted while the request was processed; the message was not stored",
         )
+    }
+
+    /// SYSTEM_BUSY (2) for a message that would create a topic during a deletion. If a handler on an I/O thread returns
+    /// it, the request service holds the request until the deletion has ended.
+    pub(crate) fn topic_being_deleted() -> Failure {
+        Failure { awaits_deletion: true, ..Failure::new(ResponseCode::SYSTEM_BUSY, TOPIC_BEING_DELETED) }
     }
 
     /// TOPIC_NOT_EXIST (17) for a pull.
@@ -187,6 +205,8 @@ impl From<HeaderError> for Failure {
         Failure::system(error.to_string())
     }
 }
+
+pub(crate) const TOPIC_BEING_DELETED: &str = "the broker is deleting the files of a topic; try again";
 
 pub(crate) const NOT_MASTER: &str =
     "this broker reaches no master that its DLedger group or its controllers have elected; see its log";

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{FieldSink, FieldValue, Header};
+use raptormq_protocol::unstable::pop_space;
 use raptormq_remoting::{Exchange, Output, Responder};
 
 use super::failure::Failure;
@@ -57,6 +58,9 @@ pub(crate) fn reject(out: &mut Output, to: Exchange, failure: &Failure) {
     if let Some(mut writer) = out.write_response(to, failure.code, Some(&failure.remark)) {
         if let Some(what) = failure.forbidden {
             writer.field("forbiddenType", FieldValue::Integer(what as i64));
+        }
+        if let Some(log2) = failure.needed_bytes_log2 {
+            writer.field(pop_space::NEEDED_FIELD, FieldValue::Integer(1 << log2.get()));
         }
         writer.finish(&[]);
     }

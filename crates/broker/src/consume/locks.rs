@@ -5,6 +5,7 @@
 //! holders counts all locks as just renewed, and reads them once more when it becomes the master.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
@@ -47,12 +48,14 @@ pub(crate) struct Locks {
     /// How long a lock lasts without renewal: `rocketmq.broker.rebalance.lockMaxLiveTime`.
     live_ms: i64,
     table: Mutex<HashMap<Box<str>, HashMap<MessageQueue, Lock>>>,
+    /// Counts the changes of holders. Incremented while `table` is locked.
+    change_count: AtomicU32,
 }
 
 impl Locks {
     /// Creates an empty table that reserves its memory from `budget`.
     pub(crate) fn new(budget: Budget, live_ms: i64) -> Locks {
-        Locks { budget, live_ms, table: Mutex::default() }
+        Locks { budget, live_ms, table: Mutex::default(), change_count: AtomicU32::new(0) }
     }
 
     /// Acquires or renews the `wanted` queues that are available to the client, as far as the budget allows, and
@@ -70,11 +73,17 @@ impl Locks {
         let mut locked = BTreeSet::new();
         for queue in wanted {
             match locks.get_mut(&queue) {
-                Some(lock) if *lock.client_id == *client_id => lock.until_ms = until_ms,
+                Some(lock) if *lock.client_id == *client_id => {
+                    if lock.is_expired(now_ms) {
+                        self.note_change();
+                    }
+                    lock.until_ms = until_ms;
+                }
                 Some(lock) if !lock.is_expired(now_ms) => continue,
                 _ => {
                     let Some(lock) = self.new_lock(group, client_id, &queue, until_ms) else { continue };
                     locks.insert(queue.clone(), lock);
+                    self.note_change();
                 }
             }
             locked.insert(queue);
@@ -95,6 +104,16 @@ impl Locks {
     /// The longest time for which a master acknowledges renewals without a quorum confirming a record.
     fn interval_ms(&self) -> i64 {
         (self.live_ms / 6).max(1)
+    }
+
+    fn note_change(&self) {
+        self.change_count.fetch_add(1, Ordering::Release);
+    }
+
+    /// Changes whenever the [`holders`](Locks::holders) do, except that an expiry only shows in the next interval.
+    pub(crate) fn version(&self, now_ms: i64) -> u64 {
+        let interval = (now_ms / self.interval_ms()).cast_unsigned();
+        (interval << u32::BITS) | u64::from(self.change_count.load(Ordering::Acquire))
     }
 
     /// The valid locks by group, sorted by queue, as they are written to the log.
@@ -135,6 +154,7 @@ impl Locks {
     pub(crate) fn replace(&self, all: BTreeMap<String, Vec<Holder>>, now_ms: i64) {
         let mut table = self.table.lock();
         let mut before = std::mem::take(&mut *table);
+        self.note_change();
         let until_ms = now_ms.saturating_add(self.live_ms).saturating_add(self.interval_ms());
         for (group, mut holders) in all.into_iter().filter(|(_, holders)| !holders.is_empty()) {
             holders.dedup();
@@ -156,6 +176,7 @@ impl Locks {
         for queue in queues {
             if locks.get(queue).is_some_and(|lock| *lock.client_id == *client_id) {
                 locks.remove(queue);
+                self.note_change();
             }
         }
     }
@@ -237,6 +258,25 @@ mod tests {
         }
         slave.replace(master.holders(121), -5_000);
         assert!(!slave.has_any("g", -5_000));
+    }
+
+    #[test]
+    fn the_version_changes_with_the_holders_and_the_interval() {
+        let locks = Locks::new(Budget::new(1 << 20), LOCK_TTL_MS);
+        let is_change = |client_id, now_ms| {
+            let before = locks.version(now_ms);
+            locks.lock("g", client_id, queues(&[0]), now_ms);
+            locks.version(now_ms) != before
+        };
+        assert!(is_change("a", 0));
+        assert!(!is_change("a", 1), "a renewal");
+        assert!(!is_change("b", 2), "a rejection");
+        assert!(is_change("a", LOCK_TTL_MS + 2), "the renewal of an expired lock");
+        let before = locks.version(0);
+        assert_eq!(locks.version(9_999), before);
+        assert_ne!(locks.version(10_000), before);
+        locks.unlock("g", "a", &queues(&[0]));
+        assert_ne!(locks.version(0), before);
     }
 
     #[test]

@@ -75,6 +75,8 @@ pub(crate) struct ReadPools {
     pub(crate) admin: ReadPool,
     /// For changes of topics, groups and users. It has the limits of `admin`.
     pub(crate) changes: ReadPool,
+    /// For what the other brokers of the group copy, so that it does not queue behind searches. It has the limits of `admin`.
+    pub(crate) replicas: ReadPool,
     /// For admin requests that read only memory, and so are served while reads of the disk hang.
     pub(crate) tables: ReadPool,
     /// For the broker's status, which operators and other brokers need most when the other pools are blocked.
@@ -131,6 +133,7 @@ impl ReadPools {
             ),
             admin: admin_pool("broker-tools", config.admin_broker_thread_pool_nums),
             changes: admin_pool("broker-change", config.admin_broker_thread_pool_nums),
+            replicas: admin_pool("broker-replicas", config.admin_broker_thread_pool_nums),
             tables: admin_pool("broker-tables", TABLE_THREADS_MAX),
             status: admin_pool("broker-status", TABLE_THREADS_MAX),
             archive: pool(
@@ -153,7 +156,7 @@ impl ReadPools {
         if may_search_archive(store, timestamp_ms) { &self.archive } else { &self.admin }
     }
 
-    fn all(&self) -> [&ReadPool; 10] {
+    fn all(&self) -> [&ReadPool; 11] {
         [
             &self.pulls,
             &self.lite_pulls,
@@ -162,6 +165,7 @@ impl ReadPools {
             &self.queries,
             &self.admin,
             &self.changes,
+            &self.replicas,
             &self.tables,
             &self.status,
             &self.archive,

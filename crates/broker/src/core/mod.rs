@@ -22,7 +22,7 @@ use std::sync::atomic::AtomicBool;
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
-use raptormq_protocol::body::{DataVersion, SubscriptionGroupConfig, TopicConfig};
+use raptormq_protocol::body::{DataVersion, SubscriptionGroupConfig};
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_replication::Slaves;
 use raptormq_store::{Clock, NewMessage, Queue, Store};
@@ -46,7 +46,7 @@ use crate::metadata::offsets::Offsets;
 use crate::metadata::persister::{Persister, Table};
 use crate::metadata::request_modes::RequestModes;
 use crate::metadata::topic_deletions::TopicDeletions;
-use crate::metadata::topics::{QUEUES_MAX, Topic, Topics};
+use crate::metadata::topics::{NotCreated, QUEUES_MAX, Topic, Topics};
 
 /// The settings, clock, store, metadata and role of one broker.
 pub(crate) struct Core {
@@ -195,8 +195,11 @@ impl Core {
             }
         }
         self.groups.check_topic_name(name)?;
-        let topic = self.topics.create_for_group(name, queues, sys_flag, self.now_ms());
-        let topic = topic.ok_or_else(|| Failure::system(format!("topic[{name}] not exist")))?;
+        let topic = self.topics.try_create_for_group(name, queues, sys_flag, self.now_ms());
+        let topic = topic.map_err(|reason| match reason {
+            NotCreated::NotAllowed => Failure::system(format!("topic[{name}] not exist")),
+            NotCreated::BeingDeleted => Failure::topic_being_deleted(),
+        })?;
         self.topics_changed();
         Ok((topic, true))
     }
@@ -214,7 +217,7 @@ impl Core {
     /// Sets whether a topic is ordered.
     pub(crate) fn set_order(&self, topic: &Topic, is_ordered: bool) {
         if topic.config.order != is_ordered {
-            self.topics.put(TopicConfig { order: is_ordered, ..topic.config.clone() }, self.now_ms());
+            self.topics.set_order(&topic.config.topic_name, is_ordered, self.now_ms());
             self.topics_changed();
         }
     }
@@ -226,7 +229,7 @@ impl Core {
             if let Some(topic) = self.topics.get(name)
                 && !topic.config.order
             {
-                self.topics.put(TopicConfig { order: true, ..topic.config.clone() }, self.now_ms());
+                self.topics.set_order(name, true, self.now_ms());
                 is_other = true;
             }
         }

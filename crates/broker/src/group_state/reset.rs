@@ -69,7 +69,27 @@ impl Reset<'_> {
             targets().any(|(progress, offset)| pops.offset(&progress).is_some_and(|old| offset.cmp(&old) == direction))
         };
         let is_forward = time_ms >= pops.core.now_ms() || moves(Ordering::Greater);
-        is_forward && !moves(Ordering::Less) && !pops.undoes_rewind(targets())
+        is_forward && !moves(Ordering::Less) && !self.undoes_rewind(pops)
+    }
+
+    /// Whether the group has not caught up since it was moved back, and now moves no farther than it was.
+    fn undoes_rewind(&self, pops: &Pops) -> bool {
+        let core = &*pops.core;
+        let history = core.offsets.histories.get(self.group, self.topic);
+        let mut is_rewound = false;
+        for (&queue_id, &offset) in self.offsets {
+            let progress = core.offsets.progress_or_new(self.group, self.topic, queue_id);
+            let Some(next) = pops.offset(&progress) else { continue };
+            let end = core.store.queue(self.topic, queue_id).map_or(0, |queue| queue.max_offset());
+            // The group could never catch up with an offset beyond the queue.
+            let recorded = history.rewound_from(queue_id).filter(|from| *from <= end);
+            let farthest = recorded.chain(pops.rewound_from(&progress)).fold(next, i64::max);
+            if offset > farthest {
+                return false;
+            }
+            is_rewound |= next < farthest;
+        }
+        is_rewound
     }
 
     /// Skips retries up to the first one that may have been sent at `time_ms` or later.

@@ -82,7 +82,7 @@ pub(crate) fn table_rows(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Rep
         });
         return Ok(Reply::Done);
     }
-    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
+    Ok(call.respond_later(broker, &broker.consumers.read_pools.replicas, move |broker| {
         let body = query.respond(broker.cluster.tables()).map_err(Failure::encoding)?;
         Ok(move |to, out: &mut Output| write_body(body.into(), to, out))
     }))

@@ -53,6 +53,8 @@ pub(crate) enum Awaited {
     DedupTables,
     /// A broker that has just started learns which topics a send must not create.
     Registration,
+    /// The topic that a send would create is being deleted.
+    Deletion,
 }
 
 impl<'c, 'r> Call<'c, 'r> {

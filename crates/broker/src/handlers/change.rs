@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
-use raptormq_protocol::frame::Serialization;
+use raptormq_protocol::frame::{self, Serialization};
+use raptormq_remoting::unstable::StoredRequest;
 use raptormq_remoting::{Connection, Output, Responder, Response, task};
 use tokio::sync::oneshot;
 
 use super::call::{Call, Reply};
 use super::pooled::{respond, success};
-use super::stored_request::{StoredRequest, relay};
 use super::turn::Turn;
 use crate::access::Incoming;
 use crate::base::budget::Reservation;
@@ -251,6 +251,17 @@ impl Change {
             reject_pending(responder, failure);
         }
     }
+}
+
+/// Sends the response in `out`, if there is one, in the form that the connection uses. It must have no body.
+fn relay(peer: &Connection, request: &Command<'_>, out: &mut Output) {
+    let bytes = out.buffer();
+    let mut scratch = Vec::new();
+    let Ok(Some(frame)) = frame::split(bytes, usize::MAX) else { return };
+    let Ok(written) = Command::decode(bytes, &frame, &mut scratch) else { return };
+    let response = Response { remark: written.remark.map(str::to_owned), ..Response::new(ResponseCode(written.code)) };
+    let response = written.fields.iter().fold(response, |response, (key, value)| response.field(key, value));
+    peer.responder(request).respond_with(&response);
 }
 
 /// The ticket is charged no memory, because a [`Change`] has its own reservation.

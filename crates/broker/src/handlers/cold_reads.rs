@@ -90,7 +90,9 @@ const LIMITED_NAMES_MAX: usize = 1000;
 
 /// GET_COLD_DATA_FLOW_CTR_INFO (2003).
 pub(crate) fn info(broker: &Broker, _: &PoolCall<'_, '_>) -> Result<Response, Failure> {
-    let (flow, settings, now_ms) = (&broker.consumers.flow, broker.core.settings(), broker.core.now_ms());
+    let flow = &broker.consumers.flow;
+    let settings = broker.core.settings();
+    let now_ms = broker.core.now_ms();
     let readers = flow.cold.readers(&settings, now_ms).into_iter().map(|(group, state)| {
         let reader = ColdReader {
             cold_acc: state.levels[1] as u64,

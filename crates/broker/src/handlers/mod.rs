@@ -46,7 +46,6 @@ pub(crate) mod staged;
 pub(crate) mod state;
 pub(crate) mod static_topic;
 mod store_reads;
-pub(crate) mod stored_request;
 pub(crate) mod timer;
 pub(crate) mod topic;
 pub(crate) mod turn;

@@ -34,7 +34,8 @@ pub(super) fn consumer_offset(broker: &Broker, header: &QueryConsumerOffsetReque
     }
     // Startup moves the offsets in the LMQs of lite topics to their own table, also those of groups that pull.
     if let Some(queue) = find_queue(core, header.topic, header.queue_id).filter(|queue| queue.is_lite()) {
-        let (offsets, group) = (&core.lite_offsets, header.consumer_group);
+        let offsets = &core.lite_offsets;
+        let group = header.consumer_group;
         if offsets.get(group, &queue).is_some() || offsets.start_in(group, &queue).0 > 0 {
             return offsets.search(&core.store, group, &queue).map_err(disk_failure);
         }

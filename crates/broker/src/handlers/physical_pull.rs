@@ -35,7 +35,8 @@ pub(super) fn run(
         to_start(&broker.consumers, &pull).write(call.exchange(), call.out);
         return Ok(Reply::Done);
     }
-    let (is_committing, progress) = (header.sys_flag & pull_flag::COMMIT_OFFSET != 0, &pull.progress);
+    let is_committing = header.sys_flag & pull_flag::COMMIT_OFFSET != 0;
+    let progress = &pull.progress;
     if progress.is_reset() {
         // A client that started after the reset is already at the new offset. Any other is redirected, and its commit
         // is ignored.

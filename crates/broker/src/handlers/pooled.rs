@@ -3,11 +3,11 @@
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::json;
+use raptormq_remoting::unstable::StoredRequest;
 use raptormq_remoting::{Connection, Responder, Response};
 use serde::Serialize;
 
 use super::call::{Call, Reply};
-use super::stored_request::StoredRequest;
 use crate::access::Incoming;
 use crate::base::failure::Failure;
 use crate::base::responses::reject_pending;
@@ -17,7 +17,7 @@ use crate::consume::read_pools::ReadPool;
 /// A request on a thread of a pool. Only [`run`] creates one, so an I/O thread cannot call a handler that takes it.
 pub(crate) struct PoolCall<'c, 'r> {
     pub(crate) request: &'c Command<'r>,
-    peer: &'c Connection,
+    pub(super) peer: &'c Connection,
 }
 
 type Handler = fn(&Broker, &PoolCall<'_, '_>) -> Result<Response, Failure>;

@@ -4,15 +4,14 @@ use std::io;
 
 use raptormq_config::TERMINAL;
 use raptormq_controller::unstable as dledger;
-use raptormq_protocol::header::FieldValue;
-use raptormq_remoting::Output;
+use raptormq_remoting::Response;
 use raptormq_tier::unstable as tier;
 
 use super::call::{Call, Reply};
+use super::pooled::{PoolCall, success};
 use crate::access::record_access::SlaveComparison;
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;
-use crate::base::responses::{write_body, write_success};
 use crate::broker::Broker;
 use crate::cluster::configured::report::Query;
 use crate::cluster::configured::{saved, successor};
@@ -25,24 +24,22 @@ const ROLE_LOSS: &str = "this broker's role as master. As a slave, it keeps or s
 const NOT_CONNECTED: &str = "not connected to the master; if that is down, ask again after its heartbeat timeout";
 
 /// GET_REPLICA_STATE (29031).
-pub(crate) fn state(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+pub(crate) fn state(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
     let core = &*broker.core;
     let query: Query = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
     let member = Sender::of(core, call.incoming())?.slave_comparison(core, call.incoming());
     if !member.is_some_and(|member| !matches!(query, Query::Log { .. }) || matches!(member, SlaveComparison::Inner)) {
         return Err(Failure::forbidden("only the brokers of a group with configured roles may send this request"));
     }
-    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-        let body = query.respond(&broker.cluster).map_err(|error| Failure::system(error.to_string()))?;
-        Ok(move |to, out: &mut Output| write_body(body.into(), to, out))
-    }))
+    let body = query.respond(&broker.cluster).map_err(|error| Failure::system(error.to_string()))?;
+    Ok(success().body(body))
 }
 
 /// RESUME_REPLICA (29032). The response has the fields `reason` if the broker waits, and `loss` if an operator can end
 /// that: by having the controllers elect `candidateId` if there is one, by setting `brokerRole` if there is one, and
 /// otherwise with `force`. That is rejected if the request names another `loss`.
-pub(crate) fn resume(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let Some((reason, remedy)) = wait_of(&broker.cluster) else { return Ok(call.success()) };
+pub(crate) fn resume(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
+    let Some((reason, remedy)) = wait_of(&broker.cluster) else { return Ok(success()) };
     if let Remedy::Force { ref loss, apply } = remedy
         && call.request.fields.get("force") == Some("true")
     {
@@ -51,28 +48,18 @@ pub(crate) fn resume(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
                 "nothing was changed, because the loss is now another; run the command again",
             ));
         }
-        let loss = loss.clone();
         tracing::warn!(target: TERMINAL, "an operator at {} has chosen to continue without {loss}", call.peer.peer_addr());
-        return Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
-            apply(&broker.cluster, &loss).map(|()| write_success).map_err(|error| Failure::system(error.to_string()))
-        }));
+        return apply(&broker.cluster, loss).map(|()| success()).map_err(|error| Failure::system(error.to_string()));
     }
-    let write = |field: &mut dyn FnMut(&str, FieldValue<'_>)| {
-        field("reason", FieldValue::Text(&reason));
-        match &remedy {
-            Remedy::None => {}
-            Remedy::Force { loss, .. } => field("loss", FieldValue::Text(loss)),
-            Remedy::Demote => {
-                field("loss", FieldValue::Text(ROLE_LOSS));
-                field("brokerRole", FieldValue::Text("SLAVE"));
-            }
-            Remedy::Elect { broker_id } => {
-                field("loss", FieldValue::Text(ELECTION_LOSS));
-                field("candidateId", FieldValue::Text(&broker_id.to_string()));
-            }
+    let response = success().field("reason", &reason);
+    Ok(match remedy {
+        Remedy::None => response,
+        Remedy::Force { loss, .. } => response.field("loss", &loss),
+        Remedy::Demote => response.field("loss", ROLE_LOSS).field("brokerRole", "SLAVE"),
+        Remedy::Elect { broker_id } => {
+            response.field("loss", ELECTION_LOSS).field("candidateId", &broker_id.to_string())
         }
-    };
-    Ok(call.success_fields_body(write, Vec::new()))
+    })
 }
 
 /// How an operator can end a wait.

@@ -65,6 +65,7 @@ pub(crate) fn create(
         }
         Ok(put_all(broker, call, vec![(config, sets_reserve_time(&changes))]))
     };
+    core.topics.wait_for_deletion_of(header.topic);
     call.apply(|| core.topics.exclusively(create).map(|remarks| acknowledge(broker, remarks, timing)))
 }
 
@@ -128,6 +129,9 @@ pub(crate) fn create_list(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<
     call.apply(|| {
         let mut remarks = Vec::new();
         for part in body.topic_config_list.chunks(LOCKED_TOPICS_MAX) {
+            for config in part {
+                broker.core.topics.wait_for_deletion_of(&config.topic_name);
+            }
             // Validated again, because another request may have changed a topic meanwhile.
             let put =
                 || part.iter().map(complete).collect::<Result<_, _>>().map(|configs| put_all(broker, call, configs));
@@ -306,6 +310,7 @@ pub(crate) fn all(
     header: GetAllTopicConfigRequestHeader<'_>,
 ) -> Result<Response, Failure> {
     let (core, request) = (&*broker.core, call.request);
+    changes::settle_topics(core, request)?;
     let (topic_config_table, revision, extent) =
         if let Some((delta, new)) = changes::requested(core, request, &core.topics) {
             (delta.changed.topic_config_table, new, Extent::Changes(delta.removed))
@@ -315,6 +320,8 @@ pub(crate) fn all(
             (topics::configs(page.of(&listing)), listing.revision, Extent::Page("totalTopicNum", listing.entries.len()))
         };
     let mappings = core.topics.mappings.snapshot();
+    // Again, for a deletion that has begun meanwhile.
+    changes::settle_topics(core, request)?;
     let wrapper = TopicConfigAndMappingSerializeWrapper {
         mapping_data_version: mappings.data_version,
         topic_queue_mapping_detail_map: mappings.topic_queue_mapping_info_map,

@@ -44,6 +44,8 @@ pub(crate) struct Turn {
     pub(crate) candidates: RefCell<Candidates>,
     /// Sends to such topics are waiting for their tables.
     pub(crate) holds_sends: Rc<Cell<bool>>,
+    /// Sends that would create a topic are waiting for a deletion.
+    pub(crate) holds_creations: Rc<Cell<bool>>,
     /// Transactions that the turn ends.
     pub(crate) ends: RefCell<Vec<End>>,
     /// Staging for the op messages of those transactions.
@@ -73,6 +75,7 @@ impl Turn {
             write_guards: RefCell::default(),
             candidates: RefCell::default(),
             holds_sends: Rc::default(),
+            holds_creations: Rc::default(),
             ends: RefCell::default(),
             ops: RefCell::new(core.store.staging()),
             responder: Cell::new(None),

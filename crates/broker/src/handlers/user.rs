@@ -54,7 +54,8 @@ pub(crate) fn create(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Appli
 
 /// AUTH_UPDATE_USER (3002).
 pub(crate) fn update(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
-    let (user, is_super) = (user_of(&broker.core, call.incoming())?, is_by_super(broker, call.incoming())?);
+    let user = user_of(&broker.core, call.incoming())?;
+    let is_super = is_by_super(broker, call.incoming())?;
     change(broker, call, user.username.clone(), move |users| {
         if !is_super && users.is_super(&user.username) {
             return Err(ChangeError::NeedsSuperUser(Failure::forbidden(ONLY_SUPER_UPDATES)));
@@ -70,7 +71,8 @@ pub(crate) fn update(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Appli
 
 /// AUTH_DELETE_USER (3003).
 pub(crate) fn delete(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
-    let (name, is_super) = (username(&broker.core, call.incoming())?, is_by_super(broker, call.incoming())?);
+    let name = username(&broker.core, call.incoming())?;
+    let is_super = is_by_super(broker, call.incoming())?;
     change(broker, call, name.clone(), move |users| {
         if !is_super && users.is_super(&name) {
             return Err(ChangeError::NeedsSuperUser(Failure::forbidden(ONLY_SUPER_UPDATES)));
@@ -82,7 +84,8 @@ pub(crate) fn delete(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Appli
 
 /// AUTH_GET_USER (3004).
 pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let (name, shown) = (username(&broker.core, call.incoming())?, as_shown(broker, call)?);
+    let name = username(&broker.core, call.incoming())?;
+    let shown = as_shown(broker, call)?;
     show(broker, call, move |users| Ok(users.user(&name).map(shown)))
 }
 
@@ -91,7 +94,8 @@ pub(crate) fn list(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fa
     if call.request.fields.get(UserTable::REQUEST_FIELD) == Some("true") && is_by_super(broker, call.incoming())? {
         return show_table(broker, call);
     }
-    let (part, shown) = (field(call.incoming(), "filter"), as_shown(broker, call)?);
+    let part = field(call.incoming(), "filter");
+    let shown = as_shown(broker, call)?;
     show(broker, call, move |users| {
         Ok(Vec::from_iter(users.users().filter(|user| user.username.contains(&part)).map(shown)))
     })
@@ -133,7 +137,8 @@ pub(crate) fn get_acl(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply,
 
 /// AUTH_LIST_ACL (3010).
 pub(crate) fn list_acls(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
-    let (subject, resource) = (field(call.incoming(), "subjectFilter"), field(call.incoming(), "resourceFilter"));
+    let subject = field(call.incoming(), "subjectFilter");
+    let resource = field(call.incoming(), "resourceFilter");
     show(broker, call, move |users| Ok(users.acls(&subject, &resource)))
 }
 
@@ -220,7 +225,8 @@ fn show<T: Serialize>(
     call: &Call<'_, '_>,
     find: impl FnOnce(&Users) -> Result<T, UserError> + Send + 'static,
 ) -> Result<Reply, Failure> {
-    let (users, seal) = (users(&broker.core, call.incoming())?, crate::access::seal(&broker.core, call.incoming()));
+    let users = users(&broker.core, call.incoming())?;
+    let seal = crate::access::seal(&broker.core, call.incoming());
     Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |_| {
         let mut found = serde_json::to_value(find(&users)?).map_err(Failure::encoding)?;
         let body = if prune(&mut found) { found.to_string() } else { String::new() };
@@ -233,7 +239,7 @@ fn show<T: Serialize>(
 fn show_table(broker: &Broker, call: &Call<'_, '_>) -> Result<Reply, Failure> {
     users(&broker.core, call.incoming())?;
     let seal = crate::access::seal(&broker.core, call.incoming());
-    Ok(call.respond_later(broker, &broker.consumers.read_pools.admin, move |broker| {
+    Ok(call.respond_later(broker, &broker.consumers.read_pools.replicas, move |broker| {
         let table = broker.core.access.file.table(&broker.core.access.control);
         let body = seal.apply(serde_json::to_vec(&table).map_err(Failure::encoding)?);
         Ok(|to, out: &mut _| write_body(body.into(), to, out))

@@ -3,7 +3,6 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::unstable::pop_space;
 use raptormq_remoting::{Connection, Exchange, Output, Responder};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -137,7 +136,7 @@ async fn respond_later<P: WaitingPop>(
             },
             Err(failure) => {
                 reject_pending(responder, &failure);
-                if pop_space::needed_bytes(&failure.remark).is_some() {
+                if failure.needed_bytes_log2.is_some() {
                     tokio::time::sleep(RESERVATION_TIME).await;
                 }
                 return;

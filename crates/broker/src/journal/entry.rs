@@ -16,8 +16,10 @@ use crate::core::Core;
 /// The maximum body size of a record.
 const PART_BYTES_MAX: u64 = 256 << 10;
 
-/// By table and key: the value as JSON, or `None` for a deleted row.
-pub(super) type Entry = BTreeMap<String, BTreeMap<String, Option<Box<RawValue>>>>;
+/// By table.
+pub(super) type Entry = BTreeMap<String, EntryRows>;
+/// By key: the value as JSON, or `None` for a deleted row.
+pub(super) type EntryRows = BTreeMap<String, Option<Box<RawValue>>>;
 
 /// The type of an entry. It is stored as the tag of the entry's last record, so an entry whose end was truncated is
 /// never read.

@@ -20,9 +20,8 @@ use std::sync::atomic::Ordering;
 use raptormq_controller::Epoch;
 use raptormq_protocol::change_log::Delta;
 use raptormq_store::{Queue, Term};
-use serde_json::value::RawValue;
 
-use self::entry::{Entry, Kind};
+use self::entry::{Entry, EntryRows, Kind};
 use self::floor::Floor;
 use crate::core::Core;
 use crate::metadata::change_feed::Revision;
@@ -133,10 +132,11 @@ impl Journal {
         }
         let (mut entry, mut versions, mut revisions) = (Entry::new(), BTreeMap::new(), Vec::new());
         for (name, table) in tables::journaled() {
-            let before = self.tables.get(name).filter(|_| kind == Kind::Changes);
-            if let Some(version) = table.version.map(|version| version(state.core)) {
+            // Sends may wait for a snapshot, so it does not encode the unchanged rows of large tables again.
+            let before = self.tables.get(name).filter(|_| kind == Kind::Changes || table.feed.is_some());
+            if let Some(version) = table.version.map(|version| version(state)) {
                 versions.insert(name, version);
-                if before.is_some() && self.versions.get(name) == Some(&version) {
+                if kind == Kind::Changes && before.is_some() && self.versions.get(name) == Some(&version) {
                     continue;
                 }
             }
@@ -147,7 +147,9 @@ impl Journal {
                 None => replacement(before.unwrap_or(&Rows::new()), (table.read)(state)?),
             };
             let changes = changes(before.unwrap_or(&Rows::new()), delta);
-            if before.is_none() || !changes.is_empty() {
+            if let Some(before) = before.filter(|_| kind == Kind::Snapshot) {
+                entry.insert(name.to_owned(), all_rows(before, changes));
+            } else if before.is_none() || !changes.is_empty() {
                 entry.insert(name.to_owned(), changes);
             }
         }
@@ -241,6 +243,11 @@ impl Journal {
         }
         for (name, changes) in entry {
             let rows = self.tables.entry(name).or_default();
+            if rows.is_empty() {
+                // This needs no search for each row.
+                *rows = changes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+                continue;
+            }
             for (key, value) in changes {
                 match value {
                     Some(value) => rows.insert(key, value),
@@ -293,7 +300,7 @@ fn replacement(before: &Rows, now: Rows) -> Delta<Rows> {
 }
 
 /// The rows of `delta` that differ from `before`.
-fn changes(before: &Rows, Delta { changed, removed }: Delta<Rows>) -> BTreeMap<String, Option<Box<RawValue>>> {
+fn changes(before: &Rows, Delta { changed, removed }: Delta<Rows>) -> EntryRows {
     let gone = removed.into_iter().filter(|key| before.contains_key(key));
     let mut changes: BTreeMap<_, _> = gone.map(|key| (key, None)).collect();
     let new = changed.into_iter().filter(|(key, value)| before.get(key).is_none_or(|old| old.get() != value.get()));
@@ -301,9 +308,24 @@ fn changes(before: &Rows, Delta { changed, removed }: Delta<Rows>) -> BTreeMap<S
     changes
 }
 
+/// The rows that `before` has after the changes, for a snapshot.
+fn all_rows(before: &Rows, changes: EntryRows) -> EntryRows {
+    let mut rows: EntryRows = before.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
+    rows.extend(changes);
+    rows.retain(|_, value| value.is_some());
+    rows
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_snapshot_has_the_unchanged_rows_and_no_deleted_one() {
+        let before = serde_json::from_str(r#"{"a":1,"b":2,"c":3}"#).unwrap();
+        let changes = serde_json::from_str(r#"{"b":null,"c":4,"d":5}"#).unwrap();
+        assert_eq!(serde_json::to_string(&all_rows(&before, changes)).unwrap(), r#"{"a":1,"c":4,"d":5}"#);
+    }
 
     #[test]
     fn offsets_from_an_older_master_delete_the_history() {

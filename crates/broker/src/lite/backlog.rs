@@ -10,15 +10,14 @@ use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Queue;
 
 use crate::core::Core;
-use crate::metadata::policy::TopicKind;
 
 /// Why a master that [awaits the backlog](raptormq_store::AwaitedTopics::lacks_lite_backlog) rejects a request.
 pub(crate) const NOT_COPIED: &str =
     "this broker has not copied the backlog of the lite topics from its group yet; retry later, and see /readyz";
 
-/// Whether any topic is a parent. Visits all topics.
+/// Whether any topic is a parent. Visits all topics, but takes no lock.
 pub(crate) fn has_parents(core: &Core) -> bool {
-    core.topics.list().entries.iter().any(|topic| topic.policy.kind == TopicKind::Lite)
+    !core.topics.lite_parents().is_empty()
 }
 
 /// The groups of each parent topic, as they were when this was created.

@@ -126,7 +126,7 @@ impl Subject<'_> {
                 self.excluded_now().unwrap_or(reading)
             }
             _ if offset >= delivered.start => self.undelivered(),
-            Popped::Unknown if self.history.has_popped || self.history.mode.is_none() => match log {
+            Popped::Unknown if self.may_have_checkpoint() => match log {
                 Log::Unread => return None,
                 Log::Read(log) => match log.unacked(pops, self.group, position(self.copy)) {
                     Some(unacked) if unacked.pop_time_ms >= self.rewound_ms() => self.unacked(unacked, is_discarded),
@@ -139,6 +139,12 @@ impl Subject<'_> {
             },
             _ => self.passed(),
         })
+    }
+
+    /// Whether the group may have popped the copy without order. A history that covers the copy has recorded that.
+    fn may_have_checkpoint(&self) -> bool {
+        let is_unrecorded = self.history.mode.is_none() && self.passage.is_before_history;
+        self.history.has_popped || is_unrecorded
     }
 
     /// Why the offset and the pops at this broker do not prove a reading.

@@ -181,6 +181,12 @@ impl History {
         self.last_move(queue_id).map_or(0, target)
     }
 
+    /// The offsets from which the group was moved back.
+    pub(crate) fn rewound_from(&self, queue_id: i32) -> impl Iterator<Item = i64> {
+        let rewinds = self.moves.iter().filter(|known| known.kind == MoveKind::Rewind);
+        rewinds.filter_map(move |rewind| Some(rewind.queues.get(queue_id)?.end))
+    }
+
     fn last_move(&self, queue_id: i32) -> Option<(MoveKind, Range<i64>)> {
         self.moves.iter().rev().find_map(|known| Some((known.kind, known.queues.get(queue_id)?.clone())))
     }

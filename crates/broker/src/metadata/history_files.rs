@@ -16,14 +16,14 @@ use serde::{Deserialize, Serialize};
 use super::change_feed::{Revision, Tracked};
 use super::history::{Histories, HistoryTable};
 use super::offsets::{Offsets, is_session_key};
-use super::persister::{Persister, Table};
+use super::persister::{KeptError, Persister, Table};
 
 pub(crate) const HISTORY: Table = Table::History;
 const SEAL: Table = Table::Named("consumerHistorySeal.json");
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct HistoryFile {
+pub(crate) struct HistoryFile {
     version: i64,
     table: HistoryTable,
 }
@@ -67,9 +67,20 @@ struct Seal {
     offsets: Vec<i64>,
 }
 
-/// Loads the history, if it explains the persisted offsets with these [`fingerprints`].
-pub(crate) fn load<C>(persister: &Persister<C>, histories: &Histories, offsets: [i64; 2], now_ms: i64) {
-    let HistoryFile { version, mut table } = persister.load_logged(HISTORY).unwrap_or_else(|error| {
+/// Reads the history. The store need not be locked yet, because the seal reveals a later version.
+pub(crate) fn read<C>(persister: &Persister<C>) -> Result<HistoryFile, KeptError> {
+    persister.load_logged(HISTORY)
+}
+
+/// Installs the result of [`read`], if it explains the persisted offsets with these [`fingerprints`].
+pub(crate) fn load<C>(
+    persister: &Persister<C>,
+    histories: &Histories,
+    file: Result<HistoryFile, KeptError>,
+    offsets: [i64; 2],
+    now_ms: i64,
+) {
+    let HistoryFile { version, mut table } = file.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot load the consumer history; the state of consumed messages is unknown");
         HistoryFile::default()
     });
@@ -163,7 +174,7 @@ mod tests {
         let persister = Persister::new(Arc::new(disk.clone()), Path::new("/store"), false, intervals);
         let rows = persister.load_offsets().unwrap();
         let offsets = Offsets::new(rows.clone(), 1, 1);
-        load(&persister, &offsets.histories, fingerprints(&rows), 1);
+        load(&persister, &offsets.histories, super::read(&persister), fingerprints(&rows), 1);
         (persister, offsets)
     }
 

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use foldhash::quality::RandomState;
 use parking_lot::{Mutex, MutexGuard};
@@ -21,6 +22,7 @@ use raptormq_protocol::route::TopicQueueMappingDetail;
 use raptormq_store::{Queue, QueueType, Store};
 use smallvec::SmallVec;
 use smol_str::SmolStr;
+use tokio::sync::watch;
 
 use super::change_feed::{ChangeFeed, Revision, Tracked};
 use super::listings::{Listing, Listings};
@@ -177,6 +179,15 @@ pub(crate) struct TopicRequest<'a> {
     pub(crate) sys_flag: i32,
 }
 
+/// Why a topic was not created automatically.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NotCreated {
+    /// Its template does not allow it, or the table is full.
+    NotAllowed,
+    /// An earlier topic with its name is being deleted.
+    BeingDeleted,
+}
+
 /// All topics.
 #[derive(Debug)]
 pub(crate) struct Topics {
@@ -186,7 +197,7 @@ pub(crate) struct Topics {
     /// Held while a topic's data is deleted, so I/O threads must not wait for it. Locked directly before `feed`.
     deletion: Mutex<()>,
     /// The topic whose data is being deleted. Set while `feed` is locked.
-    deleted_name: Mutex<Option<SmolStr>>,
+    deleted_name: watch::Sender<Option<SmolStr>>,
     /// Locked before `feed`.
     listings: Listings<Topic>,
     /// See [`Topics::exclusively`]. Locked before `feed`.
@@ -213,7 +224,7 @@ impl Topics {
             table: papaya::HashMap::default(),
             feed: Mutex::new(ChangeFeed::new(persisted.data_version, now_ms)),
             deletion: Mutex::default(),
-            deleted_name: Mutex::default(),
+            deleted_name: watch::Sender::new(None),
             listings: Listings::new(),
             requested_change: Mutex::default(),
             mappings: Mappings::default(),
@@ -349,30 +360,34 @@ impl Topics {
 
     /// All topics, without copying them.
     pub(crate) fn list(&self) -> Listing<Topic> {
+        self.list_at(self.settled_feed())
+    }
+
+    fn list_at(&self, feed: MutexGuard<'_, ChangeFeed>) -> Listing<Topic> {
         assert_off_io_thread();
-        let feed = self.settled_feed();
         let (revision, mut entries) = (feed.revision(), Vec::from_iter(self.table.pin().values().cloned()));
         drop(feed);
         entries.sort_unstable_by(|one, other| one.config.topic_name.cmp(&other.config.topic_name));
         Listing { revision, entries }
     }
 
-    /// The list for a reader of pages, whose earlier pages had the version `continued`.
+    /// The list for a reader of pages, whose earlier pages had the version `continued`. It does not wait for a deletion,
+    /// and already lacks that topic.
     pub(crate) fn list_for_paging(&self, continued: Option<DataVersion>, now_ms: i64) -> Arc<Listing<Topic>> {
-        self.listings.get(continued, self.revision(), now_ms, || self.list())
+        self.listings.get(continued, self.revision(), now_ms, || self.list_at(self.feed.lock()))
     }
 
     /// Creates the topic of a send from its template, if that exists and allows it.
-    pub(crate) fn create_like(&self, wanted: TopicRequest<'_>, now_ms: i64) -> Option<Arc<Topic>> {
-        let template = self.get(wanted.template)?;
+    pub(crate) fn create_like(&self, wanted: TopicRequest<'_>, now_ms: i64) -> Result<Arc<Topic>, NotCreated> {
+        let template = self.get(wanted.template).ok_or(NotCreated::NotAllowed)?;
         // Several built-in topics are inheritable. Only a template that an operator has made needs no switch.
         let is_built_in = self.system.contains(wanted.template);
         if template.config.perm & PERM_INHERIT == 0 || (is_built_in && !self.auto_create.load(Ordering::Relaxed)) {
-            return None;
+            return Err(NotCreated::NotAllowed);
         }
         let queues = wanted.queue_count.min(template.config.write_queue_nums);
         if queues <= 0 {
-            return None;
+            return Err(NotCreated::NotAllowed);
         }
         let config = TopicConfig {
             topic_name: wanted.topic.to_owned(),
@@ -395,6 +410,17 @@ impl Topics {
 
     /// Creates a readable and writable topic for a group's retries or dead letters.
     pub(crate) fn create_for_group(&self, name: &str, queues: i32, sys_flag: i32, now_ms: i64) -> Option<Arc<Topic>> {
+        self.try_create_for_group(name, queues, sys_flag, now_ms).ok()
+    }
+
+    /// Like [`Topics::create_for_group`], with the reason for a failure.
+    pub(crate) fn try_create_for_group(
+        &self,
+        name: &str,
+        queues: i32,
+        sys_flag: i32,
+        now_ms: i64,
+    ) -> Result<Arc<Topic>, NotCreated> {
         let config = TopicConfig {
             topic_name: name.to_owned(),
             read_queue_nums: queues,
@@ -406,20 +432,22 @@ impl Topics {
         self.create(config, now_ms)
     }
 
-    /// Creates the topic unless another thread just has, and returns the entry. `None` if the table is full, or an
-    /// earlier topic with its name is being deleted.
-    fn create(&self, config: TopicConfig, now_ms: i64) -> Option<Arc<Topic>> {
+    /// Creates the topic unless another thread just has, and returns the entry.
+    fn create(&self, config: TopicConfig, now_ms: i64) -> Result<Arc<Topic>, NotCreated> {
         let mut feed = self.feed.lock();
         let pin = self.table.pin();
         if let Some(topic) = pin.get(config.topic_name.as_str()) {
-            return Some(Arc::clone(topic));
+            return Ok(Arc::clone(topic));
         }
-        if pin.len() >= TOPICS_MAX || self.is_being_deleted(&config.topic_name) {
-            return None;
+        if pin.len() >= TOPICS_MAX {
+            return Err(NotCreated::NotAllowed);
+        }
+        if self.is_being_deleted(&config.topic_name) {
+            return Err(NotCreated::BeingDeleted);
         }
         let topic = self.insert(&mut feed, config);
         feed.version.next(now_ms);
-        Some(topic)
+        Ok(topic)
     }
 
     /// Whether the topic exists and has the type LITE.
@@ -437,6 +465,15 @@ impl Topics {
         let topic = self.insert(&mut feed, config);
         feed.version.next(now_ms);
         Some(topic)
+    }
+
+    /// Sets whether a topic is ordered, unless it has been removed.
+    pub(crate) fn set_order(&self, name: &str, order: bool, now_ms: i64) {
+        let mut feed = self.feed.lock();
+        if let Some(topic) = self.get(name) {
+            self.insert(&mut feed, TopicConfig { order, ..topic.config.clone() });
+            feed.version.next(now_ms);
+        }
     }
 
     /// Creates or replaces a topic.
@@ -554,15 +591,36 @@ impl Topics {
             feed.version.next(now_ms);
         }
         self.mappings.set(name, None, now_ms);
-        *self.deleted_name.lock() = Some(name.into());
+        self.deleted_name.send_replace(Some(name.into()));
         drop(feed);
         let outcome = delete();
-        *self.deleted_name.lock() = None;
+        self.deleted_name.send_replace(None);
         outcome
     }
 
+    /// Waits for the end of the running deletion, if there is one.
+    pub(crate) async fn deletion_ended(&self) {
+        let mut name = self.deleted_name.subscribe();
+        let is_running = name.borrow_and_update().is_some();
+        if is_running {
+            // It cannot fail, because `self` has the sender.
+            let _ = name.changed().await;
+        }
+    }
+
+    /// The blocking form of [`Topics::deletion_ended`]. Returns `false` after the timeout.
+    pub(crate) fn deletion_ends_within(&self, timeout: Duration) -> bool {
+        self.deletion.try_lock_for(timeout).is_some()
+    }
+
+    /// Blocks while a topic with this name is being deleted. A request that stores the topic calls this first, so that it
+    /// does not wait inside [`Topics::exclusively`], which I/O threads need.
+    pub(crate) fn wait_for_deletion_of(&self, name: &str) {
+        drop(self.feed_for(name));
+    }
+
     fn is_being_deleted(&self, name: &str) -> bool {
-        self.deleted_name.lock().as_deref() == Some(name)
+        self.deleted_name.borrow().as_deref() == Some(name)
     }
 
     /// Locks `feed` between two deletions, so that no file or replica lacks a topic whose data is still here.
@@ -596,7 +654,8 @@ impl Tracked for Topics {
     }
 
     fn changes_since(&self, old: Revision) -> Option<(Delta<Self::Content>, Revision)> {
-        let (feed, pin) = (self.settled_feed(), self.table.pin());
+        let feed = self.settled_feed();
+        let pin = self.table.pin();
         let mut delta = Delta::<Self::Content>::default();
         delta.changed.data_version = feed.version;
         for name in feed.names_since(old)? {
@@ -699,8 +758,8 @@ mod tests {
         assert_eq!((topics.version().counter, topics.version().timestamp), (before + 1, 9));
         let more = TopicRequest { queue_count: 99, ..wanted("More") };
         assert_eq!(topics.create_like(more, 9).unwrap().config.write_queue_nums, 8);
-        assert!(topics.create_like(TopicRequest { queue_count: 0, ..wanted("None") }, 9).is_none());
-        assert!(topics.create_like(TopicRequest { template: "Orders", ..wanted("Other") }, 9).is_none());
+        assert!(topics.create_like(TopicRequest { queue_count: 0, ..wanted("None") }, 9).is_err());
+        assert!(topics.create_like(TopicRequest { template: "Orders", ..wanted("Other") }, 9).is_err());
     }
 
     #[test]
@@ -736,7 +795,7 @@ mod tests {
     #[test]
     fn without_auto_creation_no_topic_is_created() {
         assert!(
-            topics(|settings| settings.broker.auto_create_topic_enable = false).create_like(wanted("T"), 1).is_none()
+            topics(|settings| settings.broker.auto_create_topic_enable = false).create_like(wanted("T"), 1).is_err()
         );
     }
 

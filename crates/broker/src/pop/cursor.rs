@@ -296,15 +296,7 @@ impl Cursor {
         let (topic, group) = (self.topic.to_string(), self.group.to_string());
         let id = PopId { topic, group, queue_id: self.queue_id, start_offset, pop_time_ms };
         let Buffered { receipt, offsets, is_suspended, may_be_packed, .. } = buffered;
-        Record {
-            id,
-            is_ack: false,
-            due_ms: receipt.due_ms(),
-            offsets,
-            revive_queue_id,
-            is_suspended,
-            is_unpacked: !may_be_packed,
-        }
+        Record { id, is_ack: false, due_ms: receipt.due_ms(), offsets, revive_queue_id, is_suspended, may_be_packed }
     }
 
     /// Stores the offset, unless another one was set in the meantime.

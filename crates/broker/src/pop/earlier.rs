@@ -129,13 +129,20 @@ impl Pops {
         }
     }
 
+    fn revive_queues(&self) -> Vec<Arc<Queue>> {
+        match self.current.get() {
+            Some(pops) => pops.revive_queues(),
+            None => revive::queues(&self.core, &revive::stored_topics(&self.core.store)),
+        }
+    }
+
     fn sources(&self) -> Sources {
         let core = &*self.core;
         let settled = |queue: &Queue| core.offsets.get(revive::GROUP, &queue.topic, queue.queue_id);
         Sources {
             timer_end: timer::queue_end(core),
             timer_progress: self.deferred.timer.wheel.load_full().map(|wheel| wheel.checkpoint().progress),
-            revive_queues: revive_queues(core).iter().map(|queue| (settled(queue), queue.max_offset())).collect(),
+            revive_queues: self.revive_queues().iter().map(|queue| (settled(queue), queue.max_offset())).collect(),
         }
     }
 
@@ -145,7 +152,8 @@ impl Pops {
         if let Some(timers) = core.store.queue(TIMER_TOPIC, 0).filter(|_| core.settings().store.timer_wheel_enable) {
             let is_current = !core.store.is_timer_outdated();
             let wheel = self.deferred.timer.wheel.load_full().filter(|wheel| is_current && !wheel.is_stale());
-            let (own, queues) = (revive::topic(&core.settings().broker), revive_queues(core));
+            let own = revive::topic(&core.settings().broker);
+            let queues = self.revive_queues();
             let topics = Vec::from_iter(queues.iter().map(|queue| &*queue.topic).chain([&*own]));
             let (waiting, next) = wheel.map(|wheel| wheel.waiting_for(&topics)).transpose()?.unwrap_or_default();
             let next = next.max(timers.min_offset());
@@ -158,7 +166,7 @@ impl Pops {
             has_delivered = next == timers.min_offset() && !search.checkpoints.is_empty();
         }
         let mut ended = Search::default();
-        for queue in revive_queues(core) {
+        for queue in self.revive_queues() {
             let settled = core.offsets.get(revive::GROUP, &queue.topic, queue.queue_id);
             let next = settled.map_or(0, |last| last.saturating_add(1)).min(queue.max_offset());
             search.add_from(core, &queue, next..queue.max_offset())?;
@@ -210,11 +218,6 @@ impl Search {
         }
         Ok(())
     }
-}
-
-/// The queues of all revive topics. There are several after `brokerClusterName` was changed.
-fn revive_queues(core: &Core) -> Vec<Arc<Queue>> {
-    core.store.queues().into_iter().filter(|queue| revive::is_topic(&queue.topic)).collect()
 }
 
 fn unacked_by_queue(open: &HashMap<PopId, Checkpoint>) -> HashMap<(String, String, i32), Vec<Unacked>> {

@@ -112,6 +112,11 @@ impl Pop {
         Pass { mode: ReadMode::Disk, ..Pass::new(pops, self) }.run().map(Option::unwrap_or_default)
     }
 
+    /// Whether the group has begun to consume the topic.
+    pub(super) fn has_offsets(&self, pops: &PopTerm) -> bool {
+        pops.core.offsets.has_any(&self.request.target.group, &self.request.target.topic)
+    }
+
     /// Whether the result ends the request's long poll.
     pub(crate) fn is_served_by(&self, popped: &Popped) -> bool {
         match self.request.kind {
@@ -155,7 +160,6 @@ impl<'a> Pass<'a> {
                     super::revive_queue_id(&pops.core, number)
                 },
             };
-            pops.poppers.note(&request.target.group, self.popped.receipt.pop_time_ms);
         }
         let (parts, is_by_priority) = self.pop.allowed.reading_order(number, &pops.core.settings().broker);
         self.is_by_priority = is_by_priority;
@@ -175,6 +179,9 @@ impl<'a> Pass<'a> {
             if is_by_priority && (*is_cold_blocked || (*rest > 0 && (!batches.is_empty() || *has_archived))) {
                 self.remaining.count = 0;
             }
+        }
+        if request.kind == Kind::Pop && (failed.is_none() || self.pop.has_offsets(pops)) {
+            pops.poppers.note(&request.target.group, self.popped.receipt.pop_time_ms);
         }
         // Other groups, or queues of this one that are blocked, must not keep all turns from it.
         if let Some(reader) = self.passed_over.filter(|_| !self.has_turn) {

@@ -38,11 +38,11 @@ pub(super) fn unpack(result: &mut GetResult, from: i64, count_max: usize) {
 
 /// A record for each message that a pop has returned under an offset of this stored record. Only the first offset can
 /// stand for the whole batch.
-pub(super) fn popped_records(queue: &Queue, record: Bytes, offset: i64, is_unpacked: bool) -> Vec<Bytes> {
+pub(super) fn popped_records(queue: &Queue, record: Bytes, offset: i64, may_be_packed: bool) -> Vec<Bytes> {
     if queue.queue_type == QueueType::Batch
         && let Ok(view) = RecordView::parse(&record)
     {
-        let is_whole = !is_unpacked && view.queue_offset == offset;
+        let is_whole = may_be_packed && view.queue_offset == offset;
         let inner = inner_batch::records(&view, &|own, _| is_whole || own == offset).unwrap_or_default();
         if !inner.is_empty() {
             return inner.into_iter().map(Bytes::from).collect();

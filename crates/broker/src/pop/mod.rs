@@ -160,7 +160,7 @@ impl Pops {
     /// queue.
     pub(crate) fn reset(&self, queue: GroupQueue<'_>, progress: &Arc<Progress>, offset: i64) -> bool {
         let Some(pops) = self.current.get() else { return false };
-        // Only a cursor remembers a rewind.
+        // A cursor remembers a rewind even if the group has no history.
         let cursor =
             if progress.is_popped() { Some(pops.cursor_of(queue, progress)) } else { pops.cursors.get(progress) };
         let Some(cursor) = cursor else { return false };
@@ -170,21 +170,9 @@ impl Pops {
         true
     }
 
-    /// Whether these new offsets undo a rewind: the group has not caught up since, and moves no farther than it was.
-    pub(crate) fn undoes_rewind(&self, offsets: impl Iterator<Item = (Arc<Progress>, i64)>) -> bool {
-        let mut is_rewound = false;
-        for (progress, offset) in offsets {
-            let (next, before) = match self.cursor(&progress) {
-                Some(cursor) => cursor.with(|state| (state.next, state.rewound_from)),
-                None if progress.is_popped() => (progress.consumed(), None),
-                None => continue,
-            };
-            if Some(offset) > next.max(before) {
-                return false;
-            }
-            is_rewound |= next < before;
-        }
-        is_rewound
+    /// Where a group that pops was before it was moved back in this term.
+    pub(crate) fn rewound_from(&self, progress: &Progress) -> Option<i64> {
+        self.cursor(progress)?.with(|state| state.rewound_from)
     }
 
     /// Forgets the pops of topics and groups whose offsets were deleted.

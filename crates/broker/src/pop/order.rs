@@ -13,31 +13,51 @@ use super::inspect::{Popped, Unacked};
 use super::record::{MESSAGES_MAX, Receipt};
 use crate::metadata::offsets::{GroupQueue, split_key};
 
-/// How long an unacknowledged message keeps its log file after it has become visible. Its group may never return.
-const VISIBLE_KEEP_MS: i64 = 600_000;
+const HOUR_MS: i64 = 3_600_000;
 
 impl Pops {
     /// The number of messages in a part of the log that block an ordered group. Waits for the disk.
     ///
-    /// Like a checkpoint in memory, a recent first delivery does not count. Otherwise any group that reads old messages
-    /// would stop their expiry.
+    /// They are kept as long as those of unordered pops. A recent first delivery does not count, or any group that reads
+    /// old messages would stop their expiry. A visible message has `fileReservedTime`, like a copy in a retry topic.
     pub(crate) fn blocking_count(&self, log: Range<i64>) -> io::Result<u64> {
         let core = &*self.core;
         let now_ms = core.now_ms();
         let stay_ms = super::worker::stay_ms(&core.settings().broker);
-        let mut count = 0;
-        for (GroupQueue { group, topic, queue_id }, info) in self.order_table().iter() {
-            let Some(queue) = core.store.queue(topic, queue_id) else { continue };
-            let progress = core.offsets.view(group, topic, queue_id);
-            let from = progress.and_then(|progress| self.offset(&progress)).unwrap_or(0);
+        let expired_ms = now_ms - i64::from(core.settings().store.file_reserved_time) * HOUR_MS;
+        let mut blocked = Vec::new();
+        self.for_each_order(&mut |queue, info, from| {
             let is_late = !info.counts.is_empty() || now_ms.saturating_sub(info.pop_time_ms) >= stay_ms;
-            let is_wanted = info.visible_ms(from) > Some(now_ms - VISIBLE_KEEP_MS);
-            if is_late && is_wanted {
-                let in_log = core.store.offsets_in_log(&queue, from, log.clone())?;
-                count += info.open(from).filter(|offset| in_log.contains(offset)).count() as u64;
+            if is_late && info.visible_ms(from) > Some(expired_ms) {
+                blocked.push((queue.topic.to_owned(), queue.queue_id, from, Vec::from_iter(info.open(from))));
             }
+        });
+        let mut count = 0;
+        for (topic, queue_id, from, offsets) in blocked {
+            let Some(queue) = core.store.queue(&topic, queue_id) else { continue };
+            let in_log = core.store.offsets_in_log(&queue, from, log.clone())?;
+            count += offsets.into_iter().filter(|offset| in_log.contains(offset)).count() as u64;
         }
         Ok(count)
+    }
+
+    /// Visits each FIFO lock with its group's offset. `visit` runs under a lock.
+    fn for_each_order(&self, visit: &mut dyn FnMut(GroupQueue<'_>, &OrderInfo, i64)) {
+        let Some(pops) = self.current.get() else {
+            for (queue, info) in self.order.lock().iter() {
+                let from = self.core.offsets.get(queue.group, queue.topic, queue.queue_id);
+                visit(queue, info, from.unwrap_or(0));
+            }
+            return;
+        };
+        for cursor in pops.cursors.ordered() {
+            let queue = GroupQueue { group: &cursor.group, topic: &cursor.topic, queue_id: cursor.queue_id };
+            cursor.with(|state| {
+                if let Some(info) = &state.order {
+                    visit(queue, info, state.next.unwrap_or(0));
+                }
+            });
+        }
     }
 }
 

@@ -20,7 +20,7 @@ impl Pop {
     pub(crate) fn suspend<'a>(&self, pops: &PopTerm, polls: &'a Polls, timeout: Duration) -> Option<Poll<'a>> {
         let (target, kind) = (&self.request.target, self.request.kind);
         let poll = polls.enter((target.clone(), kind), self.bytes(), timeout, &pops.core.settings().broker)?;
-        if kind != Kind::Peek {
+        if kind != Kind::Peek && self.has_offsets(pops) {
             pops.poppers.note(&target.group, pops.core.now_ms() + timeout.min(SUSPEND_MAX).as_millis() as i64);
         }
         Some(poll)

@@ -35,7 +35,8 @@ const ROUND_BYTES_MAX: usize = 4 << 20;
 pub(super) struct Poppers(papaya::HashMap<Box<str>, AtomicI64, RandomState>);
 
 impl Poppers {
-    /// Records that a pop of the group runs or waits until `until_ms`.
+    /// Records that a pop of the group runs or waits until `until_ms`. The group must have its offsets in the topic,
+    /// or its retries would become [dead letters](Destination::DeadLetters).
     pub(super) fn note(&self, group: &str, until_ms: i64) {
         let groups = self.0.pin();
         let known = groups.get(group).unwrap_or_else(|| groups.get_or_insert(group.into(), AtomicI64::new(until_ms)));

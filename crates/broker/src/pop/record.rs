@@ -93,9 +93,9 @@ pub(super) struct Record {
     pub(super) revive_queue_id: i32,
     /// The consumer has suspended the message, so its redelivery does not count as a retry.
     pub(super) is_suspended: bool,
-    /// In a batch queue, an offset stands for one message. RocketMQ and releases up to 0.4.0 pop a whole batch under its
-    /// first offset.
-    pub(super) is_unpacked: bool,
+    /// In a batch queue, the first offset of a batch may stand for all its messages, as in the pops of RocketMQ and of
+    /// releases up to 0.4.0.
+    pub(super) may_be_packed: bool,
 }
 
 /// The JSON body of a checkpoint, an ack or a batch ack, with Java's names in Java's order; `docs/internals/formats.md`
@@ -160,7 +160,15 @@ impl Record {
         };
         let id = PopId { topic: body.t, group: body.c, queue_id: body.q, start_offset: body.so, pop_time_ms: body.pt };
         let is_ack = tags != CHECKPOINT_TAG;
-        Some(Record { id, is_ack, offsets, due_ms, revive_queue_id, is_suspended: body.sp, is_unpacked: body.unpacked })
+        Some(Record {
+            id,
+            is_ack,
+            offsets,
+            due_ms,
+            revive_queue_id,
+            is_suspended: body.sp,
+            may_be_packed: !body.unpacked,
+        })
     }
 
     fn encode(&self, broker_name: &str) -> Encoded {
@@ -205,7 +213,7 @@ impl Record {
         let mut text = properties::encode([(name::TAGS, tags), (name::UNIQ_KEY, unique_key.as_str())]);
         if !self.is_ack {
             let queue = pops.core.store.queue(&self.id.topic, self.id.queue_id);
-            body.unpacked = self.is_unpacked && queue.is_some_and(|queue| queue.queue_type == QueueType::Batch);
+            body.unpacked = !self.may_be_packed && queue.is_some_and(|queue| queue.queue_type == QueueType::Batch);
             let (name, log_offset) = match self.first_log_offset(&pops.core) {
                 Some(log_offset) => (REFERENCE_PROPERTY, log_offset),
                 None => (LOG_END_PROPERTY, pops.core.store.log_max_offset()),

@@ -7,7 +7,7 @@
 mod acks;
 mod archived;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -50,8 +50,22 @@ pub(crate) fn topic(config: &BrokerConfig) -> String {
 
 /// Whether this is the revive topic of any cluster name. A store has another one than [`topic`] if `brokerClusterName`
 /// was changed, or differs from that of an earlier master.
-pub(super) fn is_topic(name: &str) -> bool {
+fn is_topic(name: &str) -> bool {
     name.starts_with(REVIVE_TOPIC_PREFIX)
+}
+
+/// The names of the store's revive topics. Visits every queue.
+pub(super) fn stored_topics(store: &Store) -> BTreeSet<String> {
+    let mut topics = BTreeSet::new();
+    topics.extend(store.queues().iter().filter(|queue| is_topic(&queue.topic)).map(|queue| queue.topic.to_string()));
+    topics
+}
+
+/// The queues of the broker's own revive topic, and of the [`stored_topics`].
+pub(super) fn queues(core: &Core, stored_topics: &BTreeSet<String>) -> Vec<Arc<Queue>> {
+    let own = topic(&core.settings().broker);
+    let others = stored_topics.iter().filter(|name| **name != own);
+    others.chain([&own]).flat_map(|name| core.store.queues_of(name)).collect()
 }
 
 /// Clamps offsets that refer to records which this store lacks, before new records reuse those offsets.
@@ -278,7 +292,7 @@ fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offse
         return Ok(Vec::new());
     };
     let mut slots = Vec::new();
-    for record in super::inner_batch::popped_records(&queue, bytes, offset, checkpoint.is_unpacked) {
+    for record in super::inner_batch::popped_records(&queue, bytes, offset, checkpoint.may_be_packed) {
         let view = RecordView::parse(&record).map_err(io::Error::other)?;
         // A client can change the invisible time of any offset, and the copy would count as its group's.
         if !shared_retries::is_foreign(core, &id.group, &view) {

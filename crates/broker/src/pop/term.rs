@@ -1,17 +1,19 @@
 //! The state of pops during one term as master or acting master.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use raptormq_store::Queue;
 
-use super::Pops;
 use super::cursor::{Active, Buffer, Cursor};
 use super::cursors::Cursors;
 use super::order::OrderTable;
 use super::pull_retries::Poppers;
 use super::turns::Turns;
 use super::worker::Worker;
+use super::{Pops, revive};
 use crate::base::failure::Failure;
 use crate::consume::Consumers;
 use crate::core::Core;
@@ -48,6 +50,8 @@ pub(crate) struct PopTerm {
     /// Whether this slave serves pops in place of its master. See [`acting_master`](super::acting_master).
     pub(super) is_acting: bool,
     pub(super) worker: Mutex<Worker>,
+    /// Listed once, because those of other cluster names get no new records in a term.
+    revive_topics: OnceLock<BTreeSet<String>>,
 }
 
 impl PopTerm {
@@ -72,6 +76,7 @@ impl PopTerm {
             skipped_eviction_count: AtomicUsize::new(0),
             is_acting: layer.core.is_slave(),
             worker: Mutex::default(),
+            revive_topics: OnceLock::new(),
         };
         for (GroupQueue { group, topic, queue_id }, info) in layer.order.lock().iter() {
             // A power loss has taken its messages. New ones will get their offsets, and a late ack would skip those.
@@ -159,6 +164,10 @@ impl PopTerm {
         if cursor.retire() {
             self.order_changed();
         }
+    }
+
+    pub(super) fn revive_queues(&self) -> Vec<Arc<Queue>> {
+        revive::queues(&self.core, self.revive_topics.get_or_init(|| revive::stored_topics(&self.core.store)))
     }
 
     pub(super) fn order_changed(&self) {

@@ -50,8 +50,6 @@ pub(super) struct Worker {
     commits: VecDeque<Commit>,
     /// By topic and queue id.
     revivers: BTreeMap<(String, i32), Reviver>,
-    /// Whether the revive topics of other cluster names have their revivers. They get no new records in a term.
-    has_other_revivers: bool,
     stranded_retries: StrandedRetries,
     /// The due time up to which this round revives; `None` once it has finished.
     revives_until_ms: Option<i64>,
@@ -161,11 +159,7 @@ impl Worker {
         let is_crowded = pops.buffer.len() > config.pop_ck_max_buffer_size as usize / 2;
         self.write(pops, if is_crowded { 0 } else { stay_ms(config) })?;
         self.revivers.retain(|_, reviver| !reviver.queue.is_deleted());
-        let queues = match std::mem::replace(&mut self.has_other_revivers, true) {
-            true => pops.core.store.queues_of(&revive::topic(config)),
-            false => pops.core.store.queues(),
-        };
-        for queue in queues.into_iter().filter(|queue| revive::is_topic(&queue.topic)) {
+        for queue in pops.revive_queues() {
             let key = (queue.topic.to_string(), queue.queue_id);
             self.revivers.entry(key).or_insert_with(|| Reviver::new(&pops.core, queue));
         }

@@ -41,9 +41,10 @@ pub(crate) enum RequestClass {
 ///
 /// | Runs on | The handler takes | It may |
 /// |---|---|---|
-/// | `Io` | [`Call`] | work in proportion to its request, and pass the rest to a pool that it chooses |
+/// | `Io` | [`Call`] | work in proportion to its request; what is not in memory goes to a pool |
+/// | `IoThenPool` | [`Call`] | only validate the request, and pass its work to a pool that it chooses |
 /// | `Status`, `Tables` | [`pooled::PoolCall`] | walk tables in memory |
-/// | `Tools`, `Queries` | [`pooled::PoolCall`] | also read the disk |
+/// | `Tools`, `Queries`, `Replicas` | [`pooled::PoolCall`] | also read the disk |
 /// | `Changes` | [`change::ChangeCall`] | also change tables and files |
 macro_rules! requests {
     ($($code:ident $(($header:ident))? => $($handler:ident)::+ on $thread:ident, $class:ident,
@@ -77,6 +78,9 @@ macro_rules! requests {
             }
         }
     };
+    (@on IoThenPool $($rest:tt)*) => {
+        requests!(@on Io $($rest)*)
+    };
     (@on Io [] $broker:ident, $call:ident, $($handler:ident)::+, $($header:ident)?) => {
         requests!(@run $($handler)::+($broker, $call) $($header)?)
     };
@@ -92,6 +96,7 @@ macro_rules! requests {
     (@pool Status $pools:expr) => { &$pools.status };
     (@pool Tables $pools:expr) => { &$pools.tables };
     (@pool Tools $pools:expr) => { &$pools.admin };
+    (@pool Replicas $pools:expr) => { &$pools.replicas };
     (@pool Queries $pools:expr) => { &$pools.queries };
     (@closure $($handler:ident)::+, $($header:ident)?) => {
         |broker, call| requests!(@run $($handler)::+(broker, call) $($header)?)
@@ -113,7 +118,7 @@ requests! {
     SEND_REPLY_MESSAGE(SendMessageRequestHeader) => reply::reply on Io, Reply, Reply("topic");
     SEND_REPLY_MESSAGE_V2(SendMessageRequestHeaderV2) => reply::reply_v2 on Io, Reply, Reply("b");
     END_TRANSACTION(EndTransactionRequestHeader) => end_transaction::end_transaction on Io, End, Account;
-    RESUME_CHECK_HALF_MESSAGE(ResumeCheckHalfMessageRequestHeader) => end_transaction::resume on Io, Admin, Admin, AtMaster("resume a half message");
+    RESUME_CHECK_HALF_MESSAGE(ResumeCheckHalfMessageRequestHeader) => end_transaction::resume on IoThenPool, Admin, Admin, AtMaster("resume a half message");
     PULL_MESSAGE(PullMessageRequestHeader) => pull::pull on Io, Pull, Subscribe("topic", "consumerGroup");
     LITE_PULL_MESSAGE(PullMessageRequestHeader) => pull::lite_pull on Io, Pull, Subscribe("topic", "consumerGroup");
     POP_MESSAGE(PopMessageRequestHeader) => pop::pop on Io, Pop, Subscribe("topic", "consumerGroup");
@@ -132,22 +137,22 @@ requests! {
     GET_LITE_CLIENT_INFO(GetLiteClientInfoRequestHeader) => lite::info::of_client on Tables, Admin, Account;
     GET_LITE_GROUP_INFO(GetLiteGroupInfoRequestHeader) => lite::info::of_group on Tools, Admin, Account;
     POP_ROLLBACK => admin::nothing_to_do on Io, Admin, Admin;
-    VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message on Io, Admin, Account;
-    QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message on Io, Admin, Subscribe("topic", "");
-    QUERY_CONSUME_QUEUE(QueryConsumeQueueRequestHeader) => query::query_consume_queue on Io, Admin, Subscribe("topic", "");
-    GET_COMPACTED_RECORDS(PullMessageRequestHeader) => compaction::records on Io, Admin, Subscribe("topic", "");
+    VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message on IoThenPool, Admin, Account;
+    QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message on IoThenPool, Admin, Subscribe("topic", "");
+    QUERY_CONSUME_QUEUE(QueryConsumeQueueRequestHeader) => query::query_consume_queue on IoThenPool, Admin, Subscribe("topic", "");
+    GET_COMPACTED_RECORDS(PullMessageRequestHeader) => compaction::records on IoThenPool, Admin, Subscribe("topic", "");
     FIND_MESSAGES => state::find on Queries, Admin, Account;
     QUERY_MESSAGE_STATE(MessageStateRequestHeader) => state::of_message on Queries, Admin, Subscribe("topic", "group");
     QUERY_GROUP_STATE(GroupStateRequestHeader) => state::of_group on Tools, Admin, Group("group");
-    SKIP_MESSAGE(SkipMessageRequestHeader) => state::skip on Io, Admin, Subscribe("topic", "group"), AtMaster("skip a message");
+    SKIP_MESSAGE(SkipMessageRequestHeader) => state::skip on IoThenPool, Admin, Subscribe("topic", "group"), AtMaster("skip a message");
     QUERY_CONSUMER_OFFSET(QueryConsumerOffsetRequestHeader) => offset::query_consumer_offset on Io, Client, Account;
     UPDATE_CONSUMER_OFFSET(UpdateConsumerOffsetRequestHeader) => offset::update_consumer_offset on Io, Client, Subscribe("topic", "consumerGroup");
-    SEARCH_OFFSET_BY_TIMESTAMP(SearchOffsetRequestHeader) => offset::search_offset on Io, Client, Account;
+    SEARCH_OFFSET_BY_TIMESTAMP(SearchOffsetRequestHeader) => offset::search_offset on IoThenPool, Client, Account;
     GET_MAX_OFFSET(GetMaxOffsetRequestHeader) => offset::max_offset on Io, Client, Account;
     GET_MIN_OFFSET(GetMinOffsetRequestHeader) => offset::min_offset on Io, Client, Account;
-    GET_EARLIEST_MSG_STORETIME(GetEarliestMsgStoretimeRequestHeader) => offset::earliest_time on Io, Client, Account;
-    GET_ALL_CONSUMER_OFFSET => all_offsets::all_consumer_offsets on Tools, Admin, Account;
-    INVOKE_BROKER_TO_RESET_OFFSET(ResetOffsetRequestHeader) => reset::reset on Io, Admin, Subscribe("topic", "group");
+    GET_EARLIEST_MSG_STORETIME(GetEarliestMsgStoretimeRequestHeader) => offset::earliest_time on IoThenPool, Client, Account;
+    GET_ALL_CONSUMER_OFFSET => all_offsets::all_consumer_offsets on Replicas, Admin, Account;
+    INVOKE_BROKER_TO_RESET_OFFSET(ResetOffsetRequestHeader) => reset::reset on IoThenPool, Admin, Subscribe("topic", "group");
     INVOKE_BROKER_TO_GET_CONSUMER_STATUS(GetConsumerStatusRequestHeader) => reset::status on Io, Admin, Account;
     GET_CONSUME_STATS(GetConsumeStatsRequestHeader) => progress::consume_stats on Tools, Admin, Account;
     GET_BROKER_CONSUME_STATS => progress::all_consume_stats on Tools, Admin, Account;
@@ -157,7 +162,7 @@ requests! {
     QUERY_CONSUME_TIME_SPAN(QueryConsumeTimeSpanRequestHeader) => progress::time_span on Tools, Admin, Account;
     QUERY_CORRECTION_OFFSET(QueryCorrectionOffsetHeader) => progress::correction on Tables, Admin, Account;
     CLONE_GROUP_OFFSET(CloneGroupOffsetRequestHeader) => progress::clone_offsets on Changes, Admin, Subscribe("topic", "destGroup"), AtMaster("clone offsets");
-    GET_TABLE_ROWS => all_offsets::table_rows on Io, Admin, Account;
+    GET_TABLE_ROWS => all_offsets::table_rows on IoThenPool, Admin, Account;
     GET_ALL_DELAY_OFFSET => offset::all_delay_offsets on Io, Admin, Account;
     GET_TIMER_CHECK_POINT => timer::checkpoint on Tables, Admin, Account;
     GET_TIMER_METRICS => timer::metrics on Tables, Admin, Account;
@@ -171,7 +176,7 @@ requests! {
     GET_PRODUCER_CONNECTION_LIST(GetProducerConnectionListRequestHeader) => client::producer_connections on Tables, Admin, Account;
     GET_ALL_PRODUCER_INFO => client::all_producers on Tables, Admin, Account;
     GET_CONSUMER_RUNNING_INFO(GetConsumerRunningInfoRequestHeader) => relay::running_info on Io, Admin, Account;
-    CONSUME_MESSAGE_DIRECTLY(ConsumeMessageDirectlyResultRequestHeader) => relay::consume_directly on Io, Admin, Group("consumerGroup");
+    CONSUME_MESSAGE_DIRECTLY(ConsumeMessageDirectlyResultRequestHeader) => relay::consume_directly on IoThenPool, Admin, Group("consumerGroup");
     QUERY_ASSIGNMENT => assignment::query on Io, Client, Account;
     SET_MESSAGE_REQUEST_MODE => assignment::set_mode on Changes, Admin, Admin, AtMaster("set the consume mode");
     GET_ALL_MESSAGE_REQUEST_MODE => assignment::all_modes on Tables, Admin, Account;
@@ -193,8 +198,8 @@ requests! {
     DELETE_SUBSCRIPTION_GROUP_LIST => batch_deletion::groups on Changes, Admin, Admin, AtAnyMember;
     GET_ALL_SUBSCRIPTIONGROUP_CONFIG(GetAllSubscriptionGroupRequestHeader) => group::all on Tables, Admin, Account;
     GET_SUBSCRIPTIONGROUP_CONFIG(GetSubscriptionGroupConfigRequestHeader) => group::get on Io, Admin, Account;
-    CLEAN_EXPIRED_CONSUMEQUEUE => cleanup::expired_queues on Io, Admin, Admin;
-    CLEAN_UNUSED_TOPIC => cleanup::unused_topics on Io, Admin, Admin;
+    CLEAN_EXPIRED_CONSUMEQUEUE => cleanup::expired_queues on IoThenPool, Admin, Admin;
+    CLEAN_UNUSED_TOPIC => cleanup::unused_topics on IoThenPool, Admin, Admin;
     DELETE_EXPIRED_COMMITLOG => cleanup::expired_files on Io, Admin, Admin;
     UPDATE_BROKER_CONFIG => config::update on Io, Admin, Admin;
     GET_BROKER_CONFIG => config::get on Io, Admin, Account;
@@ -205,29 +210,29 @@ requests! {
     GET_BROKER_RUNTIME_INFO => admin::runtime_info on Status, Admin, Account;
     VIEW_BROKER_STATS_DATA(ViewBrokerStatsDataRequestHeader) => admin::stats on Tables, Admin, Account;
     EXCHANGE_BROKER_HA_INFO(ExchangeHAInfoRequestHeader) => ha::exchange on Io, Admin, Replica("masterHaAddress");
-    GET_REPLICA_STATE => replica::state on Io, Admin, Account;
-    RESUME_REPLICA => replica::resume on Io, Admin, Admin;
+    GET_REPLICA_STATE => replica::state on Replicas, Admin, Account;
+    RESUME_REPLICA => replica::resume on Tools, Admin, Admin;
     DESIGNATE_MASTER => replica::designate on Io, Admin, Admin;
     GET_BROKER_EPOCH_CACHE => ha::epochs on Io, Admin, Account;
     NOTIFY_BROKER_ROLE_CHANGED => ha::role_changed on Io, Client, Account;
     GET_BROKER_HA_STATUS => ha::status on Io, Admin, Account;
     NOTIFY_MIN_BROKER_ID_CHANGE(NotifyMinBrokerIdChangeRequestHeader) => ha::smallest_id on Io, Admin, Replica("minBrokerAddr");
     RESET_MASTER_FLUSH_OFFSET => admin::nothing_to_do on Io, Admin, Account;
-    UPDATE_AND_CREATE_ACL_CONFIG(CreateAccessConfigRequestHeader) => acl::put on Io, Admin, Admin;
-    DELETE_ACL_CONFIG(DeleteAccessConfigRequestHeader) => acl::delete on Io, Admin, Admin;
+    UPDATE_AND_CREATE_ACL_CONFIG(CreateAccessConfigRequestHeader) => acl::put on IoThenPool, Admin, Admin;
+    DELETE_ACL_CONFIG(DeleteAccessConfigRequestHeader) => acl::delete on IoThenPool, Admin, Admin;
     GET_BROKER_CLUSTER_ACL_INFO => acl::versions on Io, Admin, Account;
-    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG(UpdateGlobalWhiteAddrsConfigRequestHeader) => acl::set_global_addresses on Io, Admin, Admin;
+    UPDATE_GLOBAL_WHITE_ADDRS_CONFIG(UpdateGlobalWhiteAddrsConfigRequestHeader) => acl::set_global_addresses on IoThenPool, Admin, Admin;
     GET_BROKER_CLUSTER_ACL_CONFIG => acl::all on Io, Admin, Admin;
     AUTH_CREATE_USER => user::create on Changes, Admin, Admin, AtAnyMember;
     AUTH_UPDATE_USER => user::update on Changes, Admin, Admin, AtAnyMember;
     AUTH_DELETE_USER => user::delete on Changes, Admin, Admin, AtAnyMember;
-    AUTH_GET_USER => user::get on Io, Admin, Admin;
-    AUTH_LIST_USER => user::list on Io, Admin, Admin;
+    AUTH_GET_USER => user::get on IoThenPool, Admin, Admin;
+    AUTH_LIST_USER => user::list on IoThenPool, Admin, Admin;
     AUTH_CREATE_ACL => user::put_acl on Changes, Admin, Admin, AtAnyMember;
     AUTH_UPDATE_ACL => user::put_acl on Changes, Admin, Admin, AtAnyMember;
     AUTH_DELETE_ACL => user::delete_acl on Changes, Admin, Admin, AtAnyMember;
-    AUTH_GET_ACL => user::get_acl on Io, Admin, Admin;
-    AUTH_LIST_ACL => user::list_acls on Io, Admin, Admin;
+    AUTH_GET_ACL => user::get_acl on IoThenPool, Admin, Admin;
+    AUTH_LIST_ACL => user::list_acls on IoThenPool, Admin, Admin;
 }
 
 /// Why a request is not admitted.

@@ -1,5 +1,6 @@
 //! Holds sends while a new master compares its log with the bucket or its group, or loads the tables of topics with a deduplication
-//! window. A send that would create a topic also waits for the first registration.
+//! window. A send that would create a topic also waits for the first registration, and for the deletion of an earlier topic
+//! with its name.
 //!
 //! Rejecting them would send retries, which are most common just after a failover, to another broker.
 
@@ -10,13 +11,13 @@ use std::sync::Arc;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_remoting::Connection;
+use raptormq_remoting::unstable::StoredRequest;
 
 use super::service::BrokerService;
-use crate::base::failure::Failure;
+use crate::base::failure::{Failure, TOPIC_BEING_DELETED};
 use crate::base::limits::Permit;
 use crate::broker::Broker;
 use crate::handlers::call::Awaited;
-use crate::handlers::stored_request::StoredRequest;
 use crate::handlers::turn::Turn;
 
 /// How many bytes of requests an I/O thread holds. Further sends are rejected.
@@ -28,6 +29,7 @@ pub(super) struct HeldSends {
     bucket: SendQueue,
     dedup_tables: SendQueue,
     registration: SendQueue,
+    deletion: SendQueue,
 }
 
 /// Sends in their order of arrival.
@@ -42,7 +44,8 @@ struct SendQueue {
 impl HeldSends {
     pub(super) fn new(turn: &Turn) -> HeldSends {
         let dedup_tables = SendQueue { is_holding: Rc::clone(&turn.holds_sends), ..SendQueue::default() };
-        HeldSends { dedup_tables, ..HeldSends::default() }
+        let deletion = SendQueue { is_holding: Rc::clone(&turn.holds_creations), ..SendQueue::default() };
+        HeldSends { dedup_tables, deletion, ..HeldSends::default() }
     }
 
     /// Holds a send, if there is capacity, until it is released to a service from `new_service`.
@@ -57,6 +60,7 @@ impl HeldSends {
             Awaited::Bucket => &self.bucket,
             Awaited::DedupTables => &self.dedup_tables,
             Awaited::Registration => &self.registration,
+            Awaited::Deletion => &self.deletion,
         };
         if !queue.is_holding.replace(true) {
             queue.bytes.set(0);
@@ -68,6 +72,7 @@ impl HeldSends {
                     Awaited::Bucket => broker.core.role.checked().await,
                     Awaited::DedupTables => broker.dedup.loaded().await,
                     Awaited::Registration => broker.cluster.registrar.lost_topics_known().await,
+                    Awaited::Deletion => broker.core.topics.deletion_ended().await,
                 }
                 is_holding.set(false);
                 // Their own permits would make the limit of pending sends reject them.
@@ -84,6 +89,7 @@ impl HeldSends {
                     "the broker is loading the message ids of the topics with dedup.window.seconds; try again"
                 }
                 Awaited::Registration => "the broker creates no topic before it has tried to register; try again",
+                Awaited::Deletion => TOPIC_BEING_DELETED,
             };
             return Err(Failure::new(ResponseCode::SYSTEM_BUSY, remark));
         }

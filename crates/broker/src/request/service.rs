@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use raptormq_protocol::command::Command;
 use raptormq_protocol::frame::Serialization;
+use raptormq_remoting::unstable::StoredRequest;
 use raptormq_remoting::{Connection, IoThread, Outcome, Output, Service};
 use raptormq_store::Staging;
 
@@ -23,7 +24,6 @@ use crate::deferred::transaction;
 use crate::handlers::call::{Awaited, Call, Reply};
 use crate::handlers::send::response::{self, AppendedSend};
 use crate::handlers::staged::StagedResponse;
-use crate::handlers::stored_request::StoredRequest;
 use crate::handlers::turn::Turn;
 use crate::handlers::{end_transaction, reply, send_back, send_result};
 
@@ -90,6 +90,10 @@ impl BrokerService {
                 return Outcome::Turn(staged_response);
             }
             Ok(Reply::Hold(awaited)) => match self.hold(call.peer, call.request, awaited) {
+                Ok(()) => return Outcome::Done,
+                Err(failure) => failure,
+            },
+            Err(failure) if failure.awaits_deletion => match self.hold(call.peer, call.request, Awaited::Deletion) {
                 Ok(()) => return Outcome::Done,
                 Err(failure) => failure,
             },

@@ -50,6 +50,8 @@ use crate::tables::{self, State};
 use crate::takeover;
 use crate::tiering::Tiering;
 
+const HISTORY_THREAD: &str = "broker-history";
+
 impl Broker {
     /// Opens the store and loads the persisted metadata. No port is open yet, and only the store's own threads run.
     pub fn new(
@@ -95,11 +97,19 @@ impl Broker {
         let budget = Budget::new(settings.broker.client_bytes_max);
         let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), clock.now_ms()));
         let options = StoreOptions { bit_maps: Some(Arc::clone(&filters) as Arc<dyn BitMaps>), ..store_options };
-        let store = takeover::open_store(&settings, options.clone(), &topics, &disk, Arc::clone(&clock))?;
-        crate::metadata::file_modes::restrict(&settings, &*disk, &store, &options);
+        let (store, mut offsets, history) = std::thread::scope(|scope| {
+            // The largest table can take as long as recovery.
+            let reader = std::thread::Builder::new().name(HISTORY_THREAD.to_owned());
+            let reader = reader.spawn_scoped(scope, || history_files::read(&persister));
+            let reader = reader.map_err(|source| LaunchError::thread(HISTORY_THREAD, source))?;
+            let store = takeover::open_store(&settings, options.clone(), &topics, &disk, Arc::clone(&clock))?;
+            crate::metadata::file_modes::restrict(&settings, &*disk, &store, &options);
+            // Read the progress again: another broker may have held the store and written it since the preflight.
+            let offsets = persister.load_offsets()?;
+            let history = reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            Ok::<_, LaunchError>((store, offsets, history))
+        })?;
         let now_ms = clock.now_ms();
-        // Read these again: another broker may have held the store and written them since the preflight.
-        let mut offsets = persister.load_offsets()?;
         let delays: DelayOffsetSerializeWrapper = persister.load(Table::DelayOffsets)?;
         let order = persister.load(Table::OrderInfo)?;
         preflight::take_ownership(&settings, &persister, &access, now_ms);
@@ -107,7 +117,7 @@ impl Broker {
         let schedule = Schedule::new(&settings, &store, delays, now_ms).map_err(LaunchError::already_checked)?;
         let fingerprints = history_files::fingerprints(&offsets);
         let consumer_offsets = Offsets::new(offsets, settings.broker.consumer_offset_update_version_step, now_ms);
-        history_files::load(&persister, &consumer_offsets.histories, fingerprints, now_ms);
+        history_files::load(&persister, &consumer_offsets.histories, history, fingerprints, now_ms);
         let was_clean = store.recovered().was_clean;
         // A slave copies offsets that its log may not have reached. Queues may also continue in a bucket, so with one
         // they are not judged after a clean stop. An offset in a removed LMQ becomes 0, which skips nothing.

@@ -8,6 +8,8 @@ use raptormq_protocol::command::Command;
 use raptormq_protocol::header::FieldValue;
 use raptormq_remoting::{Request, Response};
 
+use super::peer::TIMEOUT;
+use crate::base::failure::Failure;
 use crate::core::Core;
 use crate::metadata::change_feed::{Revision, Tracked};
 
@@ -47,6 +49,16 @@ pub(crate) fn requested<T: Tracked>(
     let (process, old): (u64, Revision) = serde_json::from_str(request.fields.get(CURSOR_FIELD)?).ok()?;
     let is_recent = |(_, new): &(_, Revision)| new.change_count - old.change_count <= COUNT_MAX;
     (process == core.members.copy_requests.first).then(|| table.changes_since(old))?.filter(is_recent)
+}
+
+/// Makes a slave's request wait for a running deletion, so that the slave lacks no topic whose data is still here. The
+/// thread is freed when the slave has given up.
+pub(crate) fn settle_topics(core: &Core, request: &Command<'_>) -> Result<(), Failure> {
+    let is_from_slave = request.fields.get(CURSOR_FIELD).is_some();
+    if is_from_slave && !core.topics.deletion_ends_within(TIMEOUT) {
+        return Err(Failure::topic_being_deleted());
+    }
+    Ok(())
 }
 
 /// What a response has of a table.

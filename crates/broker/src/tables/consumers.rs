@@ -27,7 +27,7 @@ pub(super) const REQUEST_MODES: Declaration = Declaration {
             replace_modes(state.core, MessageRequestModeSerializeWrapper { message_request_mode_map: decode(rows)? });
             Ok(())
         },
-        version: Some(|core| core.request_modes.version()),
+        version: Some(|state| state.core.request_modes.version()),
         feed: None,
         is_handed_over: false,
         is_perishable: false,
@@ -74,7 +74,7 @@ pub(super) const LOCKS: Declaration = Declaration {
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.consumers.locks.holders(state.core.now_ms())),
         apply: |state, rows| decode(rows).map(|table| state.consumers.locks.replace(table, state.core.now_ms())),
-        version: None,
+        version: Some(|state| state.consumers.locks.version(state.core.now_ms())),
         feed: None,
         is_handed_over: true,
         is_perishable: true,

@@ -1,5 +1,7 @@
 //! The consumer offsets, with their history and their pending resets.
 
+use std::collections::BTreeSet;
+
 use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
 use raptormq_protocol::change_log::Delta;
 use raptormq_protocol::code::RequestCode;
@@ -12,7 +14,7 @@ use super::rows::{Feed, RowAccess, Rows, decode, decode_keys, encode};
 use super::{State, offset_sync};
 use crate::consume::start_log;
 use crate::metadata::history_files;
-use crate::metadata::offsets::row_keys;
+use crate::metadata::offsets::{Offsets, row_keys, split_key};
 use crate::metadata::persister::Table;
 
 pub(crate) const OFFSETS: Declaration = Declaration {
@@ -82,7 +84,10 @@ pub(crate) const HISTORY: Declaration = Declaration {
     file: File::With(history_files::HISTORY.file_name(), OFFSETS.name),
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.core.offsets.histories.snapshot()),
-        apply: |state, rows| decode(rows).map(|table| state.core.offsets.histories.replace(table)),
+        apply: |state, rows| {
+            let histories = &state.core.offsets.histories;
+            decode_keys(rows, &histories.differing_keys(rows)).map(|delta| histories.apply(delta))
+        },
         version: None,
         feed: Some(Feed {
             revision: |core| core.offsets.histories.revision(),
@@ -136,8 +141,40 @@ async fn copy_resets(master: Master<'_>, session: &mut Session) -> Result<(), St
             return Ok(());
         }
     };
-    offsets.replace_resets(&decode(&rows).map_err(invalid)?);
+    session.resets = Some(adopt_resets(offsets, &known, &rows).map_err(invalid)?);
     master.state.core.persister.changed(Table::RESETS);
-    session.resets = Some(rows);
     Ok(())
+}
+
+/// Returns the rows that are now in effect. They leave out a reset that has overtaken its offset, so that the next copy
+/// fetches it again.
+fn adopt_resets(offsets: &Offsets, known: &Rows, rows: &Rows) -> serde_json::Result<Rows> {
+    let mut resets = decode::<BTreeSet<i32>>(rows)?;
+    resets.retain(|key, queue_ids| {
+        let Some((topic, group)) = split_key(key) else { return false };
+        queue_ids.retain(|queue_id| offsets.get(group, topic, *queue_id).is_some());
+        !queue_ids.is_empty()
+    });
+    if resets != decode(known)? {
+        offsets.replace_resets(&resets);
+    }
+    encode(resets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::offsets::QueueOffset;
+
+    #[test]
+    fn a_reset_that_arrives_before_its_offset_is_adopted_with_the_next_copy() {
+        let offsets = Offsets::new(ConsumerOffsetSerializeWrapper::default(), 1, 1);
+        let of_master = encode([("T@g".to_owned(), [0])]).unwrap();
+        let known = adopt_resets(&offsets, &Rows::new(), &of_master).unwrap();
+        assert!(known.is_empty());
+
+        offsets.commit("g", "T", QueueOffset::new(0, 4), 1);
+        adopt_resets(&offsets, &known, &of_master).unwrap();
+        assert_eq!(offsets.progress("g", "T", 0).unwrap().take_reset(), Some(4));
+    }
 }

@@ -25,7 +25,7 @@ pub(crate) struct RowAccess {
     /// Replaces the whole table.
     pub(crate) apply: fn(State<'_>, &Rows) -> Result<()>,
     /// A number that changes whenever the table does. Without one, the rows are compared for each journal entry.
-    pub(crate) version: Option<fn(&Core) -> u64>,
+    pub(crate) version: Option<fn(State<'_>) -> u64>,
     /// For a table with too many rows to compare after each change.
     pub(crate) feed: Option<Feed>,
     /// Whether a master that an operator demotes leaves the table in the log, because polled copies lag.
@@ -45,8 +45,8 @@ pub(crate) struct Feed {
 }
 
 /// The [`RowAccess::version`] of the tables against which requests are validated.
-pub(super) fn rules(core: &Core) -> u64 {
-    core.persister.rules()
+pub(super) fn rules(state: State<'_>) -> u64 {
+    state.core.persister.rules()
 }
 
 pub(crate) fn encode<T: Serialize>(table: impl IntoIterator<Item = (String, T)>) -> Result<Rows> {

@@ -237,7 +237,9 @@ async fn a_deletion_that_waits_for_the_disk_delays_later_changes_but_no_send() {
         changes.push(peer.begin(&request).await);
     }
     assert!(peer.try_send("T", "meanwhile").await.is_success());
-    assert_eq!(peer.try_send("Old", "too early").await.code, ResponseCode::TOPIC_NOT_EXIST);
+    let topics = peer.call(Request::new(RequestCode::GET_ALL_TOPIC_CONFIG)).await;
+    let topics = String::from_utf8_lossy(&topics.body);
+    assert_eq!([r#""T""#, r#""Old""#].map(|name| topics.contains(name)), [true, false]);
     assert!(peer.join("client", "g", "T", "*").await.is_success());
     assert!(exists(&peer, "%RETRY%g").await);
     assert_eq!(peer.runtime().await["brokerActive"], "true");
@@ -248,6 +250,41 @@ async fn a_deletion_that_waits_for_the_disk_delays_later_changes_but_no_send() {
     }
     assert_eq!([exists(&peer, "Old").await, exists(&peer, "Brief").await], [true, false]);
     assert_eq!(peer.send("Old", 0, "new").await, 0);
+}
+
+#[tokio::test]
+async fn sends_that_recreate_a_topic_wait_for_its_deletion() {
+    let (rig, disk) = narrow(|settings| settings.broker.send_thread_pool_queue_capacity = 10);
+    let peer = rig.peer();
+    let mut calls = vec![stall_deletion(&peer, &disk, about(RequestCode::DELETE_TOPIC_IN_BROKER, "Old")).await];
+    for body in ["one", "two"] {
+        calls.push(peer.begin(&Message::new("Old").request(body)).await);
+    }
+    assert!(peer.try_send("T", "meanwhile").await.is_success());
+    assert!(!exists(&peer, "Old").await);
+    disk.set_stalled(false);
+    calls.push(peer.begin(&Message::new("Old").request("three")).await);
+    for call in calls {
+        assert_eq!(call.await.unwrap().code, ResponseCode::SUCCESS);
+    }
+    assert_eq!(bodies(&peer.try_pull(Pull::new("Old", 0)).await), ["one", "two", "three"]);
+}
+
+#[tokio::test]
+async fn a_slave_gets_the_offsets_while_searches_wait_for_the_disk() {
+    let (mut rig, disk) = narrow(|settings| {
+        settings.broker.admin_broker_thread_pool_nums = 1;
+        settings.broker.wait_time_mills_in_admin_broker_queue = 60_000;
+    });
+    rig.peer().try_send("T", "one").await;
+    rig.restart().await;
+    let peer = rig.peer();
+    disk.set_cold(true);
+    disk.set_stalled(true);
+    let search = peer.begin(&about(RequestCode::GET_TOPIC_STATS_INFO, "T")).await;
+    assert!(peer.call(Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET)).await.is_success());
+    disk.set_stalled(false);
+    assert!(search.await.unwrap().is_success());
 }
 
 #[tokio::test]

@@ -133,8 +133,8 @@ async fn a_topic_that_is_deleted_while_messages_come_starts_empty() {
         while !is_over.load(Ordering::Relaxed) {
             for response in peer.send_together("P", 64).await {
                 let remark = response.remark.unwrap_or_default();
-                // It was staged before a deletion, or would have created the topic during one.
-                let is_rejected = response.code == ResponseCode::TOPIC_NOT_EXIST;
+                let is_rejected =
+                    response.code == ResponseCode::TOPIC_NOT_EXIST && remark.contains("deleted while the request");
                 assert!(response.code == ResponseCode::SUCCESS || is_rejected, "{:?}: {remark}", response.code);
             }
         }

@@ -1,5 +1,7 @@
 //! Transactions and reply messages. The expectations were recorded from RocketMQ 5.3.3.
 
+mod stalled;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

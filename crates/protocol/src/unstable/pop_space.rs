@@ -1,19 +1,9 @@
 //! Lets a proxy reserve memory before a broker takes messages for it.
 //!
 //! A pop names the size of the records that it accepts. If its messages need more, the broker takes none, and responds
-//! with POLLING_TIMEOUT and a [`remark`]. RocketMQ, and RaptorMQ up to 0.4.0, ignore the field.
+//! with POLLING_TIMEOUT and [`NEEDED_FIELD`]. RocketMQ, and RaptorMQ up to 0.4.0, ignore the size.
 
 /// The field of a pop or a lite pop with that size.
 pub const FIELD: &str = "reservedBytes";
-/// Part of the wire protocol.
-const REMARK_PREFIX: &str = "the messages need more space; pop again with reservedBytes=";
-
-/// The remark that asks for more space.
-pub fn remark(needed_bytes: usize) -> String {
-    format!("{REMARK_PREFIX}{needed_bytes}")
-}
-
-/// The size in a [`remark`]; `None` for any other text.
-pub fn needed_bytes(remark: &str) -> Option<usize> {
-    remark.strip_prefix(REMARK_PREFIX)?.parse().ok()
-}
+/// The field of the response with the size that the next pop should name.
+pub const NEEDED_FIELD: &str = "neededBytes";

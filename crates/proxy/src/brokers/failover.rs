@@ -14,6 +14,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Begun, CallError, NoResponse, Outgoing, Request, Response};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::fields::set_field;
 use super::{Attributed, BROKER_FIELD, BrokerError, Brokers, TIMEOUT, addressed, check_header};
 
 /// The maximum number of suspended calls. Further calls fail immediately.
@@ -306,27 +307,15 @@ pub(crate) fn is_master_failure(code: RequestCode, result: &Result<Response, Bro
     }
 }
 
-/// Copies a pop request with a different `pollTime`.
-pub(crate) fn with_poll_time(pop: &Attributed, time: Duration) -> Attributed {
-    pop.clone().map(|pop| retimed(&pop, time))
-}
-
-fn retimed(pop: &Request, time: Duration) -> Request {
-    with_field(pop, "pollTime", &time.as_millis().to_string())
-}
-
-/// Copies a pop request with a different value for one field.
-pub(crate) fn with_field(pop: &Request, name: &str, value: &str) -> Request {
-    let others = pop.fields.iter().filter(|(key, _)| *key != name);
-    others.fold(Request::new(pop.code), |copy, (key, value)| copy.field(key, value)).field(name, value)
-}
-
 /// Subtracts the elapsed time from a long poll that the broker times from its arrival. Other requests are unchanged.
 fn shortened(request: &Request, elapsed: Duration) -> Request {
-    match request.fields.get("pollTime").and_then(|ms| ms.parse().ok()).map(Duration::from_millis) {
-        Some(time) if request.fields.get("bornTime") == Some("0") => retimed(request, time.saturating_sub(elapsed)),
-        _ => request.clone(),
+    let mut copy = request.clone();
+    if let Some(time) = request.fields.get("pollTime").and_then(|ms| ms.parse().ok()).map(Duration::from_millis)
+        && request.fields.get("bornTime") == Some("0")
+    {
+        set_field(&mut copy.fields, "pollTime", &time.saturating_sub(elapsed).as_millis().to_string());
     }
+    copy
 }
 
 impl Symptom {

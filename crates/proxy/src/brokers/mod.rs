@@ -9,6 +9,7 @@ mod attributed;
 mod cache;
 mod error;
 mod failover;
+pub(crate) mod fields;
 mod masters;
 mod metadata;
 mod name_servers;
@@ -32,7 +33,8 @@ pub(crate) use self::cache::CacheLimits;
 pub(crate) use self::error::{BrokerError, success};
 #[cfg(test)]
 pub(crate) use self::failover::REPEATABLE;
-pub(crate) use self::failover::{is_master_failure, with_field, with_poll_time};
+pub(crate) use self::failover::is_master_failure;
+pub(crate) use self::fields::with_poll_time;
 use self::masters::Masters;
 pub(crate) use self::masters::{SendHealth, master_of, serving_address};
 use self::metadata::Metadata;

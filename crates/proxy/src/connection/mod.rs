@@ -215,6 +215,20 @@ impl Connection {
         tokio::task::spawn_blocking(move || (work(), drop(worker)).0).await.ok()
     }
 
+    /// Whether a new pop should wait. A broker that knows no reservations would add any amount to what is unread.
+    #[inline]
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.owed_bytes() >= self.memory.unread_bytes_max()
+    }
+
+    /// Waits until the connection has no [backlog](Connection::has_backlog).
+    pub(crate) async fn backlog_read(&self) {
+        let _first = self.delivery_queue.lock().await;
+        while self.has_backlog() {
+            tokio::time::sleep(ROOM_INTERVAL).await;
+        }
+    }
+
     /// Waits for its turn to pop this many bytes. They count twice: as records, and as the response.
     pub(crate) async fn reserve_delivery(self: &Arc<Self>, bytes: usize) -> Charge {
         let bytes = bytes.saturating_mul(2).min(self.memory.delivery_bytes_max());

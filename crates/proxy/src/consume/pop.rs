@@ -16,7 +16,6 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PopMessageResponseHeader;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::unstable::pop_space;
 use raptormq_remoting::{Request, Response};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -27,15 +26,14 @@ use super::lite::{self, LiteConsumer};
 use super::receipt::{Location, Receipt, Source};
 use super::{BATCH_MAX, arrival};
 use crate::Proxy;
-use crate::brokers::{Attributed, BrokerError, Route, TIMEOUT, is_master_failure, success, with_field, with_poll_time};
+use crate::brokers::fields::{UNRESERVED_BYTES, needed_bytes, with_reservation};
+use crate::brokers::{Attributed, BrokerError, Route, TIMEOUT, is_master_failure, success, with_poll_time};
 use crate::connection::{Charge, Connection};
 use crate::status::{RpcError, require};
 
 /// How long a pop waits after a notification. This prevents a busy loop when a broker reports messages but returns
 /// none.
 const NOTIFIED_POLL: Duration = Duration::from_millis(150);
-/// What a pop accepts without a reservation.
-pub(super) const UNRESERVED_BYTES: usize = 256 << 10;
 
 /// Receives the result of a pop. Closed when the client has cancelled the call.
 type DeliverySender = oneshot::Sender<Result<Delivery, RpcError>>;
@@ -143,7 +141,6 @@ impl Pop {
 
     /// Reserves the space that the broker has asked for, and pops what is there.
     async fn pop_reserved(&self, client: &mut DeliverySender, mut bytes: usize) -> Result<Response, RpcError> {
-        let immediate = with_poll_time(&self.request, Duration::ZERO);
         loop {
             let _space = tokio::select! {
                 biased;
@@ -151,7 +148,7 @@ impl Pop {
                 space = self.connection.reserve_delivery(bytes) => space,
                 () = sleep_until(self.window.space_deadline) => return Err(no_new_message()),
             };
-            let request = immediate.clone().map(|pop| with_field(&pop, pop_space::FIELD, &bytes.to_string()));
+            let request = with_reservation(&self.request, bytes);
             // A slow link from the broker gets all the time that is left.
             let response = self.pop(client, &self.source, &request, self.window.deadline - Instant::now()).await;
             let response = response.map_err(|error| self.error(error))?;
@@ -311,11 +308,6 @@ fn is_empty(response: &Response) -> bool {
 /// Whether a receive that has time left should pop again. A broker delays a pop before it rejects it for a rate limit.
 fn may_repeat(response: &Response) -> bool {
     (is_empty(response) && needed_bytes(response).is_none()) || response.code == ResponseCode::FLOW_CONTROL
-}
-
-/// The space that the broker's next messages need, if the pop had less.
-fn needed_bytes(response: &Response) -> Option<usize> {
-    pop_space::needed_bytes(response.remark.as_deref()?)
 }
 
 pub(super) fn no_new_message() -> RpcError {

@@ -9,7 +9,7 @@ use raptormq_config::ProxyConfig;
 use raptormq_grpc::unstable::{self as pb, Code};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::header::PopMessageRequestHeader;
+use raptormq_protocol::header::{FieldValue, PopMessageRequestHeader};
 use raptormq_protocol::unstable::pop_space;
 use raptormq_remoting::Request;
 use tokio::sync::oneshot;
@@ -19,9 +19,10 @@ use super::completion::run_to_completion;
 use super::delivery::Delivery;
 use super::lease::Holder;
 use super::lite::LiteConsumer;
-use super::pop::{PollWindow, Pop, UNRESERVED_BYTES, no_new_message};
+use super::pop::{PollWindow, Pop, no_new_message};
 use super::receipt::Source;
 use super::{BATCH_MAX, order_warning, renewal, settle, signed};
+use crate::brokers::fields::UNRESERVED_BYTES;
 use crate::brokers::{BrokerError, Route, TIMEOUT};
 use crate::call::Call;
 use crate::connection::Use;
@@ -97,8 +98,8 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
     let filter = validate::subscription(topic, request.filter_expression.as_ref())?;
     require!(request.batch_size > 0, Code::BadRequest, "batch_size must be between 1 and {BATCH_MAX}");
     let window = PollWindow { space_deadline: began + polling / 2, deadline: began + polling };
-    if call.connection.is_full() {
-        let room = Box::pin(timeout_at(window.space_deadline, call.connection.room()));
+    if call.connection.has_backlog() {
+        let room = Box::pin(timeout_at(window.space_deadline, call.connection.backlog_read()));
         room.await.map_err(|_| no_new_message())?;
     }
     let number = proxy.consumers.count.fetch_add(1, Ordering::Relaxed);
@@ -151,7 +152,7 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
         Some(lite) => lite.request(&header),
         None => Request::new(RequestCode::POP_MESSAGE).header(&header),
     };
-    let pop = pop.field(pop_space::FIELD, itoa::Buffer::new().format(UNRESERVED_BYTES));
+    let pop = pop.known_field(pop_space::FIELD, FieldValue::Integer(UNRESERVED_BYTES as i64));
     let text_bytes = filter.sub_string.len() + header.attempt_id.map_or(0, str::len);
     let kept_bytes = || (COPIES + route.readable.len()) * text_bytes + filter.tags_set.len() * TAG_BYTES;
     Ok(Pop {
@@ -160,7 +161,7 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
         holder: Holder::of(call),
         connection: call.connection.clone(),
         source: Arc::new(Source { group: group.to_owned(), topic: topic.to_owned(), broker }),
-        request: call.on_behalf(pop.field("pollId", itoa::Buffer::new().format(number))),
+        request: call.on_behalf(pop.known_field("pollId", FieldValue::Text(itoa::Buffer::new().format(number)))),
         lite,
         route: waits_at_all.then_some(route),
         is_ordered: header.order,

@@ -1,5 +1,6 @@
 //! Requests that go to all brokers of a client. The client has one address for all of them, so it names none.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,21 +14,17 @@ use raptormq_remoting::task;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::limits::Permits;
-use super::{Client, Failure, set_field, target};
+use super::{Client, Failure, checked_body, target};
+use crate::access::Caller;
+use crate::brokers::fields::set_field;
 use crate::brokers::{self, Attributed};
 
 /// How long a request waits for slow brokers once one has responded, and how long a heartbeat waits for the routes of
 /// its topics.
 const SLOW_WAIT: Duration = Duration::from_secs(1);
 
-pub(super) async fn forward(
-    client: &Rc<Client>,
-    request: Attributed,
-    version: Version,
-    permits: &Permits,
-) -> Result<Response, Failure> {
+pub(super) async fn forward(client: &Rc<Client>, request: Attributed, permits: &Permits) -> Result<Response, Failure> {
     match request.code {
-        Code::HEART_BEAT => return heartbeat(client, request, version, permits).await,
         Code::GET_CONSUMER_LIST_BY_GROUP | Code::QUERY_ASSIGNMENT => return members(client, &request).await,
         Code::UNREGISTER_CLIENT => client.registration.unregister(&request, permits),
         _ => {}
@@ -36,13 +33,16 @@ pub(super) async fn forward(
 }
 
 /// The response has no fields, so that clients never omit their subscriptions: any one broker may have lost them.
-async fn heartbeat(
+pub(super) async fn heartbeat(
     client: &Rc<Client>,
     mut request: Attributed,
+    caller: &Caller,
     version: Version,
-    permits: &Permits,
+    permits: &mut Permits,
 ) -> Result<Response, Failure> {
-    if !client.registration.is_repeated(&request) {
+    let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(&request.body);
+    if !client.registration.is_repeated(digest) {
+        checked_body::apply(&mut request, caller, permits)?;
         // RaptorMQ brokers list the client with this version and address instead of the proxy's.
         set_field(&mut request.fields, "proxiedVersion", &version.0.to_string());
         set_field(&mut request.fields, "proxiedAddress", &client.connection.client_addr().to_string());
@@ -54,7 +54,7 @@ async fn heartbeat(
             client.used.borrow_mut().extend(brokers);
         }
         fullest_response(client, &request).await?;
-        client.registration.record_accepted(&request);
+        client.registration.record_accepted(&request, digest);
     }
     Ok(Response::new(ResponseCode::SUCCESS))
 }

@@ -7,9 +7,29 @@ use raptormq_protocol::body::{CheckClientRequestBody, LockBatchRequestBody, Quer
 use raptormq_protocol::code::RequestCode as Code;
 use raptormq_protocol::heartbeat::HeartbeatData;
 use raptormq_protocol::json;
+use raptormq_remoting::Request;
+
+use super::Failure;
+use super::limits::Permits;
+use crate::access::Caller;
+
+/// Replaces the body if the caller's permissions depend on it.
+pub(super) fn apply(request: &mut Request, caller: &Caller, permits: &mut Permits) -> Result<(), Failure> {
+    if caller.name().is_some()
+        && let Some(body) = encode(request.code, &request.body)
+    {
+        let body = body.map_err(Failure::system)?;
+        // All fields that the client has omitted are written now.
+        if body.len() > request.body.len() {
+            permits.grow(body.len() - request.body.len())?;
+        }
+        request.body = body.into();
+    }
+    Ok(())
+}
 
 /// Returns `None` if the permissions for this request do not depend on its body.
-pub(super) fn encode(code: Code, body: &[u8]) -> Option<Result<Vec<u8>, json::JsonError>> {
+fn encode(code: Code, body: &[u8]) -> Option<Result<Vec<u8>, json::JsonError>> {
     Some(match code {
         Code::HEART_BEAT => json::from_slice::<HeartbeatData>(body).and_then(|body| json::to_vec(&body)),
         Code::CHECK_CLIENT_CONFIG => {

@@ -28,7 +28,7 @@ pub(super) struct Client {
     pub(super) proxy: Arc<Proxy>,
     pub(super) connection: Connection,
     /// Counts the responses that it has yet to read, together with those of gRPC clients.
-    account: Arc<connection::Connection>,
+    pub(super) account: Arc<connection::Connection>,
     pub(super) brokers: Brokers,
     /// The brokers that the client has reached, or whose topics it subscribes to.
     pub(super) used: RefCell<BTreeSet<String>>,

@@ -10,7 +10,7 @@ use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_remoting::Response;
 use tokio::time::Instant;
 
-use super::{Client, Failure, target, transaction};
+use super::{Client, Failure, pop, target, transaction};
 use crate::Proxy;
 use crate::access::Caller;
 use crate::brokers::{Attributed, TopicType};
@@ -40,13 +40,21 @@ pub(super) async fn oneway(client: &Client, broker: &str, request: Attributed) -
 pub(super) async fn poll(
     client: &Client,
     broker: &str,
-    (request, caller): (Attributed, &Caller),
+    (mut request, caller): (Attributed, &Caller),
     time_field: &str,
 ) -> Result<Response, Failure> {
     let time =
         request.fields.get(time_field).and_then(|ms| ms.parse().ok()).map_or(Duration::ZERO, Duration::from_millis);
+    let time = time.min(POLL_MAX);
+    let call = async {
+        match request.code {
+            // Boxed, so that the tasks of other requests stay small.
+            Code::POP_MESSAGE => Box::pin(pop::call(client, broker, &mut request, time, TIMEOUT)).await,
+            _ => client.brokers.call(broker, &request, time + TIMEOUT).await,
+        }
+    };
     let response = tokio::select! {
-        response = client.brokers.call(broker, &request, time.min(POLL_MAX) + TIMEOUT) => response?,
+        response = call => response?,
         () = client.left() => return Err(Failure::system("the client has disconnected")),
     };
     // The permissions may have ended while the request was waiting.

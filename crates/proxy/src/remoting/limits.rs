@@ -156,10 +156,19 @@ impl Permits {
         Ok(())
     }
 
-    /// Counts a heartbeat that is kept after its request.
-    pub(super) fn keep_heartbeat(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
+    /// Counts a heartbeat that is kept after its request. If it fits, it takes over the space of the `replaced` one.
+    pub(super) fn keep_heartbeat(
+        &self,
+        bytes: usize,
+        replaced: Option<&mut OwnedSemaphorePermit>,
+    ) -> Result<OwnedSemaphorePermit, Failure> {
         let counted = bytes.saturating_sub(FREE_HEARTBEAT_BYTES);
-        self.limits.heartbeat_bytes.take(u32::try_from(counted).unwrap_or(u32::MAX))
+        let reused = replaced.as_deref().map_or(0, OwnedSemaphorePermit::num_permits).min(counted);
+        let mut permit = self.limits.heartbeat_bytes.take(u32::try_from(counted - reused).unwrap_or(u32::MAX))?;
+        if let Some(part) = replaced.and_then(|replaced| replaced.split(reused)) {
+            permit.merge(part);
+        }
+        Ok(permit)
     }
 
     /// Counts these permits against the share of `broker`.

@@ -12,6 +12,7 @@ mod checked_body;
 mod client;
 mod forward;
 mod limits;
+mod pop;
 mod register;
 mod relay;
 mod route;
@@ -28,11 +29,10 @@ use std::time::Duration;
 use raptormq_config::ServerConfig;
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::command::{Command, Version};
-use raptormq_protocol::header::{FieldSink as _, FieldValue};
 use raptormq_protocol::{body_limit, send_back};
 use raptormq_remoting::task;
 use raptormq_remoting::{
-    Connection, Outcome, Output, OwnedFields, Request, Response, Server, ServerOptions, Service, StartError, Warnings,
+    Connection, Outcome, Output, Request, Response, Server, ServerOptions, Service, StartError, Warnings,
 };
 
 use self::admission::{Admission, Admitted};
@@ -170,19 +170,13 @@ async fn serve(
     Requester { version, is_oneway, .. }: Requester,
     permits: &mut Permits,
 ) -> Result<Response, Failure> {
-    if caller.name().is_some()
-        && let Some(body) = checked_body::encode(request.code, &request.body)
-    {
-        let body = body.map_err(Failure::system)?;
-        // All fields that the client has omitted are written now.
-        if body.len() > request.body.len() {
-            permits.grow(body.len() - request.body.len())?;
-        }
-        request = request.map(|request| request.body(body));
+    if request.code == Code::HEART_BEAT {
+        return all_brokers::heartbeat(client, request, caller, version, permits).await;
     }
+    checked_body::apply(&mut request, caller, permits)?;
     let broker = match kind {
         RequestKind::Route => return route::serve(client, &request, version).await,
-        RequestKind::AllBrokers => return all_brokers::forward(client, request, version, permits).await,
+        RequestKind::AllBrokers => return all_brokers::forward(client, request, permits).await,
         RequestKind::Broker | RequestKind::Send | RequestKind::Poll(_) => {
             target::broker_of(client, &mut request).await?
         }
@@ -259,14 +253,6 @@ fn anonymous(command: &Command<'_>) -> Request {
     let request = Request::new(Code(command.code)).body(command.body.to_vec());
     let fields = command.fields.iter().filter(|(key, _)| !raptormq_auth::is_identity_field(key));
     fields.fold(request, |request, (key, value)| request.field(key, value))
-}
-
-/// Adds a field, or replaces it.
-fn set_field(fields: &mut OwnedFields, key: &str, value: &str) {
-    let old = std::mem::take(fields);
-    for (key, value) in old.iter().filter(|(other, _)| *other != key).chain([(key, value)]) {
-        fields.field(key, FieldValue::Text(value));
-    }
 }
 
 /// Overrides the broker's region and tracing fields with the proxy's.

@@ -51,8 +51,9 @@ struct Heartbeat {
     /// The consumer groups with their topics. The whole parsed body could take many times its size.
     groups: Vec<(String, Vec<String>)>,
     received_at: Instant,
-    is_accepted: bool,
-    _permit: OwnedSemaphorePermit,
+    /// A hash of the body as the client has sent it, once a broker has accepted the heartbeat.
+    accepted_digest: Option<u64>,
+    permit: OwnedSemaphorePermit,
 }
 
 #[derive(Default)]
@@ -64,27 +65,28 @@ struct Link {
 
 impl Registration {
     /// Whether a broker has just accepted an identical heartbeat.
-    pub(super) fn is_repeated(&self, request: &Request) -> bool {
-        self.0.lock().heartbeat.as_ref().is_some_and(|last| {
-            last.is_accepted && last.request.body == request.body && last.received_at.elapsed() < SAME_HEARTBEAT
-        })
+    pub(super) fn is_repeated(&self, digest: u64) -> bool {
+        self.0
+            .lock()
+            .heartbeat
+            .as_ref()
+            .is_some_and(|last| last.accepted_digest == Some(digest) && last.received_at.elapsed() < SAME_HEARTBEAT)
     }
 
-    /// Replaces the last heartbeat, and returns the topics of the new one.
+    /// Replaces the last heartbeat, and returns the topics of the new one. After an error, the last one stays.
     pub(super) fn set_heartbeat(&self, request: Attributed, permits: &Permits) -> Result<BTreeSet<String>, Failure> {
         let data = json::from_slice(&request.body).map_err(Failure::system)?;
         let mut state = self.0.lock();
-        // Releases its memory for the new one.
-        state.heartbeat = None;
-        let heartbeat = state.heartbeat.insert(Heartbeat::new(request, &data, permits)?);
+        let heartbeat = Heartbeat::new(request, &data, permits, state.heartbeat.as_mut().map(|last| &mut last.permit))?;
+        let heartbeat = state.heartbeat.insert(heartbeat);
         let mut topics = BTreeSet::new();
         topics.extend(heartbeat.groups.iter().flat_map(|(_, topics)| topics).cloned());
         Ok(topics)
     }
 
-    pub(super) fn record_accepted(&self, request: &Request) {
+    pub(super) fn record_accepted(&self, request: &Request, digest: u64) {
         if let Some(last) = self.0.lock().heartbeat.as_mut().filter(|last| last.request.body == request.body) {
-            last.is_accepted = true;
+            last.accepted_digest = Some(digest);
         }
     }
 
@@ -92,14 +94,15 @@ impl Registration {
     pub(super) fn unregister(&self, request: &Request, permits: &Permits) {
         let [producers, consumers] = ["producerGroup", "consumerGroup"].map(|name| request.fields.get(name));
         let mut state = self.0.lock();
-        let Some((last, received_at)) = state.heartbeat.take().map(|last| (last.request, last.received_at)) else {
+        let Some(Heartbeat { request: last, received_at, mut permit, .. }) = state.heartbeat.take() else {
             return;
         };
         let Ok(mut data) = json::from_slice::<HeartbeatData>(&last.body) else { return };
         data.producer_data_set.retain(|group| Some(&*group.group_name) != producers);
         data.consumer_data_set.retain(|group| Some(&*group.group_name) != consumers);
         if let Ok(body) = json::to_vec(&data)
-            && let Ok(heartbeat) = Heartbeat::new(last.map(|request| request.body(body)), &data, permits)
+            && let Ok(heartbeat) =
+                Heartbeat::new(last.map(|request| request.body(body)), &data, permits, Some(&mut permit))
         {
             state.heartbeat = Some(Heartbeat { received_at, ..heartbeat });
         }
@@ -149,7 +152,12 @@ impl Registration {
 
 impl Heartbeat {
     /// `data` is the request's body.
-    fn new(request: Attributed, data: &HeartbeatData, permits: &Permits) -> Result<Heartbeat, Failure> {
+    fn new(
+        request: Attributed,
+        data: &HeartbeatData,
+        permits: &Permits,
+        replaced: Option<&mut OwnedSemaphorePermit>,
+    ) -> Result<Heartbeat, Failure> {
         let mut groups = Vec::with_capacity(data.consumer_data_set.len());
         let mut bytes = request.body.len() + request.fields.text_bytes();
         for group in &data.consumer_data_set {
@@ -158,8 +166,8 @@ impl Heartbeat {
             bytes += names.map(|name| NAME_OVERHEAD_BYTES + name.len()).sum::<usize>();
             groups.push((group.group_name.clone(), topics));
         }
-        let permit = permits.keep_heartbeat(bytes)?;
-        Ok(Heartbeat { request, groups, received_at: Instant::now(), is_accepted: false, _permit: permit })
+        let permit = permits.keep_heartbeat(bytes, replaced)?;
+        Ok(Heartbeat { request, groups, received_at: Instant::now(), accepted_digest: None, permit })
     }
 }
 

@@ -10,8 +10,9 @@ use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{OwnedFields, Request, Response};
 
-use super::{Client, Failure, has_several_brokers, set_field};
+use super::{Client, Failure, has_several_brokers};
 use crate::Proxy;
+use crate::brokers::fields::set_field;
 
 const OFFSET_FIELD: &str = "tranStateTableOffset";
 /// The bits of the queue offset itself: enough for 10,000 transactions a second over three years. Larger offsets get no

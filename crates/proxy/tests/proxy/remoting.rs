@@ -2,6 +2,8 @@
 
 mod failover;
 mod old_clients;
+mod pops;
+mod tables;
 
 use raptormq_auth::Credentials;
 use raptormq_protocol::body::GetConsumerListByGroupResponseBody;
@@ -170,7 +172,7 @@ async fn errors_have_the_same_codes_as_in_rocketmq() {
 
 #[tokio::test]
 async fn large_heartbeats_are_kept_within_a_budget_that_usual_ones_do_not_need() {
-    let (_cluster, proxy) = started(&[("frameBytesMax", "1048576"), ("unfinishedBytesMax", "4194304")]).await;
+    let (mut cluster, proxy) = started(&[("frameBytesMax", "1048576"), ("unfinishedBytesMax", "4194304")]).await;
     let large = |id: &str| {
         let request = heartbeat(id, &["T"]);
         let padded = [&request.body[..], &vec![b' '; 1_000_000]].concat();
@@ -183,6 +185,12 @@ async fn large_heartbeats_are_kept_within_a_budget_that_usual_ones_do_not_need()
     let (code, remark) = late.rejected(large("late")).await;
     assert!(code == ResponseCode::SYSTEM_BUSY && remark.contains("unfinishedBytesMax"), "{remark}");
     call_until(&late, heartbeat("late", &["T"]), Response::is_success).await;
+    // The proxy still repeats the accepted heartbeat after it has rejected another.
+    late.rejected(large("late")).await;
+    cluster.restart_broker().await.unwrap();
+    let members = Request::new(Code::GET_CONSUMER_LIST_BY_GROUP).field("consumerGroup", "G");
+    let has_late = |response: &Response| String::from_utf8_lossy(&response.body).contains("late");
+    call_until(&Peer::new(cluster.broker_addr()), members, has_late).await;
     call_until(&others[0], large("changed"), Response::is_success).await;
     others[0].disconnect();
     call_until(&late, large("late"), Response::is_success).await;

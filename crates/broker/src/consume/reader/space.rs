@@ -1,5 +1,7 @@
 //! The space that a proxy has reserved for the response to a pop. See [`pop_space`].
 
+use std::num::NonZeroU8;
+
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::unstable::pop_space;
 use raptormq_store::{GetLimits, GetResult};
@@ -33,8 +35,7 @@ impl Space {
         let count = limits.count.min(usize::try_from(backlog_count).unwrap_or(0));
         let expected_bytes = (message_bytes * count).min(limits.bytes).max(read.bytes);
         let fits = expected_bytes <= self.left_bytes;
-        // Rounded up, because the next pop may find other messages.
-        self.needed_bytes = (!fits).then(|| expected_bytes.next_power_of_two());
+        self.needed_bytes = (!fits).then_some(expected_bytes);
         fits
     }
 
@@ -46,6 +47,9 @@ impl Space {
 
     /// The response to a pass that has claimed nothing for lack of space.
     pub(crate) fn shortage(&self) -> Option<Failure> {
-        Some(Failure::new(ResponseCode::POLLING_TIMEOUT, pop_space::remark(self.needed_bytes?)))
+        // Rounded up, because the next pop may find other messages.
+        let needed_bytes_log2 = NonZeroU8::new(self.needed_bytes?.next_power_of_two().ilog2() as u8);
+        let remark = "the messages exceed reservedBytes; pop again with the value of neededBytes";
+        Some(Failure { needed_bytes_log2, ..Failure::new(ResponseCode::POLLING_TIMEOUT, remark) })
     }
 }

@@ -188,7 +188,7 @@ impl Checker {
             }
             let end = deferred.transactions.half.max_offset();
             self.round = Some(Round::new(now_ms, self.half_done..end, false));
-            self.dispatcher.begin_round();
+            self.dispatcher.begin_round(&deferred.core.store);
         }
         if self.step_round(deferred, now_ms) {
             return now_ms;
@@ -369,7 +369,7 @@ impl Checker {
         };
         let Ok(view) = RecordView::parse(&record) else { return Inspection::Skipped };
         let mut text = view.properties();
-        if let Some(count) = self.dispatcher.corrected_count(position) {
+        if let Some(count) = self.dispatcher.corrected_count(position, Properties(&text)) {
             text = properties::changed(&text, &[(name::TRANSACTION_CHECK_TIMES, Some(&count.to_string()))]).into();
         }
         // A copy from an earlier run may have been ended under its first offset.

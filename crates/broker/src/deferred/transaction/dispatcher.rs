@@ -2,7 +2,7 @@
 //!
 //! A round only queues the offsets of its checks, separately for each [`Audience`], so a slow producer delays no other.
 //! A check is sent once its producer's connection has taken it, or a proxy has confirmed it. If the next round finds it
-//! unsent, it does not count.
+//! unsent, it does not count. Nor does the last check of an earlier term, which may not have been sent.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::pin::Pin;
@@ -17,7 +17,7 @@ use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::unstable::begin_call;
 use raptormq_remoting::{CallError, ResponseFuture};
-use raptormq_store::PutResult;
+use raptormq_store::{PutResult, Store};
 
 use super::TransactionTerm;
 use super::check_request::check_request;
@@ -40,8 +40,9 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(10), max: Duration::from_secs(1) };
 /// How long a list of producers is used, because making it sorts them.
 const PRODUCERS_AGE_MAX: Duration = Duration::from_secs(1);
-/// Once producers have taken no check for this long, unsent ones count. Otherwise the copies would fill the disk.
-const STALL_MAX: Duration = Duration::from_secs(600);
+/// Each round appends the half messages of stalled producers again. These copies may take this part of the disk's free
+/// space. Beyond that their checks count, because a full disk deletes or rejects everybody's messages.
+const STALLED_SPACE_DIVISOR: u64 = 10;
 
 /// The checks that have not been sent yet.
 pub(super) struct Dispatcher {
@@ -60,6 +61,8 @@ pub(super) struct Dispatcher {
     waker: Waker,
     /// Where the next new backlog begins among its producers.
     first_producer_index: usize,
+    /// The half messages before this queue offset are from earlier terms.
+    inherited_end: i64,
 }
 
 /// Who may get a check. It contains the message, and only those who may send to its topic can respond.
@@ -88,9 +91,11 @@ struct Backlog {
     producers: Vec<Weak<Member>>,
     producers_expire_at: Instant,
     producer_index: usize,
-    /// When a check was last sent, or else the first one was queued.
-    progressed_at: Instant,
-    /// The pauses since then.
+    /// The size of the copies that were appended since a check was last sent.
+    stalled_bytes: u64,
+    /// See [`STALLED_SPACE_DIVISOR`].
+    counts_unsent: bool,
+    /// The pauses since a check was last sent.
     pause_count: u32,
     paused_until: Instant,
 }
@@ -116,6 +121,7 @@ impl Dispatcher {
             confirmed: Arc::default(),
             waker: Arc::new(AlarmWaker(Arc::downgrade(deferred))).into(),
             first_producer_index: 0,
+            inherited_end: deferred.transactions.half.max_offset(),
         }
     }
 
@@ -131,9 +137,10 @@ impl Dispatcher {
             .entry(audience)
             .or_insert_with_key(|audience| Backlog::new(Arc::clone(audience), self.first_producer_index));
         backlog.unsent_count += 1;
+        backlog.stalled_bytes += half.size as u64;
         let check = Check {
             audience: Arc::clone(&backlog.audience),
-            number: copy_properties.get(name::TRANSACTION_CHECK_TIMES).and_then(|text| text.parse().ok()).unwrap_or(1),
+            number: check_count(copy_properties).unwrap_or(1),
             log_offset: copy.log_offset,
             store_timestamp_ms: half.store_timestamp_ms,
         };
@@ -155,10 +162,12 @@ impl Dispatcher {
     }
 
     /// How many checks count for this copy, if the last one does not.
-    pub(super) fn corrected_count(&self, offset: i64) -> Option<i64> {
+    pub(super) fn corrected_count(&self, offset: i64, copy_properties: Properties<'_>) -> Option<i64> {
+        if offset < self.inherited_end {
+            return check_count(copy_properties).filter(|count| *count > 0).map(|count| count - 1);
+        }
         let check = self.unsent.get(&offset)?;
-        let is_stalled = self.backlogs.get(&check.audience)?.progressed_at.elapsed() > STALL_MAX;
-        (!is_stalled).then_some(check.number - 1)
+        (!self.backlogs.get(&check.audience)?.counts_unsent).then_some(check.number - 1)
     }
 
     /// Drops the checks for the copies that a round has passed.
@@ -168,9 +177,26 @@ impl Dispatcher {
         }
     }
 
-    pub(super) fn begin_round(&mut self) {
+    pub(super) fn begin_round(&mut self, store: &Store) {
         self.backlogs.retain(|_, backlog| backlog.unsent_count > 0 || backlog.is_scheduled);
         self.first_producer_index = self.first_producer_index.wrapping_add(1);
+        let stalled_bytes: u64 = self.backlogs.values().map(|backlog| backlog.stalled_bytes).sum();
+        if stalled_bytes == 0 {
+            return;
+        }
+        let bytes_max = store.disk_usage().map_or(u64::MAX, |[log, _]| log.free_bytes / STALLED_SPACE_DIVISOR);
+        let share_bytes = bytes_max / self.backlogs.len() as u64;
+        for backlog in self.backlogs.values_mut() {
+            let counts_unsent = stalled_bytes > bytes_max && backlog.stalled_bytes > share_bytes;
+            if counts_unsent && !backlog.counts_unsent {
+                let Audience { group, topic } = &*backlog.audience;
+                tracing::warn!(
+                    %group, %topic, bytes = backlog.stalled_bytes,
+                    "producers read no transaction checks, so unsent ones now count to save disk space; restart them"
+                );
+            }
+            backlog.counts_unsent = counts_unsent;
+        }
     }
 
     /// Sends a bounded number of checks, and returns when to call again.
@@ -272,7 +298,8 @@ impl Dispatcher {
 
     fn note_sent(&mut self, offset: i64) {
         if let Some(backlog) = self.remove(offset) {
-            backlog.progressed_at = Instant::now();
+            backlog.stalled_bytes = 0;
+            backlog.counts_unsent = false;
             backlog.pause_count = 0;
         }
     }
@@ -330,7 +357,8 @@ impl Backlog {
             producers: Vec::new(),
             producers_expire_at: now,
             producer_index,
-            progressed_at: now,
+            stalled_bytes: 0,
+            counts_unsent: false,
             pause_count: 0,
             paused_until: now,
         }
@@ -372,6 +400,10 @@ impl Wake for AlarmWaker {
             deferred.alarm.ring(i64::MIN);
         }
     }
+}
+
+fn check_count(half_properties: Properties<'_>) -> Option<i64> {
+    half_properties.get(name::TRANSACTION_CHECK_TIMES)?.parse().ok()
 }
 
 fn is_window_full(window: &[InFlight]) -> bool {

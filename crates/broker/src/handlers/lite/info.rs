@@ -45,7 +45,8 @@ const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// GET_BROKER_LITE_INFO (200074).
 pub(crate) fn of_broker(broker: &Broker, _: &PoolCall<'_, '_>) -> Result<Response, Failure> {
-    let (core, counts) = (&*broker.core, broker.lite.counts());
+    let core = &*broker.core;
+    let counts = broker.lite.counts();
     let config = &core.settings().store;
     let mut topics: BTreeSet<_> = core.store.queues().iter().map(|queue| queue.topic.clone()).collect();
     // RocketMQ has no such topic.
@@ -79,7 +80,8 @@ pub(crate) fn of_parent(
 ) -> Result<Response, Failure> {
     let parent = find_parent(&broker.core, header.topic)?;
 
-    let (core, name) = (&*broker.core, &parent.config.topic_name);
+    let core = &*broker.core;
+    let name = &parent.config.topic_name;
     json_response(&ParentTopicInfo {
         groups: groups_by_parent(core).remove(name).unwrap_or_default(),
         lite_topic_count: number(core.store.lite_topic_count(Some(name))),

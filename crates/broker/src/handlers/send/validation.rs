@@ -17,7 +17,7 @@ use crate::core::Core;
 use crate::handlers::call::Call;
 use crate::metadata::names;
 use crate::metadata::policy::TopicKind;
-use crate::metadata::topics::{Topic, TopicRequest, UNIT, UNIT_SUB};
+use crate::metadata::topics::{NotCreated, Topic, TopicRequest, UNIT, UNIT_SUB};
 
 /// The topic and queue of a send.
 pub(crate) struct Target {
@@ -73,7 +73,7 @@ pub(crate) fn target(
     }
     let (topic, is_new) = match known {
         Some(topic) => (topic, false),
-        None => (create_topic(broker, send)?, true),
+        None => (create_topic(broker, call, send)?, true),
     };
     if send.queue_id >= topic.queue_count() {
         return Err(Failure::invalid(format!(
@@ -88,8 +88,9 @@ pub(crate) fn target(
         && !send.is_batch
         && has_exhausted_retries(broker, call.request.version, send, group)?
     {
+        let target = dead_letters(core, group)?;
         broker.stats.events.dead_letter(core, group, send.topic, send.properties);
-        return dead_letters(core, group);
+        return Ok(target);
     }
     let queue_id = match send.queue_id {
         // A deferred message would be acknowledged, and later stored where nobody reads it.
@@ -113,7 +114,7 @@ pub(crate) fn awaits_registration(broker: &Broker, topic: &str) -> bool {
 }
 
 #[cold]
-fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic>, Failure> {
+fn create_topic(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>) -> Result<Arc<Topic>, Failure> {
     let (core, registrar) = (&*broker.core, &broker.cluster.registrar);
     if registrar.lost_topics.contains(send.topic) {
         let remark = format!(
@@ -122,6 +123,10 @@ fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic>, Failure>
             send.topic
         );
         return Err(Failure::new(ResponseCode::TOPIC_NOT_EXIST, remark));
+    }
+    // The deletion may have just ended, and this send must not overtake those that have waited for it.
+    if call.turn.holds_creations.get() {
+        return Err(Failure::topic_being_deleted());
     }
     let is_retry = names::group_of_retry_topic(send.topic).is_some();
     let sys_flag = match (send.is_unit, is_retry) {
@@ -137,10 +142,13 @@ fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic>, Failure>
         sys_flag,
     };
     let created = match core.topics.create_like(wanted, now_ms) {
-        None if is_retry => core.topics.create_for_group(send.topic, 1, sys_flag, now_ms),
+        Err(NotCreated::NotAllowed) if is_retry => core.topics.try_create_for_group(send.topic, 1, sys_flag, now_ms),
         created => created,
     };
-    let topic = created.ok_or_else(|| Failure::no_topic_to_send(send.topic))?;
+    let topic = created.map_err(|reason| match reason {
+        NotCreated::NotAllowed => Failure::no_topic_to_send(send.topic),
+        NotCreated::BeingDeleted => Failure::topic_being_deleted(),
+    })?;
     tracing::info!(topic = send.topic, queues = topic.config.write_queue_nums, "auto-created topic");
     core.topics_changed();
     Ok(topic)

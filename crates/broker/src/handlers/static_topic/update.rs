@@ -55,6 +55,7 @@ pub(crate) fn update(
         Ok::<_, Failure>(())
     };
     let shared = broker.this.upgrade().ok_or_else(|| Failure::system("the broker is shutting down"))?;
+    core.topics.wait_for_deletion_of(topic);
     call.apply(|| {
         core.topics.exclusively(put)?;
         core.topics_changed();

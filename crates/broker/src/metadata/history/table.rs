@@ -1,6 +1,7 @@
 //! The table of histories. Heartbeats and first reads wait for its lock on I/O threads, so whatever concerns many rows
 //! releases it between them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use raptormq_protocol::change_log::Delta;
 use raptormq_protocol::state::ConsumeMode;
+use serde_json::value::RawValue;
 
 use super::{History, HistoryTable};
 use crate::base::io_thread::assert_off_io_thread;
@@ -136,6 +138,27 @@ impl Histories {
         self.apply(Delta { changed: rows, removed });
     }
 
+    /// The keys in which a table of JSON rows may differ from this one. Comparing a row is cheaper than decoding it.
+    pub(crate) fn differing_keys(&self, rows: &BTreeMap<String, Box<RawValue>>) -> BTreeSet<String> {
+        let mut differing = BTreeSet::new();
+        let mut theirs = rows.iter().peekable();
+        let mut text = Vec::new();
+        self.walk("", &mut |key, history| {
+            while let Some((missing, _)) = theirs.next_if(|(other, _)| other.as_str() < key) {
+                differing.insert(missing.clone());
+            }
+            text.clear();
+            let is_all_persisted = history.subscribers.is_empty() && history.unstarted.is_empty();
+            let is_encoded = is_all_persisted && serde_json::to_writer(&mut text, history).is_ok();
+            let row = theirs.next_if(|(other, _)| other.as_str() == key);
+            if !row.is_some_and(|(_, row)| is_encoded && row.get().as_bytes() == text) {
+                differing.insert(key.to_owned());
+            }
+        });
+        differing.extend(theirs.map(|(missing, _)| missing.clone()));
+        differing
+    }
+
     /// Like [`Histories::replace`], for some rows.
     pub(crate) fn apply(&self, Delta { changed, removed }: Delta<HistoryTable>) {
         removed.iter().for_each(|key| self.table.lock().remove(key));
@@ -233,6 +256,20 @@ mod tests {
         observe("g", "%LMQ%a");
         observe("TOOLS_CONSUMER", "T");
         assert_eq!(histories.snapshot().len(), 2 * STEP_COUNT + 1);
+    }
+
+    #[test]
+    fn only_rows_that_differ_need_to_be_decoded() {
+        let histories = Histories::default();
+        for topic in ["changed", "equal", "removed", "unstarted"] {
+            histories.change("g", topic, |_| ());
+        }
+        histories.change("g", "changed", |history| history.observe(0, 0));
+        histories.change("g", "unstarted", |history| history.unstarted.push(0));
+        let row = |topic| (key("g", topic), serde_json::value::to_raw_value(&History::default()).unwrap());
+        let rows = ["a", "changed", "equal", "unstarted", "z"].map(row).into();
+        let differing = Vec::from_iter(histories.differing_keys(&rows));
+        assert_eq!(differing, ["a@g", "changed@g", "removed@g", "unstarted@g", "z@g"]);
     }
 
     #[test]

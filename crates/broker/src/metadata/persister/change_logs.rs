@@ -36,6 +36,36 @@ const DELAY_MAX: Duration = Duration::from_secs(10);
 const OFFSETS_DELAY_FACTOR: u32 = 100;
 const OFFSETS_DELAY_MAX: Duration = Duration::from_secs(600);
 
+/// How the files of the logged tables differ.
+struct Policy {
+    /// The JSON file that the log continues.
+    file_name: &'static str,
+    is_indented: bool,
+    /// A seal shows whether something is missing, so a start neither reports the log nor merges it into the file.
+    is_sealed: bool,
+    /// The factor and the upper bound for [`ChangeLog::rewrite_delay`].
+    delay: Option<(u32, Duration)>,
+}
+
+impl Policy {
+    fn of(table: Table) -> Policy {
+        let usual = Policy {
+            file_name: table.file_name(),
+            is_indented: true,
+            is_sealed: false,
+            delay: Some((DELAY_FACTOR, DELAY_MAX)),
+        };
+        match table {
+            Table::Offsets => {
+                Policy { file_name: LMQ_OFFSETS, delay: Some((OFFSETS_DELAY_FACTOR, OFFSETS_DELAY_MAX)), ..usual }
+            }
+            // RocketMQ does not read it, and earlier releases can start without it. Indentation would be most of it.
+            Table::History => Policy { is_indented: false, is_sealed: true, delay: None, ..usual },
+            _ => usual,
+        }
+    }
+}
+
 /// The files of a large table, as this run has written them.
 pub(super) struct ChangeLog {
     path: PathBuf,
@@ -65,7 +95,7 @@ impl<C> Persister<C> {
         // The log is read first: a running broker removes it only after it has rewritten the file.
         let path = self.log_path(table);
         let log = self.files.disk.read(&path, FILE_BYTES_MAX);
-        let loaded = self.files.load_with_base::<T>(logged_file(table))?;
+        let loaded = self.files.load_with_base::<T>(Policy::of(table).file_name)?;
         let log = match log {
             Ok(log) => log,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -75,8 +105,7 @@ impl<C> Persister<C> {
         };
         let (mut content, base) = loaded.unwrap_or_else(|| (T::default(), Base::of(&[])));
         let replay = change_log::replay(&mut content, base, &log);
-        // The history's seal shows whether something is missing.
-        if table != Table::History {
+        if !Policy::of(table).is_sealed {
             self.replayed.lock().insert(table, replay);
         }
         Ok(Some(content))
@@ -88,7 +117,7 @@ impl<C> Persister<C> {
         let replayed = std::mem::take(&mut *self.replayed.lock());
         for (table, replay) in replayed {
             self.changed(table);
-            let (disk, path, name) = (&self.files.disk, self.log_path(table), logged_file(table));
+            let (disk, path, name) = (&self.files.disk, self.log_path(table), Policy::of(table).file_name);
             let problem = match replay {
                 Replay::Complete => continue,
                 Replay::Torn(at) => {
@@ -145,12 +174,7 @@ impl<C> Persister<C> {
 
     /// After a rewrite that `took` this long: lets the next changes of a large table go to its log.
     pub(super) fn begin_log(&self, table: Table, base: Base, revision: Revision, took: Duration) {
-        let rewrite_delay = match table {
-            // RocketMQ does not read it, and earlier releases can start without it.
-            Table::History => None,
-            Table::Offsets => Some((took * OFFSETS_DELAY_FACTOR).clamp(DELAY_MIN, OFFSETS_DELAY_MAX)),
-            _ => Some((took * DELAY_FACTOR).clamp(DELAY_MIN, DELAY_MAX)),
-        };
+        let rewrite_delay = Policy::of(table).delay.map(|(factor, max)| (took * factor).clamp(DELAY_MIN, max));
         if base.file_bytes > SMALL_FILE_BYTES {
             let log = ChangeLog { path: self.log_path(table), base, revision, rewrite_delay, open: None };
             self.logs.lock().insert(table, log);
@@ -159,10 +183,10 @@ impl<C> Persister<C> {
 
     /// Rewrites the JSON file of a table, and removes its log.
     pub(crate) fn replace_logged(&self, table: Table, content: &impl Serialize) -> Result<Base, String> {
-        // Indentation would be most of the history.
-        let text = if table == Table::History { json::to_vec(content) } else { json::to_pretty(content) };
+        // Standard JSON is read without a conversion.
+        let text = if Policy::of(table).is_indented { json::to_pretty(content) } else { json::to_vec_strict(content) };
         let text = text.map_err(|error| error.to_string())?;
-        self.files.replace(logged_file(table), &text)?;
+        self.files.replace(Policy::of(table).file_name, &text)?;
         let (disk, path) = (&self.files.disk, self.log_path(table));
         match disk.remove(&path).and_then(|()| disk.sync_folder(&self.files.directory)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -183,7 +207,7 @@ impl<C> Persister<C> {
     }
 
     pub(super) fn log_path(&self, table: Table) -> PathBuf {
-        self.files.directory.join(logged_file(table)).with_extension(change_log::EXTENSION)
+        self.files.directory.join(Policy::of(table).file_name).with_extension(change_log::EXTENSION)
     }
 }
 
@@ -222,11 +246,6 @@ impl ChangeLog {
         (open.end, self.revision) = (end, revision);
         Ok(true)
     }
-}
-
-/// The JSON file that a table's log continues.
-fn logged_file(table: Table) -> &'static str {
-    if table == Table::Offsets { LMQ_OFFSETS } else { table.file_name() }
 }
 
 /// A log without its unused end.

@@ -31,7 +31,7 @@ pub(crate) const READERS: Declaration = Declaration {
             }
             Ok(())
         },
-        version: Some(|core| core.deleted_topics.version()),
+        version: Some(|state| state.core.deleted_topics.version()),
         feed: None,
         is_handed_over: true,
         is_perishable: false,

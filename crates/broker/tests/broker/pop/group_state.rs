@@ -98,8 +98,8 @@ async fn moving_a_group_back_discards_no_retry_and_no_message_in_flight() {
 }
 
 #[tokio::test]
-async fn a_reset_to_a_past_time_skips_pull_retries_only_if_it_moves_the_group_forward() {
-    let popper = Popper::new(1, |_| ()).await;
+async fn a_reset_skips_pull_retries_only_if_it_moves_the_group_beyond_its_former_position() {
+    let mut popper = Popper::new(1, |_| ()).await;
     popper.peer.heartbeat("old", &[("g", &[("T", "*"), (PULL_RETRY, "*")])]).await;
     popper.resend("T", "failed").await;
     let retries = format!("consumerGroup=g topic={PULL_RETRY} queueId=0");
@@ -108,11 +108,18 @@ async fn a_reset_to_a_past_time_skips_pull_retries_only_if_it_moves_the_group_fo
     let time = format!("timestamp={}", popper.clock.now_ms());
     popper.send_to("T", 0, "later").await;
     popper.clock.advance(1);
-    for (from, skipped_count) in [(2, 0), (1, 0), (0, 1)] {
+    for from in [2, 1, 0] {
         popper.reset(&format!("queueId=0 offset={from}")).await;
+        if from == 0 {
+            popper.restart().await;
+        }
         popper.reset(&time).await;
-        assert_eq!(offset(&popper.call(RequestCode::QUERY_CONSUMER_OFFSET, &retries).await), skipped_count, "{from}");
+        assert_eq!(offset(&popper.call(RequestCode::QUERY_CONSUMER_OFFSET, &retries).await), 0, "{from}");
     }
+    popper.send_to("T", 0, "unread").await;
+    popper.clock.advance(2);
+    popper.reset(&format!("timestamp={}", popper.clock.now_ms() - 1)).await;
+    assert_eq!(offset(&popper.call(RequestCode::QUERY_CONSUMER_OFFSET, &retries).await), 1);
 }
 
 #[tokio::test]
@@ -291,6 +298,18 @@ async fn pull_retries_reach_the_pops_of_their_topic_once_no_member_pulls() {
     popper.resend(RETRY, "resent").await;
     assert_eq!(names(&popper.next().await), "resent");
     assert_eq!(names(&popper.after(INVISIBLE_MS).await), "resent");
+}
+
+#[tokio::test]
+async fn a_pull_retry_is_no_dead_letter_while_its_group_waits_for_its_first_pop() {
+    let popper = Popper::new(0, |_| ()).await;
+    popper.set_queues("T", 1).await;
+    popper.set_queues(PULL_RETRY, 1).await;
+    popper.resend("T", "failed").await;
+    popper.peer.get(RequestCode::NOTIFICATION, &PopMessageRequestHeader { poll_time: 100, ..wanted(1) }).await;
+    popper.rig.settle().await;
+    assert_eq!(popper.peer.max_offset("%DLQ%g", 0).await, 0);
+    assert_eq!(names(&popper.next().await), "failed");
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ mod group_state;
 mod idle;
 mod lag;
 mod life;
+mod message_state;
 mod priority;
 mod recorded;
 mod revival;

@@ -101,16 +101,16 @@ async fn a_checkpoint_keeps_the_file_of_its_message() {
 }
 
 #[tokio::test]
-async fn an_ordered_pop_keeps_the_file_of_its_message_until_its_group_stays_away() {
+async fn an_ordered_pop_keeps_the_file_of_its_message_as_long_as_a_retry_would_be_kept() {
     let popper = with_three_files().await;
     let ordered = PopMessageRequestHeader { order: true, ..wanted(1) };
     pop(&popper.peer, ordered.clone()).await;
-    popper.clock.advance(INVISIBLE_MS + 1);
+    popper.clock.advance(INVISIBLE_MS + 3 * DAY_MS - 1);
     age_files(&popper);
     until_deleted(&popper, 0).await;
     popper.rig.settle().await;
     assert_eq!(names(&pop(&popper.peer, ordered).await), "fails");
-    popper.clock.advance(INVISIBLE_MS + 600_000);
+    popper.clock.advance(INVISIBLE_MS + 3 * DAY_MS);
     until_deleted(&popper, 1).await;
 }
 
