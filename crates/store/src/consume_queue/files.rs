@@ -9,6 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
@@ -43,6 +44,7 @@ pub(crate) struct QueueFiles {
     unsynced: Mutex<Unsynced>,
     /// Whether one sync of the file system can replace the syncs of many files.
     can_sync_all: bool,
+    has_failed_deletion: AtomicBool,
 }
 
 /// The directory and file size of one type of queue.
@@ -106,6 +108,7 @@ impl QueueFiles {
             },
             open: Mutex::new(OpenFiles { max: open_files_max(), files: HashMap::new(), tick: 0 }),
             unsynced: Mutex::default(),
+            has_failed_deletion: AtomicBool::new(false),
         }
     }
 
@@ -340,11 +343,16 @@ impl QueueFiles {
         removed
     }
 
+    pub(crate) fn note_failed_deletion(&self) {
+        self.has_failed_deletion.store(true, Ordering::Release);
+    }
+
     /// Before a queue's first write: removes the files that the failed deletion of an earlier queue with its name has
-    /// left. A start would take their entries for this queue's.
+    /// left. A start would take their entries for this queue's. Those that recovery finds are the queue's own, and stay.
     #[cold]
     pub(super) fn remove_leftovers(&self, queue: &Queue) -> io::Result<()> {
-        if self.first_position(queue)?.is_some() { self.remove(queue) } else { Ok(()) }
+        let has_leftovers = self.has_failed_deletion.load(Ordering::Acquire) && self.first_position(queue)?.is_some();
+        if has_leftovers { self.remove(queue) } else { Ok(()) }
     }
 
     /// Removes the directory of a topic whose queues were removed.

@@ -252,3 +252,23 @@ fn all_keys_are_found_whichever_writes_to_the_index_a_power_failure_keeps() {
         true
     });
 }
+
+/// The checkpoint covers these files, so a later start without the snapshot would not rebuild them.
+#[test]
+fn recovery_keeps_the_directory_of_a_queue_that_is_newer_than_the_snapshot() {
+    let snapshot = Path::new("/store/raptormq.queues");
+    let marker = Path::new("/store/consumequeue/New/0/marker");
+    let scene = Scene::new(5);
+    scene.settle();
+    let older = scene.disk.read(snapshot, 10_000).unwrap();
+    scene.send("New", "first");
+    scene.settle();
+    scene.disk.damage(snapshot, |bytes| *bytes = older);
+    scene.disk.replace(marker, b"x").unwrap();
+
+    let next = scene.open(scene.disk.after_kill());
+    next.settle();
+    assert_eq!(next.store.recovered().case, FROM_SNAPSHOT);
+    assert_eq!(bodies(&next.store, "New", 0), [b"first"]);
+    assert!(next.disk.files().contains_key(marker));
+}

@@ -28,6 +28,10 @@ impl DoomedQueues {
     /// Removes the queues and their files, and returns how many were removed. Stops at the first error, leaving the
     /// remaining topics unchanged. If a removed queue's files remain, the next queue with its name removes them.
     pub fn delete(self) -> io::Result<usize> {
+        self.remove_all().inspect_err(|_| self.shared.files.note_failed_deletion())
+    }
+
+    fn remove_all(&self) -> io::Result<usize> {
         let Shared { queues, files, tails, log, .. } = &*self.shared;
         let mut count = 0;
         for of_topic in self.queues.chunk_by(|one, other| one.topic == other.topic) {

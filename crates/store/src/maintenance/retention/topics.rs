@@ -18,6 +18,10 @@ impl Store {
     ///
     /// Returns `false`, and keeps the queues, if one of them has messages on both sides of that offset.
     pub fn delete_topic_before(&self, topic: &str, log_end: i64) -> io::Result<bool> {
+        self.remove_topic_data(topic, log_end).inspect_err(|_| self.shared.files.note_failed_deletion())
+    }
+
+    fn remove_topic_data(&self, topic: &str, log_end: i64) -> io::Result<bool> {
         let shared = &*self.shared;
         // A copied record could create a queue whose files are still being removed.
         let _copying = shared.copying.lock();
