@@ -70,6 +70,10 @@ impl ConcurrencyLimit {
         self.len() >= self.max
     }
 
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.len() >= self.max / 2
+    }
+
     /// The number of pending responses.
     pub(crate) fn len(&self) -> usize {
         self.count.load(Ordering::Relaxed)

@@ -82,7 +82,9 @@ impl HeldSends {
         }
         let fields = command.fields.iter();
         let bytes = queue.bytes.get() + command.body.len() + fields.map(|(_, value)| value.len()).sum::<usize>();
-        if bytes > BYTES_MAX {
+        // A deletion can hang, and the other topics need permits meanwhile.
+        let starves_others = matches!(awaited, Awaited::Deletion) && broker.core.limits.sends.is_half_full();
+        if bytes > BYTES_MAX || starves_others {
             let remark = match awaited {
                 Awaited::Bucket => "this master is comparing its commit log with its bucket or its group; try again",
                 Awaited::DedupTables => {

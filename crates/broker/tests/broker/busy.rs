@@ -271,6 +271,20 @@ async fn sends_that_recreate_a_topic_wait_for_its_deletion() {
 }
 
 #[tokio::test]
+async fn sends_that_wait_for_a_deletion_leave_capacity_for_other_topics() {
+    let (rig, disk) = narrow(|settings| settings.broker.send_thread_pool_queue_capacity = 10);
+    let peer = rig.peer();
+    let mut calls = vec![stall_deletion(&peer, &disk, about(RequestCode::DELETE_TOPIC_IN_BROKER, "Old")).await];
+    for _ in 0..10 {
+        calls.push(peer.begin(&Message::new("Old").request("x")).await);
+    }
+    let other = peer.try_send("T", "meanwhile").await;
+    disk.set_stalled(false);
+    assert_eq!(other.code, ResponseCode::SUCCESS);
+    assert_eq!(calls.pop().unwrap().await.unwrap().code, ResponseCode::SYSTEM_BUSY);
+}
+
+#[tokio::test]
 async fn a_slave_gets_the_offsets_while_searches_wait_for_the_disk() {
     let (mut rig, disk) = narrow(|settings| {
         settings.broker.admin_broker_thread_pool_nums = 1;
