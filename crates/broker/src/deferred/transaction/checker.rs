@@ -324,10 +324,14 @@ impl Checker {
                 true => deferred.core.store.append_carried(&mut self.staging),
                 false => deferred.core.store.append_due(&mut self.staging),
             }
-            for one in staged.iter().filter(|one| one.is_copy) {
+            for one in staged {
                 let placed = self.staging.placed(one.slot);
-                if placed.status == PutStatus::PutOk {
-                    state.copies.add(one.position, placed.queue_offset, one.check.is_some());
+                match placed.status {
+                    PutStatus::PutOk if one.is_copy => {
+                        state.copies.add(one.position, placed.queue_offset, one.check.is_some())
+                    }
+                    PutStatus::PutOk => state.copies.note_discarded(one.position),
+                    _ => {}
                 }
             }
         }

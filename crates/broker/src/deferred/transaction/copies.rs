@@ -1,6 +1,6 @@
 //! Which half messages are copies of each other. Each round of checks appends an open one again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of tracked transactions. Beyond that, a producer may have to end a transaction twice.
 pub(super) const TRANSACTIONS_MAX: usize = 1 << 19;
@@ -11,6 +11,8 @@ const COPIES_ENOUGH: usize = 1 << 19;
 const CHAIN_COPIES_MIN: usize = 3;
 /// How many it keeps while it gets no checks, which can go on for thousands of rounds.
 const UNCHECKED_COPIES_MAX: usize = 32;
+/// How many discarded transactions keep their copies, the newest.
+const DISCARDED_MAX: usize = 4096;
 /// How many copies one call of [`Copies::forget_before`] visits.
 const FORGET_STEP: usize = 256;
 
@@ -21,6 +23,8 @@ pub(super) struct Copies {
     chains: BTreeMap<i64, Vec<i64>>,
     /// The first half message of each copy.
     firsts: BTreeMap<i64, i64>,
+    /// The first half messages of discarded transactions.
+    discarded: BTreeSet<i64>,
     /// The checks have passed the half messages before this one.
     done: i64,
     enough: usize,
@@ -28,7 +32,13 @@ pub(super) struct Copies {
 
 impl Copies {
     pub(super) fn new(done: i64) -> Copies {
-        Copies { chains: BTreeMap::new(), firsts: BTreeMap::new(), done, enough: COPIES_ENOUGH }
+        Copies {
+            chains: BTreeMap::new(),
+            firsts: BTreeMap::new(),
+            discarded: BTreeSet::new(),
+            done,
+            enough: COPIES_ENOUGH,
+        }
     }
 
     /// Records that a half message was appended again.
@@ -49,6 +59,17 @@ impl Copies {
         let passed_count = chain.partition_point(|offset| *offset < self.done);
         for offset in chain.drain(..chain.len().saturating_sub(kept_count).min(passed_count)) {
             self.firsts.remove(&offset);
+        }
+    }
+
+    /// Keeps the copies of a discarded transaction. A slow producer may still commit it in response to each check.
+    pub(super) fn note_discarded(&mut self, offset: i64) {
+        self.discarded.insert(self.first(offset));
+        if self.discarded.len() > DISCARDED_MAX
+            && let Some(oldest) = self.discarded.pop_first()
+            && self.newest(oldest) < self.done
+        {
+            self.forget(oldest);
         }
     }
 
@@ -76,13 +97,17 @@ impl Copies {
                 return false;
             };
             self.done = copy + 1;
-            if self.chain(first).last() == Some(&copy) {
-                for offset in self.chains.remove(&first).unwrap_or_default() {
-                    self.firsts.remove(&offset);
-                }
+            if self.chain(first).last() == Some(&copy) && !self.discarded.contains(&first) {
+                self.forget(first);
             }
         }
         true
+    }
+
+    fn forget(&mut self, first: i64) {
+        for offset in self.chains.remove(&first).unwrap_or_default() {
+            self.firsts.remove(&offset);
+        }
     }
 
     fn first(&self, offset: i64) -> i64 {
@@ -108,6 +133,18 @@ mod tests {
         assert_eq!(copies.all(15), [10, 15, 30], "the newest copy is not done");
         assert!(!copies.forget_before(31));
         assert!(copies.chains.is_empty() && copies.firsts.is_empty());
+    }
+
+    #[test]
+    fn the_newest_discarded_transactions_keep_their_copies() {
+        let mut copies = Copies::new(0);
+        for first in (0..).step_by(2).take(DISCARDED_MAX + 1) {
+            copies.add(first, first + 1, true);
+            copies.note_discarded(first + 1);
+            assert!(!copies.forget_before(first + 2));
+        }
+        assert_eq!(copies.all(1), [1]);
+        assert_eq!(copies.all(3), [2, 3]);
     }
 
     #[test]
