@@ -9,9 +9,11 @@ use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::properties::{self, name};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{NewMessage, PutStatus, Queue, QueueEntry, Store};
+use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use crate::core::Core;
+use crate::tables::rows::Rows;
 
 /// The maximum body size of a record.
 const PART_BYTES_MAX: u64 = 256 << 10;
@@ -46,9 +48,33 @@ pub(super) struct LastRecord {
     pub(super) log_offset: i64,
 }
 
+/// Serializes as the rows that the base has after the changes, or without a base as the changes.
+pub(super) struct Overlay<'a> {
+    base: Option<&'a Rows>,
+    changes: &'a EntryRows,
+}
+
+impl Serialize for Overlay<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Some(base) = self.base else { return self.changes.serialize(serializer) };
+        let unchanged = base.iter().filter(|(key, _)| !self.changes.contains_key(*key));
+        let changed = self.changes.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+        serializer.collect_map(unchanged.chain(changed))
+    }
+}
+
+/// The entry in which each table of `bases` also has its unchanged rows.
+pub(super) fn with_bases<'a>(entry: &'a Entry, bases: &BTreeMap<&str, &'a Rows>) -> BTreeMap<&'a str, Overlay<'a>> {
+    let mut tables = BTreeMap::new();
+    for (name, changes) in entry {
+        tables.insert(name.as_str(), Overlay { base: bases.get(name.as_str()).copied(), changes });
+    }
+    tables
+}
+
 /// Appends an entry and returns the log offset of its first record, so that a snapshot that spans two files is written
 /// again. For an entry larger than half a file, that could repeat forever, so the last record's offset is returned.
-pub(super) fn append(core: &Core, queue: &Arc<Queue>, kind: Kind, entry: &Entry) -> io::Result<i64> {
+pub(super) fn append(core: &Core, queue: &Arc<Queue>, kind: Kind, entry: &impl Serialize) -> io::Result<i64> {
     let text = serde_json::to_vec(entry)?;
     let config = &core.settings().store;
     let part_bytes = PART_BYTES_MAX.min(config.max_message_size.into()).min(config.mapped_file_size_commit_log / 4);

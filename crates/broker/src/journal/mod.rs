@@ -130,9 +130,11 @@ impl Journal {
             self.seals_users = sealer.is_some();
             self.tables.remove(USERS.name);
         }
+        // The tables of a snapshot for which `entry` has only the changes.
+        let mut bases = BTreeMap::new();
         let (mut entry, mut versions, mut revisions) = (Entry::new(), BTreeMap::new(), Vec::new());
         for (name, table) in tables::journaled() {
-            // Sends may wait for a snapshot, so it does not encode the unchanged rows of large tables again.
+            // Sends may wait for a snapshot, so it neither encodes nor copies the unchanged rows of large tables.
             let before = self.tables.get(name).filter(|_| kind == Kind::Changes || table.feed.is_some());
             if let Some(version) = table.version.map(|version| version(state)) {
                 versions.insert(name, version);
@@ -147,9 +149,8 @@ impl Journal {
                 None => replacement(before.unwrap_or(&Rows::new()), (table.read)(state)?),
             };
             let changes = changes(before.unwrap_or(&Rows::new()), delta);
-            if let Some(before) = before.filter(|_| kind == Kind::Snapshot) {
-                entry.insert(name.to_owned(), all_rows(before, changes));
-            } else if before.is_none() || !changes.is_empty() {
+            bases.extend(before.filter(|_| kind == Kind::Snapshot).map(|rows| (name, rows)));
+            if kind == Kind::Snapshot || before.is_none() || !changes.is_empty() {
                 entry.insert(name.to_owned(), changes);
             }
         }
@@ -168,8 +169,13 @@ impl Journal {
         let slaves: Vec<_> = slaves.iter().map(|slave| slave.address).collect();
         if !entry.is_empty() || slaves.iter().any(|slave| !self.slaves.contains(slave)) {
             let encoded = users::encode(&entry, sealer)?;
-            let log_offset = entry::append(state.core, &queue(state.core)?, kind, encoded.as_ref().unwrap_or(&entry))?;
-            self.apply(kind, entry, log_offset);
+            let complete = entry::with_bases(encoded.as_ref().unwrap_or(&entry), &bases);
+            let log_offset = entry::append(state.core, &queue(state.core)?, kind, &complete)?;
+            if kind == Kind::Snapshot {
+                let kept: Vec<&str> = bases.into_keys().collect();
+                self.tables.retain(|name, _| kept.contains(&name.as_str()));
+            }
+            self.merge(kind, entry, log_offset);
         }
         (self.versions, self.slaves) = (versions, slaves);
         self.revisions.extend(revisions);
@@ -234,11 +240,19 @@ impl Journal {
     }
 
     fn apply(&mut self, kind: Kind, entry: Entry, log_offset: i64) {
+        if kind == Kind::Snapshot {
+            self.tables.clear();
+        }
+        self.merge(kind, entry, log_offset);
+    }
+
+    /// Keeps the rows that the entry does not name.
+    fn merge(&mut self, kind: Kind, entry: Entry, log_offset: i64) {
         assert!(kind == Kind::Snapshot || self.snapshot.is_some(), "the changes at {log_offset} follow a snapshot");
         self.changes_count += 1;
         self.changed_row_count += entry.values().map(BTreeMap::len).sum::<usize>();
         if kind == Kind::Snapshot {
-            (self.tables, self.snapshot) = (BTreeMap::new(), Some(log_offset));
+            self.snapshot = Some(log_offset);
             (self.changes_count, self.changed_row_count) = (0, 0);
         }
         for (name, changes) in entry {
@@ -308,14 +322,6 @@ fn changes(before: &Rows, Delta { changed, removed }: Delta<Rows>) -> EntryRows 
     changes
 }
 
-/// The rows that `before` has after the changes, for a snapshot.
-fn all_rows(before: &Rows, changes: EntryRows) -> EntryRows {
-    let mut rows: EntryRows = before.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
-    rows.extend(changes);
-    rows.retain(|_, value| value.is_some());
-    rows
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -323,8 +329,9 @@ mod tests {
     #[test]
     fn a_snapshot_has_the_unchanged_rows_and_no_deleted_one() {
         let before = serde_json::from_str(r#"{"a":1,"b":2,"c":3}"#).unwrap();
-        let changes = serde_json::from_str(r#"{"b":null,"c":4,"d":5}"#).unwrap();
-        assert_eq!(serde_json::to_string(&all_rows(&before, changes)).unwrap(), r#"{"a":1,"c":4,"d":5}"#);
+        let changes = serde_json::from_str(r#"{"large":{"b":null,"c":4,"d":5},"users":{"e":null}}"#).unwrap();
+        let text = serde_json::to_string(&entry::with_bases(&changes, &BTreeMap::from([("large", &before)]))).unwrap();
+        assert_eq!(text, r#"{"large":{"a":1,"c":4,"d":5},"users":{"e":null}}"#);
     }
 
     #[test]
