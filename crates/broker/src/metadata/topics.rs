@@ -4,11 +4,13 @@
 //! caches the store's queues, so that a message costs one lookup.
 //! Java: `topic/TopicConfigManager.java`.
 
+mod builtin;
+mod deletion;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use foldhash::quality::RandomState;
 use parking_lot::{Mutex, MutexGuard};
@@ -24,6 +26,7 @@ use smallvec::SmallVec;
 use smol_str::SmolStr;
 use tokio::sync::watch;
 
+use self::builtin::builtin_topics;
 use super::change_feed::{ChangeFeed, Revision, Tracked};
 use super::listings::{Listing, Listings};
 use super::names::{self, SystemTopics};
@@ -32,10 +35,6 @@ use super::policy::TopicPolicy;
 use super::queue_mappings::{Details, Mapping, MappingFile, Mappings};
 use crate::base::io_thread::assert_off_io_thread;
 
-/// Queue count of the benchmark topic.
-const BENCHMARK_QUEUES: i32 = 1024;
-/// Queue count of the topic that is named after the cluster.
-const CLUSTER_QUEUES: i32 = 16;
 /// Maximum number of queues in a topic, which also bounds `defaultTopicQueueNums`.
 pub(crate) const QUEUES_MAX: i32 = 65_535;
 /// Maximum number of topics, because clients can create them. It is 20 times what brokers are known to have.
@@ -581,63 +580,6 @@ impl Topics {
     pub(crate) fn set_state_version(&self, epoch: i64) {
         self.settled_feed().version.state_version = epoch;
     }
-
-    /// Removes a topic, if it exists, and calls `delete` for its data. It cannot be recreated until that returns: it
-    /// would adopt queues that are about to be deleted, and lose the messages sent to them.
-    pub(crate) fn remove<T>(&self, name: &str, now_ms: i64, delete: impl FnOnce() -> T) -> T {
-        let _deletion = self.deletion.lock();
-        let mut feed = self.feed.lock();
-        if self.remove_entry(&mut feed, name) {
-            feed.version.next(now_ms);
-        }
-        self.mappings.set(name, None, now_ms);
-        self.deleted_name.send_replace(Some(name.into()));
-        drop(feed);
-        let outcome = delete();
-        self.deleted_name.send_replace(None);
-        outcome
-    }
-
-    /// Waits for the end of the running deletion, if there is one.
-    pub(crate) async fn deletion_ended(&self) {
-        let mut name = self.deleted_name.subscribe();
-        let is_running = name.borrow_and_update().is_some();
-        if is_running {
-            // It cannot fail, because `self` has the sender.
-            let _ = name.changed().await;
-        }
-    }
-
-    /// The blocking form of [`Topics::deletion_ended`]. Returns `false` after the timeout.
-    pub(crate) fn deletion_ends_within(&self, timeout: Duration) -> bool {
-        self.deletion.try_lock_for(timeout).is_some()
-    }
-
-    /// Blocks while a topic with this name is being deleted. A request that stores the topic calls this first, so that it
-    /// does not wait inside [`Topics::exclusively`], which I/O threads need.
-    pub(crate) fn wait_for_deletion_of(&self, name: &str) {
-        drop(self.feed_for(name));
-    }
-
-    fn is_being_deleted(&self, name: &str) -> bool {
-        self.deleted_name.borrow().as_deref() == Some(name)
-    }
-
-    /// Locks `feed` between two deletions, so that no file or replica lacks a topic whose data is still here.
-    fn settled_feed(&self) -> MutexGuard<'_, ChangeFeed> {
-        let _deletion = self.deletion.lock();
-        self.feed.lock()
-    }
-
-    /// Locks `feed` for a change of one topic, which waits only for the deletion of that name.
-    fn feed_for(&self, name: &str) -> MutexGuard<'_, ChangeFeed> {
-        let feed = self.feed.lock();
-        if !self.is_being_deleted(name) {
-            return feed;
-        }
-        drop(feed);
-        self.settled_feed()
-    }
 }
 
 impl Tracked for Topics {
@@ -671,48 +613,6 @@ impl Tracked for Topics {
 /// The settings of these topics, by name.
 pub(crate) fn configs(topics: &[Arc<Topic>]) -> BTreeMap<String, TopicConfig> {
     topics.iter().map(|topic| (topic.config.topic_name.clone(), topic.config.clone())).collect()
-}
-
-/// The built-in topics. Java: `TopicConfigManager.init`.
-fn builtin_topics(settings: &BrokerSettings) -> Vec<TopicConfig> {
-    let broker = &settings.broker;
-    let (cluster, name) = (&broker.broker_cluster_name, &broker.broker_name);
-    let topic = |name: String, queues: i32, perm: i32| TopicConfig {
-        topic_name: name,
-        read_queue_nums: queues,
-        write_queue_nums: queues,
-        perm,
-        ..TopicConfig::default()
-    };
-    let plain = PERM_READ | PERM_WRITE;
-    let inherited = |open: bool| if open { plain | PERM_INHERIT } else { PERM_INHERIT };
-    let count = |number: u32| i32::try_from(number).unwrap_or(QUEUES_MAX).clamp(1, QUEUES_MAX);
-    let levels = settings.store.message_delay_level.split_whitespace().count();
-
-    let mut topics = vec![
-        topic(names::SELF_TEST_TOPIC.into(), 1, plain),
-        topic(names::BENCHMARK_TOPIC.into(), BENCHMARK_QUEUES, plain),
-        topic(cluster.clone(), CLUSTER_QUEUES, inherited(broker.cluster_topic_enable)),
-        topic(name.clone(), 1, inherited(broker.broker_topic_enable)),
-        topic(names::OFFSET_MOVED_TOPIC.into(), 1, plain),
-        topic(names::SCHEDULE_TOPIC.into(), count(levels as u32), plain),
-        topic(format!("{cluster}{}", names::REPLY_TOPIC_SUFFIX), 1, plain),
-        topic(format!("{}{cluster}", names::REVIVE_TOPIC_PREFIX), count(broker.revive_queue_num), plain),
-        topic(format!("{}{name}", names::BROKER_MEMBERS_PREFIX), 1, PERM_INHERIT),
-        topic(names::TRANS_HALF_TOPIC.into(), 1, plain),
-        topic(names::TRANS_OP_HALF_TOPIC.into(), 1, plain),
-    ];
-    if broker.auto_create_topic_enable {
-        let queues = count(broker.default_topic_queue_nums);
-        topics.push(topic(names::AUTO_CREATE_TOPIC.into(), queues, plain | PERM_INHERIT));
-    }
-    if broker.trace_topic_enable {
-        topics.push(topic(broker.msg_trace_topic_name.clone(), 1, plain));
-    }
-    if settings.store.timer_wheel_enable {
-        topics.push(topic(names::TIMER_TOPIC.into(), 1, plain));
-    }
-    topics
 }
 
 #[cfg(test)]
