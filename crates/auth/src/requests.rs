@@ -103,7 +103,7 @@ fn needs(code: Code) -> &'static [Need] {
         Code::QUERY_MESSAGE_STATE => &[Field(Topic, TOPIC, &[Sub, Get]), FieldIfGiven(Group, GROUP, &[Sub, Get])],
         Code::GET_COMPACTED_RECORDS => &[Field(Topic, TOPIC, &[Sub, Get]), Cluster(&[Get])],
         Code::QUERY_GROUP_STATE => &[Field(Group, GROUP, &[Get])],
-        Code::SKIP_MESSAGE => &[Field(Group, GROUP, &[Update]), Field(Topic, TOPIC, &[Update])],
+        Code::SKIP_MESSAGE | Code::DELETE_CONSUMER_OFFSETS => &[Field(Group, GROUP, &[Update]), Field(Topic, TOPIC, &[Update])],
 
         Code::UPDATE_AND_CREATE_TOPIC | Code::UPDATE_AND_CREATE_STATIC_TOPIC => &[Field(Topic, TOPIC, &[Create])],
         Code::UPDATE_AND_CREATE_TOPIC_LIST => &[Custom(new_topics, "Create on the body's topics")],

@@ -248,6 +248,8 @@ impl RequestCode {
     pub const CHANGE_CONTROLLER_PEERS: RequestCode = RequestCode(29007);
     /// Carries a consensus message between controllers.
     pub const CONTROLLER_PEER_CALL: RequestCode = RequestCode(29008);
+    /// Deletes a group's offsets in one topic. With the field `dryRun=true`, it only counts the unconsumed messages.
+    pub const DELETE_CONSUMER_OFFSETS: RequestCode = RequestCode(29010);
     /// Reads a queue of a compacted topic, for another broker of the same group.
     pub const GET_COMPACTED_RECORDS: RequestCode = RequestCode(29020);
     /// Reads a table that RocketMQ has no request for, for a slave.

@@ -1,21 +1,25 @@
-//! What is deleted together with a topic, a group or an expired LMQ.
+//! What is deleted together with a topic, a group, its offsets in one topic, or an expired LMQ.
 
 use std::collections::BTreeSet;
 use std::io;
 
 use raptormq_protocol::collections::CollectTree;
 
-use super::pop_retry_topics;
-use crate::consume::recreated_topics;
+use super::{lag, pop_retry_topics};
+use crate::consume::{recreated_topics, start_log};
 use crate::core::Core;
+use crate::metadata::history::History;
 use crate::metadata::{names, retry_topics};
-use crate::pop::Pops;
+use crate::pop::{Pops, worker};
 
 /// The pop retry topics of a topic's groups.
 pub(crate) fn retry_topics_of_topic(core: &Core, topic: &str) -> Vec<String> {
-    let of_group =
-        |group: String| pop_retry_topics(&group, topic).into_iter().filter(move |name| is_own(core, name, &group));
-    core.offsets.groups_of(topic).into_iter().flat_map(of_group).collect()
+    core.offsets.groups_of(topic).iter().flat_map(|group| own_retry_topics(core, group, topic)).collect()
+}
+
+/// The group's pop retry topics for a topic, except those that it shares with another group.
+pub(crate) fn own_retry_topics(core: &Core, group: &str, topic: &str) -> Vec<String> {
+    pop_retry_topics(group, topic).into_iter().filter(|name| is_own(core, name, group)).collect()
 }
 
 /// The retry topics that a group's pops read. A later group of that name would get all their messages again.
@@ -39,6 +43,43 @@ fn is_own(core: &Core, retry_topic: &str, group: &str) -> bool {
     core.topics.get(retry_topic).is_some()
         && puller.is_none_or(|other| core.groups.stored(other).is_none())
         && !core.offsets.groups_of(retry_topic).iter().any(pops)
+}
+
+/// The group's lag in a topic and in its pop retry topics; `None` if it has no offsets there. May wait for the disk.
+pub(crate) fn lag_in_topic(pops: &Pops, group: &str, topic: &str) -> io::Result<Option<i64>> {
+    let core = &*pops.core;
+    let mut total = None;
+    let all = pop_retry_topics(group, topic).into_iter().chain([topic.to_owned()]);
+    for name in all.filter(|name| !core.offsets.consumed_of(group, name).is_empty()) {
+        let sum = total.get_or_insert(0_i64);
+        for queue in core.store.queues_of(&name) {
+            *sum += lag::of_queue(pops, group, &name, queue.queue_id)?.messages();
+        }
+    }
+    Ok(total)
+}
+
+/// Removes the group's offsets and pops in a topic. Its checkpoints stay in the log, so the history records why.
+pub(crate) fn remove_offsets(pops: &Pops, group: &str, topic: &str) {
+    let core = &*pops.core;
+    let start_count = start_log::count(core);
+    worker::while_paused(pops, || {
+        // Otherwise the next master would restore the offsets from a recent start.
+        start_log::note_covered(&pops.consumers, start_count);
+        core.offsets.histories.change(group, topic, History::note_deletion);
+        remove_row(pops, group, topic);
+    });
+}
+
+/// Removes the group's offsets and pops in the pop retry topics of a topic.
+pub(crate) fn remove_retry_offsets(pops: &Pops, group: &str, topic: &str) {
+    pop_retry_topics(group, topic).iter().for_each(|name| remove_row(pops, group, name));
+}
+
+fn remove_row(pops: &Pops, group: &str, topic: &str) {
+    let core = &*pops.core;
+    core.offsets.remove_row(group, topic, core.now_ms());
+    pops.forget_deleted(&core.offsets);
 }
 
 /// Whether a slave should delete its offsets of this topic when the master has deleted them. A slave keeps the queues
@@ -72,8 +113,8 @@ pub(crate) fn remove_offsets_deleted_at_master(pops: &Pops, queues: &[(&str, &st
     let core = &*pops.core;
     for (group, topic, queue_id) in queues {
         core.offsets.remove_queue(group, topic, *queue_id);
-        // The group still exists, so it is the topic that was deleted.
-        if core.groups.stored(group).is_some() {
+        // If neither the group nor only its offsets were deleted, the topic was.
+        if core.groups.stored(group).is_some() && !core.offsets.histories.is_deleted(group, topic) {
             recreated_topics::note_at_slave(core, topic, group, *queue_id);
         }
     }

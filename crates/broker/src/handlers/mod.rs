@@ -24,6 +24,7 @@ pub(crate) mod ha;
 pub(crate) mod lite;
 pub(crate) mod lock;
 pub(crate) mod offset;
+pub(crate) mod offset_deletion;
 mod pending_sends;
 mod physical_offset;
 mod physical_pull;

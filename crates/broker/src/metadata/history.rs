@@ -48,12 +48,15 @@ pub(crate) struct History {
     /// They do so without the gRPC proxy, so they enforce the retry limit of their pops themselves.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_remoting_push: bool,
+    /// An administrator has deleted the offsets, and the group has not read the topic since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_deleted: bool,
     /// By queue id: the offset from which the history is complete.
     known_from: QueueMap<i64>,
     /// Oldest first.
     moves: Vec<Move>,
     periods: Vec<Period>,
-    /// One of the three fields above has changed.
+    /// One of the four fields above has changed.
     #[serde(skip)]
     is_changed: bool,
     /// The filter of each member, by a hash of its client id.
@@ -138,10 +141,16 @@ impl History {
         self.has_popped |= !is_order;
     }
 
+    /// Forgets everything, except that the offsets were deleted.
+    pub(crate) fn note_deletion(&mut self) {
+        *self = History { is_deleted: true, is_changed: true, ..History::default() };
+    }
+
     /// Begins the history of a queue at the group's current offset, unless it has begun.
     pub(crate) fn observe(&mut self, queue_id: i32, offset: i64) {
         if self.known_from.get(queue_id).is_none() {
             self.known_from.insert(queue_id, offset);
+            self.is_deleted = false;
             self.is_changed = true;
         }
     }

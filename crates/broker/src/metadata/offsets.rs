@@ -495,6 +495,13 @@ impl Offsets {
         self.histories.remove_group(group);
     }
 
+    /// Removes the group's offsets in one topic. The version advances, so that a slave's copy counts as older.
+    pub(crate) fn remove_row(&self, group: &str, topic: &str, now_ms: i64) {
+        if self.table.read(Key { group, topic }, |key, row| self.remove(key, row)).is_some() {
+            self.version.lock().next(now_ms);
+        }
+    }
+
     /// Removes the group's offset in one queue.
     pub(crate) fn remove_queue(&self, group: &str, topic: &str, queue_id: i32) {
         let key = Key { group, topic };

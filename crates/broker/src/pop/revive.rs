@@ -29,6 +29,7 @@ use crate::consume::reader::shared_retries;
 use crate::core::Core;
 use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::offsets::{Offsets, QueueOffset};
+use crate::metadata::retry_topics;
 
 /// The group that records revive progress. Its offset in a revive queue is that of the last settled record.
 pub(crate) const GROUP: &str = raptormq_protocol::names::REVIVE_GROUP;
@@ -267,16 +268,13 @@ fn keep_open(pops: &PopTerm, checkpoint: &Record) {
     }
 }
 
-/// Stages the message at `offset` for its retry topic. Stages nothing if the message has expired, it or its group was
-/// deleted, or a reset has skipped it.
+/// Stages the message at `offset` for its retry topic. Stages nothing if the message has expired, it, its group or its
+/// group's offsets were deleted, or a reset has skipped it.
 ///
 /// A group that was reset to before the message gets it twice: the reset may be undone before it pops that far.
 fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i64) -> io::Result<Vec<Slot>> {
     let (core, id) = (&*pops.core, &checkpoint.id);
-    // A group that was deleted without its offsets continues after this message when it is recreated.
-    let is_wanted =
-        core.groups.get(&id.group).is_some() || core.offsets.get(&id.group, &id.topic, id.queue_id).is_some();
-    let queue = core.store.queue(&id.topic, id.queue_id).filter(|_| is_wanted && id.topic != METADATA_TOPIC);
+    let queue = core.store.queue(&id.topic, id.queue_id).filter(|_| is_wanted(core, id) && id.topic != METADATA_TOPIC);
     let Some(queue) = queue else { return Ok(Vec::new()) };
     if offset >= queue.max_offset() {
         // The topic was deleted and created again.
@@ -301,6 +299,17 @@ fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offse
         }
     }
     Ok(slots)
+}
+
+/// Whether the group still consumes the topic of a pop.
+fn is_wanted(core: &Core, id: &PopId) -> bool {
+    // A group that was deleted without its offsets continues after this pop when it is recreated.
+    if core.offsets.get(&id.group, &id.topic, id.queue_id).is_some() {
+        return true;
+    }
+    // A missing offset proves nothing, because a crash may have lost it.
+    let origin = retry_topics::origin(&id.topic, &id.group);
+    core.groups.get(&id.group).is_some() && !core.offsets.histories.is_deleted(&id.group, origin)
 }
 
 /// Reads an entry's record. Returns `None` if it was deleted, and an error if that cannot be determined.

@@ -162,6 +162,7 @@ requests! {
     QUERY_CONSUME_TIME_SPAN(QueryConsumeTimeSpanRequestHeader) => progress::time_span on Tools, Admin, Account;
     QUERY_CORRECTION_OFFSET(QueryCorrectionOffsetHeader) => progress::correction on Tables, Admin, Account;
     CLONE_GROUP_OFFSET(CloneGroupOffsetRequestHeader) => progress::clone_offsets on Changes, Admin, Subscribe("topic", "destGroup"), AtMaster("clone offsets");
+    DELETE_CONSUMER_OFFSETS => offset_deletion::delete on Changes, Admin, Subscribe("topic", "group"), AtMaster("delete offsets");
     GET_TABLE_ROWS => all_offsets::table_rows on IoThenPool, Admin, Account;
     GET_ALL_DELAY_OFFSET => offset::all_delay_offsets on Io, Admin, Account;
     GET_TIMER_CHECK_POINT => timer::checkpoint on Tables, Admin, Account;

@@ -77,6 +77,11 @@ impl Histories {
         self.table.lock().rows.get(&key(group, topic))?.mode
     }
 
+    /// Whether the group's offsets in the topic were [deleted](History::note_deletion), and it has not returned.
+    pub(crate) fn is_deleted(&self, group: &str, topic: &str) -> bool {
+        self.table.lock().rows.get(&key(group, topic)).is_some_and(|history| history.is_deleted)
+    }
+
     /// The groups that have read the topic, including those that broadcast and so have no offsets.
     pub(crate) fn groups_of(&self, topic: &str) -> Vec<String> {
         let prefix = key("", topic);

@@ -164,6 +164,55 @@ async fn a_group_that_is_created_again_gets_no_retries_of_the_deleted_one() {
 }
 
 #[tokio::test]
+async fn pops_and_retries_do_not_bring_deleted_offsets_back() {
+    let mut popper = Popper::new(1, |_| ()).await;
+    popper.pop(1).await;
+    assert_eq!(names(&popper.after(INVISIBLE_MS).await), "0");
+    popper.send_to("T", 0, "open").await;
+    assert_eq!(names(&popper.pop(32).await), "open");
+    popper.clock.advance(100);
+    popper.stored(2).await;
+    popper.send_to("T", 0, "ready").await;
+
+    for fields in ["group=g topic=T dryRun=true", "group=g topic=T"] {
+        assert_eq!(popper.call(RequestCode::DELETE_CONSUMER_OFFSETS, fields).await.fields.get("lag"), Some("3"));
+    }
+    popper.restart().await;
+    for step_ms in [DAY_MS, INVISIBLE_MS] {
+        popper.clock.advance(step_ms);
+        popper.rig.settle().await;
+    }
+    assert_eq!(popper.call(RequestCode::DELETE_CONSUMER_OFFSETS, "group=g topic=T").await.fields.get("lag"), None);
+    assert_eq!(popper.end_of(RETRY).await, 0);
+
+    assert_eq!(names(&popper.pop(32).await), "0 open ready", "the group starts as a new one");
+    assert_eq!(names(&popper.after(INVISIBLE_MS).await), "0 open ready");
+}
+
+#[tokio::test]
+async fn only_the_offsets_of_an_abandoned_subscription_are_deleted() {
+    let popper = Popper::new(1, |_| ()).await;
+    popper.send_to("U", 0, "other").await;
+    popper.peer.heartbeat("member", &[("g", &[("U", "*")])]).await;
+    popper.commit(1).await;
+    popper.call(RequestCode::UPDATE_CONSUMER_OFFSET, "consumerGroup=g topic=U queueId=0 commitOffset=1").await;
+    for (group, topic, dry_run, reason) in [
+        ("g", "U", "false", "still subscribes"),
+        ("g", "T", "yes", "true or false"),
+        ("g", PULL_RETRY, "false", "original topic"),
+        ("g", "%LMQ%a", "false", "deleteSubGroup"),
+        ("CID_RMQ_SYS_REVIVE_GROUP", "T", "false", "system group"),
+    ] {
+        let request = Request::new(RequestCode::DELETE_CONSUMER_OFFSETS).field("group", group).field("topic", topic);
+        let (_, remark) = popper.peer.rejected(request.field("dryRun", dry_run)).await;
+        assert!(remark.contains(reason), "{remark}");
+    }
+    popper.call(RequestCode::DELETE_CONSUMER_OFFSETS, "group=g topic=T").await;
+    assert_eq!(popper.peer.consumer_offset("g", "T", 0).await, None);
+    assert_eq!(popper.peer.consumer_offset("g", "U", 0).await, Some(1));
+}
+
+#[tokio::test]
 async fn a_retry_topic_that_another_group_shares_is_not_deleted() {
     let popper = Popper::new(1, |_| ()).await;
     popper.peer.heartbeat("puller", &[("g_T", &[("T", "*")])]).await;

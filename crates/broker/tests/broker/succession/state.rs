@@ -37,6 +37,7 @@ pub(super) enum Kind {
     Reset,
     /// A reset that a running consumer has not been told of, and must not undo with its next commit.
     PendingReset,
+    DeletedOffsets,
     Commit,
     /// The messages after a commit, which must not be skipped even if the commit is lost.
     Backlog,
@@ -47,8 +48,8 @@ impl Kind {
     /// These would keep the log from expiring.
     const WAITING: [Kind; 5] = [Delayed, Timer, Half, OpenPop, OrderedPop];
     /// No change may save an earlier one: a topic's deletion syncs the log, and topics and groups start a slave's copy.
-    pub(super) const ADMINISTRATIVE: [Kind; 9] =
-        [DeletedTopic, Topic, Group, DeletedGroup, User, DeletedUser, RequestMode, Reset, PendingReset];
+    pub(super) const ADMINISTRATIVE: [Kind; 10] =
+        [DeletedTopic, Topic, Group, DeletedGroup, User, DeletedUser, RequestMode, DeletedOffsets, Reset, PendingReset];
 }
 
 /// When state is written.
@@ -104,7 +105,7 @@ impl Item {
                 self.request(r#"200 body={"groupName":"@","attributes":{"+lite.bind.topic":"@"}}"#),
             ],
             OpenPop | OrderedPop | RequestMode => vec![topic, self.create_group()],
-            Reset | PendingReset | Commit | Backlog => {
+            Reset | PendingReset | DeletedOffsets | Commit | Backlog => {
                 let commit = self.commit(if matches!(self.kind, Reset | PendingReset) { 2 } else { 0 });
                 vec![topic, self.create_group(), self.send("first"), self.send("second"), commit]
             }
@@ -130,6 +131,7 @@ impl Item {
             Reset | PendingReset => {
                 vec![self.request("222 topic=@ group=@ queueId=0 offset=1 timestamp=0 isForce=true")]
             }
+            DeletedOffsets => vec![self.request("29010 topic=@ group=@")],
             Commit | Backlog => vec![self.commit(1)],
         }
     }
@@ -188,6 +190,7 @@ impl Item {
                 call(peer, self.commit(2)).await?;
                 expect(peer.consumer_offset(&self.name, &self.name, 0).await == Some(1), "undone")
             }
+            DeletedOffsets => expect(peer.consumer_offset(&self.name, &self.name, 0).await.is_none(), "revived"),
             Backlog => expect(matches!(peer.consumer_offset(&self.name, &self.name, 0).await, Some(0 | 1)), "skipped"),
         }
     }
