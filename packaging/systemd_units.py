@@ -77,8 +77,6 @@ def render(layout: Layout, role: Role) -> str:
         binary=layout.binary,
         arguments=f"{role.command} {layout.conf}/{conf_file}",
         timeouts=role.timeouts,
-        # A `dist` installation may have its store or logs in /tmp or /usr/local, which these would hide or make read-only.
-        file_system_protection="PrivateTmp=true\nProtectSystem=true" if layout.is_package else "",
     )
     # A line is left out if its whole value is a placeholder that is empty.
     empty = {f"${name}" for name, value in values.items() if not value}

@@ -6,6 +6,7 @@ import subprocess
 import pytest
 from runner import CACHE, RAPTORMQ, ROOT, systemd
 from runner.cluster import NO_FAST_FAILURE, properties
+from runner.container import Container
 from runner.plan import ALL_CORES
 
 UNITS = "raptormq-namesrv raptormq-broker@broker raptormq-proxy raptormq-console"
@@ -53,7 +54,7 @@ def test_package(job):
     files = []
     for kind in job.cases or INSTALL:
         with systemd.booted(job, kind, packages) as system:
-            for step in [install, documents, crash, controller, upgrade]:
+            for step in [install, documents, crash, store_locations, controller, upgrade]:
                 step(system, kind)
                 job.result.passed += 1
             files.append(set(system.sh(f"find $({LIST[kind]}) -maxdepth 0 ! -type d -printf '%p %M %u %g\\n'").splitlines()))
@@ -103,6 +104,22 @@ def documents(system, kind):
 def crash(system, _):
     system.sh("systemctl kill --kill-who=main -s KILL raptormq-broker@broker")
     system.eventually("systemctl show raptormq-broker@broker | grep -x NRestarts=1 && systemctl is-active raptormq-broker@broker")
+
+
+def store_locations(system: Container, _: str) -> None:
+    """Stores in the places that many configurations use survive a restart. A temporary one causes a warning."""
+    for name, root in [("local", "/usr/local/rocketmq/store"), ("temporary", "/tmp/rmqstore")]:
+        settings = {"brokerClusterName": name, "brokerName": name, "brokerIP1": "127.0.0.1", "listenPort": 12911}
+        settings |= {"storePathRootDir": root, **NO_FAST_FAILURE}
+        system.sh(f"install -d -o raptormq -g raptormq {root}; echo '{properties(settings)}' > /etc/raptormq/{name}.conf")
+        system.sh(f"systemctl start raptormq-broker@{name}")
+        system.eventually(f"raptormq admin updateTopic -n 127.0.0.1:9876 -b 127.0.0.1:12911 -t {name}")
+        system.eventually(f"raptormq send -n 127.0.0.1:9876 {name} before-the-restart")
+        system.sh(f"systemctl restart raptormq-broker@{name}")
+        system.eventually(f"raptormq recv {name} --from first --no-follow | grep before-the-restart")
+        system.sh(f"systemctl stop raptormq-broker@{name}")
+    warned = system.sh("grep -o '[^ ]* is in a temporary directory' /var/log/units.log | cut -d' ' -f1 | sort -u")
+    assert warned.split() == ["storePathRootDir=/tmp/rmqstore"]
 
 
 def controller(system, _):

@@ -1,6 +1,11 @@
 //! Valid settings whose consequences surprise operators.
 
+use std::path::Path;
+
 use raptormq_config::{BrokerRole, BrokerSettings, ControllerSettings, Family as _, FlushDiskType};
+
+/// Directories that systemd empties at boot, or from which it deletes old files.
+const TEMPORARY_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// The warnings for the start and for `raptormq doctor`.
 pub(super) fn warnings(settings: &BrokerSettings) -> Vec<String> {
@@ -28,6 +33,9 @@ pub(super) fn warnings(settings: &BrokerSettings) -> Vec<String> {
                 .to_owned(),
         );
     }
+    let commit_logs = store.store_path_commit_log.split(',').map(|path| ("storePathCommitLog", path.trim()));
+    let paths = [("storePathRootDir", store.store_path_root_dir.as_str())].into_iter().chain(commit_logs);
+    warnings.extend(paths.filter_map(|(key, path)| temporary_data(key, Path::new(path))));
     warnings
 }
 
@@ -58,8 +66,28 @@ pub(super) fn single_copy(settings: &BrokerSettings) -> Option<String> {
     })
 }
 
+/// The warnings for a controller, whether it runs alone or in a name server.
+pub(super) fn controller_warnings(settings: &ControllerSettings) -> Vec<String> {
+    let temporary = temporary_data("controllerStorePath", Path::new(&settings.controller.controller_store_path));
+    unclean_election(settings).into_iter().chain(temporary).collect()
+}
+
+/// The warning for a systemd service whose data the system may delete. A server that is started by hand gets none,
+/// because samples and rehearsals use such directories on purpose.
+pub(super) fn temporary_data(key: &str, path: &Path) -> Option<String> {
+    let is_service = std::env::var_os("NOTIFY_SOCKET").is_some();
+    let is_temporary = TEMPORARY_DIRECTORIES.iter().any(|directory| path.starts_with(directory));
+    (is_service && is_temporary).then(|| {
+        format!(
+            "{key}={} is in a temporary directory, whose files the system may delete at boot or when they are old; \
+             move the data elsewhere, such as below /var/lib, and change the key",
+            path.display()
+        )
+    })
+}
+
 /// The warning for a controller that may elect a replica which lacks acknowledged messages.
-pub(super) fn unclean_election(settings: &ControllerSettings) -> Option<String> {
+fn unclean_election(settings: &ControllerSettings) -> Option<String> {
     settings.controller.enable_elect_unclean_master.then(|| {
         "enableElectUncleanMaster=true: when no member of a sync state set is alive, another replica is elected, and the \
          acknowledged messages that it lacks are lost to consumers; remove the line to wait for a member instead"

@@ -103,6 +103,7 @@ fn serve(flags: &Flags, keys: Pairs, invocation: &Invocation) -> anyhow::Result<
     if options.data_dir.join("role-permission.yml").exists() {
         super::warn(&["role-permission.yml is ignored: roles are assigned in users.properties".to_owned()]);
     }
+    super::warn(super::cautions::temporary_data("rocketmq.config.dataPath", &options.data_dir).as_slice());
     use_tools_account(&mut options, &invocation.system_properties);
     let (stop, name_servers) = (Stop::catch()?, options.name_servers.join(", "));
     let is_local_by_default = options.address.is_none() && !options.login_required && !options.insecure;

@@ -93,7 +93,8 @@ pub(crate) fn namesrv(
     warnings.extend(resolve_server_tls(&mut settings.tls, settings.client.use_tls, &sources, &environment)?);
     follow_enforcing(&settings.tls, &mut settings.client, &sources);
     warnings.extend(unused(&properties));
-    warnings.extend(settings.embedded_controller().as_ref().and_then(cautions::unclean_election));
+    warnings.extend(settings.embedded_controller().iter().flat_map(cautions::controller_warnings));
+    warnings.extend(cautions::temporary_data("kvConfigPath", Path::new(&settings.namesrv.kv_config_path)));
     Ok(warnings)
 }
 
@@ -118,7 +119,7 @@ pub(crate) fn controller(
     follow_enforcing(&settings.tls, &mut settings.client, &sources);
     warnings.extend(resolve_bind_address(&mut settings.server));
     warnings.extend(unused(&properties));
-    warnings.extend(cautions::unclean_election(settings));
+    warnings.extend(cautions::controller_warnings(settings));
     Ok(warnings)
 }
 

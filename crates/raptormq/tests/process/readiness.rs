@@ -33,6 +33,23 @@ fn systemd_is_notified_of_a_start_and_a_stop_but_not_of_a_failed_start() {
 }
 
 #[test]
+fn a_service_warns_of_data_in_a_temporary_directory() {
+    let home = tempfile::tempdir().unwrap();
+    for (role, setting, is_temporary) in [
+        ("broker", "storePathRootDir=/tmp/store", true),
+        ("broker", "storePathRootDir=/tmpstore", false),
+        ("broker", "storePathCommitLog=/var/tmp/log", true),
+        ("controller", "controllerStorePath=/tmp/controller", true),
+        ("namesrv", "kvConfigPath=/tmp/kvConfig.json", true),
+    ] {
+        let mut command = launcher(home.path()).role(role, setting).unwrap();
+        let stderr = command.arg("-p").env("NOTIFY_SOCKET", home.path().join("notify")).output().unwrap().stderr;
+        let stderr = String::from_utf8_lossy(&stderr);
+        assert_eq!(stderr.contains(&format!("{setting} is in a temporary directory")), is_temporary, "{stderr}");
+    }
+}
+
+#[test]
 fn health_distinguishes_ready_frozen_and_dead_servers() {
     let home = tempfile::tempdir().unwrap();
     let server = Server::start(namesrv(home.path(), free_broker_port()));
