@@ -11,12 +11,12 @@ use raptormq_protocol::body::{TopicConfig, TopicConfigAndMappingSerializeWrapper
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::RegisterBrokerRequestHeader;
 use raptormq_protocol::route::{AUTHENTICATING_BROKERS, COMPACTED_TOPICS, parse_queue_counts, queue_counts_text};
+use raptormq_protocol::unstable::retirement::{RETIRED_BROKERS, STATIC_TOPICS};
 
 use crate::key_queues;
 use crate::kv_config::KvConfig;
 use crate::name_server::NameServer;
 
-const STATIC_TOPICS: &str = "STATIC_TOPICS";
 /// The namespaces that list the queue counts of topics.
 pub(crate) const TOPIC_NAMESPACES: [&str; 2] = [COMPACTED_TOPICS, STATIC_TOPICS];
 
@@ -29,6 +29,8 @@ pub(crate) enum Update {
     Remove { namespace: &'static str, topic: String, brokers: Option<BTreeSet<String>> },
     /// A broker authenticates the clients of this cluster, or with `None` no longer does.
     Authentication { broker: String, cluster: Option<String> },
+    /// The name of a retired group is in use again.
+    Return { broker: String },
 }
 
 /// What a master's registration changes.
@@ -47,6 +49,9 @@ pub(crate) fn updates(
     let cluster = authenticates.then_some(header.cluster_name);
     if cluster != kv_config.get(AUTHENTICATING_BROKERS, broker) {
         updates.push(Update::Authentication { broker: broker.to_owned(), cluster: cluster.map(str::to_owned) });
+    }
+    if kv_config.get(RETIRED_BROKERS, broker).is_some() {
+        updates.push(Update::Return { broker: broker.to_owned() });
     }
     updates
 }
@@ -142,6 +147,7 @@ impl Update {
             Update::Authentication { broker, cluster } => {
                 (AUTHENTICATING_BROKERS, broker, cluster.clone().unwrap_or_default())
             }
+            Update::Return { broker } => (RETIRED_BROKERS, broker, String::new()),
         }
     }
 }

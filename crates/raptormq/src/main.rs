@@ -90,6 +90,12 @@ const COMMANDS: &[Command] = &[
         run: tool::replicas::run,
     },
     Command {
+        name: "retire",
+        script: "",
+        about: "drain a broker group, and remove it from the cluster",
+        run: tool::retire::run,
+    },
+    Command {
         name: "health",
         script: "",
         about: "check whether the servers on this machine or container are ready",

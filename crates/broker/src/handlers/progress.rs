@@ -17,6 +17,7 @@ use raptormq_protocol::header::{
     QueryTopicConsumeByWhoRequestHeader, QueryTopicsByConsumerRequestHeader,
 };
 use raptormq_protocol::state::ConsumeMode;
+use raptormq_protocol::unstable::retirement::REMAINING_FIELD;
 use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};
@@ -195,8 +196,13 @@ fn add_progress(
     Ok(())
 }
 
-/// GET_BROKER_CONSUME_STATS (317): for every group and topic.
+/// GET_BROKER_CONSUME_STATS (317): for every group and topic. With our own [`REMAINING_FIELD`], all that a master holds.
 pub(crate) fn all_consume_stats(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
+    if call.request.fields.get(REMAINING_FIELD) == Some("true") {
+        let remaining = crate::metrics::remaining::count(broker).map_err(store_reads::disk_failure)?;
+        let not_ready = || Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, "this broker is not a ready master");
+        return json_response(&remaining.ok_or_else(not_ready)?);
+    }
     let header: GetConsumeStatsInBrokerHeader = call.request.header()?;
     json_response(&all_progress(broker, header.is_order, Detail::of(call))?)
 }

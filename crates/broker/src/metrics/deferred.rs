@@ -1,6 +1,7 @@
 //! Metrics of deferred work: timer messages, half messages and pop checkpoints.
 
 use raptormq_metrics::{Metric, Snapshot};
+use raptormq_store::Queue;
 
 use super::store_times::age_ms;
 use crate::broker::Broker;
@@ -63,15 +64,16 @@ pub(super) fn pops(broker: &Broker, out: &mut Snapshot) {
     out.add(CHECKPOINTS, &[], pops.buffered_count() as f64);
     out.add(UNSTORED, &[], pops.unstored_offset_count() as f64);
     for queue in broker.core.store.queues_of(&revive::topic(&broker.core.settings().broker)) {
-        let next = broker
-            .core
-            .offsets
-            .get(revive::GROUP, &queue.topic, queue.queue_id)
-            .map_or(0, |last| last.saturating_add(1));
+        let next = first_unsettled(broker, &queue);
         let labels = [("queue_id", &*queue.queue_id.to_string())];
         out.add(REVIVE_LAG, &labels, (queue.max_offset() - next.max(queue.min_offset())).max(0) as f64);
         if let Some(age_ms) = age_ms(&broker.core, &queue, next) {
             out.add(REVIVE_AGE, &labels, age_ms as f64);
         }
     }
+}
+
+/// The offset after the last settled record of a revive queue.
+pub(super) fn first_unsettled(broker: &Broker, queue: &Queue) -> i64 {
+    broker.core.offsets.get(revive::GROUP, &queue.topic, queue.queue_id).map_or(0, |last| last.saturating_add(1))
 }

@@ -16,6 +16,7 @@ mod health;
 mod lag;
 mod legacy;
 mod pending;
+pub(crate) mod remaining;
 pub(crate) mod runtime;
 mod server;
 pub(crate) mod status;

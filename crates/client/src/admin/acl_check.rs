@@ -38,7 +38,7 @@ impl Admin {
         let with_warning = |(name, _): (String, String)| {
             let warning = format!(
                 "broker {name} is down, and keeps its users and policies; repeat the change when it is back, or if it \
-                 was retired, run mqadmin deleteKvConfig -s {AUTHENTICATING_BROKERS} -k {name}"
+                 is gone for good, run raptormq retire {name} --force"
             );
             (name, warning)
         };

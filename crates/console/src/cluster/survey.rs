@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raptormq_client::Error;
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::unstable::retirement::RETIRED_BROKERS;
 use raptormq_remoting::task;
 
 use super::configs::Configs;
@@ -120,6 +121,10 @@ async fn survey(cluster: &Arc<Cluster>, state: &mut SurveyState) -> Snapshot {
         };
         state.seen.retain(|server, seen| seen.elapsed() < MISSING_RETENTION && !is_back(server));
         state.seen.extend(registered.iter().map(|server| (server.clone(), Instant::now())));
+        if state.seen.len() > registered.len() {
+            let retired = recently_retired(cluster).await;
+            state.seen.retain(|server, _| !retired.contains(&server.name) || registered.contains(server));
+        }
     }
     let is_registered = |server: &Server| registered.as_ref().is_none_or(|all| all.contains(server));
     snapshot.nodes =
@@ -156,6 +161,15 @@ async fn survey(cluster: &Arc<Cluster>, state: &mut SurveyState) -> Snapshot {
     state.tables = leading.into_iter().map(|(node, tables)| (node.server.name, tables)).collect_tree();
     cluster.unresponsive.lock().retain(|address, _| snapshot.errors.0.iter().any(|error| error.address == *address));
     snapshot
+}
+
+/// The groups that `raptormq retire` has removed. Older entries do not count, because RocketMQ's name servers keep
+/// them when the name is used again.
+async fn recently_retired(cluster: &Cluster) -> Vec<String> {
+    let entries = raptormq_client::unstable::kv_table(&cluster.admin, RETIRED_BROKERS).await.unwrap_or_default();
+    let since_ms = crate::now_ms() - MISSING_RETENTION.as_millis() as i64;
+    let is_recent = |time: &str| time.parse::<i64>().is_ok_and(|time_ms| time_ms > since_ms);
+    entries.table.into_iter().filter(|(_, time)| is_recent(time)).map(|(name, _)| name).collect()
 }
 
 /// The brokers of the name server that lists the most, or `None` if no name server responds.

@@ -114,3 +114,16 @@ async fn announced_proxies_and_their_clients_are_listed_but_never_contacted() {
     caller.until("proxies", |all| all["rows"][0].is_null()).await;
     assert!(announced.exchanges().is_empty());
 }
+
+#[tokio::test]
+async fn a_retired_group_is_not_reported_as_down() {
+    let mut cluster = Cluster::start().await.unwrap();
+    let site = TestConsole::start(&cluster, |_| {});
+    let caller = site.caller();
+    caller.until("replicas", |all| all["rows"][0]["members"][0]["state"] == "up").await;
+    cluster.stop_broker().await;
+    let client = raptormq_client::Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis().to_string();
+    client.admin().put_kv_config("RETIRED_BROKERS", cluster.broker_name(), &now_ms).await.unwrap();
+    caller.until("replicas", |all| all["rows"] == json!([])).await;
+}

@@ -4,4 +4,5 @@ pub mod group_names;
 pub mod inner_batch;
 pub mod pop_space;
 pub mod releases;
+pub mod retirement;
 pub mod tables;

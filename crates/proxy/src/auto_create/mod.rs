@@ -24,7 +24,7 @@ use self::expected::ExpectedTopics;
 use self::in_flight::InFlight;
 use crate::Proxy;
 use crate::brokers::own_cluster::ClusterName;
-use crate::brokers::{BrokerError, Membership, ROSTER_NAMESPACE, Roster, Route, master_of};
+use crate::brokers::{BrokerError, Membership, Roster, Route, master_of};
 use crate::status::{RpcError, require};
 
 /// How often the name servers are queried for a topic that receives wait for. Another proxy may create it.
@@ -162,7 +162,7 @@ async fn placement(proxy: &Proxy, topic: &str) -> Result<Placement, RpcError> {
     let Membership { registered, absent } = proxy.auto_create.roster.update(&proxy.brokers).await?;
     let prefix = format!("topic {topic} has no route, and is not created");
     if let Some(name) = absent.first() {
-        let advice = format!("if it is retired, run mqadmin deleteKvConfig -s {ROSTER_NAMESPACE} -k {name}");
+        let advice = format!("if it is gone for good, run raptormq retire {name} --force");
         return Err(RpcError::new(CODE, format!("{prefix} while {name} is down, which may have it; {advice}")));
     }
     let members = proxy.auto_create.cluster.members(&registered);

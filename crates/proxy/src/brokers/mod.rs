@@ -39,7 +39,7 @@ use self::masters::Masters;
 pub(crate) use self::masters::{SendHealth, master_of, serving_address};
 use self::metadata::Metadata;
 pub(crate) use self::metadata::{TopicTraits, TopicType};
-pub(crate) use self::roster::{Membership, ROSTER_NAMESPACE, Roster};
+pub(crate) use self::roster::{Membership, Roster};
 pub(crate) use self::route::{QUEUES_MAX, Queue, Route};
 use self::signing::Signing;
 

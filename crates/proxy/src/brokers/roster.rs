@@ -17,15 +17,12 @@ use raptormq_protocol::header::{
     DeleteKVConfigRequestHeader, GetKVListByNamespaceRequestHeader, PutKVConfigRequestHeader,
 };
 use raptormq_protocol::route::ClusterInfo;
+use raptormq_protocol::unstable::retirement::ROSTER_NAMESPACE;
 use raptormq_remoting::Request;
 use tokio::sync::OnceCell;
 
 use super::metadata::body;
 use super::{BrokerError, Brokers, LocalBroker, TIMEOUT, success};
-
-/// The namespace in the name servers' key-value store. It has a key for each broker name. The value is the address of
-/// a broker that has a proxy in its process, and otherwise `member`.
-pub(crate) const ROSTER_NAMESPACE: &str = "RAPTORMQ_BROKERS";
 
 #[derive(Default)]
 pub(crate) struct Roster {

@@ -173,7 +173,7 @@ async fn an_existing_topic_is_not_changed_even_while_its_broker_is_down() {
         until("the name of the broker that is down", async || {
             let status = send(client, "OnB", "FIFO").await;
             assert_ne!(status.code, 20000);
-            status.message.contains("deleteKvConfig -s RAPTORMQ_BROKERS -k broker-b")
+            status.message.contains("raptormq retire broker-b --force")
         })
         .await;
         assert_eq!(code(route(client, "OnB").await.status), 40402);

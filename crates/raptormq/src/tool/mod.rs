@@ -34,6 +34,7 @@ pub(crate) mod quickstart;
 pub(crate) mod recv;
 pub(crate) mod replicas;
 mod restore;
+pub(crate) mod retire;
 pub(crate) mod send;
 mod shell;
 mod signals;

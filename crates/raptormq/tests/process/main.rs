@@ -24,6 +24,7 @@ mod queues;
 mod readiness;
 mod replica_commands;
 mod replicas;
+mod retire;
 mod roles;
 mod scripts;
 mod signals;

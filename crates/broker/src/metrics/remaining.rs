@@ -1,0 +1,127 @@
+//! The messages that would become unreachable if this broker's group stopped for good.
+//!
+//! The counts are not taken at one instant. A message that moves between them is stored again, so a broker is empty
+//! if two successive results have nothing pending and the same `stored_count`.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use raptormq_protocol::attributes::LiteGroup;
+use raptormq_protocol::unstable::retirement::{Findings, Remaining};
+use raptormq_store::Queue;
+
+use super::deferred::first_unsettled;
+use crate::broker::Broker;
+use crate::group_state::lag;
+use crate::lite;
+use crate::metadata::names;
+use crate::metadata::topics::{Topic, is_compacted};
+use crate::pop::revive;
+
+/// `None` unless this is a master that has recovered its state. Visits all topics, and may wait for the disk.
+pub(crate) fn count(broker: &Broker) -> io::Result<Option<Remaining>> {
+    let core = &*broker.core;
+    let Some(pending) = deferred(broker) else { return Ok(None) };
+    let mut remaining = Remaining { started_ms: core.store.statistics().opened_at_ms, pending, ..Remaining::default() };
+    let bound_parents = add_lite_groups(broker, &mut remaining.pending)?;
+    for topic in &core.topics.list().entries {
+        let name = topic.config.topic_name.as_str();
+        if core.topics.system.contains(name) || names::is_system_topic(name) {
+            continue;
+        }
+        // A static topic's offsets may be at other brokers. The tool looks for its segments instead.
+        if topic.mapping.is_none() {
+            add_topic(broker, topic, bound_parents.contains(name), &mut remaining)?;
+        }
+        remaining.stored_count += stored_count(broker, name);
+    }
+    for name in [names::SCHEDULE_TOPIC, names::TIMER_TOPIC, names::TRANS_HALF_TOPIC] {
+        remaining.stored_count += stored_count(broker, name);
+    }
+    let name = names::TRANS_CHECK_MAX_TIME_TOPIC;
+    remaining
+        .stranded
+        .add(retained_count(&core.store.queues_of(name)), format_args!("abandoned transactions in {name}"));
+    Ok(Some(remaining))
+}
+
+fn deferred(broker: &Broker) -> Option<Findings> {
+    let core = &*broker.core;
+    let transactions = broker.deferred.transactions.current.get().filter(|term| term.is_known())?;
+    let pops = broker.pops.current.get()?;
+    let timer = broker.deferred.timer.statistics(core);
+    let scheduled: i64 = broker.deferred.schedule.status().map(|(_, offset, end)| (end - offset).max(0)).sum();
+    let unsettled =
+        |queue: &Arc<Queue>| (queue.max_offset() - first_unsettled(broker, queue).max(queue.min_offset())).max(0);
+    let revive_topic = revive::topic(&core.settings().broker);
+    let unsettled_count: i64 = core.store.queues_of(&revive_topic).iter().map(unsettled).sum();
+
+    let mut pending = Findings::default();
+    pending.add(transactions.open(&core.offsets).count() as i64, "open transactions");
+    pending.add(scheduled + timer.behind_count + timer.waiting_count, "delayed messages and retries");
+    pending.add(pops.buffered_count() as i64 + unsettled_count, "unsettled pops");
+    Some(pending)
+}
+
+/// Returns the parent topics that have a group.
+fn add_lite_groups(broker: &Broker, pending: &mut Findings) -> io::Result<BTreeSet<String>> {
+    let mut parents = BTreeSet::new();
+    for config in &broker.core.groups.list().entries {
+        let Some(settings) = LiteGroup::of(config) else { continue };
+        let group = &config.group_name;
+        // Cached totals could lack the latest messages.
+        let totals = lite::lag::report(&broker.lite, group, &settings, 0)?.totals;
+        pending.add(totals.messages(), format_args!("backlog of {group} in the lite topics of {}", settings.parent));
+        parents.insert(settings.parent.to_owned());
+    }
+    Ok(parents)
+}
+
+fn add_topic(broker: &Broker, topic: &Topic, has_lite_group: bool, remaining: &mut Remaining) -> io::Result<()> {
+    let core = &*broker.core;
+    let Remaining { pending, stranded, .. } = remaining;
+    let name = topic.config.topic_name.as_str();
+    let queues = core.store.queues_of(name);
+    let retained = retained_count(&queues);
+    if name.starts_with(names::DEAD_LETTER_PREFIX) {
+        stranded.add(retained, format_args!("dead letters in {name}"));
+        return Ok(());
+    }
+    let mut groups = core.offsets.groups_of(name);
+    // Offsets outlive their group.
+    groups.retain(|group| core.groups.get(group).is_some() && !names::is_system_group(group));
+    if is_compacted(&topic.config) {
+        stranded.add(topic.queue_count().into(), format_args!("queues of the compacted topic {name}"));
+    } else if groups.is_empty() && name.starts_with(names::RETRY_PREFIX) {
+        pending.add(retained, format_args!("retries in {name}"));
+    } else if groups.is_empty() && !has_lite_group {
+        stranded.add(retained, format_args!("messages in {name}, where no consumer group has an offset"));
+    }
+    let (open, closed): (Vec<_>, Vec<_>) =
+        queues.into_iter().partition(|queue| topic.is_readable() && queue.queue_id < topic.config.read_queue_nums);
+    for group in &groups {
+        pending.add(backlog(broker, group, &open)?, format_args!("backlog of {group} in {name}"));
+        stranded
+            .add(backlog(broker, group, &closed)?, format_args!("backlog of {group} in unreadable queues of {name}"));
+    }
+    Ok(())
+}
+
+/// Includes unacknowledged messages, and excludes expired ones.
+fn backlog(broker: &Broker, group: &str, queues: &[Arc<Queue>]) -> io::Result<i64> {
+    let mut count = 0;
+    for queue in queues {
+        let lag = lag::of_queue(&broker.pops, group, &queue.topic, queue.queue_id)?;
+        count += (queue.max_offset() - lag.consumed.max(queue.min_offset())).max(0);
+    }
+    Ok(count)
+}
+
+fn retained_count(queues: &[Arc<Queue>]) -> i64 {
+    queues.iter().map(|queue| (queue.max_offset() - queue.min_offset()).max(0)).sum()
+}
+
+fn stored_count(broker: &Broker, topic: &str) -> i64 {
+    broker.core.store.queues_of(topic).iter().map(|queue| queue.max_offset()).sum()
+}

@@ -1,0 +1,98 @@
+//! What a retirement asks the brokers. It changes nothing at them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use raptormq_client::{Admin, unstable};
+use raptormq_protocol::body::TopicConfigAndMappingSerializeWrapper as Topics;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::names;
+use raptormq_protocol::unstable::retirement::{Findings, REMAINING_FIELD, Remaining};
+use raptormq_remoting::Request;
+
+use super::name_servers::{self, Groups, Record};
+
+const MASTER_ID: i64 = 0;
+/// The machine of a stopped broker may be gone, and then does not even reject a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(super) fn master<'g>(groups: &'g Groups, name: &str) -> anyhow::Result<&'g str> {
+    let address = groups.get(name).and_then(|group| group.broker_addrs.get(&MASTER_ID));
+    address.map(String::as_str).with_context(|| format!("{name} has no master; start or elect one"))
+}
+
+pub(super) async fn remaining(admin: &Admin, master: &str) -> anyhow::Result<Remaining> {
+    // With `isOrder`, a broker that ignores our field has little to compute.
+    let request = Request::new(RequestCode::GET_BROKER_CONSUME_STATS).field("isOrder", "true");
+    let response = unstable::call(admin, master, request.field(REMAINING_FIELD, "true")).await?;
+    serde_json::from_slice(&response.body).with_context(|| {
+        format!(
+            "{master} does not report what it holds, which needs RaptorMQ 0.5.0; upgrade it, or drain it with mqadmin \
+             wipeWritePerm, stop it, and add --force"
+        )
+    })
+}
+
+/// The address of a member that still runs. A name server that has just started does not list it yet.
+pub(super) async fn running(admin: &Admin, groups: &Groups, name: &str, record: &Record) -> Option<String> {
+    if let Some(group) = groups.get(name) {
+        return group.broker_addrs.values().next().cloned();
+    }
+    let admin = admin.with_timeout(PROBE_TIMEOUT);
+    for address in &record.addresses {
+        let settings = admin.broker_config(address).await.unwrap_or_default();
+        if settings.get("brokerName").is_some_and(|own| own.trim() == name) {
+            return Some(address.clone());
+        }
+    }
+    None
+}
+
+/// Adds to the master's `findings` what only a comparison with the other groups shows.
+pub(super) async fn stranded(
+    admin: &Admin,
+    groups: &Groups,
+    name: &str,
+    mut findings: Findings,
+) -> anyhow::Result<Findings> {
+    let address = master(groups, name)?;
+    let own = admin.all_topics_with_mappings(address).await?;
+    let system = admin.system_topics(address).await?;
+    let mut only_here = BTreeSet::from_iter(own.topic_config_table.keys());
+    only_here
+        .retain(|topic| !(system.contains(*topic) || names::is_system_topic(topic) || names::is_group_topic(topic)));
+    add_segments(&own, name, &mut findings);
+    for other in groups.keys().filter(|other| *other != name) {
+        let topics = match topics_of(admin, groups, other).await {
+            Ok(topics) => topics,
+            // Another cluster may have other accounts.
+            Err(_) if groups[other].cluster != groups[name].cluster => continue,
+            Err(error) => return Err(error),
+        };
+        add_segments(&topics, name, &mut findings);
+        if name_servers::record(admin, other).await?.is_none() {
+            only_here.retain(|topic| !topics.topic_config_table.contains_key(*topic));
+        }
+    }
+    for topic in only_here {
+        let config = &own.topic_config_table[topic];
+        let count = config.read_queue_nums.max(config.write_queue_nums);
+        findings.add(count.into(), format_args!("queues of {topic}, which no remaining broker group has"));
+    }
+    Ok(findings)
+}
+
+async fn topics_of(admin: &Admin, groups: &Groups, name: &str) -> anyhow::Result<Topics> {
+    Ok(admin.all_topics_with_mappings(master(groups, name)?).await?)
+}
+
+/// Adds the segments at the group `name` of the logical queues that a broker leads. Only a leader's list is current.
+fn add_segments(topics: &Topics, name: &str, findings: &mut Findings) {
+    for (topic, detail) in &topics.topic_queue_mapping_detail_map {
+        let led =
+            detail.hosted_queues.values().filter(|items| items.last().is_some_and(|last| last.bname == detail.bname));
+        let count = led.flatten().filter(|item| item.bname.as_deref() == Some(name)).count();
+        findings.add(count as i64, format_args!("segments of the static topic {topic}"));
+    }
+}

@@ -1,0 +1,162 @@
+//! `raptormq retire`: drains a broker group, and removes it from the cluster once the operator has stopped it.
+//!
+//! The progress is stored at the name servers and each step can be repeated, so any machine can continue a run.
+
+mod brokers;
+mod name_servers;
+mod watch;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use raptormq_client::Admin;
+use raptormq_protocol::unstable::retirement::Findings;
+
+use self::name_servers::Record;
+use super::account::{self, AccountOption};
+use crate::argv::Invocation;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const STRANDED: &str = "cannot be drained";
+
+/// Drains a broker group, waits until you have stopped it, and removes it from name servers, controllers and consoles.
+/// Deletes no store. After an interruption, run it again.
+#[derive(clap::Parser)]
+struct Options {
+    /// The group's brokerName
+    name: String,
+    /// Only show what the group still holds
+    #[arg(long, group = "mode")]
+    dry_run: bool,
+    /// Exit as soon as the brokers may be stopped. Run the command again when they are
+    #[arg(long, group = "mode")]
+    drain_only: bool,
+    /// Let producers use the group again
+    #[arg(long, group = "mode")]
+    cancel: bool,
+    /// Remove a group that has stopped without being drained
+    #[arg(long, group = "mode")]
+    force: bool,
+    /// Give up what cannot be drained, such as dead letters and compacted topics
+    #[arg(long)]
+    allow_data_loss: bool,
+    /// How long no message must arrive. It must exceed the interval at which producers refresh their routes
+    #[arg(long, value_name = "SECONDS", default_value_t = 35)]
+    quiet_seconds: u64,
+    /// Controllers, separated by semicolons [default: the controllerAddr that the master had during the drain]
+    #[arg(short = 'a', long = "controllerAddress", value_name = "HOST:PORT")]
+    controllers: Option<String>,
+    /// All name servers, separated by semicolons [default: NAMESRV_ADDR, or else 127.0.0.1:9876]
+    #[arg(short = 'n', long = "namesrvAddr", value_name = "HOST:PORT")]
+    namesrv_addr: Option<String>,
+    #[command(flatten)]
+    account: AccountOption,
+}
+
+pub(crate) fn run(invocation: Invocation) -> ExitCode {
+    let options: Options = match super::options(&invocation) {
+        Ok(options) => options,
+        Err(status) => return status,
+    };
+    super::run_to_end(&invocation.program, async {
+        let builder = super::client(options.namesrv_addr.as_deref(), &invocation);
+        let client = options.account.find(&invocation)?.connect(builder, &invocation).await?;
+        let outcome = retire(&client.admin().with_timeout(REQUEST_TIMEOUT), &options).await;
+        client.shutdown().await;
+        outcome.map(|()| ExitCode::SUCCESS).map_err(account::explain)
+    })
+}
+
+async fn retire(admin: &Admin, options: &Options) -> anyhow::Result<()> {
+    let name = &options.name;
+    let groups = name_servers::groups(admin).await?;
+    let record = name_servers::record(admin, name).await?;
+    let is_registered = groups.contains_key(name);
+    if !is_registered && record.is_none() && !options.force {
+        let known = Vec::from_iter(groups.into_keys()).join(", ");
+        ensure!(
+            name_servers::is_retired(admin, name).await?,
+            "no broker group {name} is registered (there are: {known}); start it, or add --force if it is gone for good"
+        );
+        ensure!(!options.cancel, "{name} is already retired; start its brokers to use it again");
+        say!("{name} is retired");
+    } else if options.cancel {
+        name_servers::cancel(admin, name).await?;
+        say!("{name} is not being retired, and producers may use it");
+    } else if options.dry_run {
+        let remaining = brokers::remaining(admin, brokers::master(&groups, name)?).await?;
+        let stranded = brokers::stranded(admin, &groups, name, remaining.stranded).await?;
+        say!("{}\n{}", list("waiting for", &remaining.pending), list(STRANDED, &stranded));
+    } else if options.force {
+        let record = record.unwrap_or_default();
+        if let Some(address) = brokers::running(admin, &groups, name, &record).await {
+            bail!("{name} is running at {address}; stop all its brokers, or drain it without --force");
+        }
+        remove(admin, options, &record).await?;
+    } else {
+        match record {
+            None => begin(admin, options, &groups).await?,
+            Some(record) => ensure!(is_registered || record.drained_count.is_some(), stopped_early(name)),
+        }
+        watch::run(admin, options).await?;
+    }
+    Ok(())
+}
+
+/// Checks before the drain, which would make sends fail that no other group can take.
+async fn begin(admin: &Admin, options: &Options, groups: &name_servers::Groups) -> anyhow::Result<()> {
+    let name = &options.name;
+    let master = brokers::master(groups, name)?;
+    let remaining = brokers::remaining(admin, master).await?;
+    let stranded = brokers::stranded(admin, groups, name, remaining.stranded).await?;
+    ensure!(accepts(options, &stranded), "nothing was changed; move or delete these, or add --allow-data-loss");
+    let mut settings = admin.broker_config(master).await?;
+    let is_controlled = settings.get("enableControllerMode").is_some_and(|value| value.trim() == "true");
+    let record = Record {
+        cluster: settings.remove("brokerClusterName"),
+        controllers: settings.remove("controllerAddr").filter(|_| is_controlled),
+        ..Record::default()
+    };
+    name_servers::save(admin, name, &record).await?;
+    say!("draining {name}; keep consumers and transactional producers running. To undo this, use --cancel");
+    Ok(())
+}
+
+/// Removes a group that has stopped. The name servers come last, because they have the record.
+async fn remove(admin: &Admin, options: &Options, record: &Record) -> anyhow::Result<()> {
+    let name = &options.name;
+    if let Some(addresses) = options.controllers.as_ref().or(record.controllers.as_ref()) {
+        let controllers = admin.controllers(addresses);
+        if controllers.sync_state_sets(std::slice::from_ref(name)).await?.contains_key(name) {
+            controllers.clean_broker_metadata(record.cluster.as_deref(), name, &[], false).await?;
+        }
+    } else if record.cluster.is_none() {
+        eprintln!("warning: if {name} ran in controller mode, repeat this with -a CONTROLLERS");
+    }
+    name_servers::forget(admin, name).await?;
+    say!("{name} is retired");
+    Ok(())
+}
+
+/// Prints what cannot be drained, and returns whether the retirement may continue.
+fn accepts(options: &Options, stranded: &Findings) -> bool {
+    if stranded.lines.is_empty() {
+        return true;
+    }
+    say!("{}", list(STRANDED, stranded));
+    options.allow_data_loss
+}
+
+fn list(heading: &str, findings: &Findings) -> String {
+    let lines = findings.lines.join("\n  ");
+    match findings.omitted_count {
+        0 if lines.is_empty() => format!("{heading}: nothing"),
+        0 => format!("{heading}:\n  {lines}"),
+        count => format!("{heading}:\n  {lines}\n  and {count} more"),
+    }
+}
+
+fn stopped_early(name: &str) -> String {
+    format!("{name} stopped before it was drained; start it again, or give up its messages with --force")
+}

@@ -1,0 +1,187 @@
+//! What a retirement reads and changes at the name servers. They do not replicate, so each step needs all of them.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use raptormq_client::{Admin, unstable};
+use raptormq_protocol::body::KVTable;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::route::{
+    AUTHENTICATING_BROKERS, BrokerData, COMPACTED_TOPICS, parse_queue_counts, queue_counts_text,
+};
+use raptormq_protocol::unstable::retirement::{RETIRED_BROKERS, ROSTER_NAMESPACE, STATIC_TOPICS};
+use raptormq_remoting::Request;
+use raptormq_store::{Clock as _, SystemClock};
+use serde::{Deserialize, Serialize};
+
+/// The KV namespace with a [`Record`] for each broker name.
+const RETIRING_BROKERS: &str = "RETIRING_BROKERS";
+const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
+
+/// The registered broker groups by name.
+pub(super) type Groups = BTreeMap<String, BrokerData>;
+
+/// A retirement in progress, with all that is needed after the brokers have stopped.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Record {
+    pub(super) cluster: Option<String>,
+    pub(super) controllers: Option<String>,
+    /// The master's count of stored messages when the group was found drained.
+    pub(super) drained_count: Option<i64>,
+    /// The members at that time.
+    pub(super) addresses: Vec<String>,
+}
+
+/// The KV configuration of one name server.
+struct Kv<'a> {
+    admin: &'a Admin,
+    address: String,
+}
+
+/// The brokers that any name server lists.
+pub(super) async fn groups(admin: &Admin) -> anyhow::Result<Groups> {
+    let mut groups = Groups::new();
+    for address in admin.name_servers() {
+        for (name, mut group) in admin.cluster_info_at(&address).await?.broker_addr_table {
+            group.broker_addrs.extend(groups.remove(&name).unwrap_or_default().broker_addrs);
+            groups.insert(name, group);
+        }
+    }
+    Ok(groups)
+}
+
+/// If an interruption has left different records, the one with the least progress.
+pub(super) async fn record(admin: &Admin, name: &str) -> anyhow::Result<Option<Record>> {
+    let mut records: Vec<Record> = Vec::new();
+    for kv in Kv::all(admin) {
+        let Some(text) = kv.table(RETIRING_BROKERS).await?.remove(name) else { continue };
+        let advice = || format!("invalid record {text:?}; run mqadmin deleteKvConfig -s {RETIRING_BROKERS} -k {name}");
+        records.push(serde_json::from_str(&text).with_context(advice)?);
+    }
+    Ok(records.into_iter().min_by_key(|record| record.drained_count))
+}
+
+pub(super) async fn save(admin: &Admin, name: &str, record: &Record) -> anyhow::Result<()> {
+    Ok(admin.put_kv_config(RETIRING_BROKERS, name, &serde_json::to_string(record)?).await?)
+}
+
+pub(super) async fn is_retired(admin: &Admin, name: &str) -> anyhow::Result<bool> {
+    Ok(unstable::kv_table(admin, RETIRED_BROKERS).await?.table.contains_key(name))
+}
+
+/// Sends producers elsewhere. Those of a topic with an order configuration ignore permissions, so that changes too.
+pub(super) async fn drain(admin: &Admin, name: &str) -> anyhow::Result<()> {
+    for kv in Kv::all(admin) {
+        for (topic, order) in kv.table(ORDER_TOPIC_CONFIG).await? {
+            let Some(rest) = without(&order, name) else { continue };
+            kv.set(&saved_orders(name), &topic, &order).await?;
+            kv.set(ORDER_TOPIC_CONFIG, &topic, &rest).await?;
+        }
+        admin.wipe_write_permission(&kv.address, name).await?;
+    }
+    Ok(())
+}
+
+/// Undoes [`drain`]. The record goes first, which stops a command that is still watching.
+pub(super) async fn cancel(admin: &Admin, name: &str) -> anyhow::Result<()> {
+    admin.delete_kv_config(RETIRING_BROKERS, name).await?;
+    for kv in Kv::all(admin) {
+        admin.add_write_permission(&kv.address, name).await?;
+        let orders = kv.table(ORDER_TOPIC_CONFIG).await?;
+        for (topic, saved) in kv.table(&saved_orders(name)).await? {
+            let current = orders.get(&topic).map_or("", String::as_str);
+            if let Some(order) = restored(current, &saved, name) {
+                kv.set(ORDER_TOPIC_CONFIG, &topic, &order).await?;
+            }
+            kv.set(&saved_orders(name), &topic, "").await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes all that is remembered of a stopped group, and tells the consoles. The record goes last.
+pub(super) async fn forget(admin: &Admin, name: &str) -> anyhow::Result<()> {
+    for kv in Kv::all(admin) {
+        for namespace in [ORDER_TOPIC_CONFIG, COMPACTED_TOPICS, STATIC_TOPICS] {
+            for (topic, counts) in kv.table(namespace).await? {
+                let Some(rest) = without(&counts, name) else { continue };
+                kv.set(namespace, &topic, &rest).await?;
+            }
+        }
+        for topic in kv.table(&saved_orders(name)).await?.into_keys() {
+            kv.set(&saved_orders(name), &topic, "").await?;
+        }
+        for namespace in [AUTHENTICATING_BROKERS, ROSTER_NAMESPACE] {
+            kv.set(namespace, name, "").await?;
+        }
+        // Otherwise a later group of this name would be read-only.
+        admin.add_write_permission(&kv.address, name).await?;
+        kv.set(RETIRED_BROKERS, name, &SystemClock.now_ms().to_string()).await?;
+    }
+    Ok(admin.delete_kv_config(RETIRING_BROKERS, name).await?)
+}
+
+impl<'a> Kv<'a> {
+    fn all(admin: &'a Admin) -> Vec<Kv<'a>> {
+        admin.name_servers().into_iter().map(|address| Kv { admin, address }).collect()
+    }
+
+    async fn table(&self, namespace: &str) -> anyhow::Result<BTreeMap<String, String>> {
+        let request = Request::new(RequestCode::GET_KVLIST_BY_NAMESPACE).field("namespace", namespace);
+        match unstable::call(self.admin, &self.address, request).await {
+            Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => Ok(BTreeMap::new()),
+            response => Ok(serde_json::from_slice::<KVTable>(&response?.body)?.table),
+        }
+    }
+
+    /// An empty value deletes the key.
+    async fn set(&self, namespace: &str, key: &str, value: &str) -> anyhow::Result<()> {
+        let request = match value {
+            "" => Request::new(RequestCode::DELETE_KV_CONFIG),
+            _ => Request::new(RequestCode::PUT_KV_CONFIG).field("value", value),
+        };
+        unstable::call(self.admin, &self.address, request.field("namespace", namespace).field("key", key)).await?;
+        Ok(())
+    }
+}
+
+/// The KV namespace with the order configurations from before a group's drain.
+fn saved_orders(name: &str) -> String {
+    format!("{ORDER_TOPIC_CONFIG}_BEFORE_{name}")
+}
+
+/// A list of queue counts without this broker; `None` if it is not listed.
+fn without(counts: &str, name: &str) -> Option<String> {
+    parse_queue_counts(counts).find(|(broker, _)| *broker == name)?;
+    Some(queue_counts_text(parse_queue_counts(counts).filter(|(broker, _)| *broker != name)))
+}
+
+/// `current` with the broker back in its `saved` position; `None` if an operator has added it, or deleted the list.
+fn restored(current: &str, saved: &str, name: &str) -> Option<String> {
+    let mut counts = Vec::from_iter(parse_queue_counts(current));
+    let is_deleted = counts.is_empty() && parse_queue_counts(saved).count() > 1;
+    if is_deleted || counts.iter().any(|(broker, _)| *broker == name) {
+        return None;
+    }
+    let (position, entry) = parse_queue_counts(saved).enumerate().find(|(_, (broker, _))| *broker == name)?;
+    counts.insert(position.min(counts.len()), entry);
+    Some(queue_counts_text(counts))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cancellation_keeps_later_changes_of_an_order_configuration() {
+        for (current, saved, expected) in [
+            ("b:8;c:1", "b:4;a:2", Some("b:8;a:2;c:1")),
+            ("", "a:2", Some("a:2")),
+            ("", "a:2;b:4", None),
+            ("b:4;a:8", "a:2;b:4", None),
+        ] {
+            assert_eq!(restored(current, saved, "a").as_deref(), expected);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Follows a retirement to its end. That can take days, so it outlasts restarts and elections.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use raptormq_admin::connect::is_rejected_account;
+use raptormq_client::Admin;
+use raptormq_protocol::unstable::retirement::{Findings, Remaining};
+
+use super::name_servers::{self, Groups, Record};
+use super::{Options, accepts, brokers, list, remove, stopped_early};
+
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A pause is this many times as long as the last round, which spares a broker with large tables.
+const PAUSE_FACTOR: u32 = 4;
+const PROGRESS_LINES_MAX: usize = 10;
+
+struct Watch<'a> {
+    admin: &'a Admin,
+    options: &'a Options,
+    /// The master's start time and count of stored messages, which have not changed since `quiet_since`.
+    activity: Option<(i64, i64)>,
+    quiet_since: Instant,
+    /// Whether an earlier round with this `activity` found nothing pending.
+    was_empty: bool,
+}
+
+enum Outcome {
+    Waiting(String),
+    Drained,
+    Stranded,
+    Cancelled,
+    Retired,
+}
+
+pub(super) async fn run(admin: &Admin, options: &Options) -> anyhow::Result<()> {
+    let name = &options.name;
+    let mut watch = Watch { admin, options, activity: None, quiet_since: Instant::now(), was_empty: false };
+    let mut shown = String::new();
+    loop {
+        let began = Instant::now();
+        let status = match watch.round().await {
+            Ok(Outcome::Waiting(status)) => status,
+            Ok(Outcome::Drained) if options.drain_only => {
+                say!("{name} is drained; stop its brokers, and then run `raptormq retire {name}`");
+                return Ok(());
+            }
+            Ok(Outcome::Drained) => format!("{name} is drained; stop its brokers"),
+            Ok(Outcome::Stranded) => bail!("{name} stays read-only; move or delete these, or add --allow-data-loss"),
+            Ok(Outcome::Cancelled) => bail!("another command has cancelled or finished the retirement of {name}"),
+            Ok(Outcome::Retired) => return Ok(()),
+            Err(error) if error.downcast_ref().is_some_and(is_rejected_account) => return Err(error),
+            Err(error) => format!("retrying: {error}"),
+        };
+        if status != shown {
+            say!("{status}");
+            shown = status;
+        }
+        tokio::time::sleep((began.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+    }
+}
+
+impl Watch<'_> {
+    async fn round(&mut self) -> anyhow::Result<Outcome> {
+        let Watch { admin, options, .. } = *self;
+        let name = &options.name;
+        let groups = name_servers::groups(admin).await?;
+        let remaining = match brokers::master(&groups, name) {
+            Ok(master) => Some(brokers::remaining(admin, master).await?),
+            Err(_) => None,
+        };
+        // Read after the slow request, so that a cancellation in the meantime is not undone.
+        let Some(record) = name_servers::record(admin, name).await? else { return Ok(Outcome::Cancelled) };
+        if let Some(remaining) = remaining {
+            return self.drain(&groups, record, remaining).await;
+        }
+        Ok(match (record.drained_count, brokers::running(admin, &groups, name, &record).await) {
+            (None, None) => Outcome::Waiting(stopped_early(name)),
+            (None, Some(_)) => Outcome::Waiting(format!("waiting for a master of {name}")),
+            _ if options.drain_only => Outcome::Drained,
+            (_, Some(address)) => Outcome::Waiting(format!("waiting for {address} to stop")),
+            (_, None) => {
+                remove(admin, options, &record).await?;
+                Outcome::Retired
+            }
+        })
+    }
+
+    async fn drain(&mut self, groups: &Groups, mut record: Record, remaining: Remaining) -> anyhow::Result<Outcome> {
+        let Watch { admin, options, .. } = *self;
+        let name = &options.name;
+        let Remaining { started_ms, stored_count, pending, stranded } = remaining;
+        if record.drained_count.take_if(|count| *count != stored_count).is_some() {
+            name_servers::save(admin, name, &record).await?;
+            say!("{name} has new messages; keep its brokers running");
+        }
+        // A restart can end the drain, and new messages may mean that a name server has lost it.
+        if self.activity != Some((started_ms, stored_count)) {
+            name_servers::drain(admin, name).await?;
+            self.activity = Some((started_ms, stored_count));
+            self.quiet_since = Instant::now();
+            self.was_empty = false;
+        }
+        let was_empty = std::mem::replace(&mut self.was_empty, pending.lines.is_empty());
+        if !pending.lines.is_empty() {
+            return Ok(Outcome::Waiting(progress(pending)));
+        }
+        if record.drained_count.is_some() {
+            return Ok(Outcome::Drained);
+        }
+        if !was_empty || self.quiet_since.elapsed().as_secs() < options.quiet_seconds {
+            return Ok(Outcome::Waiting(format!(
+                "waiting until no message has arrived for {} s",
+                options.quiet_seconds
+            )));
+        }
+        if !accepts(options, &brokers::stranded(admin, groups, name, stranded).await?) {
+            return Ok(Outcome::Stranded);
+        }
+        if name_servers::record(admin, name).await?.is_none() {
+            return Ok(Outcome::Cancelled);
+        }
+        record.drained_count = Some(stored_count);
+        record.addresses = groups[name].broker_addrs.values().cloned().collect();
+        name_servers::save(admin, name, &record).await?;
+        Ok(Outcome::Drained)
+    }
+}
+
+fn progress(mut pending: Findings) -> String {
+    pending.omitted_count += pending.lines.len().saturating_sub(PROGRESS_LINES_MAX) as u64;
+    pending.lines.truncate(PROGRESS_LINES_MAX);
+    list("waiting for", &pending)
+}

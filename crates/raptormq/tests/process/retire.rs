@@ -1,0 +1,185 @@
+//! `raptormq retire`, in each replication mode.
+
+use raptormq_client::Client;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::message::sys_flag;
+use raptormq_remoting::Request;
+use raptormq_testkit::process::Server;
+use raptormq_testkit::requests::Message;
+use raptormq_testkit::{Cluster, Controllers, Peer, Slave, TIMEOUT, free_broker_port, until};
+
+use crate::common::{raptormq, run};
+
+const RETIRE: &str = "retire broker-a --quiet-seconds 0";
+
+/// The name server with `broker-a`, and `broker-b`. Both have the topic T.
+async fn two_groups() -> (Cluster, Cluster) {
+    let first = Cluster::builder().set("brokerName", "broker-a").start().await.unwrap();
+    let second = Cluster::builder().set("brokerName", "broker-b").set("namesrvAddr", first.namesrv_addr());
+    let second = second.start().await.unwrap();
+    for cluster in [&first, &second] {
+        Peer::new(cluster.broker_addr()).create_topic("T", 1).await;
+    }
+    shows(&first, "admin topicRoute -t T", &["broker-a", "broker-b"]).await;
+    (first, second)
+}
+
+/// The exit status, and both output streams.
+fn call(cluster: &Cluster, line: &str) -> (Option<i32>, String) {
+    let exit = run(cluster.directory(), &Vec::from_iter(line.split(' ').chain(["-n", cluster.namesrv_addr()])));
+    (exit.status, format!("{}{}", exit.stdout, exit.stderr))
+}
+
+fn check(cluster: &Cluster, line: &str, status: i32, text: &str) {
+    let (actual, output) = call(cluster, line);
+    assert!(actual == Some(status) && output.contains(text), "{line}: {actual:?}, {output}");
+}
+
+async fn shows(cluster: &Cluster, line: &str, texts: &[&str]) {
+    until(line, async || {
+        let (_, output) = call(cluster, line);
+        if texts.iter().all(|text| output.contains(*text)) { Ok(()) } else { Err(output) }
+    })
+    .await;
+}
+
+fn watch(cluster: &Cluster) -> Server {
+    let mut command = raptormq(cluster.directory());
+    command.args(RETIRE.split(' ')).args(["-n", cluster.namesrv_addr()]);
+    Server::spawn(command, cluster.directory()).unwrap()
+}
+
+fn of_group(code: RequestCode) -> Request {
+    Request::new(code).field("consumerGroup", "g").field("topic", "T").field("queueId", "0")
+}
+
+#[tokio::test]
+async fn a_retirement_waits_for_the_backlog_and_can_be_cancelled_interrupted_and_repeated() {
+    let (mut cluster, _other) = two_groups().await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let admin = client.admin();
+    let peer = Peer::new(cluster.broker_addr());
+    let commit = |offset: &str| of_group(RequestCode::UPDATE_CONSUMER_OFFSET).field("commitOffset", offset);
+    let is_writable = async || admin.topic_route("T").await.unwrap().queue_datas.iter().all(|queues| queues.perm == 6);
+    let both = "broker-a:1;broker-b:1";
+    admin.put_kv_config("ORDER_TOPIC_CONFIG", "T", both).await.unwrap();
+    admin.put_kv_config("RAPTORMQ_BROKERS", "broker-a", "member").await.unwrap();
+    check(&cluster, "admin updateSubGroup -c DefaultCluster -g g", 0, "");
+    peer.send("T", 0, "first").await;
+    peer.ok(commit("0")).await;
+
+    let mut command = watch(&cluster);
+    command.line_with("backlog of g in T: 1");
+    assert!(!is_writable().await);
+    assert_eq!(admin.kv_config("ORDER_TOPIC_CONFIG", "T").await.unwrap(), "broker-b:1");
+    check(&cluster, "retire broker-a --cancel", 0, "producers may use it");
+    assert_eq!(command.wait(TIMEOUT).unwrap().unwrap().code(), Some(1));
+    assert!(is_writable().await);
+    assert_eq!(admin.kv_config("ORDER_TOPIC_CONFIG", "T").await.unwrap(), both);
+
+    peer.ok(commit("1")).await;
+    check(&cluster, &format!("{RETIRE} --drain-only"), 0, "is drained");
+    peer.send("T", 0, "late").await;
+    let command = watch(&cluster);
+    command.line_with("has new messages");
+    command.stop("KILL");
+    cluster.stop_broker().await;
+    check(&cluster, RETIRE, 1, "stopped before it was drained");
+    check(&cluster, "retire broker-a --force", 0, "is retired");
+    check(&cluster, RETIRE, 0, "is retired");
+    assert!(admin.kv_config("RAPTORMQ_BROKERS", "broker-a").await.is_err());
+
+    cluster.restart_broker().await.unwrap();
+    shows(&cluster, "retire broker-a --dry-run", &["backlog of g in T: 1"]).await;
+    assert!(is_writable().await);
+    until("it no longer counts as retired", async || admin.kv_config("RETIRED_BROKERS", "broker-a").await.is_err())
+        .await;
+}
+
+#[tokio::test]
+async fn all_that_a_group_holds_is_named_before_anything_changes() {
+    let (cluster, _other) = two_groups().await;
+    let peer = Peer::new(cluster.broker_addr());
+    for change in [
+        "updateSubGroup -c DefaultCluster -g g",
+        "updateTopic -c DefaultCluster -t Table -r 1 -w 1 -a +cleanup.policy=COMPACTION",
+        "updateTopic -c DefaultCluster -t Chats -a +message.type=LITE",
+        "updateSubGroup -c DefaultCluster -g chat --attributes +lite.bind.topic=Chats",
+        &format!("updateStaticTopic -b broker-a -qn 1 -t Fixed -Djava.io.tmpdir={}", cluster.directory().display()),
+    ] {
+        check(&cluster, &format!("admin {change}"), 0, "");
+    }
+    for topic in ["T", "Local", "%DLQ%g", "%RETRY%absent"] {
+        peer.create_topic(topic, 1).await;
+        peer.send(topic, 0, "x").await;
+    }
+    let half = Message { sys_flag: sys_flag::TRANSACTION_PREPARED, ..Message::new("T") };
+    for message in [
+        half.property("TRAN_MSG", "true").property("PGROUP", "p"),
+        Message::new("T").property("DELAY", "18"),
+        Message::new("T").property("TIMER_DELAY_SEC", "3600"),
+        Message::new("Chats").property("__LITE_TOPIC", "one"),
+    ] {
+        peer.ok(message.request("x")).await;
+    }
+    let expected = [
+        "open transactions: 1",
+        "delayed messages and retries: 2",
+        "retries in %RETRY%absent: 1",
+        "backlog of chat in the lite topics of Chats: 1",
+        "dead letters in %DLQ%g: 1",
+        "queues of the compacted topic Table: 1",
+        "segments of the static topic Fixed: 1",
+        "messages in Local, where no consumer group has an offset: 1",
+        "queues of Local, which no remaining broker group has: 1",
+    ];
+    shows(&cluster, "retire broker-a --dry-run", &expected).await;
+    let pop = of_group(RequestCode::POP_MESSAGE).field("maxMsgNums", "1").field("invisibleTime", "600000");
+    peer.ok(pop.field("pollTime", "0").field("bornTime", "9000000000000").field("initMode", "0")).await;
+    shows(&cluster, "retire broker-a --dry-run", &["backlog of g in T: 1"]).await;
+
+    check(&cluster, RETIRE, 1, "nothing was changed");
+    check(&cluster, "retire broker-a --force", 1, "is running at");
+    check(&cluster, "retire brokera", 1, "there are: broker-a, broker-b");
+}
+
+#[tokio::test]
+async fn a_compacted_topic_that_is_given_up_keeps_its_other_brokers() {
+    let (mut cluster, _other) = two_groups().await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    check(&cluster, "admin updateTopic -c DefaultCluster -t Table -r 1 -w 1 -a +cleanup.policy=COMPACTION", 0, "");
+    shows(&cluster, "admin topicRoute -t Table", &["broker-a", "broker-b"]).await;
+    check(&cluster, &format!("{RETIRE} --drain-only --allow-data-loss"), 0, "compacted topic Table");
+    cluster.stop_broker().await;
+    check(&cluster, RETIRE, 0, "is retired");
+    assert_eq!(client.admin().kv_config("COMPACTED_TOPICS", "Table").await.unwrap(), "broker-b:1");
+}
+
+async fn retire_members(cluster: &Cluster, members: &mut [Slave]) {
+    shows(cluster, "retire broker-a --dry-run", &["waiting for: nothing"]).await;
+    let command = watch(cluster);
+    command.line_with("stop its brokers");
+    for member in members {
+        member.stop().await;
+    }
+    command.line_with("broker-a is retired");
+}
+
+#[tokio::test]
+async fn one_run_retires_a_dledger_group() {
+    let (mut cluster, _other) = two_groups().await;
+    cluster.stop_broker().await;
+    let peers = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).join(";");
+    retire_members(&cluster, &mut ["n0", "n1", "n2"].map(|id| cluster.member(id, &peers).unwrap())).await;
+}
+
+#[tokio::test]
+async fn the_controllers_forget_a_retired_group() {
+    let (mut cluster, _other) = two_groups().await;
+    cluster.stop_broker().await;
+    let controllers = Controllers::start(1).unwrap();
+    retire_members(&cluster, &mut [cluster.controlled(&controllers, &[]).unwrap()]).await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let known = client.admin().controllers(&controllers.addresses()).sync_state_sets(&["broker-a".to_owned()]).await;
+    assert!(known.unwrap().is_empty());
+}
