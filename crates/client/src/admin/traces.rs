@@ -1,8 +1,9 @@
 //! Reads the records that producers and consumers write into a trace topic. Java: `client/trace/TraceDataEncoder.java`.
 
-use raptormq_protocol::message::MessageExt;
+use std::net::SocketAddr;
 
-use crate::trace::{FIELD_END, RECORD_END};
+use raptormq_protocol::message::MessageExt;
+use raptormq_protocol::unstable::trace::{FIELD_END, RECORD_END};
 
 /// The event that a trace record describes. The names are those of Java's `TraceType`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -64,9 +65,25 @@ impl TraceRecord {
     /// Extracts the records for one message id from a message of a trace topic. Truncated records are skipped.
     pub fn read(id: &str, trace: &MessageExt) -> Vec<TraceRecord> {
         let body = String::from_utf8_lossy(&trace.body);
-        let records = body.split(RECORD_END).filter_map(|line| parse(id, &line.split(FIELD_END).collect::<Vec<_>>()));
-        records.map(|record| TraceRecord { client_host: trace.born_host.ip().to_string(), ..record }).collect()
+        let read = |line: &str| {
+            let fields: Vec<_> = line.split(FIELD_END).collect();
+            let record = parse(id, &fields)?;
+            let client = proxied_client(record.kind, &fields).unwrap_or(trace.born_host);
+            Some(TraceRecord { client_host: client.ip().to_string(), ..record })
+        };
+        body.split(RECORD_END).filter_map(read).collect()
     }
+}
+
+/// The address that a proxy appends to the records that it writes for a client.
+fn proxied_client(kind: TraceKind, fields: &[&str]) -> Option<SocketAddr> {
+    let usual_field_count = match kind {
+        TraceKind::Pub => 14,
+        TraceKind::SubBefore => 8,
+        TraceKind::SubAfter => 9,
+        TraceKind::EndTransaction => 13,
+    };
+    fields.get(usual_field_count)?.parse().ok()
 }
 
 fn parse(id: &str, fields: &[&str]) -> Option<TraceRecord> {

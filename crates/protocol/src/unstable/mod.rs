@@ -6,3 +6,4 @@ pub mod pop_space;
 pub mod releases;
 pub mod retirement;
 pub mod tables;
+pub mod trace;
