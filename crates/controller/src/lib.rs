@@ -23,6 +23,7 @@ mod host;
 mod missing;
 mod network;
 mod observed;
+mod raft_wire;
 mod refill;
 mod running;
 pub mod unstable;

@@ -5,3 +5,4 @@ pub use crate::dledger::member::operator::{
     awaits_absent_member, designate, force_election, is_foreign_to_master, problem,
 };
 pub use crate::missing::Missing;
+pub use crate::raft_wire::{AppendResponse, VoteCall};

@@ -149,7 +149,7 @@ impl Consensus {
                 "without {name} no majority of the controllers would be running; add or start one first"
             ));
         }
-        let learners: BTreeSet<NodeId> = members.learner_ids().filter(|id| ids.contains(id)).collect_tree();
+        let learners: BTreeSet<NodeId> = members.non_write_voter_ids().filter(|id| ids.contains(id)).collect_tree();
         if !learners.is_empty() {
             self.change(ChangeMembers::RemoveNodes(learners)).await?;
         }
@@ -308,7 +308,7 @@ fn next_change(situation: &Situation, roster: &Roster) -> Option<(Change, String
     }
     members.nodes().find_map(|(&id, stored)| {
         let (name, other) = (&stored.name, situation.status(&stored.name)?);
-        let is_learner = members.learner_ids().any(|learner| learner == id);
+        let is_learner = members.non_write_voter_ids().any(|learner| learner == id);
         if other.node_id != id && is_learner {
             return Some((
                 ChangeMembers::RemoveNodes([id].into()),

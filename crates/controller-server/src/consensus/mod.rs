@@ -93,6 +93,7 @@ impl Consensus {
         storage.try_save().await.map_err(|error| format!("{error}; check the free space and the permissions"))?;
         let config = Config {
             enable_tick: false,
+            enable_elect: false,
             heartbeat_interval: RAFT_TIMEOUT_MS / 2,
             election_timeout_min: RAFT_TIMEOUT_MS,
             election_timeout_max: LEASE_MS,

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::type_config::alias::VoteOf;
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use raptormq_controller::unstable::{AppendResponse, VoteCall};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use serde::de::DeserializeOwned;
@@ -37,7 +38,7 @@ pub(super) enum Call {
 #[serde(rename_all = "camelCase")]
 pub(super) enum Message {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<Types>),
+    Vote(VoteCall<Types>),
     Snapshot(VoteOf<Types>, Box<Applied>),
 }
 
@@ -67,8 +68,10 @@ impl Consensus {
 
     async fn deliver(&self, message: Message) -> Result<Vec<u8>, String> {
         match message {
-            Message::Append(request) => encode(self.raft.append_entries(request).await),
-            Message::Vote(request) => encode(self.raft.vote(request).await),
+            Message::Append(request) => {
+                encode(self.raft.append_entries(request).await.map(AppendResponse::<Types>::of))
+            }
+            Message::Vote(request) => encode(request.deliver(&self.raft).await),
             Message::Snapshot(vote, applied) => {
                 encode(self.raft.install_full_snapshot(vote, applied.into_snapshot()).await)
             }
@@ -118,8 +121,11 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Ok(self.call(Message::Append(request), CALL_TIMEOUT).await?)
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
+        let response: AppendResponse<Types> = self.call(Message::Append(request), CALL_TIMEOUT).await?;
+        Ok(response.into_result(previous, last)?)
     }
 
     async fn vote(
@@ -127,8 +133,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        // This flag makes a voter disregard the last leader's lease, and nothing else.
-        Ok(self.call(Message::Vote(VoteRequest { leadership_transfer: true, ..request }), LONG_TIMEOUT).await?)
+        Ok(self.call(Message::Vote(request.into()), LONG_TIMEOUT).await?)
     }
 
     async fn full_snapshot(

@@ -1,4 +1,4 @@
-//! Raft behind a small trait. Nothing outside this directory uses `openraft`.
+//! Raft behind a small trait. Outside this directory, only [`crate::raft_wire`] uses `openraft`.
 //!
 //! Raft's timers are off. Members send their own heartbeats, and a member becomes leader when it has something to
 //! commit. So a dead Raft leader delays no election, and no fixed timeout keeps a slow group from ever having a leader.
@@ -51,6 +51,7 @@ pub(crate) async fn start(
     let timeout_ms = CALL_TIMEOUT.as_millis() as u64;
     let config = Config {
         enable_tick: false,
+        enable_elect: false,
         heartbeat_interval: timeout_ms / 2,
         election_timeout_min: timeout_ms,
         election_timeout_max: LEASE_MS,

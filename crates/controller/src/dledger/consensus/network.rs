@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::type_config::alias::VoteOf;
 use openraft::{EmptyNode, Raft, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::storage::{Applied, Snapshot, Storage};
 use super::{CALL_TIMEOUT, Types};
 use crate::dledger::election::Election;
+use crate::raft_wire::{AppendResponse, VoteCall};
 use crate::{BoxFuture, MemberId};
 
 /// Carries a request to [`super::Consensus::respond`] of another member, and the response back.
@@ -24,14 +25,16 @@ pub(crate) trait Transport: Send + Sync {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum RaftCall {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<Types>),
+    Vote(VoteCall<Types>),
     Snapshot(VoteOf<Types>, Applied),
 }
 
 pub(super) async fn respond(raft: &Raft<Types, Storage>, call: RaftCall) -> io::Result<Vec<u8>> {
     Ok(match call {
-        RaftCall::Append(request) => serde_json::to_vec(&raft.append_entries(request).await.map_err(io::Error::other)?),
-        RaftCall::Vote(request) => serde_json::to_vec(&raft.vote(request).await.map_err(io::Error::other)?),
+        RaftCall::Append(request) => serde_json::to_vec(
+            &raft.append_entries(request).await.map(AppendResponse::<Types>::of).map_err(io::Error::other)?,
+        ),
+        RaftCall::Vote(request) => serde_json::to_vec(&request.deliver(raft).await.map_err(io::Error::other)?),
         RaftCall::Snapshot(vote, applied) => {
             let installed = raft.install_full_snapshot(vote, applied.into_snapshot()).await;
             serde_json::to_vec(&installed.map_err(io::Error::other)?)
@@ -70,8 +73,11 @@ impl RaftNetworkV2<Types> for Client {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Ok(self.call(RaftCall::Append(request)).await?)
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
+        let response: AppendResponse<Types> = self.call(RaftCall::Append(request)).await?;
+        Ok(response.into_result(previous, last)?)
     }
 
     async fn vote(
@@ -79,8 +85,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        // This flag makes a voter disregard the last leader's lease, and nothing else.
-        Ok(self.call(RaftCall::Vote(VoteRequest { leadership_transfer: true, ..request })).await?)
+        Ok(self.call(RaftCall::Vote(request.into())).await?)
     }
 
     async fn full_snapshot(

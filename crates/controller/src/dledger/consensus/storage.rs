@@ -215,8 +215,10 @@ impl RaftSnapshotBuilder<Types> for Storage {
 mod tests {
     use openraft::StorageError;
     use openraft::testing::log::{StoreBuilder, Suite};
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::dledger::consensus::{RaftCall, Transport, start};
     use crate::dledger::state::PersistentState;
     use crate::{BoxFuture, Disk};
 
@@ -233,6 +235,12 @@ mod tests {
         }
     }
 
+    impl Transport for Blank {
+        fn send(&self, _: MemberId, _: RaftCall) -> BoxFuture<'_, io::Result<Vec<u8>>> {
+            Box::pin(std::future::pending())
+        }
+    }
+
     impl StoreBuilder<Types, Storage, Storage> for Blank {
         async fn build(&self) -> Result<((), Storage, Storage), StorageError<Types>> {
             let storage = Storage(Arc::new(Persister::new(PersistentState::new(&group()), Arc::new(Blank))));
@@ -244,6 +252,47 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn passes_the_suite_of_openraft() {
         Suite::test_all(Blank).await.unwrap();
+    }
+
+    /// The controllers' messages and state consist of the same types.
+    #[tokio::test(start_paused = true)]
+    async fn messages_and_state_have_the_released_forms() {
+        let ((), storage, _) = Blank.build().await.unwrap();
+        let follower = start(0, storage.0.clone(), Arc::new(Blank)).await.unwrap();
+        let respond = async |request: Value| -> Value {
+            let call = RaftCall::deserialize(&request).unwrap();
+            assert_eq!(json!(call), request);
+            serde_json::from_slice(&follower.respond(call).await.unwrap()).unwrap()
+        };
+        let leader = |term: u64| json!({ "term": term, "node_id": term });
+        let vote = |term: u64, committed: bool| json!({ "leader_id": leader(term), "committed": committed });
+        let id = |term: u64, index: u64| json!({ "leader_id": leader(term), "index": index });
+        let members = json!({ "configs": [[0, 1, 2]], "nodes": { "0": {}, "1": {}, "2": {} } });
+        let first = json!({ "log_id": id(0, 0), "payload": { "Membership": members } });
+        let second = json!({ "log_id": id(1, 1), "payload": "Blank" });
+        let append = |previous: Value, entries: Value| {
+            json!({ "Append": {
+                "vote": vote(1, true), "prev_log_id": previous, "entries": entries, "leader_commit": null,
+            } })
+        };
+        assert_eq!(respond(append(Value::Null, json!([first, second]))).await, "Success");
+        assert_eq!(respond(append(id(1, 5), json!([]))).await, "Conflict");
+        assert_eq!(storage.with(|raft| json!(raft))["log"], json!({ "0": first, "1": second }));
+
+        // The first leader's lease is running, but only the candidate's log decides.
+        for (last, is_granted, after) in [(id(0, 0), false, vote(1, true)), (id(1, 1), true, vote(2, false))] {
+            let request = json!({ "vote": vote(2, false), "last_log_id": last, "leadership_transfer": true });
+            let expected = json!({ "vote": after, "vote_granted": is_granted, "last_log_id": id(1, 1) });
+            assert_eq!(respond(json!({ "Vote": request })).await, expected);
+        }
+        assert_eq!(respond(append(id(1, 1), json!([]))).await, json!({ "HigherVote": vote(2, false) }));
+
+        let membership = json!({ "log_id": id(0, 0), "membership": members });
+        let meta = json!({ "last_log_id": id(2, 9), "last_membership": membership, "snapshot_id": "" });
+        let applied = json!({ "meta": meta, "election": null });
+        assert_eq!(respond(json!({ "Snapshot": [vote(2, true), applied] })).await, json!({ "vote": vote(2, true) }));
+        let stored = storage.with(|raft| json!(raft));
+        assert_eq!([&stored["vote"], &stored["applied"]], [&vote(2, true), &applied]);
     }
 
     #[test]
