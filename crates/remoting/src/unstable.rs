@@ -5,3 +5,4 @@ pub use crate::connection::begin_call;
 pub use crate::connection::parts::accepts_parts;
 pub use crate::connection::responder::table_responder;
 pub use crate::stored_request::StoredRequest;
+pub use crate::tls::Trust;

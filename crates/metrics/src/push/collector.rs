@@ -1,6 +1,5 @@
 //! The gRPC client for an OTLP collector, with optional TLS. Each export opens a new connection, so none goes stale.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +7,9 @@ use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use hyper_util::rt::TokioIo;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceRequest;
 use opentelemetry_proto::tonic::collector::metrics::v1::metrics_service_client::MetricsServiceClient;
+use raptormq_remoting::unstable::Trust;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -22,13 +21,6 @@ use super::{ExportError, duration};
 use crate::options::pairs;
 use crate::{Options, StartError};
 
-/// The CA bundles of Debian, Red Hat, SUSE and Alpine.
-const CA_BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 const TIMED_OUT: &str = "timed out waiting for the collector (metricGrpcExporterTimeOutInMills)";
 
 pub(super) struct Collector {
@@ -114,19 +106,18 @@ fn parse_headers(text: &str) -> Result<MetadataMap, StartError> {
 }
 
 fn tls() -> Result<TlsConnector, ExportError> {
-    let system_bundle = || CA_BUNDLES.into_iter().map(PathBuf::from).find(|file| file.exists());
-    let file = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from).or_else(system_bundle).unwrap_or_default();
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(CertificateDer::pem_file_iter(file).into_iter().flatten().map_while(Result::ok));
-    if roots.is_empty() {
+    let certificates = match std::env::var_os("SSL_CERT_FILE") {
+        // The file replaces all others, also those in SSL_CERT_DIR.
+        Some(file) => CertificateDer::pem_file_iter(file).into_iter().flatten().map_while(Result::ok).collect(),
+        None => rustls_native_certs::load_native_certs().certs,
+    };
+    let trust = Trust::default().with(certificates);
+    if trust.is_empty() {
         return Err(
             "no trusted CA certificates found; set SSL_CERT_FILE to a PEM file, or use http:// for plaintext".into()
         );
     }
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let mut config = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_no_client_auth();
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Arc::new(config).into())
+    Ok(Arc::new(trust.into_https_config("h2")).into())
 }
 
 async fn connect_tls(tls: TlsConnector, uri: Uri) -> std::io::Result<TokioIo<TlsStream<TcpStream>>> {

@@ -6,14 +6,13 @@ use pkcs8::pkcs5::Error::{NoPbes1CryptSupport, UnsupportedAlgorithm};
 use pkcs8::{EncryptedPrivateKeyInfo, SecretDocument};
 use raptormq_config::TlsConfig;
 use rcgen::{CertificateParams, KeyPair};
-use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 
-use super::{TlsError, trust};
+use super::{TlsError, Trust, trust};
 
 /// A file path and the configuration key that sets it.
 struct ConfiguredFile<'k> {
@@ -70,12 +69,12 @@ pub(super) fn warn_of_version_1(keys: &TlsConfig) {
 }
 
 /// Loads the trusted certificates. `why` completes the error message if the path is not set.
-pub(super) fn roots(key: &'static str, path: &str, why: &'static str) -> Result<RootCertStore, TlsError> {
+pub(super) fn roots(key: &'static str, path: &str, why: &'static str) -> Result<Trust, TlsError> {
     if path.is_empty() {
         return Err(TlsError::Missing { key, why });
     }
     let file = ConfiguredFile { key, path };
-    let mut roots = RootCertStore::empty();
+    let mut roots = Trust::default();
     for certificate in certificates(&file)? {
         roots.add(certificate).map_err(|error| file.content(format!("invalid trust certificate: {error}")))?;
     }

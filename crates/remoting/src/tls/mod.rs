@@ -23,7 +23,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use raptormq_config::host_port;
 use raptormq_config::{ClientNetConfig, TlsConfig, TlsMode};
-use rustls::RootCertStore;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::ServerName;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -35,6 +34,7 @@ pub use self::peer::PeerTls;
 pub(crate) use self::session::{HANDSHAKE_BYTE, Session};
 pub use self::stream::PeerStream;
 use self::suites::Allowed;
+pub use self::trust::Trust;
 
 /// An error in the TLS configuration.
 #[derive(Debug, Error)]
@@ -142,7 +142,7 @@ impl ServerTls {
 pub struct ClientTls {
     config: Arc<rustls::ClientConfig>,
     /// `None` if servers are not verified.
-    roots: Option<Arc<RootCertStore>>,
+    roots: Option<Arc<Trust>>,
     verifies_hostname: bool,
     /// The host that the certificate must name, from [`ClientTls::for_server`].
     host: Option<Arc<str>>,
@@ -150,8 +150,8 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Connects only to servers whose certificate is signed by one in `file` (PEM). As in RocketMQ, host names are not
-    /// verified: use a private certificate authority, or add [`ClientTls::with_hostname_verification`].
+    /// Connects only to servers whose certificate is in `file` (PEM), or is signed by one in it. As in RocketMQ, host
+    /// names are not verified: use a private certificate authority, or add [`ClientTls::with_hostname_verification`].
     ///
     /// # Errors
     /// The file cannot be read or has no certificate.

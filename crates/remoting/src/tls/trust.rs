@@ -1,4 +1,6 @@
-//! Certificate verification: accept any peer, or only those with a certificate signed by a trusted one.
+//! Certificate verification: accept any peer, or only those with a trusted certificate.
+//!
+//! Every outgoing connection that verifies its server does so with a [`Trust`], in other crates too.
 
 use std::sync::Arc;
 
@@ -6,12 +8,80 @@ use raptormq_config::{TlsClientAuth, TlsConfig};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
 
 use super::{TlsError, material};
+
+/// The verifier's name for a server certificate that is marked as an authority. rustls has no variant for it.
+const IS_AUTHORITY: &str = "CaUsedAsEndEntity";
+
+/// Trusted certificates. A server's certificate must be signed by one of them, or be one of them.
+#[derive(Debug)]
+pub struct Trust {
+    certificates: Vec<CertificateDer<'static>>,
+    roots: RootCertStore,
+}
+
+impl Default for Trust {
+    fn default() -> Trust {
+        Trust { certificates: Vec::new(), roots: RootCertStore::empty() }
+    }
+}
+
+impl Trust {
+    /// Trusts the certificates of a PEM file. Returns `None` if it has none, or is damaged.
+    pub fn from_pem(pem: &[u8]) -> Option<Trust> {
+        let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>().ok()?;
+        let trust = Trust::default().with(certificates);
+        (!trust.is_empty()).then_some(trust)
+    }
+
+    /// Also trusts these certificates.
+    pub fn with(mut self, certificates: Vec<CertificateDer<'static>>) -> Trust {
+        for certificate in certificates {
+            // One invalid certificate in a system's bundle must not make the others unusable.
+            let _ = self.add(certificate);
+        }
+        self
+    }
+
+    /// Whether no server is trusted.
+    pub fn is_empty(&self) -> bool {
+        self.certificates.is_empty()
+    }
+
+    /// The configuration of an HTTPS client, which also verifies host names. It offers `protocol` through ALPN.
+    pub fn into_https_config(self, protocol: &str) -> ClientConfig {
+        let verifier = Trusted { trust: Arc::new(self), verifies_hostname: true, provider: super::provider() };
+        let mut config = ClientConfig::builder_with_provider(super::provider())
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_no_client_auth();
+        config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
+        config
+    }
+
+    pub(super) fn add(&mut self, certificate: CertificateDer<'static>) -> Result<(), Error> {
+        self.roots.add(certificate.clone())?;
+        self.certificates.push(certificate);
+        Ok(())
+    }
+
+    /// Whether a certificate is itself trusted, and `cause` objects only to its place in a chain.
+    fn excuses(&self, certificate: &CertificateDer<'_>, cause: &CertificateError) -> bool {
+        // `openssl req -x509` marks a certificate as an authority. Its dates are checked before either error.
+        (*cause == CertificateError::UnknownIssuer || cause.to_string().contains(IS_AUTHORITY))
+            && self.certificates.iter().any(|listed| listed == certificate)
+    }
+}
 
 /// The verifier of client certificates, or `None` if clients are not asked for one.
 pub(super) fn client_verifier(
@@ -26,7 +96,7 @@ pub(super) fn client_verifier(
         return Ok(Some(Arc::new(AcceptAny { is_required, provider: provider.clone() })));
     }
     let why = "when tls.server.authClient=true";
-    let roots = material::roots("tls.server.trustCertPath", &keys.server_trust_cert_path, why)?;
+    let roots = material::roots("tls.server.trustCertPath", &keys.server_trust_cert_path, why)?.roots;
     let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
     let builder = if is_required { builder } else { builder.allow_unauthenticated() };
     let verifier = builder.build().map_err(|error| Error::General(error.to_string()))?;
@@ -34,7 +104,7 @@ pub(super) fn client_verifier(
 }
 
 /// The trust roots for server certificates, or `None` if servers are not verified.
-pub(super) fn server_roots(keys: &TlsConfig) -> Result<Option<Arc<RootCertStore>>, TlsError> {
+pub(super) fn server_roots(keys: &TlsConfig) -> Result<Option<Arc<Trust>>, TlsError> {
     if !keys.client_auth_server {
         return Ok(None);
     }
@@ -44,12 +114,12 @@ pub(super) fn server_roots(keys: &TlsConfig) -> Result<Option<Arc<RootCertStore>
 
 /// The verifier of server certificates.
 pub(super) fn server_verifier(
-    roots: Option<Arc<RootCertStore>>,
+    roots: Option<Arc<Trust>>,
     verifies_hostname: bool,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     match roots {
-        Some(roots) => Ok(Arc::new(Signed { roots, verifies_hostname, provider })),
+        Some(trust) => Ok(Arc::new(Trusted { trust, verifies_hostname, provider })),
         None if verifies_hostname => Err(HOSTNAME_WITHOUT_TRUST),
         None => Ok(Arc::new(AcceptAny { is_required: false, provider })),
     }
@@ -175,16 +245,16 @@ impl ClientCertVerifier for AcceptAny {
     }
 }
 
-/// Accepts servers whose certificate is signed by a trusted one.
+/// Accepts the servers of a [`Trust`].
 #[derive(Debug)]
-struct Signed {
-    roots: Arc<RootCertStore>,
+struct Trusted {
+    trust: Arc<Trust>,
     /// The certificate must also name the host or IP address that was connected to.
     verifies_hostname: bool,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for Signed {
+impl ServerCertVerifier for Trusted {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -195,7 +265,11 @@ impl ServerCertVerifier for Signed {
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, algorithms)?;
+        let roots = &self.trust.roots;
+        match verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, algorithms) {
+            Err(Error::InvalidCertificate(cause)) if self.trust.excuses(end_entity, &cause) => {}
+            result => result?,
+        }
         if self.verifies_hostname {
             verify_server_name(&certificate, name)?;
         }
@@ -222,5 +296,48 @@ impl ServerCertVerifier for Signed {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    fn parameters(subject: &str, is_ca: IsCa) -> CertificateParams {
+        let mut parameters = CertificateParams::new(["host".to_owned()]).unwrap();
+        parameters.distinguished_name.push(DnType::CommonName, subject);
+        parameters.is_ca = is_ca;
+        parameters.not_before = date_time_ymd(2020, 1, 1);
+        parameters.not_after = date_time_ymd(2030, 1, 1);
+        parameters
+    }
+
+    #[test]
+    fn a_certificate_is_trusted_if_it_is_signed_or_listed_and_valid_for_the_host_and_the_time() {
+        let key = || KeyPair::generate().unwrap();
+        let marked = || parameters("authority", IsCa::Ca(BasicConstraints::Unconstrained));
+        let authority = CertifiedIssuer::self_signed(marked(), key()).unwrap();
+        let namesake = marked().self_signed(&key()).unwrap();
+        let leaf = parameters("leaf", IsCa::NoCa).signed_by(&key(), &authority).unwrap();
+        for (what, listed, presented, is_trusted) in [
+            ("signed", authority.der(), leaf.der(), true),
+            ("listed without its issuer", leaf.der(), leaf.der(), true),
+            ("self-signed and listed", authority.der(), authority.der(), true),
+            ("self-signed", namesake.der(), authority.der(), false),
+            ("signed by another", namesake.der(), leaf.der(), false),
+        ] {
+            let trust = Arc::new(Trust::default().with(vec![listed.clone()]));
+            let verifier = server_verifier(Some(trust), true, crate::tls::provider()).unwrap();
+            let accepts = |host: &str, year: u64| {
+                let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
+                verifier.verify_server_cert(presented, &[], &ServerName::try_from(host).unwrap(), &[], now).is_ok()
+            };
+            assert_eq!(accepts("host", 2025), is_trusted, "{what}");
+            assert_eq!([accepts("other", 2025), accepts("host", 2015), accepts("host", 2035)], [false; 3], "{what}");
+        }
     }
 }

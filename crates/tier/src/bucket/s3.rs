@@ -13,7 +13,7 @@ use super::failure::root_cause;
 use super::location::is_name;
 use super::server::{Server, Vendor, in_china};
 use super::transport::Connector;
-use super::trust::Bundle;
+use super::trust;
 
 /// Retries are few and quick, because clients wait for reads, and the callers repeat what has failed.
 const RETRIES: RetryConfig = RetryConfig {
@@ -39,7 +39,7 @@ pub(super) fn open(
     variables.check_credentials()?;
     let (builder, options, vendor) = configure(bucket, endpoint, style, &variables)?;
     let connector = Connector {
-        tls: variables.get("AWS_CA_BUNDLE").map(|path| Bundle::read(path)?.into_config()).transpose()?,
+        tls: trust::config(variables.get("AWS_CA_BUNDLE"))?,
         signs: !variables.is_on("AWS_SKIP_SIGNATURE"),
         has_versions: Arc::default(),
     };

@@ -79,8 +79,7 @@ impl std::error::Error for Rejection {}
 /// Creates the clients for the bucket and for its credentials.
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
-    /// The certificates to trust instead of the system's.
-    pub(super) tls: Option<rustls::ClientConfig>,
+    pub(super) tls: rustls::ClientConfig,
     /// Whether requests to the bucket are signed, which those for credentials never are.
     pub(super) signs: bool,
     /// Set when a write that forbids overwriting has created a version.
@@ -89,22 +88,14 @@ pub(super) struct Connector {
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        // reqwest uses the provider of the process. An error means that there is one already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
-        let builder = || {
-            let builder = reqwest::Client::builder().user_agent(concat!("raptormq/", env!("CARGO_PKG_VERSION")));
-            let builder = builder.redirect(reqwest::redirect::Policy::none()).https_only(!allows_http).http1_only();
-            // Tests stay on loopback, whatever the environment and the name service say.
-            #[cfg(test)]
-            let builder = builder.no_proxy().resolve("b.s3.localhost", ([127, 0, 0, 1], 0).into());
-            builder.connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT)
-        };
-        let client = match &self.tls {
-            Some(tls) => builder().tls_backend_preconfigured(tls.clone()).build(),
-            // A system without certificates can still use plain HTTP.
-            None => builder().build().or_else(|_| builder().tls_certs_only([]).build()),
-        };
+        let builder = reqwest::Client::builder().user_agent(concat!("raptormq/", env!("CARGO_PKG_VERSION")));
+        let builder = builder.redirect(reqwest::redirect::Policy::none()).https_only(!allows_http).http1_only();
+        // Tests stay on loopback, whatever the environment and the name service say.
+        #[cfg(test)]
+        let builder = builder.no_proxy().resolve("b.s3.localhost", ([127, 0, 0, 1], 0).into());
+        let builder = builder.connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT);
+        let client = builder.tls_backend_preconfigured(self.tls.clone()).build();
         let client = client.map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })?;
         Ok(HttpClient::new(Transport { client, signs: self.signs, has_versions: self.has_versions.clone() }))
     }

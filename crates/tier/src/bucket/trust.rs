@@ -1,87 +1,19 @@
-//! Verifies a server against the certificates of `AWS_CA_BUNDLE`.
+//! The certificates that the bucket's server is verified against.
 
-use std::sync::Arc;
+use raptormq_remoting::unstable::Trust;
+use rustls::ClientConfig;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-
-/// The verifier's name for a server certificate that is marked as an authority. rustls has no variant for it.
-const IS_AUTHORITY: &str = "CaUsedAsEndEntity";
-
-/// Trusts the servers whose certificate is signed by one in the bundle, or is itself in it.
-#[derive(Debug)]
-pub(super) struct Bundle {
-    certificates: Vec<CertificateDer<'static>>,
-    signed: Arc<WebPkiServerVerifier>,
-}
-
-impl Bundle {
-    pub(super) fn read(path: &str) -> Result<Bundle, String> {
-        let pem = std::fs::read(path).map_err(|error| format!("cannot read AWS_CA_BUNDLE={path}: {error}"))?;
-        let certificates: Vec<_> = CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().unwrap_or_default();
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates.iter().cloned());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let signed = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
-        let signed = signed.map_err(|_| format!("AWS_CA_BUNDLE={path} has no certificates in PEM format"))?;
-        Ok(Bundle { certificates, signed })
-    }
-
-    pub(super) fn into_config(self) -> Result<ClientConfig, String> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
-        Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(self)).with_no_client_auth())
-    }
-}
-
-impl ServerCertVerifier for Bundle {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let is_listed = || self.certificates.iter().any(|listed| listed == certificate);
-        match self.signed.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            // `openssl req -x509` marks a certificate as an authority. Its dates are checked before either error.
-            Err(Error::InvalidCertificate(cause))
-                if (cause == CertificateError::UnknownIssuer || cause.to_string().contains(IS_AUTHORITY))
-                    && is_listed() =>
-            {
-                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-                Ok(ServerCertVerified::assertion())
-            }
-            result => result,
+/// Trusts the certificates in the file that `AWS_CA_BUNDLE` names, or else the system's.
+pub(super) fn config(bundle: Option<&str>) -> Result<ClientConfig, String> {
+    let trust = match bundle {
+        Some(path) => {
+            let pem = std::fs::read(path).map_err(|error| format!("cannot read AWS_CA_BUNDLE={path}: {error}"))?;
+            Trust::from_pem(&pem).ok_or_else(|| format!("AWS_CA_BUNDLE={path} has no certificates in PEM format"))?
         }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signed.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.signed.supported_verify_schemes()
-    }
+        // A system without certificates can still use plain HTTP.
+        None => Trust::default().with(rustls_native_certs::load_native_certs().certs),
+    };
+    Ok(trust.into_https_config("http/1.1"))
 }
 
 /// What to do about a rejected certificate, by the text of the error.

@@ -12,7 +12,8 @@ use oauth2::{
     HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, RefreshToken, RequestTokenError, Scope,
     StandardRevocableToken, TokenResponse, TokenUrl,
 };
-use reqwest::{Certificate, RequestBuilder};
+use raptormq_remoting::unstable::Trust;
+use reqwest::RequestBuilder;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -90,10 +91,9 @@ impl TokenResponse for Tokens {
 impl Provider {
     /// Does not contact the provider. `timeout` limits each request, including its response's body.
     pub(super) fn new(options: OidcOptions, timeout: Duration) -> anyhow::Result<Provider> {
-        // This fails only if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let mut http = reqwest::Client::builder()
             .user_agent("RaptorMQ")
+            .tls_backend_preconfigured(trust(&options)?.into_https_config("http/1.1"))
             .timeout(timeout)
             .redirect(reqwest::redirect::Policy::none())
             // Logins are rare, and an idle connection may have been dropped silently.
@@ -101,16 +101,7 @@ impl Provider {
         if is_loopback(&check_url(&options.issuer)?) {
             http = http.no_proxy();
         }
-        if let Some(file) = &options.ca_file {
-            let key = || format!("{PREFIX}caFile={}", file.display());
-            let certificates =
-                Certificate::from_pem_bundle(&std::fs::read(file).with_context(key)?).unwrap_or_default();
-            ensure!(!certificates.is_empty(), "{}: expected certificates in PEM format", key());
-            http = http.tls_certs_merge(certificates);
-        }
-        let http = http.build().with_context(|| {
-            format!("cannot load CA certificates for single sign-on; install the system's, or set {PREFIX}caFile")
-        })?;
+        let http = http.build().context("cannot create the HTTP client for single sign-on")?;
         let client = Client::new(ClientId::new(options.client_id.clone()))
             .set_client_secret(ClientSecret::new(options.client_secret.clone()))
             .set_redirect_uri(RedirectUrl::new(options.redirect_uri.clone())?);
@@ -217,6 +208,24 @@ impl<'c> AsyncHttpClient<'c> for Provider {
             Ok(response)
         })
     }
+}
+
+/// The certificates of `caFile` and of the system.
+fn trust(options: &OidcOptions) -> anyhow::Result<Trust> {
+    let own = match &options.ca_file {
+        Some(file) => {
+            let key = || format!("{PREFIX}caFile={}", file.display());
+            let pem = std::fs::read(file).with_context(key)?;
+            Trust::from_pem(&pem).with_context(|| format!("{}: expected certificates in PEM format", key()))?
+        }
+        None => Trust::default(),
+    };
+    let trust = own.with(rustls_native_certs::load_native_certs().certs);
+    ensure!(
+        !trust.is_empty(),
+        "cannot load CA certificates for single sign-on; install the system's, or set {PREFIX}caFile"
+    );
+    Ok(trust)
 }
 
 async fn read(request: RequestBuilder) -> anyhow::Result<HttpResponse> {
