@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use parking_lot::Mutex;
 use raptormq_testkit::Cluster;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, json};
@@ -54,12 +55,17 @@ fn form(text: &str) -> HashMap<String, String> {
 }
 
 /// A provider that accepts only `client_secret_post`, sends `expires_in` as a string and serves no UserInfo. Its
-/// authorization code is the JSON of the ID token's claims.
+/// authorization code is the JSON of the ID token's claims, of which `alg` replaces the algorithm, and a path the
+/// response at that path.
 fn serve_tokens(provider: TcpListener) -> JoinHandle<()> {
     let issuer = format!("http://{}", provider.local_addr().unwrap());
     let key = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap();
     let encode = |bytes: &[u8]| BASE64_URL_SAFE_NO_PAD.encode(bytes);
+    let last_claims = Mutex::new(json!({}));
     serve(provider, move |path, body| {
+        if let Some(response) = last_claims.lock()[path].as_str() {
+            return (200, response.to_owned());
+        }
         let response = match path {
             "/.well-known/openid-configuration" => json!({
                 "issuer": issuer,
@@ -74,12 +80,14 @@ fn serve_tokens(provider: TcpListener) -> JoinHandle<()> {
                 let form = form(body);
                 assert_eq!([&form["client_id"], &form["client_secret"]], ["console", "hush"]);
                 let mut claims: Value = form["code"].parse().unwrap();
+                last_claims.lock().clone_from(&claims);
                 if claims["isDown"] == true {
                     return (503, "<html>".into());
                 }
                 (claims["iss"], claims["aud"]) = (json!(issuer), json!("console"));
                 (claims["sub"], claims["exp"]) = (json!("42"), json!(u32::MAX));
-                let signed = format!("{}.{}", encode(br#"{"alg":"EdDSA"}"#), encode(claims.to_string().as_bytes()));
+                let header = json!({ "alg": claims["alg"].as_str().unwrap_or("EdDSA") }).to_string();
+                let signed = format!("{}.{}", encode(header.as_bytes()), encode(claims.to_string().as_bytes()));
                 let token = format!("{signed}.{}", encode(key.sign(signed.as_bytes()).as_ref()));
                 json!({ "id_token": token, "access_token": "a", "token_type": "Bearer", "expires_in": "3599" })
             }
@@ -169,13 +177,21 @@ async fn peculiar_responses_log_in_or_name_the_reason() {
         (json!({ "groups": ["admins"], "email": "ann@example.com", "email_verified": false }), "oidc:42"),
         (json!({ "preferred_username": "ann" }), "/user: HTTP status 401"),
         (json!({ "preferred_username": "ann", "_claim_names": { "groups": "src1" } }), "above 200 groups"),
+        (json!({ "groups": [{ "name": "admins" }], "/user": r#"{"sub":"42","groups":["staff"]}"# }), "lists staff"),
+        (json!({ "groups": [{ "name": "admins" }], "/user": r#"{"sub":"7","groups":["admins"]}"# }), "another user"),
+        (json!({ "groups": [{ "name": "admins" }], "/user": r#"{"sub":"42"}"# }), "send a list of names"),
+        (json!({ "groups": ["Admins"], "/user": r#"{"sub":"42","groups":["admins"]}"# }), "lists Admins"),
+        (json!({ "/user": r#"{"sub":"42"}"# }), "add the claim to the ID token"),
+        (json!({ "/user": "eyJhbGciOiJSUzI1NiJ9.e30.c2ln" }), "send plain JSON"),
+        (json!({ "alg": "HS256", "/keys": "{}" }), "it is signed with HS256"),
+        (json!({ "alg": "ES512" }), r#""ES512" is not supported"#),
         (json!({ "isDown": true }), "/token: HTTP status 503"),
     ] {
         let outcome = log_in(&site, claims).await;
         assert!(outcome.contains(expected), "{outcome}");
     }
 
-    for (key, value) in [("groupsClaim", "email"), ("adminGroups", "ann@example.com")] {
+    for (key, value) in [("groupsClaim", "email"), ("adminGroups", "Ann@Example.com")] {
         site.options.set(&format!("rocketmq.config.oidc.{key}"), value).unwrap();
     }
     let site = site.restart();
@@ -185,4 +201,18 @@ async fn peculiar_responses_log_in_or_name_the_reason() {
         assert!(log_in(&site, claims(flag)).await.ends_with("is not verified"));
     }
     server.abort();
+}
+
+#[tokio::test]
+async fn a_redirect_uri_outside_the_path_of_the_cookies_is_explained() {
+    let cluster = Cluster::start().await.unwrap();
+    let provider = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut site = console(&cluster, &provider, None, None);
+    site.options.set("rocketmq.config.oidc.redirectUri", "http://127.0.0.1/tools/mq/").unwrap();
+    for (base_path, advice) in [("/mq", "use --base-path /tools/mq/"), ("/tools/mq", "try again"), ("", "try again")] {
+        site.options.base_path = base_path.into();
+        site = site.restart();
+        let response = site.caller().post("sso/finish", json!({ "state": "9999.a.b", "code": "c" })).await;
+        assert!(response["error"]["message"].as_str().unwrap().contains(advice), "{response}");
+    }
 }

@@ -122,7 +122,7 @@ export const sso: Cases = {
         [{ claims: { exp: Math.floor(Date.now() / 1000) - 120 } }, "it has expired"],
         [{ claims: { nonce: "another" } }, "its nonce belongs to another login"],
         [{ claims: { sub: "ann" } }, "describes another user"],
-        [{ header: { alg: "none" } }, "its header is invalid"],
+        [{ header: { alg: "none" } }, "is not supported"],
         [{ header: { alg: "HS256" } }, "it is signed with HS256"],
         [{ hasUnknownKey: true }, "its signature matches none of the provider's keys"],
       ] as const) {

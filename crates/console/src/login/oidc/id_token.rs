@@ -1,6 +1,7 @@
 //! Validates ID tokens with `jsonwebtoken`, which uses `ring` for their signatures.
 
 use anyhow::{Context, anyhow, ensure};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
@@ -25,7 +26,10 @@ static RING: CryptoProvider = CryptoProvider {
 pub(super) fn validate(options: &OidcOptions, token: &str, keys: &[Value], nonce: &str) -> anyhow::Result<Value> {
     // This fails only if a provider is already installed.
     let _ = RING.install_default();
-    let header = jsonwebtoken::decode_header(token).context("its header is invalid")?;
+    let header = jsonwebtoken::decode_header(token).with_context(|| match unsupported_algorithm(token) {
+        Some(name) => format!("its algorithm {name:?} is not supported; configure the provider to sign with RS256"),
+        None => "its header is invalid".to_owned(),
+    })?;
     ensure!(
         header.alg.family() != AlgorithmFamily::Hmac,
         "it is signed with {:?}; configure the provider to use a public key algorithm such as RS256",
@@ -63,6 +67,14 @@ pub(super) fn validate(options: &OidcOptions, token: &str, keys: &[Value], nonce
     ensure!(claims.get("azp").map_or(has_one_audience, |party| *party == *options.client_id), wrong_audience());
     ensure!(claims["nonce"] == nonce, "its nonce belongs to another login");
     Ok(claims)
+}
+
+/// The algorithm that a token names, if `jsonwebtoken` does not know it.
+fn unsupported_algorithm(token: &str) -> Option<String> {
+    let header = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').next()?).ok()?;
+    let header: Value = serde_json::from_slice(&header).ok()?;
+    let name = header["alg"].as_str()?;
+    name.parse::<Algorithm>().is_err().then(|| format!("{name:.32}"))
 }
 
 struct RingVerifier {

@@ -11,7 +11,7 @@ mod state;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 pub(crate) use self::options::OidcOptions;
 use self::provider::Provider;
@@ -28,6 +28,8 @@ const NAME_BYTES_MAX: usize = 256;
 pub(crate) struct Oidc {
     provider: Provider,
     states: StateSigner,
+    /// The likely reason if a browser returns without its cookie.
+    cookie_problem: Option<String>,
 }
 
 /// A user whom the provider has authenticated.
@@ -45,7 +47,12 @@ impl Oidc {
         let Some(own) = &options.oidc else { return Ok(None) };
         own.check(&options.base_path)?;
         anyhow::ensure!(options.login_required, "single sign-on cannot be used with login disabled");
-        Ok(Some(Arc::new(Oidc { provider: Provider::new(own.clone(), options.timeout)?, states: StateSigner::new() })))
+        let provider = Provider::new(own.clone(), options.timeout)?;
+        let cookie_problem = own.cookie_problem(&options.base_path);
+        if let Some(problem) = &cookie_problem {
+            tracing::warn!("{problem}");
+        }
+        Ok(Some(Arc::new(Oidc { provider, states: StateSigner::new(), cookie_problem })))
     }
 
     /// Reports a wrong issuer or certificate before the first user tries to log in.
@@ -69,9 +76,10 @@ impl Oidc {
     pub(crate) async fn finish(&self, browser: &str, state: &str, code: Result<String, String>) -> Result<Identity> {
         let (provider, options) = (&self.provider, &self.provider.options);
         let secrets = self.states.verify(browser, state).ok_or_else(|| {
+            let advice = self.cookie_problem.as_deref().filter(|_| browser.is_empty()).unwrap_or("try again");
             Code::Login.because(format!(
                 "this login has expired, was not started in this browser at {}, or was started before a restart or at \
-                 another console; try again",
+                 another console; {advice}",
                 options.redirect_uri
             ))
         })?;
@@ -82,11 +90,17 @@ impl Oidc {
             id_token::validate(options, &tokens.id_token, &provider.keys(&metadata).await?, &secrets.nonce)
                 .map_err(|error| Code::Login.because(format!("the ID token was rejected: {error}")))?;
         // Many providers keep the ID token small, and serve the other claims on request.
-        let lacks_groups =
-            claim(&claims, &options.groups_claim).is_null() && !is_distributed(&claims, &options.groups_claim);
+        let groups = claim(&claims, &options.groups_claim);
+        let lacks_groups = has_objects(groups) || groups.is_null() && !is_distributed(&claims, &options.groups_claim);
         if lacks_groups || claim(&claims, &options.username_claim).is_null() {
             match provider.user_info(&metadata, &tokens).await {
-                Ok(Some(Value::Object(user_info))) => merge(&mut claims, user_info)?,
+                Ok(Some(user_info)) if user_info.is_object() => {
+                    merge(&mut claims, &user_info)?;
+                    let groups = claim(&user_info, &options.groups_claim);
+                    if lacks_groups && !groups.is_null() {
+                        claims[&options.groups_claim] = groups.clone();
+                    }
+                }
                 Ok(_) => {}
                 // The name has substitutes, but the groups have none.
                 Err(failure) if lacks_groups => return Err(failure),
@@ -118,9 +132,15 @@ impl Oidc {
             Value::Null if is_distributed(claims, groups_claim) => {
                 return Err(reject("was left out, as Entra ID does above 200 groups; have the provider send fewer"));
             }
-            Value::Null => return Err(reject("is missing; if the user has groups, check groupsClaim and scopes")),
+            Value::Null => {
+                return Err(reject(
+                    "is missing; if the user has groups, check groupsClaim and scopes, and have the provider add the \
+                     claim to the ID token, not only to the access token",
+                ));
+            }
+            groups if has_objects(groups) => return Err(reject("has objects; have the provider send a list of names")),
             // At many providers, users can enter any address.
-            _ if groups_claim == "email" => vec![verified_email(claims).ok_or_else(|| reject("is not verified"))?],
+            _ if options.maps_addresses() => vec![verified_email(claims).ok_or_else(|| reject("is not verified"))?],
             Value::Array(groups) => groups.iter().filter_map(Value::as_str).collect(),
             single => single.as_str().into_iter().collect(),
         };
@@ -133,16 +153,24 @@ impl Oidc {
 }
 
 /// Adds the claims of the UserInfo endpoint that the ID token lacks.
-fn merge(claims: &mut Value, user_info: Map<String, Value>) -> Result<()> {
+fn merge(claims: &mut Value, user_info: &Value) -> Result<()> {
     if user_info.get("sub") != claims.get("sub") {
         return Err(Code::Login.because("the identity provider's UserInfo response describes another user"));
     }
-    for (name, value) in user_info {
-        if claims[&name].is_null() {
-            claims[&name] = value;
+    for (name, value) in user_info.as_object().into_iter().flatten() {
+        if claims[name].is_null() {
+            claims[name] = value.clone();
         }
     }
     Ok(())
+}
+
+/// Whether a claim has objects instead of names, as the roles in Casdoor's ID tokens do.
+fn has_objects(groups: &Value) -> bool {
+    match groups {
+        Value::Array(groups) => !groups.is_empty() && groups.iter().all(Value::is_object),
+        single => single.is_object(),
+    }
 }
 
 /// Whether the provider refers to another service for this claim. The console does not follow such references.

@@ -111,10 +111,33 @@ impl OidcOptions {
         Ok(())
     }
 
+    /// Explains why browsers at `redirectUri` would not return the cookies of a console under this path. It is no
+    /// error, because a reverse proxy can rewrite their path.
+    pub(super) fn cookie_problem(&self, base_path: &str) -> Option<String> {
+        let url = Url::parse(&self.redirect_uri).ok()?;
+        let path = url.path();
+        (!path.starts_with(&format!("{base_path}/"))).then(|| {
+            format!(
+                "the console's cookies have the path {base_path}/, so browsers do not send them to {path} of \
+                 {PREFIX}redirectUri; use --base-path {path}, or have the reverse proxy rewrite the cookies' path"
+            )
+        })
+    }
+
+    /// Whether email addresses take the place of groups.
+    pub(super) fn maps_addresses(&self) -> bool {
+        self.groups_claim == "email"
+    }
+
     /// The highest role that one of these groups has.
     pub(super) fn role_of(&self, groups: &[&str]) -> Option<Role> {
+        // Only ASCII is folded, because Unicode's rules make different addresses equal.
+        let is_member = |mapped: &String| match self.maps_addresses() {
+            true => groups.iter().any(|address| address.eq_ignore_ascii_case(mapped)),
+            false => groups.contains(&mapped.as_str()),
+        };
         let mut roles = self.groups.iter();
-        roles.rfind(|(_, mapped)| mapped.iter().any(|group| groups.contains(&group.as_str()))).map(|(role, _)| *role)
+        roles.rfind(|(_, mapped)| mapped.iter().any(is_member)).map(|(role, _)| *role)
     }
 }
 

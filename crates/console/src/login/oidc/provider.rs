@@ -27,6 +27,8 @@ use crate::failure::{Code, Failure, Result};
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Further requests are rejected, so that a provider that hangs cannot occupy all of the console's connections.
 const REQUESTS_MAX: usize = 32;
+/// How every JSON Web Token begins: `{"` in Base64.
+const JWT_PREFIX: &[u8] = b"eyJ";
 
 type Client = oauth2::Client<
     BasicErrorResponse,
@@ -160,6 +162,8 @@ impl Provider {
     pub(super) async fn keys(&self, metadata: &Metadata) -> Result<Vec<Value>> {
         #[derive(Deserialize)]
         struct KeySet {
+            /// Missing at Authentik if it signs with the client secret.
+            #[serde(default)]
             keys: Vec<Value>,
         }
         Ok(self.get::<KeySet>(&metadata.jwks_uri, None).await?.keys)
@@ -179,6 +183,10 @@ impl Provider {
         let response = self.send(url, request).await?;
         if !response.status().is_success() {
             return Err(unusable(url, anyhow!("HTTP status {}", response.status())));
+        }
+        if response.body().starts_with(JWT_PREFIX) {
+            let advice = anyhow!("the response is signed or encrypted; configure the provider to send plain JSON");
+            return Err(unusable(url, advice));
         }
         serde_json::from_slice(response.body()).map_err(|error| unusable(url, anyhow!("invalid response: {error}")))
     }
