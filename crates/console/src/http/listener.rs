@@ -12,7 +12,9 @@ use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use parking_lot::Mutex;
 use raptormq_remoting::task;
+use raptormq_remoting::unstable::CertificateWatch;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -33,7 +35,7 @@ const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3600);
 
 pub(crate) struct Listener {
     socket: TcpListener,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Tls>,
     pub(crate) address: SocketAddr,
 }
 
@@ -58,8 +60,10 @@ impl Listener {
             format!("the console cannot listen on {ip}:{} (use --port to choose another port)", options.port)
         })?;
         socket.set_nonblocking(true)?;
-        let tls =
-            options.certificate.as_deref().map(|chain| tls(chain, options.certificate_key.as_deref().unwrap_or(chain)));
+        let tls = options
+            .certificate
+            .as_deref()
+            .map(|chain| Tls::load(chain, options.certificate_key.as_deref().unwrap_or(chain)));
         Ok(Listener { address: socket.local_addr()?, socket, tls: tls.transpose()? })
     }
 
@@ -73,7 +77,7 @@ impl Listener {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 };
-                let served = connection(stream, peer, self.tls.clone(), router.clone());
+                let served = connection(stream, peer, self.tls.as_ref().map(Tls::acceptor), router.clone());
                 task::spawn(async move {
                     if let Err(error) = served.await {
                         tracing::debug!(%peer, %error, "console connection closed with an error");
@@ -111,7 +115,32 @@ async fn connection(
     Ok(timeout(CONNECTION_AGE_MAX, served).await??)
 }
 
-fn tls(chain: &Path, key: &Path) -> anyhow::Result<TlsAcceptor> {
+/// The console's certificate, which is reloaded when its files change.
+struct Tls {
+    current: Arc<Mutex<TlsAcceptor>>,
+    _watch: CertificateWatch,
+}
+
+impl Tls {
+    fn load(chain: &Path, key: &Path) -> anyhow::Result<Tls> {
+        let current = Arc::new(Mutex::new(read_certificate(chain, key)?));
+        let shared = current.clone();
+        let files = [chain.to_owned(), key.to_owned()];
+        let watch = CertificateWatch::new(files.to_vec(), move || {
+            let [chain, key] = &files;
+            let renewed = read_certificate(chain, key).map_err(|error| format!("{error:#}"))?;
+            *shared.lock() = renewed;
+            Ok(())
+        });
+        Ok(Tls { current, _watch: watch.context("cannot start the thread that watches --tls-cert")? })
+    }
+
+    fn acceptor(&self) -> TlsAcceptor {
+        self.current.lock().clone()
+    }
+}
+
+fn read_certificate(chain: &Path, key: &Path) -> anyhow::Result<TlsAcceptor> {
     let certificates = CertificateDer::pem_file_iter(chain).and_then(|all| all.collect::<Result<Vec<_>, _>>());
     let certificates = certificates.with_context(|| format!("--tls-cert {}: expected a PEM file", chain.display()))?;
     let key = PrivateKeyDer::from_pem_file(key)

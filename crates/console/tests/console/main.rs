@@ -25,5 +25,6 @@ mod sso;
 mod states;
 mod static_topics;
 mod support;
+mod tls;
 mod topic_types;
 mod topology;

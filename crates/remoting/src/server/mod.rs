@@ -34,7 +34,7 @@ pub use self::blocking::IoThread;
 pub use self::listen::listen;
 pub use self::probe::{ConnectionUsage, ServerProbe};
 use self::thread::Control;
-pub(crate) use self::watch::Watch;
+pub use self::watch::Watch;
 use crate::connection::Settings;
 use crate::tls::ServerTls;
 use crate::warnings::Warnings;

@@ -13,7 +13,7 @@ use crate::tls::ServerTls;
 const INTERVAL: Duration = Duration::from_millis(500);
 
 /// A thread that polls a server's certificate files until it is dropped.
-pub(crate) struct Watch {
+pub struct Watch {
     stop: Option<SyncSender<()>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -25,8 +25,16 @@ impl Watch {
         if files.is_empty() {
             return None;
         }
-        let (stop, stopped) = sync_channel(0);
         let tls = tls.clone();
+        Some(Watch::new(files, move || tls.reload().map_err(|error| error.to_string())))
+    }
+
+    /// Calls `reload` after each change of the files, and logs its result.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn new(files: Vec<PathBuf>, reload: impl Fn() -> Result<(), String> + Send + 'static) -> io::Result<Watch> {
+        let (stop, stopped) = sync_channel(0);
         // The baseline for the first check. The certificates were loaded just before.
         let mut seen = contents(&files);
         let watch = move || {
@@ -36,7 +44,7 @@ impl Watch {
                     continue;
                 }
                 seen = now;
-                match tls.reload() {
+                match reload() {
                     Ok(()) => tracing::info!("reloaded the TLS certificates"),
                     // Key and certificate are separate files, and one may not have been replaced yet.
                     Err(error) => {
@@ -45,8 +53,8 @@ impl Watch {
                 }
             }
         };
-        let thread = std::thread::Builder::new().name("tls-watch".to_owned()).spawn(watch);
-        Some(thread.map(|thread| Watch { stop: Some(stop), thread: Some(thread) }))
+        let thread = std::thread::Builder::new().name("tls-watch".to_owned()).spawn(watch)?;
+        Ok(Watch { stop: Some(stop), thread: Some(thread) })
     }
 }
 
