@@ -26,7 +26,8 @@ pub(crate) fn run(broker: &Broker, change: SettingsChange) {
     match ((change.changes)(&old).and_then(|changes| update(broker, &changes)), change.responder) {
         (Ok(remark), Some(responder)) => {
             cold_reads::record(broker.cluster.tables(), &old, &broker.core.settings());
-            responder.respond(ResponseCode::SUCCESS, change.remark.or(remark).as_deref());
+            let remark = change.remark.into_iter().chain(remark).reduce(|first, next| format!("{first}; {next}"));
+            responder.respond(ResponseCode::SUCCESS, remark.as_deref());
         }
         (Ok(_), None) => {}
         (Err(failure), responder) => settings_change::report(responder, &failure),

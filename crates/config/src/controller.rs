@@ -9,7 +9,7 @@ config! {
     pub struct ControllerConfig {
         /// Installation directory (ROCKETMQ_HOME). Optional.
         pub rocketmq_home: String = "rocketmqHome" (env) => env.rocketmq_home.clone(), fixed;
-        /// File that stores runtime changes to the configuration. If -c is given, that file is used.
+        /// File that stores runtime changes to the configuration. It is the file of -c; a start without -c does not read it.
         pub config_store_path: String = "configStorePath" (env) => format!("{}/controller/controller.properties", env.home), fixed;
         /// Which keys describe the group of controllers: DLedger (`controllerDLeger…`) or jRaft (`jRaft…`).
         pub controller_type: String = "controllerType" => "DLedger", fixed;

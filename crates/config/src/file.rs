@@ -6,32 +6,47 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use crate::replacement::Replacement;
+use crate::unstable::NO_EFFECT;
 use crate::{Key, Properties, may_reveal_secret};
 
 /// The size limit for a configuration file. A file with every key is 20 KiB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Persists changed settings to the file at `path`, which is empty if there is no file. Returns a notice for the
-/// requester if some of the `changed` keys need a restart or the file cannot be written.
+/// requester unless the `changed` keys are both in effect and saved.
 ///
 /// # Errors
 /// The file cannot be written and every change needs a restart, so none of them would ever take effect.
 pub fn persist_changes(path: &str, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String> {
+    let ignored = changed.iter().filter(|key| key.flags.is_no_effect);
+    let ignored = ignored.map(|key| format!("{} {NO_EFFECT}", key.name));
+    Ok(join_notices(ignored.chain(save(path, changes, changed)?)))
+}
+
+pub(crate) fn join_notices(notices: impl Iterator<Item = String>) -> Option<String> {
+    notices.reduce(|all, next| format!("{all}; {next}"))
+}
+
+/// Writes the changes, and returns a notice if they begin or end with the next start.
+fn save(path: &str, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String> {
     let waiting = changed.iter().filter(|key| !key.flags.is_dynamic && !key.flags.is_no_effect);
     let waiting: Vec<&str> = waiting.map(|key| key.name).collect();
     let written = match path {
-        "" if waiting.is_empty() => Ok(()),
         "" => Err("there is no config file (-c)".to_owned()),
         path => edit(Path::new(path), changes).map_err(|error| format!("cannot write {path}: {error}")),
     };
     let later = format!("{} takes effect at the next start", waiting.join(", "));
+    let all_wait = waiting.len() == changed.len();
     match written {
         Ok(()) => Ok((!waiting.is_empty()).then_some(later)),
         Err(reason) if waiting.is_empty() => Ok(Some(format!("the change lasts only until the next start: {reason}"))),
-        Err(reason) if !path.is_empty() && waiting.len() == changed.len() => {
+        Err(reason) if !path.is_empty() && all_wait => {
             Err(format!("nothing was changed: {later}, so set it in the file yourself: {reason}"))
         }
-        Err(reason) => Ok(Some(format!("{later}, and only if you set it in the file yourself: {reason}"))),
+        Err(reason) => {
+            let others = if all_wait { "" } else { "; the other changes last only until then" };
+            Ok(Some(format!("{later}, and only if you set it in the file yourself{others}: {reason}")))
+        }
     }
 }
 

@@ -48,6 +48,8 @@ mod tier;
 mod tls;
 mod unit;
 mod unset;
+#[doc(hidden)]
+pub mod unstable;
 mod value;
 
 pub use auth::AuthConfig;

@@ -11,7 +11,7 @@ config! {
         pub rocketmq_home: String = "rocketmqHome" (env) => env.rocketmq_home.clone(), fixed;
         /// File that stores the KV configuration.
         pub kv_config_path: String = "kvConfigPath" (env) => format!("{}/namesrv/kvConfig.json", env.home), fixed;
-        /// File that stores runtime changes to the configuration. If -c is given, that file is used.
+        /// File that stores runtime changes to the configuration. It is the file of -c; a start without -c does not read it.
         pub config_store_path: String = "configStorePath" (env) => format!("{}/namesrv/namesrv.properties", env.home), fixed;
         /// Name of the environment that clusterTest queries.
         pub product_env_name: String = "productEnvName" => "center", no_effect;

@@ -385,6 +385,10 @@ fn start_broker_on_free_port(
         let mut settings = settings.clone();
         settings.server.listen_port = free_broker_port();
         settings.broker.listen_port = settings.server.listen_port;
+        // Without a file, every change of settings would get a warning.
+        if settings.origin("brokerConfigPath").is_none() {
+            settings.broker.broker_config_path = format!("{}/broker.conf", settings.environment().home);
+        }
         settings.settle()?;
         match start_broker(settings.clone(), disk) {
             Ok(broker) => return Ok((broker, settings)),

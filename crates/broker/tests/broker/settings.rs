@@ -24,7 +24,10 @@ async fn role_replicas_and_limits_take_effect_at_once() {
         ("maxMessageSize=4", ResponseCode::MESSAGE_ILLEGAL),
         ("maxMessageSize=5\nmaxTransferCountOnMessageInMemory=2", ResponseCode::SUCCESS),
     ] {
-        assert_eq!(set(&peer, change).await, "");
+        assert_eq!(
+            set(&peer, change).await,
+            "the change lasts only until the next start: there is no config file (-c)"
+        );
         let response = peer.try_send("T", "12345").await;
         assert_eq!(response.code, code, "{change}");
         let names_key = response.remark.is_some_and(|remark| remark.contains("inSyncReplicas=1"));
@@ -32,7 +35,7 @@ async fn role_replicas_and_limits_take_effect_at_once() {
     }
     assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await).len(), 2);
     // mqadmin changes one key at a time.
-    assert_eq!(set(&peer, "brokerId=1").await, "brokerId takes effect with brokerRole=SLAVE");
+    assert!(set(&peer, "brokerId=1").await.ends_with("; brokerId takes effect with brokerRole=SLAVE"));
     for (change, is_active) in [("brokerRole=SLAVE", "false"), ("brokerRole=ASYNC_MASTER", "true")] {
         set(&peer, change).await;
         until(change, async || peer.runtime().await["brokerActive"] == is_active).await;

@@ -1,6 +1,6 @@
 //! The settings of a broker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use super::address::{address_server_url, read_controller_addr, read_namesrv_addr};
@@ -56,6 +56,8 @@ pub struct BrokerSettings {
     origins: BTreeMap<String, String>,
     /// The keys that cause deletion and whose values are invalid, each with a message for the operator.
     invalid: BTreeMap<&'static str, String>,
+    /// The keys that were changed at runtime, but are not in effect.
+    pending: BTreeSet<&'static str>,
     environment: Environment,
 }
 
@@ -75,6 +77,7 @@ impl BrokerSettings {
             slave_id: 0,
             origins: BTreeMap::new(),
             invalid: BTreeMap::new(),
+            pending: BTreeSet::new(),
             environment: environment.clone(),
         }
     }
@@ -353,7 +356,7 @@ impl BrokerSettings {
         family.pairs(chosen).into_iter().filter(|pair| !defaults.contains(pair)).collect()
     }
 
-    /// Applies runtime changes atomically and returns the keys whose values changed.
+    /// Applies runtime changes atomically and returns the keys whose values changed, or are still not in effect.
     ///
     /// # Errors
     /// A key is unknown or cannot be changed, or a value is invalid. The settings are unchanged.
@@ -365,7 +368,9 @@ impl BrokerSettings {
         }
         let mut updated = self.clone();
         let black_list = self.broker.config_black_list.clone();
-        let changed = update(&mut updated.families_mut(), changes, &black_list, &self.environment)?;
+        let mut pending = self.pending.clone();
+        let changed = update(&mut updated.families_mut(), changes, &black_list, &self.environment, &mut pending)?;
+        updated.pending = pending;
         updated.is_in_sync_replicas_set |= changes.get("inSyncReplicas").is_some();
         updated.record_origins(changes);
         updated.invalid.retain(|key, _| changes.get(key).is_none());

@@ -1,5 +1,7 @@
 //! The settings of a controller.
 
+use std::collections::BTreeSet;
+
 use super::load::{derive_use_tls, load};
 use super::print::print;
 use super::update::update;
@@ -18,6 +20,10 @@ pub struct ControllerSettings {
     pub client: ClientNetConfig,
     /// TLS for incoming and outgoing connections.
     pub tls: TlsConfig,
+    /// Whether the start did not read `configStorePath`.
+    pub(crate) is_file_unread: bool,
+    /// The keys that were changed at runtime, but are not in effect.
+    pending: BTreeSet<&'static str>,
     environment: Environment,
 }
 
@@ -29,6 +35,8 @@ impl ControllerSettings {
             server: ServerConfig { listen_port: 19876, ..ServerConfig::new(environment) },
             client: ClientNetConfig::new(environment),
             tls: TlsConfig::new(environment),
+            is_file_unread: false,
+            pending: BTreeSet::new(),
             environment: environment.clone(),
         }
     }
@@ -61,14 +69,16 @@ impl ControllerSettings {
         print(&[&self.controller, &self.server], false)
     }
 
-    /// Applies runtime changes atomically and returns the keys whose values changed.
+    /// Applies runtime changes atomically and returns the keys whose values changed, or are still not in effect.
     ///
     /// # Errors
     /// A key is unknown or cannot be changed, or a value is invalid. The settings are unchanged.
     pub fn update(&mut self, changes: &Properties) -> Result<Vec<&'static Key>, ConfigError> {
         let mut updated = self.clone();
         let black_list = &self.controller.config_black_list;
-        let changed = update(&mut updated.families_mut(), changes, black_list, &self.environment)?;
+        let mut pending = self.pending.clone();
+        let changed = update(&mut updated.families_mut(), changes, black_list, &self.environment, &mut pending)?;
+        updated.pending = pending;
         *self = updated;
         Ok(changed)
     }

@@ -1,5 +1,7 @@
 //! The settings of a name server.
 
+use std::collections::BTreeSet;
+
 use super::load::{derive_use_tls, load};
 use super::print::print;
 use super::update::update;
@@ -23,6 +25,10 @@ pub struct NamesrvSettings {
     pub tls: TlsConfig,
     /// The keys that were loaded for the controller in this name server.
     controller: ControllerConfig,
+    /// Whether the start did not read `configStorePath`.
+    pub(crate) is_file_unread: bool,
+    /// The keys that were changed at runtime, but are not in effect.
+    pending: BTreeSet<&'static str>,
     environment: Environment,
 }
 
@@ -35,6 +41,8 @@ impl NamesrvSettings {
             client: ClientNetConfig::new(environment),
             tls: TlsConfig::new(environment),
             controller: ControllerConfig::new(environment),
+            is_file_unread: false,
+            pending: BTreeSet::new(),
             environment: environment.clone(),
         }
     }
@@ -98,14 +106,16 @@ impl NamesrvSettings {
         print(&[&self.namesrv, &self.server], false)
     }
 
-    /// Applies runtime changes atomically and returns the keys whose values changed.
+    /// Applies runtime changes atomically and returns the keys whose values changed, or are still not in effect.
     ///
     /// # Errors
     /// A key is unknown or cannot be changed, or a value is invalid. The settings are unchanged.
     pub fn update(&mut self, changes: &Properties) -> Result<Vec<&'static Key>, ConfigError> {
         let mut updated = self.clone();
         let black_list = self.namesrv.config_black_list.clone();
-        let changed = update(&mut updated.families_mut(), changes, &black_list, &self.environment)?;
+        let mut pending = self.pending.clone();
+        let changed = update(&mut updated.families_mut(), changes, &black_list, &self.environment, &mut pending)?;
+        updated.pending = pending;
         *self = updated;
         Ok(changed)
     }

@@ -1,15 +1,21 @@
 //! Changes settings at runtime.
 
+use std::collections::BTreeSet;
+
 use crate::key::{AnyFamily, Key};
 use crate::{ConfigError, Environment, Properties, unset};
 
 /// Applies `changes` and returns the keys whose values changed. An error can leave some changes applied, so callers
 /// pass a copy of their settings.
+///
+/// `pending` collects the changed keys that are not in effect. They count as changed whenever they are set again, so
+/// that a repeated request gets the same notice.
 pub(super) fn update(
     families: &mut [&mut dyn AnyFamily],
     changes: &Properties,
     black_list: &str,
     environment: &Environment,
+    pending: &mut BTreeSet<&'static str>,
 ) -> Result<Vec<&'static Key>, ConfigError> {
     let mut changed: Vec<&'static Key> = Vec::new();
     for entry in &changes.entries {
@@ -30,7 +36,8 @@ pub(super) fn update(
                 default: family.default_of(key.name, environment).unwrap_or_default(),
                 value,
             })?;
-            if family.text_of(key.name) != before && !changed.iter().any(|known| known.name == key.name) {
+            let differs = family.text_of(key.name) != before || pending.contains(key.name);
+            if differs && !changed.iter().any(|known| known.name == key.name) {
                 changed.push(key);
             }
         }
@@ -38,5 +45,6 @@ pub(super) fn update(
             return rejected("there is no such key; getBrokerConfig and getNamesrvConfig list the valid keys");
         }
     }
+    pending.extend(changed.iter().filter(|key| !key.flags.is_dynamic).map(|key| key.name));
     Ok(changed)
 }

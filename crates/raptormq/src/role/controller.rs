@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use raptormq_config::ControllerSettings;
+use raptormq_config::unstable::ConfigStore as _;
 
 use super::load;
 use crate::argv::Invocation;
@@ -48,6 +49,8 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     if let Some(file) = file {
         settings.controller.config_store_path = file.to_string_lossy().into_owned();
         super::print(&format!("load config properties file OK, {}\n", file.display()));
+    } else {
+        settings.mark_file_unread();
     }
     if options.print_config {
         warnings.iter().for_each(|line| eprintln!("warning: {line}"));

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use raptormq_config::unstable::ConfigStore as _;
 use raptormq_config::{ConfigError, NamesrvSettings};
 
 use super::{home, load};
@@ -69,6 +70,8 @@ fn load(
     if let Some(file) = &options.config_file {
         settings.namesrv.config_store_path = file.to_string_lossy().into_owned();
         super::print(&format!("load config properties file OK, {}\n", file.display()));
+    } else {
+        settings.mark_file_unread();
     }
     Ok(warnings)
 }

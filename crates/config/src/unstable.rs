@@ -1,0 +1,109 @@
+//! What RaptorMQ's servers and tools share to report a change of settings. Any release may change this module.
+
+use crate::file::{join_notices, persist_changes};
+use crate::key::AnyFamily;
+use crate::{
+    BrokerSettings, ControllerConfig, ControllerSettings, Entry, Environment, Key, NamesrvConfig, NamesrvSettings,
+    Properties, unset,
+};
+
+/// Follows the name of a key that is accepted only for compatibility.
+pub const NO_EFFECT: &str = "is stored, but has no effect in RaptorMQ";
+
+/// Settings that are saved in `configStorePath`. As in RocketMQ, a start reads that file only if `-c` names it.
+pub trait ConfigStore {
+    /// Records that the server was started without `-c`.
+    fn mark_file_unread(&mut self);
+
+    /// Like [`persist_changes`], and also says if the next start needs `-c` to find the changes.
+    ///
+    /// # Errors
+    /// As for [`persist_changes`].
+    fn persist(&self, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String>;
+}
+
+impl ConfigStore for NamesrvSettings {
+    fn mark_file_unread(&mut self) {
+        self.is_file_unread = true;
+    }
+
+    fn persist(&self, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String> {
+        persist(&self.namesrv.config_store_path, self.is_file_unread, changes, changed)
+    }
+}
+
+impl ConfigStore for ControllerSettings {
+    fn mark_file_unread(&mut self) {
+        self.is_file_unread = true;
+    }
+
+    fn persist(&self, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String> {
+        persist(&self.controller.config_store_path, self.is_file_unread, changes, changed)
+    }
+}
+
+fn persist(path: &str, is_unread: bool, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String> {
+    let unread = is_unread.then(|| format!("the next start reads saved changes only with -c {path}"));
+    Ok(join_notices(persist_changes(path, changes, changed)?.into_iter().chain(unread)))
+}
+
+/// The broker's key of that name.
+pub fn broker_key(name: &str) -> Option<Key> {
+    BrokerSettings::new(&Environment::default()).keys().into_iter().find(|key| key.name == name)
+}
+
+/// A duration or a size as a plain number, because RocketMQ ignores one with a suffix. Other values are unchanged.
+pub fn plain_value(key: &str, value: &str) -> String {
+    let number = find_in_families(&|family| family.unit_of(key)?.parse(value.trim()).map(|number| number.to_string()));
+    number.unwrap_or_else(|| value.to_owned())
+}
+
+/// Whether two texts give a key the same value.
+pub fn is_same_value(key: &str, one: &str, other: &str) -> bool {
+    // RocketMQ has keys that are not declared here, and a server may write a list with other separators.
+    let [one, other] = [one, other].map(|value| as_listed(key, value).replace([',', ';', ' '], "").to_lowercase());
+    one == other || one.parse::<f64>().is_ok_and(|number| other.parse() == Ok(number))
+}
+
+/// A value as a server lists it. An invalid one is unchanged.
+fn as_listed(key: &str, value: &str) -> String {
+    let entry = Entry { key: key.to_owned(), value: value.to_owned(), line: 0 };
+    let listed = find_in_families(&|family| {
+        family.set_text(key, unset::text_for_field(&entry)).ok()?;
+        family.text_of(key)
+    });
+    listed.unwrap_or(entry.value)
+}
+
+/// The first result for the defaults of a family that can be changed at runtime.
+fn find_in_families(find: &dyn Fn(&mut dyn AnyFamily) -> Option<String>) -> Option<String> {
+    let mut broker = BrokerSettings::new(&Environment::default());
+    for family in broker.families_mut() {
+        if let Some(found) = find(family) {
+            return Some(found);
+        }
+    }
+    find(&mut NamesrvConfig::default()).or_else(|| find(&mut ControllerConfig::default()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_compared_by_their_meaning() {
+        for (key, typed, listed, is_same) in [
+            ("fileReservedTime", "7d", "168", true),
+            ("fileReservedTime", "7d", "7", false),
+            ("fileReservedTime", "soon", "72", false),
+            ("waitSecondsForService", "2min", "120", true),
+            ("scanInactiveMasterInterval", "6s", "6000", true),
+            ("slaveReadEnable", "", "false", true),
+            ("onlyInRocketMq", "1", "1.0", true),
+        ] {
+            assert_eq!(is_same_value(key, typed, listed), is_same, "{key}={typed}");
+        }
+        assert_eq!(plain_value("fileReservedTime", "7d"), "168");
+        assert_eq!(plain_value("regionId", "7d"), "7d");
+    }
+}
