@@ -28,6 +28,7 @@ def split(name, heading):
 def back_up_and_restore(shell):
     backing_up, restoring = split("operating/backup", "Restoring")
     shell.follow(backing_up)
+    assert not (shell.directory / "broker-a.backup/brokerIdentity").exists()
     shell.output("mq admin deleteTopic -c DefaultCluster -t Orders; mq admin deleteUser -c DefaultCluster -u shop")
     shell.follow(restoring)
     assert "shop" in shell.output("mq admin listUser -c DefaultCluster")

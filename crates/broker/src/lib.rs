@@ -14,6 +14,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | [`unstable`] * | hooks with which tests kill a broker, or wait for its background work |
+//! | `backup` | copies and verifies a stopped store |
 //! | `startup` * | builds the layers, starts and stops the threads |
 //! | `preflight` | the checks that a start and `raptormq doctor` share |
 //! | `request` * | receives, admits and dispatches requests |
@@ -48,6 +49,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod backup;
 mod base;
 mod broker;
 mod cluster;

@@ -7,10 +7,13 @@ use std::time::{Duration, Instant};
 
 use raptormq_config::{BrokerRole, BrokerSettings, TERMINAL};
 
+pub use crate::backup::copier::Copier;
+pub use crate::backup::{Backup, back_up};
 use crate::broker::Broker;
 use crate::core::Core;
 use crate::pop;
 use crate::startup::{RunningBroker, saved_store};
+pub use crate::takeover::root::check_finished;
 
 /// How long a thread may take before it counts as hung.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -124,7 +124,7 @@ const COMMANDS: &[Command] = &[
     Command {
         name: "store",
         script: "",
-        about: "check, dump, convert, import or restore a store directory offline",
+        about: "check, dump, back up, convert, import or restore a stopped store",
         run: tool::store::run,
     },
     Command {

@@ -170,11 +170,19 @@ impl Node {
         Ok(())
     }
 
-    /// `raptormq store restore`, with the configuration of its next start.
     pub(super) fn restore(&self) -> anyhow::Result<()> {
-        fs::write(self.home.join("restore.conf"), format!("{}{}", self.keys, self.role_keys))?;
+        self.store_command(&["restore"])
+    }
+
+    pub(super) fn back_up(&self, to: &Path) -> anyhow::Result<()> {
+        self.store_command(&["backup", &format!("--to={}", to.display())])
+    }
+
+    /// `raptormq store`, with the configuration of its next start.
+    fn store_command(&self, words: &[&str]) -> anyhow::Result<()> {
+        fs::write(self.home.join("store.conf"), format!("{}{}", self.keys, self.role_keys))?;
         let mut command = Launcher::new(&self.binary, &self.home).wrap(self.host.wrapper()).command();
-        tool(command.args(["store", "restore", "-c", "restore.conf"]))
+        tool(command.arg("store").args(words).args(["-c", "store.conf"]))
             .map_err(|error| Violation::new(Kind::Store, format!("{}: {error:#}", self.name)).into())
     }
 

@@ -18,12 +18,12 @@ use crate::error::StartError;
 use crate::options::store_options;
 use crate::takeover;
 
-const UNFINISHED: &str = ".unfinished";
-const LOG: &str = "commitlog";
+pub(crate) const UNFINISHED: &str = ".unfinished";
+pub(crate) const LOG: &str = "commitlog";
 /// These stay, and the saved store gets a copy.
 const USER_FILES: [&str; 2] = ["config/auth.json", "config/authRevisions.json"];
 /// These belong to the broker or its disk, and not to its log.
-const BROKER_FILES: [&str; 4] = ["lock", "brokerIdentity", "brokerIdentity-temp", "raptormq.reserve"];
+pub(crate) const BROKER_FILES: [&str; 4] = ["lock", "brokerIdentity", "brokerIdentity-temp", "raptormq.reserve"];
 
 /// Commits a stopped broker to the move.
 pub(crate) fn begin(settings: &BrokerSettings, now_ms: i64) -> io::Result<()> {

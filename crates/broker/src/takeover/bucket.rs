@@ -5,12 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use raptormq_config::BrokerSettings;
-use raptormq_store::LayoutError;
 use raptormq_store::disk::Disk;
 use raptormq_tier::bucket::Bucket;
 use raptormq_tier::catalog::Owner;
 use raptormq_tier::offline::Target;
-use raptormq_tier::offline::restore::{self, Restored, UNFINISHED_FILE};
+use raptormq_tier::offline::restore::{self, Restored};
 
 use crate::options;
 
@@ -18,19 +17,6 @@ use crate::options;
 pub fn restore_store(settings: &BrokerSettings, disk: Arc<dyn Disk>) -> io::Result<Restored> {
     let options = options::store_options(settings).map_err(io::Error::other)?;
     Ok(restore::restore(&target(settings, &disk, &options.root)?, &options)?)
-}
-
-/// Rejects a store whose restore was interrupted.
-pub(super) fn check_restored(disk: &dyn Disk, root: &Path) -> Result<(), LayoutError> {
-    if disk.modified_ms(&root.join(UNFINISHED_FILE)).is_err() {
-        return Ok(());
-    }
-    Err(LayoutError::Wrong {
-        path: root.to_owned(),
-        expected: "a complete store".to_owned(),
-        found: "an unfinished restore".to_owned(),
-        advice: "run `raptormq store restore` again",
-    })
 }
 
 pub(super) fn target<'a>(settings: &BrokerSettings, disk: &Arc<dyn Disk>, root: &'a Path) -> io::Result<Target<'a>> {

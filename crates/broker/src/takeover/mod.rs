@@ -60,6 +60,8 @@ pub(crate) fn open_store(
     clock: Arc<dyn Clock>,
 ) -> Result<Store, OpenError> {
     let root = options.root.clone();
+    // Before the layout is checked, whose errors would advise repairing a partial copy.
+    root::check_finished(&**disk, &root)?;
     let config = &settings.store;
     let (mut inventory, compacted) = (None, &compaction::compacted_topics(topics));
     let store = Store::open_if(options, Arc::clone(disk), clock, |store| {
@@ -115,7 +117,7 @@ pub(crate) fn check(
     disk: &Arc<dyn Disk>,
     root: &Path,
 ) -> Result<(), LayoutError> {
-    bucket::check_restored(&**disk, root)?;
+    root::check_finished(&**disk, root)?;
     lite::check_exported(settings, store, root)?;
     if settings.store.broker_role != BrokerRole::Slave && master_state::prevents_promotion(settings, &**disk) {
         return Err(LayoutError::Wrong {

@@ -1,11 +1,18 @@
-//! Entries of the store's root that no known version of RocketMQ or RaptorMQ writes. A later one may keep data there.
+//! The entries of the store's root: those that mark it as unfinished, and those that no known version of RocketMQ or
+//! RaptorMQ writes. A later one may keep data there.
 
 use std::io;
 use std::path::Path;
 
 use raptormq_config::TERMINAL;
+use raptormq_store::LayoutError;
+use raptormq_store::disk::Disk;
+use raptormq_tier::offline::restore;
 
 use super::Takeover;
+
+/// Exists in a backup until it is verified.
+pub(crate) const UNFINISHED_BACKUP_FILE: &str = "raptormq.copying";
 
 /// Maximum number of entries that the warning names.
 const NAMED_MAX: usize = 20;
@@ -34,6 +41,20 @@ const KNOWN: [&str; 21] = [
     "timerlog",
     "timerwheel",
 ];
+
+/// Rejects a store that a restore or a backup has not finished writing.
+pub fn check_finished(disk: &dyn Disk, root: &Path) -> Result<(), LayoutError> {
+    for (name, found, advice) in [
+        (restore::UNFINISHED_FILE, "an unfinished restore", "run `raptormq store restore` again"),
+        (UNFINISHED_BACKUP_FILE, "an unfinished backup", "use a backup that `raptormq store backup` has verified"),
+    ] {
+        if disk.modified_ms(&root.join(name)).is_ok() {
+            let expected = "a complete store".to_owned();
+            return Err(LayoutError::Wrong { path: root.to_owned(), expected, found: found.to_owned(), advice });
+        }
+    }
+    Ok(())
+}
 
 /// Whether a broker writes an entry of this name.
 pub(crate) fn is_store_entry(name: &str) -> bool {

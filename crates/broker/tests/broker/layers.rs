@@ -37,6 +37,7 @@ const LAYERS: &[&str] = &[
     "request",
     "preflight",
     "startup",
+    "backup",
     "unstable",
 ];
 

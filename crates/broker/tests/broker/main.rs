@@ -5,6 +5,7 @@ mod acl;
 mod addresses;
 mod admin;
 mod background;
+mod backup;
 mod batch_deletion;
 mod bounds;
 mod busy;

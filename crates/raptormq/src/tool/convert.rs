@@ -1,10 +1,11 @@
 //! `raptormq store convert`: creates a regular store from a RocketMQ DLedger store, which is not modified.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use raptormq_broker::unstable::Copier;
 use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{DledgerLog, DledgerSummary, Offline};
@@ -60,30 +61,15 @@ fn write_store(log: &DledgerLog<'_>, root: &Path, to: &Path) -> io::Result<Dledg
         )));
     }
     let written = log.convert(Arc::new(RealDisk), &staging).and_then(|summary| {
+        let mut copier = Copier::new(&staging);
         for name in COPIED.into_iter().filter(|name| root.join(name).exists()) {
-            copy(&root.join(name), &staging.join(name))?;
+            copier.copy(&root.join(name), Path::new(name))?;
         }
-        RealDisk.sync_folder(&staging)?;
+        copier.finish()?;
         fs::rename(&staging, &to)?;
         RealDisk.sync_folder(to.parent().unwrap_or(&to))?;
         Ok(summary)
     });
     // If the cleanup fails, the next attempt reports the leftover directory.
     written.inspect_err(|_| drop(fs::remove_dir_all(&staging)))
-}
-
-/// Copies a file or directory durably. Modification times are preserved, because the broker uses them to detect stale
-/// files.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let metadata = fs::metadata(from)?;
-    if metadata.is_dir() {
-        let entries = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
-        fs::create_dir(to)?;
-        entries.iter().try_for_each(|entry| copy(&entry.path(), &to.join(entry.file_name())))?;
-    } else {
-        fs::copy(from, to)?;
-    }
-    let copied = File::open(to)?;
-    copied.set_modified(metadata.modified()?)?;
-    copied.sync_all()
 }

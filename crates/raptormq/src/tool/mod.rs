@@ -13,6 +13,7 @@ macro_rules! say {
 
 mod account;
 pub(crate) mod admin;
+mod backup;
 pub(crate) mod bench;
 mod check_bucket;
 pub(crate) mod classes;

@@ -1,4 +1,4 @@
-//! `raptormq store`: inspects or converts the store directory of a stopped broker.
+//! `raptormq store`: inspects, backs up or converts the store directory of a stopped broker.
 
 use std::io::{BufWriter, StdoutLock, Write};
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ const EXIT_UNREADABLE: u8 = 2;
 /// Maximum number of findings to print.
 pub(super) const FINDINGS_MAX: u64 = 1_000;
 
-/// Inspects or converts the store directory of a stopped broker.
+/// Inspects, backs up or converts the store directory of a stopped broker.
 #[derive(clap::Parser)]
 struct Options {
     #[command(subcommand)]
@@ -29,6 +29,8 @@ struct Options {
 
 #[derive(clap::Subcommand)]
 enum Action {
+    /// Copy a stopped store and verify the copy; exit with 1 if the store has violations
+    Backup(super::backup::BackUp),
     /// Check every record, queue entry and index entry, or a bucket; exit with 1 if there are violations
     #[command(mut_arg("path", |path| path.required(false).required_unless_present("source")))]
     Check {
@@ -91,6 +93,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Err(status) => return status,
     };
     match &options.action {
+        Action::Backup(backup) => backup.run(&invocation),
         Action::Check { store, bucket } => check_all(&invocation, store.clone(), bucket).unwrap_or_else(|error| {
             eprintln!("{}: {error:#}", invocation.program);
             ExitCode::from(EXIT_UNREADABLE)
@@ -175,6 +178,7 @@ impl StoreLocation {
         if !is_directory.map_err(io_error)? {
             return Err(io_error(std::io::ErrorKind::NotADirectory.into()).into());
         }
+        raptormq_broker::unstable::check_finished(&RealDisk, &self.path)?;
         let has = |name: &str| self.path.join(name).exists();
         if self.commitlog.is_empty() && !["commitlog", "consumequeue", "checkpoint"].into_iter().any(has) {
             let advice =
@@ -187,24 +191,44 @@ impl StoreLocation {
 }
 
 fn check(store: &Offline, out: &mut impl Write) -> std::io::Result<ExitCode> {
-    let mut printed = 0;
-    let mut failed = Ok(());
-    let summary = store.check(&mut |finding: &Finding| {
-        printed += 1;
-        if printed <= FINDINGS_MAX && failed.is_ok() {
-            let kind = if finding.is_repaired { "repaired by the next start: " } else { "" };
-            failed = writeln!(out, "{kind}{finding}");
-        }
-    })?;
-    failed?;
-    if printed > FINDINGS_MAX {
-        writeln!(out, "and {} more", printed - FINDINGS_MAX)?;
-    }
-    print_summary(&summary, out)?;
+    let mut findings = FindingPrinter::new(&mut *out);
+    let summary = store.check(&mut |finding| findings.print(finding))?;
+    findings.finish()?;
+    print_totals(&summary, out)?;
+    print_result(summary.violation_count, out)?;
     Ok(if summary.violation_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn print_summary(summary: &Summary, out: &mut impl Write) -> std::io::Result<()> {
+/// Prints the first findings of a check, and counts the rest.
+pub(super) struct FindingPrinter<'a> {
+    out: &'a mut dyn Write,
+    count: u64,
+    written: std::io::Result<()>,
+}
+
+impl<'a> FindingPrinter<'a> {
+    pub(super) fn new(out: &'a mut dyn Write) -> FindingPrinter<'a> {
+        FindingPrinter { out, count: 0, written: Ok(()) }
+    }
+
+    pub(super) fn print(&mut self, finding: &Finding) {
+        self.count += 1;
+        if self.count <= FINDINGS_MAX && self.written.is_ok() {
+            let kind = if finding.is_repaired { "repaired by the next start: " } else { "" };
+            self.written = writeln!(self.out, "{kind}{finding}");
+        }
+    }
+
+    pub(super) fn finish(self) -> std::io::Result<()> {
+        self.written?;
+        if self.count > FINDINGS_MAX {
+            writeln!(self.out, "and {} more", self.count - FINDINGS_MAX)?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn print_totals(summary: &Summary, out: &mut impl Write) -> std::io::Result<()> {
     let stored = match summary.stored_ms {
         Some((first_ms, last_ms)) => format!(", stored {} to {}", time(first_ms), time(last_ms)),
         None => String::new(),
@@ -214,8 +238,7 @@ fn print_summary(summary: &Summary, out: &mut impl Write) -> std::io::Result<()>
     writeln!(out, "index     {} files, {} keys", summary.index_count, summary.key_count)?;
     let stop =
         if summary.was_clean { "in order" } else { "not in order, or a broker is running: the abort file exists" };
-    writeln!(out, "stopped   {stop}")?;
-    print_result(summary.violation_count, out)
+    writeln!(out, "stopped   {stop}")
 }
 
 pub(super) fn print_result(violation_count: u64, out: &mut impl Write) -> std::io::Result<()> {

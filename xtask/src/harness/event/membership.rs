@@ -1,6 +1,7 @@
 //! Mishaps with the settings and files that make a broker a member of its group, and that decide whether its vote counts.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -44,13 +45,13 @@ pub(super) fn start_without_elections(scene: &mut Scene<'_>) -> Result<()> {
 }
 
 /// Leaves all members down: one restored from a backup, and one that was away. Returns the third, which has the whole log.
-fn leave_one_complete_log(scene: &mut Scene<'_>) -> Result<usize> {
+fn leave_one_complete_log(scene: &mut Scene<'_>, back_up: fn(&Node, &Path) -> Result<()>) -> Result<usize> {
     scene.allow_crash();
     let restored = scene.slave();
     let store = scene.member(restored).store();
     let backup = store.with_extension("backup");
     scene.member(restored).stop()?;
-    tool(Command::new("cp").arg("-a").args([&store, &backup]))?;
+    back_up(scene.member(restored), &backup)?;
     scene.replicas().settle()?;
     let complete = if scene.replicas().master == restored { scene.master } else { scene.replicas().master };
     scene.member(3 - complete - restored).stop()?;
@@ -65,7 +66,8 @@ fn leave_one_complete_log(scene: &mut Scene<'_>) -> Result<usize> {
 
 /// The backup includes `raptormq.group`. Its member and the one that was away must wait for the third.
 pub(super) fn restore_whole_backup(scene: &mut Scene<'_>) -> Result<()> {
-    let complete = leave_one_complete_log(scene)?;
+    let complete =
+        leave_one_complete_log(scene, |node, to| tool(Command::new("cp").arg("-a").arg(node.store()).arg(to)))?;
     scene.others(complete).into_iter().try_for_each(|member| scene.member(member).start())?;
     scene.wait(3_000..5_000);
     Ok(())
@@ -73,8 +75,9 @@ pub(super) fn restore_whole_backup(scene: &mut Scene<'_>) -> Result<()> {
 
 /// The group is created again from a backup, a member that was away, and the only complete log, whose member is slow to join.
 pub(super) fn regroup_with_stale_logs(scene: &mut Scene<'_>) -> Result<()> {
-    let complete = leave_one_complete_log(scene)?;
-    scene.members().iter().try_for_each(|member| fs::remove_file(member.store().join("raptormq.group")))?;
+    let complete = leave_one_complete_log(scene, Node::back_up)?;
+    let group_files = scene.members().iter().map(|member| member.store().join("raptormq.group"));
+    group_files.filter(|path| path.exists()).try_for_each(fs::remove_file)?;
     // The new file is written under this name first.
     let obstacle = scene.member(complete).store().join("raptormq.group.tmp");
     fs::create_dir(&obstacle)?;

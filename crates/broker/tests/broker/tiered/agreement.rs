@@ -8,7 +8,7 @@ use super::*;
 use crate::group::{Group, Mode};
 use crate::metrics::probe;
 
-pub(super) async fn uploaded(peer: &Peer) {
+pub(crate) async fn uploaded(peer: &Peer) {
     until("the log is uploaded", async || peer.runtime().await["tieredStoreLagBytes"] == "0").await;
 }
 

@@ -1,6 +1,6 @@
 //! Tiered storage with a directory as the bucket, as clients see it.
 
-mod agreement;
+pub(crate) mod agreement;
 mod expiry;
 mod flow_control;
 mod outages;
