@@ -20,6 +20,19 @@ pub fn lag_only(admin: &Admin) -> Admin {
     admin.lag_only()
 }
 
+/// Sets or removes a group's threshold for cold reads. Returns the broker's remark, such as that it is not saved.
+///
+/// # Errors
+/// The broker does not respond, or rejects the request.
+pub async fn configure_cold_reads(
+    admin: &Admin,
+    address: &str,
+    group: &str,
+    bytes: Option<u64>,
+) -> Result<Option<String>> {
+    admin.configure_cold_reads(address, group, bytes).await
+}
+
 /// The entries of a namespace at a name server.
 ///
 /// # Errors

@@ -6,6 +6,7 @@ pub(crate) mod consumers;
 pub(crate) mod lag;
 pub(crate) mod messages;
 pub(crate) mod queue_counts;
+pub(crate) mod setting_change;
 pub(crate) mod settings;
 pub(crate) mod static_topics;
 pub(crate) mod targets;

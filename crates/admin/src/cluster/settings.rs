@@ -1,9 +1,8 @@
-//! Shows and validates server settings, and validates topic and group attributes.
+//! Shows server settings, and validates topic and group attributes.
 
 use std::collections::BTreeMap;
 
-use raptormq_client::ResponseCode;
-use raptormq_config::{is_secret, may_reveal_secret};
+use raptormq_config::may_reveal_secret;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::collections::CollectTree;
 
@@ -24,59 +23,6 @@ pub(crate) fn show(session: &Session<'_>, address: &str, settings: Result<BTreeM
 /// Masks a value that could reveal a secret.
 pub(crate) fn masked<'v>(key: &str, value: &'v str) -> &'v str {
     if may_reveal_secret(key, value) { "******" } else { value }
-}
-
-/// Rejects keys that a server does not have. Secret keys are exempt, because a server may not list them.
-pub(crate) fn check_keys(
-    address: &str,
-    known: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
-) -> Result<()> {
-    match wanted.keys().find(|key| !known.contains_key(*key) && !is_secret(key)) {
-        Some(key) => {
-            Err(Failure::argument(format!("{address} has no setting {key}; see getBrokerConfig, getNamesrvConfig")))
-        }
-        None => Ok(()),
-    }
-}
-
-/// Adds the key to a server's error about a setting that cannot be changed, which does not name it.
-pub(crate) fn with_rejected_keys(failure: Failure, address: &str, settings: &BTreeMap<String, String>) -> Failure {
-    match &failure {
-        // Access control responds with the same code.
-        Failure::Cluster(error)
-            if error.code() == Some(ResponseCode::NO_PERMISSION)
-                && error.remark().is_some_and(|remark| remark.starts_with("Can not update config")) =>
-        {
-            let keys: Vec<&str> = settings.keys().map(String::as_str).collect();
-            let keys = keys.join(", ");
-            Failure::argument(format!(
-                "{address} does not allow changing {keys} at runtime; edit its configuration file"
-            ))
-        }
-        _ => failure,
-    }
-}
-
-/// Fails if a server did not apply a value. Secrets are skipped, because they cannot be read back.
-pub(crate) fn check_values(
-    address: &str,
-    known: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
-) -> Result<()> {
-    // A server may write a list with other separators.
-    let items = |list: &str| list.replace([',', ';', ' '], "").to_lowercase();
-    let is_same = |one: &str, other: &str| {
-        items(one) == items(other) || one.parse::<f64>().is_ok_and(|number| other.parse() == Ok(number))
-    };
-    for (key, value) in wanted.iter().filter(|(key, _)| !is_secret(key)) {
-        let now = known.get(key).map_or("", String::as_str);
-        if !is_same(now, value) {
-            let (value, now) = (masked(key, value), masked(key, now));
-            return Err(Failure::argument(format!("{address} did not apply {key}={value}: the value is still {now}")));
-        }
-    }
-    Ok(())
 }
 
 /// Rejects a permission that allows neither reading nor writing, or that has unknown bits.

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raptormq_client::Admin;
-use raptormq_config::{BrokerConfig, ClientNetConfig, Environment, Family as _, ServerConfig, StoreConfig, TierConfig};
+use raptormq_client::unstable::configure_cold_reads;
 use raptormq_protocol::collections::CollectTree;
 use serde_json::json;
 
+use crate::cluster::lag;
+use crate::cluster::setting_change::{ServerKind, SettingChange, is_raptormq};
 use crate::cluster::targets::{self, MASTER_ID};
-use crate::cluster::{lag, settings};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::text::{self, truncate};
@@ -146,10 +147,13 @@ async fn set_cold_read_threshold(session: &Session<'_>, arguments: &Arguments) -
     let invalid = || Failure::argument(format!("-v {text}: expected a positive number of bytes per 5 seconds"));
     let bytes = arguments.number::<i64>("v")?.filter(|bytes| *bytes > 0).ok_or_else(invalid)?;
     for address in broker_or_masters(session, arguments).await? {
-        let work = session.admin.set_cold_read_threshold(&address, group, bytes.unsigned_abs());
-        session
+        let work = configure_cold_reads(&session.admin, &address, group, Some(bytes.unsigned_abs()));
+        let remark = session
             .change(format_args!("set the cold read threshold of {group} to {bytes} on broker {address}"), work)
             .await?;
+        if let Some(remark) = remark {
+            session.report(&format!("{address}: {remark}"));
+        }
         if !session.is_dry_run() {
             line!(session, "updateColdDataFlowCtrGroupConfig success, {address}");
         }
@@ -160,8 +164,12 @@ async fn set_cold_read_threshold(session: &Session<'_>, arguments: &Arguments) -
 async fn remove_cold_read_threshold(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let group = arguments.require("g")?;
     for address in broker_or_masters(session, arguments).await? {
-        let work = session.admin.remove_cold_read_threshold(&address, group);
-        session.change(format_args!("remove the cold read threshold of {group} on broker {address}"), work).await?;
+        let work = configure_cold_reads(&session.admin, &address, group, None);
+        let remark =
+            session.change(format_args!("remove the cold read threshold of {group} on broker {address}"), work).await?;
+        if let Some(remark) = remark {
+            session.report(&format!("{address}: {remark}"));
+        }
         if !session.is_dry_run() {
             line!(session, "remove broker cold read threshold success, {address}");
         }
@@ -253,25 +261,21 @@ async fn reset_master_flush_offset(session: &Session<'_>, arguments: &Arguments)
     Ok(())
 }
 
-/// Whether a broker's statistics have a key that only RaptorMQ reports, in every release.
-async fn is_raptormq(session: &Session<'_>, address: &str) -> bool {
-    session.admin.runtime_info(address).await.is_ok_and(|statistics| statistics.contains_key("pullRequestsHeld"))
-}
-
 async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
-    let settings = BTreeMap::from([(arguments.require("k")?.to_owned(), arguments.require("v")?.to_owned())]);
+    let change =
+        SettingChange { kind: ServerKind::Broker, key: arguments.require("k")?, value: arguments.require("v")? };
     if let Some(address) = arguments.get("b") {
-        change(session, address, &settings).await?;
+        change.apply(session, address).await?;
         line!(session, "update broker config success, {address}");
         return Ok(());
     }
     let Some(cluster) = arguments.get("c") else { return Err(Failure::Usage) };
     let addresses = match arguments.has("a") {
-        true => targets::members(session, cluster).await?,
+        true => running_members(session, cluster).await?,
         false => targets::masters(session, cluster).await?,
     };
     for address in addresses {
-        match change(session, &address, &settings).await {
+        match change.apply(session, &address).await {
             Ok(()) => line!(session, "update broker config success, {address}"),
             Err(failure) => session.report_failure(&failure),
         }
@@ -279,64 +283,13 @@ async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<(
     Ok(())
 }
 
-/// Changes a broker setting. An unknown key or a value that was not applied is an error, even though a RocketMQ broker
-/// reports success.
-async fn change(session: &Session<'_>, address: &str, settings: &BTreeMap<String, String>) -> Result<()> {
-    settings::check_keys(address, &current(session, address, settings).await?, settings)?;
-    let wanted: Vec<_> =
-        settings.iter().map(|(key, value)| format!("{key}={}", settings::masked(key, value))).collect();
-    let update = session.admin.configure_broker(address, settings);
-    let outcome = session.change(format_args!("set {} on broker {address}", wanted.join(", ")), update).await;
-    let remark = outcome.map_err(|failure| settings::with_rejected_keys(failure, address, settings))?;
-    for key in settings.keys().filter(|key| has_no_effect(key)) {
-        if is_raptormq(session, address).await {
-            session.report(&format!("{address}: {key} is stored, but has no effect in RaptorMQ"));
-        }
+/// The registered brokers of a cluster, with a warning for each master that is missing among them.
+async fn running_members(session: &Session<'_>, cluster: &str) -> Result<BTreeSet<String>> {
+    let groups = targets::groups_of(session, cluster).await?;
+    for group in groups.iter().filter(|group| !group.broker_addrs.contains_key(&MASTER_ID)) {
+        session.report(&format!("broker {} has no master; repeat the command when it is back", group.broker_name));
     }
-    if let Some(remark) = remark {
-        session.report(&format!("{address}: {remark}"));
-        return Ok(());
-    }
-    if session.is_dry_run() {
-        return Ok(());
-    }
-    let wanted = settings.iter().map(|(key, value)| (key.clone(), as_listed(key, value))).collect_tree();
-    settings::check_values(address, &current(session, address, settings).await?, &wanted)
-}
-
-/// A value as a broker lists it. Lists of limits are sorted, and lose their units.
-fn as_listed(key: &str, value: &str) -> String {
-    let mut config = BrokerConfig::default();
-    let is_list = BrokerConfig::key(key).is_some_and(|key| key.kind == "list") && config.set(key, value).is_ok();
-    config.get(key).filter(|_| is_list).unwrap_or_else(|| value.to_owned())
-}
-
-/// A broker's settings. RaptorMQ lists RocketMQ's later keys only if they differ from their defaults, so the
-/// defaults of the wanted ones are added.
-async fn current(
-    session: &Session<'_>,
-    address: &str,
-    wanted: &BTreeMap<String, String>,
-) -> Result<BTreeMap<String, String>> {
-    let mut known = session.admin.broker_config(address).await?;
-    let environment = Environment::default();
-    let defaults = [
-        BrokerConfig::new(&environment).pairs(|flags| flags.is_later),
-        StoreConfig::new(&environment).pairs(|flags| flags.is_later),
-        TierConfig::new(&environment).pairs(|flags| flags.is_later),
-    ];
-    for (key, value) in defaults.into_iter().flatten() {
-        if wanted.contains_key(key) && !known.contains_key(key) && is_raptormq(session, address).await {
-            known.insert(key.to_owned(), value);
-        }
-    }
-    Ok(known)
-}
-
-fn has_no_effect(name: &str) -> bool {
-    let keys = [BrokerConfig::key, StoreConfig::key, ServerConfig::key, ClientNetConfig::key, TierConfig::key]
-        .map(|find| find(name));
-    keys.into_iter().flatten().any(|key| key.flags.is_no_effect)
+    Ok(groups.into_iter().flat_map(|group| group.broker_addrs.into_values()).collect_tree())
 }
 
 async fn get_config(session: &Session<'_>, arguments: &Arguments) -> Result<()> {

@@ -1,12 +1,13 @@
 //! Controller mode: the controllers, their settings, sync state sets, elections and epochs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use raptormq_client::{ControllerAdmin, ResponseCode};
 use raptormq_protocol::body::{ReplicaIdentity, ReplicasInfo};
 use raptormq_protocol::collections::CollectTree;
 
+use crate::cluster::setting_change::{ServerKind, SettingChange};
 use crate::cluster::{settings, targets};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
@@ -222,23 +223,11 @@ async fn get_config(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
 
 async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (key, value) = (arguments.require("k")?, arguments.require("v")?);
-    let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
-    let (value, controllers) = (settings::masked(key, value), controllers(session, arguments)?);
-    // Nothing changes unless every controller responds. RocketMQ's would accept a misspelt key.
-    for address in controllers.addresses() {
-        if !session.admin.controller_config(address).await?.contains_key(key) && !raptormq_config::is_secret(key) {
-            return Err(Failure::argument(format!("{address} has no setting {key}; see getControllerConfig")));
-        }
-    }
-    for address in controllers.addresses() {
-        let work = session.admin.configure_controller(address, &settings);
-        let outcome = session.change(format_args!("set {key}={value} in controller {address}"), work).await;
-        if let Some(remark) = outcome.map_err(|failure| settings::with_rejected_keys(failure, address, &settings))? {
-            session.report(&format!("{address}: {remark}"));
-        }
-    }
+    let controllers = controllers(session, arguments)?;
+    let change = SettingChange { kind: ServerKind::Controller, key, value };
+    change.apply_to_all(session, controllers.addresses()).await?;
     line!(session, "update controller config success![{}]", controllers.addresses().join(", "));
-    line!(session, "{key} : {value}");
+    line!(session, "{key} : {}", settings::masked(key, value));
     Ok(())
 }
 

@@ -1,7 +1,6 @@
 //! Commands about name servers.
 
-use std::collections::BTreeMap;
-
+use crate::cluster::setting_change::{ServerKind, SettingChange};
 use crate::cluster::settings;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
@@ -152,20 +151,10 @@ async fn get_config(session: &Session<'_>) -> Result<()> {
 
 async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (key, value) = (arguments.require("k")?, arguments.require("v")?);
-    let settings = BTreeMap::from([(key.to_owned(), value.to_owned())]);
-    let value = settings::masked(key, value);
     let servers = servers(session)?;
-    for server in &servers {
-        settings::check_keys(server, &session.admin.name_server_config(server).await?, &settings)?;
-        let work = session.admin.configure_name_server(server, &settings);
-        let outcome = session.change(format_args!("set {key}={value} in name server {server}"), work).await;
-        if let Some(remark) = outcome.map_err(|failure| settings::with_rejected_keys(failure, server, &settings))? {
-            session.report(&format!("{server}: {remark}"));
-        } else if !session.is_dry_run() {
-            settings::check_values(server, &session.admin.name_server_config(server).await?, &settings)?;
-        }
-    }
+    let change = SettingChange { kind: ServerKind::NameServer, key, value };
+    change.apply_to_all(session, &servers).await?;
     line!(session, "update name server config success![{}]", servers.join(", "));
-    line!(session, "{key} : {value}");
+    line!(session, "{key} : {}", settings::masked(key, value));
     Ok(())
 }

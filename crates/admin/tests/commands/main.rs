@@ -9,6 +9,7 @@ mod keys;
 mod old_servers;
 mod queries;
 mod scripts;
+mod settings;
 mod snapshots;
 mod static_topics;
 mod users;

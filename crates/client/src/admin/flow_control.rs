@@ -7,7 +7,7 @@ use raptormq_protocol::collections::CollectTree;
 use raptormq_remoting::Request;
 use serde_json::Value;
 
-use super::Admin;
+use super::{Admin, warning};
 use crate::error::Result;
 
 /// A broker's cold reads and their thresholds. Thresholds are in bytes per five seconds.
@@ -93,14 +93,27 @@ impl Admin {
     /// Sets how many cold bytes a group may read from a broker in five seconds.
     #[doc(alias = "updateColdDataFlowCtrGroupConfig")]
     pub async fn set_cold_read_threshold(&self, address: &str, group: &str, bytes: u64) -> Result<()> {
-        let request = Request::new(RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG).body(format!("{group}={bytes}\n"));
-        self.call(address, request).await.map(drop)
+        self.configure_cold_reads(address, group, Some(bytes)).await.map(drop)
     }
 
     /// Returns a group to the broker's default threshold.
     #[doc(alias = "removeColdDataFlowCtrGroupConfig")]
     pub async fn remove_cold_read_threshold(&self, address: &str, group: &str) -> Result<()> {
-        let request = Request::new(RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG).body(group.to_owned());
-        self.call(address, request).await.map(drop)
+        self.configure_cold_reads(address, group, None).await.map(drop)
+    }
+
+    pub(crate) async fn configure_cold_reads(
+        &self,
+        address: &str,
+        group: &str,
+        bytes: Option<u64>,
+    ) -> Result<Option<String>> {
+        let request = match bytes {
+            Some(bytes) => {
+                Request::new(RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG).body(format!("{group}={bytes}\n"))
+            }
+            None => Request::new(RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG).body(group.to_owned()),
+        };
+        Ok(warning(self.call(address, request).await?))
     }
 }
