@@ -158,7 +158,12 @@ fn remedy(rejection: &Rejection, operation: Operation) -> (ErrorKind, String) {
         (_, "ExpiredToken" | "InvalidToken" | "InvalidTokenId") => "renew AWS_SESSION_TOKEN and restart the broker",
         (_, "RequestTimeTooSkewed") => "correct the clock of this machine or of the server",
         (_, "InvalidObjectState") => "restore the object, and remove the lifecycle rule that archived it",
-        (402 | 451, _) => "the provider has suspended the account or the bucket; check the account's balance",
+        (_, code) if code.starts_with("KMS.") => {
+            "check that the bucket's KMS key is enabled, and that this user may use it"
+        }
+        (402 | 451, _) | (_, "UserDisable" | "AccountProblem" | "AllAccessDisabled") => {
+            "the provider has suspended the account or the bucket; check the account's balance"
+        }
         (401 | 403, _) => match operation {
             Operation::Get | Operation::Head => {
                 "grant s3:GetObject (at COS also cos:HeadObject), and s3:ListBucket, without which a missing object is \

@@ -52,6 +52,7 @@ impl Rejection {
                     | "UserNetworkTooSlow"
                     | "IncompleteBody"
                     | "BadDigest"
+                    | "KMS.ThrottlingException"
                     | "XAmzContentChecksumMismatch"
             )
     }
@@ -135,8 +136,9 @@ impl Transport {
         }
         let (header, body) = response.into_parts();
         let text = error_text(body).await.map_err(retried)?;
-        let is_code =
-            |code: &&str| code.starts_with(char::is_uppercase) && code.chars().all(|c| c.is_ascii_alphabetic());
+        let is_code = |code: &&str| {
+            code.starts_with(char::is_uppercase) && code.chars().all(|c| c.is_ascii_alphabetic() || c == '.')
+        };
         let region = header.headers.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
         let region = region.or(element(&text, "Region")).filter(|name| name.len() <= WORD_BYTES_MAX && is_name(name));
         let rejection = Rejection {
