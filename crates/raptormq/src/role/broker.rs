@@ -75,7 +75,7 @@ pub(crate) fn load(
     file: Option<&Path>,
     namesrv_addr: Option<&str>,
 ) -> Result<Vec<String>, ConfigError> {
-    let warnings = load::broker(settings, properties, file)?;
+    let warnings = load::broker(settings, properties, file.as_slice())?;
     if let Some(file) = file {
         settings.broker.broker_config_path = file.to_string_lossy().into_owned();
     }

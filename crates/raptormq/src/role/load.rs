@@ -36,11 +36,12 @@ const VARIABLES: [(&str, &str); 2] = [("rocketmq.zone", "ROCKETMQ_ZONE"), (SERIA
 const JVM_PREFIXES: &[&str] =
     &["java.", "jdk.", "sun.", "com.sun.", "file.encoding", "io.netty.", "log4j", "logback.", "rmq.logback."];
 
-/// Loads a broker's settings and returns the warnings. The caller must still call [`BrokerSettings::settle`].
+/// Loads a broker's settings and returns the warnings. A later file overrides an earlier one. The caller must still
+/// call [`BrokerSettings::settle`].
 pub(crate) fn broker(
     settings: &mut BrokerSettings,
     mut properties: SystemProperties,
-    file: Option<&Path>,
+    files: &[&Path],
 ) -> Result<Vec<String>, ConfigError> {
     let mut warnings = drop_bad_numbers(&mut properties);
     take_frame_length(&mut settings.server, &mut properties);
@@ -53,7 +54,8 @@ pub(crate) fn broker(
         warnings.push(format!("-D{SERIALIZE_TYPE} is ignored: expected {}", SerializeType::expected()));
     }
     let mut sources = vec![as_keys(&mut properties, SystemConfig::KEYS, &mut warnings)];
-    if let Some((file, file_warnings)) = file.map(|file| settings.read(file)).transpose()? {
+    for path in files {
+        let (file, file_warnings) = settings.read(path)?;
         sources.push(file);
         warnings.extend(file_warnings);
     }

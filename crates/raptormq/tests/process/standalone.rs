@@ -1,4 +1,4 @@
-//! `raptormq standalone` on other addresses than 127.0.0.1, and with access control.
+//! `raptormq standalone` on other addresses than 127.0.0.1, with access control, and with changed settings.
 
 use std::net::TcpStream;
 
@@ -92,4 +92,35 @@ fn a_broker_in_the_image_reports_the_store_of_standalone_in_its_volume() {
     command.env("RAPTORMQ_IMAGE_HOME", home.path());
     let warnings = Server::start(command).stop("TERM").stderr;
     assert!(warnings.contains("store/store holds the store of standalone"), "{warnings}");
+}
+
+#[test]
+fn changed_settings_outlast_a_restart() {
+    let home = tempfile::tempdir().unwrap();
+    let files = ["-c", "b.conf", "-nc", "n.conf"];
+    for file in ["b.conf", "n.conf"] {
+        std::fs::write(home.path().join(file), "# mine\n").unwrap();
+    }
+    let mut previous = None;
+    for (options, value) in [(&files[..0], 101), (&files[..0], 102), (&files[..], 103), (&files[..], 104)] {
+        let (server, namesrv) = standalone_with(home.path(), options);
+        let admin = |line: String| {
+            let words = Vec::from_iter(line.split(' ').chain(["-n", namesrv.as_str()]));
+            let ended = run(home.path(), &words);
+            assert!(ended.status == Some(0) && !ended.stderr.contains("next start"), "{line}: {ended:?}");
+            ended.stdout
+        };
+        for (target, key) in
+            [("BrokerConfig -c DefaultCluster", "fileReservedTime"), ("NamesrvConfig", "waitSecondsForService")]
+        {
+            if let Some(previous) = previous {
+                let shown = admin(format!("admin get{target}"));
+                assert!(shown.contains(&format!("{key:<50}=  {previous}\n")), "{options:?}: {shown}");
+            }
+            admin(format!("admin update{target} -k {key} -v {value}"));
+        }
+        previous = Some(value);
+        assert_eq!(server.stop("TERM").status, Some(0));
+    }
+    assert_eq!(std::fs::read_to_string(home.path().join("b.conf")).unwrap(), "# mine\nfileReservedTime=104\n");
 }

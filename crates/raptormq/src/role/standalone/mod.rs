@@ -31,6 +31,9 @@ const LOOPBACK: &str = "127.0.0.1";
 /// Commit log file size. An evaluation does not need 1 GiB files.
 const COMMIT_LOG_FILE_BYTES: u64 = 64 * 1024 * 1024;
 
+/// The file in the data directory that has the broker's changed settings, if `-c` is not given.
+const SAVED_BROKER_FILE: &str = "broker/broker.properties";
+
 /// Appended to startup errors, which name configuration keys rather than this command's flags.
 const SETTINGS_HINT: &str = "in standalone mode, use -o to change the ports and -d to change the data directory";
 
@@ -114,12 +117,15 @@ impl Standalone {
     fn load(&mut self, options: &Options, invocation: &Invocation) -> Result<Vec<String>, ConfigError> {
         let mut properties = invocation.system_properties.clone();
         properties.retain(|key, _| !super::console::is_key(key));
-        if options.config_file.is_none() {
+        let saved = Path::new(&self.broker.environment().home).join(SAVED_BROKER_FILE);
+        let given = options.config_file.as_deref();
+        if given.is_none() {
             // Loading empty properties detects the sizes of existing store files, which are smaller if quickstart
             // created them.
             self.broker.load(&Properties::default())?;
         }
-        let warnings = super::load::broker(&mut self.broker, properties, options.config_file.as_deref())?;
+        let warnings = super::load::broker(&mut self.broker, properties, &config_files(&saved, given))?;
+        self.broker.broker.broker_config_path = given.unwrap_or(&saved).to_string_lossy().into_owned();
         self.broker.settle()?;
         self.namesrv.tls = self.broker.tls.clone();
         self.namesrv.client.use_tls = self.broker.client.use_tls;
@@ -128,12 +134,18 @@ impl Standalone {
         Ok(warnings)
     }
 
-    /// Loads the name server's file and returns the warnings.
-    fn load_namesrv(&mut self, path: &Path) -> Result<Vec<String>, ConfigError> {
+    /// Loads the name server's files and returns the warnings.
+    fn load_namesrv(&mut self, given: Option<&Path>) -> Result<Vec<String>, ConfigError> {
         let on_loopback = |namesrv: &NamesrvSettings| format!("{LOOPBACK}:{}", namesrv.server.listen_port);
         let is_used_by_broker = self.broker.broker.namesrv_addr == on_loopback(&self.namesrv);
-        let (file, mut warnings) = self.namesrv.read(path)?;
-        warnings.extend(self.namesrv.load(&file)?.lines().map(str::to_owned));
+        let saved = PathBuf::from(&self.namesrv.namesrv.config_store_path);
+        let mut warnings = Vec::new();
+        for path in config_files(&saved, given) {
+            let (file, file_warnings) = self.namesrv.read(path)?;
+            warnings.extend(file_warnings);
+            warnings.extend(self.namesrv.load(&file)?.lines().map(str::to_owned));
+        }
+        self.namesrv.namesrv.config_store_path = given.unwrap_or(&saved).to_string_lossy().into_owned();
         if self.namesrv.namesrv.enable_controller_in_namesrv {
             warnings.push("enableControllerInNamesrv=true has no effect in standalone; use mqnamesrv".to_owned());
         }
@@ -179,6 +191,12 @@ impl Standalone {
             }
         }
     }
+}
+
+/// The files to load, in order. Changes that were `saved` in the data directory still apply when a file is `given`
+/// later, so that adding one does not silently shorten the retention.
+fn config_files<'p>(saved: &'p Path, given: Option<&'p Path>) -> Vec<&'p Path> {
+    saved.exists().then_some(saved).into_iter().chain(given).collect()
 }
 
 /// The configuration of a proxy that has not started yet.
@@ -241,9 +259,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     let served = logging::start(&Destination::Stdout, "info").and_then(|_logging| {
         super::warn(&warnings);
         let bind = network::configure(&mut settings, &options, &environment);
-        if let Some(path) = &options.namesrv_file {
-            super::warn(&settings.load_namesrv(path)?);
-        }
+        super::warn(&settings.load_namesrv(options.namesrv_file.as_deref())?);
         super::warn(network::open_namesrv_warning(&settings).as_slice());
         let console = ConsoleSetup::new(&settings.broker, bind, &data, &options, &invocation)?;
         serve(console, settings.proxy(&options)?, settings, bind)
