@@ -87,6 +87,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = endpoints! {
     POST "group/reset" Operator Audited offsets::reset, "Reset a group's offsets in a topic or in one queue";
     POST "group/skip" Operator Audited offsets::skip, "Skip or dead-letter a group's oldest unconsumed message in a queue";
     POST "group/clone" Operator Audited offsets::clone_offsets, "Copy offsets from another group";
+    POST "group/unsubscribe" Operator Audited offsets::delete, "Delete a group's offsets in a topic that it no longer consumes";
     POST "group/monitor" Operator Audited groups::monitor, "Set or remove a group's alert thresholds";
     GET "clients" Viewer Cached clients::list, "List connected producers and consumers";
     GET "client" Viewer Cached clients::show, "Get a consumer's running information";

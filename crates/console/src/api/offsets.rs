@@ -1,6 +1,7 @@
-//! Changes of a group's offsets: reset, clone, and skipping one message.
+//! Changes of a group's offsets: reset, clone, deletion, and skipping one message.
 
 use raptormq_client::MessageQueue;
+use raptormq_client::unstable::offset_deletion;
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::lite;
 use raptormq_protocol::names::RETRY_PREFIX;
@@ -189,4 +190,51 @@ pub(super) async fn clone_offsets(call: &Call, request: CloneOffsetsRequest) -> 
         return Err(Code::NotFound.because(format!("{from} has no offsets in {}", only.unwrap_or("any topic"))));
     }
     Ok(outcomes)
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub(super) struct DeleteOffsetsRequest {
+    group: String,
+    /// No member of the group may subscribe to it.
+    topic: String,
+    #[serde(default)]
+    dry_run: Flag,
+}
+
+/// A broker on which a group's offsets in a topic are deleted.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct OffsetDeletion {
+    broker: String,
+    /// The unconsumed messages, including unacknowledged pops and their retries.
+    lag: i64,
+}
+
+/// Queries all brokers first, so that nothing is deleted if one of them is down or has a subscriber.
+pub(super) async fn delete(call: &Call, request: DeleteOffsetsRequest) -> Result<Partial<Rows<OffsetDeletion>>> {
+    let DeleteOffsetsRequest { group, topic, dry_run: Flag(is_dry_run) } = &request;
+    call.permit(group)?;
+    let cluster = &call.cluster;
+    let admin = &cluster.slow_admin;
+    let servers = cluster.brokers_of(topic).await?;
+    let mut errors = cluster.snapshot().await.missing_from(topic, &servers);
+    let plan =
+        cluster.query_each(&servers, &mut errors, |address| offset_deletion::plan(admin, address, group, topic)).await;
+    errors.check_empty()?;
+    let mut rows = Vec::new();
+    for (server, lag) in plan {
+        rows.extend(lag.map(|lag| OffsetDeletion { broker: server.name.clone(), lag }));
+    }
+    if rows.is_empty() {
+        return Err(Code::NotFound.because(format!("{group} has no offsets in {topic}")));
+    }
+    if !is_dry_run {
+        cluster.query_each(&servers, &mut errors, |address| offset_deletion::apply(admin, address, group, topic)).await;
+    }
+    let failed = errors.brokers();
+    rows.retain(|row| !failed.contains(&row.broker));
+    let failure = errors.check_empty().err().map(|failure| failure.message);
+    Ok(Partial { body: Rows { rows, errors }, failure })
 }

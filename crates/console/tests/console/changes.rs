@@ -36,6 +36,15 @@ async fn offsets_are_reset_as_previewed_and_can_be_cloned_and_deleted() {
     caller.done("group/clone", json!({ "group": "h", "from": "g" })).await;
     assert_eq!(peer.consumer_offset("h", "T", 0).await, Some(2));
 
+    peer.send("T", 0, "x").await;
+    for (dry_run, offset) in [(true, Some(2)), (false, None)] {
+        let deleted = caller.done("group/unsubscribe", json!({ "group": "g", "topic": "T", "dryRun": dry_run })).await;
+        assert_eq!(column(&deleted["rows"], "lag"), [1]);
+        assert_eq!(peer.consumer_offset("g", "T", 0).await, offset);
+    }
+    caller.until("group?group=g", |group| group["group"]["lag"] == 0).await;
+    caller.done("group/clone", json!({ "group": "g", "from": "h" })).await;
+
     caller.done("group/delete", json!({ "groups": ["g"] })).await;
     assert_eq!(column(&caller.get("topic?topic=T").await["groups"], "group"), ["h"]);
     caller.done("topic/delete", json!({ "topics": ["T"] })).await;

@@ -51,8 +51,8 @@ async fn unauthenticated_callers_are_rejected_and_each_role_has_only_its_routes(
     );
     assert_eq!(
         open_to(basic(&site, "work:pw"), "post").await,
-        "deadletters/dismiss deadletters/resend format/decode group/clone group/monitor group/reset group/skip login \
-         logout message/resend message/send message/tombstone messages/export sso/finish sso/start"
+        "deadletters/dismiss deadletters/resend format/decode group/clone group/monitor group/reset group/skip \
+         group/unsubscribe login logout message/resend message/send message/tombstone messages/export sso/finish sso/start"
     );
     assert_eq!(site.bare().request("/topic/list.query", None).await.status_code, 401);
     let rejection = basic(&site, "work:pw").post("/topic/deleteTopic.do?topic=T", json!({})).await;

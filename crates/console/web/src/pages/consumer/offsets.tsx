@@ -1,9 +1,9 @@
-// Dialogs that reset and clone consumer offsets.
+// Dialogs that reset, clone and delete consumer offsets.
 
-import { RotateCcw, SkipForward } from "lucide";
+import { Eraser, RotateCcw, SkipForward } from "lucide";
 import { post } from "../../api/client";
 import { useNames, usePreview } from "../../api/load";
-import type { OffsetReset, PostRequests, QueueProgress, ServerError } from "../../api/types";
+import type { OffsetDeletion, OffsetReset, PostRequests, QueueProgress, ServerError } from "../../api/types";
 import { count, HOUR_MS } from "../../lib/format";
 import { t } from "../../lib/texts";
 import { Action } from "../../ui/Action";
@@ -65,6 +65,13 @@ export function ResetButtons(choice: Choice) {
         needs="operator"
         disabled={disabled}
         onClick={() => openDialog(<ResetOffsets {...choice} goal="end" />)}
+      />
+      <Button
+        icon={Eraser}
+        label="offsets.delete"
+        needs="operator"
+        disabled={disabled}
+        onClick={() => openDialog(<DeleteOffsets {...choice} />)}
       />
     </>
   );
@@ -151,6 +158,42 @@ function ResetOffsets({ topics, groups, queue, goal }: Choice & { goal: Goal }) 
       {groups.length > 1 && <Checks label="groups" options={groups} {...bind("groups")} />}
       <Loaded from={preview}>
         {({ rows }) => <Table titled name="preview" empty="reset.empty" rows={rows} columns={COLUMNS} />}
+      </Loaded>
+    </Action>
+  );
+}
+
+const DELETION_COLUMNS: Column<OffsetDeletion>[] = [
+  text("broker", (row) => row.broker),
+  numeric("lag", (row) => row.lag),
+];
+
+function DeleteOffsets({ topics, groups }: Choice) {
+  const originals = topics.filter((name) => !name.startsWith("%RETRY%"));
+  const options = originals.length ? originals : topics;
+  const [form, bind] = useForm({ group: groups[0] ?? "", topic: options[0] ?? "" });
+  const preview = usePreview(form, () => post("group/unsubscribe", { ...form, dryRun: true }));
+  const lag = preview.data?.rows.reduce((total, row) => total + row.lag, 0);
+  return (
+    <Action
+      title="offsets.delete"
+      verb="delete"
+      path="group/unsubscribe"
+      bodies={[form]}
+      disabled={lag === undefined}
+      warning={lag === undefined ? undefined : t("offsets.delete.warning", { ...form, count: lag })}
+      mqadmin={[`${mqadmin("deleteGroupOffset", { g: form.group, t: form.topic })} --force`]}
+      outcomes={({ rows, errors }) => [
+        ...errors.map(({ broker, cause }) => ({ target: broker, ok: false, detail: cause })),
+        ...rows.map(({ broker }) => ({ target: broker, ok: true, detail: "" })),
+      ]}
+    >
+      <div class="fields">
+        <Select label="group" options={groups} {...bind("group")} />
+        <Select label="topic" hint="offsets.delete.hint" options={options} {...bind("topic")} />
+      </div>
+      <Loaded from={preview}>
+        {({ rows }) => <Table titled name="preview" rows={rows} columns={DELETION_COLUMNS} />}
       </Loaded>
     </Action>
   );
