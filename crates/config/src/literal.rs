@@ -74,6 +74,7 @@ impl BrokerSettings {
             (saved.normalize_or_keep(&keys, self.environment()), self.clone());
         warnings.extend(repair(&mut normalized, &mut current.families_mut()));
         warnings.extend(combinations::resolve_for_broker(&mut normalized, &literal));
+        warnings.extend(properties::repeated_keys(path, &bytes));
         if !has_store(&before) {
             return Ok((normalized, warnings));
         }
@@ -104,6 +105,7 @@ impl NamesrvSettings {
         let (mut normalized, mut warnings) = saved.normalize_or_keep(&keys, self.environment());
         let NamesrvSettings { mut namesrv, mut server, mut client, mut tls, .. } = self.clone();
         warnings.extend(repair(&mut normalized, &mut [&mut namesrv, &mut server, &mut client, &mut tls]));
+        warnings.extend(properties::repeated_keys(path, &bytes));
         if namesrv.enable_controller_in_namesrv {
             let is_only_for_controller = |key: &Key| !keys.iter().any(|known| known.name == key.name);
             let own: Vec<Key> = ControllerConfig::KEYS.iter().copied().filter(is_only_for_controller).collect();
@@ -132,9 +134,12 @@ impl ControllerSettings {
     pub fn read(&self, path: &Path) -> Result<(Properties, Vec<String>), ConfigError> {
         let mut settings = self.clone();
         let keys = settings.families_mut().map(|family| family.keys()).concat();
-        let (mut file, mut warnings) = Properties::load(path)?.normalize_or_keep(&keys, self.environment());
+        let bytes = properties::read(path)?;
+        let (mut file, mut warnings) =
+            Properties::parse_any_encoding(path, &bytes)?.normalize_or_keep(&keys, self.environment());
         warnings.extend(repair(&mut file, &mut settings.families_mut()));
         warnings.extend(combinations::resolve_for_controller(&mut file));
+        warnings.extend(properties::repeated_keys(path, &bytes));
         Ok((file, warnings))
     }
 }

@@ -147,6 +147,25 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, ConfigError> {
     crate::file::read(path).map_err(|reason| ConfigError::Read { path: path.into(), reason })
 }
 
+/// A warning for each declared key that a file sets to different values. It shows no value, since that may be a secret.
+pub(crate) fn repeated_keys(source: &Path, bytes: &[u8]) -> Vec<String> {
+    let content = text::to_utf8(bytes);
+    let mut latest: BTreeMap<String, (usize, String)> = BTreeMap::new();
+    let mut warnings = BTreeMap::new();
+    for line in logical_lines(&content) {
+        let Ok(Some((key, value))) = pair(&decode_line(&line.content)) else { continue };
+        if let Some((earlier, replaced)) = latest.insert(key.clone(), (line.number, value.clone()))
+            && replaced.trim() != value.trim()
+            && crate::is_declared(&key)
+        {
+            let origin = format!("{} line {}", source.display(), line.number);
+            let warning = format!("{origin}: {key} overrides its value in line {earlier}; remove one of the lines");
+            warnings.insert(key, warning);
+        }
+    }
+    warnings.into_values().collect()
+}
+
 /// A line together with its continuation lines.
 struct LogicalLine<'a> {
     /// Counted from 1.

@@ -457,7 +457,9 @@ mod tests {
         assert_eq!(
             warnings.unknown,
             "broker.conf: unknown keys, ignored: brokerNmae in line 1 (did you mean brokerName? It is DEFAULT_BROKER), \
-             noSuchThing in line 2, storePathIndex in line 3 (the path is always index under storePathRootDir, which is ./store)"
+             noSuchThing in line 2\n\
+             broker.conf: unknown keys, ignored: storePathIndex in line 3 \
+             (the path is always index under storePathRootDir, which is ./store)"
         );
     }
 
@@ -483,7 +485,9 @@ mod tests {
         assert_eq!(
             warnings.unknown,
             "broker.conf: unknown keys, ignored: mapedFileSizeCommitLog in line 1 (renamed to mappedFileSizeCommitLog, which is \
-             1073741824), mapedFileSizeConsumeQueue in line 2 (renamed to mappedFileSizeConsumeQueue, which is 6000000)"
+             1073741824)\n\
+             broker.conf: unknown keys, ignored: mapedFileSizeConsumeQueue in line 2 \
+             (renamed to mappedFileSizeConsumeQueue, which is 6000000)"
         );
         let (settings, _) = load_broker("mappedFileSizeCommitLog=16384\nmapedFileSizeCommitLog=8192\n").unwrap();
         assert_eq!(settings.store.mapped_file_size_commit_log, 16384);

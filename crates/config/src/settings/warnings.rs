@@ -24,7 +24,10 @@ const FIXED_PATHS: &[(&str, &str)] = &[
 const IGNORED_BY_ROCKETMQ: &[(&str, &str)] =
     &[("checkTransactionMessageEnable", "not a RocketMQ key; open transactions are always checked")];
 
-/// Warnings about a file that was loaded successfully. Each field is one warning, or empty.
+/// A list of keys continues in another warning if it would be longer than this.
+const LIST_BYTES_MAX: usize = 120;
+
+/// Warnings about a file that was loaded successfully. Each line of a field is one warning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoadWarnings {
     /// Lists the unknown keys, each with the most similar valid key.
@@ -41,16 +44,23 @@ impl LoadWarnings {
     /// The warnings that are not empty.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
         let lines = [&self.unknown, &self.no_effect, &self.taken, &self.foreign_paths];
-        lines.into_iter().map(String::as_str).filter(|line| !line.is_empty())
+        lines.into_iter().flat_map(|text| text.lines())
     }
 
     /// Adds a key to the list of those without effect.
     pub(super) fn add_no_effect(&mut self, properties: &Properties, key: &str) {
-        let _ = match self.no_effect.is_empty() {
-            true => write!(self.no_effect, "{}: accepted, has no effect here: {key}", properties.source.display()),
-            false => write!(self.no_effect, ", {key}"),
-        }; // writing to a String cannot fail
+        let heading = format!("{}: accepted, has no effect here:", properties.source.display());
+        add_to_list(&mut self.no_effect, &heading, key);
     }
+}
+
+/// Appends an item to a list in which each line begins with `heading`.
+fn add_to_list(list: &mut String, heading: &str, item: &str) {
+    let _ = match list.lines().next_back().map(str::len) {
+        None => write!(list, "{heading} {item}"),
+        Some(length) if length + item.len() > heading.len() + LIST_BYTES_MAX => write!(list, "\n{heading} {item}"),
+        Some(_) => write!(list, ", {item}"),
+    }; // writing to a String cannot fail
 }
 
 /// Collects the warnings about a loaded file.
@@ -107,15 +117,12 @@ fn is_without_effect(families: &[&mut dyn AnyFamily], key: &str, environment: &E
 }
 
 fn describe_unknown(unknown: &[&Entry], families: &[&mut dyn AnyFamily], properties: &Properties) -> String {
-    if unknown.is_empty() {
-        return String::new();
-    }
-    let mut text = format!("{}: unknown keys, ignored:", properties.source.display());
-    for (at, entry) in unknown.iter().enumerate() {
-        let comma = if at == 0 { "" } else { "," };
-        let _ = write!(text, "{comma} {}", entry.key); // writing to a String cannot fail
+    let heading = format!("{}: unknown keys, ignored:", properties.source.display());
+    let mut list = String::new();
+    for entry in unknown {
+        let mut text = entry.key.clone();
         if entry.line > 0 {
-            let _ = write!(text, " in line {}", entry.line);
+            let _ = write!(text, " in line {}", entry.line); // writing to a String cannot fail
         }
         let current_value = |key: &str| match families.iter().find_map(|family| family.text_of(key)).unwrap_or_default()
         {
@@ -138,6 +145,7 @@ fn describe_unknown(unknown: &[&Entry], families: &[&mut dyn AnyFamily], propert
         {
             let _ = write!(text, " (did you mean {nearest}? It is {})", current_value(nearest));
         }
+        add_to_list(&mut list, &heading, &text);
     }
-    text
+    list
 }

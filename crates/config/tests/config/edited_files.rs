@@ -235,3 +235,13 @@ fn a_bad_file_of_a_proxy_is_rejected_with_its_line() {
     }
     assert!((0..PROXY_FILE.len()).all(|end| read_json(&PROXY_FILE[..end]).is_err()));
 }
+
+#[test]
+fn a_key_with_two_values_gets_a_warning() {
+    let home = tempfile::tempdir().unwrap();
+    let (settings, warnings) =
+        read(home.path(), "fileReservedTime=720\ntraceOn=true\nfileReservedTime=48\ntraceOn=true\n").unwrap();
+    assert_eq!(settings.store.file_reserved_time, 48);
+    assert!(warnings.contains("line 3: fileReservedTime overrides its value in line 1"), "{warnings}");
+    assert!(!warnings.contains("traceOn"), "{warnings}");
+}
