@@ -26,7 +26,7 @@ impl Target<'_> {
     /// Reads the catalog, and changes nothing.
     pub(super) fn read_catalog(&self) -> Result<Log> {
         let mut log = Log::open(self.bucket.clone(), Some(self.owner.clone()), None)?;
-        log.refresh().map(|_| log)
+        log.refresh_offline().map(|()| log)
     }
 
     /// Reads the catalog, and keeps a copy in the store.
@@ -34,7 +34,7 @@ impl Target<'_> {
         let directory = self.root.join(state::DIRECTORY);
         let local = Some((self.disk.clone(), directory.as_path()));
         let mut log = Log::open(self.bucket.clone(), Some(self.owner.clone()), local)?;
-        log.refresh().map(|_| log)
+        log.refresh_offline().map(|()| log)
     }
 
     /// Records that the store's log, which begins at `log_start`, continues the catalog, and that nothing is missing

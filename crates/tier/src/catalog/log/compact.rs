@@ -30,13 +30,22 @@ impl Log {
         let pointer = Pointer { position: self.history.position.clone(), snapshot_bytes };
         self.write_pointer(&pointer)?;
         self.pointer = Some(pointer);
+        if std::mem::take(&mut self.lacks_start) {
+            tracing::warn!(
+                target: raptormq_config::TERMINAL,
+                "{} had lost the start of its catalog, which is now repaired; remove any lifecycle rule that expires \
+                 objects there, and run `raptormq store check` on the bucket",
+                self.bucket.url()
+            );
+        }
         self.delete_old()
     }
 
     fn is_snapshot_due(&self) -> bool {
         let (cost, bytes) =
             self.pointer.as_ref().map_or((0, 0), |pointer| (pointer.position.cost, pointer.snapshot_bytes));
-        self.is_writer() && self.history.position.cost.saturating_sub(cost) >= bytes.max(ENTRIES_MIN * REQUEST_COST)
+        let has_grown = self.history.position.cost.saturating_sub(cost) >= bytes.max(ENTRIES_MIN * REQUEST_COST);
+        self.is_writer() && (has_grown || self.lacks_start)
     }
 
     /// Deletes what precedes the newest snapshot that is old enough, by the server's clock. That snapshot's own entry

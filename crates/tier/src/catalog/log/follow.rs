@@ -127,6 +127,7 @@ impl Log {
                 return if self.load_listed()? { self.verify() } else { Err(self.missing(end + 1)) };
             }
         }
+        self.lacks_start = self.is_writer() && self.pointer.is_none() && !self.has_entry(1)?;
         self.verified = Some(started);
         Ok(())
     }

@@ -45,6 +45,8 @@ pub struct Log {
     verified: Option<Moment>,
     /// The newest snapshot, as far as is known.
     pointer: Option<Pointer>,
+    /// Whether this writer has found neither a snapshot nor the first entry, so that no new reader could begin.
+    lacks_start: bool,
     pub(super) clock: Arc<dyn Clock>,
     /// See [`compact::GRACE_MS`].
     pub(super) grace_ms: i64,
@@ -69,6 +71,7 @@ impl Log {
             pending: None,
             verified: None,
             pointer: None,
+            lacks_start: false,
             clock: Arc::new(SystemClock),
             grace_ms: compact::GRACE_MS,
         })
@@ -111,6 +114,11 @@ impl Log {
         // A tool has no later takeover at which it would notice.
         let settled = self.settle().and_then(|()| if self.owner.is_none() { self.expect_empty() } else { Ok(()) });
         settled.and(self.flush()).map(|()| self.version() != version)
+    }
+
+    /// Like [`Log::refresh`] for a tool with an owner, which must not take a catalog without its first entries for none.
+    pub(crate) fn refresh_offline(&mut self) -> Result<()> {
+        self.settle().and_then(|()| self.expect_empty()).and(self.flush())
     }
 
     /// Appends an entry, applies it, and makes the local copy durable. Unless it starts with [`Change::TakeOver`], this

@@ -261,6 +261,18 @@ fn a_prefix_that_lost_its_pointer_or_its_catalog_is_not_taken_for_empty() {
 }
 
 #[test]
+fn lost_first_entries_are_reported_by_tools_and_replaced_by_the_writer() {
+    let bucket = Bucket::in_memory();
+    let mut log = writer(&bucket, 5);
+    let clock = with_clock(&mut log);
+    (1..=3).for_each(|number| delete(&bucket, &entry(number)));
+    assert_fails(open(&bucket).refresh_offline(), ErrorKind::Corrupt, &entry(1));
+    clock.advance(HOUR_MS);
+    upload_more(&mut log, 1);
+    assert_same(&loaded(&bucket), &log);
+}
+
+#[test]
 fn another_owner_or_history_is_foreign() {
     let bucket = Bucket::in_memory();
     let mut log = writer(&bucket, 2);
