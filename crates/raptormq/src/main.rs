@@ -177,6 +177,14 @@ fn handle_other_argument(name: &str) -> ExitCode {
     match name {
         "help" | "-h" | "--help" => print!("{}", usage()),
         "version" | "-V" | "--version" => println!("{}", build_info::version()),
+        // tools.sh passes on a class that is not RocketMQ's.
+        _ if is_java_class(name) => {
+            eprintln!(
+                "raptormq: cannot run the class {name}, because RaptorMQ has no JVM; run it with java and \
+                 rocketmq-client on the class path. `raptormq tools` lists the samples that are built in"
+            );
+            return ExitCode::FAILURE;
+        }
         _ => {
             let names = COMMANDS.iter().map(|command| command.name);
             let nearest = names.min_by_key(|known| strsim::damerau_levenshtein(name, known));
@@ -187,6 +195,12 @@ fn handle_other_argument(name: &str) -> ExitCode {
         }
     }
     ExitCode::SUCCESS
+}
+
+/// Whether a word looks like `com.example.Producer` or `Producer`, and is not a command in the wrong case.
+fn is_java_class(name: &str) -> bool {
+    name.rsplit('.').next().is_some_and(|class| class.starts_with(char::is_uppercase))
+        && !COMMANDS.iter().any(|command| command.name.eq_ignore_ascii_case(name))
 }
 
 fn usage() -> String {

@@ -35,6 +35,10 @@ fn class_names_become_commands() {
     let ended = run(command);
     assert!(ended.stderr.contains("RaptorMQ has no such class"), "{ended:?}");
     assert_eq!(ended.status, Some(1));
+    let mut command = script(home.path(), "tools.sh");
+    command.arg("com.example.Producer");
+    let ended = run(command);
+    assert!(ended.status == Some(1) && ended.stderr.contains("run it with java"), "{ended:?}");
 }
 
 #[test]
