@@ -25,6 +25,7 @@ use hdrhistogram::Histogram;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use parking_lot::Mutex;
 use raptormq_client::{Client, Message};
+use tracing::subscriber::NoSubscriber;
 
 use self::consume::Consuming;
 use self::numbers::NumberSet;
@@ -355,7 +356,8 @@ fn describe_run(options: &Options, namesrv: &str, threads: usize) -> String {
 /// Chooses the account and creates the topic. Signing costs time, so producers use `conf/tools.yml` only if they must.
 fn prepare(plan: &mut Plan, options: &Options) -> anyhow::Result<()> {
     if options.producers > 0 && !options.account.is_given() {
-        match create_topic(plan) {
+        // A rejection of this unsigned attempt is expected, so the client must not log it.
+        match tracing::subscriber::with_default(NoSubscriber::default(), || create_topic(plan)) {
             Err(error) if error.downcast_ref().is_some_and(raptormq_admin::connect::is_rejected_account) => {}
             outcome => return outcome,
         }
