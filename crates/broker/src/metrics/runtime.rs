@@ -107,8 +107,8 @@ pub(crate) fn runtime_table(broker: &Broker) -> BTreeMap<String, String> {
         put("commitLogDiskRatio", log.used_ratio().to_string());
         put("consumeQueueDiskRatio", root.used_ratio().to_string());
         let total = readable_bytes(i64::try_from(log.total_bytes).unwrap_or(i64::MAX));
-        // As in RocketMQ, this includes the space reserved for root.
-        let free = readable_bytes(i64::try_from(log.total_bytes.saturating_sub(log.used_bytes)).unwrap_or(i64::MAX));
+        // Unlike RocketMQ's figure, this excludes reserved space, as the ratios do.
+        let free = readable_bytes(i64::try_from(log.free_bytes).unwrap_or(i64::MAX));
         put("commitLogDirCapacity", format!("Total : {total}, Free : {free}."));
     }
     table

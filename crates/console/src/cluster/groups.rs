@@ -9,6 +9,7 @@ use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::heartbeat::{EXPRESSION_TAG, MessageModel, SubscriptionData};
 use raptormq_protocol::names;
+use raptormq_protocol::state::ConsumeMode;
 use serde::Serialize;
 
 use super::snapshot::Group;
@@ -63,6 +64,16 @@ pub(super) fn lag(offset: &OffsetWrapper) -> i64 {
 pub(super) fn in_flight(offset: &OffsetWrapper) -> Option<i64> {
     let delivered = offset.pull_offset - offset.consumer_offset;
     (delivered >= 0 || lag(offset) == 0).then(|| delivered.clamp(0, lag(offset)))
+}
+
+/// Whether a broker's figure for the messages in flight has no pops of the group. A pop outlasts its consumer, but a
+/// pull does not, although the broker remembers it. RocketMQ reports no pops.
+pub(super) async fn only_pulls(admin: &Admin, address: &str, group: &str) -> bool {
+    let Ok(state) = admin.group_state(address, group).await else { return false };
+    state.iter().flat_map(|state| &state.queues).all(|queue| match queue.mode {
+        Some(mode) => !matches!(mode, ConsumeMode::Pop | ConsumeMode::PopOrderly),
+        None => queue.delivered_ms.is_none(),
+    })
 }
 
 /// The age of a queue's next message. If that message has expired, Java brokers report the time since 1970.
@@ -162,7 +173,13 @@ pub(crate) async fn inspect_servers(
     let mut lagging = BTreeSet::new();
     for (server, stats) in responses {
         inspection.rate += stats.consume_tps;
-        for (queue, offset) in stats.offset_table {
+        let has_abandoned_pulls = inspection.members.connection_set.is_empty()
+            && stats.offset_table.values().any(|offset| in_flight(offset) > Some(0))
+            && only_pulls(&admin, &server.address, group).await;
+        for (queue, mut offset) in stats.offset_table {
+            if has_abandoned_pulls {
+                offset.pull_offset = offset.consumer_offset;
+            }
             if lag(&offset) > 0 {
                 lagging.insert((&server.address, queue.topic.clone()));
             }

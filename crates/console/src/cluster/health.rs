@@ -23,6 +23,8 @@ const DISK_WARNING: f64 = 0.75;
 const DISK_CRITICAL: f64 = 0.9;
 /// How far flushing or a slave may lag behind the commit log: the default of `haMaxGapNotInSync`.
 const LAG_BYTES_MAX: i64 = 256 << 20;
+/// How many topics a finding names.
+const NAMED_TOPICS_MAX: usize = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FindingLevel"))]
@@ -160,9 +162,7 @@ pub(crate) fn findings(
     if versions.len() > 1 {
         all.push(Level::Info.with_detail(Kind::VersionSkew, "", &Vec::from_iter(versions).join(", ")));
     }
-    if let alone @ 1.. = snapshot.on_single_broker().count() {
-        all.push(Level::Info.with_value(Kind::SingleBroker, "", alone));
-    }
+    all.extend(of_single_brokers(snapshot));
     let mut groups: Vec<_> = snapshot.user_groups().collect();
     groups.dyn_sort_by_key(|group| std::cmp::Reverse(group.known_lag()));
     for group in groups {
@@ -171,6 +171,12 @@ pub(crate) fn findings(
     }
     all.dyn_sort_by_key(|finding| finding.level);
     all
+}
+
+fn of_single_brokers(snapshot: &Snapshot) -> Option<Finding> {
+    let names: Vec<_> = snapshot.on_single_broker().map(|topic| topic.name.as_str()).collect();
+    let detail = names.chunks(NAMED_TOPICS_MAX).next()?.join(", ");
+    Some(Finding { detail, ..Level::Info.with_value(Kind::SingleBroker, "", names.len()) })
 }
 
 /// A server that responds with an error is not down.

@@ -66,6 +66,9 @@ pub(crate) struct Topic {
     pub(crate) in_rate: Option<f64>,
     pub(crate) out_rate: Option<f64>,
     pub(crate) messages: Option<i64>,
+    /// Present if timer messages wait for their delivery time. They are not part of `messages`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) scheduled: Option<i64>,
     /// An estimate.
     pub(crate) bytes: Option<i64>,
     pub(crate) lag: Option<i64>,
@@ -207,6 +210,9 @@ impl Snapshot {
             let bytes = size.and_then(|size| size.bytes().or(mean_bytes.map(|mean| size.messages * mean)));
             join(&mut topic.bytes, is_first, bytes, i64::saturating_add);
             join(&mut topic.last_produced, is_first, size.map(|size| size.last_produced_ms), i64::max);
+            if let Some(timers) = tables.timers.get(name).filter(|timers| timers.count > 0) {
+                topic.scheduled = Some(topic.scheduled.unwrap_or(0).saturating_add(timers.count));
+            }
             let unread_count = i64::from(config.write_queue_nums) - i64::from(config.read_queue_nums);
             if unread_count > 0 {
                 let unread = topic.unread.get_or_insert_default();
@@ -247,7 +253,9 @@ impl Snapshot {
             join(&mut group.lag, is_first, lag, Add::add);
             join(&mut group.lag_seconds, is_first, delay_ms.map(|delay_ms| delay_ms / 1000), i64::max);
             join(&mut group.out_rate, is_first, rate, Add::add);
-            join(&mut group.in_flight, is_first, progress.and_then(|progress| progress.in_flight), Add::add);
+            let is_abandoned = presence.is_some_and(|presence| presence.has_abandoned_pulls);
+            let in_flight = progress.and_then(|progress| if is_abandoned { Some(0) } else { progress.in_flight });
+            join(&mut group.in_flight, is_first, in_flight, Add::add);
             join(&mut group.rates, is_first, progress.and_then(|progress| progress.flow.rates()), Add::add);
             join(&mut group.consumers, is_first, current.and(presence).map(|_| 0), Add::add);
             if let Some(presence) = presence {

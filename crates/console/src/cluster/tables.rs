@@ -9,9 +9,13 @@ use std::time::{Duration, Instant};
 
 use raptormq_client::{Admin, MessageQueue, unstable};
 use raptormq_protocol::body::{
-    ConsumeStats, ConsumerConnection, SubscriptionGroupConfig, TopicConfig, TopicStatsTable,
+    ConsumeStats, ConsumerConnection, SubscriptionGroupConfig, TimerMetric, TimerMetricsSerializeWrapper, TopicConfig,
+    TopicStatsTable,
 };
+use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::collections::{CollectTree, DynSort};
+use raptormq_protocol::json;
+use raptormq_remoting::Request;
 
 use super::flow::Flow;
 use super::node::Node;
@@ -39,6 +43,8 @@ pub(super) struct Tables {
     pub(super) system_topics: BTreeSet<String>,
     pub(super) groups: BTreeMap<String, Arc<SubscriptionGroupConfig>>,
     pub(super) sizes: HashMap<String, Size>,
+    /// The timer messages that are not due yet, by topic.
+    pub(super) timers: BTreeMap<String, TimerMetric>,
     pub(super) progress: HashMap<String, Progress>,
     pub(super) presence: HashMap<String, Presence>,
     /// The number of pairs of a group and a queue, which determines the cost of a survey.
@@ -77,6 +83,8 @@ pub(super) struct Presence {
     pub(super) members: Arc<ConsumerConnection>,
     /// The age of its oldest unconsumed message; `None` if there is none or the broker does not report it.
     pub(super) delay_ms: Option<i64>,
+    /// What the broker reports as in flight was pulled by consumers that have left.
+    pub(super) has_abandoned_pulls: bool,
     pub(super) queried: Instant,
 }
 
@@ -112,6 +120,7 @@ impl Tables {
             let progress = Progress::new(stats, before.remove(&group), Instant::now());
             self.progress.insert(group, progress);
         }
+        self.timers = read_timers(admin, node).await.unwrap_or_default();
         self.read_sizes(admin, address).await?;
         self.read_presence(admin, address).await
     }
@@ -152,6 +161,15 @@ impl Tables {
         }
         Ok(())
     }
+}
+
+/// Skips a broker without waiting timer messages, which may have no timer at all.
+async fn read_timers(admin: &Admin, node: &Node) -> Option<BTreeMap<String, TimerMetric>> {
+    node.count("timerCongestNum").filter(|count| *count > 0)?;
+    let request = Request::new(RequestCode::GET_TIMER_METRICS);
+    let response = unstable::call(admin, &node.server.address, request).await.ok()?;
+    let metrics: TimerMetricsSerializeWrapper = json::from_slice(&response.body).ok()?;
+    Some(metrics.timing_count)
 }
 
 async fn correct_static_offsets(
@@ -275,7 +293,10 @@ impl Presence {
                 delay_ms = delay_ms.max(spans.iter().map(groups::delay_ms).max());
             }
         }
-        Ok(Presence { members, delay_ms, queried: Instant::now() })
+        let has_abandoned_pulls = members.connection_set.is_empty()
+            && progress.is_some_and(|progress| progress.in_flight > Some(0))
+            && groups::only_pulls(admin, address, group).await;
+        Ok(Presence { members, delay_ms, has_abandoned_pulls, queried: Instant::now() })
     }
 }
 

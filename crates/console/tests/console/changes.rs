@@ -1,6 +1,10 @@
 //! Changes, verified by their effect on the cluster.
 
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::SendMessageRequestHeaderV2;
+use raptormq_remoting::Request;
 use raptormq_testkit::Peer;
+use raptormq_testkit::peer::send_header;
 use serde_json::json;
 
 use crate::support::{column, row, with_topic};
@@ -93,4 +97,28 @@ async fn an_added_cluster_survives_a_restart_and_a_failed_write_changes_nothing(
         "internal"
     );
     assert_eq!(caller.get("settings").await["nameServers"], both);
+}
+
+async fn send_with(peer: &Peer, queue_id: i32, properties: &str) {
+    let header = SendMessageRequestHeaderV2 { queue_id, properties: Some(properties), ..send_header("p", "T") };
+    peer.ok(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body("x")).await;
+}
+
+#[tokio::test]
+async fn a_resent_fifo_message_stays_in_the_queue_that_its_producer_chose() {
+    let (cluster, _site, caller) = with_topic().await;
+    let peer = Peer::new(cluster.broker_addr());
+    for queue_id in 0..2 {
+        send_with(&peer, queue_id, "__SHARDINGKEY\u{1}account\u{2}").await;
+        let message = json!({ "topic": "T", "broker": "broker-a", "queueId": queue_id, "offset": 0 });
+        caller.done("message/resend", json!({ "messages": [message], "via": "topic" })).await;
+        assert_eq!(peer.max_offset("T", queue_id).await, 2);
+    }
+}
+
+#[tokio::test]
+async fn a_topic_shows_the_timer_messages_that_its_deletion_would_drop() {
+    let (cluster, _site, caller) = with_topic().await;
+    send_with(&Peer::new(cluster.broker_addr()), 0, "TIMER_DELAY_SEC\u{1}3600\u{2}").await;
+    caller.until("topic?topic=T", |detail| detail["topic"]["scheduled"] == 1).await;
 }

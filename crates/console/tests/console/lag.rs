@@ -89,6 +89,8 @@ async fn the_cause_is_a_code_with_numbers() {
     let detail = caller.until("group?group=g", |group| group["diagnosis"]["mode"] == "pull").await;
     assert_eq!(detail["diagnosis"]["cause"], json!({ "code": "noConsumer", "lag": 5, "mayBeUnlisted": false }));
     assert_eq!(detail["group"]["inFlight"], 0, "no consumer holds what was pulled");
+    assert_eq!(crate::support::row(&caller.get("groups").await, "g")["inFlight"], 0);
+    assert_eq!(caller.get("topic?topic=T").await["groups"][0]["queues"][0]["inFlight"], 0);
 
     let cause = async || caller.get("group?group=g").await["diagnosis"]["cause"].clone();
     caller.done("group/reset", json!({ "group": "g", "topic": "T", "time": -1 })).await;

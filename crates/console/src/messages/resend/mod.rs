@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use raptormq_client::state::GroupState;
-use raptormq_client::{ErrorKind, Message, MessageExt, ResponseCode};
+use raptormq_client::{ErrorKind, Message, MessageExt, MessageQueue, ResponseCode};
 use raptormq_protocol::body::CMResult;
 use raptormq_protocol::heartbeat::ConsumeType;
 use raptormq_protocol::lite::split_queue_name;
@@ -270,7 +270,10 @@ impl<'c> Resender<'c> {
             none => none.insert(Sender::start(self.call, SendOptions::default()).await?),
         };
         let order_key = stored.property(name::SHARDING_KEY).filter(|_| !copy.topic().starts_with(names::RETRY_PREFIX));
-        let queue = super::send::key_queue(&self.call.cluster, &copy, order_key).await?;
+        let queue = match super::send::key_queue(&self.call.cluster, &copy, order_key).await? {
+            None if order_key.is_some() => original_queue(self.call, stored, copy.topic()).await?,
+            queue => queue,
+        };
         Ok(sender.send(copy, queue, order_key).await.map_err(undelivered)?.status.to_string())
     }
 }
@@ -281,6 +284,20 @@ impl Drop for Resender<'_> {
             sender.close();
         }
     }
+}
+
+/// The queue that the producer chose for a message, if that is known and still writable. Clients differ in how they
+/// hash a message group.
+async fn original_queue(call: &Call, stored: &MessageExt, topic: &str) -> Result<Option<MessageQueue>> {
+    let original = match stored.topic == topic {
+        true => Ok(stored.clone()),
+        false => super::by_id(call, topic, super::id_of(stored)).await,
+    };
+    // A dead letter can outlive its original.
+    let Ok(original) = original else { return Ok(None) };
+    let queue = MessageQueue { topic: original.topic, broker_name: original.broker_name, queue_id: original.queue_id };
+    let writable = call.cluster.admin.publish_queues(topic).await?;
+    Ok(writable.iter().any(|(other, _)| *other == queue).then_some(queue))
 }
 
 async fn consume_now(

@@ -109,11 +109,18 @@ function line(finding: Finding, brokers: Broker[]) {
       {isReplicated && ` (${brokerRole(broker)})`} {sentence(finding)}{" "}
       <span class="muted">
         {without && `${t("without.finding", { brokers: without.join(", ") })} `}
-        <Cause reason={reason} text={detail} />
+        {kind === "singleBroker" ? topicLinks(finding) : <Cause reason={reason} text={detail} />}
       </span>
       {broker?.registered === false && <ForgetButton of={broker} />}
     </>
   );
+}
+
+/** `detail` names the first few of `value` topics. */
+function topicLinks({ detail, value }: Finding) {
+  const names = detail.split(", ");
+  const links = names.map((name, index) => [index > 0 && ", ", <a href={href("topic", name)}>{name}</a>]);
+  return [links, names.length < (value ?? 0) && ", …"];
 }
 
 function sentence({ kind, value, open, without, cause }: Finding) {
