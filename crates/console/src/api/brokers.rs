@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raptormq_config::unstable::{is_same_value, plain_value};
 use raptormq_config::{BrokerSettings, ConfigError, Environment, Properties, may_reveal_secret};
 use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,8 @@ use crate::http::request::{Flag, NoArguments};
 
 /// The size of a message's consume queue entry, and of the index entry for its id.
 const ENTRY_BYTES: i64 = 20;
+/// A setting that only RaptorMQ lists. It omits some others while they have their defaults.
+const OWN_KEY: &str = "ioThreads";
 /// Shown in place of a secret.
 const HIDDEN: &str = "******";
 
@@ -217,8 +220,9 @@ pub(super) struct ConfigureBrokerRequest {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct ConfigChange {
+    /// Whether the rows without a problem were applied.
     applied: bool,
-    /// The broker's remark on the change, if any.
+    /// What is missing, such as a restart or a writable configuration file.
     remark: Option<String>,
     rows: Vec<KeyChange>,
 }
@@ -243,19 +247,51 @@ pub(super) async fn configure(call: &Call, request: ConfigureBrokerRequest) -> R
         key,
         to,
     });
-    let rows: Vec<_> = rows.collect();
+    let mut rows: Vec<_> = rows.collect();
+    let is_sent = rows.iter().all(|row| row.problem.is_none()) && !rows.is_empty() && !request.dry_run.0;
+    let remark = if is_sent { apply(&call.cluster, server, &mut rows).await? } else { None };
     let failure = rows.iter().find_map(|row| row.problem.clone());
-    let applied = failure.is_none() && !rows.is_empty() && !request.dry_run.0;
-    let mut remark = None;
-    if applied {
-        // Brokers parse the request as a properties file.
-        let escaped =
-            rows.iter().map(|row| (row.key.clone(), Properties::escape(&row.to.replace('\\', r"\\")))).collect_tree();
-        let response = call.cluster.slow_admin.configure_broker(&server.address, &escaped).await;
-        call.cluster.reconfigured();
-        remark = response?;
-    }
+    let applied = is_sent && rows.iter().any(|row| row.problem.is_none());
     Ok(Partial { body: ConfigChange { applied, remark, rows }, failure })
+}
+
+/// Requests the changes, and gives those that the broker ignored a problem. Returns a remark on the others.
+async fn apply(cluster: &Cluster, server: &Server, rows: &mut [KeyChange]) -> Result<Option<String>> {
+    let settings: BTreeMap<_, _> = rows.iter().map(KeyChange::as_property).collect_tree();
+    let response = cluster.slow_admin.configure_broker(&server.address, &settings).await;
+    cluster.reconfigured();
+    // Only RaptorMQ adds a remark, and it rejects what it does not apply.
+    if let Some(remark) = response? {
+        return Ok(Some(remark));
+    }
+    match cluster.slow_admin.broker_config(&server.address).await {
+        Ok(after) => rows.iter_mut().for_each(|row| row.problem = row.why_ignored(&after)),
+        Err(error) => {
+            return Ok(Some(format!("the broker accepted the change, but it could not be read back: {error}")));
+        }
+    }
+    Ok(None)
+}
+
+impl KeyChange {
+    /// Brokers parse the request as a properties file.
+    fn as_property(&self) -> (String, String) {
+        (self.key.clone(), Properties::escape(&plain_value(&self.key, &self.to).replace('\\', r"\\")))
+    }
+
+    /// RocketMQ reports success for keys and values that it ignores, which only its settings `after` the change show.
+    fn why_ignored(&self, after: &BTreeMap<String, String>) -> Option<String> {
+        let key = &self.key;
+        match after.get(key) {
+            Some(now) if self.from.as_ref() == Some(now) && !is_same_value(key, now, &self.to) => {
+                Some(format!("the broker did not apply {key}: the value is still {now}"))
+            }
+            None if !after.contains_key(OWN_KEY) && !may_reveal_secret(key, &self.to) => {
+                Some(format!("the broker has no setting {key}"))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Why a RaptorMQ broker would reject this value. A Java broker would ignore it silently.

@@ -146,19 +146,15 @@ pub(super) async fn save_cold_reads(call: &Call, request: ColdReadsRequest) -> R
     let servers = cluster.members(&super::targets(request.clusters, request.brokers)?).await?;
     let results = concurrently(&servers, |server| async move {
         cluster.check_responsive(server)?;
-        match bytes {
-            Some(bytes) => cluster.slow_admin.set_cold_read_threshold(&server.address, group, bytes).await?,
-            None => cluster.slow_admin.remove_cold_read_threshold(&server.address, group).await?,
-        }
-        Ok(())
+        Ok(raptormq_client::unstable::configure_cold_reads(&cluster.slow_admin, &server.address, group, bytes).await?)
     });
     Ok(outcomes(&servers, results.await))
 }
 
-fn outcomes(servers: &[Server], results: Vec<Result<()>>) -> Outcomes {
+fn outcomes(servers: &[Server], results: Vec<Result<Option<String>>>) -> Outcomes {
     let mut outcomes = Outcomes::default();
     for (server, result) in servers.iter().zip(results) {
-        outcomes.add(&format!("{} ({})", server.name, server.address), result);
+        outcomes.0.push((format!("{} ({})", server.name, server.address), result.map(Option::unwrap_or_default)));
     }
     outcomes
 }

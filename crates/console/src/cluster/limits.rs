@@ -49,13 +49,14 @@ pub(crate) fn entries(value: &str) -> BTreeMap<&str, &str> {
 }
 
 /// Replaces a name's rates at one server; empty ones remove it. The caller holds [`Cluster::editing_limits`].
+/// Returns the broker's remark, such as that the change is not saved.
 pub(crate) async fn replace_entry(
     cluster: &Cluster,
     server: &Server,
     scope: Scope,
     name: &str,
     entry: &str,
-) -> Result<()> {
+) -> Result<Option<String>> {
     cluster.check_responsive(server)?;
     let config = cluster.admin.broker_config(&server.address).await?;
     let unsupported =
@@ -66,7 +67,7 @@ pub(crate) async fn replace_entry(
     let value = Vec::from_iter(entries.map(|(name, rates)| format!("{name}:{rates}"))).join(";");
     // Brokers parse the request as a properties file.
     let value = if value.is_empty() { "none".into() } else { Properties::escape(&value.replace('\\', r"\\")) };
-    Ok(cluster.slow_admin.update_broker_config(&server.address, &[(scope.key().into(), value)].into()).await?)
+    Ok(cluster.slow_admin.configure_broker(&server.address, &[(scope.key().into(), value)].into()).await?)
 }
 
 /// What a broker reports about its cold reads and rate limits; `None` if it has neither.

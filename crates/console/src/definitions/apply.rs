@@ -125,7 +125,7 @@ async fn make_at(cluster: &Cluster, member: &Member, change: &Change) -> Result<
     let before = member.items.get(key).unwrap_or(&none);
     if let Some(scope) = key.kind.scope() {
         let rates = Vec::from_iter(after.iter().map(|(quantity, rate)| format!("{quantity}={}", fields::text(rate))));
-        return limits::replace_entry(cluster, &member.server, scope, name, &rates.join(",")).await;
+        return limits::replace_entry(cluster, &member.server, scope, name, &rates.join(",")).await.map(drop);
     }
     if let (Some(policy_type), Some(resource)) = (key.kind.policy_type(), &key.resource) {
         let subject = format!("User:{name}");

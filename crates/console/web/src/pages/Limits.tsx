@@ -118,7 +118,13 @@ function SaveRates({ scope, name, at }: { scope: LimitScope; name: string; at: B
       : [mqadmin("updateBrokerConfig", { b: broker.address, k: key, v: withEntry(value, name, rates) })];
   });
   return (
-    <Action title="limits.set" path="limits/save" bodies={targets.bodies({ scope, name, rates })} mqadmin={commands}>
+    <Action
+      title="limits.set"
+      path="limits/save"
+      bodies={targets.bodies({ scope, name, rates })}
+      showsDetails
+      mqadmin={commands}
+    >
       <div class="fields">
         {quantitiesOf(scope).map((quantity) => (
           <Text label={`limits.${quantity}`} {...bind(quantity)} />
@@ -140,6 +146,7 @@ function SaveThreshold({ group, at }: { group: string; at: ColdRow[] }) {
       title="limits.cold.set"
       path="group/coldreads"
       bodies={targets.bodies({ group, threshold })}
+      showsDetails
       mqadmin={targets.mqadmin(command, { g: group, v: threshold })}
     >
       <Integer

@@ -82,7 +82,10 @@ function EditConfig({ address, pair }: { address: string; pair: [string, string]
       bodies={[body]}
       disabled={!preview.data?.rows.every((row) => !row.problem)}
       mqadmin={pairs.map(([k, v]) => mqadmin("updateBrokerConfig", { b: address, k, v }))}
-      outcomes={({ applied, rows }) => rows.map((row) => ({ target: row.key, ok: applied, detail: row.problem ?? "" }))}
+      showsDetails
+      outcomes={({ applied, remark, rows }) =>
+        rows.map(({ key, problem }) => ({ target: key, ok: applied && !problem, detail: problem ?? remark ?? "" }))
+      }
     >
       <PairFields label="changes" value={pairs} onChange={setPairs} />
       <Loaded from={preview}>
