@@ -67,8 +67,17 @@ impl Search {
             Anchor::End => within.ends_with(&*self.text),
             Anchor::Whole => *within == *self.text,
             Anchor::Word => within.split(' ').any(|word| *word == *self.text),
+            Anchor::AnywhereInAnyCase | Anchor::WholeInAnyCase => self.is_found_in_any_case(within),
         };
         Ok(is_found != self.is_negated)
+    }
+
+    /// Out of line, because subscriptions never use it.
+    #[inline(never)]
+    fn is_found_in_any_case(&self, within: &str) -> bool {
+        let within = within.to_lowercase();
+        let text = self.text.to_lowercase();
+        if self.anchor == Anchor::WholeInAnyCase { within == text } else { within.contains(&text) }
     }
 }
 

@@ -94,6 +94,9 @@ pub(super) enum Anchor {
     Whole,
     /// One of the string's space-separated words. Only searches use it.
     Word,
+    /// Like `Anywhere` and `Whole`, ignoring case. Only searches use them.
+    AnywhereInAnyCase,
+    WholeInAnyCase,
 }
 
 impl Constant {

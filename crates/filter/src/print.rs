@@ -94,14 +94,14 @@ impl Printed<'_> {
             }
             Node::Search(search) => {
                 let symbol = match (search.anchor, search.is_negated) {
-                    (Anchor::Anywhere, false) => "CONTAINS",
-                    (Anchor::Anywhere, true) => "NOT CONTAINS",
+                    (Anchor::Anywhere | Anchor::AnywhereInAnyCase, false) => "CONTAINS",
+                    (Anchor::Anywhere | Anchor::AnywhereInAnyCase, true) => "NOT CONTAINS",
                     (Anchor::Start, false) => "STARTSWITH",
                     (Anchor::Start, true) => "NOT STARTSWITH",
                     (Anchor::End, false) => "ENDSWITH",
                     (Anchor::End, true) => "NOT ENDSWITH",
-                    (Anchor::Whole | Anchor::Word, false) => "LIKE",
-                    (Anchor::Whole | Anchor::Word, true) => "NOT LIKE",
+                    (Anchor::Whole | Anchor::WholeInAnyCase | Anchor::Word, false) => "LIKE",
+                    (Anchor::Whole | Anchor::WholeInAnyCase | Anchor::Word, true) => "NOT LIKE",
                 };
                 self.prefixed(symbol, &search.within, out)
             }

@@ -1,7 +1,7 @@
 //! The dialect of searches, which people type by hand. It extends the SQL92 of subscriptions, so that a plausible
 //! condition either works or is rejected, instead of matching nothing:
 //!
-//! - Text without an operator is searched for in keys, tag, id and body.
+//! - Text without an operator is searched for in keys, tag, id and body, ignoring case.
 //! - Names can be paths such as `body.items.0.price`, and can contain any letter.
 //! - `==`, `!=`, `&&`, `||`, `LIKE`, double quotes and typographic quotes are accepted, and a word needs no quotes.
 //! - `KEYS = 'a'` and `KEYS IN ('a')` compare each of a message's keys.
@@ -11,8 +11,12 @@ use super::node::{Anchor, Constant};
 use super::token::{self, Kind, Token};
 
 /// Where text without an operator is searched for.
-pub(super) const TEXT_TARGETS: [(&str, Anchor); 4] =
-    [("KEYS", Anchor::Anywhere), ("TAGS", Anchor::Whole), ("UNIQ_KEY", Anchor::Whole), ("body", Anchor::Anywhere)];
+pub(super) const TEXT_TARGETS: [(&str, Anchor); 4] = [
+    ("KEYS", Anchor::AnywhereInAnyCase),
+    ("TAGS", Anchor::WholeInAnyCase),
+    ("UNIQ_KEY", Anchor::WholeInAnyCase),
+    ("body", Anchor::AnywhereInAnyCase),
+];
 
 /// Appended to each error.
 pub(super) const HINT: &str = "Write a condition such as TAGS = 'paid' AND body CONTAINS 'text', or put the whole input \
@@ -145,6 +149,8 @@ mod tests {
             ("ORD-1007", "ORD-1008"),
             (" 1007 ", "1008"),
             ("PAID", "7F00"),
+            ("paid", "TAGS = 'paid'"),
+            ("Found", "body CONTAINS 'Found'"),
             ("杭州", "苏州"),
             ("not found", "not lost"),
             ("'a=b'", "\"a=c\""),
