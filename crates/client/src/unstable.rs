@@ -1,5 +1,7 @@
 //! For RaptorMQ's own tools. Any release may change this module.
 
+pub mod offset_deletion;
+
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::names::GROUP_BYTES_MAX;
 use raptormq_protocol::unstable::group_names::is_legal_for_group;

@@ -50,7 +50,8 @@ pub(crate) fn is_old(command: &Command) -> bool {
 
 /// Whether RocketMQ's command list includes it.
 pub(crate) fn is_listed(command: &Command) -> bool {
-    !is_old(command) && ![bundle::COMMAND.name, role::GRANT.name, role::REVOKE.name].contains(&command.name)
+    !is_old(command)
+        && ![bundle::COMMAND.name, role::GRANT.name, role::REVOKE.name, offset::DELETE.name].contains(&command.name)
 }
 
 const COMMANDS: &[Command] = &[
@@ -93,6 +94,7 @@ const COMMANDS: &[Command] = &[
     name_server::ADD_PERM,
     offset::RESET,
     offset::SKIP,
+    offset::DELETE,
     topic::UPDATE_ORDER,
     broker::CLEAN_QUEUES,
     broker::DELETE_LOG,

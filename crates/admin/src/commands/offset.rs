@@ -1,7 +1,8 @@
-//! Commands that move the offsets of groups.
+//! Commands that move or delete the offsets of groups.
 
 use std::collections::BTreeMap;
 
+use raptormq_client::unstable::offset_deletion;
 use raptormq_client::{QueueReset, ResponseCode};
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::CollectTree;
@@ -57,6 +58,14 @@ pub(crate) const CLONE: Command = Command {
         Opt::value("o", "offline", "Ignored, as in RocketMQ"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(clone(session, arguments))),
+};
+
+pub(crate) const DELETE: Command = Command {
+    name: "deleteGroupOffset",
+    about: "Delete a consumer group's offsets in a topic to which it no longer subscribes",
+    kind: Kind::Changes,
+    options: &[GROUP, TOPIC, Opt::flag("f", "force", "Delete them even if the group has unconsumed messages")],
+    run: Run::Handler(|session, arguments| Box::pin(delete(session, arguments))),
 };
 
 /// The timestamp that means the end of the queues.
@@ -297,6 +306,34 @@ async fn clone(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     }
     if is_copied {
         print!(session, "clone group offset success. srcGroup[{source}], destGroup=[{target}], topic[{topic}]");
+    }
+    Ok(())
+}
+
+/// Queries all brokers first, so that nothing is deleted if one of them has a subscriber.
+async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
+    let group = arguments.require("g")?;
+    let topic = arguments.require("t")?;
+    let route = session.admin.topic_route(topic).await?;
+    let mut plan = Vec::new();
+    for (broker, address) in targets::brokers(&route) {
+        if let Some(lag) = offset_deletion::plan(&session.admin, address, group, topic).await? {
+            line!(session, "unconsumed messages on {broker}: {lag}");
+            plan.push((broker, address, lag));
+        }
+    }
+    if plan.is_empty() {
+        return Err(Failure::argument(format!("group {group} has no offsets in topic {topic}: nothing to delete")));
+    }
+    if plan.iter().any(|(_, _, lag)| *lag > 0) && !arguments.has("f") && !session.is_dry_run() {
+        session.flush()?;
+        return Err(Failure::argument("nothing was changed; add --force to give up the unconsumed messages"));
+    }
+    for (broker, address, lag) in plan {
+        let offsets = format!("the offsets of group {group} in topic {topic} on {broker}");
+        let deletion = offset_deletion::apply(&session.admin, address, group, topic);
+        session.change(format_args!("delete {offsets}, with a lag of {lag}"), deletion).await?;
+        line!(session, "deleted {offsets}");
     }
     Ok(())
 }

@@ -110,3 +110,17 @@ async fn a_group_name_may_have_dots_between_words() {
     let printed = ok(&cluster, &format!("updateSubGroup {ALL} -g shop.orders")).await;
     assert!(printed.contains("success"), "{printed}");
 }
+
+#[tokio::test]
+async fn offsets_with_a_lag_are_only_deleted_by_force() {
+    let cluster = Cluster::start().await.unwrap();
+    ok(&cluster, &format!("updateTopic {ALL} -t Orders")).await;
+    ok(&cluster, &format!("updateSubGroup {ALL} -g readers")).await;
+    ok(&cluster, "sendMessage -t Orders -p order").await;
+    ok(&cluster, "resetOffsetByTime -g readers -t Orders -s 0").await;
+    let delete = "deleteGroupOffset -g readers -t Orders";
+    let shown = call(&cluster, delete).await;
+    assert!(shown.status == 1 && shown.out.contains("broker-a: 1") && shown.errors.contains("--force"), "{shown:?}");
+    ok(&cluster, &format!("{delete} --force")).await;
+    assert!(rejected(&cluster, delete).await.contains("has no offsets"));
+}

@@ -157,6 +157,7 @@ const STATIC: &[Step] =
 const REMOVING: &[Step] = &[
     all("resetOffsetByTime -g readers -t Orders -s now"),
     all("skipAccumulatedMessage -g readers -t Orders"),
+    all("deleteGroupOffset -g readers -t Orders"),
     all("updateTopicPerm -b {broker} -t Orders -p 4"),
     all("wipeWritePerm -b broker-a"),
     all("addWritePerm -b broker-a"),
