@@ -8,6 +8,7 @@ import { Check, Integer, Text, useForm } from "../../ui/form";
 import { Table } from "../../ui/Table";
 import { useTargets } from "../../ui/targets";
 import { useAttributes } from "./attributes";
+import { useRetryDelays } from "./retryDelays";
 
 const SWITCHES = {
   consumeEnable: true,
@@ -30,7 +31,9 @@ export const NUMBER_KEYS = Object.keys(NUMBERS) as (keyof typeof NUMBERS)[];
 /** Creates a group, or updates it on the brokers in `at`. */
 export function SaveGroup({ name = "", at }: { name?: string; at?: GroupDetail["configs"] }) {
   const [group, setGroup] = useState(name);
-  const [config, bind] = useForm({ ...SWITCHES, ...NUMBERS, ...at?.[0]?.config });
+  const [form, bind] = useForm({ ...SWITCHES, ...NUMBERS, ...at?.[0]?.config });
+  const delays = useRetryDelays(form.groupRetryPolicy);
+  const config = { ...form, groupRetryPolicy: delays.policy };
   const attributes = useAttributes(at?.[0]?.config.attributes);
   const targets = useTargets(at?.map((row) => row.broker));
   const options = {
@@ -52,6 +55,7 @@ export function SaveGroup({ name = "", at }: { name?: string; at?: GroupDetail["
       title={at ? "group.edit" : "group.create"}
       verb={at ? "save" : "create"}
       path="group/save"
+      disabled={!delays.isValid}
       bodies={targets.bodies({ group, config: { ...config, attributes: attributes.changes } })}
       mqadmin={targets.mqadmin("updateSubGroup", options)}
     >
@@ -73,6 +77,7 @@ export function SaveGroup({ name = "", at }: { name?: string; at?: GroupDetail["
           <Integer label={`group.${key}`} min={key === "retryMaxTimes" ? -1 : 0} {...bind(key)} />
         ))}
       </div>
+      {delays.field}
       {attributes.fields}
       {targets.fields}
     </Action>

@@ -182,7 +182,7 @@ function DeleteOffsets({ topics, groups }: Choice) {
       bodies={[form]}
       disabled={lag === undefined}
       warning={lag === undefined ? undefined : t("offsets.delete.warning", { ...form, count: lag })}
-      mqadmin={[`${mqadmin("deleteGroupOffset", { g: form.group, t: form.topic })} --force`]}
+      mqadmin={[mqadmin("deleteGroupOffset", { g: form.group, t: form.topic, "-force": null })]}
       outcomes={({ rows, errors }) => [
         ...errors.map(({ broker, cause }) => ({ target: broker, ok: false, detail: cause })),
         ...rows.map(({ broker }) => ({ target: broker, ok: true, detail: "" })),

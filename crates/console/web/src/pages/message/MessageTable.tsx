@@ -28,7 +28,7 @@ const STORED: Column<Message> = moment("stored", (row) => row.storeTime);
 const CONTENT: Column<Message>[] = [
   text("tag", (row) => row.tag, 90),
   text("keys", (row) => row.keys, 125),
-  text("body", preview, 240, (row) => <code>{preview(row).slice(0, 200)}</code>),
+  text("body", preview, 240, (row) => <code class="two-lines">{preview(row).slice(0, 200)}</code>),
 ];
 const PLAIN = [ID, STORED, ...CONTENT, text<Message>("place", locationLabel, 170)];
 export const DEAD_COLUMNS = [

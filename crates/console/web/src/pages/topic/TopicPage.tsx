@@ -125,6 +125,7 @@ function Summary({ of }: { of: TopicDetail }) {
         />
         <Stat label="lag" value={topic.lag} atLeast={atLeast(topic, "lag")} />
         <Stat label="messages" value={topic.messages} atLeast={atLeast(topic, "messages")} />
+        {!!topic.scheduled && <Stat label="scheduled" value={topic.scheduled} />}
         <Stat
           label={size?.exact ? "size" : "size.estimated"}
           value={topic.bytes}

@@ -109,6 +109,7 @@ export function SaveTopic({ of, at }: { of?: TopicDetail; at?: TopicDetail["brok
 
 export function DeleteTopics({ topics }: { topics: Topic[] }) {
   const names = topics.map((topic) => topic.name);
+  const scheduled = topics.reduce((sum, topic) => sum + (topic.scheduled ?? 0), 0);
   const targets = useTargets([...new Set(topics.flatMap((topic) => topic.brokers))]);
   return (
     <Action
@@ -126,6 +127,7 @@ export function DeleteTopics({ topics }: { topics: Topic[] }) {
         rows={topics}
         columns={[text("topic", (row) => row.name, 260), total("messages", "messages"), total("lag", "lag")]}
       />
+      {scheduled > 0 && <Notice tone="warn">{t("topic.delete.scheduled", { count: scheduled })}</Notice>}
       {targets.fields}
     </Action>
   );
