@@ -5,6 +5,7 @@
 pub(crate) mod consumers;
 pub(crate) mod lag;
 pub(crate) mod messages;
+pub(crate) mod plans;
 pub(crate) mod queue_counts;
 pub(crate) mod setting_change;
 pub(crate) mod settings;

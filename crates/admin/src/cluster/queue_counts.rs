@@ -1,12 +1,13 @@
 //! Decides the queue counts that an update of a topic does not name. A request always carries both, and RocketMQ's tool
 //! sends its defaults. That hides the messages of the queues beyond them, and moves the keys of a compacted topic.
 
+use raptormq_client::unstable::plan::Layout;
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_protocol::attributes::{CLEANUP_POLICY, is_compacted};
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
 
-use super::targets::{self, MASTER_ID};
+use super::targets::MASTER_ID;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
@@ -23,7 +24,7 @@ pub(crate) struct GivenCounts {
 pub(crate) struct ExistingTopic {
     /// Empty for a new topic, and `None` if no name server responds.
     pub(crate) route: Option<TopicRouteData>,
-    pub(crate) is_compacted: bool,
+    pub(crate) layout: Layout,
 }
 
 impl ExistingTopic {
@@ -33,15 +34,11 @@ impl ExistingTopic {
             Err(error) if error.kind() == ErrorKind::TopicNotExist => Some(TopicRouteData::default()),
             route => route.ok(),
         };
-        for (_, address) in route.as_ref().map(targets::brokers).unwrap_or_default() {
-            if let Ok(config) = session.admin.topic_config(address, name).await {
-                return ExistingTopic { is_compacted: is_compacted(&config), route };
-            }
-        }
-        // A compacted topic whose brokers are all down has no route.
-        let is_missing = route.as_ref().is_some_and(|route| route.broker_datas.is_empty());
-        let is_compacted = is_missing && session.admin.kv_config(COMPACTED_TOPICS, name).await.is_ok();
-        ExistingTopic { route, is_compacted }
+        let layout = match &route {
+            Some(route) => Layout::read(&session.admin, name, route).await,
+            None => Layout::default(),
+        };
+        ExistingTopic { route, layout }
     }
 
     /// The settings for the master at `address`. A count that is not `given` is a default, which only raises that of an
@@ -54,7 +51,7 @@ impl ExistingTopic {
         given: GivenCounts,
     ) -> Result<Option<TopicConfig>> {
         let (name, mut topic) = (&wanted.topic_name, wanted.clone());
-        if given.read && given.write && !self.is_compacted {
+        if given.read && given.write && !self.layout.is_compacted {
             return Ok(Some(topic));
         }
         let (old, may_grow) = match session.admin.topic_config(address, name).await {
@@ -74,7 +71,7 @@ impl ExistingTopic {
         };
         let Some((read, write)) = old else {
             // The command that created the topic also has the policy, and may be repeated in a larger cluster.
-            if self.is_compacted && !(given.broker && sets_policy(wanted)) {
+            if self.layout.is_compacted && !(given.broker && sets_policy(wanted)) {
                 session.report_failure(&Failure::argument(format!(
                     "{address} does not have the compacted topic {name} and was skipped, because more queues would move \
                      its keys; to add the broker anyway, give -b and -a +cleanup.policy=COMPACTION. If the topic's brokers \

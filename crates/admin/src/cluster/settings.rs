@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use raptormq_config::may_reveal_secret;
-use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::collections::CollectTree;
 
 use crate::failure::{Failure, Result};
@@ -30,17 +29,6 @@ pub(crate) fn perm(perm: i32) -> Result<i32> {
     let wrong = || Failure::argument(format!("invalid permission {perm}: expected 2 (write), 4 (read) or 6 (both)"));
     // The lowest bit lets new topics inherit from this one.
     (2..=7).contains(&perm).then_some(perm).ok_or_else(wrong)
-}
-
-/// The warning for a topic with queues that producers write to and consumers do not read.
-pub(crate) fn unread_queues(topic: &TopicConfig) -> Option<String> {
-    let TopicConfig { topic_name: name, read_queue_nums: read, write_queue_nums: write, .. } = topic;
-    (write > read).then(|| {
-        format!(
-            "topic {name} has {write} write queues but {read} read queues, so nobody consumes the messages in queues \
-             {read} and above; give readQueueNums and writeQueueNums the same value"
-        )
-    })
 }
 
 /// Turns attributes, as exports and people list them, into the changes that a request needs to set them.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use raptormq_client::ErrorKind;
+use raptormq_client::unstable::plan;
 use raptormq_protocol::body::{
     GroupRetryPolicy, MessageRequestMode, SetMessageRequestModeRequestBody, SubscriptionGroupConfig,
 };
@@ -11,6 +12,7 @@ use raptormq_protocol::json;
 use raptormq_protocol::names::{dead_letter_topic, has_legal_characters, is_lmq, retry_topic};
 use raptormq_protocol::unstable::group_names::is_legal_for_group;
 
+use crate::cluster::plans;
 use crate::cluster::settings;
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
@@ -197,13 +199,15 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         let outcome = async {
             let existing = existing?;
             let is_new = existing.is_none();
-            let before = existing.unwrap_or_else(|| fallback.clone());
+            let before = existing.as_ref().unwrap_or(&fallback).clone();
             let is_paused = !before.consume_enable;
             group = with_options(before, arguments)?;
             if is_new {
                 inherit_attributes(&mut group, &fallback);
             }
+            let plan = plan::group(plans::broker(session, address).await.as_ref(), existing.as_ref(), &group);
             put(session, address, &group).await?;
+            plans::warn(session, address, &[plan]);
             line!(session, "create subscription group to {address} success.");
             if is_paused && !arguments.has("s") {
                 session.report(&format!(
@@ -362,7 +366,9 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
 async fn remove(session: &Session<'_>, address: &str, group: &str, clean_offset: bool) -> Result<()> {
     let offsets = if clean_offset { "with its offsets" } else { "but not its offsets" };
     let what = format_args!("delete group {group} on broker {address}, {offsets}");
-    session.change(what, session.admin.delete_group(address, group, clean_offset)).await
+    session.change(what, session.admin.delete_group(address, group, clean_offset)).await?;
+    plans::warn(session, address, &[plan::group_deletion(group)]);
+    Ok(())
 }
 
 /// Rejects a group that no broker has. RocketMQ reports success. LMQ groups are in no broker's list.

@@ -1,5 +1,6 @@
 //! Commands that create the topics or groups listed in a file.
 
+use raptormq_client::unstable::plan::Layout;
 use raptormq_config::text;
 use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::json;
@@ -8,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::cluster::queue_counts::{ExistingTopic, GivenCounts, sets_policy};
-use crate::cluster::{settings, targets};
+use crate::cluster::{plans, settings, targets};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::commons_cli;
 use crate::failure::{Failure, Result};
@@ -45,7 +46,6 @@ async fn topics(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     for topic in &mut topics {
         topic.attributes = settings::as_changes(std::mem::take(&mut topic.attributes));
     }
-    topics.iter().filter_map(settings::unread_queues).for_each(|warning| session.report(&warning));
     let (addresses, wanted, mut existing) = (targets_of(session, arguments).await?, topics, Vec::new());
     for (topic, written) in wanted.iter().zip(&written) {
         let given = GivenCounts {
@@ -62,18 +62,23 @@ async fn topics(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         });
     }
     for address in addresses {
-        let mut topics = Vec::new();
+        let mut requests = Vec::new();
         for (topic, existing) in wanted.iter().zip(&existing) {
-            topics.extend(match existing {
-                Some((existing, given)) => existing.update_for(session, &address, topic, *given).await?,
-                None => Some(topic.clone()),
+            requests.extend(match existing {
+                Some((existing, given)) => {
+                    existing.update_for(session, &address, topic, *given).await?.zip(Some(existing.layout))
+                }
+                None => Some((topic.clone(), Layout::default())),
             });
         }
+        let planned = plans::topics(session, &address, &requests).await?;
+        let topics: Vec<_> = requests.into_iter().map(|(topic, _)| topic).collect();
         let names: Vec<_> = topics.iter().map(|topic| topic.topic_name.as_str()).collect();
         let what = format_args!("create or update topics {} on broker {address}", names.join(", "));
         if let Some(remark) = session.change(what, session.admin.configure_topics(&address, topics.clone())).await? {
             session.report(&format!("{address}: {remark}"));
         }
+        plans::warn(session, &address, &planned);
         line!(session, "submit batch of topic config to {address} success, please check the result later.");
     }
     if !arguments.has("b") {
@@ -89,9 +94,11 @@ async fn groups(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         group.attributes = settings::as_changes(std::mem::take(&mut group.attributes));
     }
     for address in targets_of(session, arguments).await? {
+        let planned = plans::groups(session, &address, &groups).await?;
         let names: Vec<_> = groups.iter().map(|group| group.group_name.as_str()).collect();
         let what = format_args!("create or update groups {} on broker {address}", names.join(", "));
         session.change(what, session.admin.put_groups(&address, groups.clone())).await?;
+        plans::warn(session, &address, &planned);
         line!(session, "submit batch of group config to {address} success, please check the result later.");
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raptormq_client::unstable::plan::{self, Layout};
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_protocol::body::{MessageQueue, TopicConfig, TopicStatsTable};
 use raptormq_protocol::collections::DynSort;
@@ -10,6 +11,7 @@ use raptormq_protocol::json;
 use raptormq_protocol::names::{is_group_topic, is_lmq};
 use raptormq_protocol::route::{ClusterInfo, TopicRouteData, parse_queue_counts, queue_counts_text};
 
+use crate::cluster::plans;
 use crate::cluster::queue_counts::{ExistingTopic, GivenCounts};
 use crate::cluster::settings;
 use crate::cluster::static_topics;
@@ -148,11 +150,11 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     if let Some(address) = arguments.get("b") {
         targets::check_master(session, address).await?;
         let Some(topic) = existing.update_for(session, address, &topic, given).await? else { return Ok(()) };
-        put(session, address, &topic).await?;
+        put(session, address, &topic, existing.layout).await?;
         if is_order {
             let counts = [(broker_name(session, address).await?, topic.write_queue_nums)];
             let mut entries = merged_order(session, name, &counts).await?;
-            if !existing.is_compacted {
+            if !existing.layout.is_compacted {
                 entries.dyn_sort();
             }
             put_order(session, name, &order_text(&entries)).await?;
@@ -164,7 +166,7 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         let cluster = arguments.require("c")?;
         for address in targets::masters(session, cluster).await? {
             let Some(topic) = existing.update_for(session, &address, &topic, given).await? else { continue };
-            put(session, &address, &topic).await?;
+            put(session, &address, &topic, existing.layout).await?;
             line!(session, "create topic to {address} success.");
             updated.insert(address, topic);
         }
@@ -175,11 +177,11 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
                 let mut routed = existing.route.iter().flat_map(|route| &route.queue_datas);
                 let routed = routed.find(|queues| queues.broker_name == group.broker_name);
                 let count = own.map(|own| own.write_queue_nums).or(routed.map(|queues| queues.write_queue_nums));
-                let count = count.or((!existing.is_compacted).then_some(topic.write_queue_nums));
+                let count = count.or((!existing.layout.is_compacted).then_some(topic.write_queue_nums));
                 counts.extend(count.map(|count| (group.broker_name, count)));
             }
             sort_as_java_map(&mut counts, |(name, _)| name);
-            if existing.is_compacted {
+            if existing.layout.is_compacted {
                 // Keys are hashed over this list, so it keeps its order and the brokers that are down.
                 counts.dyn_sort();
                 counts = merged_order(session, name, &counts).await?;
@@ -190,9 +192,6 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         }
     }
     line!(session, "{}", text::topic(updated.values().next_back().unwrap_or(&topic)));
-    if let Some(warning) = updated.values().find_map(settings::unread_queues) {
-        session.report(&warning);
-    }
     Ok(())
 }
 
@@ -221,7 +220,8 @@ async fn update_static(
             session.report_failure(&Failure::argument(text));
             continue;
         };
-        put(session, &address, &TopicConfig { read_queue_nums, write_queue_nums, ..topic.clone() }).await?;
+        let request = TopicConfig { read_queue_nums, write_queue_nums, ..topic.clone() };
+        put(session, &address, &request, Layout::of(route)).await?;
         line!(session, "create topic to {address} success.");
     }
     Ok(())
@@ -260,7 +260,8 @@ async fn put_order(session: &Session<'_>, topic: &str, order: &str) -> Result<()
     session.change(format_args!("set the order of topic {topic} to {order}"), work).await
 }
 
-async fn put(session: &Session<'_>, address: &str, topic: &TopicConfig) -> Result<()> {
+async fn put(session: &Session<'_>, address: &str, topic: &TopicConfig, layout: Layout) -> Result<()> {
+    let plan = plans::topic(session, address, topic, layout).await?;
     let (name, read, write) = (&topic.topic_name, topic.read_queue_nums, topic.write_queue_nums);
     let perm = text::perm(topic.perm);
     let what = format_args!(
@@ -269,6 +270,7 @@ async fn put(session: &Session<'_>, address: &str, topic: &TopicConfig) -> Resul
     let put = session.change(what, session.admin.configure_topic(address, topic)).await;
     let remark =
         put.map_err(|failure| if topic.attributes.is_empty() { failure } else { failure.advise(ATTRIBUTES) })?;
+    plans::warn(session, address, &[plan]);
     if let Some(remark) = remark {
         session.report(&format!("{address}: {remark}"));
     }
@@ -287,8 +289,9 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     if !is_lmq(topic) && route.broker_datas.iter().all(|group| group.cluster != cluster) {
         return Err(Failure::argument(format!("topic {topic} is not in cluster {cluster}; see topicClusterList")));
     }
-    if static_topics::is_static(&route) && route.broker_datas.iter().any(|group| group.cluster != cluster) {
-        session.report(&format!("static topic {topic} is also in other clusters, and is incomplete without this one"));
+    if let Some(remaining) = route.broker_datas.iter().find(|group| group.cluster != cluster) {
+        let layout = Layout::read(&session.admin, topic, &route).await;
+        plans::warn(session, cluster, &[plan::topic_deletion(topic, layout, Some(&remaining.broker_name))]);
     }
     for address in masters {
         let work = session.admin.delete_topic_in_broker(&address, topic);
@@ -319,7 +322,7 @@ async fn update_perm(session: &Session<'_>, arguments: &Arguments) -> Result<()>
             line!(session, "new perm equals to the old one!");
             return Ok(());
         }
-        put(session, address, &topic).await?;
+        put(session, address, &topic, Layout::of(&route)).await?;
         line!(session, "update topic perm from {old} to {perm} in {address} success.");
         line!(session, "{}.", text::topic(&topic));
     } else if let Some(cluster) = arguments.get("c") {
@@ -330,7 +333,7 @@ async fn update_perm(session: &Session<'_>, arguments: &Arguments) -> Result<()>
                 continue;
             };
             let old = std::mem::replace(&mut topic.perm, perm);
-            put(session, &address, &topic).await?;
+            put(session, &address, &topic, Layout::of(&route)).await?;
             line!(session, "update topic perm from {old} to {perm} in {address} success.");
             is_found = true;
         }

@@ -6,9 +6,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::clients::{self, Client, Subscription};
+use super::preview::ChangePreview;
 use super::{BATCH_MAX, Rows};
 use crate::cluster::Server;
 use crate::cluster::groups::{self, QueueProgress};
+use crate::cluster::plans::{self, Steps};
 use crate::cluster::snapshot::Group;
 use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::files::settings::Monitor;
@@ -116,20 +118,24 @@ pub(super) struct SaveGroupRequest {
     brokers: Option<Vec<String>>,
 }
 
+pub(super) async fn preview(call: &Call, request: SaveGroupRequest) -> Result<Json<Rows<ChangePreview>>> {
+    Ok(Json(ChangePreview::of_steps(steps(call, request).await?)))
+}
+
 pub(super) async fn save(call: &Call, request: SaveGroupRequest) -> Result<Outcomes> {
-    let (name, admin) = (request.group.as_str(), &call.cluster.slow_admin);
+    steps(call, request).await?.apply(&call.cluster).await
+}
+
+async fn steps(call: &Call, request: SaveGroupRequest) -> Result<Steps> {
+    let name = request.group.as_str();
     call.permit(name)?;
     check_broker_group(name)?;
     let fields = &request.config.unwrap_or_default();
-    let new = &patched(SubscriptionGroupConfig::default(), name, fields)?;
-    let servers = call.cluster.brokers(&super::targets(request.clusters, request.brokers)?).await?;
-    let saved = call.cluster.change(&servers, |address| {
-        Box::pin(async move {
-            let updated = admin.group_config(address, name).await?.and_then(|old| patched(old, name, fields).ok());
-            admin.put_group(address, updated.as_ref().unwrap_or(new)).await
-        })
-    });
-    Ok(saved.await)
+    let new = patched(SubscriptionGroupConfig::default(), name, fields)?;
+    let edit = |old: Option<SubscriptionGroupConfig>| {
+        old.and_then(|old| patched(old, name, fields).ok()).unwrap_or_else(|| new.clone())
+    };
+    plans::group(&call.cluster, &super::targets(request.clusters, request.brokers)?, name, &edit).await
 }
 
 fn patched(

@@ -21,6 +21,7 @@ mod modes;
 mod offsets;
 pub(crate) mod openapi;
 mod overview;
+mod preview;
 mod retention;
 mod role;
 mod search;
@@ -71,15 +72,18 @@ pub(crate) const ENDPOINTS: &[Endpoint] = endpoints! {
     GET "topics" Viewer Cached topics::list, "List topics";
     GET "topic" Viewer Cached topics::show, "Get a topic's route, queues and consumer groups";
     GET "topic/lite" Viewer Cached lite::of_topic, "Count a topic's lite topics, and look one up";
+    POST "topic/save/preview" Admin Direct topics::preview, "Get the effects of creating or updating a topic";
     POST "topic/save" Admin Audited topics::save, "Create or update a topic";
     GET "topic/retention" Viewer Cached retention::show, "Get a topic's retention at each broker, and where it comes from";
     GET "topic/retention/preview" Viewer Direct retention::preview, "Count what a change of a topic's retention would delete";
     POST "topic/retention/save" Admin Audited retention::save, "Set or remove a topic's own retention";
+    POST "topic/delete/preview" Admin Direct topics::preview_deletion, "Get the effects of deleting topics";
     POST "topic/delete" Admin Audited topics::delete, "Delete topics and their messages";
 
     GET "groups" Viewer Cached groups::list, "List consumer groups";
     GET "group" Viewer Cached groups::show, "Get a group's progress, the cause of its lag, its clients and its configuration";
     GET "group/lite" Viewer Cached lite::of_group, "Get a lite group's lag, and the lite topics with the most";
+    POST "group/save/preview" Admin Direct groups::preview, "Get the effects of creating or updating a group";
     POST "group/save" Admin Audited groups::save, "Create a group, or update the given fields";
     GET "group/modes" Viewer Cached modes::show, "Get whether a group is told to pull or to pop each of its topics";
     POST "group/mode" Admin Audited modes::save, "Tell a group to pull or to pop a topic";

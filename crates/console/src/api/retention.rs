@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raptormq_client::unstable::plan::retention::{Retention, RetentionObstacle, Rules, UNLIMITED_HOURS, reserve_hours};
 use raptormq_protocol::attributes::{LiteGroup, RESERVE_TIME};
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::collections::CollectTree;
@@ -10,7 +11,7 @@ use raptormq_protocol::heartbeat::MessageModel;
 use serde::{Deserialize, Serialize};
 
 use super::Rows;
-use crate::cluster::retention::{self, OldMessages, Retention, RetentionObstacle, Rules, UNLIMITED_HOURS};
+use crate::cluster::retention::{self, OldMessages};
 use crate::cluster::snapshot::Snapshot;
 use crate::cluster::{Cluster, Server, concurrently, groups, topics};
 use crate::failure::{Code, Errors, Outcomes, Result};
@@ -34,10 +35,12 @@ pub(super) struct RetentionRequest {
 #[serde(rename_all = "camelCase")]
 pub(super) struct BrokerRetention {
     broker: String,
+    #[cfg_attr(test, schemars(with = "super::openapi::plan::Retention"))]
     effective: Retention,
     /// The attribute `reserve.time`, whether or not it is in effect.
     reserve_hours: Option<i64>,
     /// Why that attribute has no effect, or would have none.
+    #[cfg_attr(test, schemars(with = "Option<super::openapi::plan::RetentionObstacle>"))]
     obstacle: Option<RetentionObstacle>,
     /// `fileReservedTime`. Null for unlimited.
     commit_log_ms: Option<u64>,
@@ -55,15 +58,19 @@ async fn query(call: &Call, snapshot: &Snapshot, topic: &str) -> Result<(Vec<(Se
         servers => servers?,
     };
     let mut errors = snapshot.missing_from(topic, &servers);
-    let request = |address| Rules::query(&cluster.admin, snapshot, address, topic);
+    let request = |address| Rules::query(&cluster.admin, address, topic, is_system(snapshot, topic));
     let all = cluster.query_each(&servers, &mut errors, request).await;
     Ok((all.into_iter().map(|(server, rules)| (server.clone(), rules)).collect(), errors))
+}
+
+fn is_system(snapshot: &Snapshot, topic: &str) -> bool {
+    snapshot.special_kind(topic) == Some("SYSTEM")
 }
 
 pub(super) async fn show(call: &Call, request: RetentionRequest) -> Result<Json<Rows<BrokerRetention>>> {
     let (all, errors) = query(call, &*call.cluster.snapshot().await, &request.topic).await?;
     let rows = all.into_iter().map(|(server, rules)| {
-        let reserve_hours = retention::reserve_hours(&rules.topic);
+        let reserve_hours = reserve_hours(&rules.topic);
         BrokerRetention {
             broker: server.name,
             effective: rules.current(),
@@ -101,9 +108,12 @@ impl ChangeRetentionRequest {
 #[serde(rename_all = "camelCase")]
 pub(super) struct RetentionPreview {
     broker: String,
+    #[cfg_attr(test, schemars(with = "super::openapi::plan::Retention"))]
     from: Retention,
+    #[cfg_attr(test, schemars(with = "super::openapi::plan::Retention"))]
     to: Retention,
     /// Why the change would be rejected.
+    #[cfg_attr(test, schemars(with = "Option<super::openapi::plan::RetentionObstacle>"))]
     obstacle: Option<RetentionObstacle>,
     /// The readable messages that are older than the new retention.
     messages: i64,
@@ -232,8 +242,9 @@ async fn save_at(
     };
     let config = TopicConfig { attributes: [change].into(), ..rules.topic.clone() };
     let remark = cluster.slow_admin.configure_topic(&server.address, &config).await?;
+    let name = &config.topic_name;
     for _ in 0..CHECK_COUNT {
-        if Rules::query(&cluster.admin, snapshot, &server.address, &config.topic_name).await?.applies(hours) {
+        if Rules::query(&cluster.admin, &server.address, name, is_system(snapshot, name)).await?.applies(hours) {
             // RocketMQ leaves a placeholder in the remark.
             return Ok(remark.filter(|_| rules.is_raptormq).unwrap_or_default());
         }

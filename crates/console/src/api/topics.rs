@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use raptormq_client::TopicStorage;
+use raptormq_client::unstable::plan::Layout;
 use raptormq_protocol::attributes::{
     self, CLEANUP_POLICY, COMPACTION, DEDUP_WINDOW, DEDUP_WINDOW_SECONDS_MAX, LITE_EXPIRATION,
-    LITE_EXPIRATION_MINUTES_MAX,
+    LITE_EXPIRATION_MINUTES_MAX, MESSAGE_TYPE,
 };
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::collections::CollectTree;
@@ -13,9 +14,11 @@ use raptormq_protocol::release;
 use raptormq_protocol::route::TopicRouteData;
 use serde::{Deserialize, Serialize};
 
+use super::preview::ChangePreview;
 use super::{BATCH_MAX, QueueNumber, Rows};
 use crate::cluster::groups::{self, QueueProgress};
 use crate::cluster::partial::AtLeast;
+use crate::cluster::plans::{self, Steps};
 use crate::cluster::sizes::{self, TopicSize};
 use crate::cluster::snapshot::Topic;
 use crate::cluster::static_topics::{self, LogicalQueue};
@@ -268,7 +271,15 @@ pub(super) struct SaveTopicRequest {
     brokers: Option<Vec<String>>,
 }
 
+pub(super) async fn preview(call: &Call, request: SaveTopicRequest) -> Result<Json<Rows<ChangePreview>>> {
+    Ok(Json(ChangePreview::of_steps(steps(call, request).await?)))
+}
+
 pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outcomes> {
+    steps(call, request).await?.apply(&call.cluster).await
+}
+
+async fn steps(call: &Call, request: SaveTopicRequest) -> Result<Steps> {
     call.permit(&request.topic)?;
     raptormq_client::names::check_topic(&request.topic)?;
     let expiration =
@@ -278,8 +289,9 @@ pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outco
         _ => (format!("+{DEDUP_WINDOW}"), seconds.to_string()),
     });
     let policy = request.compacted.0.then(|| (format!("+{CLEANUP_POLICY}"), COMPACTION.to_owned()));
+    let kind = request.message_type.map(|kind| (format!("+{MESSAGE_TYPE}"), kind.0.to_owned()));
     let config = TopicConfig {
-        attributes: [expiration, window, policy].into_iter().flatten().collect_tree(),
+        attributes: [expiration, window, policy, kind].into_iter().flatten().collect_tree(),
         topic_name: request.topic,
         read_queue_nums: request.read_queues.0 as i32,
         write_queue_nums: request.write_queues.0 as i32,
@@ -288,7 +300,7 @@ pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outco
         ..TopicConfig::default()
     };
     let targets = super::targets(request.clusters, request.brokers)?;
-    topics::save(&call.cluster, &targets, config, request.message_type.map(|kind| kind.0)).await
+    plans::topic(&call.cluster, &targets, &config).await
 }
 
 #[derive(Deserialize)]
@@ -297,6 +309,21 @@ pub(super) struct DeleteTopicsRequest {
     topics: Batch<String, BATCH_MAX>,
     clusters: Option<Vec<String>>,
     brokers: Option<Vec<String>>,
+}
+
+/// Uses the last survey, so that a thousand topics need no query each.
+pub(super) async fn preview_deletion(call: &Call, request: DeleteTopicsRequest) -> Result<Json<Rows<ChangePreview>>> {
+    let Batch(names) = &request.topics;
+    names.iter().try_for_each(|name| call.permit(name))?;
+    let servers = call.cluster.brokers(&super::targets(request.clusters, request.brokers)?).await?;
+    let snapshot = call.cluster.snapshot().await;
+    let rows = names.iter().map(|name| {
+        let topic = snapshot.topic(name);
+        let layout = Layout { is_static: topic.is_static, is_compacted: topic.compacted };
+        let plan = plans::topic_deletion(name, layout, &Vec::from_iter(&topic.brokers), &servers);
+        ChangePreview::new(name.clone(), plan)
+    });
+    Ok(Json(Rows { rows: rows.collect(), errors: snapshot.errors.clone() }))
 }
 
 pub(super) async fn delete(call: &Call, request: DeleteTopicsRequest) -> Result<Outcomes> {

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raptormq_client::names::is_system_group;
 use raptormq_client::{Admin, Error, MessageQueue, QueueReset, ResponseCode};
 use raptormq_protocol::body::{ConsumeStats, ConsumerConnection, ConsumerRunningInfo, OffsetWrapper, QueueTimeSpan};
 use raptormq_protocol::collections::{CollectTree, DynSort};
@@ -13,7 +12,7 @@ use raptormq_protocol::state::ConsumeMode;
 use serde::Serialize;
 
 use super::snapshot::Group;
-use super::{Cluster, Server, concurrently, static_topics, topics};
+use super::{Cluster, Server, concurrently, plans, static_topics, topics};
 use crate::failure::{Code, Errors, Result};
 
 /// A consumer group's progress in one queue.
@@ -343,9 +342,7 @@ pub(crate) async fn reset_at(
 
 /// Deletes a group on these brokers with its offsets, its retry topic and its dead letters.
 pub(crate) async fn delete(cluster: &Cluster, servers: &[Server], group: &str) -> Result<()> {
-    if is_system_group(group) {
-        return Err(Code::Invalid.because(format!("{group} is a system group and cannot be deleted")));
-    }
+    plans::check_group_deletion(group)?;
     cluster
         .change(servers, |address| Box::pin(cluster.slow_admin.delete_group(address, group, true)))
         .await

@@ -16,6 +16,7 @@ pub(crate) mod limits;
 pub(crate) mod node;
 pub(crate) mod partial;
 pub(crate) mod permissions;
+pub(crate) mod plans;
 pub(crate) mod proxies;
 pub(crate) mod replicas;
 pub(crate) mod retention;

@@ -1,19 +1,20 @@
 //! Static topics. The console lists, reads and counts their physical queues, as the brokers report them. This module
-//! relates those to the logical queues, and rejects changes that would damage the mapping.
+//! relates those to the logical queues.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use raptormq_client::unstable::plan::Layout;
 use raptormq_client::{Admin, MessageQueue};
-use raptormq_protocol::body::{ConsumeStats, TopicConfig};
+use raptormq_protocol::body::ConsumeStats;
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::names::logical_broker_name;
 use raptormq_protocol::route::{LogicQueueMappingItem, TopicQueueMappingDetail, TopicRouteData};
 use serde::Serialize;
 
 use super::{Cluster, Server, groups};
-use crate::failure::{Code, Errors, Result};
+use crate::failure::Errors;
 
 /// How long a topic is remembered as ordinary.
 const ORDINARY_TTL: Duration = Duration::from_secs(60);
@@ -39,7 +40,7 @@ struct QueueSegment {
 }
 
 pub(crate) fn is_static(route: &TopicRouteData) -> bool {
-    route.topic_queue_mapping_by_broker.as_ref().is_some_and(|mappings| !mappings.is_empty())
+    Layout::of(route).is_static
 }
 
 pub(crate) async fn logical_queues(
@@ -64,34 +65,6 @@ pub(crate) async fn logical_queues(
         LogicalQueue { queue_id, segments: newest.into_iter().flatten().map(segment).collect() }
     });
     queues.collect()
-}
-
-/// Rejects a change of a static topic's brokers or queue counts. RocketMQ's brokers would accept it.
-pub(super) fn check_save(route: &TopicRouteData, servers: &[Server], config: &TopicConfig) -> Result<()> {
-    let topic = &config.topic_name;
-    let is_unchanged = |server: &&Server| {
-        route.queue_datas.iter().any(|queues| {
-            (&queues.broker_name, queues.read_queue_nums, queues.write_queue_nums)
-                == (&server.name, config.read_queue_nums, config.write_queue_nums)
-        })
-    };
-    match servers.iter().find(|server| is_static(route) && !is_unchanged(server)) {
-        None => Ok(()),
-        Some(Server { name, .. }) => Err(Code::Invalid.because(format!(
-            "{topic} is a static topic, so its queues on {name} must stay as they are; add queues with mqadmin \
-             updateStaticTopic, and move them with remappingStaticTopic"
-        ))),
-    }
-}
-
-/// Rejects the deletion of a static topic on only some of its brokers.
-pub(crate) fn check_delete(route: &TopicRouteData, servers: &[Server], topic: &str) -> Result<()> {
-    let is_omitted = |name: &&String| is_static(route) && !servers.iter().any(|server| server.name == **name);
-    match route.broker_datas.iter().map(|broker| &broker.broker_name).find(is_omitted) {
-        None => Ok(()),
-        Some(name) => Err(Code::Invalid
-            .because(format!("{topic} is a static topic and can only be deleted on all its brokers; include {name}"))),
-    }
 }
 
 /// The mappings at one broker, by topic.

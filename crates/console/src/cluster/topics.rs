@@ -1,17 +1,17 @@
-//! Operations on one topic: reading its queues and groups, saving it, and deleting it.
+//! Operations on one topic: reading its queues and groups, and deleting it.
 
 use std::collections::BTreeSet;
 
-use raptormq_client::{Admin, Error, ErrorKind};
-use raptormq_protocol::attributes::{CLEANUP_POLICY, DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY, is_compacted};
+use raptormq_client::ErrorKind;
+use raptormq_protocol::attributes::{LITE, MESSAGE_TYPE, PRIORITY};
 use raptormq_protocol::body::{TopicConfig, TopicStatsTable};
 use raptormq_protocol::collections::CollectTree;
-use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
+use raptormq_protocol::route::TopicRouteData;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::snapshot::Snapshot;
-use super::{Cluster, Server, Targets, static_topics};
-use crate::failure::{Code, Errors, Outcomes, Result};
+use super::{Cluster, Server, plans};
+use crate::failure::{Code, Errors, Result};
 
 pub(crate) const UNSPECIFIED: &str = "UNSPECIFIED";
 pub(crate) const MESSAGE_TYPES: [&str; 8] =
@@ -75,75 +75,10 @@ pub(crate) async fn groups(
     responses.into_iter().flat_map(|(_, groups)| groups).collect_tree()
 }
 
-/// Creates or updates a topic. If `kind` is `None`, the topic keeps its message type.
-pub(crate) async fn save(
-    cluster: &Cluster,
-    targets: &Targets,
-    mut config: TopicConfig,
-    kind: Option<&str>,
-) -> Result<Outcomes> {
-    config.attributes.extend(kind.map(|kind| (format!("+{MESSAGE_TYPE}"), kind.to_owned())));
-    let servers = cluster.brokers(targets).await?;
-    let route = route_if_any(cluster, &config.topic_name).await?;
-    static_topics::check_save(&route, &servers, &config)?;
-    check_compacted(cluster, &route, &servers, &config).await?;
-    Ok(cluster.change(&servers, |address| Box::pin(put(&cluster.slow_admin, address, config.clone()))).await)
-}
-
-/// Rejects a change of a compacted topic's queues, which would move its keys. A form sends the same queue counts to all
-/// brokers, whichever field was edited.
-async fn check_compacted(
-    cluster: &Cluster,
-    route: &TopicRouteData,
-    servers: &[Server],
-    config: &TopicConfig,
-) -> Result<()> {
-    let topic = &config.topic_name;
-    // A compacted topic whose brokers are all down has no route.
-    if route.broker_datas.is_empty() && cluster.admin.kv_config(COMPACTED_TOPICS, topic).await.is_ok() {
-        return Err(Code::Invalid.because(format!(
-            "{topic} is a compacted topic whose brokers are down; start them. If they are gone for good, run mqadmin \
-             deleteKvConfig -s {COMPACTED_TOPICS} -k {topic}"
-        )));
-    }
-    let changes_queues = |server: &&Server| match route.queue_datas.iter().find(|it| it.broker_name == server.name) {
-        Some(old) => (old.read_queue_nums, old.write_queue_nums) != (config.read_queue_nums, config.write_queue_nums),
-        None => true,
-    };
-    let Some(Server { name, .. }) = servers.iter().find(changes_queues) else { return Ok(()) };
-    let (owners, mut errors) = (Server::leading(&route.broker_datas), Errors::default());
-    let configs = cluster.query_each(&owners, &mut errors, |address| cluster.admin.topic_config(address, topic)).await;
-    if configs.iter().any(|(_, old)| is_compacted(old)) {
-        return Err(Code::Invalid.because(format!(
-            "{topic} is a compacted topic, and a change of its queues on {name} would move its keys; keep the queue \
-             counts and brokers, or change them with mqadmin updateTopic"
-        )));
-    }
-    Ok(())
-}
-
-/// Brokers reject a request that repeats the cleanup policy or removes an absent attribute, so those are left out.
-async fn put(admin: &Admin, address: &str, mut config: TopicConfig) -> Result<(), Error> {
-    let (set_policy, remove_window) = (format!("+{CLEANUP_POLICY}"), format!("-{DEDUP_WINDOW}"));
-    if config.attributes.contains_key(&set_policy) || config.attributes.contains_key(&remove_window) {
-        let old = match admin.topic_config(address, &config.topic_name).await {
-            Err(error) if error.code().is_some() => TopicConfig::default(),
-            old => old?,
-        };
-        if is_compacted(&old) {
-            config.attributes.remove(&set_policy);
-        }
-        if !old.attributes.contains_key(DEDUP_WINDOW) {
-            config.attributes.remove(&remove_window);
-        }
-    }
-    admin.put_topic(address, &config).await
-}
-
 /// Deletes a topic on these brokers, and its route in each cluster where no other broker has it.
 pub(crate) async fn delete(cluster: &Cluster, servers: &[Server], topic: &str) -> Result<()> {
     let route = route_if_any(cluster, topic).await?;
-    static_topics::check_delete(&route, servers, topic)?;
+    plans::check_topic_deletion(&route, servers, topic)?;
     let route = Server::leading(&route.broker_datas);
     // Include responsive brokers outside the route, because they may not have registered the topic yet.
     let mut targets = servers.to_vec();

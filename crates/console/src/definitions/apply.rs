@@ -1,12 +1,11 @@
 //! Makes the changes of a plan. Brokers have no transactions, so it stops at the first failure, and a second run continues.
 
+use raptormq_client::unstable::plan::Loss;
 use raptormq_client::{AclInfo, PolicyInfo};
-use raptormq_protocol::body::{
-    MessageRequestMode, SetMessageRequestModeRequestBody, SubscriptionGroupConfig, TopicConfig,
-};
+use raptormq_protocol::body::{MessageRequestMode, SetMessageRequestModeRequestBody};
 
 use super::fields::{self, COLD_BYTES, QUEUES};
-use super::item::{Kind, Settings};
+use super::item::Kind;
 use super::parse::Definitions;
 use super::plan::{Action, Change, Consent, ORDER_NAMESPACE, Plan, Status};
 use super::reject;
@@ -61,9 +60,16 @@ fn check_consent(plan: &Plan, consent: &Consent) -> Result<()> {
     }
     let risky = plan.changes.iter().filter(|change| change.action != Action::Delete && !consent.allow_data_loss);
     let problems = risky.flat_map(|change| {
-        change.losses.iter().map(|loss| format!("{}: {}; confirm with --allow-data-loss", change.title(), loss.text()))
+        change.losses.iter().map(|loss| format!("{}: {}; {}", change.title(), loss.text(), remedy(*loss)))
     });
     reject(problems.collect())
+}
+
+fn remedy(loss: Loss) -> &'static str {
+    match loss {
+        Loss::Keys => "list the topic's current brokers in its entry, or confirm with --allow-data-loss",
+        _ => "confirm with --allow-data-loss",
+    }
 }
 
 /// Sets the status of each change, and returns the first failure.
@@ -121,8 +127,7 @@ async fn make(cluster: &Cluster, members: &[Member], change: &Change) -> Result<
 async fn make_at(cluster: &Cluster, member: &Member, change: &Change) -> Result<()> {
     let Change { key, after, .. } = change;
     let (admin, address, name) = (&cluster.slow_admin, &member.server.address, &key.name);
-    let (none, is_deletion) = (Settings::new(), change.action == Action::Delete);
-    let before = member.items.get(key).unwrap_or(&none);
+    let is_deletion = change.action == Action::Delete;
     if let Some(scope) = key.kind.scope() {
         let rates = Vec::from_iter(after.iter().map(|(quantity, rate)| format!("{quantity}={}", fields::text(rate))));
         return limits::replace_entry(cluster, &member.server, scope, name, &rates.join(",")).await.map(drop);
@@ -136,14 +141,8 @@ async fn make_at(cluster: &Cluster, member: &Member, change: &Change) -> Result<
         return Ok(admin.put_acl(address, &AclInfo { subject, policies: vec![policy] }).await?);
     }
     let result = match key.kind {
-        Kind::Topic => {
-            let new = TopicConfig { topic_name: name.clone(), ..TopicConfig::default() };
-            admin.put_topic(address, &fields::to_topic(member.topics.get(name).unwrap_or(&new), before, after)?).await
-        }
-        Kind::Group => {
-            let new = SubscriptionGroupConfig { group_name: name.clone(), ..SubscriptionGroupConfig::default() };
-            admin.put_group(address, &fields::to_group(member.groups.get(name).unwrap_or(&new), before, after)?).await
-        }
+        Kind::Topic => admin.put_topic(address, &member.topic_request(key, after)?).await,
+        Kind::Group => admin.put_group(address, &member.group_request(key, after)?).await,
         Kind::PopMode => {
             // Brokers cannot remove a mode.
             let mode = if is_deletion { MessageRequestMode::Pull } else { MessageRequestMode::Pop };

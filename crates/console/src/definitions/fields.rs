@@ -6,8 +6,8 @@ use raptormq_client::PolicyEntryInfo;
 use raptormq_config::Unit;
 use raptormq_protocol::attributes::{self as attribute, BATCH_QUEUES, COMPACTION};
 use raptormq_protocol::body::{
-    CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, SetMessageRequestModeRequestBody,
-    SubscriptionGroupConfig, TopicConfig,
+    CustomizedRetryPolicy, ExponentialRetryPolicy, GroupRetryPolicy, PERM_READ, PERM_WRITE,
+    SetMessageRequestModeRequestBody, SubscriptionGroupConfig, TopicConfig,
 };
 use raptormq_protocol::collections::{CollectTree, DynSort};
 use serde::Serialize;
@@ -32,6 +32,8 @@ pub(super) const DECISION: &str = "decision";
 
 const INT: i64 = i32::MAX as i64;
 const QUEUE_COUNT: Type = Type::Number(0, 65_535);
+const PERM_MAX: i64 = 15;
+const DELAY: Type = Type::Amount(Unit::Milliseconds, 0, i64::MAX);
 const NATURAL: Type = Type::Number(0, i64::MAX);
 
 pub(super) struct Field {
@@ -50,19 +52,14 @@ enum Type {
     Amount(Unit, i64, i64),
     /// A positive number, or `unlimited`.
     Rate(Option<Unit>),
+    /// A bit set, or its letters.
+    Permission,
     Flag,
     OneOf(&'static [&'static str]),
     Text,
     List(&'static Type),
     /// A list in which the order does not matter.
     Set(&'static Type),
-}
-
-/// Whether this is one of the settings of a group that came with RocketMQ 5.
-pub(super) fn is_group_policy(name: &str) -> bool {
-    let is_retry_policy =
-        GROUP.iter().any(|field| field.name == name && field.pointer.starts_with("/groupRetryPolicy"));
-    is_retry_policy || ["consumeMessageOrderly", "consumeTimeoutMinute", "groupSysFlag"].contains(&name)
 }
 
 const fn field(name: &'static str, values: Type, default: &'static str, pointer: &'static str) -> Field {
@@ -75,7 +72,7 @@ const TOPIC: &[Field] = &[
     field(READ_QUEUES, QUEUE_COUNT, "", "/readQueueNums"),
     field(WRITE_QUEUES, QUEUE_COUNT, "", "/writeQueueNums"),
     field(STATIC, Type::Flag, "false", ""),
-    field("perm", Type::Number(0, 15), "6", "/perm"),
+    field("perm", Type::Permission, "6", "/perm"),
     field(ORDER, Type::Flag, "false", "/order"),
     field("topicFilterType", Type::OneOf(&["SINGLE_TAG", "MULTI_TAG"]), "SINGLE_TAG", "/topicFilterType"),
     field("topicSysFlag", Type::Number(0, INT), "0", "/topicSysFlag"),
@@ -97,9 +94,9 @@ const GROUP: &[Field] = &[
     field("retryMaxTimes", Type::Number(-1, INT), "16", "/retryMaxTimes"),
     field("retryQueueNums", QUEUE_COUNT, "1", "/retryQueueNums"),
     field("retryPolicy", Type::OneOf(&["CUSTOMIZED", "EXPONENTIAL"]), "CUSTOMIZED", "/groupRetryPolicy/type"),
-    field("retryDelaysMs", Type::List(&NATURAL), DEFAULT_DELAYS, "/groupRetryPolicy/customizedRetryPolicy/next"),
-    field("retryInitialMs", NATURAL, "5000", "/groupRetryPolicy/exponentialRetryPolicy/initial"),
-    field("retryMaxMs", NATURAL, "7200000", "/groupRetryPolicy/exponentialRetryPolicy/max"),
+    field("retryDelaysMs", Type::List(&DELAY), DEFAULT_DELAYS, "/groupRetryPolicy/customizedRetryPolicy/next"),
+    field("retryInitialMs", DELAY, "5000", "/groupRetryPolicy/exponentialRetryPolicy/initial"),
+    field("retryMaxMs", DELAY, "7200000", "/groupRetryPolicy/exponentialRetryPolicy/max"),
     field("retryMultiplier", NATURAL, "2", "/groupRetryPolicy/exponentialRetryPolicy/multiplier"),
     field("brokerId", NATURAL, "0", "/brokerId"),
     field("whichBrokerWhenConsumeSlowly", NATURAL, "1", "/whichBrokerWhenConsumeSlowly"),
@@ -198,7 +195,17 @@ impl Type {
             Type::Amount(unit, min, max) => within(unit.parse(&text), *min, *max),
             Type::Rate(_) if text == "unlimited" => Some(text.into()),
             Type::Rate(unit) => within(unit.map_or_else(|| text.parse().ok(), |unit| unit.parse(&text)), 1, i64::MAX),
-            Type::Flag => text.to_ascii_lowercase().parse::<bool>().ok().map(Value::from),
+            Type::Permission => match text.to_ascii_uppercase().trim_matches('-') {
+                "R" => Some(PERM_READ.into()),
+                "W" => Some(PERM_WRITE.into()),
+                "RW" => Some((PERM_READ | PERM_WRITE).into()),
+                _ => within(text.parse().ok(), 0, PERM_MAX),
+            },
+            Type::Flag => match text.to_ascii_lowercase().as_str() {
+                "true" | "yes" | "on" => Some(true.into()),
+                "false" | "no" | "off" => Some(false.into()),
+                _ => None,
+            },
             Type::OneOf(words) => words.iter().find(|word| word.eq_ignore_ascii_case(&text)).map(|word| (*word).into()),
             Type::Text => (!text.is_empty()).then(|| text.into()),
         }
@@ -218,6 +225,7 @@ impl Type {
             }
             Type::Rate(None) => "a positive whole number, or unlimited".to_owned(),
             Type::Rate(Some(_)) => "a positive number of bytes, a size such as 10MiB, or unlimited".to_owned(),
+            Type::Permission => format!("R, W, RW or a whole number from 0 to {PERM_MAX}"),
             Type::Flag => "true or false".to_owned(),
             Type::OneOf(words) => format!("one of {}", words.join(", ")),
             Type::Text => "text".to_owned(),
@@ -229,6 +237,10 @@ impl Type {
 /// A single value as brokers take it.
 pub(super) fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+pub(super) fn is_compacted(settings: &Settings) -> bool {
+    settings.get(attribute::CLEANUP_POLICY).is_some_and(|policy| policy == COMPACTION)
 }
 
 pub(super) fn of_topic(config: &TopicConfig, is_static: bool) -> Settings {

@@ -1,17 +1,19 @@
 //! Topics, groups, limits and policies as a YAML file, for `raptormq definitions` and the console's page.
 //!
 //! `item` says what can be defined, and `fields` which settings each kind has. `parse` reads a file with the help of
-//! `yaml`, and `print` writes one. `state` reads the brokers. `plan` compares the two, `rules` rejects what brokers would
-//! reject and finds what loses data, and `apply` makes the changes.
+//! `yaml`, and `print` writes one. `state` reads the brokers. `plan` compares the two, `validate` checks names and
+//! values, `effects` consults the planner that all tools share, and `apply` makes the changes.
 
 mod apply;
+mod effects;
 mod fields;
 mod item;
 mod parse;
 pub(crate) mod plan;
 mod print;
-mod rules;
 mod state;
+pub mod unstable;
+mod validate;
 mod yaml;
 
 use std::collections::BTreeSet;
@@ -23,7 +25,6 @@ pub(crate) use self::apply::apply;
 use self::item::Kind;
 pub(crate) use self::parse::{Definitions, parse};
 pub use self::plan::Consent;
-use self::plan::Plan;
 use crate::cluster::{Cluster, Targets};
 use crate::failure::{Code, Failure, Result};
 use crate::options::Options;
@@ -59,8 +60,7 @@ impl Tool {
     /// # Errors
     /// The file is invalid, or a broker cannot be read.
     pub async fn diff(&self, file: &[u8], consent: &Consent) -> anyhow::Result<(String, bool)> {
-        let plan = Plan::new(&self.0, &parse(file)?, consent.delete).await.map_err(for_terminal)?;
-        Ok((plan.to_string(), !plan.changes.is_empty()))
+        unstable::diff(self, file, consent).await.map(|report| (report.text, report.differs))
     }
 
     /// Makes the brokers match the file. Returns a description of the changes, and the error that stopped them, if any.
@@ -68,8 +68,7 @@ impl Tool {
     /// # Errors
     /// Nothing was changed, because [`Tool::diff`] would fail or the changes exceed the consent.
     pub async fn apply(&self, file: &[u8], consent: &Consent) -> anyhow::Result<(String, Option<String>)> {
-        let plan = apply(&self.0, &parse(file)?, consent).await.map_err(for_terminal)?;
-        Ok((plan.to_string(), plan.error))
+        unstable::apply(self, file, consent).await.map(|report| (report.text, report.error))
     }
 }
 

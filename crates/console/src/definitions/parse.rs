@@ -26,6 +26,12 @@ pub(super) struct Variant {
     pub(super) settings: Settings,
 }
 
+/// The settings that the file gives an item on this broker.
+pub(super) fn wanted<'f>(variants: &'f [Variant], broker: &str) -> Option<&'f Settings> {
+    let is_for_it = |variant: &&Variant| variant.brokers.as_ref().is_none_or(|all| all.contains(broker));
+    variants.iter().find(is_for_it).map(|variant| &variant.settings)
+}
+
 pub(crate) fn parse(bytes: &[u8]) -> Result<Definitions> {
     let invalid = |message: String| Code::Invalid.because(message);
     let mut root = match yaml::read(bytes).map_err(invalid)? {

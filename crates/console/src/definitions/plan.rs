@@ -5,16 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use raptormq_client::ResponseCode;
+use raptormq_client::unstable::plan::{Difference, Loss};
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::route::{parse_queue_counts, queue_counts_text};
 use serde::Serialize;
 
-use super::fields::{self, ORDER, QUEUES, STATIC, WRITE_QUEUES};
+use super::effects::{self, Warning};
+use super::fields::{self, ORDER, QUEUES, WRITE_QUEUES};
 use super::item::{Key, Kind, Settings, grouped};
-use super::parse::{Definitions, Variant};
-use super::rules::{self, Loss};
+use super::parse::{Definitions, Variant, wanted};
 use super::state::{self, Member};
-use super::{print, reject, yaml};
+use super::{print, reject, validate, yaml};
 use crate::cluster::{Cluster, Targets};
 use crate::failure::Result;
 use crate::http::reply::to_json;
@@ -46,6 +47,7 @@ pub(crate) struct Plan {
     pub(crate) changes: Vec<Change>,
     /// The deletions that were not requested.
     kept: Vec<Change>,
+    pub(super) warnings: Vec<Warning>,
     /// Why applying the changes stopped, or did not have its effect.
     pub(crate) error: Option<String>,
     #[serde(skip)]
@@ -60,7 +62,9 @@ pub(crate) struct Change {
     pub(super) key: Key,
     /// Empty for a change at the name servers.
     brokers: Vec<String>,
+    #[cfg_attr(test, schemars(with = "Vec<crate::api::openapi::plan::SettingDifference>"))]
     settings: Vec<Difference>,
+    #[cfg_attr(test, schemars(with = "Vec<crate::api::openapi::plan::DataLoss>"))]
     pub(super) losses: Vec<Loss>,
     pub(super) status: Status,
     /// Indexes into the plan's members.
@@ -88,15 +92,6 @@ pub(super) enum Status {
     Done,
     Failed,
     Skipped,
-}
-
-/// A setting that changes. The values are written as in the file, and are null where there is none.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SettingDifference"))]
-struct Difference {
-    name: String,
-    before: Option<String>,
-    after: Option<String>,
 }
 
 impl Plan {
@@ -140,6 +135,7 @@ impl Plan {
             deletions.push((Reverse(key.kind), removals));
         }
         reject(problems)?;
+        plan.warnings = effects::warnings(&plan.members, file);
         // Deletions come last, so that none is made if anything else fails, and that of a topic after all others.
         deletions.dyn_sort_by_key(|(order, _)| *order);
         plan.changes = updates;
@@ -158,40 +154,47 @@ impl Plan {
             problems.push(format!("{key}.brokers: {name} is not registered or not listed at the top; expected {all}"));
         }
         let differing = self.members.iter().enumerate().filter_map(|(at, member)| {
-            let (before, after) = (member.items.get(key), wanted(variants, member)?);
+            let (before, after) = (member.items.get(key), wanted(variants, &member.server.name)?);
             let applies = member.is_master() || member.kinds.contains(&key.kind);
             (applies && before != Some(after)).then_some(((before, after), at))
         });
-        let has_keys = self.members.iter().any(|member| member.items.get(key).is_some_and(rules::is_compacted));
         let changes = grouped(differing).into_iter().map(|((before, after), targets)| {
-            let mut each = targets.iter().map(|at| rules::check(&self.members[*at], key, after));
-            problems.extend(each.find(|found| !found.is_empty()).unwrap_or_default());
-            let losses = match before {
-                Some(before) => rules::losses(before, after),
-                None => Vec::from_iter(has_keys.then_some(Loss::Keys)),
-            };
+            let losses = self.check_update(key, after, &targets, problems);
             Change { losses, ..self.change(key, (before, Some(after)), targets) }
         });
         changes.collect()
     }
 
+    /// Returns what an update loses on any of its targets, and adds the problems of the first one that has any.
+    fn check_update(&self, key: &Key, after: &Settings, targets: &[usize], problems: &mut Vec<String>) -> Vec<Loss> {
+        let layout = effects::layout(&self.members, key);
+        let mut losses = Vec::new();
+        for member in targets.iter().map(|at| &self.members[*at]) {
+            let mut plan = effects::of_update(member, key, layout, after);
+            let invalid = validate::check(member, key, after);
+            let found = if invalid.is_empty() { effects::problems(member, key, &plan) } else { invalid };
+            if !found.is_empty() {
+                problems.extend(found);
+                break;
+            }
+            plan.losses.retain(|loss| !losses.contains(loss));
+            losses.append(&mut plan.losses);
+        }
+        losses
+    }
+
     /// The change that deletes an item wherever the file lacks it.
     fn deletion(&self, key: &Key, variants: &[Variant]) -> Option<Change> {
-        let is_extra = |member: &Member| member.items.contains_key(key) && wanted(variants, member).is_none();
+        let is_extra =
+            |member: &Member| member.items.contains_key(key) && wanted(variants, &member.server.name).is_none();
         let targets = Vec::from_iter((0..self.members.len()).filter(|at| is_extra(&self.members[*at])));
-        let losses = match key.kind {
-            Kind::Topic => vec![Loss::Messages],
-            Kind::Group => vec![Loss::Offsets],
-            _ => Vec::new(),
-        };
         let before = self.members[*targets.first()?].items.get(key);
+        let losses = effects::of_deletion(&self.members, key, variants).losses;
         Some(Change { losses, ..self.change(key, (before, None), targets) })
     }
 
     fn check_deletion(&self, key: &Key, variants: &[Variant]) -> Option<String> {
-        let mut all = self.members.iter().filter_map(|member| member.items.get(key));
-        let is_whole = all.any(|settings| settings.contains_key(STATIC) || rules::is_compacted(settings));
-        (is_whole && !variants.is_empty()).then(|| {
+        effects::of_deletion(&self.members, key, variants).strict_rejection().map(|_| {
             format!("{key}: a static or compacted topic can only be deleted on all its brokers; list them all, or none")
         })
     }
@@ -199,7 +202,9 @@ impl Plan {
     /// A pop mode needs its group and its topic on each of its brokers.
     fn check_pop_mode(&self, file: &Definitions, key: &Key, deletes: bool) -> Option<String> {
         let topic = key.resource.as_ref().filter(|_| key.kind == Kind::PopMode)?;
-        let is_defined = |key: &Key, member| file.items.get(key).is_some_and(|all| wanted(all, member).is_some());
+        let is_defined = |key: &Key, member: &Member| {
+            file.items.get(key).is_some_and(|all| wanted(all, &member.server.name).is_some())
+        };
         self.members.iter().filter(|member| member.is_master() && is_defined(key, member)).find_map(|member| {
             let remains = |key: &Key| member.items.contains_key(key) && !(deletes && file.kinds.contains(&key.kind));
             let needed = [Key::new(Kind::Group, &key.name), Key::new(Kind::Topic, topic)];
@@ -261,12 +266,6 @@ impl Plan {
             after: sides.1.cloned().unwrap_or_default(),
         }
     }
-}
-
-/// The settings that the file gives an item on this member's broker.
-fn wanted<'f>(variants: &'f [Variant], member: &Member) -> Option<&'f Settings> {
-    let is_for_it = |variant: &&Variant| variant.brokers.as_ref().is_none_or(|all| all.contains(&member.server.name));
-    variants.iter().find(is_for_it).map(|variant| &variant.settings)
 }
 
 fn differences(kind: Kind, sides: [Option<&Settings>; 2]) -> Vec<Difference> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::fields::{self, QUEUES, READ_QUEUES, WRITE_QUEUES};
 use super::item::{Key, Kind, Settings, grouped};
 use super::state::Member;
-use super::{VERSION, yaml};
+use super::{VERSION, effects, yaml};
 
 pub(super) fn file(masters: &[Member]) -> String {
     let names = |members: &[&Member]| {
@@ -33,7 +33,7 @@ pub(super) fn file(masters: &[Member]) -> String {
             }
             let variants = grouped(masters.iter().filter_map(|master| Some((master.items.get(key)?, master))));
             for (settings, owners) in &variants {
-                let brokers = (owners.len() < masters.len()).then(|| names(owners));
+                let brokers = (owners.len() < masters.len() || is_tied_to_brokers(masters, key)).then(|| names(owners));
                 let own = Vec::from_iter(brokers.into_iter().chain(setting_lines(key, settings)));
                 if let (Some(last), true) = (lines.last_mut(), own.is_empty()) {
                     last.push_str(" {}");
@@ -47,6 +47,17 @@ pub(super) fn file(masters: &[Member]) -> String {
         }
     }
     lines.join("\n") + "\n"
+}
+
+/// Whether an item must not spread to a broker that is added at the top: a static or compacted topic, or its pop mode.
+fn is_tied_to_brokers(masters: &[Member], key: &Key) -> bool {
+    let topic = match (key.kind, &key.resource) {
+        (Kind::Topic, _) => &key.name,
+        (Kind::PopMode, Some(topic)) => topic,
+        _ => return false,
+    };
+    let layout = effects::layout(masters, &Key::new(Kind::Topic, topic));
+    layout.is_static || layout.is_compacted
 }
 
 fn setting_lines(key: &Key, settings: &Settings) -> Vec<String> {

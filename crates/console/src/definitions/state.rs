@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_client::names::is_system_group;
+use raptormq_client::unstable::plan::Broker;
 use raptormq_client::{Admin, Error, ResponseCode};
 use raptormq_protocol::body::{MessageRequestMode, SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::collections::CollectTree;
-use raptormq_protocol::command::Version;
-use raptormq_protocol::unstable::releases::{self, Feature};
-use raptormq_protocol::{names, release};
+use raptormq_protocol::names;
+use raptormq_protocol::unstable::releases::Feature;
 
 use super::fields::{self, COLD_BYTES};
 use super::item::{Key, Kind, Settings};
@@ -23,9 +23,7 @@ const PROXY_TOPIC: &str = "DefaultHeartBeatSyncerTopic";
 #[derive(Default)]
 pub(super) struct Member {
     pub(super) server: Server,
-    /// RocketMQ's version; `None` for RaptorMQ.
-    pub(super) rocketmq_version: Option<Version>,
-    pub(super) config: BTreeMap<String, String>,
+    pub(super) broker: Broker,
     /// The kinds that were read: those that it supports and, at a slave, does not copy from its master.
     pub(super) kinds: BTreeSet<Kind>,
     pub(super) items: BTreeMap<Key, Settings>,
@@ -64,8 +62,18 @@ impl Member {
         if self.is_master() { name.clone() } else { format!("{name} (slave {id})") }
     }
 
-    pub(super) fn is_enabled(&self, key: &str) -> Option<bool> {
-        self.config.get(key).map(|value| value == "true")
+    /// The request that gives a topic these settings.
+    pub(super) fn topic_request(&self, key: &Key, after: &Settings) -> Result<TopicConfig> {
+        let new = TopicConfig { topic_name: key.name.clone(), ..TopicConfig::default() };
+        let current = self.topics.get(&key.name).unwrap_or(&new);
+        fields::to_topic(current, self.items.get(key).unwrap_or(&Settings::new()), after)
+    }
+
+    /// The request that gives a group these settings.
+    pub(super) fn group_request(&self, key: &Key, after: &Settings) -> Result<SubscriptionGroupConfig> {
+        let new = SubscriptionGroupConfig { group_name: key.name.clone(), ..SubscriptionGroupConfig::default() };
+        let current = self.groups.get(&key.name).unwrap_or(&new);
+        fields::to_group(current, self.items.get(key).unwrap_or(&Settings::new()), after)
     }
 
     /// Whether brokers or proxies manage the topic.
@@ -76,24 +84,20 @@ impl Member {
 
     async fn read(&mut self, admin: &Admin, kinds: &BTreeSet<Kind>) -> Result<(), Error> {
         let address = &self.server.address.clone();
-        let runtime = admin.runtime_info(address).await?;
-        self.config = admin.broker_config(address).await?;
-        // Early releases of RaptorMQ report no version, and lack its later features too.
-        if !runtime.contains_key(release::VERSION_KEY) {
-            let version = runtime.get("brokerVersionDesc").and_then(|name| releases::parse(name));
-            self.rocketmq_version = Some(version.unwrap_or(Version::CURRENT));
-        }
-        if self.is_master() && (kinds.contains(&Kind::Topic) || kinds.contains(&Kind::PopMode)) {
+        self.broker = Broker::read(admin, address).await?;
+        // Pop modes and limits refer to topics and groups.
+        let needs_both = kinds.contains(&Kind::PopMode) || kinds.contains(&Kind::TopicLimit);
+        if self.is_master() && (kinds.contains(&Kind::Topic) || needs_both) {
             self.read_topics(admin, address).await?;
         }
-        if self.is_master() && kinds.contains(&Kind::PopMode) {
+        if self.is_master() && needs_both {
             self.read_groups(admin, address).await?;
         }
         if kinds.contains(&Kind::ColdReadLimit) {
             self.read_limits(admin, address).await?;
         }
         // RaptorMQ's slaves copy the policies of their master, and RocketMQ's do not.
-        if kinds.contains(&Kind::DefaultPolicy) && (self.is_master() || self.rocketmq_version.is_some()) {
+        if kinds.contains(&Kind::DefaultPolicy) && (self.is_master() || self.broker.rocketmq_version.is_some()) {
             self.read_policies(admin, address).await?;
         }
         Ok(())
@@ -104,7 +108,7 @@ impl Member {
         let all = admin.all_topics_with_mappings(address).await?;
         self.topics = all.topic_config_table.into_iter().filter(|(name, _)| !self.is_internal_topic(name)).collect();
         // A broker without attributes ignores `order` too. It takes that from the name server at its next registration.
-        if self.rocketmq_version.is_some_and(|version| !Feature::TopicAttributes.is_in(version)) {
+        if self.broker.rocketmq_version.is_some_and(|version| !Feature::TopicAttributes.is_in(version)) {
             let ordered = raptormq_client::unstable::kv_table(admin, ORDER_NAMESPACE).await?.table;
             self.topics.iter_mut().for_each(|(name, topic)| topic.order = ordered.contains_key(name));
         }
@@ -137,7 +141,7 @@ impl Member {
 
     async fn read_limits(&mut self, admin: &Admin, address: &str) -> Result<(), Error> {
         for kind in Kind::ALL {
-            let Some(value) = kind.scope().and_then(|scope| self.config.get(scope.key())) else { continue };
+            let Some(value) = kind.scope().and_then(|scope| self.broker.config.get(scope.key())) else { continue };
             for (name, rates) in limits::entries(value) {
                 let rates = rates.split(',').filter_map(|rate| rate.split_once('='));
                 let rates = rates.map(|(quantity, rate)| (quantity.trim().to_owned(), rate.trim().into()));

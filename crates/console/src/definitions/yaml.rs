@@ -138,8 +138,25 @@ impl<'de> Visitor<'de> for Node<'_> {
             self.spend(VALUE_BYTES + key.len())?;
             map.insert(key, entries.next_value_seed(Node(self.0))?);
         }
-        Ok(map.into())
+        merged(map)
     }
+}
+
+/// Resolves the key `<<`. A mapping's own entries take precedence, and then those of the first merged mapping.
+fn merged<E: de::Error>(mut map: Map<String, Value>) -> Result<Value, E> {
+    let sources = match map.remove("<<") {
+        Some(Value::Array(list)) => list,
+        one => Vec::from_iter(one),
+    };
+    for source in sources {
+        let Value::Object(source) = source else {
+            return Err(E::custom("<<: expected a mapping such as *defaults, or a list of them"));
+        };
+        for (key, value) in source {
+            map.entry(key).or_insert(value);
+        }
+    }
+    Ok(map.into())
 }
 
 /// Reads a key as it is written, so that `007` is a name. An error from here has the key's line.

@@ -14,6 +14,7 @@ use super::{SYSTEM_MARK, add_nulls, by_queue, each, message_with_code};
 use crate::api::{self, BATCH_MAX};
 use crate::cluster::Server;
 use crate::cluster::groups::{self, Inspection};
+use crate::cluster::plans;
 use crate::cluster::snapshot::Group;
 use crate::failure::{Code, Errors, Result};
 use crate::http::call::{self, Call};
@@ -240,11 +241,8 @@ pub(super) async fn save(call: &Call) -> Result<()> {
     let config: SubscriptionGroupConfig = call::parse("subscriptionGroupConfig", &fields.into())?;
     call.permit(&config.group_name)?;
     check_broker_group(&config.group_name)?;
-    let servers = call.cluster.brokers(&super::targets(call)?).await?;
-    call.cluster
-        .change(&servers, |address| Box::pin(call.cluster.slow_admin.put_group(address, &config)))
-        .await
-        .into_result()
+    let steps = plans::group(&call.cluster, &super::targets(call)?, &config.group_name, &|_| config.clone()).await?;
+    steps.apply(&call.cluster).await?.into_result()
 }
 
 pub(super) async fn delete(call: &Call) -> Result<()> {

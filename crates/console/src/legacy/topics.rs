@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use raptormq_protocol::attributes::MESSAGE_TYPE;
 use raptormq_protocol::body::TopicConfig;
 use serde_json::{Value, json};
 
 use super::{SYSTEM_MARK, add_nulls, by_queue, client_exception, each, message_with_code};
 use crate::api::QUEUES;
 use crate::cluster::topics::{self, MESSAGE_TYPES};
-use crate::cluster::{Server, Targets, concurrently, groups, static_topics};
-use crate::failure::{Errors, Outcomes, Result};
+use crate::cluster::{Server, Targets, concurrently, groups, plans};
+use crate::failure::{Errors, Result};
 use crate::http::call::Call;
 
 pub(super) async fn list(call: &Call) -> Result<Value> {
@@ -92,7 +93,7 @@ pub(super) async fn progress(call: &Call) -> Result<Value> {
 
 pub(super) async fn save(call: &Call) -> Result<()> {
     let (arguments, name) = (&call.arguments, call.resource("topicName")?);
-    let config = TopicConfig {
+    let mut config = TopicConfig {
         topic_name: name.to_owned(),
         read_queue_nums: arguments.number("readQueueNums", QUEUES)? as i32,
         write_queue_nums: arguments.number("writeQueueNums", QUEUES)? as i32,
@@ -101,8 +102,11 @@ pub(super) async fn save(call: &Call) -> Result<()> {
         ..TopicConfig::default()
     };
     let kind = arguments.optional_word("messageType", &MESSAGE_TYPES)?.unwrap_or("NORMAL");
-    let saved = topics::save(&call.cluster, &super::targets(call)?, config, Some(kind)).await;
-    saved.and_then(Outcomes::into_result).map_err(|failure| client_exception(&message_with_code(&failure)))
+    config.attributes.insert(format!("+{MESSAGE_TYPE}"), kind.to_owned());
+    let targets = super::targets(call)?;
+    let saved =
+        async { plans::topic(&call.cluster, &targets, &config).await?.apply(&call.cluster).await?.into_result() };
+    saved.await.map_err(|failure| client_exception(&message_with_code(&failure)))
 }
 
 pub(super) async fn delete(call: &Call) -> Result<()> {
@@ -116,6 +120,6 @@ pub(super) async fn delete_on_broker(call: &Call) -> Result<()> {
     server.check_master()?;
     let topic = call.resource("topic")?;
     let route = topics::route_if_any(&call.cluster, topic).await?;
-    static_topics::check_delete(&route, std::slice::from_ref(&server), topic)?;
+    plans::check_topic_deletion(&route, std::slice::from_ref(&server), topic)?;
     Ok(call.cluster.slow_admin.delete_topic_in_broker(&server.address, topic).await?)
 }

@@ -1,11 +1,12 @@
 //! `raptormq definitions`: topics, groups, limits and policies as a file. The console has the implementation.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{anyhow, bail};
+use raptormq_console::definitions::unstable::{self, Report};
 use raptormq_console::definitions::{Consent, FILE_BYTES_MAX, Tool};
 
 use super::account::{self, AccountOption};
@@ -80,29 +81,36 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
             match output {
                 Some(path) => std::fs::write(&path, text).map_err(|error| cannot("write", &path, &error))?,
                 // A file that was cut short must not look like a success.
-                None => std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes())?,
+                None => std::io::stdout().write_all(text.as_bytes())?,
             }
         }
         Options::Diff(Input { file, connection, delete }) => {
             let (file, consent) = (read(&file)?, Consent { delete, ..Consent::default() });
-            let (report, differs) = connection.open(invocation).await?.diff(&file, &consent).await?;
-            say!("{report}");
-            if differs {
+            let report = unstable::diff(&connection.open(invocation).await?, &file, &consent).await?;
+            print(&report);
+            if report.differs {
                 return Ok(ExitCode::from(EXIT_DIFFERENT));
             }
         }
         Options::Apply { input: Input { file, connection, delete }, allow_data_loss, plan } => {
             let (file, consent) = (read(&file)?, Consent { delete, allow_data_loss, plan });
-            let result = connection.open(invocation).await?.apply(&file, &consent).await;
-            let (report, error) =
-                result.map_err(|error| anyhow!("{}\nNothing was changed.", account::explain(error)))?;
-            say!("{report}");
-            if let Some(error) = error {
+            let result = unstable::apply(&connection.open(invocation).await?, &file, &consent).await;
+            let report = result.map_err(|error| anyhow!("{}\nNothing was changed.", account::explain(error)))?;
+            print(&report);
+            if let Some(error) = report.error {
                 bail!(error);
             }
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn print(report: &Report) {
+    say!("{}", report.text);
+    for warning in &report.warnings {
+        // A failure to write to standard error cannot be reported.
+        drop(writeln!(std::io::stderr(), "warning: {warning}"));
+    }
 }
 
 impl Connection {

@@ -12,6 +12,8 @@
 pub(crate) mod generate;
 #[cfg(test)]
 pub(super) mod group_config;
+#[cfg(test)]
+pub(crate) mod plan;
 
 use raptormq_protocol::release;
 use serde_json::Value;

@@ -1,0 +1,81 @@
+//! What a broker's release and configuration support.
+
+use std::collections::BTreeMap;
+
+use raptormq_protocol::attributes::{
+    BATCH_QUEUES, DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY, PRIORITY_FACTOR, QUEUE_TYPE,
+};
+use raptormq_protocol::command::Version;
+use raptormq_protocol::release;
+use raptormq_protocol::unstable::releases::{self, Feature};
+
+use super::{Cause, Difference, Ignored};
+use crate::{Admin, Result};
+
+/// The settings of a group that came with RocketMQ 5.
+const GROUP_POLICIES: [&str; 4] = ["groupRetryPolicy", "consumeMessageOrderly", "consumeTimeoutMinute", "groupSysFlag"];
+
+/// What a plan needs to know of a broker.
+#[derive(Default)]
+pub struct Broker {
+    /// RocketMQ's version; `None` for RaptorMQ.
+    pub rocketmq_version: Option<Version>,
+    /// Its settings.
+    pub config: BTreeMap<String, String>,
+    /// Whether it has RaptorMQ's tiered storage.
+    pub(super) has_bucket: bool,
+    /// The bucket's default retention, if the broker reports it.
+    pub(super) bucket_default_ms: Option<u64>,
+}
+
+impl Broker {
+    /// Queries the broker.
+    ///
+    /// # Errors
+    /// It does not respond, or the account may not read its settings.
+    pub async fn read(admin: &Admin, address: &str) -> Result<Broker> {
+        let runtime = admin.runtime_info(address).await?;
+        let config = admin.broker_config(address).await?;
+        let version = runtime.get("brokerVersionDesc").and_then(|name| releases::parse(name));
+        // Early releases of RaptorMQ report no version, and lack its later features too.
+        let is_rocketmq = !runtime.contains_key(release::VERSION_KEY);
+        Ok(Broker {
+            rocketmq_version: is_rocketmq.then_some(version.unwrap_or(Version::CURRENT)),
+            config,
+            has_bucket: runtime.contains_key("tieredStoreBytes"),
+            bucket_default_ms: runtime.get("tieredStoreReservedMillis").map(|ms| ms.parse().unwrap_or(u64::MAX)),
+        })
+    }
+
+    /// The changed settings that this broker lacks.
+    pub(super) fn unsupported(&self, differences: &[Difference]) -> Vec<Ignored> {
+        let each = differences.iter().filter_map(|Difference { name, after, .. }| {
+            let needed = self.missing_for(name, after.as_deref()?)?;
+            Some(Ignored { setting: name.clone(), cause: Cause::Unsupported(needed) })
+        });
+        each.collect()
+    }
+
+    fn missing_for(&self, name: &str, value: &str) -> Option<&'static str> {
+        let lacks = |feature: Feature| self.rocketmq_version.is_some_and(|version| !feature.is_in(version));
+        let is_type = |word: &str| name == MESSAGE_TYPE && value == word;
+        let is_set = |key: &str, word: &str| self.config.get(key).is_some_and(|known| known == word);
+        let is_elected = is_set("enableDLegerCommitLog", "true") || is_set("enableControllerMode", "true");
+        Some(match name {
+            DEDUP_WINDOW if self.rocketmq_version.is_some() => "RaptorMQ",
+            _ if (name.starts_with("lite.") || is_type(LITE)) && lacks(Feature::LiteTopics) => {
+                "RaptorMQ or RocketMQ 5.5"
+            }
+            _ if (name == PRIORITY_FACTOR || is_type(PRIORITY)) && lacks(Feature::Priorities) => {
+                "RaptorMQ or RocketMQ 5.4"
+            }
+            _ if name.contains('.') && lacks(Feature::TopicAttributes) => "RaptorMQ or RocketMQ 5",
+            _ if GROUP_POLICIES.contains(&name) && lacks(Feature::GroupPolicies) => "RaptorMQ or RocketMQ 5",
+            _ if is_type("MIXED") && is_set("enableMixedMessageType", "false") => "enableMixedMessageType=true",
+            QUEUE_TYPE if value == BATCH_QUEUES && self.rocketmq_version.is_none() && is_elected => {
+                "a broker that is not in DLedger or controller mode"
+            }
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,254 @@
+//! How long a broker keeps a topic's messages.
+//!
+//! RaptorMQ's brokers report the times that they apply, because their bucket may overrule their settings. For RocketMQ's,
+//! the times follow from the settings.
+
+use std::collections::BTreeMap;
+
+use raptormq_protocol::attributes::{self, RESERVE_TIME};
+use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::names::TRACE_TOPIC;
+use serde::Serialize;
+
+use super::Broker;
+use crate::{Admin, Result, TopicStorage};
+
+const HOUR_MS: u64 = 3_600_000;
+/// This many hours mean forever in a broker's configuration.
+pub const UNLIMITED_HOURS: i64 = i32::MAX as i64;
+const BUCKET_KEY: &str = "tieredStoreFileReservedTime";
+const BUCKET_DEFAULT_MS: u64 = 72 * HOUR_MS;
+/// The default of `minLiteTTl`, which brokers list only if it is set.
+const LITE_MIN_MS: u64 = 900_000;
+
+/// How long messages are kept.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Retention {
+    /// Null for unlimited.
+    ms: Option<u64>,
+    source: RetentionSource,
+}
+
+/// The topic's `reserve.time`, the bucket's default, the broker's `fileReservedTime`, or the topic's cleanup policy.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum RetentionSource {
+    ReserveTime,
+    Bucket,
+    CommitLog,
+    Compaction,
+}
+
+/// Why `reserve.time` has no effect.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[allow(missing_docs, reason = "`remedy` describes each")]
+#[serde(rename_all = "camelCase")]
+pub enum RetentionObstacle {
+    Compacted,
+    SystemTopic,
+    SwitchedOff,
+    NeedsTier,
+    KeepsForever,
+    ExceedsCommitLog,
+}
+
+impl RetentionObstacle {
+    /// The cause, and what to do.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::Compacted => "a compacted topic retains the last message of each key, and has no retention time",
+            Self::SystemTopic => "a system topic follows the broker's retention",
+            Self::SwitchedOff => "the broker ignores reserve.time; set enableTopicReserveTime=true on all its replicas",
+            Self::NeedsTier => "this broker applies reserve.time only with tiered storage; change fileReservedTime",
+            Self::KeepsForever => "the bucket keeps all messages; set tieredStoreDeleteFileEnable=true",
+            Self::ExceedsCommitLog => {
+                "without tiered storage, reserve.time can only shorten retention; raise fileReservedTime first"
+            }
+        }
+    }
+}
+
+/// What decides a topic's retention on one broker. Times are in milliseconds, and `u64::MAX` is unlimited.
+pub struct Rules {
+    /// The topic's settings.
+    pub topic: TopicConfig,
+    commit_log_ms: u64,
+    /// The bucket's default retention, if the topic is uploaded.
+    bucket_ms: Option<u64>,
+    /// The `reserve.time` that the broker applies.
+    own_ms: Option<u64>,
+    /// From 0.3 on. Its `reserve.time` also hides messages on the local disk, unlike RocketMQ's.
+    pub is_raptormq: bool,
+    /// What prevents any `reserve.time`.
+    obstacle: Option<RetentionObstacle>,
+    lite_min_ms: u64,
+}
+
+fn hours_ms(hours: i64) -> u64 {
+    if (0..UNLIMITED_HOURS).contains(&hours) { hours.unsigned_abs() * HOUR_MS } else { u64::MAX }
+}
+
+fn limited(ms: u64) -> Option<u64> {
+    (ms < hours_ms(UNLIMITED_HOURS - 1)).then_some(ms)
+}
+
+impl Rules {
+    /// What a broker reports of a topic.
+    ///
+    /// # Errors
+    /// The broker does not respond, or lacks the topic.
+    pub async fn query(admin: &Admin, address: &str, name: &str, is_system: bool) -> Result<Rules> {
+        let (topic, broker, storage) = tokio::try_join!(
+            admin.topic_config(address, name),
+            Broker::read(admin, address),
+            admin.topic_storage(address, name),
+        )?;
+        let is_trace = name == broker.config.get("msgTraceTopicName").map_or(TRACE_TOPIC, String::as_str);
+        let mut rules = Rules::new(topic, &broker.config, &storage, broker.bucket_default_ms);
+        if is_system && !is_trace {
+            rules.obstacle = Some(RetentionObstacle::SystemTopic);
+        }
+        Ok(rules)
+    }
+
+    /// What follows from the settings alone, also for a topic that does not exist yet.
+    pub(super) fn expected(broker: &Broker, topic: &TopicConfig) -> Rules {
+        let storage = TopicStorage { tiered_bytes: broker.has_bucket.then_some(0), ..TopicStorage::default() };
+        let rules = Rules::new(topic.clone(), &broker.config, &storage, broker.bucket_default_ms);
+        let own_ms = reserve_hours(topic).filter(|_| rules.obstacle.is_none()).map(hours_ms);
+        Rules { own_ms, ..rules }
+    }
+
+    fn new(
+        topic: TopicConfig,
+        settings: &BTreeMap<String, String>,
+        storage: &TopicStorage,
+        default_ms: Option<u64>,
+    ) -> Rules {
+        let text = |key: &str| settings.get(key).map_or("", String::as_str);
+        let hours = |key| text(key).parse().map_or(u64::MAX, hours_ms);
+        let has_plugin = text("messageStorePlugIn").contains("TieredMessageStore");
+        let keeps_forever = text("tieredStoreDeleteFileEnable") == "false";
+        let is_raptormq = settings.contains_key("enableTopicReserveTime");
+        let (bucket_ms, own_ms) = if is_raptormq {
+            let is_unlimited = storage.tiered_retention_ms == Some(u64::MAX) && default_ms != Some(u64::MAX);
+            // RaptorMQ 0.3 applies its setting, and lists it only if it is not the default.
+            let configured_ms = match text(BUCKET_KEY) {
+                _ if keeps_forever => u64::MAX,
+                "" => BUCKET_DEFAULT_MS,
+                _ => hours(BUCKET_KEY),
+            };
+            let is_uploaded = storage.tiered_bytes.is_some() && storage.tiered_retention_ms != Some(0);
+            let bucket_ms = is_uploaded.then_some(default_ms.unwrap_or(configured_ms));
+            (bucket_ms, storage.reserve_time_ms.or(is_unlimited.then_some(u64::MAX)))
+        } else if has_plugin && text("tieredStorageLevel") != "DISABLE" {
+            (Some(hours(BUCKET_KEY)), reserve_hours(&topic).map(hours_ms))
+        } else {
+            (None, None)
+        };
+        let obstacle = match bucket_ms {
+            _ if attributes::is_compacted(&topic) => Some(RetentionObstacle::Compacted),
+            Some(_) => keeps_forever.then_some(RetentionObstacle::KeepsForever),
+            None if is_raptormq => (text("enableTopicReserveTime") != "true").then_some(RetentionObstacle::SwitchedOff),
+            None => Some(RetentionObstacle::NeedsTier),
+        };
+        let (commit_log_ms, lite_min_ms) =
+            (hours("fileReservedTime"), text("minLiteTTl").parse().unwrap_or(LITE_MIN_MS));
+        Rules { topic, commit_log_ms, bucket_ms, own_ms, is_raptormq, obstacle, lite_min_ms }
+    }
+
+    /// The retention that applies now.
+    pub fn current(&self) -> Retention {
+        self.with(self.own_ms)
+    }
+
+    /// The retention if the broker applied this `reserve.time`.
+    fn with(&self, own_ms: Option<u64>) -> Retention {
+        let local_ms = self.commit_log_ms;
+        let (ms, source) = match (own_ms, self.bucket_ms) {
+            _ if attributes::is_compacted(&self.topic) => (u64::MAX, RetentionSource::Compaction),
+            (Some(ms), None) if ms <= local_ms => (ms, RetentionSource::ReserveTime),
+            (Some(ms), Some(_)) if self.is_raptormq || ms >= local_ms => (ms, RetentionSource::ReserveTime),
+            (None, Some(ms)) if ms >= local_ms => (ms, RetentionSource::Bucket),
+            _ => (local_ms, RetentionSource::CommitLog),
+        };
+        Retention { ms: limited(ms), source }
+    }
+
+    /// Whether the broker behaves as it should with this `reserve.time`.
+    pub fn applies(&self, hours: Option<i64>) -> bool {
+        self.current() == self.with(hours.map(hours_ms)) || hours.is_none() && self.own_ms.is_none()
+    }
+
+    /// Why this `reserve.time` would have no effect. `None` stands for any.
+    pub fn obstacle(&self, hours: Option<i64>) -> Option<RetentionObstacle> {
+        let exceeds = self.bucket_ms.is_none() && hours.is_some_and(|hours| hours_ms(hours) > self.commit_log_ms);
+        self.obstacle.or(exceeds.then_some(RetentionObstacle::ExceedsCommitLog))
+    }
+
+    /// `fileReservedTime`; `None` for unlimited.
+    pub fn commit_log_ms(&self) -> Option<u64> {
+        limited(self.commit_log_ms)
+    }
+
+    /// How long after its last message a lite topic is deleted.
+    pub fn lite_expiry_ms(&self) -> Option<u64> {
+        let minutes =
+            attributes::lite_expiration_minutes(&self.topic).filter(|_| attributes::is_lite_parent(&self.topic))?;
+        Some(minutes.unsigned_abs().saturating_mul(60_000).max(self.lite_min_ms))
+    }
+
+    /// The retention after a change of `reserve.time`, and the age above which that change deletes messages.
+    pub fn plan(&self, hours: Option<i64>) -> (Retention, Option<u64>) {
+        let new = self.with(hours.map(hours_ms));
+        // Files outlive their retention time, so even an equal `reserve.time` can hide messages.
+        let is_shorter = |ms: &u64| self.hides_local(new) || self.current().ms.is_none_or(|old| *ms < old);
+        (new, new.ms.filter(is_shorter))
+    }
+
+    /// Whether this `reserve.time` would keep messages for a shorter time than now.
+    pub(super) fn is_shortened_by(&self, hours: Option<i64>) -> bool {
+        let ms = |retention: Retention| retention.ms.unwrap_or(u64::MAX);
+        self.obstacle.is_none() && ms(self.with(hours.map(hours_ms))) < ms(self.current())
+    }
+
+    /// Whether older messages can be unreadable at once, and not only when their files are deleted. Those that are only in
+    /// the bucket are.
+    pub fn is_immediate(&self, retention: Retention) -> bool {
+        self.hides_local(retention) || self.is_raptormq && self.bucket_ms.is_some()
+    }
+
+    fn hides_local(&self, retention: Retention) -> bool {
+        self.is_raptormq && retention.source == RetentionSource::ReserveTime
+    }
+}
+
+/// The topic's `reserve.time`, unless it selects the default.
+pub fn reserve_hours(topic: &TopicConfig) -> Option<i64> {
+    topic.attributes.get(RESERVE_TIME)?.parse().ok().filter(|hours| *hours > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn rocketmq_applies_reserve_time_only_to_its_tier() {
+        let retention = |plugin: &str, hours: &str| {
+            let settings =
+                [("fileReservedTime", "48"), ("tieredStoreFileReservedTime", "72"), ("messageStorePlugIn", plugin)];
+            let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            let topic = TopicConfig { attributes: [(RESERVE_TIME.into(), hours.into())].into(), ..Default::default() };
+            let rules = Rules::new(topic, &settings, &TopicStorage::default(), None);
+            let Retention { ms, source } = rules.current();
+            format!("{} {} {}", ms.unwrap() / HOUR_MS, json!(source), json!(rules.obstacle(None)))
+        };
+        let plugin = "org.apache.rocketmq.tieredstore.TieredMessageStore";
+        assert_eq!(retention("", "5"), r#"48 "commitLog" "needsTier""#);
+        assert_eq!(retention(plugin, "-1"), r#"72 "bucket" null"#);
+        assert_eq!(retention(plugin, "5"), r#"48 "commitLog" null"#);
+        assert_eq!(retention(plugin, "100"), r#"100 "reserveTime" null"#);
+    }
+}

@@ -1,0 +1,190 @@
+//! The rules for topics.
+
+use raptormq_protocol::attributes::{
+    BATCH_QUEUES, CLEANUP_POLICY, COMPACTION, LITE_EXPIRATION, QUEUE_TYPE, RESERVE_TIME, has_batch_queues,
+    is_compacted, is_lite_parent, is_priority_topic, lite_expiration_minutes,
+};
+use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
+use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
+
+use super::retention::{Rules, reserve_hours};
+use super::{Broker, Cause, Ignored, Loss, Plan, applicable, settings};
+use crate::Admin;
+
+/// What ties a topic to its brokers and queues.
+#[derive(Clone, Copy, Default)]
+pub struct Layout {
+    /// Its queues are mapped to logical ones.
+    pub is_static: bool,
+    /// It is compacted on some broker, so each key belongs to one queue.
+    pub is_compacted: bool,
+}
+
+impl Layout {
+    /// What a route tells, which is not whether the topic is compacted.
+    pub fn of(route: &TopicRouteData) -> Layout {
+        let is_static = route.topic_queue_mapping_by_broker.as_ref().is_some_and(|mappings| !mappings.is_empty());
+        Layout { is_static, is_compacted: false }
+    }
+
+    /// Queries the first of the route's brokers that responds. `route` is empty if the name servers have none.
+    pub async fn read(admin: &Admin, name: &str, route: &TopicRouteData) -> Layout {
+        for broker in &route.broker_datas {
+            let Some((_, address)) = broker.broker_addrs.first_key_value() else { continue };
+            if let Ok(config) = admin.topic_config(address, name).await {
+                return Layout { is_compacted: is_compacted(&config), ..Layout::of(route) };
+            }
+        }
+        // A compacted topic whose brokers are all down has no route.
+        let is_remembered = route.broker_datas.is_empty() && admin.kv_config(COMPACTED_TOPICS, name).await.is_ok();
+        Layout { is_compacted: is_remembered, ..Layout::of(route) }
+    }
+}
+
+/// Plans a request that creates or updates a topic. `broker` matters only for attributes.
+pub fn topic(broker: Option<&Broker>, layout: Layout, current: Option<&TopicConfig>, request: &TopicConfig) -> Plan {
+    let name = &request.topic_name;
+    let before = TopicConfig { topic_name: name.clone(), ..current.cloned().unwrap_or_default() };
+    let attributes = settings::altered(&before.attributes, &request.attributes);
+    let after = TopicConfig { attributes, ..request.clone() };
+    let change = Change { broker, layout, exists: current.is_some(), before, after };
+    let differences = settings::differences(&change.before, &change.after);
+    let unsupported = broker.map(|broker| broker.unsupported(&differences)).unwrap_or_default();
+    let mut ignored = change.ignored();
+    ignored.retain(|one| unsupported.iter().all(|other| other.setting != one.setting));
+    ignored.extend(unsupported);
+    Plan {
+        subject: format!("topic {name}"),
+        queue_counts: queue_counts(request),
+        differences,
+        ignored,
+        losses: change.losses(),
+        rejection: change.rejection(),
+    }
+}
+
+/// Plans the deletion of a topic. `remaining` is one of the brokers that keep it.
+pub fn topic_deletion(name: &str, layout: Layout, remaining: Option<&str>) -> Plan {
+    let rejection = remaining.filter(|_| layout.is_static).map(|broker| {
+        format!("{name} is a static topic, and is incomplete unless it is deleted on all its brokers; include {broker}")
+    });
+    Plan {
+        subject: format!("topic {name}"),
+        losses: applicable(&[(true, Loss::Messages), (layout.is_compacted && remaining.is_some(), Loss::Keys)]),
+        rejection,
+        ..Plan::default()
+    }
+}
+
+struct Change<'b> {
+    broker: Option<&'b Broker>,
+    layout: Layout,
+    exists: bool,
+    /// The defaults, unless the topic exists on this broker.
+    before: TopicConfig,
+    after: TopicConfig,
+}
+
+impl Change<'_> {
+    fn changes_queues(&self) -> bool {
+        !self.exists || queue_counts(&self.before) != queue_counts(&self.after)
+    }
+
+    fn losses(&self) -> Vec<Loss> {
+        let Change { before, after, .. } = self;
+        let strands = has_unread_queues(after) && (self.changes_queues() || !has_unread_queues(before));
+        let hides_stored = self.exists && permits(before, PERM_READ);
+        let starts_writes = permits(after, PERM_WRITE) && !(self.exists && permits(before, PERM_WRITE));
+        let has_keys = if self.exists { is_compacted(before) } else { self.layout.is_compacted };
+        applicable(&[
+            (self.exists && (self.shortens_retention() || self.shortens_lite_expiration()), Loss::Retention),
+            (self.exists && after.read_queue_nums < before.read_queue_nums, Loss::Queues),
+            (strands, Loss::UnreadQueues),
+            (!permits(after, PERM_READ) && (hides_stored || starts_writes), Loss::ReadPermission),
+            (is_lite_parent(before) && !is_lite_parent(after), Loss::LiteTopics),
+            (has_keys && self.changes_queues(), Loss::Keys),
+        ])
+    }
+
+    fn shortens_retention(&self) -> bool {
+        match (self.broker, reserve_hours(&self.before), reserve_hours(&self.after)) {
+            (_, old, new) if old == new => false,
+            (Some(broker), _, new) => Rules::expected(broker, &self.before).is_shortened_by(new),
+            (None, Some(old), Some(new)) => new < old,
+            // Without a `reserve.time`, the broker's settings apply, which may be shorter or longer.
+            (None, ..) => true,
+        }
+    }
+
+    fn shortens_lite_expiration(&self) -> bool {
+        let minutes = |topic: &TopicConfig| lite_expiration_minutes(topic).unwrap_or(i64::MAX);
+        is_lite_parent(&self.before) && minutes(&self.after) < minutes(&self.before)
+    }
+
+    fn ignored(&self) -> Vec<Ignored> {
+        let Change { before, after, .. } = self;
+        let retention = reserve_hours(after).and_then(|hours| match self.broker {
+            Some(broker) => Rules::expected(broker, after).obstacle(Some(hours)).map(Cause::Retention),
+            None => (reserve_hours(before) != Some(hours)).then_some(Cause::Unverified),
+        });
+        let minutes = lite_expiration_minutes(after);
+        let sets_expiration = minutes.is_some() && minutes != lite_expiration_minutes(before);
+        let expiration = (sets_expiration && !is_lite_parent(after)).then_some(Cause::NotLite);
+        let causes = [(RESERVE_TIME, retention), (LITE_EXPIRATION, expiration)];
+        causes
+            .into_iter()
+            .filter_map(|(name, cause)| Some(Ignored { setting: name.to_owned(), cause: cause? }))
+            .collect()
+    }
+
+    fn rejection(&self) -> Option<String> {
+        let Change { before, after, .. } = self;
+        if self.layout.is_static && self.changes_queues() {
+            return Some(format!(
+                "{} is a static topic, so its brokers and queues must stay as they are; add queues with mqadmin \
+                 updateStaticTopic, and move them with remappingStaticTopic",
+                after.topic_name
+            ));
+        }
+        let mut pairs = fixed_attributes(before).into_iter().zip(fixed_attributes(after));
+        if let Some(((name, value), _)) = pairs.find(|(old, new)| self.exists && old != new) {
+            return Some(format!("{name} is {value} and cannot be changed; keep it, or use a new topic"));
+        }
+        let (one, other) = self.conflict(after).filter(|found| self.conflict(before) != Some(*found))?;
+        Some(format!("{one} cannot be combined with {other}; remove one of the two"))
+    }
+
+    /// The combinations of settings that RaptorMQ's brokers reject.
+    fn conflict(&self, topic: &TopicConfig) -> Option<(&'static str, &'static str)> {
+        const COMPACTED: &str = "cleanup.policy COMPACTION";
+        const SPECIAL_TYPE: &str = "message.type LITE or PRIORITY";
+        let has_special_type = is_lite_parent(topic) || is_priority_topic(topic);
+        let all = [
+            (self.layout.is_static && has_special_type, "static", SPECIAL_TYPE),
+            (is_compacted(topic) && has_special_type, COMPACTED, SPECIAL_TYPE),
+            (is_compacted(topic) && has_batch_queues(topic), COMPACTED, "queue.type BatchCQ"),
+            (is_compacted(topic) && reserve_hours(topic).is_some(), COMPACTED, RESERVE_TIME),
+        ];
+        all.into_iter().find_map(|(applies, one, other)| applies.then_some((one, other)))
+    }
+}
+
+/// The attributes that can be set only at creation, with their values.
+fn fixed_attributes(topic: &TopicConfig) -> [(&'static str, &'static str); 2] {
+    [
+        (CLEANUP_POLICY, if is_compacted(topic) { COMPACTION } else { "DELETE" }),
+        (QUEUE_TYPE, if has_batch_queues(topic) { BATCH_QUEUES } else { "SimpleCQ" }),
+    ]
+}
+
+fn queue_counts(topic: &TopicConfig) -> (i32, i32) {
+    (topic.read_queue_nums, topic.write_queue_nums)
+}
+
+fn permits(topic: &TopicConfig, permission: i32) -> bool {
+    topic.perm & permission != 0
+}
+
+fn has_unread_queues(topic: &TopicConfig) -> bool {
+    permits(topic, PERM_WRITE) && topic.write_queue_nums > topic.read_queue_nums
+}

@@ -1,0 +1,108 @@
+//! Puts the items of a file to the [planner](plan), and collects the settings that have no effect.
+
+use std::fmt;
+
+use raptormq_client::unstable::plan::{self, Cause, Ignored, Layout, Plan};
+use serde::Serialize;
+
+use super::fields::{self, STATIC};
+use super::item::{Key, Kind, Settings, grouped};
+use super::parse::{Definitions, Variant, wanted};
+use super::state::{Member, is_internal_group};
+use super::yaml;
+
+/// A setting in the file that has no effect, whether or not it changes.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "DefinitionWarning"))]
+pub(super) struct Warning {
+    #[serde(flatten)]
+    key: Key,
+    brokers: Vec<String>,
+    #[cfg_attr(test, schemars(with = "crate::api::openapi::plan::IgnoredSetting"))]
+    ignored: Ignored,
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} on {}: {}", self.key.title(), self.brokers.join(", "), self.ignored)
+    }
+}
+
+pub(super) fn layout(members: &[Member], key: &Key) -> Layout {
+    let all = || members.iter().filter_map(|member| member.items.get(key));
+    Layout {
+        is_static: all().any(|settings| settings.contains_key(STATIC)),
+        is_compacted: all().any(fields::is_compacted),
+    }
+}
+
+/// The plan for giving an item these settings. It is empty for other kinds than topics and groups, and for invalid values.
+pub(super) fn of_update(member: &Member, key: &Key, layout: Layout, after: &Settings) -> Plan {
+    let broker = Some(&member.broker);
+    let layout = Layout { is_static: after.contains_key(STATIC), ..layout };
+    let plan = match key.kind {
+        Kind::Topic => member
+            .topic_request(key, after)
+            .map(|request| plan::topic(broker, layout, member.topics.get(&key.name), &request)),
+        Kind::Group => {
+            member.group_request(key, after).map(|request| plan::group(broker, member.groups.get(&key.name), &request))
+        }
+        _ => return Plan::default(),
+    };
+    plan.unwrap_or_default()
+}
+
+/// The plan for deleting an item wherever the file lacks it.
+pub(super) fn of_deletion(members: &[Member], key: &Key, variants: &[Variant]) -> Plan {
+    let remaining = members.iter().find(|member| wanted(variants, &member.server.name).is_some());
+    let remaining = remaining.map(|member| member.server.name.as_str());
+    match key.kind {
+        Kind::Topic => plan::topic_deletion(&key.name, layout(members, key), remaining),
+        Kind::Group => plan::group_deletion(&key.name),
+        _ => Plan::default(),
+    }
+}
+
+/// Why the plan of an update cannot be applied. A setting that the broker does not store would differ forever.
+pub(super) fn problems(member: &Member, key: &Key, plan: &Plan) -> Vec<String> {
+    let broker = member.label();
+    let unsupported = plan.ignored.iter().filter_map(|Ignored { setting, cause }| {
+        let Cause::Unsupported(needed) = cause else { return None };
+        Some(format!("{key}.{}: {broker} does not support this, which needs {needed}; remove it", yaml::word(setting)))
+    });
+    // A compacted topic may be extended to another broker, with `--allow-data-loss`.
+    let rejection = if member.items.contains_key(key) { plan.strict_rejection() } else { plan.rejection.clone() };
+    unsupported.chain(rejection.map(|rejection| format!("{key} on {broker}: {rejection}"))).collect()
+}
+
+pub(super) fn warnings(members: &[Member], file: &Definitions) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    for (key, variants) in &file.items {
+        let is_unknown = limits_unknown_name(members, file, key);
+        let mut found = Vec::new();
+        for member in members.iter().filter(|member| member.is_master()) {
+            let Some(settings) = wanted(variants, &member.server.name) else { continue };
+            let unknown = |name: &String| Ignored { setting: name.clone(), cause: Cause::UnknownName };
+            let ignored: Vec<Ignored> = match is_unknown {
+                true => settings.keys().map(unknown).collect(),
+                false => of_update(member, key, Layout::default(), settings).ignored,
+            };
+            found.extend(ignored.into_iter().map(|ignored| (ignored, member.label())));
+        }
+        let own = grouped(found).into_iter().map(|(ignored, brokers)| Warning { key: key.clone(), brokers, ignored });
+        warnings.extend(own);
+    }
+    warnings
+}
+
+/// Whether this is a limit for a topic or group that neither the file nor a broker has. A client may still create it.
+fn limits_unknown_name(members: &[Member], file: &Definitions, key: &Key) -> bool {
+    let name = key.name.as_str();
+    let limited = match key.kind {
+        _ if name == "*" => return false,
+        Kind::TopicLimit if !members.iter().any(|member| member.is_internal_topic(name)) => Key::new(Kind::Topic, name),
+        Kind::GroupLimit | Kind::ColdReadLimit if !is_internal_group(name) => Key::new(Kind::Group, name),
+        _ => return false,
+    };
+    !file.items.contains_key(&limited) && !members.iter().any(|member| member.items.contains_key(&limited))
+}
