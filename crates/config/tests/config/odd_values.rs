@@ -155,12 +155,12 @@ fn unusable_combinations_are_resolved_with_a_warning() {
         ("brokerRole=${ROLE}\nbrokerId=2", "brokerId", "2", "brokerRole=${ROLE} is read as SLAVE"),
         ("brokerRole=\nbrokerId=2", "brokerId", "2", "brokerRole= is read as SLAVE"),
         ("brokerRole=slave\nbrokerId=0", "brokerId", "1", "implies brokerId=1"),
-        (&format!("{named}enableDLegerCommitLog=${{ON}}"), "enableDLegerCommitLog", "true", "is read as true"),
+        (&named.replace("=true", "=${ON}"), "enableDLegerCommitLog", "true", "is read as true"),
         ("enableDLegerCommitLog=yes\ndLegerPeers=", "enableDLegerCommitLog", "false", "is read as false"),
         (group, "dLegerGroup", "b", "implies dLegerGroup=b"),
         (&format!("{named}enableSlaveActingMaster=true"), "enableSlaveActingMaster", "false", "is ignored"),
         (&format!("{named}preferredLeaderId=n1;n7"), "preferredLeaderId", "n1", "is read as n1;"),
-        (&format!("{named}dLegerPeers=n0-a:1;n0-a:1"), "dLegerPeers", "n0-a:1", "must appear once"),
+        (&named.replace("n1-b", "n0-a"), "dLegerPeers", "n0-a:1", "must appear once"),
     ] {
         let (settings, warnings) = read(home.path(), text).unwrap();
         assert_eq!(value(&settings, key), expected, "{text}");

@@ -122,3 +122,26 @@ async fn a_topic_shows_the_timer_messages_that_its_deletion_would_drop() {
     send_with(&Peer::new(cluster.broker_addr()), 0, "TIMER_DELAY_SEC\u{1}3600\u{2}").await;
     caller.until("topic?topic=T", |detail| detail["topic"]["scheduled"] == 1).await;
 }
+
+#[tokio::test]
+async fn a_change_of_settings_says_what_is_missing() {
+    let (cluster, _site, caller) = with_topic().await;
+    let change = |key: &str, value: &str| json!({ "address": cluster.broker_addr(), "changes": { key: value } });
+    let saved = caller.done("broker/config", change("fileReservedTime", "7d")).await;
+    assert!(saved["applied"] == true && saved["remark"].is_null(), "{saved}");
+    let pending = caller.done("broker/config", change("flushDiskType", "SYNC_FLUSH")).await;
+    assert_eq!(pending["remark"], "flushDiskType takes effect at the next start");
+
+    // Unlike a read-only file, a directory stops root too.
+    let file = cluster.directory().join("broker/broker.conf");
+    std::fs::remove_file(&file).unwrap();
+    std::fs::create_dir(&file).unwrap();
+    for (path, body) in [
+        ("broker/config", change("fileReservedTime", "8d")),
+        ("limits/save", json!({ "scope": "topic", "name": "T", "rates": { "sendMessages": "5" } })),
+        ("group/coldreads", json!({ "group": "g", "threshold": 1000 })),
+    ] {
+        let unsaved = caller.done(path, body).await.to_string();
+        assert!(unsaved.contains("lasts only until the next start"), "{path}: {unsaved}");
+    }
+}

@@ -373,6 +373,7 @@ fn each_tool_says_how_to_sign_and_finds_the_account_of_tools_yml() {
     std::fs::write(home.path().join("conf/tools.yml"), "accessKey: servers\nsecretKey: hush-inner").unwrap();
     for (line, _) in tools {
         let ended = run(line);
+        assert!(!ended.stderr.contains("username cannot be null"), "{line}: {ended:?}");
         assert_eq!(ended.status, Some(0), "{line}: {ended:?}");
     }
 }
