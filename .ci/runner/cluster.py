@@ -92,13 +92,13 @@ class Cluster:
         """Starts a proxy in cluster mode."""
         self.boot(name, ["proxy", "-n", NAMESRV, "-pc", self.proxy_file(name, **settings)])
 
-    def standalone(self, **settings: Word) -> None:
+    def standalone(self, proxy: dict[str, object] | None = None, /, **settings: Word) -> None:
         """Starts `standalone`, with its name server and broker at the ports of this module."""
         home = self.home("standalone")
         namesrv, broker = home / "conf/namesrv.conf", home / "conf/server.conf"
         namesrv.write_text(properties({"listenPort": NAMESRV_PORT}))
         broker.write_text(properties(BROKER | settings))
-        files: list[Word] = ["-d", home, "-nc", namesrv, "-c", broker, "-pc", self.proxy_file("standalone")]
+        files: list[Word] = ["-d", home, "-nc", namesrv, "-c", broker, "-pc", self.proxy_file("standalone", **(proxy or {}))]
         server = self.job.start(home.name, *OURS, home, "standalone", *files)
         self._ours.append(server)
         until("standalone is ready", lambda: server.status is not None or "gRPC clients" in server.output)

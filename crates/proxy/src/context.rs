@@ -12,6 +12,7 @@ use crate::connection::Memory;
 use crate::consume::Consumers;
 use crate::lite;
 use crate::session::Sessions;
+use crate::trace::Tracer;
 
 /// Fully initialized at startup. Handlers are free functions that take it as their first parameter.
 pub(crate) struct Proxy {
@@ -23,6 +24,7 @@ pub(crate) struct Proxy {
     pub(crate) consumers: Consumers,
     pub(crate) auto_create: AutoCreate,
     pub(crate) lite_limits: lite::Limits,
+    pub(crate) tracer: Tracer,
 }
 
 impl Proxy {
@@ -30,7 +32,9 @@ impl Proxy {
         let (config, memory) = (settings.proxy.clone(), Memory::new(settings));
         let (sessions, auto_create) = (Sessions::new(&config), AutoCreate::new(&config));
         let lite_limits = lite::Limits::new(&config);
-        Proxy { sessions, consumers: Consumers::new(), auto_create, lite_limits, config, brokers, access, memory }
+        let consumers = Consumers::new();
+        let tracer = Tracer::default();
+        Proxy { sessions, consumers, auto_create, lite_limits, tracer, config, brokers, access, memory }
     }
 }
 

@@ -5,7 +5,7 @@
 //! with [`access`]. `connection` counts its memory. The handlers are in `route`, `produce`, `consume` and `session`. They send requests through
 //! `brokers`, convert messages with `message`, and report errors with `status`. A send to a missing topic goes through
 //! `auto_create`, and `lite` keeps the subscriptions to lite topics. The `remoting` module forwards the requests of
-//! remoting clients.
+//! remoting clients, and `trace` writes message traces for gRPC clients.
 
 pub mod access;
 mod auto_create;
@@ -25,6 +25,7 @@ mod service;
 mod session;
 mod start;
 mod status;
+mod trace;
 mod validate;
 
 pub use self::brokers::LocalBroker;

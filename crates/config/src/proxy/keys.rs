@@ -123,6 +123,10 @@ config! {
         pub grpc_auto_create_topic_queue_nums: u16 = "grpcAutoCreateTopicQueueNums" [1..=1024] => 8, own;
         /// A gRPC send creates no topic once this many exist, not counting system, retry and dead-letter topics.
         pub grpc_auto_create_topics_max: u32 = "grpcAutoCreateTopicsMax" => 10_000, own;
+        /// Write message traces for the sends, deliveries, acks and transactions of gRPC clients.
+        pub grpc_msg_trace_enable: bool = "grpcMsgTraceEnable" => false, own;
+        /// Topic for the traces of gRPC clients. In local mode, the default is the broker's msgTraceTopicName.
+        pub grpc_msg_trace_topic_name: String = "grpcMsgTraceTopicName" => "RMQ_SYS_TRACE_TOPIC", own;
         /// Convert delivery times to delay levels.
         pub use_delay_level: bool = "useDelayLevel" => false;
         /// The brokers' delay levels, for useDelayLevel.
@@ -187,9 +191,9 @@ config! {
         pub subscription_group_config_cache_expired_seconds: u64 = "subscriptionGroupConfigCacheExpiredSeconds" in Seconds [0..=2147483647] => 300;
         /// Maximum number of cached group configurations.
         pub subscription_group_config_cache_max_num: u32 = "subscriptionGroupConfigCacheMaxNum" [1..=2147483647] => 20_000;
-        /// The region in responses to remoting clients.
+        /// The region in responses to remoting clients, and in the traces of gRPC clients.
         pub region_id: String = "regionId" => "";
-        /// Tell remoting clients to write message traces.
+        /// Tell remoting clients to write message traces. For gRPC clients, see grpcMsgTraceEnable.
         pub trace_on: bool = "traceOn" => false;
         /// Maximum number of sends in flight from remoting clients; further sends are rejected as busy.
         pub remoting_send_thread_pool_queue_capacity: u32 = "remotingSendThreadPoolQueueCapacity" [1..=2147483647] => 10_000;

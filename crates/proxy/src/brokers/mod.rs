@@ -199,6 +199,11 @@ impl Brokers {
         self.shared.masters.all().into_iter().find(|(_, address)| leads_to(address)).map(|(name, _)| name)
     }
 
+    /// The address of the master of `broker`, without a query.
+    pub(crate) fn known_master(&self, broker: &str) -> Option<Arc<str>> {
+        self.shared.masters.address(broker).ok()
+    }
+
     /// The open connection to the master of `broker`. It is another one after each restart or change of master.
     pub(crate) fn connection(&self, broker: &str) -> Option<Connection> {
         let address = self.shared.masters.address(broker).ok()?;

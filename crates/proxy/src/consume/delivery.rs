@@ -59,7 +59,7 @@ impl Popped {
 
     /// The record under the topic that the client asked for, even if it is stored in a retry topic.
     #[inline]
-    fn view(&self) -> RecordView<'_> {
+    pub(super) fn view(&self) -> RecordView<'_> {
         let SharedRecord { head, body, properties } = &self.record;
         RecordView { topic: &self.location.source.topic, body, properties_bytes: properties, ..*head }
     }
@@ -137,6 +137,10 @@ impl Delivery {
         }
         parts.taken_count += 1;
         Some(&parts.current)
+    }
+
+    pub(super) fn messages(&self) -> &[Popped] {
+        &self.0.messages
     }
 
     pub(super) fn leases(&mut self) -> &[Arc<Lease>] {

@@ -17,6 +17,7 @@ mod receipt;
 mod receive;
 mod renewal;
 mod settle;
+mod trace;
 
 use std::sync::atomic::AtomicUsize;
 
@@ -30,6 +31,7 @@ pub(crate) use self::receive::receive;
 use self::renewal::Renewals;
 pub(crate) use self::renewal::{release_all, release_client, release_silent_client, renew, wait_for_renewed};
 pub(crate) use self::settle::{ack, change_invisible_duration, forward_to_dead_letters};
+use self::trace::Extensions;
 use crate::status::RpcError;
 
 /// The maximum number of messages that a broker returns for one pop.
@@ -45,6 +47,7 @@ pub(crate) struct Consumers {
     pub(crate) renewals: Renewals,
     arrivals: Arrivals,
     clocks: Clocks,
+    extensions: Extensions,
     order_warnings: OrderWarnings,
     /// The number of receives since startup.
     count: AtomicUsize,
@@ -60,6 +63,7 @@ impl Consumers {
             renewals: Renewals::default(),
             arrivals: Arrivals::default(),
             clocks: Clocks::default(),
+            extensions: Extensions::default(),
             order_warnings: OrderWarnings::default(),
             count: AtomicUsize::new(0),
             pops: Semaphore::new(POPS_MAX),

@@ -166,9 +166,15 @@ impl Clocks {
         self.0.lock().insert(broker.clone(), time_ms.saturating_sub(now_ms()));
     }
 
-    pub(super) fn is_expired(&self, broker: &str, receipt: Receipt) -> bool {
+    /// The current time at the broker.
+    #[inline]
+    pub(super) fn time_ms(&self, broker: &str) -> i64 {
         let ahead_ms = self.0.lock().get(broker).copied().unwrap_or(0);
-        receipt.pop_time_ms.saturating_add(receipt.invisible_ms) <= now_ms().saturating_add(ahead_ms)
+        now_ms().saturating_add(ahead_ms)
+    }
+
+    pub(super) fn is_expired(&self, broker: &str, receipt: Receipt) -> bool {
+        receipt.pop_time_ms.saturating_add(receipt.invisible_ms) <= self.time_ms(broker)
     }
 }
 

@@ -21,7 +21,7 @@ use super::lease::Holder;
 use super::lite::LiteConsumer;
 use super::pop::{PollWindow, Pop, no_new_message};
 use super::receipt::Source;
-use super::{BATCH_MAX, order_warning, renewal, settle, signed};
+use super::{BATCH_MAX, order_warning, renewal, settle, signed, trace};
 use crate::brokers::fields::UNRESERVED_BYTES;
 use crate::brokers::{BrokerError, Route, TIMEOUT};
 use crate::call::Call;
@@ -73,6 +73,9 @@ pub(crate) async fn receive(
     if is_renewed {
         let count_max = proxy.config.receipt_handles_max as usize;
         proxy.consumers.renewals.insert(delivery.leases().iter(), &call.connection, attempt, count_max);
+    }
+    if proxy.config.grpc_msg_trace_enable {
+        trace::delivered(proxy, call, delivery.messages());
     }
     Ok(delivery)
 }

@@ -9,7 +9,7 @@ use raptormq_grpc::unstable::{self as pb, Code};
 use super::completion::run_to_completion;
 use super::lease::{self, Actor, Holder, Lease, invalid};
 use super::receipt::{self, Location, Receipt};
-use super::{CONCURRENT_CALLS_MAX, lite, signed};
+use super::{CONCURRENT_CALLS_MAX, lite, signed, trace};
 use crate::brokers::TIMEOUT;
 use crate::call::Call;
 use crate::status::RpcError;
@@ -36,6 +36,9 @@ pub(crate) async fn ack(
         // Boxed, so that the future of an ordinary ack stays small.
         Err(entries) => Box::pin(consumer.ack_each(entries)).await,
     };
+    if trace::applies_to(proxy, consumer.topic) {
+        trace::acked(proxy, call, consumer.group, consumer.topic, &entries);
+    }
     // Applications match on this text, which is the name of the code. The entries have the explanations.
     let status = Some(pb::Status::total(entries.iter().flat_map(|entry| &entry.status).map(pb::Status::code)));
     Ok(pb::AckMessageResponse { status, entries })
@@ -53,15 +56,19 @@ pub(crate) async fn change_invisible_duration(
     let (proxy, caller, timeout) = (proxy.clone(), call.caller.clone(), consumer.actor.timeout);
     let is_suspended = request.suspend();
     let lease = found.into_lease(call, request.message_id);
-    let receipt_handle = run_to_completion(async move {
+    let (lease, receipt) = run_to_completion(async move {
         let actor = Actor { proxy: &proxy, caller: &caller, timeout };
         let receipt = match is_suspended {
             true => lease.suspend(actor, invisible_ms).await?,
             false => lease.release(actor, invisible_ms).await?,
         };
-        Ok::<_, RpcError>(lease.location.handle(receipt))
+        Ok::<_, RpcError>((lease, receipt))
     })
     .await?;
+    if trace::applies_to(consumer.proxy, consumer.topic) {
+        trace::invisible_time_changed(consumer.proxy, call, &lease, receipt);
+    }
+    let receipt_handle = lease.location.handle(receipt);
     Ok(pb::ChangeInvisibleDurationResponse { status: Some(pb::Status::ok()), receipt_handle })
 }
 
@@ -90,6 +97,9 @@ pub(crate) async fn forward_to_dead_letters(
         && !lease.end_if_expired(actor).await
     {
         return Err(error);
+    }
+    if trace::applies_to(proxy, consumer.topic) {
+        trace::failed(proxy, call, &lease);
     }
     Ok(pb::ForwardMessageToDeadLetterQueueResponse { status: Some(pb::Status::ok()) })
 }

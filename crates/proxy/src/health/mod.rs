@@ -152,6 +152,9 @@ impl Source for Readiness {
         let (count, age) = self.proxy.consumers.renewals.statistics();
         snapshot.add(UNACKED, &[], count as f64);
         snapshot.add(UNACKED_AGE, &[], age.as_secs_f64());
+        if config.grpc_msg_trace_enable {
+            self.proxy.tracer.collect(snapshot);
+        }
         self.connections().iter().for_each(|connections| connections.collect(snapshot));
     }
 

@@ -11,10 +11,12 @@ use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::names;
 use raptormq_remoting::{Request, Response};
 
+use super::trace::{self, SendAttempt};
 use super::{TIMEOUT, TransactionId, check_lite_parent, check_type, compacted, queue, static_topic};
 use crate::access::Want;
 use crate::brokers::{BrokerError, Queue, Route, TopicType, is_master_failure, success};
 use crate::call::Call;
+use crate::context::now_ms;
 use crate::message::{self, PreparedMessage};
 use crate::status::{RpcError, require};
 use crate::{Proxy, auto_create, validate};
@@ -109,6 +111,7 @@ async fn store(
     let (mut entries, mut advice) = (Vec::with_capacity(messages.len()), None);
     while entries.len() < messages.len() {
         let batch = next_batch(topic, &messages[entries.len()..]);
+        let traced_since_ms = trace::applies_to(proxy, topic).then(now_ms);
         let (queue, mut response) = match batch[0].group_hash {
             // Boxed, so that the future of an ordinary send stays small.
             None if places_by_id => Box::pin(send_by_id(proxy, call, topic, &route, batch)).await,
@@ -121,6 +124,10 @@ async fn store(
             let (place, request) =
                 ((queue.id, batch[0].group_hash.is_some()), |to: &Queue| send_request(topic, to, batch));
             response = Box::pin(static_topic::resend(proxy, call, topic, place, request)).await;
+        }
+        if let Some(began_ms) = traced_since_ms {
+            let attempt = SendAttempt { topic, broker: &queue.broker, began_ms, response: response.as_ref().ok() };
+            trace::sent(proxy, call, &attempt, batch);
         }
         match response.and_then(|response| add_entries(response, queue, batch, &mut entries)).map_err(RpcError::from) {
             Ok(remark) => advice = advice.or(remark),

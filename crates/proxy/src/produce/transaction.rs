@@ -12,6 +12,7 @@ use raptormq_protocol::header::EndTransactionRequestHeader;
 use raptormq_protocol::message::sys_flag;
 use raptormq_remoting::Request;
 
+use super::trace;
 use crate::access::Want;
 use crate::brokers::success;
 use crate::call::Call;
@@ -53,20 +54,24 @@ pub(crate) async fn end_transaction(
             TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
             TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
             // The producer has not decided yet. The broker will check again.
-            TransactionResolution::Unspecified => return Ok(done),
+            TransactionResolution::Unspecified => {
+                trace::resolved(proxy, call, &request, half.broker);
+                return Ok(done);
+            }
         },
         from_transaction_check: request.source() == pb::TransactionSource::SourceServerCheck,
         msg_id: message_id,
         transaction_id: Some(message_id),
     };
-    let request = call.on_behalf(Request::new(RequestCode::END_TRANSACTION).header(&header));
-    let response = proxy.brokers.call(half.broker, request, call.timeout(super::TIMEOUT)).await?;
+    let end = call.on_behalf(Request::new(RequestCode::END_TRANSACTION).header(&header));
+    let response = proxy.brokers.call(half.broker, end, call.timeout(super::TIMEOUT)).await?;
     require!(
         response.code != ResponseCode::ILLEGAL_OPERATION,
         Code::BadRequest,
         "the transaction's recovery duration has expired; only the transaction checker can resolve it now"
     );
     success(response)?;
+    trace::resolved(proxy, call, &request, half.broker);
     Ok(done)
 }
 

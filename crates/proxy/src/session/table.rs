@@ -187,6 +187,11 @@ impl Sessions {
         self.table.lock().sessions.get(client_id)?.client.roles.request_timeout
     }
 
+    pub(crate) fn is_push_consumer(&self, client_id: &str) -> bool {
+        let kind = self.with(client_id, |session| session.client.roles.consumes.as_ref().map(|it| it.consume_type));
+        kind.flatten() == Some(ConsumeType::ConsumePassively)
+    }
+
     /// Whether the client counts as alive.
     pub(crate) fn contains(&self, client_id: &str) -> bool {
         self.table.lock().sessions.get(client_id).is_some_and(|session| session.expires.is_some())

@@ -28,6 +28,7 @@ mod static_topics;
 mod stopping;
 mod support;
 mod tiered;
+mod traces;
 mod transactions;
 mod transport;
 mod variations;
