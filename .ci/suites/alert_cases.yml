@@ -99,6 +99,32 @@ tests:
         eval_time: 20m
         exp_samples: [{labels: '{broker_set="first"}', value: 1}, {labels: '{broker_set="again"}', value: 1}]
 
+  - name: missed scrapes repeat no old election or dead letter, and hide no new one
+    interval: 1m
+    input_series:
+      - {series: 'up{instance="missed"}', values: 1x29 0 1x30}
+      - {series: 'raptormq_controller_elections_total{instance="missed", unclean="true"}', values: 1x29 stale 1x30}
+      - {series: 'rocketmq_send_to_dlq_messages_total{instance="missed"}', values: 1x29 stale 1x30}
+      - {series: 'up{instance="unscraped"}', values: 1x24 _x15 1x20}
+      - {series: 'raptormq_controller_elections_total{instance="unscraped", unclean="true"}', values: 1x24 _x15 1x20}
+      - {series: 'rocketmq_send_to_dlq_messages_total{instance="unscraped"}', values: 1x24 _x15 1x20}
+      - {series: 'up{instance="meanwhile"}', values: 1x24 0x14 1x20}
+      - {series: 'raptormq_controller_elections_total{instance="meanwhile", unclean="true"}', values: 1x24 stale _x14 2x20}
+      - {series: 'rocketmq_send_to_dlq_messages_total{instance="meanwhile"}', values: 1x24 stale _x14 2x20}
+      - {series: 'up{instance="first"}', values: 1x24 0x14 1x20}
+      - {series: 'raptormq_controller_elections_total{instance="first", unclean="true"}', values: _x40 1x20}
+      - {series: 'rocketmq_send_to_dlq_messages_total{instance="first"}', values: _x40 1x20}
+      - {series: 'up{instance="restarted"}', values: 1x24 0 1x34}
+      - {series: 'raptormq_controller_elections_total{instance="restarted", unclean="true"}', values: 1x24 stale _x14 1x20}
+      - {series: 'rocketmq_send_to_dlq_messages_total{instance="restarted"}', values: 1x24 stale _x14 1x20}
+    promql_expr_test:
+      - expr: count by (instance) (count_over_time(ALERTS{alertstate="firing"}[40m]))
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{instance="meanwhile"}', value: 2}
+          - {labels: '{instance="first"}', value: 2}
+          - {labels: '{instance="restarted"}', value: 2}
+
   - name: a lasting outage of the bucket and lasting read errors fire, short ones do not
     interval: 1m
     input_series:

@@ -96,10 +96,15 @@ groups:
         annotations:
           summary: "The sync state set of {{ $labels.broker_set }} lacks {{ $value }} of its replicas"
 
-      # The series begins with the first such election, which increase() does not see.
+      # The series begins with the first such election, which increase() does not see. A series is not new if it was absent
+      # only for lack of scrapes, for up to an hour, and has kept its value.
       - alert: RaptorMQUncleanElection
         expr: >-
           (raptormq_controller_elections_total{unclean="true"} unless raptormq_controller_elections_total offset 10m)
+          unless (
+            raptormq_controller_elections_total == last_over_time(raptormq_controller_elections_total[1h] offset 10m)
+            unless on (job, instance) up offset 10m == 1
+          )
           or increase(raptormq_controller_elections_total{unclean="true"}[10m]) > 0
         labels: {severity: critical}
         annotations:
@@ -184,10 +189,14 @@ groups:
         annotations:
           summary: "{{ $labels.consumer_group }} has received messages of {{ $labels.topic }} and does not acknowledge them"
 
-      # The series begins with the first dead letter, which increase() does not see.
+      # The series begins with the first dead letter; see RaptorMQUncleanElection.
       - alert: RaptorMQDeadLetters
         expr: >-
           (rocketmq_send_to_dlq_messages_total unless rocketmq_send_to_dlq_messages_total offset 10m)
+          unless (
+            rocketmq_send_to_dlq_messages_total == last_over_time(rocketmq_send_to_dlq_messages_total[1h] offset 10m)
+            unless on (job, instance) up offset 10m == 1
+          )
           or increase(rocketmq_send_to_dlq_messages_total[10m]) > 0
         labels: {severity: warning}
         annotations:
