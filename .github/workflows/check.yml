@@ -30,8 +30,13 @@ jobs:
         with:
           # The API check unpacks the released commits.
           fetch-depth: 0
+      # Warnings are errors, and the runner's newer Rust has new ones.
+      - name: Install the Rust version of Cargo.toml
+        run: |
+          rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          rustup toolchain install "$rust" --profile minimal --component clippy,rustfmt
+          rustup default "$rust"
       - uses: Swatinem/rust-cache@v2
-      # Uses the stable toolchain that is installed on the runner.
       - run: cargo xtask check --all
       - name: Check the public API against the releases
         run: .ci/api/check.py

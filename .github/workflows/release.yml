@@ -15,11 +15,10 @@ jobs:
   build:
     strategy:
       matrix:
-        # Unless it is static, the binary requires the glibc of the system that built it, or a newer one.
         include:
-          - { architecture: amd64, runner: ubuntu-22.04, target: x86_64-unknown-linux-gnu }
-          - { architecture: arm64, runner: ubuntu-22.04-arm, target: aarch64-unknown-linux-gnu }
-          - { architecture: amd64-static, runner: ubuntu-22.04, target: x86_64-unknown-linux-musl, static: true }
+          - { architecture: amd64, runner: ubuntu-24.04, target: x86_64-unknown-linux-gnu }
+          - { architecture: arm64, runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu }
+          - { architecture: amd64-static, runner: ubuntu-24.04, target: x86_64-unknown-linux-musl, static: true }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     env:
@@ -37,11 +36,19 @@ jobs:
             exit 1
           fi
           echo "VERSION=$version" >> "$GITHUB_ENV"
-      - run: sudo apt-get update -qq && sudo apt-get install -y -qq --no-install-recommends rpm musl-tools
-      - name: Build and smoke-test the binary
+      - run: sudo apt-get update -qq && sudo apt-get install -y -qq --no-install-recommends rpm
+      # Unless it is static, the binary requires the glibc of the system that built it, and the runner's is too new for many.
+      - name: Build the binary on Debian 12, with the Rust version of Cargo.toml
         run: |
-          rustup target add "$TARGET"
-          cargo build --profile dist --locked --target "$TARGET"
+          rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          docker run --rm -v "$PWD:/src" -w /src -e "RAPTORMQ_COMMIT=${GITHUB_SHA:0:12}" "rust:$rust-bookworm" sh -ec "
+            apt-get update -qq
+            apt-get install -y -qq --no-install-recommends musl-tools
+            rustup target add $TARGET
+            cargo build --profile dist --locked --target $TARGET
+            chown -R $(id -u):$(id -g) target"
+      - name: Strip and smoke-test the binary
+        run: |
           strip "$BINARY"
           "$BINARY" quickstart
       - name: Check that the binary needs no library and no kernel newer than 3.10
