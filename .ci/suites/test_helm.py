@@ -5,6 +5,7 @@ import itertools
 import json
 import re
 import shlex
+import textwrap
 import tomllib
 from collections import namedtuple
 from contextlib import contextmanager
@@ -16,9 +17,11 @@ from runner import IS_LONG, ROOT, kits
 from runner.cluster import NO_FAST_FAILURE
 from runner.image import UnpackedImage
 from runner.kubelet import DNS_CACHE_S, DOMAIN, Node
-from runner.kubernetes import Kubernetes
+from runner.kubernetes import Json, Kubernetes
+from runner.machine import Process
 
 CHART = ROOT / "packaging/helm/raptormq"
+MANUAL = ROOT / "docs/operating/kubernetes.md"
 BROKER_CONFIG = {"mappedFileSizeCommitLog": 64 << 20, "maxHashSlotNum": 50_000, "maxIndexNum": 200_000, **NO_FAST_FAILURE}
 SECRET_KEYS = ["admin-password", "server-password", "replication-secret", "console-password"]
 NEW_PASSWORDS = {key: f"second-{key}" for key in SECRET_KEYS}
@@ -79,7 +82,7 @@ def test_helm(job):
     # The controllers that `grow_and_open` starts before it adds them.
     job.expected_errors.append("to add it, run `raptormq controllers add`")
     chart = Chart(job)
-    cases = {case.__name__: case for case in [lint, bad_values, pod_options, cluster, own_secrets]}
+    cases = {case.__name__: case for case in [lint, bad_values, pod_options, manual, cluster, own_secrets]}
     for name in job.cases or cases:
         cases[name](chart)
         job.result.passed += 1
@@ -261,6 +264,13 @@ def lint(chart):
 
 
 def bad_values(chart):
+    def with_bucket(second_config: Json) -> Json:
+        groups = [{"name": "a"}, {"name": "b", "config": second_config}]
+        return {"broker": {"config": {"tieredStoreUrl": "s3://bucket/a"}, "groups": groups}}
+
+    for config in [{"tieredStoreUrl": "s3://bucket/b"}, {"tieredStoreEndpoint": "http://b"}, {"tieredStorageLevel": "DISABLE"}]:
+        chart.helm("template", "test", CHART, values=with_bucket(config))
+    short_probe = {"probes": {"startup": {"failureThreshold": 60}}}
     for values, reason in [
         ({"controller": {"replicas": 2}}, "'/controller/replicas': value must be one of 1, 3, 5"),
         ({"broker": {"replica": 3}}, "'replica' not allowed"),
@@ -269,6 +279,14 @@ def bad_values(chart):
         ({"broker": {"config": {"haSharedSecret": "x"}}}, "name that in broker.configSecret"),
         ({"broker": {"config": {"listenPort": 1}}}, "broker.config.listenPort is set by the chart"),
         ({"fullnameOverride": "x" * 50}, "set a shorter fullnameOverride"),
+        (with_bucket({}), "a and b have the same tieredStoreUrl"),
+        (with_bucket({"tieredStoreUrl": "s3://bucket/a/"}), "a and b have the same tieredStoreUrl"),
+        ({"broker": {"retiredGroups": ["broker-a"]}}, "broker-a is in both"),
+        ({"broker": {"maintenancePods": ["broker-a-0"]}}, "expected one of test-raptormq-broker-a-0, test-raptormq-broker-a-1"),
+        ({"broker": {"maintenancePods": ["test-raptormq-broker-a-0"], **short_probe}}, "after 120 s"),
+        ({"proxy": {"service": {"ports": [{"name": "metrics"}]}}}, "expected grpc or remoting"),
+        ({"proxy": {"service": {"ports": [{"name": "grpc", "port": 80}]}}}, "the port of grpc is set by the chart"),
+        ({"console": {"service": {"selector": {"a": "b"}}}}, "console.service.selector is set by the chart"),
     ]:
         chart.rejects(values, reason)
 
@@ -288,13 +306,17 @@ def pod_options(chart):
         # Nothing runs, because this account does not exist.
         "serviceAccountName": "absent",
     }
+    ports = [{"name": "remoting", "port": 8080, "nodePort": 30080}]
     values = {
         "auth": {"existingSecret": "absent"},
         "image": {"pullSecrets": [{"name": "registry"}]},
         "pod": pod,
         "broker": {"groups": [{"name": "a", "persistence": {"storageClass": "fast"}, "pod": {"antiAffinity": "none"}}]},
-        "proxy": {"service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["10.0.0.0/8"]}},
-        "console": {"pod": {"containerSecurityContext": {"allowPrivilegeEscalation": True}}},
+        "proxy": {"service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["10.0.0.0/8"], "ports": ports}},
+        "console": {
+            "pod": {"containerSecurityContext": {"allowPrivilegeEscalation": True}},
+            "service": {"type": "NodePort", "ports": [{"name": "http", "nodePort": 30082}]},
+        },
     }
     helm = chart.kubernetes.helm("install", "options", CHART, values=values)
     warnings = re.findall("Warning:.*", helm.output)
@@ -311,8 +333,41 @@ def pod_options(chart):
     budgets = chart.kubernetes.items("poddisruptionbudgets").values()
     policies = {(budget["metadata"]["name"].endswith("-a"), budget["spec"]["unhealthyPodEvictionPolicy"]) for budget in budgets}
     assert policies == {(True, "IfHealthyBudget"), (False, "AlwaysAllow")}
-    chart.helm("uninstall", "options")
-    chart.node.until("the release is gone", lambda: not chart.kubernetes.items("statefulsets"))
+    services = chart.kubernetes.items("services").values()
+    node_ports = {(port["name"], port.get("nodePort")) for service in services for port in service["spec"]["ports"]}
+    assert {("remoting", 30080), ("http", 30082)} <= node_ports
+    chart.helm("uninstall", "options", "--wait")
+
+
+def manual(chart: Chart) -> None:
+    """The manual's commands and values keep the groups and the image, and incomplete values are rejected."""
+    page = MANUAL.read_text()
+    image, production, rotation = map(textwrap.dedent, re.findall(r"```yaml\n(.*?)```", page, re.DOTALL))
+    install, upgrade = re.findall("^helm (.*)", page, re.MULTILINE)
+    file = chart.job.directory / "values.yaml"
+
+    def run(command: str, values: str) -> Process:
+        file.write_text(values)
+        words = [file if word == file.name else word for word in command.split() if word != "--wait"]
+        # No pod is created without its account, and `cluster` needs the Prometheus Operator's CRD to be absent.
+        return chart.kubernetes.helm(*words, "--set=pod.serviceAccountName=absent,serviceMonitor.enabled=false")
+
+    complete = image + production
+    for command, auth in [(install, ""), *((upgrade, step) for step in rotation.split("---\n"))]:
+        helm = run(command, complete + auth)
+        assert helm.status == 0, helm.ending()
+        workloads = chart.kubernetes.items("statefulsets")
+        images = {item["spec"]["template"]["spec"]["containers"][0]["image"] for item in workloads.values()}
+        assert images == {"REGISTRY/raptormq:TAG"} and "mq-raptormq-broker-b" in workloads
+    for values, reason in [
+        (production, "would replace REGISTRY/raptormq:TAG"),
+        (image, "lacks the installed group broker-b"),
+        (complete + "clusterName: Other", "set it to DefaultCluster"),
+        (complete + "fullnameOverride: other", "set it to mq-raptormq\n"),
+    ]:
+        helm = run(upgrade, values)
+        assert helm.status == 1 and reason in helm.output, helm.ending()
+    chart.helm("uninstall", "mq", "--wait")
 
 
 def cluster(chart):
@@ -333,6 +388,8 @@ def cluster(chart):
         add_group(chart, producer)
     with producer.is_undisturbed("remove a group"):
         remove_group(chart, producer)
+    with producer.is_undisturbed("stop a broker for maintenance"):
+        maintain(chart, "mq-broker-a-0")
     with producer.is_undisturbed("drain a node"):
         drain_node(chart)
     chart.console_shows("mq-console-0", passwords["console-password"], "Orders")
@@ -470,10 +527,28 @@ def remove_group(chart, producer):
 
     chart.node.until("the producer has left the group", has_moved)
     producer.consumed = producer.check_none_lost() & {send.number for send in producer.sends() if is_at_added(send)}
-    chart.deploy(VALUES)
-    controllers = f"-a mq-controller-headless.{DOMAIN}:9878"
-    chart.mqadmin(f"cleanBrokerMetadata {controllers} -c DefaultCluster -bn added")
-    chart.mqadmin("deleteKvConfig -s AUTHENTICATING_BROKERS -k added")
+    chart.eventually(TOOLS, "raptormq retire added --drain-only --allow-data-loss --quiet-seconds 1")
+    chart.deploy(VALUES | {"broker": VALUES["broker"] | {"retiredGroups": ["added"]}})
+    chart.eventually(TOOLS, "raptormq retire added")
+
+
+def maintain(chart: Chart, pod: str) -> None:
+    def restart_with(values: Json) -> None:
+        old = chart.node.pods[pod]
+        chart.helm("upgrade", "test", CHART, values=values)
+        chart.kubernetes.call("DELETE", f"pods/{pod}")
+        chart.node.until(f"{pod} is replaced", lambda: chart.node.pods.get(pod, old) is not old)
+
+    chart.settle()
+    others = {name: address for name, address in chart.addresses().items() if name != pod}
+    restart_with(VALUES | {"broker": VALUES["broker"] | {"maintenancePods": [pod]}})
+    container = chart.node.pods[pod].container.prints("stopped for maintenance")
+    # The file `abort` exists while a broker runs.
+    container.sh("test ! -e /data/store/abort; raptormq store check /data/store -c /run/raptormq/conf/broker.properties")
+    chart.master(other_than=pod)
+    restart_with(VALUES)
+    chart.node.until(f"{pod} is back", chart.is_rolled_out)
+    assert others.items() <= chart.addresses().items(), "maintenance has restarted another pod"
 
 
 def drain_node(chart):

@@ -9,7 +9,7 @@ image:
   # As [{name: NAME}].
   pullSecrets: []
 
-# The prefix of all resource names. Defaults to RELEASE-raptormq, or to RELEASE if that contains "raptormq".
+# The prefix of all resource names. Defaults to RELEASE-raptormq, or to RELEASE if that contains "raptormq". It cannot be changed later.
 fullnameOverride: ""
 # The DNS domain of the Kubernetes cluster.
 clusterDomain: cluster.local
@@ -107,7 +107,11 @@ controller:
   pod: {}
 
 broker:
-  # Each group is one brokerName, with a master and its slaves. An entry can override every other key of `broker`.
+  # The installed groups that an upgrade may remove. Retire them first.
+  retiredGroups: []
+  # The names of pods that start without their broker, for commands that need a stopped store. Delete a pod to apply a change.
+  maintenancePods: []
+  # Each group is one brokerName, with a master and its slaves. An entry can override each of the keys below.
   groups:
     - name: broker-a
   # Brokers in each group. Two are enough for failover.
@@ -121,7 +125,8 @@ broker:
   disruptionBudget: {enabled: true, maxUnavailable: 1}
   probes:
     # The startup and liveness probes also pass while a broker recovers its store or waits for a master.
-    startup: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 60}
+    # A pod in maintenance fails the startup probe, which allows it a day.
+    startup: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 43200}
     readiness: {periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3}
     liveness: {periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
   pod: {}
@@ -131,7 +136,8 @@ proxy:
   replicas: 2
   config: {}
   configSecret: ""
-  # Other keys are copied to the spec of the Service.
+  # Other keys are copied to the spec of the Service. `ports` adds fields to the ports remoting and grpc, as in
+  # [{name: remoting, nodePort: 30080}].
   # Remoting clients outside Kubernetes also need config.remotingAccessAddr: the address at which they reach port 8080.
   service: {type: ClusterIP, annotations: {}}
   resources:
@@ -148,6 +154,7 @@ console:
   # The keys of docs/operating/console-setup.md.
   config: {}
   configSecret: ""
+  # Like the proxy's. Its port is named http.
   service: {type: ClusterIP, annotations: {}}
   # For its users, audit log and charts.
   persistence: {enabled: true, size: 2Gi, storageClass: ""}

@@ -78,9 +78,11 @@ case $role in
     printf '%s\n' "${secrets[console-password]}" | raptormq console --data-dir /data/console --add-user admin --role admin
     ;;
 esac
-# The probes connect to the pod's address, which may be IPv6.
-case $role in controller | broker | proxy)
-  [[ $POD_IP == *:* ]] && settings[metricsPromExporterHost]=:: || settings[metricsPromExporterHost]=0.0.0.0 ;;
+# Probes and Services connect to the pod's address, which may be IPv6.
+[[ $POD_IP == *:* ]] && wildcard=:: || wildcard=0.0.0.0
+case $role in
+  controller | broker | proxy) settings[metricsPromExporterHost]=$wildcard ;;
+  console) grep -qiE '^server[._-]?address=' /etc/raptormq/config/console.properties || settings[server.address]=$wildcard ;;
 esac
 for file in /etc/raptormq/config-secret/*; do settings[${file##*/}]=$(read_secret "$file"); done
 
@@ -96,4 +98,9 @@ fi
   cat "/etc/raptormq/config/$role.properties"
   for key in "${!settings[@]}"; do printf '%s=%s\n' "$key" "${settings[$key]//\\/\\\\}"; done
 } > "$conf/$role.properties"
+if grep -qsxF "$POD_NAME" /etc/raptormq/config/maintenance-pods; then
+  echo "The broker is stopped for maintenance. To start it, remove $POD_NAME from broker.maintenancePods and delete the pod."
+  # Bash runs the trap only between commands.
+  while true; do sleep 1; done
+fi
 exec raptormq "$role" -c "$conf/$role.properties"

@@ -39,6 +39,10 @@ metadata:
   {{- include "raptormq.metadata" . | nindent 2 }}
 data:
   {{- include "raptormq.configData" . | nindent 2 }}
+  {{- /* It is not part of the pods' checksum, so that a change restarts none. */}}
+  {{- with .values.maintenancePods }}
+  maintenance-pods: {{ join "\n" . | quote }}
+  {{- end }}
 {{- end -}}
 
 {{- define "raptormq.statefulSet" -}}
@@ -93,6 +97,7 @@ spec:
 
 {{/* Balances clients over the ready pods of a role. */}}
 {{- define "raptormq.service" -}}
+{{- include "raptormq.validateService" . -}}
 {{- $service := .values.service | default dict -}}
 apiVersion: v1
 kind: Service
@@ -104,19 +109,25 @@ metadata:
   {{- end }}
 spec:
   type: {{ $service.type | default "ClusterIP" }}
-  {{- with omit $service "type" "annotations" }}
+  {{- with omit $service "type" "annotations" "selector" "ports" }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
-  {{- include "raptormq.serviceTarget" . | nindent 2 }}
+  {{- include "raptormq.serviceTarget" (set (pick . "root" "role" "ports") "portOptions" $service.ports) | nindent 2 }}
 {{- end -}}
 
-{{/* The metrics port has no login, so only the metrics Service lists it. */}}
+{{/* The metrics port has no login, so only the metrics Service lists it. `portOptions` adds fields to ports, by name. */}}
 {{- define "raptormq.serviceTarget" -}}
 selector:
   {{- include "raptormq.selector" (pick . "root" "role") | nindent 2 }}
 ports:
   {{- range $name, $port := omit .ports "metrics" }}
-  - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}}
+  {{- $entry := dict "name" $name "port" $port "targetPort" $name }}
+  {{- range $.portOptions }}
+  {{- if eq .name $name }}
+  {{- $entry = merge $entry . }}
+  {{- end }}
+  {{- end }}
+  - {{ toJson $entry }}
   {{- end }}
 {{- end -}}
 

@@ -1,9 +1,14 @@
+{{- include "raptormq.validateUpgrade" . }}
+{{- $components := list }}
 {{- $ports := dict "remoting" 10911 "vip" 10909 "replication" 10912 "metrics" 5557 }}
 {{- $taken := list "namesrv" "controller" "proxy" "console" }}
 {{ include "raptormq.headlessService" (dict "root" . "role" "broker" "ports" $ports) }}
 {{- range $group := .Values.broker.groups }}
 {{- if has $group.name $taken }}
 {{- fail (printf "broker.groups: the name %s is already used by another group or component" $group.name) }}
+{{- end }}
+{{- if has $group.name ($.Values.broker.retiredGroups | default list) }}
+{{- fail (printf "%s is in both broker.groups and broker.retiredGroups; remove it from one" $group.name) }}
 {{- end }}
 {{- $taken = append $taken $group.name }}
 {{- $values := mergeOverwrite (omit $.Values.broker "groups" | deepCopy) (deepCopy $group) }}
@@ -30,6 +35,7 @@
   "ready" (include "raptormq.httpProbe" "/readyz" | fromYaml)
   "graceSeconds" (add $forwardSeconds 30)
 }}
+{{- $components = append $components $component }}
 ---
 {{ include "raptormq.configMap" $component }}
 ---
@@ -37,3 +43,5 @@
 ---
 {{ include "raptormq.disruptionBudget" $component }}
 {{- end }}
+{{- include "raptormq.validateBuckets" $components }}
+{{- include "raptormq.validateMaintenance" $components }}
