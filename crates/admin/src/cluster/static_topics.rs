@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use raptormq_client::unstable::plan::Layout;
+use raptormq_client::unstable::plan;
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_protocol::body::{ConsumeStats, MessageQueue, OffsetWrapper, TopicOffset, TopicStatsTable};
 use raptormq_protocol::collections::CollectTree;
@@ -17,7 +17,7 @@ use crate::static_topic::layout::{Chain, Copies, Layout, broker_of};
 
 /// Whether a route is that of a static topic.
 pub(crate) fn is_static(route: &TopicRouteData) -> bool {
-    Layout::of(route).is_static
+    plan::Layout::of(route).is_static
 }
 
 /// The layout of a topic on the brokers of its route, or `None` if it is not static.

@@ -9,6 +9,11 @@ use crate::static_topics::two_brokers;
 
 const COMPACTED: &str = "-a +cleanup.policy=COMPACTION";
 
+async fn moves_keys(cluster: &Cluster, line: &str) {
+    let outcome = call(cluster, line).await;
+    assert!(outcome.status == 0 && outcome.errors.contains("keys move to other queues"), "{line}: {outcome:?}");
+}
+
 #[tokio::test]
 async fn an_update_keeps_the_queues_that_it_does_not_name() {
     let (cluster, second) = two_brokers().await;
@@ -54,7 +59,7 @@ async fn a_compacted_topic_reaches_another_broker_only_by_its_name() {
     let error = producer.send(Message::new("Table", "value").key("a")).ordering_key("a").await.unwrap_err();
     assert!(error.kind() == ErrorKind::NoRoute && error.to_string().contains("broker-b:2"), "{error}");
     is_skipped("-p 6").await;
-    ok(&cluster, &format!("updateTopic -b {} -t Table -r 2 -w 2 {COMPACTED}", cluster.broker_addr())).await;
+    moves_keys(&cluster, &format!("updateTopic -b {} -t Table -r 2 -w 2 {COMPACTED}", cluster.broker_addr())).await;
 }
 
 #[tokio::test]
@@ -148,7 +153,7 @@ async fn a_name_server_remembers_the_brokers_of_a_compacted_topic_until_they_are
     cluster.stop_name_server().await;
     cluster.start_name_server().await.unwrap();
     order_is("Retired", 1, Some("broker-a:2;broker-b:2")).await;
-    ok(&cluster, "updateTopic -c DefaultCluster -t Retired -r 3 -w 3").await;
+    moves_keys(&cluster, "updateTopic -c DefaultCluster -t Retired -r 3 -w 3").await;
     order_is("Retired", 1, Some("broker-a:3;broker-b:2")).await;
     until("the count is stored", async || {
         admin.kv_config("COMPACTED_TOPICS", "Retired").await.unwrap().contains("a:3")

@@ -36,6 +36,8 @@ impl Service for OldBroker {
         let body = match Code(request.code) {
             Code::GET_ALL_TOPIC_CONFIG => TOPICS,
             Code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER
+            | Code::GET_BROKER_RUNTIME_INFO
+            | Code::GET_BROKER_CONFIG
             | Code::UPDATE_AND_CREATE_TOPIC
             | Code::UPDATE_CONSUMER_OFFSET
             | Code::GET_CONSUMER_CONNECTION_LIST

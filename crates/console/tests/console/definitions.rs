@@ -176,6 +176,8 @@ async fn an_applied_file_is_exported_as_it_was_however_it_was_saved() {
         utf16(u16::to_be_bytes),
         EVERYTHING.replace("  ", "\u{a0}\u{a0}").replace(": ", ":\u{a0}").replace(", ", ",\u{a0}").into_bytes(),
         [b"# \xd6\xf7\xcc\xe2 in GBK\n", EVERYTHING.as_bytes()].concat(),
+        edited("perm: 4", "perm: R").replace("true", "yes").replace("[1000, 60000]", "[1s, 1min]").into_bytes(),
+        edited("order: true", "<<: [{order: true, queues: 1}, {order: false, perm: RW}]").into_bytes(),
         edited("720", "30d").replace("1048576", "1MiB").replace("[Pub, Sub]", "[sub, pub]").into_bytes(),
         edited("\"007\"", "007").replace("\"no\": {}", "no:\n    retryMaxTimes: 16").into_bytes(),
     ] {
@@ -198,6 +200,7 @@ async fn an_invalid_file_changes_nothing() {
         ("  Sessions:", "  Orders:", "duplicate key Orders; remove the first one, or the one at line 23"),
         ("    perm: 4", "\tperm: 4", "line 9"),
         ("  Sessions:", "  %Sessions:", "quote text that starts with %"),
+        ("perm: 4", "<<: 4", "<<: expected a mapping"),
         ("perm: 4", "prem: 4", "topics.\"007\".prem: unknown key; expected brokers, queues"),
         ("queues: 8", "queues: many", "topics.Orders.queues: expected a whole number from 0 to 65535, not many"),
         ("queues: 8", "readQueues: 8", "topics.Orders: expected queues, or both"),
@@ -228,8 +231,6 @@ async fn data_is_lost_only_on_request() {
     let setup = Setup::start().await;
     setup.apply(EVERYTHING, json!({})).await;
     for (old, new) in [
-        ("720", "24"),
-        ("    reserve.time: 720\n", ""),
         ("queues: 8", "queues: 4"),
         ("expiration: 60", "expiration: 30"),
         ("type: LITE", "type: NORMAL"),
@@ -240,7 +241,13 @@ async fn data_is_lost_only_on_request() {
     assert_eq!(setup.export().await, EVERYTHING);
     let all = json!({ "delete": true, "allowDataLoss": true });
     setup.rejects(&edited("queues: 2", "queues: 3"), all.clone(), "would move its keys").await;
-    setup.rejects(&edited("COMPACTION", "DELETE"), all.clone(), "is COMPACTION on a and cannot be changed").await;
+    setup
+        .rejects(
+            &edited("COMPACTION", "DELETE"),
+            all.clone(),
+            "on a: cleanup.policy is COMPACTION and cannot be changed",
+        )
+        .await;
     let partly = edited("    - brokers: [a]\n      queues: 1\n      cleanup.policy: COMPACTION\n", "");
     setup.rejects(&partly, all.clone(), "can only be deleted on all its brokers").await;
 
@@ -266,6 +273,38 @@ async fn data_is_lost_only_on_request() {
         format!("version: 1\nbrokers: [a, b]\n\n{}", empty.replace("\n", "\n\n").trim_end()) + "\n"
     );
     assert_eq!(setup.order().await, None);
+}
+
+#[tokio::test]
+async fn settings_without_effect_are_reported_also_when_nothing_changes() {
+    let setup = Setup::start().await;
+    setup.apply(EVERYTHING, json!({})).await;
+    let ignored = json!({ "setting": "reserve.time", "cause": "retention", "detail": "switchedOff" });
+    assert_eq!(column(&setup.diff(EVERYTHING).await["warnings"], "ignored"), [ignored]);
+    let limits = "version: 1\nlimits: {topics: {Orders: {sendMessages: 1}, Odrers: {sendMessages: 1}}}";
+    assert_eq!(column(&setup.diff(limits).await["warnings"], "name"), ["Odrers"]);
+}
+
+#[tokio::test]
+async fn a_broker_that_is_added_to_an_export_gets_no_compacted_topic() {
+    let setup = Setup::start().await;
+    let topics = "topics: {C: {queues: 1, cleanup.policy: COMPACTION}, T: {queues: 1}}";
+    let file = format!("version: 1\nbrokers: [a]\n{topics}\ngroups: {{g: }}\npopModes: {{g: {{C: }}}}");
+    setup.apply(&file, json!({})).await;
+    let extended = |file: &str| file.replacen("[a]", "[a, b]", 1);
+    setup.fails(&extended(&file), json!({}), "list the topic's current brokers").await;
+    let export = setup.caller.get("definitions?cluster=a").await;
+    let applied = setup.apply(&extended(export["text"].as_str().unwrap()), json!({})).await;
+    assert_eq!(column(&applied["changes"], "name"), ["T", "g"]);
+}
+
+#[tokio::test]
+async fn the_deletion_of_a_compacted_topic_on_one_broker_moves_keys() {
+    let setup = Setup::start().await;
+    setup.apply(EVERYTHING, json!({})).await;
+    setup.caller.until("topic?topic=Prices", |detail| detail["topic"]["brokers"] == json!(["a", "b"])).await;
+    let preview = setup.caller.post("topic/delete/preview", json!({ "topics": ["Prices"], "brokers": ["a"] })).await;
+    assert_eq!(preview["rows"][0]["losses"], json!(["messages", "keys"]));
 }
 
 #[tokio::test]

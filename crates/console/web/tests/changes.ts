@@ -19,6 +19,7 @@ import {
   visit,
 } from "./browser";
 import { BROKER, createGroup, createTopic, apiReturns, mqadmin, prints, stored, until, type Cases } from "./cluster";
+import { looksRight } from "./looks";
 
 const hasLag = (group: string, lag: number) =>
   prints(`consumerProgress -g ${group}`, new RegExp(`Diff Total: ${lag}\\b`));
@@ -36,6 +37,12 @@ export const changes: Cases = {
     await confirm("create");
     await prints("topicRoute -t made", /"writeQueueNums":3/);
     await sees("FIFO", rows("topics", "made"));
+    await press("topic.create");
+    await fill({ name: "made", writeQueues: 2, readQueues: 2 });
+    await sees("message.type FIFO → NORMAL, readQueueNums 3 → 2");
+    await sees("removed queues can no longer be consumed");
+    await looksRight("existing-topic-dialog");
+    await press("cancel");
 
     await visit("topic/made?tab=route");
     await press("edit", rows("route"));

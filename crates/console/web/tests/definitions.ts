@@ -13,7 +13,7 @@ const upload = (buffer: Buffer) =>
 const FILE = `version: 1
 topics:
   defined: { queues: 2, message.type: FIFO }
-  redefined: { queues: 4, reserve.time: 1d }
+  redefined: { queues: 4, perm: W, reserve.time: 1d }
 `;
 
 export const definitions: Cases = {
@@ -26,7 +26,7 @@ export const definitions: Cases = {
 
     // As Windows PowerShell saves it.
     await upload(Buffer.from(`\uFEFF${FILE.replaceAll("\n", "\r\n")}`, "utf16le"));
-    await sees(en["definitions.loss.retention"]);
+    await sees(en["definitions.loss.readPermission"]);
     assert.ok(await button("definitions.apply").isDisabled());
     await looksRight("definitions", PAGE_LOOKS);
 
@@ -41,7 +41,7 @@ export const definitions: Cases = {
     await sees("Changes made: 2 of 2.");
 
     const [file] = await Promise.all([page.waitForEvent("download"), press("definitions.download")]);
-    const entry = "  redefined:\n    queues: 4\n    reserve.time: 24\n";
+    const entry = "  redefined:\n    queues: 4\n    perm: 2\n    reserve.time: 24\n";
     assert.ok((await readFile(await file.path(), "utf8")).includes(entry));
     assert.ok(raptormq("definitions export").includes(entry));
 

@@ -16,7 +16,7 @@ import { Table } from "./Table";
 
 type Outcome = ChangeResult & { href?: string };
 
-interface Props<Path extends keyof PostResponses> {
+export interface ActionProps<Path extends keyof PostResponses> {
   title: TextKey;
   verb?: TextKey;
   path: Path;
@@ -25,6 +25,8 @@ interface Props<Path extends keyof PostResponses> {
   mqadmin?: string[];
   /** Describes what the change destroys. */
   warning?: string;
+  /** Whether the children have such a warning. */
+  isDangerous?: boolean;
   disabled?: boolean;
   /** Whether the results are shown even if all succeeded. */
   reports?: boolean;
@@ -53,7 +55,7 @@ const COLUMNS: Column<Outcome>[] = [
 
 const reveal = (element: HTMLElement | null) => void element?.scrollIntoView({ block: "nearest" });
 
-export function Action<Path extends keyof PostResponses>(props: Props<Path>) {
+export function Action<Path extends keyof PostResponses>(props: ActionProps<Path>) {
   const {
     title,
     verb = "save",
@@ -121,7 +123,7 @@ export function Action<Path extends keyof PostResponses>(props: Props<Path>) {
           <Button label={hasSucceeded ? "done" : "cancel"} onClick={close} />
           {!hasSucceeded && (
             <Button
-              kind={warning ? "danger" : "primary"}
+              kind={warning || props.isDangerous ? "danger" : "primary"}
               label={verb}
               disabled={state.isBusy || props.disabled || !bodies.length}
             />

@@ -5,6 +5,7 @@ import { t } from "../../lib/texts";
 import { Action } from "../../ui/Action";
 import { numeric, text } from "../../ui/columns";
 import { Check, Integer, Text, useForm } from "../../ui/form";
+import { PlannedAction } from "../../ui/PlannedAction";
 import { Table } from "../../ui/Table";
 import { useTargets } from "../../ui/targets";
 import { useAttributes } from "./attributes";
@@ -51,10 +52,12 @@ export function SaveGroup({ name = "", at }: { name?: string; at?: GroupDetail["
     "-attributes": attributes.option,
   };
   return (
-    <Action
+    <PlannedAction
       title={at ? "group.edit" : "group.create"}
       verb={at ? "save" : "create"}
       path="group/save"
+      creates={!at}
+      isIncomplete={!group || Object.values(config).some(Number.isNaN)}
       disabled={!delays.isValid}
       bodies={targets.bodies({ group, config: { ...config, attributes: attributes.changes } })}
       mqadmin={targets.mqadmin("updateSubGroup", options)}
@@ -80,7 +83,7 @@ export function SaveGroup({ name = "", at }: { name?: string; at?: GroupDetail["
       {delays.field}
       {attributes.fields}
       {targets.fields}
-    </Action>
+    </PlannedAction>
   );
 }
 

@@ -4,7 +4,8 @@ import { useState } from "preact/hooks";
 import type { DefinitionChange, DefinitionsPlan } from "../../api/types";
 import { t } from "../../lib/texts";
 import { Button } from "../../ui/Button";
-import { Badge, Notice } from "../../ui/status";
+import { ignoredText } from "../../ui/PlannedAction";
+import { Badge, Lines, Notice } from "../../ui/status";
 
 const SHOWN_MAX = 200;
 const TONES = { create: "good", update: "info", delete: "bad", done: "good", failed: "bad", skipped: "warn" } as const;
@@ -12,6 +13,10 @@ const TONES = { create: "good", update: "info", delete: "bad", done: "good", fai
 export function Changes({ plan, isApplied }: { plan: DefinitionsPlan; isApplied: boolean }) {
   const { changes, kept, unlisted, error } = plan;
   const [count, done] = [changes.length, changes.filter((change) => change.status === "done").length];
+  const warnings = [
+    ...plan.warnings.map(({ kind, name, brokers, ignored }) => `${t(`definitions.kind.${kind}`)} ${name} (${brokers.join(", ")}): ${ignoredText(ignored)}`),
+    ...plan.remarks,
+  ];
   return (
     <>
       {count === 0 && <Notice tone="good">{t("definitions.same", { brokers: plan.brokers.join(", ") })}</Notice>}
@@ -24,6 +29,7 @@ export function Changes({ plan, isApplied }: { plan: DefinitionsPlan; isApplied:
       {unlisted.length > 0 && (
         <Notice tone="warn">{t("definitions.unlisted", { brokers: unlisted.join(", ") })}</Notice>
       )}
+{warnings.length > 0 && (<Notice tone="warn"><Lines of={warnings} /></Notice>)}
       {count > 0 && <List key={plan.id} of={changes} />}
       {kept.length > 0 && (
         <details>

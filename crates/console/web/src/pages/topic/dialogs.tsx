@@ -2,10 +2,10 @@ import { useState } from "preact/hooks";
 import type { MessageType, Topic, TopicDetail } from "../../api/types";
 import { go, href } from "../../lib/router";
 import { t, word } from "../../lib/texts";
-import { Action } from "../../ui/Action";
 import { mqadmin } from "../../ui/Code";
 import { text, total } from "../../ui/columns";
 import { Check, Integer, Select, Text, useForm } from "../../ui/form";
+import { PlannedAction } from "../../ui/PlannedAction";
 import { Notice } from "../../ui/status";
 import { Table } from "../../ui/Table";
 import { useTargets } from "../../ui/targets";
@@ -38,9 +38,6 @@ export function SaveTopic({ of, at }: { of?: TopicDetail; at?: TopicDetail["brok
   const [dedupSeconds, setDedupSeconds] = useState(initialWindow);
   // RocketMQ's brokers do not know the attribute.
   const dedupWindowSeconds = dedupSeconds || initialWindow ? dedupSeconds : undefined;
-  const shrinks = at?.some((row) => row.readQueues > form.readQueues);
-  const isWritable = (form.perm & 2) !== 0;
-  const warning = isWritable && form.readQueues < form.writeQueues ? "topic.strands" : shrinks && "topic.shrinks";
   const body = { ...form, messageType: newType, liteExpirationMinutes, dedupWindowSeconds };
   const attributes = [
     newType && `+message.type=${newType}`,
@@ -53,7 +50,7 @@ export function SaveTopic({ of, at }: { of?: TopicDetail; at?: TopicDetail["brok
   // Each broker of a static topic keeps its own number of queues.
   const fixed = of?.logicalQueues && at;
   return (
-    <Action
+    <PlannedAction
       title={at ? "topic.edit" : "topic.create"}
       verb={at ? "save" : "create"}
       path="topic/save"
@@ -65,7 +62,8 @@ export function SaveTopic({ of, at }: { of?: TopicDetail; at?: TopicDetail["brok
           brokers: [broker],
         })) ?? targets.bodies(body)
       }
-      warning={warning && !fixed ? t(warning, { count: form.readQueues }) : undefined}
+      creates={!at}
+      isIncomplete={!form.topic || Object.values(body).some(Number.isNaN)}
       mqadmin={
         fixed?.map((row) =>
           mqadmin("updateTopic", { b: row.addresses[0], ...options(row.readQueues, row.writeQueues) }),
@@ -103,7 +101,7 @@ export function SaveTopic({ of, at }: { of?: TopicDetail; at?: TopicDetail["brok
       />
       {(!at || form.compacted) && <Check text={t("compaction.on")} disabled={!!at} {...bind("compacted")} />}
       {fixed ? <Notice tone="info">{t("static.fixed")}</Notice> : targets.fields}
-    </Action>
+    </PlannedAction>
   );
 }
 
@@ -112,7 +110,7 @@ export function DeleteTopics({ topics }: { topics: Topic[] }) {
   const scheduled = topics.reduce((sum, topic) => sum + (topic.scheduled ?? 0), 0);
   const targets = useTargets([...new Set(topics.flatMap((topic) => topic.brokers))]);
   return (
-    <Action
+    <PlannedAction
       title="topic.delete"
       verb="delete"
       path="topic/delete"
@@ -129,6 +127,6 @@ export function DeleteTopics({ topics }: { topics: Topic[] }) {
       />
       {scheduled > 0 && <Notice tone="warn">{t("topic.delete.scheduled", { count: scheduled })}</Notice>}
       {targets.fields}
-    </Action>
+    </PlannedAction>
   );
 }

@@ -1,0 +1,73 @@
+// A dialog that shows the server's plan of its change: what it replaces, what has no effect, and what becomes unreachable.
+
+import type { ComponentChildren } from "preact";
+import { post } from "../api/client";
+import { usePreview } from "../api/load";
+import type { ChangePreview, IgnoredSetting, PostRequests } from "../api/types";
+import { t, word } from "../lib/texts";
+import { Action, type ActionProps } from "./Action";
+import { Lines, Notice, ServerErrors, type Tone } from "./status";
+
+type PlannedPath = "topic/save" | "topic/delete" | "group/save";
+
+interface Props<Path extends PlannedPath> extends ActionProps<Path> {
+  /** Whether the user expects that the name is not in use. */
+  creates?: boolean;
+  /** Whether a required field is empty, so that there is nothing to plan. */
+  isIncomplete?: boolean;
+}
+
+export function ignoredText({ setting, cause, detail }: IgnoredSetting): string {
+  const reason = cause === "retention" ? word("retention.obstacle", detail ?? "") : (detail ?? "");
+  return t(`plan.ignored.${cause}`, { setting, reason });
+}
+
+export function PlannedAction<Path extends PlannedPath>({ creates, isIncomplete, children, ...props }: Props<Path>) {
+  const path: PlannedPath = props.path;
+  const bodies: PostRequests[PlannedPath][] = isIncomplete ? [] : props.bodies;
+  const { data, error } = usePreview(bodies, () => Promise.all(bodies.map((body) => post(`${path}/preview`, body))));
+  const rows = data?.flatMap((preview) => preview.rows) ?? [];
+  const existing = rows.filter((row) => creates && row.exists);
+  const rejections = lines(rows, (row) => (row.rejection ? [row.rejection] : []));
+  // The dialog of a deletion has its own warning about the messages.
+  const losses = lines(rows, (row) =>
+    row.losses.filter((loss) => loss !== "messages").map((loss) => t(`definitions.loss.${loss}`)),
+  );
+  const isPending = !data && error === undefined;
+  return (
+    <Action
+      {...props}
+      verb={existing.length ? "plan.replace" : props.verb}
+      isDangerous={losses.length > 0 || existing.length > 0}
+      disabled={isPending || rejections.length > 0}
+    >
+      {children}
+      <Findings tone="warn" title={t("plan.exists")} of={lines(existing, replacedSettings)} />
+      <Findings tone="warn" of={[...losses, ...lines(rows, (row) => row.ignored.map(ignoredText))]} />
+      <Findings tone="bad" of={rejections} />
+      <Findings tone="warn" title={t("plan.failed")} of={error ? [error] : []} />
+      <ServerErrors errors={data?.flatMap((preview) => preview.errors) ?? []} />
+    </Action>
+  );
+}
+
+function Findings({ tone, title, of }: { tone: Tone; title?: string; of: ComponentChildren[] }) {
+  return of.length ? (
+    <Notice tone={tone} title={title}>
+      <Lines of={of} />
+    </Notice>
+  ) : null;
+}
+
+function replacedSettings({ settings }: ChangePreview): string[] {
+  const none = t("definitions.none");
+  const changes = settings.map(({ name, before, after }) => `${name} ${before ?? none} → ${after ?? none}`);
+  return [changes.join(", ") || t("plan.same")];
+}
+
+/** Each text once, after the targets that it applies to. */
+function lines(rows: ChangePreview[], texts: (row: ChangePreview) => string[]): string[] {
+  const targets = new Map<string, string[]>();
+  for (const row of rows) for (const text of texts(row)) targets.set(text, [...(targets.get(text) ?? []), row.target]);
+  return [...targets].map(([text, names]) => `${names.join(", ")}: ${text}`);
+}
