@@ -1,5 +1,7 @@
 //! Makes the changes of a plan. Brokers have no transactions, so it stops at the first failure, and a second run continues.
 
+use parking_lot::Mutex;
+use raptormq_client::unstable::configure_cold_reads;
 use raptormq_client::unstable::plan::Loss;
 use raptormq_client::{AclInfo, PolicyInfo};
 use raptormq_protocol::body::{MessageRequestMode, SetMessageRequestModeRequestBody};
@@ -72,7 +74,7 @@ fn remedy(loss: Loss) -> &'static str {
     }
 }
 
-/// Sets the status of each change, and returns the first failure.
+/// Sets the status of each change, collects the remarks, and returns the first failure.
 async fn make_all(cluster: &Cluster, plan: &mut Plan) -> Option<Failure> {
     plan.changes.iter_mut().for_each(|change| change.status = Status::Skipped);
     // A limit or a policy is written by rewriting others with it, and a deletion waits for all that precedes it.
@@ -86,12 +88,14 @@ async fn make_all(cluster: &Cluster, plan: &mut Plan) -> Option<Failure> {
     };
     let mut items = Vec::from_iter(plan.changes.chunk_by_mut(is_same_item));
     let members = &plan.members;
+    let remarks = &Mutex::new(&mut plan.remarks);
     for run in items.chunk_by_mut(|one, next| one.iter().chain(next.iter()).all(is_independent)) {
         for batch in run.chunks_mut(BATCH_MAX) {
             let results = concurrently(batch, |changes| async move {
                 for change in changes.iter_mut() {
                     change.status = Status::Failed;
-                    make(cluster, members, change).await.map_err(|failure| described(change, &failure))?;
+                    let own = make(cluster, members, change).await.map_err(|failure| described(change, &failure))?;
+                    remarks.lock().extend(own);
                     change.status = Status::Done;
                 }
                 Ok(())
@@ -110,50 +114,60 @@ fn described(change: &Change, failure: &Failure) -> Failure {
     failure.code.because(format!("{}: {failure}{advice}", change.title()))
 }
 
-async fn make(cluster: &Cluster, members: &[Member], change: &Change) -> Result<()> {
+/// Returns the brokers' remarks.
+async fn make(cluster: &Cluster, members: &[Member], change: &Change) -> Result<Vec<String>> {
     let (name, targets) = (&change.key.name, || change.targets.iter().map(|at| &members[*at]));
     let servers = Vec::from_iter(targets().map(|member| member.server.clone()));
+    let mut remarks = Vec::new();
     match (change.key.kind, change.action) {
-        (Kind::Topic, Action::Delete) => topics::delete(cluster, &servers, name).await,
-        (Kind::Group, Action::Delete) => groups::delete(cluster, &servers, name).await,
-        (Kind::Order, Action::Delete) => Ok(cluster.admin.delete_kv_config(ORDER_NAMESPACE, name).await?),
+        (Kind::Topic, Action::Delete) => topics::delete(cluster, &servers, name).await?,
+        (Kind::Group, Action::Delete) => groups::delete(cluster, &servers, name).await?,
+        (Kind::Order, Action::Delete) => cluster.admin.delete_kv_config(ORDER_NAMESPACE, name).await?,
         (Kind::Order, _) => {
-            Ok(cluster.admin.put_kv_config(ORDER_NAMESPACE, name, &fields::text(&change.after[QUEUES])).await?)
+            cluster.admin.put_kv_config(ORDER_NAMESPACE, name, &fields::text(&change.after[QUEUES])).await?
         }
-        _ => concurrently(targets(), |member| make_at(cluster, member, change)).await.into_iter().collect(),
+        _ => {
+            let results = concurrently(targets(), |member| make_at(cluster, member, change)).await;
+            for (member, result) in targets().zip(results) {
+                remarks.extend(result?.map(|remark| format!("{}: {remark}", member.label())));
+            }
+        }
     }
+    Ok(remarks)
 }
 
-async fn make_at(cluster: &Cluster, member: &Member, change: &Change) -> Result<()> {
+async fn make_at(cluster: &Cluster, member: &Member, change: &Change) -> Result<Option<String>> {
     let Change { key, after, .. } = change;
     let (admin, address, name) = (&cluster.slow_admin, &member.server.address, &key.name);
     let is_deletion = change.action == Action::Delete;
     if let Some(scope) = key.kind.scope() {
         let rates = Vec::from_iter(after.iter().map(|(quantity, rate)| format!("{quantity}={}", fields::text(rate))));
-        return limits::replace_entry(cluster, &member.server, scope, name, &rates.join(",")).await.map(drop);
+        return limits::replace_entry(cluster, &member.server, scope, name, &rates.join(",")).await;
     }
     if let (Some(policy_type), Some(resource)) = (key.kind.policy_type(), &key.resource) {
         let subject = format!("User:{name}");
         if is_deletion {
-            return Ok(admin.delete_acl(address, &subject, Some((policy_type, resource))).await?);
+            admin.delete_acl(address, &subject, Some((policy_type, resource))).await?;
+            return Ok(None);
         }
         let policy = PolicyInfo { policy_type: policy_type.into(), entries: vec![fields::to_policy(resource, after)?] };
-        return Ok(admin.put_acl(address, &AclInfo { subject, policies: vec![policy] }).await?);
+        admin.put_acl(address, &AclInfo { subject, policies: vec![policy] }).await?;
+        return Ok(None);
     }
     let result = match key.kind {
-        Kind::Topic => admin.put_topic(address, &member.topic_request(key, after)?).await,
-        Kind::Group => admin.put_group(address, &member.group_request(key, after)?).await,
+        Kind::Topic => admin.configure_topic(address, &member.topic_request(key, after)?).await,
+        Kind::Group => admin.put_group(address, &member.group_request(key, after)?).await.map(|()| None),
         Kind::PopMode => {
             // Brokers cannot remove a mode.
             let mode = if is_deletion { MessageRequestMode::Pull } else { MessageRequestMode::Pop };
             let (consumer_group, topic) = (name.clone(), key.resource.clone().unwrap_or_default());
             let base = SetMessageRequestModeRequestBody { consumer_group, topic, mode, pop_share_queue_num: 0 };
-            admin.set_request_mode(address, &fields::insert(key.kind, &base, after)?).await
+            admin.set_request_mode(address, &fields::insert(key.kind, &base, after)?).await.map(|()| None)
         }
-        _ => match after.get(COLD_BYTES).and_then(serde_json::Value::as_u64) {
-            Some(bytes) => admin.set_cold_read_threshold(address, name, bytes).await,
-            None => admin.remove_cold_read_threshold(address, name).await,
-        },
+        _ => {
+            let bytes = after.get(COLD_BYTES).and_then(serde_json::Value::as_u64);
+            configure_cold_reads(admin, address, name, bytes).await
+        }
     };
     Ok(result?)
 }

@@ -48,6 +48,8 @@ pub(crate) struct Plan {
     /// The deletions that were not requested.
     kept: Vec<Change>,
     pub(super) warnings: Vec<Warning>,
+    /// What brokers said of the changes that were made, such as that a limit is not saved.
+    pub(super) remarks: BTreeSet<String>,
     /// Why applying the changes stopped, or did not have its effect.
     pub(crate) error: Option<String>,
     #[serde(skip)]

@@ -9,7 +9,7 @@ pub struct Report {
     pub text: String,
     /// Whether there are any.
     pub differs: bool,
-    /// The settings in the file that have no effect.
+    /// The settings in the file that have no effect, and the brokers' remarks.
     pub warnings: Vec<String>,
     /// The error that stopped the changes.
     pub error: Option<String>,
@@ -35,7 +35,7 @@ fn report(plan: Plan) -> Report {
     Report {
         text: plan.to_string(),
         differs: !plan.changes.is_empty(),
-        warnings: plan.warnings.iter().map(ToString::to_string).collect(),
+        warnings: plan.warnings.iter().map(ToString::to_string).chain(plan.remarks).collect(),
         error: plan.error,
     }
 }
