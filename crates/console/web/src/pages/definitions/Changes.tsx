@@ -14,7 +14,10 @@ export function Changes({ plan, isApplied }: { plan: DefinitionsPlan; isApplied:
   const { changes, kept, unlisted, error } = plan;
   const [count, done] = [changes.length, changes.filter((change) => change.status === "done").length];
   const warnings = [
-    ...plan.warnings.map(({ kind, name, brokers, ignored }) => `${t(`definitions.kind.${kind}`)} ${name} (${brokers.join(", ")}): ${ignoredText(ignored)}`),
+    ...plan.warnings.map(
+      ({ kind, name, brokers, ignored }) =>
+        `${t(`definitions.kind.${kind}`)} ${name} (${brokers.join(", ")}): ${ignoredText(ignored)}`,
+    ),
     ...plan.remarks,
   ];
   return (
@@ -29,7 +32,11 @@ export function Changes({ plan, isApplied }: { plan: DefinitionsPlan; isApplied:
       {unlisted.length > 0 && (
         <Notice tone="warn">{t("definitions.unlisted", { brokers: unlisted.join(", ") })}</Notice>
       )}
-{warnings.length > 0 && (<Notice tone="warn"><Lines of={warnings} /></Notice>)}
+      {warnings.length > 0 && (
+        <Notice tone="warn">
+          <Lines of={warnings} />
+        </Notice>
+      )}
       {count > 0 && <List key={plan.id} of={changes} />}
       {kept.length > 0 && (
         <details>
