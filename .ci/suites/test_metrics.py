@@ -310,7 +310,7 @@ def test_otlp(job):
     """A foreign collector accepts our OTLP export."""
     key, certificate = job.directory / "key.pem", job.directory / "certificate.pem"
     request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /CN=collector".split()
-    extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=CA:FALSE"]
+    extensions = ["-addext", "subjectAltName=IP:127.0.0.1"]
     for pair in [(key, certificate), (job.directory / "other.key", job.directory / "other.pem")]:
         job.succeeds(job.start("openssl", *request, *extensions, "-keyout", pair[0], "-out", pair[1]))
     program = INTEROP / "programs/python/collector.py"
@@ -359,6 +359,11 @@ def test_otlp(job):
         until("an untrusted collector is rejected", lambda: "invalid peer certificate" in log("untrusting"))
         job.check(not last("untrusting"), Failure("the token went to a collector that is not trusted"))
         job.check("s3cret" not in log("a") + log("delta") + log("untrusting"), Failure("the token is in a log"))
+
+        del job.env["SSL_CERT_FILE"]
+        job.env["SSL_CERT_DIR"] = job.directory
+        start("system", "127.0.0.1:4318", listenPort=PORT_B + 200)
+        until("SSL_CERT_DIR does not replace the system's bundle", lambda: "invalid peer certificate" in log("system"))
 
         start("log", "", listenPort=PORT_B + 100, metricsExporterType="LOG", metricLoggingExporterIntervalInMills=500)
         line = re.compile(r" - (\{.*rocketmq_broker_permission.*\})\n")

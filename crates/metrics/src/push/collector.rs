@@ -1,5 +1,6 @@
 //! The gRPC client for an OTLP collector, with optional TLS. Each export opens a new connection, so none goes stale.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,13 @@ use super::{ExportError, duration};
 use crate::options::pairs;
 use crate::{Options, StartError};
 
+/// The CA bundles of Debian, Red Hat, SUSE and Alpine.
+const CA_BUNDLES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
 const TIMED_OUT: &str = "timed out waiting for the collector (metricGrpcExporterTimeOutInMills)";
 
 pub(super) struct Collector {
@@ -106,12 +114,10 @@ fn parse_headers(text: &str) -> Result<MetadataMap, StartError> {
 }
 
 fn tls() -> Result<TlsConnector, ExportError> {
-    let certificates = match std::env::var_os("SSL_CERT_FILE") {
-        // The file replaces all others, also those in SSL_CERT_DIR.
-        Some(file) => CertificateDer::pem_file_iter(file).into_iter().flatten().map_while(Result::ok).collect(),
-        None => rustls_native_certs::load_native_certs().certs,
-    };
-    let trust = Trust::default().with(certificates);
+    let system_bundle = || CA_BUNDLES.into_iter().map(PathBuf::from).find(|file| file.exists());
+    let file = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from).or_else(system_bundle).unwrap_or_default();
+    let certificates = CertificateDer::pem_file_iter(file).into_iter().flatten().map_while(Result::ok);
+    let trust = Trust::default().with(certificates.collect());
     if trust.is_empty() {
         return Err(
             "no trusted CA certificates found; set SSL_CERT_FILE to a PEM file, or use http:// for plaintext".into()
