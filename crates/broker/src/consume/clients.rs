@@ -6,11 +6,13 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
+use foldhash::quality::FixedState;
 use parking_lot::{Mutex, RwLock};
 use raptormq_auth::{Authority, Principal, Want};
 use raptormq_protocol::body::ClientOrigin;
@@ -62,10 +64,35 @@ pub(crate) struct Member {
     last_update_ms: AtomicI64,
     /// Who signed a producer's last heartbeat, if its permissions are checked.
     restricted: Mutex<Option<Box<Principal>>>,
+    /// The topics that a consumer last reported. Its group only has those of the latest heartbeat of any member.
+    topics: Mutex<Option<TopicHashes>>,
     _reservation: Reservation,
 }
 
+/// Smaller than the names, which every member would repeat.
+#[derive(Debug)]
+struct TopicHashes {
+    hashes: Vec<u64>,
+    _reservation: Reservation,
+}
+
+fn hash_topic(topic: &str) -> u64 {
+    FixedState::default().hash_one(topic)
+}
+
 impl Member {
+    /// Whether this consumer subscribes to the topic, or its topics are unknown.
+    pub(crate) fn may_read(&self, topic: &str) -> bool {
+        self.topics.lock().as_ref().is_none_or(|topics| topics.hashes.contains(&hash_topic(topic)))
+    }
+
+    /// The topics become unknown if the budget is exhausted, or if there are none, as with manually assigned queues.
+    fn set_topics(&self, data: &ConsumerData, budget: &Budget) {
+        let hashes: Vec<u64> = data.subscription_data_set.iter().map(|reported| hash_topic(&reported.topic)).collect();
+        let reservation = budget.take(size_of_val(hashes.as_slice())).ok().filter(|_| !hashes.is_empty());
+        *self.topics.lock() = reservation.map(|reservation| TopicHashes { hashes, _reservation: reservation });
+    }
+
     /// The time of its last heartbeat.
     pub(crate) fn last_update_ms(&self) -> i64 {
         self.last_update_ms.load(Ordering::Relaxed)
@@ -111,6 +138,7 @@ impl Caller<'_> {
             origin: self.origin.cloned().map(Box::new),
             last_update_ms: AtomicI64::new(self.now_ms),
             restricted: Mutex::new(self.restricted.cloned().map(Box::new)),
+            topics: Mutex::default(),
             _reservation: reservation,
         })
     }
@@ -462,6 +490,9 @@ impl Clients {
             (group, is_new_member)
         };
         *group.mode.write() = mode;
+        if with_subscriptions && let Some(member) = group.members.0.read().get(caller.key) {
+            member.set_topics(&data, &self.budget);
+        }
         let topics_changed = with_subscriptions && group.subscribe(data, &self.budget)?;
         let before = group.fingerprint.lock().replace(caller.fingerprint);
         let is_other_fingerprint = before.is_some_and(|before| before != caller.fingerprint);

@@ -179,13 +179,15 @@ impl SuspendedPulls {
         self.table.lock().holds.len()
     }
 
+    /// Whether the group has a suspended pull on one of the queues.
+    pub(crate) fn has_any(&self, group: &str, queues: &[Arc<Queue>]) -> bool {
+        queues.iter().any(|queue| !self.table.lock().keys_of(queue, group).is_empty())
+    }
+
     /// Removes and returns a group's suspended pulls on a queue.
     fn take_of(&self, queue: &Arc<Queue>, group: &str) -> Vec<SuspendedPull> {
-        let address = address_of(queue);
         let mut table = self.table.lock();
-        let of_queue = table.holds.range((address, 0)..=(address, u64::MAX));
-        let own = of_queue.filter(|(_, suspended)| suspended.pull.group.group_name == group);
-        let keys: Vec<PullKey> = own.map(|(key, _)| *key).collect();
+        let keys = table.keys_of(queue, group);
         keys.into_iter().filter_map(|key| table.remove(key)).collect()
     }
 
@@ -293,6 +295,12 @@ impl SuspendedPulls {
 }
 
 impl Table {
+    fn keys_of(&self, queue: &Arc<Queue>, group: &str) -> Vec<PullKey> {
+        let address = address_of(queue);
+        let of_queue = self.holds.range((address, 0)..=(address, u64::MAX));
+        of_queue.filter(|(_, suspended)| suspended.pull.group.group_name == group).map(|(key, _)| *key).collect()
+    }
+
     fn remove(&mut self, key: PullKey) -> Option<SuspendedPull> {
         let suspended = self.holds.remove(&key)?;
         suspended.pull.queue.holds.fetch_sub(1, Ordering::SeqCst);

@@ -169,6 +169,15 @@ impl Polls {
         self.table.lock().waiting.get(target).map_or(0, |waiting| waiting.pops)
     }
 
+    /// Whether any request of the group waits in the topic.
+    pub(crate) fn has_any(&self, group: &str, topic: &str, queues: &[Arc<Queue>]) -> bool {
+        let mut target = Target { topic: topic.to_owned(), group: group.to_owned(), queue_id: None };
+        queues.iter().map(|queue| Some(queue.queue_id)).chain([None]).any(|queue_id| {
+            target.queue_id = queue_id;
+            self.table.lock().waiting.contains_key(&target)
+        })
+    }
+
     /// Wakes the requests on a queue that may have messages to pop.
     pub(crate) fn wake(&self, queue: &Queue) {
         if self.count.load(Ordering::SeqCst) == 0 {

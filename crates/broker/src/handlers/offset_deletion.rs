@@ -7,12 +7,12 @@ use super::pooled::success;
 use super::store_reads::disk_failure;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::consume::Consumers;
 use crate::core::copy_requests::Changed;
 use crate::core::{Core, durability};
-use crate::group_state::{deletion, is_consumed};
+use crate::group_state::deletion;
 use crate::metadata::persister::Table;
 use crate::metadata::{names, retry_topics};
-use crate::pop::Pops;
 use crate::tables;
 
 /// DELETE_CONSUMER_OFFSETS (29010). The response has the field `lag` if the group had offsets in the topic.
@@ -24,7 +24,7 @@ pub(crate) fn delete(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Appli
     let is_dry_run = fields.get("dryRun").unwrap_or("false").parse::<bool>();
     let is_dry_run = is_dry_run.map_err(|_| Failure::invalid("dryRun must be true or false"))?;
     check_deletable(core, group, topic)?;
-    check_unsubscribed(&broker.pops, group, topic)?;
+    check_unsubscribed(&broker.consumers, group, topic)?;
     let Some(lag) = deletion::lag_in_topic(&broker.pops, group, topic).map_err(disk_failure)? else {
         return call.apply(|| Ok(async { Ok(success()) }));
     };
@@ -57,14 +57,20 @@ fn check_deletable(core: &Core, group: &str, topic: &str) -> Result<(), Failure>
     Err(Failure::invalid(format!("cannot delete the offsets of group {group} in topic {topic}: {reason}")))
 }
 
-/// Members that report no subscription at all may read any topic.
-fn check_unsubscribed(pops: &Pops, group: &str, topic: &str) -> Result<(), Failure> {
-    let member = pops.consumers.clients.consumer_group(group).and_then(|group| group.members().pop());
-    match member.filter(|_| is_consumed(pops, group, topic)) {
-        Some(member) => Err(Failure::invalid(format!(
+fn check_unsubscribed(consumers: &Consumers, group: &str, topic: &str) -> Result<(), Failure> {
+    let members = consumers.clients.consumer_group(group).map(|group| group.clients()).unwrap_or_default();
+    if let Some(member) = members.iter().find(|member| member.may_read(topic)) {
+        return Err(Failure::invalid(format!(
             "group {group} still subscribes to topic {topic}; unsubscribe or stop its consumers first, such as {}",
             member.client_id
-        ))),
-        None => Ok(()),
+        )));
     }
+    // A client can read before its heartbeat arrives, and a pop needs no subscription at all.
+    let queues = consumers.core.store.queues_of(topic);
+    if consumers.pop_polls.has_any(group, topic, &queues) || consumers.suspended_pulls.has_any(group, &queues) {
+        return Err(Failure::invalid(format!(
+            "group {group} still polls topic {topic}; stop its consumers, and retry when their long polls have ended"
+        )));
+    }
+    Ok(())
 }

@@ -213,6 +213,19 @@ async fn only_the_offsets_of_an_abandoned_subscription_are_deleted() {
 }
 
 #[tokio::test]
+async fn offsets_are_kept_until_the_last_member_has_unsubscribed() {
+    let popper = Popper::new(1, |_| ()).await;
+    let outdated = popper.rig.peer();
+    for topics in [&[("T", "*"), ("U", "*")][..], &[]] {
+        outdated.heartbeat("outdated", &[("g", topics)]).await;
+        popper.peer.join("updated", "g", "U", "*").await;
+        assert!(popper.deletion_error().await.ends_with("such as outdated"));
+    }
+    outdated.join("outdated", "g", "U", "*").await;
+    popper.call(RequestCode::DELETE_CONSUMER_OFFSETS, "group=g topic=T").await;
+}
+
+#[tokio::test]
 async fn a_retry_topic_that_another_group_shares_is_not_deleted() {
     let popper = Popper::new(1, |_| ()).await;
     popper.peer.heartbeat("puller", &[("g_T", &[("T", "*")])]).await;

@@ -160,6 +160,12 @@ impl Popper {
         response
     }
 
+    /// Why the offsets of g in T cannot be deleted.
+    async fn deletion_error(&self) -> String {
+        let request = Request::new(RequestCode::DELETE_CONSUMER_OFFSETS).field("group", "g").field("topic", "T");
+        self.peer.rejected(request).await.1
+    }
+
     async fn end_of(&self, topic: &str) -> i64 {
         offset(&self.call(RequestCode::GET_MAX_OFFSET, &format!("topic={topic} queueId=0")).await)
     }

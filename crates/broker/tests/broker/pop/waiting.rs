@@ -1,6 +1,7 @@
 //! Long polling. Requests wait for longer than their client does, so one that is not woken fails its test.
 
 use raptormq_config::FlushDiskType;
+use raptormq_testkit::peer::long_poll_header;
 use tokio::task::JoinHandle;
 
 use super::*;
@@ -124,4 +125,20 @@ async fn a_notification_applies_its_tag_filter_to_a_short_backlog() {
     assert!(has_messages("A").await && !has_messages("B").await);
     popper.peer.try_send("T", "fifth").await;
     assert!(has_messages("B").await);
+}
+
+#[tokio::test]
+async fn a_long_poll_without_a_heartbeat_prevents_the_deletion_of_offsets() {
+    let popper = Popper::new(1, |_| ()).await;
+    popper.pop(1).await;
+    let waiting = popper.waiting(1, patient(1)).await;
+    assert!(popper.deletion_error().await.contains("still polls"));
+    assert!(popper.peer.try_send("T", "1").await.is_success());
+    waiting.await.unwrap();
+    popper.are_waiting(0).await;
+
+    let header = PullMessageRequestHeader { queue_offset: 2, ..long_poll_header("g", "T", 80_000) };
+    let _pull = popper.peer.begin(&Request::new(RequestCode::PULL_MESSAGE).header(&header)).await;
+    popper.peer.wait_for_suspended(1).await;
+    assert!(popper.deletion_error().await.contains("still polls"));
 }
