@@ -33,13 +33,13 @@ const RECORD_QUEUES_MAX: usize = 16;
 /// How often a request checks whether its records are durable.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The body of a record. One without offsets cancels the group's earlier records.
+/// The body of a record. One with empty offsets cancels the group's earlier records.
 #[derive(Serialize, Deserialize)]
 struct Start {
     group: String,
     topic: String,
-    /// By queue id.
-    offsets: BTreeMap<i32, i64>,
+    /// By queue id. `None` cancels only the records of this topic; releases before 0.5.0 skip such a record.
+    offsets: Option<BTreeMap<i32, i64>>,
 }
 
 /// The starts that a crash or a failover may still lose, by group and topic. An entry stays for at most `slaveTimeout`
@@ -101,15 +101,12 @@ fn record(consumers: &Consumers, group: &str, topic: &str, offsets: impl FnOnce(
     if !core.role.is_writable() {
         return drop(offsets());
     }
-    let key = (group.to_owned(), topic.to_owned());
-    let deadline = Instant::now() + Duration::from_millis(core.settings().store.slave_timeout);
-    let note = |log_end| consumers.starts.change(|table| _ = table.insert(key.clone(), Pending { log_end, deadline }));
     // Mark the start as pending first, so that no other request responds from offsets that are only in memory.
-    note(None);
+    note_pending(consumers, group, topic, None);
     let start = |part: &[(i32, i64)]| Start {
         group: group.into(),
         topic: topic.into(),
-        offsets: part.iter().copied().collect(),
+        offsets: Some(part.iter().copied().collect()),
     };
     if let Err(error) = append(core, Vec::from_iter(offsets()).chunks(RECORD_QUEUES_MAX).map(start)) {
         // Consumers must still be able to drain a backlog.
@@ -120,18 +117,35 @@ fn record(consumers: &Consumers, group: &str, topic: &str, offsets: impl FnOnce(
             "cannot append a group's start offsets; a crash now could make it skip messages"
         );
     }
-    note(Some(core.store.log_max_offset()));
+    note_pending(consumers, group, topic, Some(core.store.log_max_offset()));
+}
+
+fn note_pending(consumers: &Consumers, group: &str, topic: &str, log_end: Option<i64>) {
+    let key = (group.to_owned(), topic.to_owned());
+    let deadline = Instant::now() + Duration::from_millis(consumers.core.settings().store.slave_timeout);
+    consumers.starts.change(|table| _ = table.insert(key, Pending { log_end, deadline }));
 }
 
 /// Called before a group's offsets are deleted, so that its recent records do not bring them back.
 pub(crate) fn cancel(core: &Core, group: &str) {
-    let cancellation = Start { group: group.into(), topic: String::new(), offsets: BTreeMap::new() };
+    let cancellation = Start { group: group.into(), topic: String::new(), offsets: Some(BTreeMap::new()) };
     if core.role.is_writable()
         && count(core) > covered(core)
         && let Err(error) = append(core, [cancellation])
     {
         tracing::warn!(group, error, "cannot cancel a group's start offsets; a crash now could restore them");
     }
+}
+
+/// Like [`cancel`], for one topic. Waits for the disk; [`pending`] then waits for the slaves.
+pub(crate) fn cancel_in_topic(consumers: &Consumers, group: &str, topic: &str) -> io::Result<()> {
+    let core = &*consumers.core;
+    if core.role.is_writable() && count(core) > covered(core) {
+        append(core, [Start { group: group.into(), topic: topic.into(), offsets: None }]).map_err(io::Error::other)?;
+        note_pending(consumers, group, topic, Some(core.store.log_max_offset()));
+        core.store.sync_log()?;
+    }
+    Ok(())
 }
 
 fn append(core: &Core, starts: impl IntoIterator<Item = Start>) -> Result<(), String> {
@@ -206,7 +220,10 @@ type StartsByGroup = BTreeMap<String, Vec<(QueueEntry, Start)>>;
 fn read_one(core: &Core, entry: &QueueEntry, starts: &mut StartsByGroup) -> io::Result<()> {
     let record = records::find(&core.store, entry.log_offset)?.unwrap_or_default();
     match RecordView::parse(&record).ok().and_then(|view| serde_json::from_slice::<Start>(view.body).ok()) {
-        Some(start) if start.offsets.is_empty() => drop(starts.remove(&start.group)),
+        Some(Start { group, topic, offsets: None }) => {
+            starts.entry(group).or_default().retain(|(_, earlier)| earlier.topic != topic);
+        }
+        Some(start) if start.offsets.as_ref().is_some_and(BTreeMap::is_empty) => drop(starts.remove(&start.group)),
         Some(start) => starts.entry(start.group.clone()).or_default().push((*entry, start)),
         None => {}
     }
@@ -215,6 +232,7 @@ fn read_one(core: &Core, entry: &QueueEntry, starts: &mut StartsByGroup) -> io::
 
 fn restore_one(core: &Core, entry: &QueueEntry, Start { group, topic, offsets }: Start) -> io::Result<()> {
     let (group, topic) = (&*group, &*topic);
+    let offsets = offsets.unwrap_or_default();
     for (queue_id, offset) in offsets.into_iter().filter(|(id, _)| core.offsets.get(group, topic, *id).is_none()) {
         // The message before the offset is older than the record, unless the topic was deleted and created again.
         let is_older = match core.store.queue(topic, queue_id) {

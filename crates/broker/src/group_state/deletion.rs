@@ -60,15 +60,13 @@ pub(crate) fn lag_in_topic(pops: &Pops, group: &str, topic: &str) -> io::Result<
 }
 
 /// Removes the group's offsets and pops in a topic. Its checkpoints stay in the log, so the history records why.
-pub(crate) fn remove_offsets(pops: &Pops, group: &str, topic: &str) {
-    let core = &*pops.core;
-    let start_count = start_log::count(core);
+pub(crate) fn remove_offsets(pops: &Pops, group: &str, topic: &str) -> io::Result<()> {
+    start_log::cancel_in_topic(&pops.consumers, group, topic)?;
     worker::while_paused(pops, || {
-        // Otherwise the next master would restore the offsets from a recent start.
-        start_log::note_covered(&pops.consumers, start_count);
-        core.offsets.histories.change(group, topic, History::note_deletion);
+        pops.core.offsets.histories.change(group, topic, History::note_deletion);
         remove_row(pops, group, topic);
     });
+    Ok(())
 }
 
 /// Removes the group's offsets and pops in the pop retry topics of a topic.

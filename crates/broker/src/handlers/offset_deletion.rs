@@ -7,7 +7,7 @@ use super::pooled::success;
 use super::store_reads::disk_failure;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::consume::Consumers;
+use crate::consume::{Consumers, start_log};
 use crate::core::copy_requests::Changed;
 use crate::core::{Core, durability};
 use crate::group_state::deletion;
@@ -37,7 +37,13 @@ pub(crate) fn delete(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Appli
         let had_retries = tables::delete_offsets(broker.cluster.tables(), group, topic).map_err(disk_failure)?;
         let persisted = had_retries.then(|| core.persister.persist(Table::Topics));
         let lasting = durability::lasting(core, Changed::Offsets, persisted);
-        Ok(async { lasting.await.map(|()| response) })
+        let cancellation = start_log::pending(&broker.consumers, group, topic);
+        Ok(async move {
+            if let Some(replicated) = cancellation {
+                replicated.await;
+            }
+            lasting.await.map(|()| response)
+        })
     })
 }
 

@@ -103,7 +103,7 @@ pub(crate) fn delete_group(state: State<'_>, name: &str, with_offsets: bool) -> 
 /// Deletes a group's offsets in a topic, with its pops and their retries. Returns whether retry topics were deleted.
 pub(crate) fn delete_offsets(state: State<'_>, group: &str, topic: &str) -> io::Result<bool> {
     // First, so that no revival creates the retry topics again.
-    deletion::remove_offsets(state.pops, group, topic);
+    deletion::remove_offsets(state.pops, group, topic)?;
     let retries = deletion::own_retry_topics(state.core, group, topic);
     retries.iter().try_for_each(|name| deletions::request(state, name))?;
     // Last, so that a repeated request finds what a failure has left.

@@ -141,6 +141,26 @@ async fn the_first_commit_of_a_group_that_pulls_is_at_the_slave_when_it_is_ackno
 }
 
 #[tokio::test]
+async fn a_deletion_of_offsets_cancels_only_the_earlier_starts_of_its_group() {
+    let (mut master, slave) = pair().await;
+    let peer = master.peer();
+    let start = |consumer_group: &'static str| PopMessageRequestHeader { consumer_group, order: true, ..from_end() };
+    for group in ["deleted", "returned", "other"] {
+        assert_eq!(names(&pop(&peer, start(group)).await), "3");
+    }
+    assert!(peer.try_send("T", "4").await.is_success());
+    for group in ["deleted", "returned"] {
+        peer.ok(Request::new(RequestCode::DELETE_CONSUMER_OFFSETS).field("group", group).field("topic", "T")).await;
+    }
+    assert_eq!(names(&pop(&peer, start("returned")).await), "4");
+    master.kill();
+    let peer = promote(&slave).await;
+    for (group, offset) in [("deleted", None), ("returned", Some(4)), ("other", Some(3))] {
+        assert_eq!(peer.consumer_offset(group, "T", 0).await, offset, "{group}");
+    }
+}
+
+#[tokio::test]
 async fn a_switch_by_hand_repeats_nothing_and_keeps_fifo_queues_blocked() {
     let (master, slave) = pair().await;
     let (peer, fifo) = (master.peer(), PopMessageRequestHeader { consumer_group: "fifo", ..in_order(2) });
