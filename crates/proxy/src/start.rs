@@ -22,7 +22,7 @@ use crate::brokers::{Brokers, BrokersOptions, CacheLimits, LocalBroker};
 use crate::health::{self, Readiness};
 use crate::ports::{Port, Ports, Services};
 use crate::remoting::{self, RequestLimits};
-use crate::{Proxy, auto_create, consume, session, trace, validate};
+use crate::{Proxy, auto_create, consume, session, trace};
 
 /// How often the address server is polled, normally and after a failure.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(120);
@@ -287,10 +287,6 @@ fn context(settings: &ProxySettings, local: Option<Local>, inbound: Arc<dyn Inbo
     let plain = config.enable_acl.then(|| PlainAcl::open(home.as_ref(), "conf/plain_acl.yml".as_ref(), 0));
     let plain = plain.transpose().map_err(|error| StartError::setting("enableACL", error))?;
     settings.auth.check()?;
-    if config.grpc_msg_trace_enable {
-        validate::trace_topic(&config.grpc_msg_trace_topic_name)
-            .map_err(|error| StartError::setting("grpcMsgTraceTopicName", error.text))?;
-    }
     let own = Checks { auth: settings.auth.clone(), plain };
     let access = match broker_access {
         Some(broker_access) => Access::local(broker_access, own),

@@ -17,11 +17,6 @@ pub(crate) fn topic(resource: &Option<pb::Resource>) -> Result<&str, RpcError> {
     Ok(name)
 }
 
-/// Checks that the proxy can write traces to a topic with this name.
-pub(crate) fn trace_topic(name: &str) -> Result<(), RpcError> {
-    if name == names::TRACE_TOPIC { Ok(()) } else { topic(&pb::resource(name)).map(drop) }
-}
-
 /// Returns the consumer group name if clients may use it.
 pub(crate) fn group(resource: &Option<pb::Resource>) -> Result<&str, RpcError> {
     let name = pb::name(resource);

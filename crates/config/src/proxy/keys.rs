@@ -125,8 +125,6 @@ config! {
         pub grpc_auto_create_topics_max: u32 = "grpcAutoCreateTopicsMax" => 10_000, own;
         /// Write message traces for the sends, deliveries, acks and transactions of gRPC clients.
         pub grpc_msg_trace_enable: bool = "grpcMsgTraceEnable" => false, own;
-        /// Topic for the traces of gRPC clients. In local mode, the default is the broker's msgTraceTopicName.
-        pub grpc_msg_trace_topic_name: String = "grpcMsgTraceTopicName" => "RMQ_SYS_TRACE_TOPIC", own;
         /// Convert delivery times to delay levels.
         pub use_delay_level: bool = "useDelayLevel" => false;
         /// The brokers' delay levels, for useDelayLevel.

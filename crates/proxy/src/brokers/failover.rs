@@ -307,6 +307,17 @@ pub(crate) fn is_master_failure(code: RequestCode, result: &Result<Response, Bro
     }
 }
 
+/// Whether a send was not stored because the master is absent, busy or full, so that a later attempt may succeed.
+pub(crate) fn is_safe_to_resend(code: RequestCode, result: &Result<Response, BrokerError>) -> bool {
+    let symptom = match result {
+        Ok(response) if response.code == ResponseCode::SYSTEM_BUSY => return true,
+        Ok(response) => Symptom::of_response(code, response),
+        Err(BrokerError::Call(error)) => Symptom::of_error(error),
+        Err(error) => return matches!(error, BrokerError::NoMaster(_)),
+    };
+    matches!(symptom, Some(Symptom::Rejected | Symptom::Ambiguous))
+}
+
 /// Subtracts the elapsed time from a long poll that the broker times from its arrival. Other requests are unchanged.
 fn shortened(request: &Request, elapsed: Duration) -> Request {
     let mut copy = request.clone();

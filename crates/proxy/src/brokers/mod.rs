@@ -33,7 +33,7 @@ pub(crate) use self::cache::CacheLimits;
 pub(crate) use self::error::{BrokerError, success};
 #[cfg(test)]
 pub(crate) use self::failover::REPEATABLE;
-pub(crate) use self::failover::is_master_failure;
+pub(crate) use self::failover::{is_master_failure, is_safe_to_resend};
 pub(crate) use self::fields::with_poll_time;
 use self::masters::Masters;
 pub(crate) use self::masters::{SendHealth, master_of, serving_address};
@@ -162,6 +162,17 @@ impl Brokers {
         let address = self.master(broker).await?;
         let client = self.client_for(request.code, &address);
         Ok(client.oneway(&address, &addressed(Request::clone(request), broker)).await?)
+    }
+
+    /// Sends a request to the master of `broker`, without failover. A failure does not count against that master.
+    pub(crate) async fn call_once(
+        &self,
+        broker: &str,
+        request: Attributed,
+        timeout: Duration,
+    ) -> Result<Response, BrokerError> {
+        let address = self.master(broker).await?;
+        self.call_at(&address, request.map(|request| addressed(request, broker)), timeout).await
     }
 
     /// Sends a request to an address, without failover.

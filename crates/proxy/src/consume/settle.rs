@@ -36,7 +36,7 @@ pub(crate) async fn ack(
         // Boxed, so that the future of an ordinary ack stays small.
         Err(entries) => Box::pin(consumer.ack_each(entries)).await,
     };
-    if trace::applies_to(proxy, consumer.topic) {
+    if proxy.config.grpc_msg_trace_enable {
         trace::acked(proxy, call, consumer.group, consumer.topic, &entries);
     }
     // Applications match on this text, which is the name of the code. The entries have the explanations.
@@ -65,7 +65,7 @@ pub(crate) async fn change_invisible_duration(
         Ok::<_, RpcError>((lease, receipt))
     })
     .await?;
-    if trace::applies_to(consumer.proxy, consumer.topic) {
+    if consumer.proxy.config.grpc_msg_trace_enable {
         trace::invisible_time_changed(consumer.proxy, call, &lease, receipt);
     }
     let receipt_handle = lease.location.handle(receipt);
@@ -98,7 +98,7 @@ pub(crate) async fn forward_to_dead_letters(
     {
         return Err(error);
     }
-    if trace::applies_to(proxy, consumer.topic) {
+    if proxy.config.grpc_msg_trace_enable {
         trace::failed(proxy, call, &lease);
     }
     Ok(pb::ForwardMessageToDeadLetterQueueResponse { status: Some(pb::Status::ok()) })

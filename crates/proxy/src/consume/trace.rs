@@ -17,16 +17,15 @@ use super::lease::Lease;
 use super::receipt::{self, Location, Receipt, Source};
 use crate::Proxy;
 use crate::call::Call;
-pub(super) use crate::trace::applies_to;
 use crate::trace::subject;
 
 /// At least this many of the latest extensions are remembered, and at most twice as many.
 const EXTENSIONS_MAX: usize = 50_000;
 
-/// Records the start of an attempt for each message whose topic is traced.
+/// Records the start of an attempt for each message.
 #[inline(never)]
 pub(super) fn delivered(proxy: &Proxy, call: &Call, messages: &[Popped]) {
-    for popped in messages.iter().filter(|popped| applies_to(proxy, &popped.location.source.topic)) {
+    for popped in messages {
         let record = popped.view();
         let properties = record.properties();
         let offset_id = || OffsetMessageId { store_host: record.store_host, log_offset: record.log_offset }.text();

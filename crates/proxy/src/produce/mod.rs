@@ -13,7 +13,6 @@ use std::time::Duration;
 use raptormq_grpc::unstable::Code;
 use raptormq_protocol::names;
 
-pub(crate) use self::queue::choose as choose_queue;
 pub(crate) use self::recall::recall;
 pub(crate) use self::send::send;
 pub(crate) use self::static_topic::no_leader;

@@ -111,7 +111,7 @@ async fn store(
     let (mut entries, mut advice) = (Vec::with_capacity(messages.len()), None);
     while entries.len() < messages.len() {
         let batch = next_batch(topic, &messages[entries.len()..]);
-        let traced_since_ms = trace::applies_to(proxy, topic).then(now_ms);
+        let traced_since_ms = proxy.config.grpc_msg_trace_enable.then(now_ms);
         let (queue, mut response) = match batch[0].group_hash {
             // Boxed, so that the future of an ordinary send stays small.
             None if places_by_id => Box::pin(send_by_id(proxy, call, topic, &route, batch)).await,

@@ -12,7 +12,6 @@ use crate::brokers::TopicType;
 use crate::call::Call;
 use crate::context::now_ms;
 use crate::message::PreparedMessage;
-pub(super) use crate::trace::applies_to;
 use crate::trace::subject;
 
 /// A request that was to store messages.
@@ -54,12 +53,12 @@ pub(super) fn sent(proxy: &Proxy, call: &Call, attempt: &SendAttempt<'_>, messag
     }
 }
 
-/// Records a producer's resolution of a half message at `broker`, if its topic is traced.
+/// Records a producer's resolution of a half message at `broker`, if tracing is enabled.
 pub(super) fn resolved(proxy: &Proxy, call: &Call, request: &pb::EndTransactionRequest, broker: &str) {
-    let topic = pb::name(&request.topic);
-    if !applies_to(proxy, topic) {
+    if !proxy.config.grpc_msg_trace_enable {
         return;
     }
+    let topic = pb::name(&request.topic);
     let event = Event::EndTransaction {
         topic,
         tags: None,

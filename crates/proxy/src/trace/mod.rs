@@ -32,18 +32,12 @@ const MESSAGE_ID_BYTES_MAX: usize = 256;
 #[derive(Default)]
 pub(crate) struct Tracer {
     batches: Mutex<VecDeque<Batch>>,
-    /// Locked while batches are being sent, and before `batches`.
-    writer: tokio::sync::Mutex<writer::Writer>,
+    /// Created for the first batch. Locked while batches are being sent, and before `batches`.
+    writer: tokio::sync::Mutex<Option<writer::Writer>>,
     written_count: AtomicU64,
     buffer_full_count: AtomicU64,
     send_failed_count: AtomicU64,
     invalid_id_count: AtomicU64,
-}
-
-/// Whether the messages of a topic are traced. Tracing the consumers of traces would feed them forever.
-#[inline]
-pub(crate) fn applies_to(proxy: &Proxy, topic: &str) -> bool {
-    proxy.config.grpc_msg_trace_enable && topic != proxy.config.grpc_msg_trace_topic_name
 }
 
 /// The subject of an event that happens now, in this call.

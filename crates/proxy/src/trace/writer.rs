@@ -1,33 +1,49 @@
 //! Sends the buffered records to the trace topic. It uses the proxy's permissions, because a batch has the records of
-//! many clients. Only one batch is in flight, so that traces cannot crowd out the requests of clients.
+//! many clients.
+//!
+//! Clients must not notice it: it has its own connections, only one batch is in flight, and its failures change nothing
+//! in the failover of their calls.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use raptormq_grpc::unstable::Code;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::command::Language;
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_protocol::message::properties::{self, name};
-use raptormq_protocol::names::AUTO_CREATE_TOPIC;
+use raptormq_protocol::names::{AUTO_CREATE_TOPIC, TRACE_TOPIC};
 use raptormq_protocol::unstable::trace::Batch;
 use raptormq_remoting::Request;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::brokers::{Attributed, Brokers, Queue, Route, TIMEOUT, success};
+use crate::Proxy;
+use crate::brokers::{Attributed, Brokers, Queue, Route, TIMEOUT, is_safe_to_resend, success};
 use crate::context::now_ms;
-use crate::status::{RpcError, require};
-use crate::{Proxy, produce};
+use crate::status::RpcError;
 
 const PRODUCER_GROUP: &str = "_INNER_TRACE_PRODUCER-proxy";
+const SEND: RequestCode = RequestCode::SEND_MESSAGE_V2;
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
-/// Long, because a timeout makes the broker count as failing for all clients.
-const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long other brokers are preferred after a failure.
+const AVOID_TIME: Duration = Duration::from_secs(120);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-#[derive(Default)]
 pub(super) struct Writer {
+    brokers: Brokers,
+    /// The brokers to avoid, and when they last failed.
+    failures: BTreeMap<Arc<str>, Instant>,
     warned_at: Option<Instant>,
+}
+
+enum Outcome {
+    Stored,
+    /// The batch was not stored, and can be sent again.
+    Postponed,
+    Dropped,
 }
 
 /// Never returns.
@@ -40,56 +56,96 @@ pub(crate) async fn run(proxy: Arc<Proxy>) {
 
 /// Called at shutdown, after the last call.
 pub(crate) async fn finish(proxy: &Proxy) {
-    if timeout(proxy.brokers.extended_timeout(TIMEOUT), flush(proxy)).await.is_err() {
-        tracing::warn!("timed out writing message traces at shutdown; dropping the rest");
+    let flushed = timeout(proxy.brokers.extended_timeout(TIMEOUT), flush(proxy)).await;
+    if flushed.is_err() || !proxy.tracer.batches.lock().is_empty() {
+        tracing::warn!("cannot write all message traces at shutdown; dropping the rest");
     }
 }
 
 /// Sends the batches that exist now. Later ones are left to fill up.
 async fn flush(proxy: &Proxy) {
-    let Proxy { tracer, brokers, config, .. } = proxy;
-    let topic = &config.grpc_msg_trace_topic_name;
+    let Proxy { tracer, brokers, .. } = proxy;
     let mut writer = tracer.writer.lock().await;
     let batch_count = tracer.batches.lock().len();
     for _ in 0..batch_count {
         let Some(batch) = tracer.batches.lock().pop_front() else { return };
-        let counter = match send(brokers, topic, &batch).await {
-            Ok(()) => &tracer.written_count,
-            Err(error) => {
-                writer.warn(topic, &error);
-                &tracer.send_failed_count
+        let outcome = writer.get_or_insert_with(|| Writer::new(brokers)).send(&batch).await;
+        let counter = match outcome {
+            Outcome::Stored => &tracer.written_count,
+            Outcome::Dropped => &tracer.send_failed_count,
+            Outcome::Postponed => {
+                tracer.batches.lock().push_front(batch);
+                return;
             }
         };
         counter.fetch_add(batch.record_count() as u64, Relaxed);
     }
 }
 
-async fn send(brokers: &Brokers, topic: &str, batch: &Batch) -> Result<(), RpcError> {
-    let queue = match brokers.route(topic).await {
-        // As with remoting clients, the first trace creates the topic at a broker with autoCreateTopicEnable.
-        Err(missing) if missing.is_missing() => {
-            let template = brokers.route(AUTO_CREATE_TOPIC).await.map_err(|_| missing)?;
-            Queue { id: 0, ..choose_queue(brokers, &template)? }
+impl Writer {
+    fn new(brokers: &Brokers) -> Writer {
+        let brokers = brokers.with_own_connections(Language::JAVA, Arc::new(()));
+        Writer { brokers, failures: BTreeMap::new(), warned_at: None }
+    }
+
+    async fn send(&mut self, batch: &Batch) -> Outcome {
+        self.failures.retain(|_, time| time.elapsed() < AVOID_TIME);
+        let queue = match self.next_queue().await {
+            Ok(queue) => queue,
+            Err(error) => {
+                self.warn(&error);
+                return Outcome::Dropped;
+            }
+        };
+        let result = self.brokers.call_once(&queue.broker, request(queue.id, batch), SEND_TIMEOUT).await;
+        let can_resend = is_safe_to_resend(SEND, &result);
+        let Err(error) = result.and_then(success) else { return Outcome::Stored };
+        self.warn(&RpcError::from(error));
+        self.failures.insert(queue.broker, Instant::now());
+        if can_resend { Outcome::Postponed } else { Outcome::Dropped }
+    }
+
+    async fn next_queue(&self) -> Result<Queue, RpcError> {
+        match self.brokers.route(TRACE_TOPIC).await {
+            Ok(route) => self.choose(&route),
+            // As with remoting clients, the first trace creates the topic at a broker with autoCreateTopicEnable.
+            Err(missing) if missing.is_missing() => {
+                let template = self.brokers.route(AUTO_CREATE_TOPIC).await.map_err(|_| missing)?;
+                Ok(Queue { id: 0, ..self.choose(&template)? })
+            }
+            Err(error) => Err(error.into()),
         }
-        route => choose_queue(brokers, route?.as_ref())?,
-    };
-    success(brokers.call(&queue.broker, request(topic, queue.id, batch), SEND_TIMEOUT).await?)?;
-    Ok(())
+    }
+
+    /// A random queue of the brokers that have worked the longest.
+    fn choose(&self, route: &Route) -> Result<Queue, RpcError> {
+        let best = route.writable.iter().min_by_key(|queue| {
+            (self.failures.get(&queue.broker).copied(), self.brokers.is_failing(&queue.broker), fastrand::u32(..))
+        });
+        best.cloned().ok_or_else(|| RpcError::new(Code::Forbidden, "no writable queue"))
+    }
+
+    fn warn(&mut self, error: &RpcError) {
+        if self.warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL) {
+            self.warned_at = Some(Instant::now());
+            tracing::warn!(
+                topic = TRACE_TOPIC,
+                %error,
+                "cannot write message traces; check that a running broker has the topic (traceTopicEnable=true), and \
+                 that the user of innerClientAuthenticationCredentials may send to it"
+            );
+        }
+    }
 }
 
-fn choose_queue(brokers: &Brokers, route: &Route) -> Result<Queue, RpcError> {
-    require!(!route.writable.is_empty(), Code::Forbidden, "no writable queue");
-    Ok(produce::choose_queue(brokers, route, None).clone())
-}
-
-fn request(topic: &str, queue_id: i32, batch: &Batch) -> Attributed {
+fn request(queue_id: i32, batch: &Batch) -> Attributed {
     let id = format!("{:032X}", fastrand::u128(..));
     let keys = batch.keys().join(" ");
     // A trace is not worth waiting for a sync or a slave.
     let text = properties::encode([(name::UNIQ_KEY, id.as_str()), (name::KEYS, keys.as_str()), (name::WAIT, "false")]);
     let header = SendMessageRequestHeaderV2 {
         producer_group: PRODUCER_GROUP,
-        topic,
+        topic: TRACE_TOPIC,
         default_topic: AUTO_CREATE_TOPIC,
         default_topic_queue_nums: 1,
         queue_id,
@@ -97,19 +153,5 @@ fn request(topic: &str, queue_id: i32, batch: &Batch) -> Attributed {
         properties: Some(&text),
         ..Default::default()
     };
-    Attributed::to_proxy(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(batch.body().to_owned()))
-}
-
-impl Writer {
-    fn warn(&mut self, topic: &str, error: &RpcError) {
-        if self.warned_at.is_none_or(|time| time.elapsed() >= WARNING_INTERVAL) {
-            self.warned_at = Some(Instant::now());
-            tracing::warn!(
-                topic,
-                %error,
-                "dropping message traces; check that a running broker has the topic (traceTopicEnable=true), and that \
-                 the user of innerClientAuthenticationCredentials may send to it"
-            );
-        }
-    }
+    Attributed::to_proxy(Request::new(SEND).header(&header).body(batch.body().to_owned()))
 }

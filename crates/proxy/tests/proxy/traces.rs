@@ -2,10 +2,10 @@
 
 use std::io::{self, Write as _};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use raptormq_client::TraceKind::{EndTransaction, Pub, SubAfter, SubBefore};
 use raptormq_client::{TraceKind, TraceRecord};
-use raptormq_config::{Environment, ProxySettings};
 use raptormq_grpc::unstable::{self as pb, MessageType, TransactionResolution};
 use raptormq_metrics::{Exporter, Options};
 use raptormq_protocol::code::RequestCode;
@@ -17,7 +17,7 @@ use raptormq_testkit::peer;
 
 use crate::permissions::{ACCOUNTS, SIGNATURE, signed};
 use crate::receiving::{change, fixture, forward, receive_request, take};
-use crate::support::{Client, Fixture, Mode, Queues, call, code, message, now_ms, plain, proxy, until};
+use crate::support::{Client, Fixture, Mode, call, code, message, now_ms, plain, proxy, until};
 
 const ENABLED: (&str, &str) = ("grpcMsgTraceEnable", "true");
 const WRITTEN: &str = "raptormq_proxy_trace_records_total";
@@ -177,46 +177,58 @@ async fn an_attempt_continues_after_extensions_and_at_another_proxy() {
 
 #[tokio::test]
 async fn records_that_cannot_be_written_are_counted_and_fail_no_call() {
-    let keys = [ENABLED, ("grpcMsgTraceTopicName", "Traces")];
-    let fixture = Fixture::with(Mode::Cluster, &[("autoCreateTopicEnable", "false")], &keys).await;
+    let fixture = Fixture::with(Mode::Cluster, &[("autoCreateTopicEnable", "false")], &[ENABLED]).await;
     let client = fixture.client("client");
     client.sent(plain("T", "id")).await;
     assert_eq!(ack(&client, &"x".repeat(1000), &next_handle(&client, false).await).await, 20000);
     until("the drops", async || metric(&fixture.proxy, "send_failed") == Some(2)).await;
     assert_eq!(metric(&fixture.proxy, "invalid_id"), Some(1));
-
-    fixture.topic("Traces", "NORMAL", Queues { read: 1, write: 1, perm: 6 }).await;
-    until("tracing resumes", async || {
-        client.sent(plain("T", "later")).await;
-        !stored(&fixture, "Traces").await.is_empty()
-    })
-    .await;
 }
 
 #[tokio::test]
-async fn a_stopping_proxy_writes_its_records_and_has_none_by_default_or_for_the_trace_topic() {
-    let fixture = Fixture::start().await;
-    fixture.topic("Traces", "NORMAL", Queues { read: 1, write: 1, perm: 6 }).await;
-    let named = ("grpcMsgTraceTopicName", "Traces");
-    // The last send stores only the client's message.
-    for (keys, topic, total) in
-        [(vec![named], "T", 0), (vec![named, ENABLED], "T", 1), (vec![named, ENABLED], "Traces", 2)]
-    {
-        let proxy = proxy(&fixture.cluster, Mode::Cluster, &keys);
-        Client::new(&proxy, "client").sent(plain(topic, "id")).await;
-        proxy.stop();
-        until("the traces", async || stored(&fixture, "Traces").await.len() >= total).await;
-        assert_eq!(stored(&fixture, "Traces").await.len(), total, "{keys:?} {topic}");
-    }
+async fn a_batch_over_the_brokers_frame_limit_leaves_the_connection_of_clients_open() {
+    let fixture = Fixture::with(Mode::Cluster, &[("frameBytesMax", "16384")], &[ENABLED]).await;
+    let client = fixture.client("client");
+    // A trace has the key twice: in its body, and in its own keys.
+    client.sent(message("T", "large", |system| system.keys = vec!["k".repeat(10_000)])).await;
+    until("the drop", async || metric(&fixture.proxy, "send_failed") == Some(1)).await;
+    client.sent(plain("T", "later")).await;
+    records(&fixture, "later", [Pub]).await;
+
+    let messages = stored(&fixture, "T").await;
+    assert_eq!(messages[0].born_host, messages[1].born_host);
 }
 
-#[test]
-fn an_unusable_trace_topic_fails_the_start() {
-    for topic in ["", "my traces", "SCHEDULE_TOPIC_XXXX"] {
-        let mut settings = ProxySettings::new(&Environment::default());
-        settings.proxy.grpc_msg_trace_enable = true;
-        settings.proxy.grpc_msg_trace_topic_name = topic.into();
-        let Err(error) = raptormq_proxy::start_on(Vec::new(), settings, None) else { panic!("accepted {topic:?}") };
-        assert!(error.to_string().starts_with("grpcMsgTraceTopicName: "), "{error}");
+#[tokio::test]
+async fn records_wait_while_the_broker_restarts() {
+    let mut fixture = Fixture::with(Mode::Cluster, &[("traceTopicEnable", "true")], &[ENABLED]).await;
+    let client = fixture.client("client");
+    let half = client.sent(message("T", "id", |system| system.set_message_type(MessageType::Transaction))).await;
+    until("the count", async || metric(&fixture.proxy, WRITTEN) == Some(1)).await;
+    fixture.cluster.stop_broker().await;
+    // Without a resolution, the call needs no broker.
+    let request = pb::EndTransactionRequest {
+        topic: pb::resource("T"),
+        message_id: half.message_id,
+        transaction_id: half.transaction_id,
+        source: pb::TransactionSource::SourceServerCheck.into(),
+        ..Default::default()
+    };
+    assert_eq!(code(call!(client.end_transaction(request)).status), 20000);
+    // Lets the writer try.
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    fixture.cluster.restart_broker().await.unwrap();
+    until("the count", async || metric(&fixture.proxy, WRITTEN) == Some(2)).await;
+}
+
+#[tokio::test]
+async fn a_stopping_proxy_writes_its_records_and_has_none_by_default() {
+    let fixture = Fixture::start().await;
+    for (id, keys) in [("untraced", vec![]), ("traced", vec![ENABLED])] {
+        let proxy = proxy(&fixture.cluster, Mode::Cluster, &keys);
+        Client::new(&proxy, "client").sent(plain("T", id)).await;
+        proxy.stop();
     }
+    records(&fixture, "traced", [Pub]).await;
+    assert_eq!(stored(&fixture, TRACE_TOPIC).await.len(), 1);
 }

@@ -152,7 +152,6 @@ pub(super) fn load_local(
     (settings.server, settings.client, settings.tls) = (server, client, tls);
     settings.auth.inner_client_authentication_credentials = auth.inner_client_authentication_credentials;
     settings.proxy.rocketmq_cluster_name = broker.broker_cluster_name;
-    settings.proxy.grpc_msg_trace_topic_name = broker.msg_trace_topic_name;
     let mut warnings = match file.entries.iter().any(|entry| entry.key.starts_with("tls.")) {
         true => load::proxy(settings, Default::default(), file)?,
         // The broker's TLS settings are already resolved.
