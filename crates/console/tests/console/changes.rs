@@ -3,8 +3,8 @@
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_remoting::Request;
-use raptormq_testkit::Peer;
 use raptormq_testkit::peer::send_header;
+use raptormq_testkit::{Peer, until};
 use serde_json::json;
 
 use crate::support::{column, row, with_topic};
@@ -41,6 +41,14 @@ async fn offsets_are_reset_as_previewed_and_can_be_cloned_and_deleted() {
     assert_eq!(peer.consumer_offset("h", "T", 0).await, Some(2));
 
     peer.send("T", 0, "x").await;
+    let member = Peer::new(cluster.broker_addr());
+    member.join("member", "g", "T", "*").await;
+    let rejection = caller.post("group/unsubscribe", json!({ "group": "g", "topic": "T" })).await.to_string();
+    assert!(rejection.contains("still subscribes"), "{rejection}");
+    member.join("member", "g", "U", "*").await;
+    assert_eq!(column(&caller.get("topic?topic=T").await["groups"], "group"), ["g", "h"], "the dialog offers these");
+    member.disconnect();
+    until("the member has left", async || !peer.consumer_ids("g").await.is_success()).await;
     for (dry_run, offset) in [(true, Some(2)), (false, None)] {
         let deleted = caller.done("group/unsubscribe", json!({ "group": "g", "topic": "T", "dryRun": dry_run })).await;
         assert_eq!(column(&deleted["rows"], "lag"), [1]);
@@ -144,4 +152,11 @@ async fn a_change_of_settings_says_what_is_missing() {
         let unsaved = caller.done(path, body).await.to_string();
         assert!(unsaved.contains("lasts only until the next start"), "{path}: {unsaved}");
     }
+}
+
+#[tokio::test]
+async fn the_topics_that_an_added_broker_lacks_are_named() {
+    let (cluster, _site, caller) = with_topic().await;
+    let _added = cluster.slave(0, &[("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")]).await.unwrap();
+    assert_eq!(crate::topology::finding(&caller, "singleBroker").await["detail"], "T");
 }

@@ -205,3 +205,18 @@ async fn clients_are_not_told_to_export_metrics_to_the_proxy() {
     let (_stream, settings) = fixture.client("producer").exchange_settings(settings).await;
     assert_eq!(settings.metric, Some(pb::Metric { on: false, endpoints: None }));
 }
+
+#[tokio::test]
+async fn the_subscription_of_each_client_prevents_the_deletion_of_offsets() {
+    let fixture = Fixture::start().await;
+    fixture.broker.create_topic("U", 1).await;
+    let [first, second] = ["a", "b"].map(|id| fixture.client(id));
+    let _first = first.exchange_settings(consumer("G", "T", "*")).await;
+    listed(&fixture, &["a"]).await;
+    let _second = second.exchange_settings(consumer("G", "U", "*")).await;
+    listed(&fixture, &["a", "b"]).await;
+    let delete = Request::new(RequestCode::DELETE_CONSUMER_OFFSETS).field("group", "G").field("topic", "T");
+    assert!(fixture.broker.rejected(delete.clone()).await.1.contains("still subscribes"));
+    first.terminate().await;
+    until("the deletion is accepted", async || fixture.admin(delete.clone()).await.is_success()).await;
+}
