@@ -122,6 +122,41 @@ export const changes: Cases = {
     await hasLag("reporting", 160);
   },
 
+  async "offsets-delete"() {
+    ignoreErrors(/status of (400|502)/);
+    await createGroup("leavers");
+    mqadmin("cloneGroupOffset -s reporting -d leavers -t orders");
+    await hasLag("leavers", 160);
+    await apiReturns("topic?topic=orders", "leavers");
+    await visit("topic/orders?tab=consumers");
+    await sees("leavers");
+    await press("offsets.delete");
+    await choose("group", "billing");
+    await sees("still subscribes");
+    assert.ok(await button("delete").isDisabled());
+
+    await choose("group", "leavers");
+    await sees("leavers gives up 160 unconsumed messages in orders");
+    await sees("160", rows("preview", "broker-a"));
+    await looksRight("delete-offsets-dialog");
+    await hasLag("leavers", 160);
+    await confirm("delete");
+    await page.getByRole("link", { name: "leavers" }).first().waitFor({ state: "detached" });
+    await hasLag("reporting", 160);
+  },
+
+  async "group-retry-delays"() {
+    await createGroup("patient");
+    await visit("consumer/patient?tab=config");
+    await press("edit");
+    await fill({ retryDelays: "7s, soon" });
+    await sees("soon is not a delay");
+    assert.ok(await button("save").isDisabled());
+    await fill({ retryDelays: "7s, 2m" });
+    await confirm("save");
+    await apiReturns("group?group=patient", '"next":[7000,120000]');
+  },
+
   async "broker-config"() {
     const key = "waitTimeMillsInSendQueue";
     await visit(`cluster/${BROKER}?tab=config`);

@@ -39,7 +39,7 @@ export function PlannedAction<Path extends PlannedPath>({ creates, isIncomplete,
       {...props}
       verb={existing.length ? "plan.replace" : props.verb}
       isDangerous={losses.length > 0 || existing.length > 0}
-      disabled={isPending || rejections.length > 0}
+      disabled={!!props.disabled || isPending || rejections.length > 0}
     >
       {children}
       <Findings tone="warn" title={t("plan.exists")} of={lines(existing, replacedSettings)} />
