@@ -127,9 +127,16 @@ impl Log {
                 return if self.load_listed()? { self.verify() } else { Err(self.missing(end + 1)) };
             }
         }
-        self.lacks_start = self.is_writer() && self.pointer.is_none() && !self.has_entry(1)?;
+        self.lacks_start = self.is_writer() && !self.has_start()?;
         self.verified = Some(started);
         Ok(())
+    }
+
+    /// Whether the objects exist with which a new reader begins. They are the oldest, so a lifecycle rule takes them first.
+    fn has_start(&self) -> Result<bool> {
+        let Some(pointer) = &self.pointer else { return self.has_entry(1) };
+        let number = pointer.position.version;
+        Ok(self.has_entry(number)? && self.exists(&snapshot_name(number))?)
     }
 
     /// Whether the entry that was applied last is in the bucket.

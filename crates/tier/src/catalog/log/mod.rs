@@ -45,7 +45,7 @@ pub struct Log {
     verified: Option<Moment>,
     /// The newest snapshot, as far as is known.
     pointer: Option<Pointer>,
-    /// Whether this writer has found neither a snapshot nor the first entry, so that no new reader could begin.
+    /// Whether this writer has found that an object is missing with which a new reader begins.
     lacks_start: bool,
     pub(super) clock: Arc<dyn Clock>,
     /// See [`compact::GRACE_MS`].

@@ -81,7 +81,11 @@ impl Log {
     }
 
     pub(super) fn has_entry(&self, number: u64) -> Result<bool> {
-        Ok(unless(ErrorKind::NotFound, self.bucket.block_on(self.bucket.head(&entry_name(number))))?.is_some())
+        self.exists(&entry_name(number))
+    }
+
+    pub(super) fn exists(&self, name: &str) -> Result<bool> {
+        Ok(unless(ErrorKind::NotFound, self.bucket.block_on(self.bucket.head(name)))?.is_some())
     }
 
     /// The entries or the snapshots, in order.

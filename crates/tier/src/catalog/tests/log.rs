@@ -273,6 +273,21 @@ fn lost_first_entries_are_reported_by_tools_and_replaced_by_the_writer() {
 }
 
 #[test]
+fn an_idle_writer_replaces_a_snapshot_that_is_lost_or_has_lost_its_entry() {
+    for name in [entry(64).as_str(), "catalog/snapshots/00000000000000000064"] {
+        let bucket = Bucket::in_memory();
+        let mut log = writer(&bucket, 70);
+        let clock = with_clock(&mut log);
+        delete(&bucket, name);
+        assert_fails(open(&bucket).refresh_offline(), ErrorKind::Corrupt, "missing");
+        clock.advance(HOUR_MS);
+        log.refresh().unwrap();
+        log.compact().unwrap();
+        assert_same(&loaded(&bucket), &log);
+    }
+}
+
+#[test]
 fn another_owner_or_history_is_foreign() {
     let bucket = Bucket::in_memory();
     let mut log = writer(&bucket, 2);
