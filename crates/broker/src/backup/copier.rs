@@ -13,6 +13,7 @@ use rustix::io::Errno;
 /// Bytes that are read at once. A chunk of zeros becomes a hole.
 const CHUNK_BYTES: u64 = 256 << 10;
 const OWNER_MODE: u32 = 0o700;
+const OWNER_FILE_MODE: u32 = 0o600;
 const PERMISSIONS_MODE: u32 = 0o777;
 
 /// Copies into one directory. It follows links, and preserves holes and modification times, by which a broker expires
@@ -97,7 +98,9 @@ impl Copier {
         if !metadata.is_file() {
             return Err(io::Error::other("not a regular file; move it out of the store"));
         }
-        let copy = OpenOptions::new().write(true).create_new(true).mode(metadata.mode() & PERMISSIONS_MODE).open(to)?;
+        // The original may be a write-protected backup.
+        let mode = (metadata.mode() & PERMISSIONS_MODE) | OWNER_FILE_MODE;
+        let copy = OpenOptions::new().write(true).create_new(true).mode(mode).open(to)?;
         copy.set_len(metadata.len())?;
         read_chunks(&File::open(from)?, &mut |at, chunk| {
             if chunk == vec![0_u8; chunk.len()].as_slice() {

@@ -17,11 +17,20 @@ use raptormq_config::BrokerSettings;
 use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::read_only::ReadOnlyDisk;
 use raptormq_store::disk::real::RealDisk;
-use raptormq_store::{Finding, Offline, StoreOptions, Summary};
+use raptormq_store::{Finding, Offline, StoreOptions, Summary, unstable};
 
 use self::copier::{Copier, failed_to};
 use self::source::Source;
 use crate::takeover::root::UNFINISHED_BACKUP_FILE;
+
+const INCOMPLETE: &str = "this replica has not finished copying from its master; back it up again when it is ready";
+/// The files that mark a replica which lacks something, and what follows for its backup.
+const WARNINGS: [(&str, &str); 4] = [
+    ("raptormq.diverged", "this slave's log has diverged from its master's; back up another replica"),
+    ("raptormq.incomplete", INCOMPLETE),
+    ("raptormq.rocksdb-master", "this slave lacks the state that its master has in RocksDB; back up the master"),
+    ("raptormq.untiered", "this replica lacks its master's tieredStoreUrl; back up another replica"),
+];
 
 /// A complete copy of a store.
 #[derive(Debug)]
@@ -57,12 +66,32 @@ fn write(source: &Source<'_>, destination: &Destination, report: &mut dyn FnMut(
     let written_bytes = copier.finish()?;
 
     let options = StoreOptions { index_slots: source.options.index_slots, ..StoreOptions::new(copy) };
-    let store = Offline::open(options, Arc::new(ReadOnlyDisk(RealDisk)));
-    let summary = store.map_err(io::Error::other)?.check(report)?;
+    let store = Offline::open(options, Arc::new(ReadOnlyDisk(RealDisk))).map_err(io::Error::other)?;
+    let summary = store.check(report)?;
+    let warnings = warnings(&store, copy);
+    // Some network file systems cannot rename a directory with open files.
+    drop(store);
     // A damaged store may be the only one, so its copy is kept.
     let path = if summary.violation_count == 0 { &destination.verified } else { &destination.damaged };
     destination.finish(path).map_err(failed_to("create", path))?;
-    Ok(Backup { path: path.clone(), written_bytes, left_out, warnings: source.warnings(), summary })
+    Ok(Backup { path: path.clone(), written_bytes, left_out, warnings, summary })
+}
+
+fn warnings(store: &Offline, root: &Path) -> Vec<&'static str> {
+    let marked = WARNINGS.into_iter().filter(|(name, _)| root.join(name).exists());
+    let mut warnings: Vec<&str> = marked.map(|(_, text)| text).collect();
+    match unstable::is_filling(store) {
+        Ok(true) if !warnings.contains(&INCOMPLETE) => warnings.push(INCOMPLETE),
+        Ok(_) => {}
+        Err(_) => warnings.push("raptormq.fence is damaged, so no broker starts on this copy; back up another replica"),
+    }
+    if unstable::lacks_log_start(store) {
+        warnings.push(
+            "the oldest commit log files are missing; give -c the broker's file, and mount all directories of \
+             storePathCommitLog and readOnlyCommitLogStorePaths",
+        );
+    }
+    warnings
 }
 
 /// The paths that a backup can have.

@@ -8,6 +8,8 @@ use raptormq_config::BrokerSettings;
 use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{StoreOptions, disk};
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
 
 use super::copier::{Copier, failed_to};
 use crate::cluster::configured::saved;
@@ -20,20 +22,12 @@ const EPOCH_FILE: &str = "epochFileCheckpoint";
 /// A DLedger member's votes. As with a broker's identity, a copy that has them could be elected as the original.
 const GROUP_FILE: &str = "raptormq.group";
 
-/// The files that mark a replica which lacks something, and what follows for its backup.
-const WARNINGS: [(&str, &str); 4] = [
-    ("raptormq.diverged", "this slave's log has diverged from its master's; back up another replica"),
-    ("raptormq.incomplete", "this replica has not finished copying from its master; back it up again when it is ready"),
-    ("raptormq.rocksdb-master", "this slave lacks the state that its master has in RocksDB; back up the master"),
-    ("raptormq.untiered", "this replica lacks its master's tieredStoreUrl; back up another replica"),
-];
-
 /// A store on which no broker can start.
 pub(super) struct Source<'a> {
     settings: &'a BrokerSettings,
     /// Its log directories are canonical, exist, and include the read-only ones.
     pub(super) options: StoreOptions,
-    _lock: Box<dyn Send + Sync>,
+    _lock: Vec<File>,
 }
 
 impl<'a> Source<'a> {
@@ -67,10 +61,6 @@ impl<'a> Source<'a> {
             return Err(unusable(path, "is inside the store; give --to a directory outside it"));
         }
         Ok(())
-    }
-
-    pub(super) fn warnings(&self) -> Vec<&'static str> {
-        WARNINGS.into_iter().filter(|(name, _)| self.root().join(name).exists()).map(|(_, text)| text).collect()
     }
 
     /// Returns the entries of the root that are left out.
@@ -174,15 +164,21 @@ fn log_directories(options: &StoreOptions) -> io::Result<Vec<PathBuf>> {
     Ok(directories)
 }
 
-fn lock(root: &Path) -> io::Result<Box<dyn Send + Sync>> {
-    match RealDisk.lock(root) {
-        // On a read-only mount, such as a snapshot, only the directory can be locked.
-        Err(error) if error.kind() == ErrorKind::ReadOnlyFilesystem => {
-            let directory = File::open(root)?;
-            directory.try_lock()?;
-            Ok(Box::new(directory))
-        }
-        lock => lock,
+/// Takes a broker's two locks as a reader. That writes nothing, so the store may be a read-only snapshot, or a backup
+/// from which several brokers are restored at once.
+fn lock(root: &Path) -> io::Result<Vec<File>> {
+    // The directory comes first: closing the file would release the lock of a broker in this process.
+    let directory = File::open(root)?;
+    directory.try_lock_shared()?;
+    let path = root.join("lock");
+    if !path.is_file() {
+        return Ok(vec![directory]);
+    }
+    let file = File::open(path)?;
+    match fcntl_lock(&file, FlockOperation::NonBlockingLockShared) {
+        Ok(()) => Ok(vec![file, directory]),
+        Err(Errno::ACCESS) => Err(ErrorKind::WouldBlock.into()),
+        Err(error) => Err(error.into()),
     }
 }
 

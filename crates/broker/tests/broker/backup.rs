@@ -1,9 +1,9 @@
 //! The procedures of docs/operating/backup.md: a slave is backed up while its group serves, and the group is restored.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use raptormq_config::BrokerRole;
+use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::CleanControllerBrokerDataRequestHeader;
 use raptormq_remoting::Request;
@@ -15,6 +15,11 @@ use crate::support::*;
 use crate::tiered::Bucket;
 use crate::tiered::agreement::uploaded;
 
+/// Returns the warnings.
+fn back_up(settings: &BrokerSettings, to: &Path) -> String {
+    raptormq_broker::unstable::back_up(settings, to, &mut |finding| panic!("{finding}")).unwrap().warnings.concat()
+}
+
 struct Backup(TempDir);
 
 impl Backup {
@@ -22,7 +27,7 @@ impl Backup {
     async fn of(rig: &mut Rig) -> Backup {
         rig.stop().await;
         let backup = Backup(TempDir::new().unwrap());
-        raptormq_broker::unstable::back_up(&rig.settings, &backup.path(), &mut |finding| panic!("{finding}")).unwrap();
+        back_up(&rig.settings, &backup.path());
         for name in ["brokerIdentity", "raptormq.group", "raptormq.reserve", "raptormq.copying"] {
             assert!(!backup.path().join(name).exists(), "{name}");
         }
@@ -40,7 +45,9 @@ impl Backup {
                 rig.stop().await;
             }
             fs::rename(rig.store_path(""), rig.directory.path().join("store.old")).unwrap();
-            copy_directory(&self.path(), &rig.store_path(""));
+            let mut settings = rig.settings.clone();
+            settings.store.store_path_root_dir = self.path().display().to_string();
+            back_up(&settings, &rig.store_path(""));
         }
     }
 }
@@ -139,4 +146,39 @@ async fn a_backup_has_the_default_layout_wherever_the_files_were() {
     group.rigs[0].settings.store.store_path_commit_log.clear();
     restore_group(&mut group, &backup).await;
     assert_eq!(group.bodies("T", 0).await, texts);
+}
+
+#[tokio::test]
+async fn a_backup_warns_of_a_log_directory_that_it_was_not_given() {
+    let disk = TempDir::new().unwrap();
+    let mut rig = Rig::with(|settings| {
+        settings.store.mapped_file_size_commit_log = 4096;
+        settings.store.max_message_size = 1024;
+    });
+    for number in 0..20 {
+        rig.peer().send("T", 0, format!("{number:0600}")).await;
+    }
+    rig.stop().await;
+    let first = "00000000000000000000";
+    let old = rig.directory.path().join("old");
+    fs::create_dir(&old).unwrap();
+    fs::rename(rig.store_path("commitlog").join(first), old.join(first)).unwrap();
+    assert!(back_up(&rig.settings, &disk.path().join("partial")).contains("oldest commit log files are missing"));
+
+    rig.settings.store.read_only_commit_log_store_paths = old.display().to_string();
+    assert_eq!(back_up(&rig.settings, &disk.path().join("whole")), "");
+}
+
+#[tokio::test]
+async fn a_backup_warns_of_a_member_that_has_not_caught_up() {
+    let disk = TempDir::new().unwrap();
+    let mut group = Group::in_mode(Mode::Dledger, 3, |_| ());
+    for rig in &mut group.rigs {
+        rig.stop().await;
+    }
+    let rig = &mut group.rigs[0];
+    fs::remove_dir_all(rig.store_path("")).unwrap();
+    rig.start();
+    rig.stop().await;
+    assert!(back_up(&rig.settings, &disk.path().join("backup")).contains("has not finished copying"));
 }

@@ -1,7 +1,7 @@
 //! `raptormq store backup`: its output, its exit status, and what it leaves when it cannot finish.
 
 use std::fs;
-use std::os::unix::fs::{FileExt as _, MetadataExt as _, symlink};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::Command;
 
@@ -47,7 +47,12 @@ fn standalone_starts_on_its_backup() {
 
     fs::remove_dir_all(home.join("linked")).unwrap();
     fs::remove_dir_all(&store).unwrap();
-    fs::rename(home.join("copy"), store).unwrap();
+    fs::set_permissions(home.join("copy/checkpoint"), fs::Permissions::from_mode(0o400)).unwrap();
+    let other_restore = fs::File::open(home.join("copy")).unwrap();
+    other_restore.try_lock_shared().unwrap();
+    assert_prints(home, "store backup copy --to raptormq-data/store", 0, "store is a verified backup");
+    assert!(!home.join("copy/lock").exists());
+    assert!(!fs::metadata(store.join("checkpoint")).unwrap().permissions().readonly());
     let (_server, address) = standalone_with(home, &["-d", "raptormq-data"]);
     assert_prints(home, &format!("recv -n {address} Orders --from first --no-follow"), 0, "hello");
 }

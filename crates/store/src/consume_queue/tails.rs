@@ -384,6 +384,13 @@ impl TailsFile {
         )
     }
 
+    /// Where the log began when the file was written.
+    pub(crate) fn log_min(&self) -> Option<i64> {
+        let mut field = [0; size_of::<i64>()];
+        self.disk.open_to_read(&self.path()).ok()?.read_at(BODY_AT as u64, &mut field).ok()?;
+        Some(i64::from_be_bytes(field))
+    }
+
     /// See [`Preflight::served_until`](crate::Unopened::served_until); `lock` as in [`LastShutdown`].
     pub(crate) fn served_until(&self, lock: Option<u64>) -> Option<i64> {
         let mut head = [0; BODY_AT + 3 * size_of::<i64>()];

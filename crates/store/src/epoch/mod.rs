@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
+use crate::offline::Offline;
 use crate::startup::layout::LayoutError;
 use crate::store::{Shared, Store};
 use crate::watermark::Watermark;
@@ -113,6 +114,12 @@ struct State {
     fence: Fence,
     /// A slave has all of its master's entries, but only those that its log has reached are in effect.
     entries: Vec<EpochEntry>,
+}
+
+/// Whether a stopped store is marked as [filling](LogPosition::is_filling).
+pub fn is_filling(store: &Offline) -> Result<bool, LayoutError> {
+    let fence = files::read(&*store.disk, &store.options.root.join(files::FENCE_FILE), Fence::decode)?;
+    Ok(fence.is_some_and(|fence| fence.is_filling))
 }
 
 /// Prevents role changes while it is held.
