@@ -207,7 +207,7 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             }
             let plan = plan::group(plans::broker(session, address).await.as_ref(), existing.as_ref(), &group);
             put(session, address, &group).await?;
-            plans::warn(session, address, &[plan]);
+            plans::warn(session, address, &plan.warnings());
             line!(session, "create subscription group to {address} success.");
             if is_paused && !arguments.has("s") {
                 session.report(&format!(
@@ -367,7 +367,7 @@ async fn remove(session: &Session<'_>, address: &str, group: &str, clean_offset:
     let offsets = if clean_offset { "with its offsets" } else { "but not its offsets" };
     let what = format_args!("delete group {group} on broker {address}, {offsets}");
     session.change(what, session.admin.delete_group(address, group, clean_offset)).await?;
-    plans::warn(session, address, &[plan::group_deletion(group)]);
+    plans::warn(session, address, &plan::group_deletion(group).warnings());
     Ok(())
 }
 

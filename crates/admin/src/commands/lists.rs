@@ -1,9 +1,11 @@
 //! Commands that create the topics or groups listed in a file.
 
+use raptormq_client::unstable::kv_table;
 use raptormq_client::unstable::plan::Layout;
 use raptormq_config::text;
 use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::json;
+use raptormq_protocol::route::COMPACTED_TOPICS;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -61,6 +63,8 @@ async fn topics(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             Some((ExistingTopic::read(session, &topic.topic_name).await, given))
         });
     }
+    // With `-b` there may be no name server.
+    let compacted = kv_table(&session.admin, COMPACTED_TOPICS).await.unwrap_or_default().table;
     for address in addresses {
         let mut requests = Vec::new();
         for (topic, existing) in wanted.iter().zip(&existing) {
@@ -68,17 +72,20 @@ async fn topics(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
                 Some((existing, given)) => {
                     existing.update_for(session, &address, topic, *given).await?.zip(Some(existing.layout))
                 }
-                None => Some((topic.clone(), Layout::default())),
+                None => {
+                    let is_compacted = compacted.contains_key(&topic.topic_name);
+                    Some((topic.clone(), Layout { is_compacted, ..Layout::default() }))
+                }
             });
         }
-        let planned = plans::topics(session, &address, &requests).await?;
+        let warnings = plans::topics(session, &address, &requests).await;
         let topics: Vec<_> = requests.into_iter().map(|(topic, _)| topic).collect();
         let names: Vec<_> = topics.iter().map(|topic| topic.topic_name.as_str()).collect();
         let what = format_args!("create or update topics {} on broker {address}", names.join(", "));
         if let Some(remark) = session.change(what, session.admin.configure_topics(&address, topics.clone())).await? {
             session.report(&format!("{address}: {remark}"));
         }
-        plans::warn(session, &address, &planned);
+        plans::warn(session, &address, &warnings);
         line!(session, "submit batch of topic config to {address} success, please check the result later.");
     }
     if !arguments.has("b") {
@@ -94,11 +101,11 @@ async fn groups(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         group.attributes = settings::as_changes(std::mem::take(&mut group.attributes));
     }
     for address in targets_of(session, arguments).await? {
-        let planned = plans::groups(session, &address, &groups).await?;
+        let warnings = plans::groups(session, &address, &groups).await;
         let names: Vec<_> = groups.iter().map(|group| group.group_name.as_str()).collect();
         let what = format_args!("create or update groups {} on broker {address}", names.join(", "));
         session.change(what, session.admin.put_groups(&address, groups.clone())).await?;
-        plans::warn(session, &address, &planned);
+        plans::warn(session, &address, &warnings);
         line!(session, "submit batch of group config to {address} success, please check the result later.");
     }
     Ok(())

@@ -261,7 +261,7 @@ async fn put_order(session: &Session<'_>, topic: &str, order: &str) -> Result<()
 }
 
 async fn put(session: &Session<'_>, address: &str, topic: &TopicConfig, layout: Layout) -> Result<()> {
-    let plan = plans::topic(session, address, topic, layout).await?;
+    let warnings = plans::topic(session, address, topic, layout).await;
     let (name, read, write) = (&topic.topic_name, topic.read_queue_nums, topic.write_queue_nums);
     let perm = text::perm(topic.perm);
     let what = format_args!(
@@ -270,7 +270,7 @@ async fn put(session: &Session<'_>, address: &str, topic: &TopicConfig, layout: 
     let put = session.change(what, session.admin.configure_topic(address, topic)).await;
     let remark =
         put.map_err(|failure| if topic.attributes.is_empty() { failure } else { failure.advise(ATTRIBUTES) })?;
-    plans::warn(session, address, &[plan]);
+    plans::warn(session, address, &warnings);
     if let Some(remark) = remark {
         session.report(&format!("{address}: {remark}"));
     }
@@ -291,7 +291,7 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     }
     if let Some(remaining) = route.broker_datas.iter().find(|group| group.cluster != cluster) {
         let layout = Layout::read(&session.admin, topic, &route).await;
-        plans::warn(session, cluster, &[plan::topic_deletion(topic, layout, Some(&remaining.broker_name))]);
+        plans::warn(session, cluster, &plan::topic_deletion(topic, layout, Some(&remaining.broker_name)).warnings());
     }
     for address in masters {
         let work = session.admin.delete_topic_in_broker(&address, topic);

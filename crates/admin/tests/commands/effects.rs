@@ -9,7 +9,7 @@ use crate::scripts::unreachable_broker;
 const ALL: &str = "-c DefaultCluster";
 
 /// The command line that submits this list of topics.
-fn topic_list(cluster: &Cluster, json: &str) -> String {
+pub(crate) fn topic_list(cluster: &Cluster, json: &str) -> String {
     let file = cluster.directory().join("topics.json");
     std::fs::write(&file, json).unwrap();
     format!("updateTopicList -b {} -f {}", cluster.broker_addr(), file.display())
@@ -43,6 +43,7 @@ async fn more_write_queues_than_read_queues_get_a_warning() {
     let cluster = Cluster::start().await.unwrap();
     for (line, warning) in [
         (format!("updateTopic {ALL} -t Orders -r 4"), "Orders has 8 write queues but 4 read queues"),
+        (format!("updateTopic {ALL} -t Orders -r 4 -w 8"), "Orders has 8 write queues but 4 read queues"),
         (topic_list(&cluster, r#"[{"topicName": "Bills", "readQueueNums": 4}]"#), "Bills has 16 write queues but 4"),
     ] {
         let outcome = call(&cluster, &line).await;
@@ -123,4 +124,21 @@ async fn offsets_with_a_lag_are_only_deleted_by_force() {
     assert!(shown.status == 1 && shown.out.contains("broker-a: 1") && shown.errors.contains("--force"), "{shown:?}");
     ok(&cluster, &format!("{delete} --force")).await;
     assert!(rejected(&cluster, delete).await.contains("has no offsets"));
+}
+
+#[tokio::test]
+async fn a_dry_run_names_a_broker_that_it_cannot_check() {
+    let cluster = Cluster::start().await.unwrap();
+    let _unreachable = unreachable_broker(&cluster, "DefaultCluster", "0", "Other").await;
+    let file = cluster.directory().join("list.json");
+    for (command, list) in [
+        ("updateTopic -t T -r 1 -w 1".to_owned(), ""),
+        (format!("updateTopicList -f {}", file.display()), r#"[{"topicName": "T"}]"#),
+        (format!("updateSubGroupList -f {}", file.display()), r#"[{"groupName": "g"}]"#),
+    ] {
+        std::fs::write(&file, list).unwrap();
+        let outcome = call(&cluster, &format!("{command} {ALL} --dry-run")).await;
+        assert_eq!((outcome.status, outcome.out.lines().count()), (0, 2), "{outcome:?}");
+        assert!(outcome.errors.contains("cannot check the change"), "{outcome:?}");
+    }
 }

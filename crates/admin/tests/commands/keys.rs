@@ -5,6 +5,7 @@ use raptormq_protocol::hash::{java_hash, jump_hash};
 use raptormq_testkit::{Cluster, TIMEOUT, until};
 
 use crate::cluster::{call, call_with, ok, rejected};
+use crate::effects::topic_list;
 use crate::static_topics::two_brokers;
 
 const COMPACTED: &str = "-a +cleanup.policy=COMPACTION";
@@ -59,6 +60,8 @@ async fn a_compacted_topic_reaches_another_broker_only_by_its_name() {
     let error = producer.send(Message::new("Table", "value").key("a")).ordering_key("a").await.unwrap_err();
     assert!(error.kind() == ErrorKind::NoRoute && error.to_string().contains("broker-b:2"), "{error}");
     is_skipped("-p 6").await;
+    let list = topic_list(&cluster, r#"[{"topicName": "Table", "readQueueNums": 2, "writeQueueNums": 2}]"#);
+    moves_keys(&cluster, &format!("{list} --dry-run")).await;
     moves_keys(&cluster, &format!("updateTopic -b {} -t Table -r 2 -w 2 {COMPACTED}", cluster.broker_addr())).await;
 }
 

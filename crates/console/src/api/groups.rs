@@ -132,8 +132,8 @@ async fn steps(call: &Call, request: SaveGroupRequest) -> Result<Steps> {
     check_broker_group(name)?;
     let fields = &request.config.unwrap_or_default();
     let new = patched(SubscriptionGroupConfig::default(), name, fields)?;
-    let edit = |old: Option<SubscriptionGroupConfig>| {
-        old.and_then(|old| patched(old, name, fields).ok()).unwrap_or_else(|| new.clone())
+    let edit = |old: Result<Option<SubscriptionGroupConfig>>| -> Result<_> {
+        Ok(old?.and_then(|old| patched(old, name, fields).ok()).unwrap_or_else(|| new.clone()))
     };
     plans::group(&call.cluster, &super::targets(request.clusters, request.brokers)?, name, &edit).await
 }

@@ -36,7 +36,7 @@ impl ChangePreview {
         for (server, step) in steps.0 {
             match step {
                 Ok(Step { exists, plan, .. }) => {
-                    let rejection = plan.strict_rejection();
+                    let rejection = plan.strict_rejection().or_else(|| plan.conflict.clone());
                     all.rows.push(ChangePreview { exists, rejection, ..ChangePreview::new(server.name, plan) });
                 }
                 Err(failure) => all.errors.add(server.server_error(failure)),

@@ -7,7 +7,7 @@ use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
 
 use super::{Cluster, Server, Targets, concurrently, topics};
-use crate::failure::{Code, Outcomes, Result};
+use crate::failure::{Code, Failure, Outcomes, Result};
 
 /// A change on each of its brokers, or why that broker cannot be changed.
 pub(crate) struct Steps(pub(crate) Vec<(Server, Result<Step>)>);
@@ -24,11 +24,12 @@ enum Request {
     Group(Box<SubscriptionGroupConfig>),
 }
 
-/// Makes the request for a broker from the settings that the group has there.
-type GroupEdit<'e> = dyn Fn(Option<SubscriptionGroupConfig>) -> SubscriptionGroupConfig + Sync + 'e;
+/// Makes the request for a broker from the settings that the group has there, or the failure to read them.
+type GroupEdit<'e> = dyn Fn(Result<Option<SubscriptionGroupConfig>>) -> Result<SubscriptionGroupConfig> + Sync + 'e;
 
 impl Steps {
-    /// Changes nothing if any plan is rejected. The remark for each broker has its plan's warnings.
+    /// Changes nothing if any plan is rejected, but leaves conflicting attributes to each broker. The remark for a broker
+    /// has its plan's warnings.
     pub(crate) async fn apply(&self, cluster: &Cluster) -> Result<Outcomes> {
         for (server, step) in &self.0 {
             if let Some(rejection) = step.as_ref().ok().and_then(|step| step.plan.strict_rejection()) {
@@ -117,9 +118,14 @@ pub(crate) async fn group(cluster: &Cluster, targets: &Targets, name: &str, edit
 async fn group_at(cluster: &Cluster, server: &Server, name: &str, edit: &GroupEdit<'_>) -> Result<Step> {
     server.check_master()?;
     cluster.check_responsive(server)?;
-    let current = cluster.slow_admin.group_config(&server.address, name).await?;
+    let current = match cluster.slow_admin.group_config(&server.address, name).await {
+        // An account may have the permission to update groups, but not to list them.
+        Err(error) if error.code().is_some() => Err(Failure::from(error)),
+        current => Ok(current?),
+    };
+    let request = edit(current.clone())?;
+    let current = current.unwrap_or_default();
     let broker = Broker::read(&cluster.admin, &server.address).await.ok();
-    let request = edit(current.clone());
     let plan = plan::group(broker.as_ref(), current.as_ref(), &request);
     Ok(Step { request: Request::Group(Box::new(request)), exists: current.is_some(), plan })
 }

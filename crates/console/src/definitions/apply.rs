@@ -1,5 +1,7 @@
 //! Makes the changes of a plan. Brokers have no transactions, so it stops at the first failure, and a second run continues.
 
+use std::collections::BTreeSet;
+
 use parking_lot::Mutex;
 use raptormq_client::unstable::configure_cold_reads;
 use raptormq_client::unstable::plan::Loss;
@@ -94,8 +96,7 @@ async fn make_all(cluster: &Cluster, plan: &mut Plan) -> Option<Failure> {
             let results = concurrently(batch, |changes| async move {
                 for change in changes.iter_mut() {
                     change.status = Status::Failed;
-                    let own = make(cluster, members, change).await.map_err(|failure| described(change, &failure))?;
-                    remarks.lock().extend(own);
+                    make(cluster, members, change, remarks).await.map_err(|failure| described(change, &failure))?;
                     change.status = Status::Done;
                 }
                 Ok(())
@@ -114,11 +115,15 @@ fn described(change: &Change, failure: &Failure) -> Failure {
     failure.code.because(format!("{}: {failure}{advice}", change.title()))
 }
 
-/// Returns the brokers' remarks.
-async fn make(cluster: &Cluster, members: &[Member], change: &Change) -> Result<Vec<String>> {
+/// Adds the brokers' remarks even if one broker fails, because the next run leaves the others alone.
+async fn make(
+    cluster: &Cluster,
+    members: &[Member],
+    change: &Change,
+    remarks: &Mutex<&mut BTreeSet<String>>,
+) -> Result<()> {
     let (name, targets) = (&change.key.name, || change.targets.iter().map(|at| &members[*at]));
     let servers = Vec::from_iter(targets().map(|member| member.server.clone()));
-    let mut remarks = Vec::new();
     match (change.key.kind, change.action) {
         (Kind::Topic, Action::Delete) => topics::delete(cluster, &servers, name).await?,
         (Kind::Group, Action::Delete) => groups::delete(cluster, &servers, name).await?,
@@ -128,12 +133,15 @@ async fn make(cluster: &Cluster, members: &[Member], change: &Change) -> Result<
         }
         _ => {
             let results = concurrently(targets(), |member| make_at(cluster, member, change)).await;
-            for (member, result) in targets().zip(results) {
-                remarks.extend(result?.map(|remark| format!("{}: {remark}", member.label())));
+            for (member, result) in targets().zip(&results) {
+                if let Ok(Some(remark)) = result {
+                    remarks.lock().insert(format!("{} on {}: {remark}", change.key.title(), member.label()));
+                }
             }
+            results.into_iter().try_for_each(|result| result.map(drop))?;
         }
     }
-    Ok(remarks)
+    Ok(())
 }
 
 async fn make_at(cluster: &Cluster, member: &Member, change: &Change) -> Result<Option<String>> {

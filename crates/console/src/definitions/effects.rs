@@ -1,8 +1,13 @@
 //! Puts the items of a file to the [planner](plan), and collects the settings that have no effect.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use raptormq_client::Admin;
+use raptormq_client::unstable::kv_table;
 use raptormq_client::unstable::plan::{self, Cause, Ignored, Layout, Plan};
+use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::route::{COMPACTED_TOPICS, parse_queue_counts};
 use serde::Serialize;
 
 use super::fields::{self, STATIC};
@@ -10,6 +15,7 @@ use super::item::{Key, Kind, Settings, grouped};
 use super::parse::{Definitions, Variant, wanted};
 use super::state::{Member, is_internal_group};
 use super::yaml;
+use crate::failure::Result;
 
 /// A setting in the file that has no effect, whether or not it changes.
 #[derive(Serialize)]
@@ -36,6 +42,17 @@ pub(super) fn layout(members: &[Member], key: &Key) -> Layout {
     }
 }
 
+/// The topics that are compacted on other brokers than these, which may be down, each with one such broker.
+pub(super) async fn compacted_elsewhere(admin: &Admin, brokers: &[String]) -> Result<BTreeMap<String, String>> {
+    let remembered = kv_table(admin, COMPACTED_TOPICS).await?.table;
+    let topics = remembered.iter().filter_map(|(topic, counts)| {
+        let (other, _) =
+            parse_queue_counts(counts).find(|(name, _)| brokers.iter().all(|own| own.as_str() != *name))?;
+        Some((topic.clone(), other.to_owned()))
+    });
+    Ok(topics.collect_tree())
+}
+
 /// The plan for giving an item these settings. It is empty for other kinds than topics and groups, and for invalid values.
 pub(super) fn of_update(member: &Member, key: &Key, layout: Layout, after: &Settings) -> Plan {
     let broker = Some(&member.broker);
@@ -52,10 +69,10 @@ pub(super) fn of_update(member: &Member, key: &Key, layout: Layout, after: &Sett
     plan.unwrap_or_default()
 }
 
-/// The plan for deleting an item wherever the file lacks it.
-pub(super) fn of_deletion(members: &[Member], key: &Key, variants: &[Variant]) -> Plan {
+/// The plan for deleting an item wherever the file lacks it. `elsewhere` keeps it, and is not among the members.
+pub(super) fn of_deletion(members: &[Member], key: &Key, variants: &[Variant], elsewhere: Option<&String>) -> Plan {
     let remaining = members.iter().find(|member| wanted(variants, &member.server.name).is_some());
-    let remaining = remaining.map(|member| member.server.name.as_str());
+    let remaining = remaining.map(|member| &member.server.name).or(elsewhere).map(String::as_str);
     match key.kind {
         Kind::Topic => plan::topic_deletion(&key.name, layout(members, key), remaining),
         Kind::Group => plan::group_deletion(&key.name),
@@ -72,6 +89,7 @@ pub(super) fn problems(member: &Member, key: &Key, plan: &Plan) -> Vec<String> {
     });
     // A compacted topic may be extended to another broker, with `--allow-data-loss`.
     let rejection = if member.items.contains_key(key) { plan.strict_rejection() } else { plan.rejection.clone() };
+    let rejection = plan.conflict.clone().or(rejection);
     unsupported.chain(rejection.map(|rejection| format!("{key} on {broker}: {rejection}"))).collect()
 }
 

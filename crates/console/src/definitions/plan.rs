@@ -54,6 +54,8 @@ pub(crate) struct Plan {
     pub(crate) error: Option<String>,
     #[serde(skip)]
     pub(super) members: Vec<Member>,
+    #[serde(skip)]
+    compacted_elsewhere: BTreeMap<String, String>,
 }
 
 #[derive(Serialize)]
@@ -114,6 +116,7 @@ impl Plan {
         let servers = all.into_iter().filter(|server| is_listed(&server.name)).collect();
         let members = state::read(cluster, servers, &file.kinds).await?;
         let mut plan = Plan { brokers, unlisted, members, ..Plan::default() };
+        plan.compacted_elsewhere = effects::compacted_elsewhere(&cluster.admin, &plan.brokers).await?;
 
         let existing = plan.members.iter().flat_map(|member| member.items.keys());
         let keys = BTreeSet::from_iter(existing.chain(file.items.keys()).filter(|key| file.kinds.contains(&key.kind)));
@@ -169,7 +172,8 @@ impl Plan {
 
     /// Returns what an update loses on any of its targets, and adds the problems of the first one that has any.
     fn check_update(&self, key: &Key, after: &Settings, targets: &[usize], problems: &mut Vec<String>) -> Vec<Loss> {
-        let layout = effects::layout(&self.members, key);
+        let mut layout = effects::layout(&self.members, key);
+        layout.is_compacted |= self.compacted_elsewhere.contains_key(&key.name);
         let mut losses = Vec::new();
         for member in targets.iter().map(|at| &self.members[*at]) {
             let mut plan = effects::of_update(member, key, layout, after);
@@ -191,12 +195,13 @@ impl Plan {
             |member: &Member| member.items.contains_key(key) && wanted(variants, &member.server.name).is_none();
         let targets = Vec::from_iter((0..self.members.len()).filter(|at| is_extra(&self.members[*at])));
         let before = self.members[*targets.first()?].items.get(key);
-        let losses = effects::of_deletion(&self.members, key, variants).losses;
+        let losses = effects::of_deletion(&self.members, key, variants, self.compacted_elsewhere.get(&key.name)).losses;
         Some(Change { losses, ..self.change(key, (before, None), targets) })
     }
 
+    /// Only the listed brokers count, so that a file for each cluster can delete a topic in turn.
     fn check_deletion(&self, key: &Key, variants: &[Variant]) -> Option<String> {
-        effects::of_deletion(&self.members, key, variants).strict_rejection().map(|_| {
+        effects::of_deletion(&self.members, key, variants, None).strict_rejection().map(|_| {
             format!("{key}: a static or compacted topic can only be deleted on all its brokers; list them all, or none")
         })
     }

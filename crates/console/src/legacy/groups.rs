@@ -241,7 +241,8 @@ pub(super) async fn save(call: &Call) -> Result<()> {
     let config: SubscriptionGroupConfig = call::parse("subscriptionGroupConfig", &fields.into())?;
     call.permit(&config.group_name)?;
     check_broker_group(&config.group_name)?;
-    let steps = plans::group(&call.cluster, &super::targets(call)?, &config.group_name, &|_| config.clone()).await?;
+    let steps =
+        plans::group(&call.cluster, &super::targets(call)?, &config.group_name, &|_| Ok(config.clone())).await?;
     steps.apply(&call.cluster).await?.into_result()
 }
 

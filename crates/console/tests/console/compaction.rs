@@ -44,7 +44,8 @@ async fn an_ordinary_topic_gets_no_tombstone_and_cannot_become_compacted() {
     let response = caller.post("message/tombstone", json!({ "message": message })).await;
     assert!(response.to_string().contains("T is not a compacted topic"), "{response}");
     let topic = json!({ "topic": "T", "readQueues": 3, "writeQueues": 3, "perm": 6, "compacted": true });
-    assert!(caller.post("topic/save", topic).await.to_string().contains("cleanup.policy"));
+    assert!(caller.post("topic/save/preview", topic.clone()).await["rows"][0]["rejection"].is_string());
+    assert!(caller.post("topic/save", topic).await["results"][0].to_string().contains("cleanup.policy"));
     assert!(caller.get("topic?topic=T").await["topic"]["compacted"].is_null());
 }
 

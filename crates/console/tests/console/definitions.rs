@@ -7,7 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use raptormq_client::{Admin, Client};
 use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig, TopicConfigAndQueueMapping};
 use raptormq_protocol::route::{LogicQueueMappingItem, TopicQueueMappingDetail};
-use raptormq_testkit::Cluster;
+use raptormq_testkit::{Cluster, until};
 use serde_json::{Value, json};
 
 use crate::safety::basic;
@@ -299,12 +299,17 @@ async fn a_broker_that_is_added_to_an_export_gets_no_compacted_topic() {
 }
 
 #[tokio::test]
-async fn the_deletion_of_a_compacted_topic_on_one_broker_moves_keys() {
+async fn keys_also_move_between_the_files_of_two_clusters() {
     let setup = Setup::start().await;
-    setup.apply(EVERYTHING, json!({})).await;
-    setup.caller.until("topic?topic=Prices", |detail| detail["topic"]["brokers"] == json!(["a", "b"])).await;
-    let preview = setup.caller.post("topic/delete/preview", json!({ "topics": ["Prices"], "brokers": ["a"] })).await;
-    assert_eq!(preview["rows"][0]["losses"], json!(["messages", "keys"]));
+    let file = |broker: &str| {
+        format!("version: 1\nbrokers: [{broker}]\ntopics: {{C: {{queues: 1, cleanup.policy: COMPACTION}}}}")
+    };
+    setup.apply(&file("a"), json!({})).await;
+    until("the topic is remembered", async || setup.admin.kv_config("COMPACTED_TOPICS", "C").await.is_ok()).await;
+    setup.rejects(&file("b"), json!({}), "keys move").await;
+    setup.apply(&file("b"), json!({ "allowDataLoss": true })).await;
+    let deleted = setup.apply("version: 1\nbrokers: [b]\ntopics: {}", json!({ "delete": true })).await;
+    assert_eq!(deleted["changes"][0]["losses"], json!(["messages", "keys"]));
 }
 
 #[tokio::test]

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use raptormq_console::{Options, RunningConsole};
-use raptormq_testkit::{Cluster, TIMEOUT};
+use raptormq_testkit::{Cluster, TIMEOUT, process, until_blocking};
 use serde_json::{Value, json};
 
 use self::Effect::{Harmless, Ignored, Loses, Rejected};
 use self::Kind::{Group, Topic};
-use crate::common::run;
+use crate::common::{raptormq, run};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
@@ -55,6 +55,14 @@ const WITH_RESERVE_TIMES: &[Case] = &[
     (Topic, "reserve.time=5", "reserve.time=6", Harmless),
 ];
 
+/// A topic, the command that creates it, its entry for the broker that keeps it, and the effect of deleting it elsewhere.
+#[rustfmt::skip]
+const DELETIONS: &[(&str, &str, &str, Effect)] = &[
+    ("Plain", "updateTopic", "queues: 8", Harmless),
+    ("Table", "updateTopic -a +cleanup.policy=COMPACTION", "queues: 8, cleanup.policy: COMPACTION", Loses("keys move", "keys")),
+    ("Static", "updateStaticTopic -qn 2", "static: true", Rejected("deleted on all its brokers")),
+];
+
 #[tokio::test]
 async fn all_tools_find_the_same_effects() {
     for (has_reserve_times, cases) in [("false", BY_DEFAULT), ("true", WITH_RESERVE_TIMES)] {
@@ -72,6 +80,52 @@ async fn all_tools_find_the_same_effects() {
             tools.update(&Item::new(kind, &name, before), &[]);
             tools.check_console(&Item { name, ..item }, effect);
         }
+    }
+}
+
+#[tokio::test]
+async fn all_tools_find_the_same_effects_of_a_deletion() {
+    let named = |name| Cluster::builder().set("brokerName", name).set("brokerClusterName", name);
+    let a = named("a").start().await.unwrap();
+    let b = named("b").set("namesrvAddr", a.namesrv_addr()).start().await.unwrap();
+    for &(name, command, ..) in DELETIONS {
+        let brokers = if name == "Static" { vec!["a,b"] } else { vec![a.broker_addr(), b.broker_addr()] };
+        for broker in brokers {
+            let line = format!("admin {command} -t {name} -b {broker} -n {}", a.namesrv_addr());
+            let exit = process::run(raptormq(a.directory()).env("TMPDIR", a.directory()).args(line.split(' ')));
+            assert_eq!(exit.status, Some(0), "{line}: {}", exit.stderr);
+        }
+        until_blocking("both brokers are in the route", || {
+            let route = run(a.directory(), &["admin", "topicRoute", "-t", name, "-n", a.namesrv_addr()]).stdout;
+            route.contains(a.broker_addr()) && route.contains(b.broker_addr())
+        });
+    }
+    let tools = Tools::start(a);
+    for &(name, _, entry, effect) in DELETIONS {
+        tools.check_partial_deletion(&Item::new(Topic, name, ""), entry, effect);
+    }
+
+    let system = Item::new(Group, "TOOLS_CONSUMER", "");
+    let warning = tools.mqadmin(&["deleteSubGroup", "-g", &system.name, "--dry-run"]);
+    let response = tools.call("group/delete", Some(&json!({ "groups": [system.name] })));
+    for report in [warning, response.to_string()] {
+        assert_reports(&system, &report, Rejected("system group"));
+    }
+    // This leaves system groups alone, and deletes each topic on all its brokers.
+    let empty = tools.file("version: 1\ntopics: {}\ngroups: {}");
+    assert_eq!(tools.run(&["definitions", "apply", &empty, "--delete"]), (true, String::new()));
+}
+
+#[tokio::test]
+async fn definitions_name_the_limits_that_are_not_saved() {
+    let cluster = Cluster::builder().set("brokerConfigPath", "/dev/null/broker.conf").start().await.unwrap();
+    let tools = Tools::start(cluster);
+    let file =
+        tools.file("version: 1\nlimits: {users: {shop: {sendMessages: 1}}, coldReads: {readers: {bytes: 1MiB}}}");
+    let (succeeds, errors) = tools.run(&["definitions", "apply", &file]);
+    for name in ["shop", "readers"] {
+        let is_named = errors.lines().any(|line| line.contains(name) && line.contains("only until the next start"));
+        assert!(succeeds && is_named, "{errors}");
     }
 }
 
@@ -175,7 +229,7 @@ impl Tools {
         self.mqadmin(&Vec::from_iter(line.split(' ').chain(options.iter().copied())))
     }
 
-    fn file(&self, content: &Value) -> String {
+    fn file(&self, content: impl std::fmt::Display) -> String {
         let path = self.home.path().join("change.json");
         std::fs::write(&path, format!("{content:#}")).unwrap();
         path.display().to_string()
@@ -193,14 +247,14 @@ impl Tools {
     fn check_mqadmin(&self, item: &Item, effect: Effect) {
         assert_reports(item, &self.update(item, &["--dry-run"]), effect);
         let command = if item.kind == Topic { "updateTopicList" } else { "updateSubGroupList" };
-        let file = self.file(&json!([item.config()]));
+        let file = self.file(json!([item.config()]));
         assert_reports(item, &self.mqadmin(&[command, "-f", &file, "--dry-run"]), effect);
     }
 
     fn check_definitions(&self, item: &Item, effect: Effect) {
         let section = if item.kind == Topic { "topics" } else { "groups" };
         let name = item.name.as_str();
-        let file = self.file(&json!({ "version": 1, section: { name: item.settings } }));
+        let file = self.file(json!({ "version": 1, section: { name: item.settings } }));
         let (succeeds, errors) = self.run(&["definitions", "apply", &file]);
         assert_reports(item, &errors, effect);
         assert_eq!(succeeds, matches!(effect, Harmless | Ignored(_)), "{name}: {errors}");
@@ -225,6 +279,24 @@ impl Tools {
         let saved = self.call(path, Some(&form));
         let pointer = if matches!(effect, Rejected(_)) { "/error/message" } else { "/results/0/detail" };
         assert_reports(item, saved.pointer(pointer).and_then(Value::as_str).unwrap(), effect);
+    }
+
+    /// Plans to delete a topic on the broker `a`, and to keep it on `b`.
+    fn check_partial_deletion(&self, item: &Item, entry: &str, effect: Effect) {
+        let name = &item.name;
+        assert_reports(item, &self.run(&["admin", "deleteTopic", "-t", name, "-c", "a", "--dry-run"]).1, effect);
+
+        // `definitions` does not move keys by a deletion either.
+        let strict = if matches!(effect, Harmless) { Harmless } else { Rejected("deleted on all its brokers") };
+        let file = self.file(format!("version: 1\ntopics: {{{name}: {{brokers: [b], {entry}}}}}"));
+        assert_reports(item, &self.run(&["definitions", "diff", &file, "--delete"]).1, strict);
+
+        let losses = if let Loses(_, loss) = effect { json!(["messages", loss]) } else { json!(["messages"]) };
+        until_blocking("the preview shows the effect", || {
+            let preview = self.call("topic/delete/preview", Some(&json!({ "topics": [name], "brokers": ["a"] })));
+            let row = &preview["rows"][0];
+            row["losses"] == losses && row["rejection"].is_string() == matches!(effect, Rejected(_))
+        });
     }
 
     fn check_retention_dialog(&self, item: &Item, hours: &Value, effect: Effect) {

@@ -33,8 +33,10 @@ pub struct Plan {
     pub ignored: Vec<Ignored>,
     /// What becomes unreachable.
     pub losses: Vec<Loss>,
-    /// Why the change must not be made. RocketMQ's brokers accept some of these changes.
+    /// Why the change must not be made, although a broker may accept it.
     pub rejection: Option<String>,
+    /// Why RaptorMQ's brokers would reject the attributes. RocketMQ's accept more combinations.
+    pub conflict: Option<String>,
 }
 
 impl Plan {
@@ -42,17 +44,21 @@ impl Plan {
     pub fn warnings(&self) -> Vec<String> {
         let subject = &self.subject;
         let (read, write) = self.queue_counts;
-        let losses = self.losses.iter().filter_map(|loss| match loss {
-            Loss::Messages | Loss::Offsets => None,
-            Loss::UnreadQueues => Some(format!(
+        // Also if that is so already, because the messages are still stranded.
+        let unread = (write > read).then(|| {
+            format!(
                 "{subject} has {write} write queues but {read} read queues, so nobody consumes the messages in queues \
                  {read} and above; give readQueueNums and writeQueueNums the same value"
-            )),
+            )
+        });
+        let losses = self.losses.iter().filter_map(|loss| match loss {
+            Loss::Messages | Loss::Offsets | Loss::UnreadQueues => None,
             Loss::Queues => Some(format!("{subject}: {} (queues {read} and above)", loss.text())),
             _ => Some(format!("{subject}: {}", loss.text())),
         });
         let ignored = self.ignored.iter().map(|ignored| format!("{subject}: {ignored}"));
-        self.rejection.iter().cloned().chain(losses).chain(ignored).collect()
+        let conflict = self.conflict.iter().map(|conflict| format!("{subject}: {conflict}"));
+        self.rejection.iter().cloned().chain(conflict).chain(unread).chain(losses).chain(ignored).collect()
     }
 
     /// The rejection of an update by a tool that sends the same queue counts to all brokers, whichever setting was edited.

@@ -60,6 +60,7 @@ pub fn topic(broker: Option<&Broker>, layout: Layout, current: Option<&TopicConf
         ignored,
         losses: change.losses(),
         rejection: change.rejection(),
+        conflict: change.conflict(),
     }
 }
 
@@ -138,24 +139,27 @@ impl Change<'_> {
     }
 
     fn rejection(&self) -> Option<String> {
-        let Change { before, after, .. } = self;
-        if self.layout.is_static && self.changes_queues() {
-            return Some(format!(
+        (self.layout.is_static && self.changes_queues()).then(|| {
+            format!(
                 "{} is a static topic, so its brokers and queues must stay as they are; add queues with mqadmin \
                  updateStaticTopic, and move them with remappingStaticTopic",
-                after.topic_name
-            ));
-        }
+                self.after.topic_name
+            )
+        })
+    }
+
+    fn conflict(&self) -> Option<String> {
+        let Change { before, after, .. } = self;
         let mut pairs = fixed_attributes(before).into_iter().zip(fixed_attributes(after));
         if let Some(((name, value), _)) = pairs.find(|(old, new)| self.exists && old != new) {
             return Some(format!("{name} is {value} and cannot be changed; keep it, or use a new topic"));
         }
-        let (one, other) = self.conflict(after).filter(|found| self.conflict(before) != Some(*found))?;
+        let (one, other) = self.incompatible(after).filter(|found| self.incompatible(before) != Some(*found))?;
         Some(format!("{one} cannot be combined with {other}; remove one of the two"))
     }
 
     /// The combinations of settings that RaptorMQ's brokers reject.
-    fn conflict(&self, topic: &TopicConfig) -> Option<(&'static str, &'static str)> {
+    fn incompatible(&self, topic: &TopicConfig) -> Option<(&'static str, &'static str)> {
         const COMPACTED: &str = "cleanup.policy COMPACTION";
         const SPECIAL_TYPE: &str = "message.type LITE or PRIORITY";
         let has_special_type = is_lite_parent(topic) || is_priority_topic(topic);
