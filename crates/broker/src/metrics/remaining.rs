@@ -3,11 +3,12 @@
 //! The counts are not taken at one instant. A message that moves between them is stored again, so a broker is empty
 //! if two successive results have nothing pending and the same `stored_count`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
 use raptormq_protocol::attributes::LiteGroup;
+use raptormq_protocol::state::ConsumeMode;
 use raptormq_protocol::unstable::retirement::{Findings, Remaining};
 use raptormq_store::Queue;
 
@@ -19,12 +20,15 @@ use crate::metadata::names;
 use crate::metadata::topics::{Topic, is_compacted};
 use crate::pop::revive;
 
+const MINUTE_MS: i64 = 60_000;
+
 /// `None` unless this is a master that has recovered its state. Visits all topics, and may wait for the disk.
 pub(crate) fn count(broker: &Broker) -> io::Result<Option<Remaining>> {
     let core = &*broker.core;
-    let Some(pending) = deferred(broker) else { return Ok(None) };
+    let Some(pending) = deferred(broker).filter(|_| !core.is_slave()) else { return Ok(None) };
     let mut remaining = Remaining { started_ms: core.store.statistics().opened_at_ms, pending, ..Remaining::default() };
     let bound_parents = add_lite_groups(broker, &mut remaining.pending)?;
+    let mut subscribers = subscribers(broker);
     for topic in &core.topics.list().entries {
         let name = topic.config.topic_name.as_str();
         if core.topics.system.contains(name) || names::is_system_topic(name) {
@@ -32,7 +36,8 @@ pub(crate) fn count(broker: &Broker) -> io::Result<Option<Remaining>> {
         }
         // A static topic's offsets may be at other brokers. The tool looks for its segments instead.
         if topic.mapping.is_none() {
-            add_topic(broker, topic, bound_parents.contains(name), &mut remaining)?;
+            let subscribers = subscribers.remove(name).unwrap_or_default();
+            add_topic(broker, topic, subscribers, bound_parents.contains(name), &mut remaining)?;
         }
         remaining.stored_count += stored_count(broker, name);
     }
@@ -43,6 +48,7 @@ pub(crate) fn count(broker: &Broker) -> io::Result<Option<Remaining>> {
     remaining
         .stranded
         .add(retained_count(&core.store.queues_of(name)), format_args!("abandoned transactions in {name}"));
+    remaining.stranded.add(lmq_backlog(broker), "backlog of MQTT sessions and other consumers of LMQs");
     Ok(Some(remaining))
 }
 
@@ -60,6 +66,11 @@ fn deferred(broker: &Broker) -> Option<Findings> {
     let mut pending = Findings::default();
     pending.add(transactions.open(&core.offsets).count() as i64, "open transactions");
     pending.add(scheduled + timer.behind_count + timer.waiting_count, "delayed messages and retries");
+    // Each recall lowers the count, even a repeated one, so only an empty wheel proves that nothing waits.
+    if let Some(slot_ms) = timer.first_slot_ms.filter(|_| timer.waiting_count == 0) {
+        let minutes = slot_ms.saturating_sub(core.now_ms()).max(0) / MINUTE_MS + 1;
+        pending.add(minutes, "minutes until the next delayed message, which may have been recalled");
+    }
     pending.add(pops.buffered_count() as i64 + unsettled_count, "unsettled pops");
     Some(pending)
 }
@@ -78,7 +89,39 @@ fn add_lite_groups(broker: &Broker, pending: &mut Findings) -> io::Result<BTreeS
     Ok(parents)
 }
 
-fn add_topic(broker: &Broker, topic: &Topic, has_lite_group: bool, remaining: &mut Remaining) -> io::Result<()> {
+/// The connected groups of each topic. They may not have an offset yet.
+fn subscribers(broker: &Broker) -> BTreeMap<String, Vec<String>> {
+    let mut subscribers = BTreeMap::<String, Vec<String>>::new();
+    for (group, members) in broker.consumers.clients.all_consumers() {
+        for subscription in members.subscriptions() {
+            subscribers.entry(subscription.data.topic.clone()).or_default().push(group.to_string());
+        }
+    }
+    subscribers
+}
+
+/// The groups that have offsets in a topic or will commit some, and those that keep their progress elsewhere.
+fn readers(broker: &Broker, topic: &str, subscribers: Vec<String>) -> (Vec<String>, Vec<String>) {
+    let core = &*broker.core;
+    let histories = &core.offsets.histories;
+    let is_lite = |group: &str| core.groups.get(group).is_some_and(|config| LiteGroup::of(&config).is_some());
+    let mut tracked = core.offsets.groups_of(topic);
+    tracked.extend(subscribers.into_iter().filter(|group| !is_lite(group)));
+    let mut all = tracked.clone();
+    all.extend(histories.groups_of(topic).into_iter().filter(|group| !is_lite(group)));
+    // Offsets outlive their group.
+    all.retain(|group| core.groups.get(group).is_some() && !names::is_system_group(group));
+    all.into_iter()
+        .partition(|group| tracked.contains(group) && histories.mode(group, topic) != Some(ConsumeMode::Broadcast))
+}
+
+fn add_topic(
+    broker: &Broker,
+    topic: &Topic,
+    subscribers: Vec<String>,
+    has_lite_group: bool,
+    remaining: &mut Remaining,
+) -> io::Result<()> {
     let core = &*broker.core;
     let Remaining { pending, stranded, .. } = remaining;
     let name = topic.config.topic_name.as_str();
@@ -88,9 +131,10 @@ fn add_topic(broker: &Broker, topic: &Topic, has_lite_group: bool, remaining: &m
         stranded.add(retained, format_args!("dead letters in {name}"));
         return Ok(());
     }
-    let mut groups = core.offsets.groups_of(name);
-    // Offsets outlive their group.
-    groups.retain(|group| core.groups.get(group).is_some() && !names::is_system_group(group));
+    let (groups, untracked) = readers(broker, name, subscribers);
+    for group in untracked {
+        stranded.add(retained, format_args!("messages in {name}, which {group} reads without committing offsets"));
+    }
     if is_compacted(&topic.config) {
         stranded.add(topic.queue_count().into(), format_args!("queues of the compacted topic {name}"));
     } else if groups.is_empty() && name.starts_with(names::RETRY_PREFIX) {
@@ -116,6 +160,17 @@ fn backlog(broker: &Broker, group: &str, queues: &[Arc<Queue>]) -> io::Result<i6
         count += (queue.max_offset() - lag.consumed.max(queue.min_offset())).max(0);
     }
     Ok(count)
+}
+
+/// Sessions never expire, so waiting for them might not end.
+fn lmq_backlog(broker: &Broker) -> i64 {
+    let mut count = 0;
+    broker.core.offsets.for_each(|_, topic, queue_id, progress| {
+        let Some(offset) = progress.consumed().filter(|_| names::is_lmq(topic)) else { return };
+        let Some(queue) = broker.core.store.queue(topic, queue_id) else { return };
+        count += (queue.max_offset() - offset.max(queue.min_offset())).max(0);
+    });
+    count
 }
 
 fn retained_count(queues: &[Arc<Queue>]) -> i64 {

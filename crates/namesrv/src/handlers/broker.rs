@@ -14,6 +14,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json;
 use raptormq_protocol::message::record::body_crc;
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
+use raptormq_protocol::unstable::retirement::RETIRING_BROKERS;
 use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
 use raptormq_remoting::Response;
 
@@ -151,8 +152,10 @@ pub(super) fn unregister(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Re
         broker_name: header.broker_name.to_owned(),
     };
     let settings = namesrv.settings();
+    // No restart ends the drain of a retirement, whose command may not be running to notice new messages.
+    let is_retiring = namesrv.kv_config.read().get(RETIRING_BROKERS, header.broker_name).is_some();
     let mut routes = namesrv.routes.write();
-    let has_changed_drain = routes.note_clean_stop(&departure);
+    let has_changed_drain = !is_retiring && routes.note_clean_stop(&departure);
     let notices = routes.unregister(&[departure], &settings.namesrv);
     drop(routes);
     namesrv.notify(notices);

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The KV namespace with the progress of each retirement, by broker name.
+pub const RETIRING_BROKERS: &str = "RETIRING_BROKERS";
 /// The KV namespace with the time at which each broker group was retired, in milliseconds since the epoch.
 pub const RETIRED_BROKERS: &str = "RETIRED_BROKERS";
 /// The KV namespace in which proxies list all broker names. The value is the address of a broker that has a proxy in

@@ -2,8 +2,10 @@
 
 use raptormq_client::Client;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::heartbeat::{HeartbeatData, MessageModel};
 use raptormq_protocol::message::sys_flag;
 use raptormq_remoting::Request;
+use raptormq_testkit::peer::{consumer_data, heartbeat_request};
 use raptormq_testkit::process::Server;
 use raptormq_testkit::requests::Message;
 use raptormq_testkit::{Cluster, Controllers, Peer, Slave, TIMEOUT, free_broker_port, until};
@@ -13,8 +15,9 @@ use crate::common::{raptormq, run};
 const RETIRE: &str = "retire broker-a --quiet-seconds 0";
 
 /// The name server with `broker-a`, and `broker-b`. Both have the topic T.
-async fn two_groups() -> (Cluster, Cluster) {
-    let first = Cluster::builder().set("brokerName", "broker-a").start().await.unwrap();
+async fn two_groups(pairs: &[(&str, &str)]) -> (Cluster, Cluster) {
+    let first = Cluster::builder().set("brokerName", "broker-a");
+    let first = pairs.iter().fold(first, |first, (key, value)| first.set(key, value)).start().await.unwrap();
     let second = Cluster::builder().set("brokerName", "broker-b").set("namesrvAddr", first.namesrv_addr());
     let second = second.start().await.unwrap();
     for cluster in [&first, &second] {
@@ -55,7 +58,7 @@ fn of_group(code: RequestCode) -> Request {
 
 #[tokio::test]
 async fn a_retirement_waits_for_the_backlog_and_can_be_cancelled_interrupted_and_repeated() {
-    let (mut cluster, _other) = two_groups().await;
+    let (mut cluster, _other) = two_groups(&[]).await;
     let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
     let admin = client.admin();
     let peer = Peer::new(cluster.broker_addr());
@@ -81,7 +84,7 @@ async fn a_retirement_waits_for_the_backlog_and_can_be_cancelled_interrupted_and
     check(&cluster, &format!("{RETIRE} --drain-only"), 0, "is drained");
     peer.send("T", 0, "late").await;
     let command = watch(&cluster);
-    command.line_with("has new messages");
+    command.line_with("no longer drained");
     command.stop("KILL");
     cluster.stop_broker().await;
     check(&cluster, RETIRE, 1, "stopped before it was drained");
@@ -97,8 +100,67 @@ async fn a_retirement_waits_for_the_backlog_and_can_be_cancelled_interrupted_and
 }
 
 #[tokio::test]
+async fn a_drain_outlasts_a_restart_and_is_checked_until_the_brokers_stop() {
+    let (mut cluster, _other) = two_groups(&[]).await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let admin = client.admin();
+    let is_read_only = async || admin.topic_route("T").await.unwrap().queue_datas.iter().any(|queues| queues.perm == 4);
+    let commit = |offset: &str| of_group(RequestCode::UPDATE_CONSUMER_OFFSET).field("commitOffset", offset);
+    check(&cluster, "admin updateSubGroup -c DefaultCluster -g g", 0, "");
+    Peer::new(cluster.broker_addr()).send("T", 0, "first").await;
+    Peer::new(cluster.broker_addr()).ok(commit("1")).await;
+    check(&cluster, &format!("{RETIRE} --drain-only"), 0, "is drained");
+    cluster.restart_broker().await.unwrap();
+    assert!(is_read_only().await);
+
+    let command = watch(&cluster);
+    command.line_with("stop its brokers");
+    // RocketMQ's name servers lose a drain like this at each restart.
+    admin.add_write_permission(cluster.namesrv_addr(), "broker-a").await.unwrap();
+    command.line_with("no longer drained");
+    command.line_with("stop its brokers");
+    assert!(is_read_only().await);
+
+    Peer::new(cluster.broker_addr()).ok(commit("0")).await;
+    command.line_with("backlog of g in T: 1");
+    cluster.stop_broker().await;
+    command.line_with("stopped before it was drained");
+}
+
+#[tokio::test]
+async fn messages_that_no_lag_shows_are_named() {
+    let keys = ["enableLmq", "enableMultiDispatch", "recallMessageEnable"];
+    let (cluster, other) = two_groups(&keys.map(|key| (key, "true"))).await;
+    let peer = Peer::new(cluster.broker_addr());
+    let mut broadcast = consumer_data("all", "T", "*");
+    broadcast.message_model = MessageModel::Broadcasting;
+    let consumer_data_set = vec![broadcast, consumer_data("new", "T", "*")];
+    peer.ok(heartbeat_request(&HeartbeatData { client_id: "c".into(), consumer_data_set, ..Default::default() })).await;
+    peer.ok(Message::new("T").property("INNER_MULTI_DISPATCH", "%LMQ%lamp").request("x")).await;
+    let session = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).field("consumerGroup", "%LMQ%phone");
+    peer.ok(session.field("topic", "%LMQ%lamp").field("queueId", "0").field("commitOffset", "0")).await;
+    let delayed =
+        |id: &str| Message::new("T").property("TIMER_DELAY_SEC", "3600").property("UNIQ_KEY", id).request("x");
+    peer.ok(delayed("A1")).await;
+    let recalled = peer.ok(delayed("A2")).await;
+    for _ in 0..2 {
+        let recall = Request::new(RequestCode::RECALL_MESSAGE).field("producerGroup", "p").field("topic", "T");
+        peer.ok(recall.field("recallHandle", recalled.fields.get("recallHandle").unwrap())).await;
+    }
+    check(&cluster, &format!("admin updateTopic -b {} -t T -r 1 -w 1 -p 4", other.broker_addr()), 0, "");
+    let expected = [
+        "backlog of new in T: 1",
+        "which all reads without committing offsets: 1",
+        "consumers of LMQs: 1",
+        "minutes until the next delayed message",
+        "queues of T, which no remaining broker group can replace",
+    ];
+    shows(&cluster, "retire broker-a --dry-run", &expected).await;
+}
+
+#[tokio::test]
 async fn all_that_a_group_holds_is_named_before_anything_changes() {
-    let (cluster, _other) = two_groups().await;
+    let (cluster, _other) = two_groups(&[]).await;
     let peer = Peer::new(cluster.broker_addr());
     for change in [
         "updateSubGroup -c DefaultCluster -g g",
@@ -131,7 +193,7 @@ async fn all_that_a_group_holds_is_named_before_anything_changes() {
         "queues of the compacted topic Table: 1",
         "segments of the static topic Fixed: 1",
         "messages in Local, where no consumer group has an offset: 1",
-        "queues of Local, which no remaining broker group has: 1",
+        "queues of Local, which no remaining broker group can replace: 1",
     ];
     shows(&cluster, "retire broker-a --dry-run", &expected).await;
     let pop = of_group(RequestCode::POP_MESSAGE).field("maxMsgNums", "1").field("invisibleTime", "600000");
@@ -145,7 +207,7 @@ async fn all_that_a_group_holds_is_named_before_anything_changes() {
 
 #[tokio::test]
 async fn a_compacted_topic_that_is_given_up_keeps_its_other_brokers() {
-    let (mut cluster, _other) = two_groups().await;
+    let (mut cluster, _other) = two_groups(&[]).await;
     let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
     check(&cluster, "admin updateTopic -c DefaultCluster -t Table -r 1 -w 1 -a +cleanup.policy=COMPACTION", 0, "");
     shows(&cluster, "admin topicRoute -t Table", &["broker-a", "broker-b"]).await;
@@ -167,7 +229,7 @@ async fn retire_members(cluster: &Cluster, members: &mut [Slave]) {
 
 #[tokio::test]
 async fn one_run_retires_a_dledger_group() {
-    let (mut cluster, _other) = two_groups().await;
+    let (mut cluster, _other) = two_groups(&[]).await;
     cluster.stop_broker().await;
     let peers = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).join(";");
     retire_members(&cluster, &mut ["n0", "n1", "n2"].map(|id| cluster.member(id, &peers).unwrap())).await;
@@ -175,7 +237,7 @@ async fn one_run_retires_a_dledger_group() {
 
 #[tokio::test]
 async fn the_controllers_forget_a_retired_group() {
-    let (mut cluster, _other) = two_groups().await;
+    let (mut cluster, _other) = two_groups(&[]).await;
     cluster.stop_broker().await;
     let controllers = Controllers::start(1).unwrap();
     retire_members(&cluster, &mut [cluster.controlled(&controllers, &[]).unwrap()]).await;

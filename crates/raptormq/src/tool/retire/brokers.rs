@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use raptormq_client::{Admin, unstable};
-use raptormq_protocol::body::TopicConfigAndMappingSerializeWrapper as Topics;
+use raptormq_protocol::body::{PERM_WRITE, TopicConfig, TopicConfigAndMappingSerializeWrapper as Topics};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::names;
 use raptormq_protocol::unstable::retirement::{Findings, REMAINING_FIELD, Remaining};
@@ -62,7 +62,7 @@ pub(super) async fn stranded(
     let mut only_here = BTreeSet::from_iter(own.topic_config_table.keys());
     only_here
         .retain(|topic| !(system.contains(*topic) || names::is_system_topic(topic) || names::is_group_topic(topic)));
-    add_segments(&own, name, &mut findings);
+    add_segments(&own, groups, name, &mut findings);
     for other in groups.keys().filter(|other| *other != name) {
         let topics = match topics_of(admin, groups, other).await {
             Ok(topics) => topics,
@@ -70,28 +70,39 @@ pub(super) async fn stranded(
             Err(_) if groups[other].cluster != groups[name].cluster => continue,
             Err(error) => return Err(error),
         };
-        add_segments(&topics, name, &mut findings);
+        add_segments(&topics, groups, name, &mut findings);
         if name_servers::record(admin, other).await?.is_none() {
-            only_here.retain(|topic| !topics.topic_config_table.contains_key(*topic));
+            only_here.retain(|topic| {
+                let theirs = topics.topic_config_table.get(*topic);
+                theirs.is_none_or(|theirs| is_writable(&own.topic_config_table[*topic]) && !is_writable(theirs))
+            });
         }
     }
     for topic in only_here {
         let config = &own.topic_config_table[topic];
         let count = config.read_queue_nums.max(config.write_queue_nums);
-        findings.add(count.into(), format_args!("queues of {topic}, which no remaining broker group has"));
+        findings.add(count.into(), format_args!("queues of {topic}, which no remaining broker group can replace"));
     }
     Ok(findings)
+}
+
+fn is_writable(topic: &TopicConfig) -> bool {
+    topic.perm & PERM_WRITE != 0 && topic.write_queue_nums > 0
 }
 
 async fn topics_of(admin: &Admin, groups: &Groups, name: &str) -> anyhow::Result<Topics> {
     Ok(admin.all_topics_with_mappings(master(groups, name)?).await?)
 }
 
-/// Adds the segments at the group `name` of the logical queues that a broker leads. Only a leader's list is current.
-fn add_segments(topics: &Topics, name: &str, findings: &mut Findings) {
+/// Adds the segments at the group `name` of the logical queues that a broker leads. Only a leader's list is current,
+/// but the group's own must do while the leader is down.
+fn add_segments(topics: &Topics, groups: &Groups, name: &str, findings: &mut Findings) {
     for (topic, detail) in &topics.topic_queue_mapping_detail_map {
-        let led =
-            detail.hosted_queues.values().filter(|items| items.last().is_some_and(|last| last.bname == detail.bname));
+        let is_own = detail.bname.as_deref() == Some(name);
+        let led = detail.hosted_queues.values().filter(|items| {
+            let leader = items.last().and_then(|last| last.bname.as_deref());
+            leader == detail.bname.as_deref() || (is_own && leader.is_some_and(|leader| !groups.contains_key(leader)))
+        });
         let count = led.flatten().filter(|item| item.bname.as_deref() == Some(name)).count();
         findings.add(count as i64, format_args!("segments of the static topic {topic}"));
     }

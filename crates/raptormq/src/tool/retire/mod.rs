@@ -116,7 +116,8 @@ async fn begin(admin: &Admin, options: &Options, groups: &name_servers::Groups) 
     let record = Record {
         cluster: settings.remove("brokerClusterName"),
         controllers: settings.remove("controllerAddr").filter(|_| is_controlled),
-        ..Record::default()
+        drained_count: None,
+        addresses: groups[name].broker_addrs.values().cloned().collect(),
     };
     name_servers::save(admin, name, &record).await?;
     say!("draining {name}; keep consumers and transactional producers running. To undo this, use --cancel");

@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use raptormq_client::{Admin, unstable};
-use raptormq_protocol::body::KVTable;
+use raptormq_protocol::body::{KVTable, PERM_WRITE};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::route::{
-    AUTHENTICATING_BROKERS, BrokerData, COMPACTED_TOPICS, parse_queue_counts, queue_counts_text,
+    AUTHENTICATING_BROKERS, BrokerData, COMPACTED_TOPICS, TopicRouteData, parse_queue_counts, queue_counts_text,
 };
-use raptormq_protocol::unstable::retirement::{RETIRED_BROKERS, ROSTER_NAMESPACE, STATIC_TOPICS};
+use raptormq_protocol::unstable::retirement::{RETIRED_BROKERS, RETIRING_BROKERS, ROSTER_NAMESPACE, STATIC_TOPICS};
+use raptormq_protocol::{json, names};
 use raptormq_remoting::Request;
 use raptormq_store::{Clock as _, SystemClock};
 use serde::{Deserialize, Serialize};
 
-/// The KV namespace with a [`Record`] for each broker name.
-const RETIRING_BROKERS: &str = "RETIRING_BROKERS";
 const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 
 /// The registered broker groups by name.
@@ -29,8 +28,17 @@ pub(super) struct Record {
     pub(super) controllers: Option<String>,
     /// The master's count of stored messages when the group was found drained.
     pub(super) drained_count: Option<i64>,
-    /// The members at that time.
+    /// The members at that time, or else at the beginning.
     pub(super) addresses: Vec<String>,
+}
+
+/// What the name servers tell producers about a group.
+#[derive(Default)]
+pub(super) struct Routing {
+    /// Whether any of them sends producers to it.
+    pub(super) is_writable: bool,
+    /// One that does not list the group. It ignores a drain until the group has registered.
+    pub(super) unlisted_at: Option<String>,
 }
 
 /// The KV configuration of one name server.
@@ -68,6 +76,24 @@ pub(super) async fn save(admin: &Admin, name: &str, record: &Record) -> anyhow::
 
 pub(super) async fn is_retired(admin: &Admin, name: &str) -> anyhow::Result<bool> {
     Ok(unstable::kv_table(admin, RETIRED_BROKERS).await?.table.contains_key(name))
+}
+
+/// Reads the order configurations, and the route of a topic that every broker has.
+pub(super) async fn routing(admin: &Admin, name: &str) -> anyhow::Result<Routing> {
+    let mut routing = Routing::default();
+    for kv in Kv::all(admin) {
+        routing.is_writable |= kv.table(ORDER_TOPIC_CONFIG).await?.values().any(|order| without(order, name).is_some());
+        let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", names::SELF_TEST_TOPIC);
+        let listed = match unstable::call(admin, &kv.address, request).await {
+            Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => Vec::new(),
+            response => json::from_slice::<TopicRouteData>(&response?.body)?.queue_datas,
+        };
+        match listed.iter().find(|queues| queues.broker_name == name) {
+            Some(queues) => routing.is_writable |= queues.perm & PERM_WRITE != 0,
+            None => routing.unlisted_at = Some(kv.address),
+        }
+    }
+    Ok(routing)
 }
 
 /// Sends producers elsewhere. Those of a topic with an order configuration ignore permissions, so that changes too.

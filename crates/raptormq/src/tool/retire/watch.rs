@@ -7,7 +7,7 @@ use raptormq_admin::connect::is_rejected_account;
 use raptormq_client::Admin;
 use raptormq_protocol::unstable::retirement::{Findings, Remaining};
 
-use super::name_servers::{self, Groups, Record};
+use super::name_servers::{self, Groups, Record, Routing};
 use super::{Options, accepts, brokers, list, remove, stopped_early};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -48,7 +48,9 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> anyhow::Result<()> 
             }
             Ok(Outcome::Drained) => format!("{name} is drained; stop its brokers"),
             Ok(Outcome::Stranded) => bail!("{name} stays read-only; move or delete these, or add --allow-data-loss"),
-            Ok(Outcome::Cancelled) => bail!("another command has cancelled or finished the retirement of {name}"),
+            Ok(Outcome::Cancelled) => {
+                bail!("the retirement of {name} was cancelled, finished elsewhere, or lost by the name servers")
+            }
             Ok(Outcome::Retired) => return Ok(()),
             Err(error) if error.downcast_ref().is_some_and(is_rejected_account) => return Err(error),
             Err(error) => format!("retrying: {error}"),
@@ -70,16 +72,19 @@ impl Watch<'_> {
             Ok(master) => Some(brokers::remaining(admin, master).await?),
             Err(_) => None,
         };
-        // Read after the slow request, so that a cancellation in the meantime is not undone.
+        let routing = name_servers::routing(admin, name).await?;
+        // Read last, so that a cancellation in the meantime is not undone.
         let Some(record) = name_servers::record(admin, name).await? else { return Ok(Outcome::Cancelled) };
         if let Some(remaining) = remaining {
-            return self.drain(&groups, record, remaining).await;
+            return self.drain(&groups, record, remaining, routing).await;
         }
         Ok(match (record.drained_count, brokers::running(admin, &groups, name, &record).await) {
             (None, None) => Outcome::Waiting(stopped_early(name)),
             (None, Some(_)) => Outcome::Waiting(format!("waiting for a master of {name}")),
-            _ if options.drain_only => Outcome::Drained,
-            (_, Some(address)) => Outcome::Waiting(format!("waiting for {address} to stop")),
+            (_, None) if options.drain_only => Outcome::Drained,
+            (_, Some(address)) => {
+                Outcome::Waiting(format!("no master of {name} is registered, and {address} still runs"))
+            }
             (_, None) => {
                 remove(admin, options, &record).await?;
                 Outcome::Retired
@@ -87,16 +92,23 @@ impl Watch<'_> {
         })
     }
 
-    async fn drain(&mut self, groups: &Groups, mut record: Record, remaining: Remaining) -> anyhow::Result<Outcome> {
+    async fn drain(
+        &mut self,
+        groups: &Groups,
+        mut record: Record,
+        remaining: Remaining,
+        routing: Routing,
+    ) -> anyhow::Result<Outcome> {
         let Watch { admin, options, .. } = *self;
         let name = &options.name;
         let Remaining { started_ms, stored_count, pending, stranded } = remaining;
-        if record.drained_count.take_if(|count| *count != stored_count).is_some() {
+        // A reset of offsets creates a backlog without storing a message.
+        let is_in_use = routing.is_writable || !pending.lines.is_empty();
+        if record.drained_count.take_if(|count| is_in_use || *count != stored_count).is_some() {
             name_servers::save(admin, name, &record).await?;
-            say!("{name} has new messages; keep its brokers running");
+            say!("{name} is no longer drained; keep its brokers running");
         }
-        // A restart can end the drain, and new messages may mean that a name server has lost it.
-        if self.activity != Some((started_ms, stored_count)) {
+        if routing.is_writable || self.activity != Some((started_ms, stored_count)) {
             name_servers::drain(admin, name).await?;
             self.activity = Some((started_ms, stored_count));
             self.quiet_since = Instant::now();
@@ -105,6 +117,9 @@ impl Watch<'_> {
         let was_empty = std::mem::replace(&mut self.was_empty, pending.lines.is_empty());
         if !pending.lines.is_empty() {
             return Ok(Outcome::Waiting(progress(pending)));
+        }
+        if let Some(address) = routing.unlisted_at {
+            return Ok(Outcome::Waiting(format!("waiting until the name server {address} lists {name}")));
         }
         if record.drained_count.is_some() {
             return Ok(Outcome::Drained);
@@ -124,7 +139,8 @@ impl Watch<'_> {
         record.drained_count = Some(stored_count);
         record.addresses = groups[name].broker_addrs.values().cloned().collect();
         name_servers::save(admin, name, &record).await?;
-        Ok(Outcome::Drained)
+        // The comparison with the other groups can take long, so the next round has the last word.
+        Ok(Outcome::Waiting("checking once more".to_owned()))
     }
 }
 
