@@ -140,7 +140,8 @@ pub(crate) fn cancel(core: &Core, group: &str) {
 /// Like [`cancel`], for one topic. Waits for the disk; [`pending`] then waits for the slaves.
 pub(crate) fn cancel_in_topic(consumers: &Consumers, group: &str, topic: &str) -> io::Result<()> {
     let core = &*consumers.core;
-    if core.role.is_writable() && count(core) > covered(core) {
+    // A slave's table may cover fewer records than this one.
+    if core.role.is_writable() && count(core) > 0 {
         append(core, [Start { group: group.into(), topic: topic.into(), offsets: None }]).map_err(io::Error::other)?;
         note_pending(consumers, group, topic, Some(core.store.log_max_offset()));
         core.store.sync_log()?;
