@@ -10,11 +10,14 @@ use raptormq_protocol::header::*;
 use raptormq_protocol::json;
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_remoting::{Client, ClientOptions, Connection, Inbound, Output, Request, Response};
+use raptormq_store::disk::Usage;
+use raptormq_store::disk::memory::MemoryDisk;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use crate::support::{
-    LONG, Message, Peer, Pull, Rig, assert_rejected, bodies, consumer, heartbeat_request, messages, offset,
+    LONG, Message, Peer, Pull, Rig, assert_rejected, bodies, consumer, heartbeat_request, messages, offset, settings,
+    still_clock, until,
 };
 
 fn body<T: DeserializeOwned>(response: &Response) -> T {
@@ -505,14 +508,11 @@ async fn a_dead_letter_is_not_counted_in_todays_messages() {
 
 #[tokio::test]
 async fn the_free_disk_space_excludes_reserved_blocks() {
-    use raptormq_store::disk::Usage;
-    use raptormq_store::disk::memory::MemoryDisk;
-
-    let disk = MemoryDisk::new();
+    let disk = MemoryDisk::default();
     disk.set_usage("/".as_ref(), Usage { total_bytes: 100 << 30, used_bytes: 20 << 30, free_bytes: 75 << 30 });
     let mut settings = settings(&tempfile::tempdir().unwrap());
     settings.store.mapped_file_size_commit_log = 64 << 10;
-    let rig = Rig::on_with_clock(settings, std::sync::Arc::new(disk), still_clock());
+    let rig = Rig::on_with_clock(settings, Arc::new(disk), still_clock());
     let peer = rig.peer();
     let is_reported = |text: &String| text.contains("Free : 75");
     until("the disk is measured", async || peer.runtime().await.get("commitLogDirCapacity").is_some_and(is_reported))
