@@ -146,15 +146,15 @@ export const changes: Cases = {
   },
 
   async "group-retry-delays"() {
-    await createGroup("patient");
-    await visit("consumer/patient?tab=config");
+    await createGroup("unhurried");
+    await visit("consumer/unhurried?tab=config");
     await press("edit");
     await fill({ retryDelays: "7s, soon" });
     await sees("soon is not a delay");
     assert.ok(await button("save").isDisabled());
     await fill({ retryDelays: "7s, 2m" });
     await confirm("save");
-    await apiReturns("group?group=patient", '"next":[7000,120000]');
+    await apiReturns("group?group=unhurried", '"next":[7000,120000]');
   },
 
   async "broker-config"() {
