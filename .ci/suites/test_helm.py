@@ -270,7 +270,18 @@ def bad_values(chart):
 
     for config in [{"tieredStoreUrl": "s3://bucket/b"}, {"tieredStoreEndpoint": "http://b"}, {"tieredStorageLevel": "DISABLE"}]:
         chart.helm("template", "test", CHART, values=with_bucket(config))
-    short_probe = {"probes": {"startup": {"failureThreshold": 60}}}
+    own_volumes = {"config": {"tieredStoreUrl": "file:///data/tier"}, "replicas": 1, "groups": [{"name": "a"}, {"name": "b"}]}
+    chart.helm("template", "test", CHART, values={"broker": own_volumes})
+    # Version 0.4.0 ignored these, so they cause only a warning.
+    for service in [
+        {"type": "NodePort", "ports": [{"name": "metrics", "nodePort": 30080}]},
+        {"type": "NodePort", "ports": [{"name": "grpc", "port": 30080}, {"port": 30080}]},
+        {"type": "NodePort", "ports": {"grpc": 30080}},
+        {"ports": [{"name": "grpc", "nodePort": 30080}]},
+        {"selector": {"port": 30080}},
+    ]:
+        output = chart.helm("install", "test", CHART, "--dry-run=client", values={"proxy": {"service": service}})
+        assert "WARNING: proxy.service." in output and ": 30080" not in output, service
     for values, reason in [
         ({"controller": {"replicas": 2}}, "'/controller/replicas': value must be one of 1, 3, 5"),
         ({"broker": {"replica": 3}}, "'replica' not allowed"),
@@ -283,10 +294,6 @@ def bad_values(chart):
         (with_bucket({"tieredStoreUrl": "s3://bucket/a/"}), "a and b have the same tieredStoreUrl"),
         ({"broker": {"retiredGroups": ["broker-a"]}}, "broker-a is in both"),
         ({"broker": {"maintenancePods": ["broker-a-0"]}}, "expected one of test-raptormq-broker-a-0, test-raptormq-broker-a-1"),
-        ({"broker": {"maintenancePods": ["test-raptormq-broker-a-0"], **short_probe}}, "after 120 s"),
-        ({"proxy": {"service": {"ports": [{"name": "metrics"}]}}}, "expected grpc or remoting"),
-        ({"proxy": {"service": {"ports": [{"name": "grpc", "port": 80}]}}}, "the port of grpc is set by the chart"),
-        ({"console": {"service": {"selector": {"a": "b"}}}}, "console.service.selector is set by the chart"),
     ]:
         chart.rejects(values, reason)
 
@@ -361,6 +368,7 @@ def manual(chart: Chart) -> None:
         assert images == {"REGISTRY/raptormq:TAG"} and "mq-raptormq-broker-b" in workloads
     for values, reason in [
         (production, "would replace REGISTRY/raptormq:TAG"),
+        (production + "image: {repository: REGISTRY/raptormq}", "would replace REGISTRY/raptormq:TAG"),
         (image, "lacks the installed group broker-b"),
         (complete + "clusterName: Other", "set it to DefaultCluster"),
         (complete + "fullnameOverride: other", "set it to mq-raptormq\n"),
@@ -545,6 +553,10 @@ def maintain(chart: Chart, pod: str) -> None:
     container = chart.node.pods[pod].container.prints("stopped for maintenance")
     # The file `abort` exists while a broker runs.
     container.sh("test ! -e /data/store/abort; raptormq store check /data/store -c /run/raptormq/conf/broker.properties")
+    probe = shlex.join(chart.node.pods[pod].spec["livenessProbe"]["exec"]["command"])
+    container.sh(probe)
+    # Without the mark of maintenance, a pod that has no broker is not alive.
+    assert container.exec(f"ROCKETMQ_HOME=/tmp {probe}").status == 1
     chart.master(other_than=pod)
     restart_with(VALUES)
     chart.node.until(f"{pod} is back", chart.is_rolled_out)

@@ -125,8 +125,7 @@ broker:
   disruptionBudget: {enabled: true, maxUnavailable: 1}
   probes:
     # The startup and liveness probes also pass while a broker recovers its store or waits for a master.
-    # A pod in maintenance fails the startup probe, which allows it a day.
-    startup: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 43200}
+    startup: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 60}
     readiness: {periodSeconds: 5, timeoutSeconds: 5, failureThreshold: 3}
     liveness: {periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
   pod: {}
@@ -136,7 +135,7 @@ proxy:
   replicas: 2
   config: {}
   configSecret: ""
-  # Other keys are copied to the spec of the Service. `ports` adds fields to the ports remoting and grpc, as in
+  # Other keys are copied to the spec of the Service. `ports` chooses the node ports of remoting and grpc, as in
   # [{name: remoting, nodePort: 30080}].
   # Remoting clients outside Kubernetes also need config.remotingAccessAddr: the address at which they reach port 8080.
   service: {type: ClusterIP, annotations: {}}

@@ -100,7 +100,10 @@ fi
 } > "$conf/$role.properties"
 if grep -qsxF "$POD_NAME" /etc/raptormq/config/maintenance-pods; then
   echo "The broker is stopped for maintenance. To start it, remove $POD_NAME from broker.maintenancePods and delete the pod."
+  # For the probes. The list may change while the pod runs.
+  : > "$ROCKETMQ_HOME/maintenance"
   # Bash runs the trap only between commands.
   while true; do sleep 1; done
 fi
+rm -f "$ROCKETMQ_HOME/maintenance"
 exec raptormq "$role" -c "$conf/$role.properties"

@@ -97,7 +97,6 @@ spec:
 
 {{/* Balances clients over the ready pods of a role. */}}
 {{- define "raptormq.service" -}}
-{{- include "raptormq.validateService" . -}}
 {{- $service := .values.service | default dict -}}
 apiVersion: v1
 kind: Service
@@ -112,22 +111,29 @@ spec:
   {{- with omit $service "type" "annotations" "selector" "ports" }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
-  {{- include "raptormq.serviceTarget" (set (pick . "root" "role" "ports") "portOptions" $service.ports) | nindent 2 }}
+  {{- $nodePorts := dict }}
+  {{- if has $service.type (list "NodePort" "LoadBalancer") }}
+  {{- range $service.ports }}
+  {{- if kindIs "map" . }}
+  {{- $_ := set $nodePorts (toString .name) .nodePort }}
+  {{- end }}
+  {{- end }}
+  {{- end }}
+  {{- include "raptormq.serviceTarget" (set (pick . "root" "role" "ports") "nodePorts" $nodePorts) | nindent 2 }}
 {{- end -}}
 
-{{/* The metrics port has no login, so only the metrics Service lists it. `portOptions` adds fields to ports, by name. */}}
+{{/* The metrics port has no login, so only the metrics Service lists it. Also takes `nodePorts`, by name. */}}
 {{- define "raptormq.serviceTarget" -}}
 selector:
   {{- include "raptormq.selector" (pick . "root" "role") | nindent 2 }}
 ports:
   {{- range $name, $port := omit .ports "metrics" }}
-  {{- $entry := dict "name" $name "port" $port "targetPort" $name }}
-  {{- range $.portOptions }}
-  {{- if eq .name $name }}
-  {{- $entry = merge $entry . }}
-  {{- end }}
-  {{- end }}
-  - {{ toJson $entry }}
+  - name: {{ $name }}
+    port: {{ $port }}
+    targetPort: {{ $name }}
+    {{- with dig "nodePorts" $name 0 $ }}
+    nodePort: {{ . }}
+    {{- end }}
   {{- end }}
 {{- end -}}
 

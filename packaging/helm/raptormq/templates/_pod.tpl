@@ -146,6 +146,24 @@ podAntiAffinity:
 httpGet: {port: metrics, path: {{ . }}}
 {{- end -}}
 
+{{/*
+A probe handler for /healthz that also passes in a pod that start.sh holds for maintenance. Takes the metrics port.
+The script is not in the ConfigMap, where a rollback could take it away from running pods.
+*/}}
+{{- define "raptormq.brokerProbe" -}}
+exec:
+  command:
+    - bash
+    - -ec
+    - |
+      [[ ! -e $ROCKETMQ_HOME/maintenance ]] || exit 0
+      exec 3<> "/dev/tcp/$POD_IP/{{ . }}"
+      printf 'GET /healthz HTTP/1.0\r\n\r\n' >&3
+      read -r _ status _ <&3
+      cat <&3
+      [[ $status == 200 ]]
+{{- end -}}
+
 {{/* A probe handler that needs no port, so it works whatever the settings for TLS and paths. */}}
 {{- define "raptormq.healthProbe" -}}
 exec: {command: [raptormq, health]}

@@ -43,9 +43,10 @@ incomplete file would otherwise remove or rename parts of the cluster. Takes the
 {{- define "raptormq.validateImageKept" -}}
 {{- $installed := (first .statefulSet.spec.template.spec.containers).image -}}
 {{- $image := .root.Values.image -}}
-{{- $isDefault := and (eq $image.repository "raptormq") (not $image.tag) -}}
-{{- $wasDefault := eq $installed (print "raptormq:" (get .statefulSet.metadata.labels "app.kubernetes.io/version")) -}}
-{{- if and $isDefault (not $wasDefault) -}}
-{{- fail (printf "the values name no image, so this upgrade would replace %s with the chart's default; set image.repository and image.tag" $installed) -}}
+{{- $installedVersion := get .statefulSet.metadata.labels "app.kubernetes.io/version" -}}
+{{- $losesTag := not (has (splitList ":" $installed | last) (list $installedVersion .root.Chart.AppVersion)) -}}
+{{- $losesRepository := and (eq $image.repository "raptormq") (not (hasPrefix "raptormq:" $installed)) -}}
+{{- if and (not $image.tag) (or $losesTag $losesRepository) -}}
+{{- fail (printf "this upgrade would replace %s with %s:%s, because the values lack image.tag; set it and image.repository" $installed $image.repository .root.Chart.AppVersion) -}}
 {{- end -}}
 {{- end -}}

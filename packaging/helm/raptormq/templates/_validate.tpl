@@ -53,10 +53,9 @@ Takes (list COMPONENT POD_CHECKSUM).
 {{- range . -}}
 {{- $config := .values.config -}}
 {{- $url := get $config "tieredStoreUrl" | toString | trimSuffix "/" -}}
-{{- if and $url (ne (toString $config.tieredStorageLevel) "DISABLE") -}}
-{{- /* One URL can name different places, on other volumes or at another server. */ -}}
-{{- $volumes := pick .values.pod "extraVolumes" "extraVolumeMounts" -}}
-{{- $location := list $url (hasPrefix "file:" $url | ternary $volumes $config.tieredStoreEndpoint) | toJson -}}
+{{- /* One URL can name different places: on each group's own volume, or at another server, which a Secret or a variable may name. */ -}}
+{{- if and $url (not (hasPrefix "file:" $url)) (ne (toString $config.tieredStorageLevel) "DISABLE") -}}
+{{- $location := list $url $config.tieredStoreEndpoint .values.configSecret .values.pod.extraEnv | toJson -}}
 {{- if hasKey $owners $location -}}
 {{- fail (printf "broker.groups: %s and %s have the same tieredStoreUrl; give each group its own prefix in its config" (get $owners $location) .group) -}}
 {{- end -}}
@@ -67,39 +66,15 @@ Takes (list COMPONENT POD_CHECKSUM).
 
 {{/* Takes the list of the groups' components. */}}
 {{- define "raptormq.validateMaintenance" -}}
-{{- $probes := dict -}}
+{{- $pods := list -}}
 {{- range $component := . -}}
 {{- range until (int .values.replicas) -}}
-{{- $_ := set $probes (printf "%s-%d" (include "raptormq.name" $component) .) $component.values.probes.startup -}}
+{{- $pods = append $pods (printf "%s-%d" (include "raptormq.name" $component) .) -}}
 {{- end -}}
 {{- end -}}
 {{- range (first .).root.Values.broker.maintenancePods -}}
-{{- if not (hasKey $probes .) -}}
-{{- fail (printf "broker.maintenancePods: %s is not a broker's pod; expected one of %s" . (keys $probes | sortAlpha | join ", ")) -}}
-{{- end -}}
-{{- $probe := get $probes . -}}
-{{- $limitSeconds := mul $probe.periodSeconds $probe.failureThreshold -}}
-{{- if lt $limitSeconds 3600 -}}
-{{- fail (printf "broker.maintenancePods: the startup probe would kill the commands in %s after %d s; first raise broker.probes.startup.failureThreshold to allow an hour or more" . $limitSeconds) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
-
-{{/* Rejects what a component's `service` cannot override. See _component.tpl for the argument. */}}
-{{- define "raptormq.validateService" -}}
-{{- $service := .values.service | default dict -}}
-{{- $ports := omit .ports "metrics" -}}
-{{- if $service.selector -}}
-{{- fail (printf "%s.service.selector is set by the chart; remove it" .path) -}}
-{{- end -}}
-{{- range $entry := $service.ports -}}
-{{- if not (hasKey $ports .name) -}}
-{{- fail (printf "%s.service.ports: there is no port %s; expected %s" $.path .name (keys $ports | sortAlpha | join " or ")) -}}
-{{- end -}}
-{{- range $key, $value := pick . "port" "targetPort" -}}
-{{- if not (has (toString $value) (list $entry.name (get $ports $entry.name | toString))) -}}
-{{- fail (printf "%s.service.ports: the %s of %s is set by the chart; remove it" $.path $key $entry.name) -}}
-{{- end -}}
+{{- if not (has . $pods) -}}
+{{- fail (printf "broker.maintenancePods: %s is not a broker's pod; expected one of %s" . (join ", " $pods)) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -31,7 +31,7 @@
   "secrets" (list "admin-password" "server-password" "replication-secret")
   "alsoAccepts" (list "replication-secret")
   "ports" $ports
-  "alive" (include "raptormq.httpProbe" "/healthz" | fromYaml)
+  "alive" (include "raptormq.brokerProbe" $ports.metrics | fromYaml)
   "ready" (include "raptormq.httpProbe" "/readyz" | fromYaml)
   "graceSeconds" (add $forwardSeconds 30)
 }}
