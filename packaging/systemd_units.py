@@ -38,6 +38,11 @@ STOP_TIMEOUT = "# Shutdown waits for clients to disconnect and for pending write
 # Before version 229, as on CentOS 7, systemd does not understand `infinity`.
 BROKER_TIMEOUTS = f"# No limit: after a crash, startup takes as long as store recovery.\nTimeoutStartSec=0\n{STOP_TIMEOUT}"
 FALLBACK_DIRECTORY = "# Before version 227, systemd ignores `~`.\nWorkingDirectory=/var/lib/raptormq"
+# Before version 231, systemd knows ReadWritePaths only by this name.
+FILE_SYSTEM_PROTECTION = """\
+# Many stores are in /usr/local. PrivateTmp is not set, because it would delete one in /tmp at each stop.
+ProtectSystem=true
+ReadWriteDirectories=-/usr/local"""
 AFTER_NAMESRV = "raptormq-namesrv.service"
 NAMESRV = Role("namesrv", "name server", "namesrv -c", "namesrv.conf")
 CONTROLLER = Role("controller", "controller", "controller -c", "controller.conf")
@@ -77,6 +82,8 @@ def render(layout: Layout, role: Role) -> str:
         binary=layout.binary,
         arguments=f"{role.command} {layout.conf}/{conf_file}",
         timeouts=role.timeouts,
+        # A `dist` installation may have its store or logs anywhere below /usr.
+        file_system_protection=FILE_SYSTEM_PROTECTION if layout.is_package else "",
     )
     # A line is left out if its whole value is a placeholder that is empty.
     empty = {f"${name}" for name, value in values.items() if not value}

@@ -120,6 +120,8 @@ def store_locations(system: Container, _: str) -> None:
         system.sh(f"systemctl stop raptormq-broker@{name}")
     warned = system.sh("grep -o '[^ ]* is in a temporary directory' /var/log/units.log | cut -d' ' -f1 | sort -u")
     assert warned.split() == ["storePathRootDir=/tmp/rmqstore"]
+    pid = system.sh("systemctl show --value -p MainPID raptormq-broker@broker").strip()
+    system.sh(f"grep ' /usr ro,' /proc/{pid}/mountinfo")
 
 
 def controller(system, _):
