@@ -47,6 +47,17 @@ fn persist(path: &str, is_unread: bool, changes: &Properties, changed: &[&Key]) 
     Ok(join_notices(persist_changes(path, changes, changed)?.into_iter().chain(unread)))
 }
 
+/// Records that `option` takes precedence over the file's value of `key`.
+pub fn mark_overridden(settings: &mut BrokerSettings, key: &str, option: &str) {
+    settings.overrides.insert(key.to_owned(), option.to_owned());
+}
+
+/// A notice about the `changes` that an option will undo at the next start.
+pub fn override_notice(settings: &BrokerSettings, changes: &Properties) -> Option<String> {
+    let undone = settings.overrides.iter().filter(|(key, _)| changes.get(key).is_some());
+    join_notices(undone.map(|(key, option)| format!("{option} overrides {key} at the next start, so change it too")))
+}
+
 /// The broker's key of that name.
 pub fn broker_key(name: &str) -> Option<Key> {
     BrokerSettings::new(&Environment::default()).keys().into_iter().find(|key| key.name == name)

@@ -58,6 +58,8 @@ pub struct BrokerSettings {
     invalid: BTreeMap<&'static str, String>,
     /// The keys that were changed at runtime, but are not in effect.
     pending: BTreeSet<&'static str>,
+    /// The keys that a start does not take from the file, each with the option that sets it.
+    pub(crate) overrides: BTreeMap<String, String>,
     environment: Environment,
 }
 
@@ -78,6 +80,7 @@ impl BrokerSettings {
             origins: BTreeMap::new(),
             invalid: BTreeMap::new(),
             pending: BTreeSet::new(),
+            overrides: BTreeMap::new(),
             environment: environment.clone(),
         }
     }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use raptormq_broker::{RunningBroker, unstable};
+use raptormq_config::unstable::mark_overridden;
 use raptormq_config::{BrokerConfig, BrokerSettings, ConfigError, SerializeType, Value as _};
 use raptormq_proxy::RunningProxy;
 
@@ -81,6 +82,7 @@ pub(crate) fn load(
     }
     if let Some(namesrv_addr) = namesrv_addr {
         namesrv_addr.clone_into(&mut settings.broker.namesrv_addr);
+        mark_overridden(settings, "namesrvAddr", "-n");
     }
     settings.settle()?;
     Ok(warnings)

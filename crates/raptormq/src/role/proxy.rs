@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use raptormq_broker::{RunningBroker, unstable};
+use raptormq_config::unstable::mark_overridden;
 use raptormq_config::{
     BrokerSettings, ConfigError, Environment, Properties, ProxyMode, ProxySettings, TlsClientAuth, Value as _,
 };
@@ -111,6 +112,9 @@ fn settings(
             let path = named.or(file.get("brokerConfigPath").map(Path::new)).or(default_path);
             let mut broker = BrokerSettings::new(environment);
             warnings.extend(broker::load(&mut broker, properties, path, namesrv_addr)?);
+            if namesrv_addr.is_some() && options.namesrv_addr.is_none() {
+                mark_overridden(&mut broker, "namesrvAddr", "the proxy's file");
+            }
             warnings.extend(home::STORE.misplaced_warning(
                 invocation,
                 &environment.home,

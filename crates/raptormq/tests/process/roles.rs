@@ -62,6 +62,9 @@ fn a_broker_prints_its_boot_line_logs_and_ends_cleanly() {
              127.0.0.1:{namesrv_port}"
         )
     );
+    let line = format!("admin updateBrokerConfig -b 127.0.0.1:{port} -k namesrvAddr -v 127.0.0.1:{namesrv_port}");
+    let changed = run(home.path(), &Vec::from_iter(line.split(' ')));
+    assert!(changed.stderr.contains("-n overrides namesrvAddr at the next start"), "{changed:?}");
     let ended = server.stop("INT");
     assert_eq!(ended.status, Some(0), "{ended:?}");
     let notice = run(home.path(), &["--version"]).stdout.lines().nth(1).map(|line| format!("warning: {line}\n"));

@@ -4,6 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use raptormq_config::Environment;
+use raptormq_config::unstable::mark_overridden;
 
 use super::{LOOPBACK, Options, Standalone};
 use crate::role::home::image;
@@ -15,6 +16,12 @@ const KUBERNETES_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 /// replication port stays on loopback unless the file sets `brokerIP2`: by default it has no access control.
 pub(super) fn configure(settings: &mut Standalone, options: &Options, machine: &Environment) -> IpAddr {
     let Standalone { namesrv, broker } = settings;
+    if options.bind.is_some() {
+        mark_overridden(broker, "bindAddress", "--bind");
+    }
+    if options.advertise.is_some() {
+        mark_overridden(broker, "brokerIP1", "--advertise");
+    }
     let in_container_default = options.in_container && broker.origin("bindAddress").is_none();
     if let Some(bind) = options.bind.or(in_container_default.then_some(Ipv4Addr::UNSPECIFIED.into())) {
         broker.server.bind_address = bind.to_string();
