@@ -390,6 +390,8 @@ def cluster(chart):
     producer = Producer(chart)
     producer.sends_more()
     check_access(chart, producer, passwords)
+    change = "mqadmin updateBrokerConfig -b 127.0.0.1:10911 -k fileReservedTime -v 7d"
+    chart.eventually(TOOLS, f"{change} 2>&1 | grep 'only until the next start.*Helm'")
     fail_over(chart, producer)
     add_service_monitor(chart)
     with producer.is_undisturbed("add a group"):

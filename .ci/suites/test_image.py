@@ -190,6 +190,7 @@ def operator(image):
     slave = broker("broker-0", 1, 11911)
     slave.eventually("head -c 9999 /root/store/commitlog/0*0 | grep -q hello")
     master.eventually("sh mqadmin updateSubGroup -b localhost:10911 -g billing | grep success")
+    master.eventually("sh mqadmin updateBrokerConfig -b localhost:10911 -k fileReservedTime -v 7d 2>&1 | grep 'only until'")
     # Scaling out: the hook of the new pod echoes what `cat` printed in an old one.
     hook = ["mkdir -p /root/store/config", "chmod a+rw /root/store/config"]
     for file, name in {"topics": "TestTopic", "subscriptionGroup": "billing"}.items():

@@ -12,6 +12,9 @@ use crate::{Key, Properties, may_reveal_secret};
 /// The size limit for a configuration file. A file with every key is 20 KiB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
+/// Begins a file that a start script writes, so that an edit would be lost. The rest of the line names its source.
+const GENERATED: &[u8] = b"# Generated at each start from ";
+
 /// Persists changed settings to the file at `path`, which is empty if there is no file. Returns a notice for the
 /// requester unless the `changed` keys are both in effect and saved.
 ///
@@ -62,6 +65,11 @@ fn edit(path: &Path, changes: &Properties) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         old => old?,
     };
+    if let Some(rest) = old.strip_prefix(GENERATED) {
+        let rest = String::from_utf8_lossy(rest);
+        let source = rest.lines().next().unwrap_or_default();
+        return Err(io::Error::other(format!("it is generated at each start from {source}")));
+    }
     let pairs: BTreeMap<_, _> = changes.entries.iter().map(|entry| (entry.key.clone(), entry.value.clone())).collect();
     let new = Properties::edit(&old, &pairs);
     let has_secret = |file: &Properties| file.entries.iter().any(|one| may_reveal_secret(&one.key, &one.value));

@@ -3,23 +3,25 @@
 set -eu
 cd "$(dirname "$0")"
 home=/home/rocketmq
+# As the first line of a file, this tells the server that it cannot save a change there.
+generated="# Generated at each start from rocketmq-operator's resources"
 for volume in /root/logs ${BROKER_NAME:+/root/store} ${controllerDLegerPeers:+/root/store}; do
   [ -w "$volume" ] || { echo "user $(id -u) cannot write to $volume; set securityContext.fsGroup: $(id -g)" >&2; exit 1; }
 done
 if [ -n "${controllerDLegerPeers:-}" ]; then
   # The operator lists the pod controller-0 under the id controller0.
-  printf '%s\n' "controllerDLegerGroup=$controllerDLegerGroup" "controllerDLegerPeers=$controllerDLegerPeers" \
+  printf '%s\n' "$generated" "controllerDLegerGroup=$controllerDLegerGroup" "controllerDLegerPeers=$controllerDLegerPeers" \
     "controllerDLegerSelfId=$(echo "$MY_POD_NAME" | tr -d -)" "controllerStorePath=${controllerStorePath:-/root/store}" \
     > "$home/controller.conf"
   exec sh mqcontroller -Duser.home=/root -c "$home/controller.conf"
 fi
 if [ -z "${BROKER_NAME:-}" ]; then
-  echo "kvConfigPath=$home/namesrv/kvConfig.json" > "$home/namesrv.conf"
+  printf '%s\n' "$generated" "kvConfigPath=$home/namesrv/kvConfig.json" > "$home/namesrv.conf"
   exec sh mqnamesrv -Duser.home=/root -c "$home/namesrv.conf"
 fi
 
 own() {
-  printf '%s\n' "brokerClusterName=$BROKER_CLUSTER_NAME" "brokerName=$BROKER_NAME" "brokerId=$BROKER_ID"
+  printf '%s\n' "$generated" "brokerClusterName=$BROKER_CLUSTER_NAME" "brokerName=$BROKER_NAME" "brokerId=$BROKER_ID"
   [ "$BROKER_ID" = 0 ] || echo brokerRole=SLAVE
   [ -z "${POD_IP:-}" ] || echo "brokerIP1=$POD_IP"
   [ "${enableControllerMode:-}" != true ] || printf '%s\n' enableControllerMode=true "controllerAddr=${controllerAddr:-}"

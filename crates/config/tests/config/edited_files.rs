@@ -169,6 +169,11 @@ fn an_update_reports_when_it_takes_effect() {
     assert_eq!(keep(&writable, "ioThreads").unwrap().unwrap(), "ioThreads takes effect at the next start");
     assert!(keep(unwritable, "inSyncReplicas").unwrap().unwrap().contains("only until the next start: cannot write"));
     assert!(keep(unwritable, "ioThreads").unwrap_err().starts_with("nothing was changed"));
+
+    fs::write(&writable, "# Generated at each start from a template\nhaSharedSecret=hush\n").unwrap();
+    let notice = keep(&writable, "inSyncReplicas").unwrap().unwrap();
+    assert!(notice.contains("only until the next start") && notice.ends_with("from a template"), "{notice}");
+    assert!(keep(&writable, "ioThreads").unwrap_err().ends_with("from a template"));
 }
 
 #[test]

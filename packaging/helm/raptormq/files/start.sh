@@ -95,7 +95,12 @@ if [[ $role == proxy ]]; then
   exec raptormq proxy -pc "$conf/proxy.json"
 fi
 {
-  cat "/etc/raptormq/config/$role.properties"
+  # This line tells the server that it cannot save a change here.
+  echo "# Generated at each start from the Helm chart's values"
+  # A Secret may override a default, and a repeated key would get a warning.
+  while IFS= read -r line || [[ -n $line ]]; do
+    [[ $line == ?*=* && -n ${settings[${line%%=*}]:-} ]] || printf '%s\n' "$line"
+  done < "/etc/raptormq/config/$role.properties"
   for key in "${!settings[@]}"; do printf '%s=%s\n' "$key" "${settings[$key]//\\/\\\\}"; done
 } > "$conf/$role.properties"
 if grep -qsxF "$POD_NAME" /etc/raptormq/config/maintenance-pods; then
