@@ -1,5 +1,8 @@
 //! A change of settings succeeds silently only if it is in effect and saved.
 
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::command::Command;
+use raptormq_remoting::{Connection, Listen, Outcome, Output, Response, Server, ServerOptions, Service};
 use raptormq_testkit::{Cluster, Controllers};
 
 use crate::cluster::call;
@@ -57,4 +60,39 @@ async fn brokers_that_miss_a_change_are_reported() {
     let outcome = call(&cluster, &format!("{BROKERS} -a true -k fileReservedTime -v 7d")).await;
     assert_eq!(outcome.out, format!("update broker config success, {}\n", cluster.broker_addr()));
     assert!(outcome.status == 1 && outcome.errors.contains("a-ghost has no master"), "{outcome:?}");
+}
+
+/// Reports success and keeps its value, as RocketMQ does with one that it cannot read.
+struct UnchangingController;
+
+impl Service for UnchangingController {
+    type Ticket = ();
+
+    fn handle(&self, _: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<()> {
+        let is_read = RequestCode(request.code) == RequestCode::GET_CONTROLLER_CONFIG;
+        let body = if is_read { "notifyBrokerRoleChanged=true\n" } else { "" };
+        out.respond_with(request, &Response::new(ResponseCode::SUCCESS).body(body));
+        Outcome::Done
+    }
+
+    fn end_turn(&self) {}
+
+    fn finish(&self, _: &Connection, (): (), _: &mut Output) {}
+
+    fn closed(&self, _: &Connection) {}
+}
+
+#[tokio::test]
+async fn an_ignored_change_fails_and_names_the_servers_that_have_it() {
+    let cluster = Cluster::start().await.unwrap();
+    let controllers = Controllers::start(1).unwrap();
+    let listen = Listen { address: ([127, 0, 0, 1], 0).into(), key: "listenPort" };
+    let options = ServerOptions { listen: vec![listen], io_threads: 1, ..ServerOptions::default() };
+    let server = Server::start(options, |_| UnchangingController).unwrap();
+    let first = controllers.addresses();
+    let second = server.local_addrs()[0];
+    let line = format!("updateControllerConfig -a {first};{second} -k notifyBrokerRoleChanged -v false");
+    for notice in [format!("{second} did not apply"), format!("already changed at {first};")] {
+        assert_result(&cluster, &line, false, &notice).await;
+    }
 }
