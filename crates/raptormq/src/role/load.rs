@@ -317,7 +317,7 @@ mod tests {
         std::fs::write(&file, text).unwrap();
         let properties = Invocation::new("", words.split(' ').map(str::to_owned).collect()).system_properties;
         let mut settings = BrokerSettings::new(&raptormq_config::Environment::default());
-        broker(&mut settings, properties, Some(file.path())).map(|warnings| (settings, warnings))
+        broker(&mut settings, properties, &[file.path()]).map(|warnings| (settings, warnings))
     }
 
     #[test]
