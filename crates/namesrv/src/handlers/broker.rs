@@ -219,9 +219,12 @@ pub(super) fn wipe_write_permission(namesrv: &NameServer, call: &Call<'_, '_>) -
 /// ADD_WRITE_PERM_OF_BROKER (327).
 pub(super) fn add_write_permission(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failure> {
     let broker = call.request.header::<WritePermOfBrokerRequestHeader<'_>>()?.broker_name;
+    // `raptormq retire --cancel` only ends the drain. Otherwise read-only topics become writable too, as in RocketMQ.
+    let keeps_topic_perm = call.request.fields.get("keepTopicPerm") == Some("true");
+    let change = |perm| if keeps_topic_perm { perm } else { PERM_READ | PERM_WRITE };
     let mut routes = namesrv.routes.write();
     let was_drained = routes.drains.remove(broker).is_some();
-    let add_topic_count = routes.change_write_permission(broker, |_| PERM_READ | PERM_WRITE);
+    let add_topic_count = routes.change_write_permission(broker, change);
     tracing::info!(broker, topics = add_topic_count, "write permission added");
     let header = AddWritePermOfBrokerResponseHeader { add_topic_count };
     Ok(reply(Response::new(ResponseCode::SUCCESS).with_header(&header), was_drained))

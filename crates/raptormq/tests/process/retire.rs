@@ -203,6 +203,19 @@ async fn all_that_a_group_holds_is_named_before_anything_changes() {
     check(&cluster, RETIRE, 1, "nothing was changed");
     check(&cluster, "retire broker-a --force", 1, "is running at");
     check(&cluster, "retire brokera", 1, "there are: broker-a, broker-b");
+    check(&cluster, "retire brokera --force", 0, "the name servers knew no broker group brokera");
+}
+
+#[tokio::test]
+async fn a_read_only_topic_stays_so_after_a_cancellation() {
+    let (cluster, _other) = two_groups(&[]).await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    check(&cluster, "admin updateTopic -c DefaultCluster -t Closed -r 1 -w 1 -p 4", 0, "");
+    shows(&cluster, "admin topicRoute -t Closed", &["broker-a", "broker-b"]).await;
+    check(&cluster, &format!("{RETIRE} --drain-only --allow-data-loss"), 0, "is drained");
+    check(&cluster, "retire broker-a --cancel", 0, "producers may use it");
+    let route = client.admin().topic_route("Closed").await.unwrap();
+    assert!(route.queue_datas.iter().all(|queues| queues.perm == 4));
 }
 
 #[tokio::test]

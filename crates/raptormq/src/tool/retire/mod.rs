@@ -135,8 +135,12 @@ async fn remove(admin: &Admin, options: &Options, record: &Record) -> anyhow::Re
     } else if record.cluster.is_none() {
         eprintln!("warning: if {name} ran in controller mode, repeat this with -a CONTROLLERS");
     }
-    name_servers::forget(admin, name).await?;
-    say!("{name} is retired");
+    // Even an unknown name is marked, because a console may be alone in remembering it.
+    if name_servers::forget(admin, name).await? {
+        say!("{name} is retired");
+    } else {
+        say!("the name servers knew no broker group {name}; check the name. It is marked as retired for the consoles");
+    }
     Ok(())
 }
 

@@ -113,7 +113,8 @@ pub(super) async fn drain(admin: &Admin, name: &str) -> anyhow::Result<()> {
 pub(super) async fn cancel(admin: &Admin, name: &str) -> anyhow::Result<()> {
     admin.delete_kv_config(RETIRING_BROKERS, name).await?;
     for kv in Kv::all(admin) {
-        admin.add_write_permission(&kv.address, name).await?;
+        let request = Request::new(RequestCode::ADD_WRITE_PERM_OF_BROKER).field("brokerName", name);
+        unstable::call(admin, &kv.address, request.field("keepTopicPerm", "true")).await?;
         let orders = kv.table(ORDER_TOPIC_CONFIG).await?;
         for (topic, saved) in kv.table(&saved_orders(name)).await? {
             let current = orders.get(&topic).map_or("", String::as_str);
@@ -127,11 +128,15 @@ pub(super) async fn cancel(admin: &Admin, name: &str) -> anyhow::Result<()> {
 }
 
 /// Removes all that is remembered of a stopped group, and tells the consoles. The record goes last.
-pub(super) async fn forget(admin: &Admin, name: &str) -> anyhow::Result<()> {
+/// Returns whether any name server remembered the group.
+pub(super) async fn forget(admin: &Admin, name: &str) -> anyhow::Result<bool> {
+    let mut was_known = false;
     for kv in Kv::all(admin) {
+        was_known |= kv.table(RETIRING_BROKERS).await?.contains_key(name);
         for namespace in [ORDER_TOPIC_CONFIG, COMPACTED_TOPICS, STATIC_TOPICS] {
             for (topic, counts) in kv.table(namespace).await? {
                 let Some(rest) = without(&counts, name) else { continue };
+                was_known = true;
                 kv.set(namespace, &topic, &rest).await?;
             }
         }
@@ -139,13 +144,15 @@ pub(super) async fn forget(admin: &Admin, name: &str) -> anyhow::Result<()> {
             kv.set(&saved_orders(name), &topic, "").await?;
         }
         for namespace in [AUTHENTICATING_BROKERS, ROSTER_NAMESPACE] {
+            was_known |= kv.table(namespace).await?.contains_key(name);
             kv.set(namespace, name, "").await?;
         }
         // Otherwise a later group of this name would be read-only.
         admin.add_write_permission(&kv.address, name).await?;
         kv.set(RETIRED_BROKERS, name, &SystemClock.now_ms().to_string()).await?;
     }
-    Ok(admin.delete_kv_config(RETIRING_BROKERS, name).await?)
+    admin.delete_kv_config(RETIRING_BROKERS, name).await?;
+    Ok(was_known)
 }
 
 impl<'a> Kv<'a> {
