@@ -35,6 +35,7 @@ impl Embedded {
         while let Some(offset) = offsets.find(|offset| is_free(*offset)) {
             let mut settings = Standalone::new(&environment, data, offset);
             settings.broker.store.mapped_file_size_commit_log = file_bytes;
+            settings.load_saved()?;
             settings.broker.settle()?;
             match settings.start() {
                 Ok(running) => {

@@ -1,9 +1,9 @@
 //! `raptormq standalone` on other addresses than 127.0.0.1, with access control, and with changed settings.
 
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 
-use raptormq_testkit::free_broker_port;
 use raptormq_testkit::process::Server;
+use raptormq_testkit::{free_broker_port, free_port_offset};
 
 use crate::common::{launcher, run, standalone_with};
 
@@ -123,4 +123,29 @@ fn changed_settings_outlast_a_restart() {
         assert_eq!(server.stop("TERM").status, Some(0));
     }
     assert_eq!(std::fs::read_to_string(home.path().join("b.conf")).unwrap(), "# mine\nfileReservedTime=104\n");
+}
+
+#[test]
+fn a_saved_port_that_is_taken_leads_to_its_file() {
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    for role in ["broker", "namesrv"] {
+        let home = tempfile::tempdir().unwrap();
+        let file = format!("data/{role}/{role}.properties");
+        std::fs::create_dir_all(home.path().join("data").join(role)).unwrap();
+        std::fs::write(home.path().join(&file), format!("listenPort={}\n", taken.local_addr().unwrap().port()))
+            .unwrap();
+        let ended = run(home.path(), &["standalone", "-d", "data", "-o", &free_port_offset().to_string()]);
+        assert!(ended.status != Some(0) && ended.stderr.contains(&format!("{file} override -o")), "{ended:?}");
+    }
+}
+
+#[test]
+fn quickstart_uses_the_saved_settings_but_its_own_ports() {
+    let home = tempfile::tempdir().unwrap();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let saved = format!("brokerName=saved-name\nlistenPort={}\n", taken.local_addr().unwrap().port());
+    std::fs::create_dir_all(home.path().join("data/broker")).unwrap();
+    std::fs::write(home.path().join("data/broker/broker.properties"), saved).unwrap();
+    let ended = run(home.path(), &["quickstart", "--data", "data"]);
+    assert!(ended.status == Some(0) && ended.stdout.contains("brokerName=saved-name"), "{ended:?}");
 }

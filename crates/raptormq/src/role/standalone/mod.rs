@@ -117,7 +117,7 @@ impl Standalone {
     fn load(&mut self, options: &Options, invocation: &Invocation) -> Result<Vec<String>, ConfigError> {
         let mut properties = invocation.system_properties.clone();
         properties.retain(|key, _| !super::console::is_key(key));
-        let saved = Path::new(&self.broker.environment().home).join(SAVED_BROKER_FILE);
+        let saved = self.saved_broker_file();
         let given = options.config_file.as_deref();
         if given.is_none() {
             // Loading empty properties detects the sizes of existing store files, which are smaller if quickstart
@@ -132,6 +132,44 @@ impl Standalone {
         let longest = &mut self.namesrv.server.frame_bytes_max;
         *longest = self.broker.server.frame_bytes_max.max(*longest);
         Ok(warnings)
+    }
+
+    fn saved_broker_file(&self) -> PathBuf {
+        Path::new(&self.broker.environment().home).join(SAVED_BROKER_FILE)
+    }
+
+    /// Loads the broker's saved settings, such as its retention, for a tool. The tool's own addresses stay, because it
+    /// has chosen free ports on loopback.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or invalid.
+    pub(crate) fn load_saved(&mut self) -> Result<(), ConfigError> {
+        let saved = self.saved_broker_file();
+        if !saved.exists() {
+            return Ok(());
+        }
+        let port = self.broker.server.listen_port;
+        let addresses = format!(
+            "bindAddress={LOOPBACK}\nhaBindAddress={LOOPBACK}\nbrokerIP1={LOOPBACK}\nbrokerIP2={LOOPBACK}\n\
+             listenPort={port}\nhaListenPort={}\nnamesrvAddr={}\n",
+            port.saturating_add(1),
+            self.broker.broker.namesrv_addr,
+        );
+        let (file, warnings) = self.broker.read(&saved)?;
+        super::warn(&warnings);
+        self.broker.load(&file)?;
+        self.broker.load(&Properties::parse("the tool's addresses".as_ref(), addresses.as_bytes())?)?;
+        Ok(())
+    }
+
+    /// [`SETTINGS_HINT`] and the files with saved settings, which no option names. Call it before `load_namesrv`.
+    fn settings_hint(&self) -> String {
+        let files = [self.saved_broker_file(), PathBuf::from(&self.namesrv.namesrv.config_store_path)];
+        let saved = Vec::from_iter(files.iter().filter(|file| file.exists()).map(|file| file.display().to_string()));
+        if saved.is_empty() {
+            return SETTINGS_HINT.to_owned();
+        }
+        format!("{SETTINGS_HINT}; the settings saved in {} override -o", saved.join(" and "))
     }
 
     /// Loads the name server's files and returns the warnings.
@@ -256,6 +294,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Err(error) => return super::reject_config(program, &error),
     };
     warnings.extend(data::unused_store_warning(&data, &settings.broker));
+    let hint = settings.settings_hint();
     let served = logging::start(&Destination::Stdout, "info").and_then(|_logging| {
         super::warn(&warnings);
         let bind = network::configure(&mut settings, &options, &environment);
@@ -266,7 +305,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     });
     match served {
         Ok(()) => ExitCode::SUCCESS,
-        Err(reason) => super::fail(program, &format_args!("{reason} ({SETTINGS_HINT})")),
+        Err(reason) => super::fail(program, &format_args!("{reason} ({hint})")),
     }
 }
 
