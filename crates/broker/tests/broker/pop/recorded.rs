@@ -64,7 +64,12 @@ fn masked(mut response: Value) -> Value {
 #[tokio::test]
 async fn responses_match_java() {
     let steps: Vec<Value> = serde_json::from_str(include_str!("../../../../../golden/vectors/popping.json")).unwrap();
-    let popper = Popper::new(0, |settings| settings.broker.broker_ip1 = "127.0.0.1".into()).await;
+    let home = tempfile::tempdir().unwrap();
+    let popper = Popper::new(0, |settings| {
+        settings.broker.broker_ip1 = "127.0.0.1".into();
+        settings.broker.broker_config_path = home.path().join("broker.conf").display().to_string();
+    })
+    .await;
     let (mut saved, mut differences) = ([String::new(), String::new()], Vec::new());
     for step in &steps {
         let filled = step.to_string().replace("$time", &saved[0]).replace("$qid", &saved[1]);
