@@ -47,10 +47,10 @@ export const changes: Cases = {
     await visit("topic/made?tab=route");
     await press("edit", rows("route"));
     await fill({ readQueues: 2 });
-    await sees("Producers will send to queue 2 and above");
+    await sees("Nobody consumes the messages in the additional ones");
     await fill({ writeQueues: 2 });
     await choose("perm", "4");
-    await sees("will not get the messages in queue 2 and above");
+    await sees("removed queues can no longer be consumed");
     await confirm("save");
     await prints("topicRoute -t made", /"perm":4,\s*"readQueueNums":2/);
 

@@ -94,7 +94,7 @@ export const outages: Cases = {
     await sees("Messages in them: 3");
     await looksRight("outage-unread");
     await press("edit");
-    await sees("Producers will send to queue 1 and above");
+    await sees("Nobody consumes the messages in the additional ones");
     await looksRight("outage-unread-dialog");
     await fill({ readQueues: 2 });
     await confirm("save");

@@ -42,10 +42,12 @@ export function PlannedAction<Path extends PlannedPath>({ creates, isIncomplete,
       disabled={!!props.disabled || isPending || rejections.length > 0}
     >
       {children}
-      <Findings tone="warn" title={t("plan.exists")} of={lines(existing, replacedSettings)} />
-      <Findings tone="warn" of={[...losses, ...lines(rows, (row) => row.ignored.map(ignoredText))]} />
-      <Findings tone="bad" of={rejections} />
-      <Findings tone="warn" title={t("plan.failed")} of={error ? [error] : []} />
+      <div class="stack dialog-findings" tabIndex={0}>
+        <Findings tone="bad" of={rejections} />
+        <Findings tone="warn" of={[...losses, ...lines(rows, (row) => row.ignored.map(ignoredText))]} />
+        <Findings tone="warn" title={t("plan.exists")} of={lines(existing, replacedSettings)} />
+        <Findings tone="warn" title={t("plan.failed")} of={error ? [error] : []} />
+      </div>
       <ServerErrors errors={data?.flatMap((preview) => preview.errors) ?? []} />
     </Action>
   );

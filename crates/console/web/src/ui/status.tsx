@@ -145,9 +145,11 @@ export const useIsPartial = () => useContext(Causes).length > 0;
 
 export function Loaded<T extends object>({
   from,
+  errorTitle = "error.load",
   children,
 }: {
   from: Load<T>;
+  errorTitle?: TextKey;
   children: (data: T) => ComponentChildren;
 }) {
   const { data, error } = from;
@@ -155,7 +157,7 @@ export function Loaded<T extends object>({
   return (
     <Causes.Provider value={errors}>
       {error && (
-        <Notice tone="bad" title={t(data ? "error.stale" : "error.load")}>
+        <Notice tone="bad" title={t(data ? "error.stale" : errorTitle)}>
           {error}
         </Notice>
       )}

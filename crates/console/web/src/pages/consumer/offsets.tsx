@@ -192,7 +192,7 @@ function DeleteOffsets({ topics, groups }: Choice) {
         <Select label="group" options={groups} {...bind("group")} />
         <Select label="topic" hint="offsets.delete.hint" options={options} {...bind("topic")} />
       </div>
-      <Loaded from={preview}>
+      <Loaded from={preview} errorTitle="offsets.delete.rejected">
         {({ rows }) => <Table titled name="preview" rows={rows} columns={DELETION_COLUMNS} />}
       </Loaded>
     </Action>
