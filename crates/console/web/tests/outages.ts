@@ -94,9 +94,10 @@ export const outages: Cases = {
     await sees("Messages in them: 3");
     await looksRight("outage-unread");
     await press("edit");
+    await fill({ writeQueues: 3 });
     await sees("Nobody consumes the messages in the additional ones");
     await looksRight("outage-unread-dialog");
-    await fill({ readQueues: 2 });
+    await fill({ readQueues: 3 });
     await confirm("save");
     await page.getByText("Messages in them").waitFor({ state: "detached" });
   },
