@@ -34,6 +34,21 @@ export type RetentionSource = "reserveTime" | "bucket" | "commitLog" | "compacti
  */
 export type RetentionObstacle =
   "compacted" | "systemTopic" | "switchedOff" | "needsTier" | "keepsForever" | "exceedsCommitLog";
+export type IgnoredCause = "retention" | "unverified" | "notLite" | "unknownName" | "unsupported";
+/**
+ * How a change can lose data.
+ */
+export type DataLoss =
+  | "messages"
+  | "offsets"
+  | "retention"
+  | "queues"
+  | "liteTopics"
+  | "liteOffsets"
+  | "keys"
+  | "unreadQueues"
+  | "readPermission"
+  | "retries";
 export type ClientKind = "producer" | "consumer";
 /**
  * The machine-readable category of an error.
@@ -92,10 +107,6 @@ export type FindingKind =
   | "consumeDisabled"
   | "groupCannotRead";
 export type FindingLevel = "critical" | "warning" | "info";
-/**
- * How a change can lose data.
- */
-export type DataLoss = "messages" | "offsets" | "retention" | "queues" | "liteTopics" | "liteOffsets" | "keys";
 export type ResendRoute = "retry" | "topic" | "direct";
 export type DeadLetterState = "open" | "resent" | "dismissed";
 export type DefinitionAction = "create" | "update" | "delete";
@@ -284,6 +295,8 @@ export interface Schemas {
   BrokerList: BrokerList;
   BrokerRetention: BrokerRetention;
   BrokerRetentionList: BrokerRetentionList;
+  ChangePreview: ChangePreview;
+  ChangePreviewList: ChangePreviewList;
   ChangeResult: ChangeResult;
   ChangeResults: ChangeResults;
   ChangeRetentionRequest: ChangeRetentionRequest;
@@ -320,11 +333,13 @@ export interface Schemas {
   DefinitionChange: DefinitionChange;
   DefinitionKind: DefinitionKind;
   DefinitionStatus: DefinitionStatus;
+  DefinitionWarning: DefinitionWarning;
   DefinitionsFile: DefinitionsFile;
   DefinitionsPlan: DefinitionsPlan;
   DeleteAccountRequest: DeleteAccountRequest;
   DeleteDescriptorsRequest: DeleteDescriptorsRequest;
   DeleteGroupsRequest: DeleteGroupsRequest;
+  DeleteOffsetsRequest: DeleteOffsetsRequest;
   DeletePolicyRequest: DeletePolicyRequest;
   DeleteTopicsRequest: DeleteTopicsRequest;
   DeleteUserRequest: DeleteUserRequest;
@@ -363,6 +378,8 @@ export interface Schemas {
   GroupMode: GroupMode;
   GroupModeList: GroupModeList;
   GroupRates: GroupRates;
+  IgnoredCause: IgnoredCause;
+  IgnoredSetting: IgnoredSetting;
   KeyChange: KeyChange;
   LagCause: LagCause;
   LimitHits: LimitHits;
@@ -381,6 +398,8 @@ export interface Schemas {
   Monitor: Monitor;
   MonitorRequest: MonitorRequest;
   NoArguments: NoArguments;
+  OffsetDeletion: OffsetDeletion;
+  OffsetDeletionList: OffsetDeletionList;
   OffsetReset: OffsetReset;
   OffsetResetList: OffsetResetList;
   Order: Order;
@@ -935,6 +954,55 @@ export interface BrokerRetentionList {
   errors: ServerError[];
   rows: BrokerRetention[];
 }
+/**
+ * What a change would do.
+ */
+export interface ChangePreview {
+  /**
+   * Whether the topic or group exists. Otherwise `settings` compares it with the defaults.
+   */
+  exists: boolean;
+  ignored: IgnoredSetting[];
+  losses: DataLoss[];
+  /**
+   * Why the change would be rejected.
+   */
+  rejection: string | null;
+  settings: SettingDifference[];
+  /**
+   * The broker, or for a deletion the topic.
+   */
+  target: string;
+}
+/**
+ * A setting that would have no effect.
+ */
+export interface IgnoredSetting {
+  cause: IgnoredCause;
+  /**
+   * The obstacle to a retention, or what an unsupported setting needs.
+   */
+  detail?: string | null;
+  setting: string;
+}
+/**
+ * A setting that changes. A value is null where there is none. In definitions, values are written as in the file.
+ */
+export interface SettingDifference {
+  after: string | null;
+  before: string | null;
+  name: string;
+}
+/**
+ * A list, and the servers whose rows are missing from it.
+ */
+export interface ChangePreviewList {
+  /**
+   * The servers that could not be queried, each with its first error.
+   */
+  errors: ServerError[];
+  rows: ChangePreview[];
+}
 export interface ChangeResult {
   /**
    * The error message, or a remark that may be empty.
@@ -1057,9 +1125,12 @@ export interface Compaction {
   tombstones: number;
 }
 export interface ConfigChange {
+  /**
+   * Whether the rows without a problem were applied.
+   */
   applied: boolean;
   /**
-   * The broker's remark on the change, if any.
+   * What is missing, such as a restart or a writable configuration file.
    */
   remark: string | null;
   rows: KeyChange[];
@@ -1498,12 +1569,20 @@ export interface DefinitionChange {
   status: DefinitionStatus;
 }
 /**
- * A setting that changes. The values are written as in the file, and are null where there is none.
+ * A setting in the file that has no effect, whether or not it changes.
  */
-export interface SettingDifference {
-  after: string | null;
-  before: string | null;
+export interface DefinitionWarning {
+  brokers: string[];
+  ignored: IgnoredSetting;
+  kind: DefinitionKind;
+  /**
+   * The topic, group or user.
+   */
   name: string;
+  /**
+   * The resource of a policy, or the topic of a pop mode.
+   */
+  resource?: string | null;
 }
 export interface DefinitionsFile {
   text: string;
@@ -1530,9 +1609,14 @@ export interface DefinitionsPlan {
    */
   kept: DefinitionChange[];
   /**
+   * What brokers said of the changes that were made, such as that a limit is not saved.
+   */
+  remarks: string[];
+  /**
    * Registered brokers that the file does not list.
    */
   unlisted: string[];
+  warnings: DefinitionWarning[];
 }
 export interface DeleteAccountRequest {
   accessKey: string;
@@ -1550,6 +1634,14 @@ export interface DeleteGroupsRequest {
    * @maxItems 1000
    */
   groups: string[];
+}
+export interface DeleteOffsetsRequest {
+  dryRun?: boolean;
+  group: string;
+  /**
+   * No member of the group may subscribe to it.
+   */
+  topic: string;
 }
 export interface DeletePolicyRequest {
   brokers?: string[] | null;
@@ -2178,6 +2270,26 @@ export interface MonitorRequest {
  */
 export interface NoArguments {}
 /**
+ * A broker on which a group's offsets in a topic are deleted.
+ */
+export interface OffsetDeletion {
+  broker: string;
+  /**
+   * The unconsumed messages, including unacknowledged pops and their retries.
+   */
+  lag: number;
+}
+/**
+ * A list, and the servers whose rows are missing from it.
+ */
+export interface OffsetDeletionList {
+  /**
+   * The servers that could not be queried, each with its first error.
+   */
+  errors: ServerError[];
+  rows: OffsetDeletion[];
+}
+/**
  * The offsets of a queue before and after a reset. Moving forward skips messages, and moving back redelivers them.
  */
 export interface OffsetReset {
@@ -2244,6 +2356,10 @@ export interface Topic {
   name: string;
   outRate: number | null;
   queues: number | null;
+  /**
+   * Present if timer messages wait for their delivery time. They are not part of `messages`.
+   */
+  scheduled?: number | null;
   /**
    * Present if clients see logical queues, which can move between brokers.
    */
@@ -3058,7 +3174,9 @@ export interface PostRequests {
   "group/monitor": MonitorRequest;
   "group/reset": ResetOffsetsRequest;
   "group/save": SaveGroupRequest;
+  "group/save/preview": SaveGroupRequest;
   "group/skip": SkipMessageRequest;
+  "group/unsubscribe": DeleteOffsetsRequest;
   "limits/save": SaveLimitsRequest;
   login: LoginRequest;
   logout: NoArguments;
@@ -3070,8 +3188,10 @@ export interface PostRequests {
   "sso/finish": FinishSsoRequest;
   "sso/start": NoArguments;
   "topic/delete": DeleteTopicsRequest;
+  "topic/delete/preview": DeleteTopicsRequest;
   "topic/retention/save": ChangeRetentionRequest;
   "topic/save": SaveTopicRequest;
+  "topic/save/preview": SaveTopicRequest;
 }
 /**
  * The response of each POST route.
@@ -3106,7 +3226,9 @@ export interface PostResponses {
   "group/monitor": ChangeResults;
   "group/reset": OffsetResetList;
   "group/save": ChangeResults;
+  "group/save/preview": ChangePreviewList;
   "group/skip": ChangeResults;
+  "group/unsubscribe": OffsetDeletionList;
   "limits/save": ChangeResults;
   login: SessionInfo;
   logout: SessionInfo;
@@ -3117,6 +3239,8 @@ export interface PostResponses {
   "sso/finish": SessionInfo;
   "sso/start": SsoRedirect;
   "topic/delete": ChangeResults;
+  "topic/delete/preview": ChangePreviewList;
   "topic/retention/save": ChangeResults;
   "topic/save": ChangeResults;
+  "topic/save/preview": ChangePreviewList;
 }
