@@ -64,7 +64,7 @@ mod tests {
         assert!(before.contains(&"listenPort=9876".to_owned()));
         assert_eq!(
             code_and_remark(&update(&fixture, "orderMessageEnable=true\nproductEnvName=z\u{e9}\u{1f600}\n")),
-            (0, "")
+            (0, "productEnvName is stored, but has no effect in RaptorMQ")
         );
         let after = shown(&fixture);
         assert!(after.contains(&"orderMessageEnable=true".to_owned()));

@@ -148,7 +148,9 @@ impl fmt::Display for Ignored {
             Cause::Retention(obstacle) => write!(f, "{setting} has no effect: {}", obstacle.remedy()),
             Cause::Unverified => write!(f, "{setting} may have no effect: the broker's settings cannot be read"),
             Cause::NotLite => write!(f, "{setting} has no effect: it needs message.type LITE"),
-            Cause::UnknownName => write!(f, "{setting} has no effect: no broker has this name; check its spelling"),
+            Cause::UnknownName => {
+                write!(f, "{setting} has no effect: the topic or group does not exist; check its spelling")
+            }
             Cause::Unsupported(needed) => write!(f, "{setting} has no effect: it needs {needed}"),
         }
     }
