@@ -123,7 +123,6 @@ export const changes: Cases = {
   },
 
   async "offsets-delete"() {
-    ignoreErrors(/status of (400|502)/);
     await createGroup("leavers");
     mqadmin("cloneGroupOffset -s reporting -d leavers -t orders");
     await hasLag("leavers", 160);
@@ -143,6 +142,7 @@ export const changes: Cases = {
     await confirm("delete");
     await page.getByRole("link", { name: "leavers" }).first().waitFor({ state: "detached" });
     await hasLag("reporting", 160);
+    ignoreErrors(/status of 502/);
   },
 
   async "group-retry-delays"() {
