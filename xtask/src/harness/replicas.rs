@@ -107,13 +107,19 @@ impl Replicas {
 
     /// Repeats an operator's request until the master accepts it.
     pub(super) fn command(&mut self, request: &Request) -> Result<Response> {
-        let mut remark = None;
+        let mut remark: Option<String> = None;
+        let mut may_be_applied = false;
         let accepted = until(&format!("{} accepts request {}", broker_name(self.broker), request.code), || {
             let response = self.call_master(request.clone());
             remark = response.as_ref().and_then(|response| response.remark.clone());
             // An earlier attempt may have succeeded without a response.
-            let is_repeated = request.code == RequestCode::AUTH_CREATE_USER
-                && remark.as_ref().is_some_and(|remark| remark.contains("exist"));
+            let is_repeated = remark.as_ref().is_some_and(|remark| match request.code {
+                RequestCode::AUTH_CREATE_USER => remark.contains("exist"),
+                RequestCode::UPDATE_AND_CREATE_TOPIC => may_be_applied && remark.contains("unchangeable attribute"),
+                _ => false,
+            });
+            may_be_applied |=
+                response.as_ref().is_none_or(|response| response.code == ResponseCode::SERVICE_NOT_AVAILABLE);
             Ok(response.filter(|response| response.is_success() || is_repeated))
         });
         accepted.map_err(|error| error.context(format!("last remark: {remark:?}")))
