@@ -109,7 +109,7 @@ def crash(system, _):
 def store_locations(system: Container, _: str) -> None:
     """Stores in the places that many configurations use survive a restart. A temporary one causes a warning."""
     for name, root in [("local", "/usr/local/rocketmq/store"), ("temporary", "/tmp/rmqstore")]:
-        settings = {"brokerClusterName": name, "brokerName": name, "brokerIP1": "127.0.0.1", "listenPort": 12911}
+        settings = {"brokerClusterName": "Other", "brokerName": f"broker-{name}", "brokerIP1": "127.0.0.1", "listenPort": 12911}
         settings |= {"storePathRootDir": root, **NO_FAST_FAILURE}
         system.sh(f"install -d -o raptormq -g raptormq {root}; echo '{properties(settings)}' > /etc/raptormq/{name}.conf")
         system.sh(f"systemctl start raptormq-broker@{name}")
