@@ -1,7 +1,7 @@
 //! The KV configuration: a map from namespace and key to value, stored in one file.
 //!
 //! It is not replicated: administrators write to each name server. Brokers and clients read the namespace
-//! [`ORDER_TOPIC_CONFIG`]. Java: `namesrv/…/namesrv/kvconfig/KVConfigManager.java`.
+//! `ORDER_TOPIC_CONFIG`. Java: `namesrv/…/namesrv/kvconfig/KVConfigManager.java`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,6 @@ use raptormq_protocol::json::{self, JsonError};
 use thiserror::Error;
 
 use crate::file;
-
-/// The namespace that lists how many queues of a globally ordered topic each broker has.
-/// Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
-pub(crate) const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 
 /// The KV configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -115,7 +111,7 @@ mod tests {
         let mut kv = KvConfig::default();
         kv.put("N", "k", "v\u{e9}\"\n");
         kv.put("N", "l", "");
-        kv.put(ORDER_TOPIC_CONFIG, "A", "a:4");
+        kv.put("ORDER_TOPIC_CONFIG", "A", "a:4");
         kv
     }
 

@@ -10,6 +10,7 @@ use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
 use raptormq_protocol::names::{is_group_topic, is_lmq};
 use raptormq_protocol::route::{ClusterInfo, TopicRouteData, parse_queue_counts, queue_counts_text};
+use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 
 use crate::cluster::plans;
 use crate::cluster::queue_counts::{ExistingTopic, GivenCounts};
@@ -22,8 +23,6 @@ use crate::output::pretty;
 use crate::output::text::{self, truncate};
 use crate::session::{Session, line, print, record};
 
-/// Namespace of the settings of globally ordered topics. Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
-const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 /// The hint for an attribute that a broker rejects. Java: `common/TopicAttributes.java`.
 const ATTRIBUTES: &str = "topics have message.type, reserve.time and lite.topic.expiration; queue.type and \
      cleanup.policy can be set only at creation";
@@ -237,7 +236,7 @@ async fn broker_name(session: &Session<'_>, address: &str) -> Result<String> {
 
 /// The configuration of a globally ordered topic with these queue counts of brokers. New brokers come last.
 async fn merged_order(session: &Session<'_>, topic: &str, counts: &[(String, i32)]) -> Result<Vec<(String, i32)>> {
-    let known = match session.admin.kv_config(ORDER_NAMESPACE, topic).await {
+    let known = match session.admin.kv_config(ORDER_TOPIC_CONFIG, topic).await {
         Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => String::new(),
         known => known?,
     };
@@ -256,7 +255,7 @@ fn order_text(counts: &[(String, i32)]) -> String {
 }
 
 async fn put_order(session: &Session<'_>, topic: &str, order: &str) -> Result<()> {
-    let work = session.admin.put_kv_config(ORDER_NAMESPACE, topic, order);
+    let work = session.admin.put_kv_config(ORDER_TOPIC_CONFIG, topic, order);
     session.change(format_args!("set the order of topic {topic} to {order}"), work).await
 }
 
@@ -545,7 +544,7 @@ async fn update_order(session: &Session<'_>, arguments: &Arguments) -> Result<()
         }
         "delete" => {
             order_of(session, topic).await?;
-            let work = session.admin.delete_kv_config(ORDER_NAMESPACE, topic);
+            let work = session.admin.delete_kv_config(ORDER_TOPIC_CONFIG, topic);
             session.change(format_args!("delete the order of topic {topic}"), work).await?;
             record!(session, "topic": topic);
             print!(session, "delete orderConf success. topic=[{topic}]");
@@ -556,7 +555,7 @@ async fn update_order(session: &Session<'_>, arguments: &Arguments) -> Result<()
 }
 
 async fn order_of(session: &Session<'_>, topic: &str) -> Result<String> {
-    match session.admin.kv_config(ORDER_NAMESPACE, topic).await {
+    match session.admin.kv_config(ORDER_TOPIC_CONFIG, topic).await {
         Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => {
             Err(Failure::argument(format!("topic {topic} has no order configuration; set one with -m put")))
         }

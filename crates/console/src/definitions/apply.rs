@@ -7,11 +7,12 @@ use raptormq_client::unstable::configure_cold_reads;
 use raptormq_client::unstable::plan::Loss;
 use raptormq_client::{AclInfo, PolicyInfo};
 use raptormq_protocol::body::{MessageRequestMode, SetMessageRequestModeRequestBody};
+use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 
 use super::fields::{self, COLD_BYTES, QUEUES};
 use super::item::Kind;
 use super::parse::Definitions;
-use super::plan::{Action, Change, Consent, ORDER_NAMESPACE, Plan, Status};
+use super::plan::{Action, Change, Consent, Plan, Status};
 use super::reject;
 use super::state::Member;
 use crate::cluster::{Cluster, concurrently, groups, limits, topics};
@@ -127,9 +128,9 @@ async fn make(
     match (change.key.kind, change.action) {
         (Kind::Topic, Action::Delete) => topics::delete(cluster, &servers, name).await?,
         (Kind::Group, Action::Delete) => groups::delete(cluster, &servers, name).await?,
-        (Kind::Order, Action::Delete) => cluster.admin.delete_kv_config(ORDER_NAMESPACE, name).await?,
+        (Kind::Order, Action::Delete) => cluster.admin.delete_kv_config(ORDER_TOPIC_CONFIG, name).await?,
         (Kind::Order, _) => {
-            cluster.admin.put_kv_config(ORDER_NAMESPACE, name, &fields::text(&change.after[QUEUES])).await?
+            cluster.admin.put_kv_config(ORDER_TOPIC_CONFIG, name, &fields::text(&change.after[QUEUES])).await?
         }
         _ => {
             let results = concurrently(targets(), |member| make_at(cluster, member, change)).await;

@@ -8,6 +8,7 @@ use raptormq_client::ResponseCode;
 use raptormq_client::unstable::plan::{Difference, Loss};
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::route::{parse_queue_counts, queue_counts_text};
+use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 use serde::Serialize;
 
 use super::effects::{self, Warning};
@@ -19,9 +20,6 @@ use super::{print, reject, validate, yaml};
 use crate::cluster::{Cluster, Targets};
 use crate::failure::Result;
 use crate::http::reply::to_json;
-
-/// The name servers' namespace with the queues of ordered topics.
-pub(super) const ORDER_NAMESPACE: &str = "ORDER_TOPIC_CONFIG";
 
 /// What applying a file may do besides creating and updating.
 #[derive(Default)]
@@ -235,7 +233,7 @@ impl Plan {
         if counts.is_empty() {
             return Ok(None);
         }
-        let known = match cluster.admin.kv_config(ORDER_NAMESPACE, &key.name).await {
+        let known = match cluster.admin.kv_config(ORDER_TOPIC_CONFIG, &key.name).await {
             Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => String::new(),
             known => known?,
         };

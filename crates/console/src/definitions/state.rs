@@ -8,11 +8,11 @@ use raptormq_client::{Admin, Error, ResponseCode};
 use raptormq_protocol::body::{MessageRequestMode, SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::names;
+use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 use raptormq_protocol::unstable::releases::Feature;
 
 use super::fields::{self, COLD_BYTES};
 use super::item::{Key, Kind, Settings};
-use super::plan::ORDER_NAMESPACE;
 use crate::cluster::{Cluster, Server, concurrently, limits};
 use crate::failure::{Failure, Result};
 
@@ -109,7 +109,7 @@ impl Member {
         self.topics = all.topic_config_table.into_iter().filter(|(name, _)| !self.is_internal_topic(name)).collect();
         // A broker without attributes ignores `order` too. It takes that from the name server at its next registration.
         if self.broker.rocketmq_version.is_some_and(|version| !Feature::TopicAttributes.is_in(version)) {
-            let ordered = raptormq_client::unstable::kv_table(admin, ORDER_NAMESPACE).await?.table;
+            let ordered = raptormq_client::unstable::kv_table(admin, ORDER_TOPIC_CONFIG).await?.table;
             self.topics.iter_mut().for_each(|(name, topic)| topic.order = ordered.contains_key(name));
         }
         for (name, topic) in &self.topics {

@@ -14,6 +14,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json;
 use raptormq_protocol::message::record::body_crc;
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
+use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 use raptormq_protocol::unstable::retirement::RETIRING_BROKERS;
 use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
 use raptormq_remoting::Response;
@@ -21,7 +22,6 @@ use raptormq_remoting::Response;
 use super::addresses::Adapter;
 use super::route::ZONE_NAME;
 use super::{Call, Failure, Reply, success, success_with};
-use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
 use crate::persister::Change;
 use crate::remembered;

@@ -5,12 +5,12 @@ use raptormq_protocol::command::{Language, Version};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::route::{KEY_QUEUES_FIELD, TopicRouteData};
+use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 use raptormq_remoting::Response;
 
 use super::addresses::Adapter;
 use super::{Call, Failure, Reply};
 use crate::key_queues;
-use crate::kv_config::ORDER_TOPIC_CONFIG;
 use crate::name_server::NameServer;
 use crate::routes::filter_by_zone;
 

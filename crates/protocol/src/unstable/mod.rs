@@ -7,3 +7,7 @@ pub mod releases;
 pub mod retirement;
 pub mod tables;
 pub mod trace;
+
+/// The name servers' KV namespace that lists how many queues of a globally ordered topic each broker has.
+/// Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
+pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";

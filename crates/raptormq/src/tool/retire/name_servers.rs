@@ -9,13 +9,12 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::route::{
     AUTHENTICATING_BROKERS, BrokerData, COMPACTED_TOPICS, TopicRouteData, parse_queue_counts, queue_counts_text,
 };
+use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 use raptormq_protocol::unstable::retirement::{RETIRED_BROKERS, RETIRING_BROKERS, ROSTER_NAMESPACE, STATIC_TOPICS};
 use raptormq_protocol::{json, names};
 use raptormq_remoting::Request;
 use raptormq_store::{Clock as _, SystemClock};
 use serde::{Deserialize, Serialize};
-
-const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 
 /// The registered broker groups by name.
 pub(super) type Groups = BTreeMap<String, BrokerData>;
