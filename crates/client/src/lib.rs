@@ -106,6 +106,7 @@ mod shutdown;
 mod trace;
 #[doc(hidden)]
 pub mod unstable;
+mod view;
 
 pub use raptormq_auth::AccountConfig;
 pub use raptormq_config::{TlsClientAuth, TlsConfig, TlsMode};
@@ -136,12 +137,13 @@ pub use self::consumer::pull_consumer::{PullConsumer, PullConsumerBuilder};
 pub use self::consumer::simple::{Delivery, SimpleConsumer, SimpleConsumerBuilder};
 pub use self::consumer::{ConsumeFrom, Consumer, ConsumerBuilder, Retry};
 pub use self::error::{Error, ErrorKind, Result};
-pub use self::message::{Message, MessageView};
+pub use self::message::Message;
 pub use self::producer::{
     Ack, EndedContext, Producer, ProducerBuilder, ProducerHook, Send, SendReceipt, SendStatus, SentContext,
     Transaction, TransactionProducer, TransactionState,
 };
 pub use self::reader::{Reader, ReaderBuilder};
+pub use self::view::MessageView;
 
 /// The commonly used types, for `use raptormq_client::prelude::*`. It does not shadow Rust's `Send` or `Result`.
 pub mod prelude {

@@ -17,9 +17,9 @@ use crate::consumer::calls::{self, Pull, PullOutcome, Pulled};
 use crate::consumer::pull::{ERROR_PAUSE, FLOW_CONTROL_PAUSE, has_tag};
 use crate::consumer::{ConsumeFrom, check_filter};
 use crate::error::{Error, ErrorKind, Result};
-use crate::message::MessageView;
 use crate::names;
 use crate::route::{MASTER_ID, Route};
+use crate::view::MessageView;
 
 /// The group that readers pull as. It exists on every RocketMQ broker (Java: `MixAll.TOOLS_CONSUMER_GROUP`).
 const READER_GROUP: &str = names::TOOLS_GROUP;

@@ -33,13 +33,13 @@ use crate::consumer::ConsumerBuilder;
 use crate::consumer::pull_consumer::PullConsumerBuilder;
 use crate::consumer::simple::SimpleConsumerBuilder;
 use crate::error::{Error, ErrorKind, Result};
-use crate::message::MessageView;
 use crate::name_server::{CALL_TIMEOUT, NameServers};
 use crate::names::{self, AUTO_CREATE_TOPIC};
 use crate::producer::ProducerBuilder;
 use crate::reader::ReaderBuilder;
 use crate::registry::Registry;
 use crate::route::{self, Route, Routes};
+use crate::view::MessageView;
 
 /// A broker counts as hung if a call fails after waiting this long. A broker that refuses connections does not count,
 /// because calls to it fail fast.

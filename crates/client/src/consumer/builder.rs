@@ -17,8 +17,8 @@ use super::{Consumer, Shared, Sink};
 use crate::client::Client;
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::message::MessageView;
 use crate::names;
+use crate::view::MessageView;
 
 /// The maximum interval between pulls of a queue (Java: `DefaultMQPushConsumer.pullInterval`).
 const PULL_INTERVAL_MAX: Duration = Duration::from_millis(65_535);

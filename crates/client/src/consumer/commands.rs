@@ -31,8 +31,8 @@ use super::calls::BODY_BYTES_MAX;
 use super::handler::Failure;
 use super::process_queue::ProcessQueue;
 use super::{ConsumeFrom, Shared, Sink};
-use crate::message::MessageView;
 use crate::registry::Registry;
+use crate::view::MessageView;
 
 /// The maximum number of queued broker requests per consumer.
 const WAITING_MAX: usize = 64;

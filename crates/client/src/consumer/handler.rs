@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 
 use crate::error::Result;
-use crate::message::MessageView;
+use crate::view::MessageView;
 
 /// The broker's delay levels, in seconds: the first is level 1 (Java: `messageDelayLevel`).
 const DELAY_LEVELS_S: [u64; 18] =

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::handler::Retry;
-use crate::message::MessageView;
+use crate::view::MessageView;
 
 /// The redelivery delay for a message whose key is currently being handled.
 const BUSY_PAUSE: Duration = Duration::from_secs(10);

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::rates::Counters;
 use crate::clock;
-use crate::message::MessageView;
+use crate::view::MessageView;
 
 /// How long a broker's lock is trusted (Java: `rocketmq.client.rebalance.lockMaxLiveTime`). Brokers keep it twice as
 /// long.

@@ -14,8 +14,8 @@ use super::pace;
 use super::process_queue::{PendingMessage, ProcessQueue};
 use super::{Shared, Sink, work};
 use crate::error::{Error, ErrorKind, Result};
-use crate::message::MessageView;
 use crate::route::MASTER_ID;
+use crate::view::MessageView;
 
 /// Pause after a pull that failed.
 pub(crate) const ERROR_PAUSE: Duration = Duration::from_secs(1);

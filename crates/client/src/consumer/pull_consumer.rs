@@ -21,8 +21,8 @@ use super::{ConsumeFrom, Shared, Sink, abandon, calls, shut_down};
 use crate::client::Client;
 use crate::clock;
 use crate::error::{Error, ErrorKind, Result};
-use crate::message::MessageView;
 use crate::names;
+use crate::view::MessageView;
 
 /// The default limit for buffered messages across all queues (Java: `pullThresholdForAll`).
 const WAITING_MAX: usize = 10_000;

@@ -13,9 +13,9 @@ use super::Shared;
 use super::handler::{Failure, Handler};
 use super::process_queue::{PendingMessage, ProcessQueue};
 use crate::clock;
-use crate::message::MessageView;
 use crate::names;
 use crate::trace::ConsumeEvent;
+use crate::view::MessageView;
 
 /// The delay before a local retry of a message that could not be sent back (Java: `submitConsumeRequestLater`).
 const LOCAL_RETRY_PAUSE: Duration = Duration::from_secs(5);

@@ -16,10 +16,11 @@ use super::transaction::{CHECKS_RUNNING, TransactionChecker, TransactionProducer
 use super::{Producer, Shared, detect};
 use crate::client::Client;
 use crate::error::Result;
-use crate::message::{BODY_BYTES_MAX, MessageView};
+use crate::message::BODY_BYTES_MAX;
 use crate::names;
 use crate::shutdown::Shutdown;
 use crate::trace::Tracer;
+use crate::view::MessageView;
 
 /// Configures a [`Producer`]. Created by [`Client::producer`].
 #[must_use = "call start() to start the producer"]

@@ -19,7 +19,8 @@ use super::outgoing::Kind;
 use super::{Producer, Send, SendReceipt};
 use crate::clock::TIMEOUT_MAX;
 use crate::error::{Error, ErrorKind, Result};
-use crate::message::{Message, MessageView};
+use crate::message::Message;
+use crate::view::MessageView;
 
 /// The maximum number of pending requests per client.
 const WAITING_MAX: usize = 65_535;

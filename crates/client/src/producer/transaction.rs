@@ -26,8 +26,9 @@ use super::hook::EndedContext;
 use super::outgoing::Kind;
 use super::{Producer, Send, SendReceipt, SendStatus, Shared};
 use crate::error::{Error, ErrorKind, Result};
-use crate::message::{Message, MessageView};
+use crate::message::Message;
 use crate::trace::TransactionEvent;
+use crate::view::MessageView;
 
 /// The default number of concurrent transaction checks.
 pub(super) const CHECKS_RUNNING: usize = 16;

@@ -20,9 +20,9 @@ use super::sources::Source;
 use crate::clock::TIMEOUT_MAX;
 use crate::consumer::calls;
 use crate::error::{Error, ErrorKind, Result};
-use crate::message::MessageView;
 use crate::name_server::CALL_TIMEOUT;
 use crate::names::RETRY_PREFIX;
+use crate::view::MessageView;
 
 /// The pauses between the attempts of a request to an unavailable broker.
 const RETRY_PAUSES_MS: [u64; 4] = [100, 300, 600, 2000];

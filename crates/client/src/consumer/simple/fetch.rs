@@ -14,8 +14,8 @@ use super::batch::{self, Popped};
 use super::delivery::{Delivery, Lease};
 use super::sources::{self, Outcome, Source};
 use crate::error::{Error, ErrorKind, Result};
-use crate::message::MessageView;
 use crate::name_server::{CALL_TIMEOUT, read_body};
+use crate::view::MessageView;
 
 /// How long a group's settings are used before they are read again.
 const GROUP_REFRESH: Duration = Duration::from_secs(30);
