@@ -1,5 +1,7 @@
 //! `raptormq retire`, in each replication mode.
 
+use std::net::TcpListener;
+
 use raptormq_client::Client;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::heartbeat::{HeartbeatData, MessageModel};
@@ -228,6 +230,18 @@ async fn a_compacted_topic_that_is_given_up_keeps_its_other_brokers() {
     cluster.stop_broker().await;
     check(&cluster, RETIRE, 0, "is retired");
     assert_eq!(client.admin().kv_config("COMPACTED_TOPICS", "Table").await.unwrap(), "broker-b:1");
+}
+
+#[tokio::test]
+async fn a_paused_member_has_not_stopped() {
+    let (mut cluster, _other) = two_groups(&[]).await;
+    check(&cluster, &format!("{RETIRE} --drain-only"), 0, "is drained");
+    cluster.stop_broker().await;
+    // Like a paused process, it listens and never responds.
+    let paused = until("the broker's port", async || TcpListener::bind(cluster.broker_addr()).ok()).await;
+    check(&cluster, "retire broker-a --force", 1, "is running at");
+    drop(paused);
+    check(&cluster, RETIRE, 0, "is retired");
 }
 
 async fn retire_members(cluster: &Cluster, members: &mut [Slave]) {

@@ -1,6 +1,7 @@
 //! What a retirement asks the brokers. It changes nothing at them.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -10,6 +11,8 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::names;
 use raptormq_protocol::unstable::retirement::{Findings, REMAINING_FIELD, Remaining};
 use raptormq_remoting::Request;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::name_servers::{self, Groups, Record};
 
@@ -39,14 +42,22 @@ pub(super) async fn running(admin: &Admin, groups: &Groups, name: &str, record: 
     if let Some(group) = groups.get(name) {
         return group.broker_addrs.values().next().cloned();
     }
-    let admin = admin.with_timeout(PROBE_TIMEOUT);
     for address in &record.addresses {
-        let settings = admin.broker_config(address).await.unwrap_or_default();
-        if settings.get("brokerName").is_some_and(|own| own.trim() == name) {
+        if may_be_member(admin, address, name).await {
             return Some(address.clone());
         }
     }
     None
+}
+
+/// A paused broker does not respond, but its kernel accepts a connection and keeps it open. A port forwarder whose
+/// broker has stopped closes it.
+async fn may_be_member(admin: &Admin, address: &str, name: &str) -> bool {
+    let Ok(Ok(idle)) = timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await else { return false };
+    match admin.with_timeout(PROBE_TIMEOUT).broker_config(address).await {
+        Ok(settings) => settings.get("brokerName").is_some_and(|own| own.trim() == name),
+        Err(_) => idle.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock),
+    }
 }
 
 /// Adds to the master's `findings` what only a comparison with the other groups shows.
