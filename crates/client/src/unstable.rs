@@ -42,7 +42,15 @@ pub async fn configure_cold_reads(
 /// # Errors
 /// No name server responds, or one rejects the request.
 pub async fn kv_table(admin: &Admin, namespace: &str) -> Result<KVTable> {
-    admin.kv_table(namespace).await
+    admin.kv_table(None, namespace).await
+}
+
+/// Like [`kv_table`], at the name server with this address.
+///
+/// # Errors
+/// It does not respond, or rejects the request.
+pub async fn kv_table_at(admin: &Admin, address: &str, namespace: &str) -> Result<KVTable> {
+    admin.kv_table(Some(address), namespace).await
 }
 
 /// Checks the name of a group as a broker does. Unlike a client, it accepts a dot between two words.

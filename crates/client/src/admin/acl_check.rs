@@ -13,11 +13,16 @@ use super::{AclInfo, Admin};
 use crate::error::{Error, Result};
 
 impl Admin {
-    /// The entries of a namespace at a name server; none if it does not exist.
-    pub(crate) async fn kv_table(&self, namespace: &str) -> crate::Result<KVTable> {
+    /// The entries of a namespace at this name server, or else at any; none if it does not exist.
+    pub(crate) async fn kv_table(&self, address: Option<&str>, namespace: &str) -> Result<KVTable> {
+        const WHAT: &str = "a list of keys";
         let header = GetKVListByNamespaceRequestHeader { namespace };
         let request = Request::new(RequestCode::GET_KVLIST_BY_NAMESPACE).header(&header);
-        match self.fetch_from_name_server(request, "a list of keys").await {
+        let table: Result<KVTable> = match address {
+            Some(address) => self.fetch(address, request, WHAT).await,
+            None => self.fetch_from_name_server(request, WHAT).await,
+        };
+        match table {
             Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => Ok(KVTable::default()),
             table => table,
         }
@@ -28,7 +33,7 @@ impl Admin {
     /// answer gets a warning itself.
     #[doc(hidden)]
     pub async fn check_missed_brokers(&self, is_missed: impl Fn(&str, &str) -> bool) -> Vec<(String, String)> {
-        let known = match self.kv_table(AUTHENTICATING_BROKERS).await {
+        let known = match self.kv_table(None, AUTHENTICATING_BROKERS).await {
             Ok(known) => known,
             Err(error) => {
                 let warning = format!("cannot tell whether a broker with users is down: {error}; repeat the change");

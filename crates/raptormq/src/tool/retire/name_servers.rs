@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use raptormq_client::{Admin, unstable};
-use raptormq_protocol::body::{KVTable, PERM_WRITE};
+use raptormq_protocol::body::PERM_WRITE;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::route::{
     AUTHENTICATING_BROKERS, BrokerData, COMPACTED_TOPICS, TopicRouteData, parse_queue_counts, queue_counts_text,
@@ -160,11 +160,7 @@ impl<'a> Kv<'a> {
     }
 
     async fn table(&self, namespace: &str) -> anyhow::Result<BTreeMap<String, String>> {
-        let request = Request::new(RequestCode::GET_KVLIST_BY_NAMESPACE).field("namespace", namespace);
-        match unstable::call(self.admin, &self.address, request).await {
-            Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => Ok(BTreeMap::new()),
-            response => Ok(serde_json::from_slice::<KVTable>(&response?.body)?.table),
-        }
+        Ok(unstable::kv_table_at(self.admin, &self.address, namespace).await?.table)
     }
 
     /// An empty value deletes the key.
