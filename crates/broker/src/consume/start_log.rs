@@ -33,13 +33,41 @@ const RECORD_QUEUES_MAX: usize = 16;
 /// How often a request checks whether its records are durable.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The body of a record. One with empty offsets cancels the group's earlier records.
+/// The body of a record.
 #[derive(Serialize, Deserialize)]
-struct Start {
+struct Record {
     group: String,
     topic: String,
-    /// By queue id. `None` cancels only the records of this topic; releases before 0.5.0 skip such a record.
-    offsets: Option<BTreeMap<i32, i64>>,
+    #[serde(rename = "offsets")]
+    action: Action,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged, from = "Option<BTreeMap<i32, i64>>")]
+enum Action {
+    /// Sets the first offsets, by queue id.
+    Start(BTreeMap<i32, i64>),
+    /// Cancels all earlier records of the group. Stored as `{}`.
+    CancelGroup {},
+    /// Cancels only those of this topic. Stored as `null`, which makes releases before 0.5.0 skip the record.
+    CancelTopic,
+}
+
+impl From<Option<BTreeMap<i32, i64>>> for Action {
+    fn from(stored: Option<BTreeMap<i32, i64>>) -> Action {
+        match stored {
+            Some(offsets) if offsets.is_empty() => Action::CancelGroup {},
+            Some(offsets) => Action::Start(offsets),
+            None => Action::CancelTopic,
+        }
+    }
+}
+
+/// A start that was read from the log.
+struct Start {
+    log_offset: i64,
+    topic: String,
+    offsets: BTreeMap<i32, i64>,
 }
 
 /// The starts that a crash or a failover may still lose, by group and topic. An entry stays for at most `slaveTimeout`
@@ -103,10 +131,10 @@ fn record(consumers: &Consumers, group: &str, topic: &str, offsets: impl FnOnce(
     }
     // Mark the start as pending first, so that no other request responds from offsets that are only in memory.
     note_pending(consumers, group, topic, None);
-    let start = |part: &[(i32, i64)]| Start {
+    let start = |part: &[(i32, i64)]| Record {
         group: group.into(),
         topic: topic.into(),
-        offsets: Some(part.iter().copied().collect()),
+        action: Action::Start(part.iter().copied().collect()),
     };
     if let Err(error) = append(core, Vec::from_iter(offsets()).chunks(RECORD_QUEUES_MAX).map(start)) {
         // Consumers must still be able to drain a backlog.
@@ -128,7 +156,7 @@ fn note_pending(consumers: &Consumers, group: &str, topic: &str, log_end: Option
 
 /// Called before a group's offsets are deleted, so that its recent records do not bring them back.
 pub(crate) fn cancel(core: &Core, group: &str) {
-    let cancellation = Start { group: group.into(), topic: String::new(), offsets: Some(BTreeMap::new()) };
+    let cancellation = Record { group: group.into(), topic: String::new(), action: Action::CancelGroup {} };
     if core.role.is_writable()
         && count(core) > covered(core)
         && let Err(error) = append(core, [cancellation])
@@ -142,18 +170,19 @@ pub(crate) fn cancel_in_topic(consumers: &Consumers, group: &str, topic: &str) -
     let core = &*consumers.core;
     // A slave's table may cover fewer records than this one.
     if core.role.is_writable() && count(core) > 0 {
-        append(core, [Start { group: group.into(), topic: topic.into(), offsets: None }]).map_err(io::Error::other)?;
+        let cancellation = Record { group: group.into(), topic: topic.into(), action: Action::CancelTopic };
+        append(core, [cancellation]).map_err(io::Error::other)?;
         note_pending(consumers, group, topic, Some(core.store.log_max_offset()));
         core.store.sync_log()?;
     }
     Ok(())
 }
 
-fn append(core: &Core, starts: impl IntoIterator<Item = Start>) -> Result<(), String> {
+fn append(core: &Core, records: impl IntoIterator<Item = Record>) -> Result<(), String> {
     let queue = core.store.queue_or_create(METADATA_TOPIC, QUEUE_ID).map_err(|error| error.to_string())?;
     let (mut staging, mut slots) = (core.store.staging(), Vec::new());
-    for start in starts {
-        let body = serde_json::to_vec(&start).map_err(|error| error.to_string())?;
+    for record in records {
+        let body = serde_json::to_vec(&record).map_err(|error| error.to_string())?;
         slots.push(staging.put(&queue, &core.system_message(&body, &[])).map_err(|error| error.to_string())?);
     }
     core.store.append_to_reserve(&mut staging);
@@ -213,40 +242,60 @@ fn restore_from(core: &Core, queue: &Arc<Queue>) -> io::Result<()> {
     let read = (covered(core).max(queue.min_offset())..queue.max_offset()).step_by(READ_COUNT).try_for_each(|from| {
         core.store.entries(queue, from, READ_COUNT)?.iter().try_for_each(|entry| read_one(core, entry, &mut starts))
     });
-    starts.into_values().flatten().try_for_each(|(entry, start)| restore_one(core, &entry, start)).and(read)
+    for (group, starts) in starts {
+        starts.into_iter().try_for_each(|start| restore_one(core, &group, start))?;
+    }
+    read
 }
 
-type StartsByGroup = BTreeMap<String, Vec<(QueueEntry, Start)>>;
+type StartsByGroup = BTreeMap<String, Vec<Start>>;
 
 fn read_one(core: &Core, entry: &QueueEntry, starts: &mut StartsByGroup) -> io::Result<()> {
-    let record = records::find(&core.store, entry.log_offset)?.unwrap_or_default();
-    match RecordView::parse(&record).ok().and_then(|view| serde_json::from_slice::<Start>(view.body).ok()) {
-        Some(Start { group, topic, offsets: None }) => {
-            starts.entry(group).or_default().retain(|(_, earlier)| earlier.topic != topic);
-        }
-        Some(start) if start.offsets.as_ref().is_some_and(BTreeMap::is_empty) => drop(starts.remove(&start.group)),
-        Some(start) => starts.entry(start.group.clone()).or_default().push((*entry, start)),
-        None => {}
+    let bytes = records::find(&core.store, entry.log_offset)?.unwrap_or_default();
+    let record = RecordView::parse(&bytes).ok().and_then(|view| serde_json::from_slice::<Record>(view.body).ok());
+    let Some(Record { group, topic, action }) = record else { return Ok(()) };
+    let earlier = starts.entry(group).or_default();
+    match action {
+        Action::Start(offsets) => earlier.push(Start { log_offset: entry.log_offset, topic, offsets }),
+        Action::CancelGroup {} => earlier.clear(),
+        Action::CancelTopic => earlier.retain(|start| start.topic != topic),
     }
     Ok(())
 }
 
-fn restore_one(core: &Core, entry: &QueueEntry, Start { group, topic, offsets }: Start) -> io::Result<()> {
-    let (group, topic) = (&*group, &*topic);
-    let offsets = offsets.unwrap_or_default();
+fn restore_one(core: &Core, group: &str, Start { log_offset, topic, offsets }: Start) -> io::Result<()> {
+    let topic = topic.as_str();
     for (queue_id, offset) in offsets.into_iter().filter(|(id, _)| core.offsets.get(group, topic, *id).is_none()) {
         // The message before the offset is older than the record, unless the topic was deleted and created again.
         let is_older = match core.store.queue(topic, queue_id) {
             Some(queue) if offset > queue.local_min_offset() => {
-                core.store.local_log_offset_of(&queue, offset - 1)?.is_some_and(|before| before < entry.log_offset)
+                core.store.local_log_offset_of(&queue, offset - 1)?.is_some_and(|before| before < log_offset)
             }
             // That message has left the local log, which still has the record.
             Some(_) => true,
             None => false,
         };
-        let offset =
-            if is_older && !core.deletions.is_of_earlier_topic(topic, entry.log_offset) { offset.max(0) } else { 0 };
+        let offset = if is_older && !core.deletions.is_of_earlier_topic(topic, log_offset) { offset.max(0) } else { 0 };
         core.offsets.commit(group, topic, QueueOffset::new(queue_id, offset), core.now_ms());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_action_keeps_its_stored_form() {
+        for (action, offsets) in [
+            (Action::Start([(0, 7)].into()), r#"{"0":7}"#),
+            (Action::CancelGroup {}, "{}"),
+            (Action::CancelTopic, "null"),
+        ] {
+            let stored = format!(r#"{{"group":"g","topic":"T","offsets":{offsets}}}"#);
+            let record: Record = serde_json::from_str(&stored).unwrap();
+            assert_eq!(record.action, action);
+            assert_eq!(serde_json::to_string(&record).unwrap(), stored);
+        }
+    }
 }
