@@ -53,11 +53,9 @@ pub(super) fn sent(proxy: &Proxy, call: &Call, attempt: &SendAttempt<'_>, messag
     }
 }
 
-/// Records a producer's resolution of a half message at `broker`, if tracing is enabled.
+/// Records a producer's resolution of a half message at `broker`.
+#[inline(never)]
 pub(super) fn resolved(proxy: &Proxy, call: &Call, request: &pb::EndTransactionRequest, broker: &str) {
-    if !proxy.config.grpc_msg_trace_enable {
-        return;
-    }
     let topic = pb::name(&request.topic);
     let event = Event::EndTransaction {
         topic,

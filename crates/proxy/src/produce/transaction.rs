@@ -44,7 +44,12 @@ pub(crate) async fn end_transaction(
     // Truncated because it goes into a header: an oversized header makes the broker close the connection that all
     // clients share.
     let message_id = &request.message_id[..request.message_id.floor_char_boundary(256)];
-    let done = pb::EndTransactionResponse { status: Some(pb::Status::ok()) };
+    let done = || {
+        if proxy.config.grpc_msg_trace_enable {
+            trace::resolved(proxy, call, &request, half.broker);
+        }
+        pb::EndTransactionResponse { status: Some(pb::Status::ok()) }
+    };
     let header = EndTransactionRequestHeader {
         topic: Some(topic),
         producer_group: topic,
@@ -54,10 +59,7 @@ pub(crate) async fn end_transaction(
             TransactionResolution::Commit => sys_flag::TRANSACTION_COMMIT,
             TransactionResolution::Rollback => sys_flag::TRANSACTION_ROLLBACK,
             // The producer has not decided yet. The broker will check again.
-            TransactionResolution::Unspecified => {
-                trace::resolved(proxy, call, &request, half.broker);
-                return Ok(done);
-            }
+            TransactionResolution::Unspecified => return Ok(done()),
         },
         from_transaction_check: request.source() == pb::TransactionSource::SourceServerCheck,
         msg_id: message_id,
@@ -71,8 +73,7 @@ pub(crate) async fn end_transaction(
         "the transaction's recovery duration has expired; only the transaction checker can resolve it now"
     );
     success(response)?;
-    trace::resolved(proxy, call, &request, half.broker);
-    Ok(done)
+    Ok(done())
 }
 
 impl TransactionId<'_> {
