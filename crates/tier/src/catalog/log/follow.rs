@@ -66,12 +66,21 @@ impl Log {
 
     /// Ensures that a prefix without a pointer and a first entry has no catalog, by a listing.
     pub(super) fn expect_empty(&mut self) -> Result<()> {
-        if self.version() > 0 || self.list(ENTRIES)?.is_empty() {
-            return Ok(());
+        if self.version() == 0 { self.expect_end() } else { Ok(()) }
+    }
+
+    /// Ensures by a listing that no entries follow a gap. Reading alone notices only a gap of one entry.
+    pub(super) fn expect_end(&mut self) -> Result<()> {
+        let last = self.list(ENTRIES)?.last().map_or(0, |entry| entry.number);
+        while self.version() < last {
+            let version = self.version();
+            self.load_listed()?;
+            self.verify()?;
+            if self.version() == version {
+                return Err(self.missing(version + 1));
+            }
         }
-        self.load_listed()?;
-        self.verify()?;
-        if self.version() == 0 { Err(self.missing(1)) } else { Ok(()) }
+        Ok(())
     }
 
     fn is_recent(&self, moment: Moment) -> bool {

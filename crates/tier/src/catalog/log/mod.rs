@@ -116,9 +116,9 @@ impl Log {
         settled.and(self.flush()).map(|()| self.version() != version)
     }
 
-    /// Like [`Log::refresh`] for a tool with an owner, which must not take a catalog without its first entries for none.
+    /// Like [`Log::refresh`] for a tool with an owner, which must not take lost entries for the end of the catalog.
     pub(crate) fn refresh_offline(&mut self) -> Result<()> {
-        self.settle().and_then(|()| self.expect_empty()).and(self.flush())
+        self.settle().and_then(|()| self.expect_end()).and(self.flush())
     }
 
     /// Appends an entry, applies it, and makes the local copy durable. Unless it starts with [`Change::TakeOver`], this

@@ -245,6 +245,8 @@ fn a_missing_or_corrupt_entry_is_not_the_end() {
     assert_fails(open(&bucket).refresh(), ErrorKind::Corrupt, "checksum");
     delete(&bucket, &entry(67));
     assert_fails(open(&bucket).commit(take_over(0)), ErrorKind::Corrupt, &entry(67));
+    delete(&bucket, &entry(68));
+    assert_fails(open(&bucket).refresh_offline(), ErrorKind::Corrupt, &entry(67));
 }
 
 #[test]
