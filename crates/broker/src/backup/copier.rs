@@ -1,4 +1,4 @@
-//! Copies the files of a store durably, and compares each copy with its original.
+//! Copies the files of a store durably, and compares each copy with its source.
 
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io;
@@ -22,7 +22,7 @@ pub struct Copier {
     root: PathBuf,
     /// Device and inode numbers.
     excluded: Vec<(u64, u64)>,
-    /// Each original with its copy.
+    /// Each source with its copy.
     files: Vec<(PathBuf, PathBuf)>,
     directories: Vec<PathBuf>,
     /// One sync of the file system is far quicker than one for each of many queues.
@@ -74,8 +74,8 @@ impl Copier {
             self.directories.iter().try_for_each(|directory| RealDisk.sync_folder(directory))
         };
         synced.map_err(failed_to("sync", &self.root))?;
-        for (original, copy) in &self.files {
-            compare(original, copy).map_err(failed_to("verify the copy of", original))?;
+        for (source, copy) in &self.files {
+            compare(source, copy).map_err(failed_to("verify the copy of", source))?;
         }
         Ok(self.written_bytes)
     }
@@ -85,10 +85,10 @@ impl Copier {
         self.excluded.extend(fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino())));
     }
 
-    /// Creates `name` with the owner and the permissions of `original`.
-    pub(super) fn create_directory(&mut self, original: &Path, name: &Path) -> io::Result<()> {
+    /// Creates `name` with the owner and the permissions of `source`.
+    pub(super) fn create_directory(&mut self, source: &Path, name: &Path) -> io::Result<()> {
         let path = self.root.join(name);
-        create_directory(original, &path, PERMISSIONS_MODE)?;
+        create_directory(source, &path, PERMISSIONS_MODE)?;
         self.directories.push(path);
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Copier {
         if !metadata.is_file() {
             return Err(io::Error::other("not a regular file; move it out of the store"));
         }
-        // The original may be a write-protected backup.
+        // The source may be a write-protected backup.
         let mode = (metadata.mode() & PERMISSIONS_MODE) | OWNER_FILE_MODE;
         let copy = OpenOptions::new().write(true).create_new(true).mode(mode).open(to)?;
         copy.set_len(metadata.len())?;
@@ -116,9 +116,9 @@ impl Copier {
     }
 }
 
-/// Creates a directory that only the owner of `original` can enter.
-pub(super) fn create_private_directory(original: &Path, path: &Path) -> io::Result<()> {
-    create_directory(original, path, OWNER_MODE)
+/// Creates a directory that only the owner of `source` can enter.
+pub(super) fn create_private_directory(source: &Path, path: &Path) -> io::Result<()> {
+    create_directory(source, path, OWNER_MODE)
 }
 
 /// For `map_err`.
@@ -126,8 +126,8 @@ pub(super) fn failed_to(action: &str, path: &Path) -> impl FnOnce(io::Error) -> 
     move |error| io::Error::new(error.kind(), format!("cannot {action} {}: {error}", path.display()))
 }
 
-fn create_directory(original: &Path, path: &Path, mode_mask: u32) -> io::Result<()> {
-    let metadata = fs::metadata(original).map_err(failed_to("read", original))?;
+fn create_directory(source: &Path, path: &Path, mode_mask: u32) -> io::Result<()> {
+    let metadata = fs::metadata(source).map_err(failed_to("read", source))?;
     let mode = (metadata.mode() & mode_mask) | OWNER_MODE;
     DirBuilder::new().mode(mode).create(path).map_err(failed_to("create", path))?;
     copy_owner(&metadata, path);
@@ -135,22 +135,22 @@ fn create_directory(original: &Path, path: &Path, mode_mask: u32) -> io::Result<
 }
 
 /// Lets the broker's user restore what root has copied. Other users may not give files away, and keep theirs.
-fn copy_owner(original: &Metadata, path: &Path) {
-    let _ = std::os::unix::fs::lchown(path, Some(original.uid()), Some(original.gid()));
+fn copy_owner(source: &Metadata, path: &Path) {
+    let _ = std::os::unix::fs::lchown(path, Some(source.uid()), Some(source.gid()));
 }
 
-fn compare(original: &Path, copy: &Path) -> io::Result<()> {
+fn compare(source: &Path, copy: &Path) -> io::Result<()> {
     let differs = || io::Error::other("the files differ; check both disks, and that nothing writes to the store");
-    let original = File::open(original)?;
+    let source = File::open(source)?;
     let copy = File::open(copy)?;
-    if original.metadata()?.len() != copy.metadata()?.len() {
+    if source.metadata()?.len() != copy.metadata()?.len() {
         return Err(differs());
     }
     // The disk should respond, not the page cache. This is only a hint, so it may fail.
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(&copy, 0, None, rustix::fs::Advice::DontNeed);
     let mut copied: Vec<u8> = Vec::new();
-    read_chunks(&original, &mut |at, chunk| {
+    read_chunks(&source, &mut |at, chunk| {
         copied.resize(chunk.len(), 0);
         copy.read_exact_at(&mut copied, at)?;
         if copied == chunk { Ok(()) } else { Err(differs()) }
@@ -190,19 +190,19 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         let modified = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
-        let file = File::create(path("original")).unwrap();
+        let file = File::create(path("source")).unwrap();
         file.set_len(64 * CHUNK_BYTES).unwrap();
         file.write_all_at(&vec![0; 8 * CHUNK_BYTES as usize], 0).unwrap();
         file.write_all_at(b"data", 32 * CHUNK_BYTES - 2).unwrap();
         file.set_modified(modified).unwrap();
         let copy = |name: &str| {
             let mut copier = Copier::new(directory.path());
-            copier.copy(&path("original"), Path::new(name)).unwrap();
+            copier.copy(&path("source"), Path::new(name)).unwrap();
             copier
         };
 
         assert!(copy("same").finish().unwrap() <= 2 * CHUNK_BYTES);
-        assert!(fs::read(path("same")).unwrap() == fs::read(path("original")).unwrap());
+        assert!(fs::read(path("same")).unwrap() == fs::read(path("source")).unwrap());
         assert_eq!(fs::metadata(path("same")).unwrap().modified().unwrap(), modified);
 
         let copier = copy("different");

@@ -19,7 +19,7 @@ use crate::startup::saved_store::{BROKER_FILES, LOG, UNFINISHED};
 use crate::takeover::root::{check_finished, is_store_entry};
 
 const EPOCH_FILE: &str = "epochFileCheckpoint";
-/// A DLedger member's votes. As with a broker's identity, a copy that has them could be elected as the original.
+/// A DLedger member's votes. As with a broker's identity, a copy that has them could be elected in its place.
 const GROUP_FILE: &str = "raptormq.group";
 
 /// A store on which no broker can start.
