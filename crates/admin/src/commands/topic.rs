@@ -295,6 +295,11 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     for address in masters {
         let work = session.admin.delete_topic_in_broker(&address, topic);
         session.change(format_args!("delete topic {topic} with its queues on broker {address}"), work).await?;
+        if session.is_dry_run()
+            && let Some(broker) = plans::broker(session, &address).await
+        {
+            plans::warn(session, &address, broker.system_topic_conflict(topic).as_slice());
+        }
     }
     line!(session, "delete topic [{topic}] from cluster [{cluster}] success.");
     let work = session.admin.delete_topic_in_name_servers(topic, Some(cluster));

@@ -142,3 +142,22 @@ async fn a_dry_run_names_a_broker_that_it_cannot_check() {
         assert!(outcome.errors.contains("cannot check the change"), "{outcome:?}");
     }
 }
+
+#[tokio::test]
+async fn a_dry_run_predicts_whether_a_system_topic_is_rejected() {
+    let cluster = Cluster::builder().set("traceTopicEnable", "true").start().await.unwrap();
+    for (line, is_rejected) in [
+        (format!("updateTopic {ALL} -t DefaultCluster"), true),
+        (format!("updateTopic {ALL} -t DefaultCluster_REPLY_TOPIC"), true),
+        (format!("updateTopicPerm {ALL} -t TBW102 -p 4"), true),
+        (format!("deleteTopic {ALL} -t TBW102"), true),
+        (topic_list(&cluster, r#"[{"topicName": "rmq_sys_new"}]"#), true),
+        (format!("updateTopic {ALL} -t RMQ_SYS_TRACE_TOPIC -a +reserve.time=1"), false),
+        (format!("updateBrokerConfig {ALL} -k validateSystemTopicWhenUpdateTopic -v false"), false),
+        (format!("updateTopic {ALL} -t DefaultCluster"), false),
+    ] {
+        let predicted = call(&cluster, &format!("{line} --dry-run")).await;
+        assert_eq!((predicted.status, predicted.errors.contains("broker rejects")), (0, is_rejected), "{line}");
+        assert_eq!(call(&cluster, &line).await.status != 0, is_rejected, "{line}");
+    }
+}

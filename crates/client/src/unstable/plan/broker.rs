@@ -6,8 +6,8 @@ use raptormq_protocol::attributes::{
     BATCH_QUEUES, DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY, PRIORITY_FACTOR, QUEUE_TYPE,
 };
 use raptormq_protocol::command::Version;
-use raptormq_protocol::release;
 use raptormq_protocol::unstable::releases::{self, Feature};
+use raptormq_protocol::{names, release};
 
 use super::{Cause, Difference, Ignored};
 use crate::{Admin, Result};
@@ -47,6 +47,21 @@ impl Broker {
         })
     }
 
+    /// Why it would reject an update or the deletion of this topic, if that is one of its system topics.
+    pub fn system_topic_conflict(&self, name: &str) -> Option<String> {
+        let is_system = names::is_system_topic(name)
+            || self.is_set("brokerName", name)
+            || self.is_set("brokerClusterName", name.strip_suffix(names::REPLY_TOPIC_SUFFIX).unwrap_or(name))
+            || (self.is_set("traceTopicEnable", "true") && self.is_set("msgTraceTopicName", name));
+        let is_checked = !self.is_set("validateSystemTopicWhenUpdateTopic", "false") || name == names::METADATA_TOPIC;
+        (is_system && is_checked)
+            .then(|| "the broker rejects changes to its system topics; name another topic".to_owned())
+    }
+
+    pub(super) fn is_set(&self, key: &str, value: &str) -> bool {
+        self.config.get(key).is_some_and(|known| known == value)
+    }
+
     /// The changed settings that this broker lacks.
     pub(super) fn unsupported(&self, differences: &[Difference]) -> Vec<Ignored> {
         let each = differences.iter().filter_map(|Difference { name, after, .. }| {
@@ -59,8 +74,7 @@ impl Broker {
     fn missing_for(&self, name: &str, value: &str) -> Option<&'static str> {
         let lacks = |feature: Feature| self.rocketmq_version.is_some_and(|version| !feature.is_in(version));
         let is_type = |word: &str| name == MESSAGE_TYPE && value == word;
-        let is_set = |key: &str, word: &str| self.config.get(key).is_some_and(|known| known == word);
-        let is_elected = is_set("enableDLegerCommitLog", "true") || is_set("enableControllerMode", "true");
+        let is_elected = self.is_set("enableDLegerCommitLog", "true") || self.is_set("enableControllerMode", "true");
         Some(match name {
             DEDUP_WINDOW if self.rocketmq_version.is_some() => "RaptorMQ",
             _ if (name.starts_with("lite.") || is_type(LITE)) && lacks(Feature::LiteTopics) => {
@@ -71,7 +85,7 @@ impl Broker {
             }
             _ if name.contains('.') && lacks(Feature::TopicAttributes) => "RaptorMQ or RocketMQ 5",
             _ if GROUP_POLICIES.contains(&name) && lacks(Feature::GroupPolicies) => "RaptorMQ or RocketMQ 5",
-            _ if is_type("MIXED") && is_set("enableMixedMessageType", "false") => "enableMixedMessageType=true",
+            _ if is_type("MIXED") && self.is_set("enableMixedMessageType", "false") => "enableMixedMessageType=true",
             QUEUE_TYPE if value == BATCH_QUEUES && self.rocketmq_version.is_none() && is_elected => {
                 "a broker that is not in DLedger or controller mode"
             }

@@ -35,7 +35,7 @@ pub struct Plan {
     pub losses: Vec<Loss>,
     /// Why the change must not be made, although a broker may accept it.
     pub rejection: Option<String>,
-    /// Why RaptorMQ's brokers would reject the attributes. RocketMQ's accept more combinations.
+    /// Why RaptorMQ's brokers would reject the change. RocketMQ's accept more combinations of attributes.
     pub conflict: Option<String>,
 }
 

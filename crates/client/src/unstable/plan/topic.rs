@@ -41,7 +41,7 @@ impl Layout {
     }
 }
 
-/// Plans a request that creates or updates a topic. `broker` matters only for attributes.
+/// Plans a request that creates or updates a topic. `broker` matters only for attributes and system topics.
 pub fn topic(broker: Option<&Broker>, layout: Layout, current: Option<&TopicConfig>, request: &TopicConfig) -> Plan {
     let name = &request.topic_name;
     let before = TopicConfig { topic_name: name.clone(), ..current.cloned().unwrap_or_default() };
@@ -60,7 +60,7 @@ pub fn topic(broker: Option<&Broker>, layout: Layout, current: Option<&TopicConf
         ignored,
         losses: change.losses(),
         rejection: change.rejection(),
-        conflict: change.conflict(),
+        conflict: broker.and_then(|broker| system_conflict(broker, request)).or_else(|| change.conflict()),
     }
 }
 
@@ -171,6 +171,14 @@ impl Change<'_> {
         ];
         all.into_iter().find_map(|(applies, one, other)| applies.then_some((one, other)))
     }
+}
+
+/// Of all settings of system topics, RaptorMQ lets the operator change only the retention of traces.
+fn system_conflict(broker: &Broker, request: &TopicConfig) -> Option<String> {
+    let name = &request.topic_name;
+    let sets_retention = request.attributes.keys().map(|key| key.trim_start_matches(['+', '-'])).eq([RESERVE_TIME]);
+    let is_exempt = sets_retention && broker.rocketmq_version.is_none() && broker.is_set("msgTraceTopicName", name);
+    broker.system_topic_conflict(name).filter(|_| !is_exempt)
 }
 
 /// The attributes that can be set only at creation, with their values.
