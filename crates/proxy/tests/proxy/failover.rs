@@ -74,7 +74,7 @@ async fn a_waiting_receive_moves_to_the_next_master() {
     let switch = async {
         wait_for_pops(&fixture, "1").await;
         fixture.cluster.stop_broker().await;
-        register(&fixture.cluster, "broker-a", standby.broker_addr()).await
+        register(&fixture.cluster, "broker-a", standby.broker_addr(), "T").await
     };
     let (got, _registration) = tokio::join!(receive(&client, receive_request(|_| ())), Box::pin(switch));
     assert_eq!(got.names, ["new:1"], "{}", got.code);
@@ -163,11 +163,11 @@ async fn no_call_fails_when_the_master_of_a_group_stops_or_crashes() {
     round_trip("crashed").await;
 }
 
-/// Registers an address as a master that has `T`, for as long as the result lives.
-async fn register(cluster: &Cluster, name: &str, address: &str) -> Peer {
+/// Registers an address as a master that has `topic`, for as long as the result lives.
+pub(crate) async fn register(cluster: &Cluster, name: &str, address: &str, topic: &str) -> Peer {
     // A name server rejects a first registration with only one topic.
     let body = r#"{"filterServerList":[],"topicConfigSerializeWrapper":{"dataVersion":{"counter":1,"timestamp":1},
-        "topicConfigTable":{"U":{"topicName":"U"},"T":{"topicName":"T","perm":6,"readQueueNums":1,"writeQueueNums":1}}}}"#;
+        "topicConfigTable":{"U":{"topicName":"U"},"$":{"topicName":"$","perm":6,"readQueueNums":1,"writeQueueNums":1}}}}"#;
     let fields = [
         ("brokerName", name),
         ("brokerAddr", address),
@@ -179,7 +179,7 @@ async fn register(cluster: &Cluster, name: &str, address: &str) -> Peer {
         .iter()
         .fold(Request::new(RequestCode::REGISTER_BROKER), |request, (key, value)| request.field(key, value));
     let name_server = Peer::new(cluster.namesrv_addr());
-    name_server.ok(request.body(body)).await;
+    name_server.ok(request.body(body.replace('$', topic))).await;
     name_server
 }
 
@@ -189,7 +189,7 @@ async fn a_hung_broker_does_not_delay_calls_to_another() {
     let fixture = fixture(Mode::Cluster, &[("connectTimeoutMillis", "600000")]).await;
     // The kernel accepts connections, but nothing responds. The name sorts first.
     let hung = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let _registration = register(&fixture.cluster, "broker-0", &hung.local_addr().unwrap().to_string()).await;
+    let _registration = register(&fixture.cluster, "broker-0", &hung.local_addr().unwrap().to_string(), "T").await;
     store(&fixture, &["a"]).await;
     let client = fixture.client("c");
     let got = take(&client, receive_request(|_| ())).await;
@@ -391,11 +391,11 @@ async fn requests_for_an_absent_broker_do_not_go_to_the_one_that_has_taken_its_a
         let request = Request::new(RequestCode::GET_EARLIEST_MSG_STORETIME).field("topic", "T").field("queueId", "0");
         peer.call(request.field("bname", broker)).await.is_success()
     };
-    let registration = register(&fixture.cluster, "former", standby.broker_addr()).await;
+    let registration = register(&fixture.cluster, "former", standby.broker_addr(), "T").await;
     until("the former broker", async || is_served("former").await).await;
     registration.leave();
     route_is(&fixture.cluster, |route| route.broker_datas.len() == 1).await;
-    let _registration = register(&fixture.cluster, "next", standby.broker_addr()).await;
+    let _registration = register(&fixture.cluster, "next", standby.broker_addr(), "T").await;
     until("only the next broker", async || is_served("next").await && !is_served("former").await).await;
 }
 

@@ -2,19 +2,20 @@
 
 use std::io::{self, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raptormq_client::TraceKind::{EndTransaction, Pub, SubAfter, SubBefore};
 use raptormq_client::{TraceKind, TraceRecord};
 use raptormq_grpc::unstable::{self as pb, MessageType, TransactionResolution};
 use raptormq_metrics::{Exporter, Options};
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::names::TRACE_TOPIC;
 use raptormq_proxy::RunningProxy;
-use raptormq_remoting::Request;
-use raptormq_testkit::peer;
+use raptormq_remoting::{Request, Response};
+use raptormq_testkit::{Impostor, free_broker_port, peer};
 
+use crate::failover::register;
 use crate::permissions::{ACCOUNTS, SIGNATURE, signed};
 use crate::receiving::{change, fixture, forward, receive_request, take};
 use crate::support::{Client, Fixture, Mode, call, code, message, now_ms, plain, proxy, until};
@@ -200,25 +201,24 @@ async fn a_batch_over_the_brokers_frame_limit_leaves_the_connection_of_clients_o
 }
 
 #[tokio::test]
-async fn records_wait_while_the_broker_restarts() {
-    let mut fixture = Fixture::with(Mode::Cluster, &[("traceTopicEnable", "true")], &[ENABLED]).await;
-    let client = fixture.client("client");
-    let half = client.sent(message("T", "id", |system| system.set_message_type(MessageType::Transaction))).await;
+async fn records_wait_while_the_brokers_are_down_or_busy() {
+    let fixture = Fixture::with(Mode::Cluster, &[("traceTopicEnable", "false")], &[ENABLED]).await;
+    // The writer alternates between failing brokers, so it tries the stopped one after the first rejection at the latest.
+    let send_count = AtomicUsize::new(0);
+    let busy = Impostor::start(fixture.cluster.broker_addr(), move |request| {
+        (request.code == RequestCode::SEND_MESSAGE_V2).then(|| match send_count.fetch_add(1, Ordering::Relaxed) {
+            0 => Response::new(ResponseCode::SYSTEM_BUSY),
+            _ => Response::new(ResponseCode::SUCCESS),
+        })
+    });
+    let _registrations = [
+        register(&fixture.cluster, "busy", &busy.addr(), TRACE_TOPIC).await,
+        register(&fixture.cluster, "stopped", &format!("127.0.0.1:{}", free_broker_port()), TRACE_TOPIC).await,
+    ];
+    fixture.client("client").sent(plain("T", "id")).await;
     until("the count", async || metric(&fixture.proxy, WRITTEN) == Some(1)).await;
-    fixture.cluster.stop_broker().await;
-    // Without a resolution, the call needs no broker.
-    let request = pb::EndTransactionRequest {
-        topic: pb::resource("T"),
-        message_id: half.message_id,
-        transaction_id: half.transaction_id,
-        source: pb::TransactionSource::SourceServerCheck.into(),
-        ..Default::default()
-    };
-    assert_eq!(code(call!(client.end_transaction(request)).status), 20000);
-    // Lets the writer try.
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    fixture.cluster.restart_broker().await.unwrap();
-    until("the count", async || metric(&fixture.proxy, WRITTEN) == Some(2)).await;
+    let rejected = busy.received(RequestCode::SEND_MESSAGE_V2, 1).await;
+    assert_eq!(busy.received(RequestCode::SEND_MESSAGE_V2, 2).await.body, rejected.body);
 }
 
 #[tokio::test]
