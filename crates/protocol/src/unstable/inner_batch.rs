@@ -5,12 +5,17 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use crate::message::batch::{self, InnerMessage};
 use crate::message::properties::{self, Properties, name};
 use crate::message::record::{self, Placement, RecordParts, RecordView};
 use crate::message::{MessageExt, PropertyList, sys_flag};
 
 const FLAGS: i32 = sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH;
+
+/// The properties that direct the store. They had no effect within the batch, and must have none in a retry.
+pub const REMOVED_PROPERTIES: [&str; 3] = [name::INNER_NUM, name::INNER_MULTI_DISPATCH, name::INNER_MULTI_QUEUE_OFFSET];
 
 /// Whether this is the system flag of an inner batch, or of one of its [`messages`].
 #[inline]
@@ -25,16 +30,23 @@ pub fn messages(outer: MessageExt) -> Vec<MessageExt> {
     let Some(parts) = count.and_then(|count| split(&outer.body, count)) else { return vec![outer] };
     let mut messages = Vec::with_capacity(parts.len());
     for (index, (inner, text)) in (0..).zip(parts) {
-        messages.push(MessageExt {
-            queue_offset: outer.queue_offset.saturating_add(index),
-            flag: inner.flag,
-            body_crc: record::body_crc(inner.body),
-            body: outer.body.slice_ref(inner.body),
-            properties: PropertyList::of(&own_properties(text)),
-            ..outer.clone()
-        });
+        let queue_offset = outer.queue_offset.saturating_add(index);
+        // A slice would keep the whole batch in memory.
+        let body = Bytes::copy_from_slice(inner.body);
+        messages.push(MessageExt { queue_offset, ..message(&outer, inner.flag, body, text) });
     }
     messages
+}
+
+/// One message of a batch. It still has the batch's queue offset.
+pub fn message(outer: &MessageExt, flag: i32, body: Bytes, properties: &[u8]) -> MessageExt {
+    let properties = PropertyList::of(&own_properties(properties));
+    MessageExt { flag, body_crc: record::body_crc(&body), body, properties, ..outer.clone() }
+}
+
+/// Each message with its encoded properties. `None` if this is no inner batch, or a corrupt one.
+pub fn parts<'a>(view: &RecordView<'a>) -> Option<Vec<(InnerMessage<'a>, &'a [u8])>> {
+    split(view.body, count_of(view).filter(|_| view.crc_matches())?)
 }
 
 /// The queue offsets of the messages that a record unpacks to.
@@ -46,9 +58,8 @@ pub fn offsets(view: &RecordView<'_>) -> Range<i64> {
 /// An ordinary record for each message that `select` accepts by its queue offset and its encoded properties. `None` if
 /// this is no inner batch.
 pub fn records(view: &RecordView<'_>, select: &dyn Fn(i64, &[u8]) -> bool) -> Option<Vec<Vec<u8>>> {
-    let count = count_of(view).filter(|_| view.crc_matches())?;
     let mut records = Vec::new();
-    for (queue_offset, (inner, text)) in offsets(view).zip(split(view.body, count)?) {
+    for (queue_offset, (inner, text)) in offsets(view).zip(parts(view)?) {
         if !select(queue_offset, text) {
             continue;
         }
@@ -97,8 +108,6 @@ fn split(body: &[u8], count: u16) -> Option<Vec<(InnerMessage<'_>, &[u8])>> {
     (parts.len() == count).then_some(parts)
 }
 
-/// Without those that direct the store. They had no effect in the batch, and must have none in a retry.
 fn own_properties(text: &[u8]) -> String {
-    let removed = [name::INNER_NUM, name::INNER_MULTI_DISPATCH, name::INNER_MULTI_QUEUE_OFFSET];
-    properties::changed(&String::from_utf8_lossy(text), &removed.map(|name| (name, None)))
+    properties::changed(&String::from_utf8_lossy(text), &REMOVED_PROPERTIES.map(|name| (name, None)))
 }
