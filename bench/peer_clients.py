@@ -1,6 +1,6 @@
 """The clients of bench/peers: one producer and one consumer in a process, which fails unless every message is read back.
 
-The programs in bench/peer-clients outlive the rounds, so that a JVM stays warm. A round has three steps, each a line on
+The programs in bench/peer-clients outlive the rounds, so that they stay warm. A round has three steps, each a line on
 the standard input and a line in response:
 
 1. The address, the topic and the fields of `Load`. The program connects, sends and receives one message, and prints `ready`.
@@ -9,22 +9,23 @@ the standard input and a line in response:
 """
 
 import json
-import resource
+import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from dataclasses import astuple, dataclass
 from pathlib import Path
-from typing import Protocol
 
 from common import ROOT, TOOLS, Bench, cpu_seconds, fetch_jars, run
-from groups import BINARY
 from replicas import Cluster
 from rivals import kafka_java
 
 SOURCES = Path(ROOT, "bench/peer-clients")
-# What `raptormq bench --batch-bytes` counts for each message besides its body.
-ENVELOPE_BYTES = 75
+# By default, a pull gets at most 32 messages and 256 KiB.
+LARGE_PULL_KEYS = (
+    "maxTransferCountOnMessageInMemory=1024\nmaxTransferBytesOnMessageInMemory=4194304\n"
+    "maxTransferCountOnMessageInDisk=1024\nmaxTransferBytesOnMessageInDisk=4194304\n"
+)
 
 
 @dataclass(frozen=True)
@@ -40,6 +41,8 @@ class Load:
     batch_bytes: int
     fetch_messages: int = 1024
     in_flight: int = 16_384
+    # At full speed, the round ends early after this many.
+    messages_max: int = 1 << 30
 
 
 @dataclass
@@ -52,23 +55,6 @@ class Outcome:
     p99_ms: float
 
 
-class Client(Protocol):
-    # Its processes between the rounds.
-    pids: list[int]
-
-    def connected(self, cluster: Cluster, load: Load) -> AbstractContextManager[None]:
-        """The part of a round that is not measured."""
-
-    def run(self) -> Outcome:
-        """Sends and receives."""
-
-    def cpu_seconds(self) -> float:
-        """The client's CPU time so far."""
-
-    def close(self) -> None:
-        """Ends its process."""
-
-
 class Program:
     """A program of bench/peer-clients."""
 
@@ -76,7 +62,6 @@ class Program:
         self.log = Path(bench.work, "client.log")
         with open(self.log, "w") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
-        self.pids = [self.process.pid]
 
     def ask(self, *words: object) -> str:
         assert self.process.stdin and self.process.stdout
@@ -87,6 +72,7 @@ class Program:
 
     @contextmanager
     def connected(self, cluster: Cluster, load: Load) -> Iterator[None]:
+        """The part of a round that is not measured."""
         self.ask(cluster.address(), cluster.topic, *astuple(load))
         yield
         self.ask()
@@ -122,35 +108,13 @@ def nats_client(bench: Bench) -> Program:
     return Program(bench, [f"{TOOLS}/nats-load"])
 
 
-class RustClient:
-    """`raptormq bench`, started for each round. Its start and its connecting count as its CPU time."""
+def build_rust_load() -> str:
+    """The program with our client: `RUST_LOAD_BIN`, or else a fresh release build."""
+    if existing := os.environ.get("RUST_LOAD_BIN"):
+        return existing
+    run("cargo", "build", "-q", "--release", "--locked", "--target-dir", f"{TOOLS}/rust-load", cwd=SOURCES / "rust")
+    return f"{TOOLS}/rust-load/release/rust-load"
 
-    def __init__(self, bench: Bench) -> None:
-        self.report = Path(bench.work, "report.json")
-        self.pids: list[int] = []
-        self.command: list[str] = []
 
-    @contextmanager
-    def connected(self, cluster: Cluster, load: Load) -> Iterator[None]:
-        options = {"namesrvAddr": cluster.address(), "topic": cluster.topic, "producers": 1, "consumers": 1, "threads": 1}
-        options |= {"size": load.body_bytes, "warmup": load.warmup_s, "seconds": load.seconds, "json": self.report}
-        options |= {"linger": load.linger_ms, "fetch": load.fetch_messages, "depth": load.in_flight}
-        options |= {"batch-bytes": load.batch_bytes * (load.body_bytes + ENVELOPE_BYTES) // load.body_bytes}
-        options |= {"rate": load.rate} if load.rate else {}
-        self.command = [BINARY, "bench", *(f"--{key}={value}" for key, value in options.items())]
-        yield
-
-    def run(self) -> Outcome:
-        done = subprocess.run(self.command, capture_output=True, text=True)
-        report = json.loads(self.report.read_text()) if done.returncode == 0 else None
-        if not report or report["missing"] or report["weakAcks"]:
-            raise RuntimeError(f"the client has failed: {' '.join(self.command)}\n{done.stdout}{done.stderr}")
-        latency_us = report["endToEndMicros"]
-        return Outcome(report["acknowledged"], report["elapsedSeconds"], latency_us["p50"] / 1000, latency_us["p99"] / 1000)
-
-    def cpu_seconds(self) -> float:
-        usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-        return usage.ru_utime + usage.ru_stime
-
-    def close(self) -> None:
-        """No process is left between rounds."""
+def rust_client(bench: Bench) -> Program:
+    return Program(bench, [build_rust_load()])

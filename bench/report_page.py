@@ -65,9 +65,9 @@ def commands(*outputs: Output) -> Iterator[str]:
         yield f"From {' and '.join(ran)}."
 
 
-def instruction_counts() -> dict[str, int]:
+def recorded_counts(unit: str = "instructions") -> dict[str, float]:
     recorded = json.loads(Path(__file__).with_name("instructions.json").read_text())
-    return {name: row["instructions"] for name, row in recorded.items()}
+    return {name: row[unit] for name, row in recorded.items() if unit in row}
 
 
 def against_rocketmq(outputs: Outputs) -> Iterator[str]:
@@ -151,7 +151,7 @@ def tiered_storage(outputs: Outputs) -> Iterator[str]:
 
 
 def instructions(_: Outputs) -> Iterator[str]:
-    counts = instruction_counts()
+    counts = recorded_counts()
     titles = {
         "send 1 × 1, JSON": "send, 1 × 1",
         "send 32 × 1, JSON": "send, 32 × 1",
@@ -201,7 +201,7 @@ def tenant_aim(outputs: Outputs) -> list[str]:
 
 
 def aims(outputs: Outputs) -> Iterator[str]:
-    counts, ratios = instruction_counts(), outputs["quorum"].rows(PEER_RATIO)
+    counts, ratios = recorded_counts(), outputs["quorum"].rows(PEER_RATIO)
     costs_us = ({row["system"]: number(row["CPU µs: servers"]) for row in rows} for rows in peer_cells(outputs).values())
     kafka = [cell.get("ours, Rust client", math.nan) / cell.get("Kafka", math.nan) for cell in costs_us]
     peers = [number(row[PEER_RATIO]) for row in ratios]

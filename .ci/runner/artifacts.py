@@ -71,8 +71,8 @@ class Snapshot:
         self._stamp.write_text(self._digest)
 
 
-def locked_packages() -> list[dict[str, str]]:
-    packages: list[dict[str, str]] = tomllib.loads((ROOT / "Cargo.lock").read_text())["package"]
+def locked_packages(project: str = ".") -> list[dict[str, str]]:
+    packages: list[dict[str, str]] = tomllib.loads((ROOT / project / "Cargo.lock").read_text())["package"]
     return packages
 
 

@@ -6,11 +6,14 @@ from pathlib import Path
 
 import pytest
 from runner import CACHE, IS_LONG, ROOT, TARGET, kits, libtest
-from runner.artifacts import cached
+from runner.artifacts import cached, locked_packages
 from runner.plan import ALL_CORES
 from runner.result import Failure
 
 TOOLS = ["bench/loadgen", "interop/storecheck"]
+# Its dependencies have other features than in the workspace, so Clippy would check them again. Only the full run does that.
+RUST_LOAD = "bench/peer-clients/rust"
+RUST_LOAD_TARGET = TARGET / "rust-load"
 # These Python files predate the linters and are exempt from them. All others are checked.
 UNLINTED = {
     "bench": "against-java broker client common.py mqadmin replication store system-calls",
@@ -84,13 +87,36 @@ def test_release(job):
             job.succeeds(job.start("cargo", "cargo", "build", "--release", "--locked"))
 
 
-@pytest.mark.job(cores=1, minutes=2, needs=["binary"])
+@pytest.mark.job(cores=ALL_CORES, minutes=6, stage="build")
+def test_rust_load(job):
+    """Builds the benchmarks' Rust client, which passes Clippy."""
+    options = ["--release", "--locked", f"--manifest-path={RUST_LOAD}/Cargo.toml", f"--target-dir={RUST_LOAD_TARGET}"]
+    with cached(job, RUST_LOAD_TARGET / "release", "rust-load"):
+        job.succeeds(job.start("cargo", "cargo", "build", *options))
+        job.succeeds(job.start("clippy", "cargo", "clippy", "-q", *options, "--", "-D", "warnings"))
+
+
+@pytest.mark.job(cores=0.1, minutes=0.1, level="gate", stage="lint")
+def test_rust_load_sources(job):
+    """The benchmarks' Rust client passes rustfmt, and has only dependencies of the workspace, which cargo-deny checks."""
+    manifest = f"--manifest-path={RUST_LOAD}/Cargo.toml"
+    job.succeeds(job.start("fmt", "cargo", "fmt", manifest, "--check"))
+    job.succeeds(job.start("lock", "cargo", "tree", manifest, "--frozen", "--depth=0"))
+    used, checked = (
+        {f"{package['name']} {package['version']}" for package in locked_packages(project) if "source" in package}
+        for project in [RUST_LOAD, "."]
+    )
+    advice = f"copy Cargo.lock to {RUST_LOAD}, and run `cargo fetch` there"
+    job.check(used <= checked, Failure(f"the workspace does not use {', '.join(sorted(used - checked))}; {advice}"))
+
+
+@pytest.mark.job(cores=1, minutes=2, needs=["binary", "rust_load"])
 def test_instructions(job):
-    """No instruction count is more than 3 % above its recorded value, or for gRPC above its limit.
+    """No count of instructions or allocations is more than 3 % above its recorded value, or for gRPC above its limit.
 
     The gRPC rows include the servers' timers, which add up to 2 % on a busy machine. So a failure is retried alone.
     """
-    counting = job.run("instructions", "bench/instructions")
+    counting = job.run("instructions", "bench/instructions", RUST_LOAD_BIN=RUST_LOAD_TARGET / "release/rust-load")
     has_counted = "Reduce these counts" in counting.output
     job.check(counting.status == 0, Failure(counting.ending(), is_final=not has_counted))
 

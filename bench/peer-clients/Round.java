@@ -20,7 +20,7 @@ final class Round {
 
     final String address, topic;
     final int rate, lingerMillis, batchBytes, fetchMessages, inFlight;
-    private final long seconds, warmupSeconds;
+    private final long seconds, warmupSeconds, messagesMax;
     private final byte[] template;
     private final AtomicLong acknowledged = new AtomicLong();
     private final BitSet seen = new BitSet();
@@ -40,6 +40,7 @@ final class Round {
         batchBytes = numbers[5];
         fetchMessages = numbers[6];
         inFlight = numbers[7];
+        messagesMax = numbers[8];
         new Random(1).nextBytes(template);
         latencyNanos = new long[Math.toIntExact(rate * seconds)];
     }
@@ -106,7 +107,7 @@ final class Round {
         long allSeconds = warmupSeconds + seconds;
         int sent = 0;
         beganNanos = System.nanoTime();
-        while (rate > 0 ? sent < rate * allSeconds : System.nanoTime() - beganNanos < allSeconds * SECOND_NANOS) {
+        while (rate > 0 ? sent < rate * allSeconds : sent < messagesMax && System.nanoTime() - beganNanos < allSeconds * SECOND_NANOS) {
             sent++;
             for (long early; rate > 0 && (early = dueNanos(sent) - System.nanoTime()) > 0; ) {
                 LockSupport.parkNanos(early);

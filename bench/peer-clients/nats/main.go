@@ -31,6 +31,7 @@ type round struct {
 	address, topic                            string
 	size, rate, warmupSeconds, seconds        int
 	lingerMillis, batchBytes, fetch, inFlight int
+	messagesMax                               int
 
 	template    []byte
 	began, last time.Time
@@ -44,7 +45,7 @@ func main() {
 	for input.Scan() {
 		r := &round{}
 		must(fmt.Sscan(input.Text(), &r.address, &r.topic, &r.size, &r.rate, &r.warmupSeconds, &r.seconds,
-			&r.lingerMillis, &r.batchBytes, &r.fetch, &r.inFlight))
+			&r.lingerMillis, &r.batchBytes, &r.fetch, &r.inFlight, &r.messagesMax))
 		r.template = make([]byte, r.size)
 		rand.New(rand.NewSource(1)).Read(r.template)
 		r.latencies = make([]time.Duration, 0, r.rate*r.seconds)
@@ -83,7 +84,7 @@ func (r *round) send(stream jetstream.JetStream) int {
 	publisher := must(jetstreamext.NewFastPublisher(stream, flow, onError))
 	body, subject, seconds, sent := slices.Clone(r.template), r.topic+".0", r.warmupSeconds+r.seconds, 0
 	r.began = time.Now()
-	for sent < r.rate*seconds || r.rate == 0 && time.Since(r.began) < time.Duration(seconds)*time.Second {
+	for sent < r.rate*seconds || r.rate == 0 && sent < r.messagesMax && time.Since(r.began) < time.Duration(seconds)*time.Second {
 		sent++
 		if r.rate > 0 {
 			time.Sleep(time.Until(r.due(sent)))
