@@ -7,14 +7,15 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures_util::FutureExt;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SubscriptionData};
-use raptormq_protocol::message::MessageExt;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::clock;
 use crate::consumer::calls::{self, Pull, PullOutcome, Pulled};
-use crate::consumer::pull::{ERROR_PAUSE, FLOW_CONTROL_PAUSE, has_tag};
+use crate::consumer::pace::EmptyPulls;
+use crate::consumer::pull::{ERROR_PAUSE, has_tag};
 use crate::consumer::{ConsumeFrom, check_filter};
 use crate::error::{Error, ErrorKind, Result};
 use crate::names;
@@ -238,24 +239,22 @@ impl Source {
     /// Pulls up to the offset `end`, or until the reader is dropped.
     async fn pull_loop(&self, queue: MessageQueue, mut offset: i64, end: i64) {
         let mut broker_id = MASTER_ID;
+        let mut empty_pulls = EmptyPulls::default();
         while !self.client.is_closed() && offset < end {
+            let began = Instant::now();
             match self.pull(&queue, offset, broker_id).await {
                 Ok(pulled) => {
-                    let made_no_progress = pulled.next_offset == offset;
+                    empty_pulls.back_off(pulled.next_offset != offset, began.elapsed()).await;
                     (offset, broker_id) = (pulled.next_offset, pulled.suggested_broker_id);
                     if let PullOutcome::Found(messages) = pulled.outcome {
-                        let wanted =
-                            |message: &MessageExt| message.queue_offset < end && has_tag(&self.subscription, message);
+                        let wanted = |message: &MessageView| {
+                            message.queue_offset() < end && has_tag(&self.subscription, message)
+                        };
                         for message in messages.into_iter().filter(wanted) {
-                            let mut message = MessageView::new(message);
-                            self.client.strip_message_namespace(&mut message);
                             if self.messages.send(message).await.is_err() {
                                 return;
                             }
                         }
-                    } else if made_no_progress {
-                        // Avoid a busy loop if the broker returns empty responses without long polling.
-                        tokio::time::sleep(FLOW_CONTROL_PAUSE).await;
                     }
                 }
                 Err(error) => {
@@ -283,6 +282,8 @@ impl Source {
             subscription: Some(&self.subscription.sub_string),
             expression_type: &self.subscription.expression_type,
             sub_version: self.subscription.sub_version,
+            adds_offset_range: false,
+            restore_topic: &|message| self.client.strip_namespace(&mut message.topic),
         };
         calls::pull(&self.client, address, &pull).await
     }

@@ -39,7 +39,6 @@ use crate::producer::ProducerBuilder;
 use crate::reader::ReaderBuilder;
 use crate::registry::Registry;
 use crate::route::{self, Route, Routes};
-use crate::view::MessageView;
 
 /// A broker counts as hung if a call fails after waiting this long. A broker that refuses connections does not count,
 /// because calls to it fail fast.
@@ -229,13 +228,6 @@ impl Client {
     pub(crate) fn strip_namespace(&self, name: &mut String) {
         if let Some(namespace) = &self.shared.namespace {
             *name = names::without_namespace(namespace, name).into_owned();
-        }
-    }
-
-    /// Removes the namespace from a message's topic before the application sees it.
-    pub(crate) fn strip_message_namespace(&self, message: &mut MessageView) {
-        if self.shared.namespace.is_some() {
-            self.strip_namespace(&mut message.ext_mut().topic);
         }
     }
 

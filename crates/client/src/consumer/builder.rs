@@ -285,8 +285,8 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Limits the number and total body size of buffered messages per queue. Defaults to 1000 messages and 100 MiB. A
-    /// pull in flight can exceed the limit.
+    /// Limits the number and total size of buffered messages per queue. Defaults to 1000 messages and 100 MiB. A
+    /// pull in flight can exceed the limit. Memory that [messages share](MessageView) counts until all are consumed.
     #[doc(alias = "setPullThresholdForQueue")]
     #[doc(alias = "setPullThresholdSizeForQueue")]
     pub fn max_cached(mut self, messages: usize, bytes: usize) -> ConsumerBuilder {
@@ -294,7 +294,7 @@ impl ConsumerBuilder {
         self
     }
 
-    /// Limits the number and total body size of buffered messages per topic. The limit is divided evenly among the
+    /// Limits the number and total size of buffered messages per topic. The limit is divided evenly among the
     /// assigned queues and replaces [`max_cached`](ConsumerBuilder::max_cached). Unlimited by default.
     #[doc(alias = "setPullThresholdForTopic")]
     #[doc(alias = "setPullThresholdSizeForTopic")]

@@ -13,15 +13,17 @@ use raptormq_protocol::heartbeat::SubscriptionData;
 use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
-use raptormq_protocol::message::record::{RecordError, RecordView};
 use raptormq_protocol::unstable::inner_batch;
 use raptormq_protocol::unstable::releases::Feature;
 use raptormq_remoting::unstable::known_version;
 use raptormq_remoting::{Request, Response};
 
+use super::decode;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::name_server::read_body;
+use crate::view::MessageView;
+use crate::view::encoded::Origin;
 
 /// The long poll timeout of a push consumer (Java: `DefaultMQPushConsumerImpl.BROKER_SUSPEND_MAX_TIME_MILLIS`).
 pub(crate) const SUSPEND: Duration = Duration::from_secs(15);
@@ -60,6 +62,11 @@ pub(crate) struct Pull<'a> {
     pub(crate) subscription: Option<&'a str>,
     pub(crate) expression_type: &'a str,
     pub(crate) sub_version: i64,
+    /// Whether the messages get the properties `MIN_OFFSET` and `MAX_OFFSET`.
+    pub(crate) adds_offset_range: bool,
+    /// Gives a decoded message the topic that the application expects. The others get the queue's, without the
+    /// namespace.
+    pub(crate) restore_topic: &'a (dyn Fn(&mut MessageExt) + Sync),
 }
 
 /// The result of a pull.
@@ -67,7 +74,6 @@ pub(crate) struct Pulled {
     pub(crate) outcome: PullOutcome,
     /// The offset for the next pull.
     pub(crate) next_offset: i64,
-    pub(crate) min_offset: i64,
     pub(crate) max_offset: i64,
     /// Member of the broker group to pull from next.
     pub(crate) suggested_broker_id: i64,
@@ -85,7 +91,7 @@ impl Pulled {
 
 /// How a pull ended.
 pub(crate) enum PullOutcome {
-    Found(Vec<MessageExt>),
+    Found(Vec<MessageView>),
     /// There were no new messages, or none matched the filter.
     Nothing,
     /// The offset is not within the queue.
@@ -119,24 +125,24 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
     let request = for_broker(Request::new(code).header(&header), &pull.queue.broker_name);
     let response = client.remoting().call(address, request, PULL_TIMEOUT).await?;
     let mut outcome = match response.code {
-        ResponseCode::SUCCESS => {
-            let unreadable =
-                |error| Error::protocol(format!("{address} sent messages that cannot be decoded")).with_source(error);
-            PullOutcome::Found(decode(&response.body, pull.queue).map_err(unreadable)?)
-        }
+        ResponseCode::SUCCESS => PullOutcome::Found(Vec::new()),
         ResponseCode::PULL_NOT_FOUND | ResponseCode::PULL_RETRY_IMMEDIATELY => PullOutcome::Nothing,
         ResponseCode::PULL_OFFSET_MOVED => PullOutcome::OffsetIllegal,
         code => return Err(Error::from_response(code.0, response.remark.as_deref(), address)),
     };
     let header: PullMessageResponseHeader = read_header(&response)?;
     if let PullOutcome::Found(messages) = &mut outcome {
-        make_logical(messages, pull.queue, &header);
-        drop_earlier(messages, pull.queue, pull.offset);
+        let origin = Origin {
+            queue: client.queue_without_namespace(pull.queue),
+            offset_range: pull.adds_offset_range.then_some(header.min_offset..header.max_offset),
+        };
+        let unreadable =
+            |error| Error::protocol(format!("{address} sent messages that cannot be decoded")).with_source(error);
+        *messages = decode::messages(pull, origin, &header, &response.body).map_err(unreadable)?;
     }
     Ok(Pulled {
         outcome,
         next_offset: header.next_begin_offset,
-        min_offset: header.min_offset,
         max_offset: header.max_offset,
         suggested_broker_id: header.suggest_which_broker_id,
     })
@@ -156,33 +162,6 @@ pub(crate) fn drop_earlier(messages: &mut Vec<MessageExt>, queue: &MessageQueue,
     if messages.first().is_some_and(|first| inner_batch::is_flagged(first.sys_flag) && first.topic == queue.topic) {
         messages.retain(|message| message.queue_offset >= offset || message.property(name::INNER_NUM).is_some());
     }
-}
-
-/// Limits the estimate of the number of messages in a pull response.
-const RESERVED_MESSAGES_MAX: usize = 1024;
-
-/// Decodes a pull response. Skips a message whose body is corrupt or cannot be decompressed, because it would block the
-/// queue and pulling it again would not help.
-fn decode(mut bytes: &[u8], queue: &MessageQueue) -> Result<Vec<MessageExt>, RecordError> {
-    let mut messages = Vec::new();
-    while !bytes.is_empty() {
-        let record = RecordView::parse_after(bytes, &queue.topic)?;
-        if messages.is_empty() {
-            // A message is large, so growing the list would be expensive.
-            messages.reserve((bytes.len() / record.size + 1).min(RESERVED_MESSAGES_MAX));
-        }
-        match MessageExt::from_record(&record, BODY_BYTES_MAX) {
-            Ok(batch) if inner_batch::is_flagged(record.sys_flag) => messages.append(&mut inner_batch::messages(batch)),
-            Ok(message) => messages.push(message),
-            Err(error) => {
-                let offset = record.queue_offset;
-                tracing::error!(%queue, offset, %error, "skipping a corrupt message");
-            }
-        }
-        bytes = &bytes[record.size..];
-    }
-    messages.iter_mut().for_each(|message| message.broker_name = queue.broker_name.clone());
-    Ok(messages)
 }
 
 /// Has a broker validate a filter.

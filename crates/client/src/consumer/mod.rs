@@ -3,7 +3,7 @@
 //!
 //! [`builder`] holds the settings. [`rebalance`] assigns queues with a strategy from [`allocate`] and finds their start
 //! offsets, and [`locks`] locks them for ordered consumers. Each queue has a [`pull`] task, throttled by [`pace`], and
-//! a [`process_queue`] that tracks its unfinished messages.
+//! a [`process_queue`] that tracks its unfinished messages. [`decode`] splits a response into messages.
 //!
 //! [`work`] and [`ordered`] run the [`handler`], and [`send_back`] returns failed messages to the broker.
 //! [`pull_consumer`] buffers messages for polling instead. [`commit`] and [`offsets`] persist progress, [`commands`]
@@ -16,12 +16,13 @@ mod builder;
 pub(crate) mod calls;
 pub(crate) mod commands;
 mod commit;
+mod decode;
 mod handler;
 pub(crate) mod idempotence;
 mod locks;
 mod offsets;
 mod ordered;
-mod pace;
+pub(crate) mod pace;
 mod process_queue;
 pub(crate) mod pull;
 pub(crate) mod pull_consumer;

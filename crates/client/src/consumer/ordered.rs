@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::handler::{Failure, Handler, Retry};
 use super::process_queue::{PendingMessage, ProcessQueue};
-use super::work::TimeSlice;
+use super::work::{TimeSlice, prepare};
 use super::{Shared, Sink};
 
 /// The minimum and maximum suspension of a queue (Java: `ConsumeMessageOrderlyService.submitConsumeRequestLater`).
@@ -72,7 +72,7 @@ async fn handle(
         return Some(LOCK_PAUSE);
     }
     let began = Instant::now();
-    let outcome = shared.run(handler, shared.prepare(batch)).await;
+    let outcome = shared.run(handler, prepare(batch)).await;
     let done = outcome.as_ref().map_or_else(Failure::done, |()| batch.len()).min(batch.len());
     let took = began.elapsed();
     slice.used += took;
@@ -108,7 +108,7 @@ async fn settle(shared: &Shared, queue: &ProcessQueue, batch: &mut Vec<PendingMe
             }
         }
         tracing::warn!(group, id, ?failure, queue = %queue.queue, "the handler failed; suspending the queue");
-        message.ext_mut().reconsume_times = times.saturating_add(1);
+        message.count_redelivery();
         left.push((delivery_tag, message));
     }
     *batch = left;

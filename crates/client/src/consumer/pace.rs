@@ -58,6 +58,33 @@ impl Pace {
     }
 }
 
+/// The shortest pause after an empty response.
+const EMPTY_PAUSE_MIN: Duration = Duration::from_millis(1);
+/// The longest pause after an empty response. A pull that took longer than this needs none.
+const EMPTY_PAUSE_MAX: Duration = Duration::from_millis(20);
+
+/// Prevents a busy loop if a broker neither suspends the pulls of a queue nor advances their offset.
+///
+/// A pause delays the next message, so a single empty response causes none.
+#[derive(Default)]
+pub(crate) struct EmptyPulls {
+    next_pause: Duration,
+}
+
+impl EmptyPulls {
+    /// Records a response, and waits if it is one of a series of immediate empty ones.
+    pub(crate) async fn back_off(&mut self, has_advanced: bool, took: Duration) {
+        let pause = std::mem::take(&mut self.next_pause);
+        if has_advanced || took >= EMPTY_PAUSE_MAX {
+            return;
+        }
+        self.next_pause = (pause * 2).clamp(EMPTY_PAUSE_MIN, EMPTY_PAUSE_MAX);
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -155,6 +182,22 @@ mod tests {
         let outcome = consume(&vec![Duration::ZERO; 320_000], 4);
         assert_eq!(outcome.pulls, 10_000);
         assert_eq!(outcome.latest, ROUND_TRIP * 2500);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_series_of_immediate_empty_responses_causes_pauses() {
+        let mut pulls = EmptyPulls::default();
+        let mut pause_ms = async |has_advanced, took| {
+            let began = Instant::now();
+            pulls.back_off(has_advanced, took).await;
+            began.elapsed().as_millis()
+        };
+        for (has_advanced, took) in [(true, ROUND_TRIP), (false, EMPTY_PAUSE_MAX), (true, ROUND_TRIP)] {
+            assert_eq!(pause_ms(has_advanced, took).await, 0);
+            for expected in [0, 1, 2, 4, 8, 16, 20, 20] {
+                assert_eq!(pause_ms(false, ROUND_TRIP).await, expected);
+            }
+        }
     }
 
     #[test]

@@ -25,14 +25,14 @@ const LOCK_LIFE: Duration = Duration::from_secs(30);
 pub(crate) struct QueueLimits {
     /// The number of messages.
     pub(crate) messages_max: usize,
-    /// The total body size.
+    /// The memory that the messages hold.
     pub(crate) bytes_max: usize,
     /// The distance between the first and last unfinished offsets. This bounds how much is redelivered after a crash
     /// when one message is stuck.
     pub(crate) span_max: i64,
     /// The number of messages across all queues of the topic.
     pub(crate) topic_messages_max: Option<usize>,
-    /// The total body size across all queues of the topic.
+    /// The memory that the messages hold across all queues of the topic.
     pub(crate) topic_bytes_max: Option<usize>,
 }
 
@@ -91,7 +91,8 @@ pub(crate) struct ProcessQueue {
 struct State {
     limits: QueueLimits,
     generation: u64,
-    /// The offset and body size of each unfinished message, sorted. Most join at the back and leave near the front.
+    /// The offset and size of each unfinished message, sorted. Most join at the back and leave near the front. Of the
+    /// messages that share a chunk, the first has its size and the others have 0.
     unfinished: VecDeque<(i64, usize)>,
     bytes: usize,
     /// For an ordered consumer, the unfinished messages that have not reached the handler yet.
@@ -109,13 +110,35 @@ struct State {
 }
 
 impl State {
+    #[inline]
+    fn insert(&mut self, offset: i64, bytes: usize) {
+        self.bytes += bytes;
+        if self.unfinished.back().is_none_or(|(last, _)| offset > *last) {
+            return self.unfinished.push_back((offset, bytes));
+        }
+        match self.position(offset) {
+            Ok(known) => self.unfinished[known].1 += bytes,
+            Err(index) => self.unfinished.insert(index, (offset, bytes)),
+        }
+    }
+
+    #[inline]
+    fn remove(&mut self, offset: i64) {
+        let removed = match self.unfinished.pop_front_if(|(first, _)| offset == *first) {
+            Some(first) => Some((0, first)),
+            None => self.position(offset).ok().and_then(|index| Some((index, self.unfinished.remove(index)?))),
+        };
+        let Some((index, (_, bytes))) = removed else { return };
+        match self.unfinished.get_mut(index) {
+            // The next message still holds the chunk.
+            Some((_, next @ 0)) => *next = bytes,
+            _ => self.bytes -= bytes,
+        }
+    }
+
     /// The index of an unfinished message, or else where to insert it.
     fn position(&self, offset: i64) -> Result<usize, usize> {
-        match (self.unfinished.front(), self.unfinished.back()) {
-            (Some((first, _)), _) if offset == *first => Ok(0),
-            (_, Some((last, _))) if offset > *last => Err(self.unfinished.len()),
-            _ => self.unfinished.binary_search_by_key(&offset, |(offset, _)| *offset),
-        }
+        self.unfinished.binary_search_by_key(&offset, |(offset, _)| *offset)
     }
 
     fn commit_offset(&self) -> Option<i64> {
@@ -154,17 +177,14 @@ impl ProcessQueue {
     }
 
     /// Tracks the messages of a pull, given as offset and size, and returns their delivery tags. Offsets below
-    /// `next_offset` that were filtered out count as done.
+    /// `next_offset` that were filtered out count as done. A message of size 0 shares the previous one's memory.
     pub(crate) fn add(&self, messages: impl IntoIterator<Item = (i64, usize)>, next_offset: i64) -> Vec<DeliveryTag> {
         let mut state = self.state.lock();
-        let mut delivery_tags = Vec::new();
+        let messages = messages.into_iter();
+        let mut delivery_tags = Vec::with_capacity(messages.size_hint().0);
         for (offset, bytes) in messages {
             delivery_tags.push(DeliveryTag { offset, generation: state.generation });
-            state.bytes += bytes;
-            match state.position(offset) {
-                Ok(known) => state.bytes -= std::mem::replace(&mut state.unfinished[known].1, bytes),
-                Err(index) => state.unfinished.insert(index, (offset, bytes)),
-            }
+            state.insert(offset, bytes);
         }
         state.next = Some(next_offset);
         state.last_pull_ms = clock::now_ms();
@@ -203,11 +223,8 @@ impl ProcessQueue {
         {
             let mut state = self.state.lock();
             for delivery_tag in delivery_tags.into_iter() {
-                if state.generation == delivery_tag.generation
-                    && let Ok(index) = state.position(delivery_tag.offset)
-                    && let Some((_, bytes)) = state.unfinished.remove(index)
-                {
-                    state.bytes -= bytes;
+                if state.generation == delivery_tag.generation {
+                    state.remove(delivery_tag.offset);
                 }
             }
             state.last_consume_ms = clock::now_ms();
@@ -411,6 +428,20 @@ mod tests {
             assert!(queue.is_full());
             tokio::join!(queue.wait_for_capacity(), async { queue.finish(delivery_tags[0]) });
             assert!(!queue.is_full());
+        }
+    }
+
+    #[test]
+    fn a_chunk_counts_until_its_last_message_finishes() {
+        let mut random = fastrand::Rng::with_seed(7);
+        for _ in 0..100 {
+            let queue = process_queue(1000, 1000, 1000);
+            let mut left = queue.add([(0, 100), (1, 0), (2, 0), (3, 10), (4, 0), (5, 0), (6, 1)], 7);
+            while !left.is_empty() {
+                queue.finish(left.swap_remove(random.usize(..left.len())));
+                let held = |chunk| usize::from(left.iter().any(|delivery_tag| delivery_tag.offset / 3 == chunk));
+                assert_eq!(queue.state.lock().bytes, 100 * held(0) + 10 * held(1) + held(2));
+            }
         }
     }
 

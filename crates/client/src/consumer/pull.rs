@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::heartbeat::SubscriptionData;
-use raptormq_protocol::message::MessageExt;
-use raptormq_protocol::message::properties::name;
 use tokio::time::Instant;
 
 use super::calls::{self, Pull, PullOutcome, Pulled};
-use super::pace;
+use super::pace::{self, EmptyPulls};
 use super::process_queue::{PendingMessage, ProcessQueue};
 use super::{Shared, Sink, work};
 use crate::error::{Error, ErrorKind, Result};
@@ -19,8 +17,8 @@ use crate::view::MessageView;
 
 /// Pause after a pull that failed.
 pub(crate) const ERROR_PAUSE: Duration = Duration::from_secs(1);
-/// The backoff after flow control, or after an immediate empty response.
-pub(crate) const FLOW_CONTROL_PAUSE: Duration = Duration::from_millis(20);
+/// The backoff after flow control.
+const FLOW_CONTROL_PAUSE: Duration = Duration::from_millis(20);
 
 /// Pulls until the queue is revoked.
 pub(super) async fn pull_loop(shared: Arc<Shared>, queue: Arc<ProcessQueue>, offset: i64) {
@@ -33,8 +31,8 @@ pub(super) async fn pull_loop(shared: Arc<Shared>, queue: Arc<ProcessQueue>, off
 }
 
 /// Whether a message has one of the tags subscribed to.
-pub(crate) fn has_tag(subscription: &SubscriptionData, message: &MessageExt) -> bool {
-    subscription.tags_set.is_empty() || message.tags().is_some_and(|tag| subscription.tags_set.contains(tag))
+pub(crate) fn has_tag(subscription: &SubscriptionData, message: &MessageView) -> bool {
+    subscription.tags_set.is_empty() || message.tag().is_some_and(|tag| subscription.tags_set.contains(tag))
 }
 
 struct Puller {
@@ -50,6 +48,7 @@ struct Puller {
 
 impl Puller {
     async fn run(&mut self) {
+        let mut empty_pulls = EmptyPulls::default();
         loop {
             self.queue.wait_for_capacity().await;
             self.shared.wait_for_capacity().await;
@@ -62,13 +61,10 @@ impl Puller {
                     if found > 0 {
                         self.queue.counters.pulled(found, now - began);
                     }
-                    let made_no_progress = pulled.next_offset == self.offset;
+                    let has_advanced = pulled.next_offset != self.offset;
                     let may_gather = self.shared.pace.note(found, pulled.next_offset < pulled.max_offset, now);
                     self.take(pulled).await;
-                    // Avoid a busy loop if the broker neither suspends the request nor advances the offset.
-                    if made_no_progress && began.elapsed() < FLOW_CONTROL_PAUSE {
-                        tokio::time::sleep(FLOW_CONTROL_PAUSE).await;
-                    }
+                    empty_pulls.back_off(has_advanced, now - began).await;
                     let settings = &self.shared.settings;
                     if !settings.pull_interval.is_zero() {
                         tokio::time::sleep(settings.pull_interval).await;
@@ -111,6 +107,8 @@ impl Puller {
             subscription: own,
             expression_type: &subscription.expression_type,
             sub_version: subscription.sub_version,
+            adds_offset_range: true,
+            restore_topic: &|message| self.shared.restore_topic(message),
         };
         let pulled = calls::pull(client, address, &pull).await.map_err(|error| error.with_broker(address))?;
         if let Some(offset) = commit_offset {
@@ -121,22 +119,13 @@ impl Puller {
 
     /// Dispatches the pulled messages and advances the offset.
     async fn take(&mut self, pulled: Pulled) {
-        let Pulled { outcome, next_offset, min_offset, max_offset, suggested_broker_id } = pulled;
+        let Pulled { outcome, next_offset, suggested_broker_id, .. } = pulled;
         match outcome {
             PullOutcome::Found(mut messages) => {
                 self.retain_subscribed(&mut messages);
-                let (min_offset, max_offset) = (min_offset.to_string(), max_offset.to_string());
-                for message in &mut messages {
-                    message.set_property(name::MIN_OFFSET, &min_offset);
-                    message.set_property(name::MAX_OFFSET, &max_offset);
-                    if let Sink::PollBuffer(_) = self.shared.sink {
-                        self.shared.restore_topic(message);
-                    }
-                }
-                let sizes = messages.iter().map(|message| (message.queue_offset, message.body.len()));
+                let sizes = messages.iter().map(MessageView::queue_offset).zip(MessageView::held_bytes(&messages));
                 let delivery_tags = self.queue.add(sizes, next_offset);
-                let wanted = messages.into_iter().map(MessageView::new);
-                self.shared.dispatch(&self.queue, delivery_tags.into_iter().zip(wanted).collect());
+                self.shared.dispatch(&self.queue, delivery_tags.into_iter().zip(messages).collect());
             }
             PullOutcome::Nothing => drop(self.queue.add([], next_offset)),
             PullOutcome::OffsetIllegal => {
@@ -150,7 +139,7 @@ impl Puller {
     }
 
     /// Keeps the messages that have a subscribed tag. Brokers compare only the hashes.
-    fn retain_subscribed(&self, messages: &mut Vec<MessageExt>) {
+    fn retain_subscribed(&self, messages: &mut Vec<MessageView>) {
         match (self.shared.subscriptions.get(&self.queue.queue.topic), &self.shared.sink) {
             (Some(subscription), _) => messages.retain(|message| has_tag(subscription, message)),
             (None, Sink::PollBuffer(ready)) => messages.retain(|message| has_tag(&ready.filter, message)),

@@ -110,7 +110,7 @@ impl PullConsumerBuilder {
         self
     }
 
-    /// Limits the number and total body size of buffered messages per queue. Defaults to 1000 messages and 100 MiB.
+    /// Limits the number and total size of buffered messages per queue. Defaults to 1000 messages and 100 MiB.
     pub fn max_cached(mut self, messages: usize, bytes: usize) -> PullConsumerBuilder {
         (self.settings.limits.messages_max, self.settings.limits.bytes_max) = (messages, bytes);
         self

@@ -148,7 +148,7 @@ async fn work(shared: Arc<Shared>) {
 /// Handles one batch to completion.
 async fn handle(shared: &Arc<Shared>, concurrent: &Concurrent, mut work: Work, slice: &mut TimeSlice) {
     let began = Instant::now();
-    let messages = shared.prepare(&mut work.messages);
+    let messages = prepare(&mut work.messages);
     let outcome = shared.run(&concurrent.handler, messages).await;
     let done = outcome.as_ref().map_or_else(Failure::done, |()| work.messages.len()).min(work.messages.len());
     let took = began.elapsed();
@@ -197,26 +197,24 @@ fn handle_again(shared: Arc<Shared>, mut work: Work) {
             () = work.queue.dropped() => return,
             () = tokio::time::sleep(LOCAL_RETRY_PAUSE) => {}
         }
-        work.messages.iter_mut().for_each(|(_, message)| message.ext_mut().reconsume_times += 1);
+        work.messages.iter_mut().for_each(|(_, message)| message.count_redelivery());
         if let super::Sink::Concurrent(concurrent) = &shared.sink {
             put(&shared, concurrent, &work.queue, work.messages);
         }
     });
 }
 
-impl Shared {
-    /// Prepares messages for a handler call.
-    pub(super) fn prepare(&self, pending: &mut [PendingMessage]) -> Vec<MessageView> {
-        let now_ms = clock::now_ms().to_string();
-        let prepare = |(_, message): &mut PendingMessage| {
-            let ext = message.ext_mut();
-            ext.set_property(name::CONSUME_START_TIME, &now_ms);
-            self.restore_topic(ext);
-            message.clone()
-        };
-        pending.iter_mut().map(prepare).collect()
-    }
+/// Prepares messages for a handler call.
+pub(super) fn prepare(pending: &mut [PendingMessage]) -> Vec<MessageView> {
+    let now_ms = clock::now_ms();
+    let prepare = |(_, message): &mut PendingMessage| {
+        message.set_consume_start(now_ms);
+        message.clone()
+    };
+    pending.iter_mut().map(prepare).collect()
+}
 
+impl Shared {
     /// Restores the topic that the application expects: the original topic for a retry, and without the namespace.
     pub(super) fn restore_topic(&self, message: &mut MessageExt) {
         if message.topic.starts_with(names::RETRY_PREFIX)
