@@ -1,11 +1,12 @@
 //! One index file, and the unwritten data of the file being filled.
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::format::{ENTRY_BYTES, Entry, HEADER_BYTES, Header, Layout, SLOT_BYTES, index_hash};
-use super::page::{PAGE_BYTES, PAGE_SLOTS, Page};
+use super::page::{HEADER_SLOTS, PAGE_BYTES, PAGE_SLOTS, Page, extent, locate};
 use crate::disk::{Disk, LogFile, Space, unless_full};
 
 /// Pages of slots that are written at once.
@@ -31,10 +32,25 @@ pub(crate) struct IndexFile {
     pub(crate) is_header_written: bool,
 }
 
+/// A copy of changed slots or of the header, which is written without the index's lock.
+pub(super) struct Change {
+    file: Arc<dyn LogFile>,
+    at: u64,
+    bytes: Vec<u8>,
+    /// `None` for the header.
+    pages: Option<Range<usize>>,
+}
+
+impl Change {
+    pub(super) fn write(&self) -> io::Result<()> {
+        self.file.write_at(self.at, &self.bytes)
+    }
+}
+
 impl IndexFile {
     /// A file that is not on disk yet.
     pub(crate) fn new(path: PathBuf, layout: Layout) -> IndexFile {
-        let pages = (layout.slots as usize).div_ceil(PAGE_SLOTS);
+        let pages = (HEADER_SLOTS + layout.slots as usize).div_ceil(PAGE_SLOTS);
         IndexFile {
             path,
             layout,
@@ -79,23 +95,20 @@ impl IndexFile {
     #[inline(always)]
     pub(crate) fn put(&mut self, key_hash: i32, log_offset: i64, store_timestamp_ms: i64) -> io::Result<()> {
         assert!(!self.is_full(), "a full index file must not get more entries");
-        let slot = self.layout.slot_of(key_hash);
+        let (page, place) = locate(self.layout.slot_of(key_hash));
         let number = self.header.next_entry;
-        let page = slot as usize / PAGE_SLOTS;
-        let place = slot as usize % PAGE_SLOTS;
         let previous = match &mut self.pages[page] {
             Some(Page::Whole(slots)) => std::mem::replace(&mut slots[place], number),
             _ => self.page(page)?.replace(place, number),
         };
         let previous = self.known(previous);
         self.dirty_pages[page] = true;
-        let seconds = if number == 1 { 0 } else { (store_timestamp_ms - self.header.begin_ms) / 1000 };
-        let seconds = seconds.clamp(0, i32::MAX.into()) as i32;
-        self.unwritten.extend_from_slice(&Entry { key_hash, log_offset, seconds, previous }.encode());
         if number == 1 {
             self.header.begin_ms = store_timestamp_ms;
             self.header.begin_offset = log_offset;
         }
+        let seconds = ((store_timestamp_ms - self.header.begin_ms) / 1000).clamp(0, i32::MAX.into()) as i32;
+        self.unwritten.extend_from_slice(&Entry { key_hash, log_offset, seconds, previous }.encode());
         self.header.slots_used += u32::from(previous == 0);
         self.is_header_written = false;
         self.header.next_entry += 1;
@@ -106,13 +119,14 @@ impl IndexFile {
 
     /// Reads a value near a key's slot, to prefetch it; 0 if its page is not loaded.
     pub(crate) fn near(&self, key_hash: i32) -> u32 {
-        let slot = self.layout.slot_of(key_hash) as usize;
-        self.pages[slot / PAGE_SLOTS].as_ref().map_or(0, |page| page.near(slot % PAGE_SLOTS))
+        let (page, place) = locate(self.layout.slot_of(key_hash));
+        self.pages[page].as_ref().map_or(0, |page| page.near(place))
     }
 
     /// Number of the newest entry of a slot, 0 without. A number that no entry has reads as 0, as in Java.
     pub(crate) fn slot(&mut self, slot: u32) -> io::Result<u32> {
-        let number = self.page(slot as usize / PAGE_SLOTS)?.get(slot as usize % PAGE_SLOTS);
+        let (page, place) = locate(slot);
+        let number = self.page(page)?.get(place);
         Ok(self.known(number))
     }
 
@@ -134,14 +148,9 @@ impl IndexFile {
     fn read_page(&self, number: usize) -> io::Result<Page> {
         let Some(file) = self.file.as_ref().filter(|_| self.has_old_slots) else { return Ok(Page::decode(&[])) };
         let mut bytes = [0; PAGE_BYTES];
-        let bytes = &mut bytes[..self.page_bytes(number)];
-        file.read_at(self.layout.slot_at((number * PAGE_SLOTS) as u32), bytes)?;
-        Ok(Page::decode(bytes))
-    }
-
-    /// Bytes of a page in the file: the last one may be shorter.
-    fn page_bytes(&self, number: usize) -> usize {
-        (self.layout.slots as usize - number * PAGE_SLOTS).min(PAGE_SLOTS) * SLOT_BYTES as usize
+        let (at, slots) = extent(self.layout, number..number + 1);
+        file.read_at(at, &mut bytes[slots])?;
+        Ok(Page::decode(&bytes))
     }
 
     /// An entry that is still in memory.
@@ -183,30 +192,42 @@ impl IndexFile {
         Ok(self.unwritten.is_empty())
     }
 
-    /// Writes the first run of changed slot pages from page `from` on, and returns the page after it. If none remain,
-    /// writes the header and returns `None`. Slots and header can be derived from the entries, so a delay is harmless.
-    /// The entries must already be written.
-    pub(crate) fn write_slots(&mut self, from: usize) -> io::Result<Option<usize>> {
-        let Some(file) = self.file.as_ref().filter(|_| !self.is_header_written) else { return Ok(None) };
+    /// Takes the first run of changed slot pages from page `from` on, or the header if none remain. Returns `None` if
+    /// the file is up to date. Slots and header can be derived from the entries, so a delay is harmless. The entries
+    /// must already be written.
+    pub(super) fn take_change(&mut self, from: usize) -> Option<Change> {
+        let file = self.file.clone().filter(|_| !self.is_header_written)?;
         assert!(self.unwritten.is_empty(), "entries must be written before the slots that point to them");
         let Some(first) = (from..self.pages.len()).find(|number| self.dirty_pages[*number]) else {
-            file.write_at(0, &self.header.encode())?;
-            self.has_header = true;
             // Keys may have been added since the first call.
             self.is_header_written = !self.dirty_pages.contains(&true);
-            return Ok(None);
+            return Some(Change { file, at: 0, bytes: self.header.encode().to_vec(), pages: None });
         };
         let mut bytes = Vec::with_capacity(PAGES_AT_ONCE * PAGE_BYTES);
         let mut next = first;
         while next < self.pages.len().min(first + PAGES_AT_ONCE)
             && let Some(page) = self.pages[next].as_ref().filter(|_| self.dirty_pages[next])
         {
-            bytes.extend_from_slice(&page.encode()[..self.page_bytes(next)]);
+            bytes.extend_from_slice(&page.encode());
             next += 1;
         }
-        file.write_at(self.layout.slot_at((first * PAGE_SLOTS) as u32), &bytes)?;
+        let (at, slots) = extent(self.layout, first..next);
+        bytes.truncate(slots.end);
+        bytes.drain(..slots.start);
         self.dirty_pages[first..next].fill(false);
-        Ok(Some(next))
+        Some(Change { file, at, bytes, pages: Some(first..next) })
+    }
+
+    /// Records the outcome of writing a change; after an error it is due again. Returns the page after it, or `None`
+    /// after the header.
+    pub(super) fn note_written(&mut self, change: Change, outcome: io::Result<()>) -> io::Result<Option<usize>> {
+        if let Err(error) = outcome {
+            self.dirty_pages[change.pages.unwrap_or_default()].fill(true);
+            self.is_header_written = false;
+            return Err(error);
+        }
+        self.has_header |= change.pages.is_none();
+        Ok(change.pages.map(|pages| pages.end))
     }
 
     /// Frees the memory of a file that is full and written.
@@ -225,9 +246,9 @@ impl IndexFile {
         let written = self.first_unwritten();
         let mut last = self.read_entry(self.header.next_entry - 1)?;
         while last.log_offset >= log_end && self.header.next_entry > 2 {
-            let slot = self.layout.slot_of(last.key_hash) as usize;
-            self.page(slot / PAGE_SLOTS)?.replace(slot % PAGE_SLOTS, last.previous);
-            self.dirty_pages[slot / PAGE_SLOTS] = true;
+            let (page, place) = locate(self.layout.slot_of(last.key_hash));
+            self.page(page)?.replace(place, last.previous);
+            self.dirty_pages[page] = true;
             self.header.slots_used = self.header.slots_used.saturating_sub(u32::from(last.previous == 0));
             self.header.next_entry -= 1;
             self.unwritten.truncate(self.unwritten.len().saturating_sub(ENTRY_BYTES));
@@ -350,13 +371,15 @@ impl IndexFile {
         self.is_header_written = false;
         self.unwritten.clear();
         let used = header.next_entry > 1;
-        for (number, chunk) in slots.chunks(PAGE_SLOTS).enumerate() {
-            self.pages[number] = Some(Page::new(chunk.iter().copied().filter(|_| used)));
-            self.dirty_pages[number] = true;
+        let mut numbers = [0; HEADER_SLOTS].iter().chain(if used { slots } else { &[] }).copied();
+        for page in &mut self.pages {
+            *page = Some(Page::new(numbers.by_ref().take(PAGE_SLOTS)));
         }
-        let mut from = 0;
-        while let Some(next) = self.write_slots(from)? {
-            from = next;
+        self.dirty_pages.fill(true);
+        let mut next = Some(0);
+        while let Some(change) = next.and_then(|from| self.take_change(from)) {
+            let outcome = change.write();
+            next = self.note_written(change, outcome)?;
         }
         Ok(())
     }

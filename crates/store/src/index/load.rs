@@ -25,7 +25,7 @@ impl Index {
         leftovers: &mut Vec<Leftover>,
     ) -> Result<Index, LayoutError> {
         let layout = Layout { slots: options.index_slots, entries: options.index_entries };
-        let index = Index { disk, options, layout, state: Mutex::default(), creating: Mutex::default() };
+        let index = Index { disk, options, layout, state: Mutex::default(), writing: Mutex::default() };
         if index.options.index_enabled {
             index.load_files(leftovers)?;
         }

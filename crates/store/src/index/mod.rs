@@ -40,8 +40,8 @@ pub(crate) struct Index {
     options: Arc<StoreOptions>,
     layout: Layout,
     state: Mutex<State>,
-    /// Held while a file is created.
-    creating: Mutex<()>,
+    /// Held while a file is created or its slots are written, which happens without `state`. Taken before `state`.
+    writing: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -59,6 +59,21 @@ struct State {
     /// The last file, once its name was created durable.
     settled: Option<PathBuf>,
     sync_point: Option<SyncPoint>,
+}
+
+impl State {
+    /// Writes the next change of the first unfinished file, and releases the lock meanwhile. Returns the page from
+    /// which to continue, if any.
+    fn write_change(state: &mut MutexGuard<'_, State>, from: usize) -> io::Result<Option<usize>> {
+        let Some(change) = state.first_unfinished().take_change(from) else { return Ok(None) };
+        let outcome = MutexGuard::unlocked_fair(state, || change.write());
+        state.first_unfinished().note_written(change, outcome)
+    }
+
+    /// The file must exist. It stays the same for the holder of `writing`, though files before it may be deleted.
+    fn first_unfinished(&mut self) -> &mut IndexFile {
+        &mut self.files[self.finished]
+    }
 }
 
 /// Where indexing resumes when records are replayed.
@@ -105,6 +120,7 @@ impl Index {
     /// Writes the unwritten entries, creating files as needed. `slots` selects whether to write the changed slots of
     /// the file being filled too. Those of full files are always written, and their memory is freed.
     pub(crate) fn write(&self, slots: bool) -> io::Result<()> {
+        let _writing = self.writing.lock();
         while !self.write_entries()? {
             self.make_file()?;
         }
@@ -122,8 +138,8 @@ impl Index {
         Ok(true)
     }
 
-    /// Writes slots and headers; see [`write`](Index::write). This takes milliseconds, so the lock is yielded to
-    /// waiting I/O threads between runs.
+    /// Writes slots and headers; see [`write`](Index::write). A write may wait for a busy disk, so it does not hold
+    /// the lock that appends need.
     fn write_slots(&self, slots: bool) -> io::Result<()> {
         let mut state = self.state.lock();
         let mut from = 0;
@@ -135,7 +151,9 @@ impl Index {
             if !is_due || !file.write_entries()? {
                 return Ok(());
             }
-            match file.write_slots(from)? {
+            let next = State::write_change(&mut state, from)?;
+            let file = state.first_unfinished();
+            match next {
                 Some(next) => from = next,
                 None if !file.is_full() => return Ok(()),
                 None => {
@@ -147,13 +165,11 @@ impl Index {
                     from = 0;
                 }
             }
-            MutexGuard::bump(&mut state);
         }
     }
 
     /// Creates the first file that does not exist yet. The lock that I/O threads take is not held during disk I/O.
     fn make_file(&self) -> io::Result<()> {
-        let _making = self.creating.lock();
         let query = self.state.lock().files.iter().find(|file| file.file.is_none()).map(|file| file.path.clone());
         if let Some(path) = query {
             let made = IndexFile::make(&*self.disk, &path, self.layout)?;
@@ -334,7 +350,7 @@ impl IndexWriter<'_> {
     /// Prefetches the slots of a turn's keys. They are scattered in memory, and serial cache misses would cost more
     /// than the rest of the insertion.
     pub(crate) fn fetch(&self, java_hashes: &[i32]) {
-        let Some(file) = self.state.files.last() else { return };
+        let Some(file) = self.state.files.last().filter(|_| java_hashes.len() > 1) else { return };
         let near = java_hashes.iter().map(|java_hash| file.near(index_hash(*java_hash)));
         std::hint::black_box(near.fold(0, std::ops::BitXor::bitxor));
     }
@@ -391,7 +407,7 @@ fn not_indexed(file: &IndexFile, log_offset: i64, error: &io::Error) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::faulty::FaultyDisk;
+    use crate::disk::faulty::{FaultKind, FaultPlan, FaultyDisk};
     use crate::disk::memory::MemoryDisk;
 
     #[test]
@@ -438,6 +454,32 @@ mod tests {
         for number in numbers {
             let query = KeyQuery { java_hash: hash(number), begin_ms: 0, end_ms: 0, count_max: 1 };
             assert_eq!(read.query(&query).unwrap().log_offsets, [number]);
+        }
+    }
+
+    #[test]
+    fn slots_and_header_are_written_again_after_any_failed_write() {
+        let options = Arc::new(StoreOptions { index_slots: 4096, index_entries: 8, ..StoreOptions::new("/s") });
+        let hashes = [1, 2500, 4095];
+        let prepare = |plan| {
+            let disk = FaultyDisk::new(MemoryDisk::default(), plan);
+            let index = Index::load(Arc::new(disk.clone()), options.clone(), &mut Vec::new()).unwrap();
+            index.writer().put(&[2], 1, 0);
+            index.write(true).unwrap();
+            index.writer().put(&hashes, 7, 0);
+            (disk, index)
+        };
+        let calls = prepare(None).0.calls();
+        // The entries, three pages and the header.
+        for first in calls..calls + 5 {
+            let (disk, index) = prepare(Some(FaultPlan { first, goes_on: false, kind: FaultKind::Full }));
+            index.write(true).unwrap_err();
+            index.close().unwrap();
+            let read = Index::load(Arc::new(disk), options.clone(), &mut Vec::new()).unwrap();
+            for java_hash in hashes {
+                let query = KeyQuery { java_hash, begin_ms: 0, end_ms: 0, count_max: 1 };
+                assert_eq!(read.query(&query).unwrap().log_offsets, [7], "after call {first} failed");
+            }
         }
     }
 

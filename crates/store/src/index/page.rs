@@ -1,6 +1,11 @@
 //! The slots of the index file that is being filled, a page at a time.
+//!
+//! The pages are aligned with the blocks of the file. To write a part of a block that is no longer cached, the kernel
+//! would first read it from disk, behind the log's syncs.
 
-use super::format::SLOT_BYTES;
+use std::ops::Range;
+
+use super::format::{HEADER_BYTES, Layout, SLOT_BYTES};
 
 /// Slots of a page: what is read and written at once.
 pub(super) const PAGE_SLOTS: usize = 1024;
@@ -9,6 +14,24 @@ pub(super) const PAGE_BYTES: usize = PAGE_SLOTS * SLOT_BYTES as usize;
 /// Up to this many used slots are stored as a list, and more as a full array. Keys touch pages at random, so after a
 /// few thousand messages every page is in use, each with few slots.
 const LISTED_MAX: usize = 128;
+/// The positions in the first page that the file's header occupies.
+pub(super) const HEADER_SLOTS: usize = HEADER_BYTES / SLOT_BYTES as usize;
+
+/// The number of a slot's page, and its position there.
+#[inline(always)]
+pub(super) fn locate(slot: u32) -> (usize, usize) {
+    let position = HEADER_SLOTS + slot as usize;
+    (position / PAGE_SLOTS, position % PAGE_SLOTS)
+}
+
+/// Where the slots of consecutive pages start in the file, and which of the pages' bytes they are. The first page shares
+/// its block with the header, and the last one with entries.
+pub(super) fn extent(layout: Layout, pages: Range<usize>) -> (u64, Range<usize>) {
+    let base = pages.start * PAGE_BYTES;
+    let start = base.max(HEADER_BYTES);
+    let end = (pages.end * PAGE_BYTES).min(layout.entry_at(0) as usize);
+    (start as u64, start - base..end - base)
+}
 
 /// Numbers of the newest entries, by slot; 0 for none.
 pub(super) enum Page {
@@ -93,6 +116,15 @@ fn listed_place((place, _): &(u16, u32)) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_and_the_last_page_are_parts_of_a_block() {
+        let layout = Layout { slots: 4096, entries: 2 };
+        assert_eq!([0, 1013, 1014, 4095].map(locate), [(0, 10), (0, 1023), (1, 0), (4, 9)]);
+        assert_eq!(extent(layout, 0..1), (40, 40..4096));
+        assert_eq!(extent(layout, 1..4), (4096, 0..12_288));
+        assert_eq!(extent(layout, 4..5), (16_384, 0..40));
+    }
 
     #[test]
     fn a_page_has_the_same_slots_whether_it_lists_them_or_not() {

@@ -9,6 +9,7 @@ impl Index {
     /// Drops the entries of records from a log offset on, durably. Only those entries are read.
     pub(crate) fn truncate(&self, log_end: i64, log: &dyn Records) -> io::Result<()> {
         let is_touched = |file: &IndexFile| file.header.next_entry > 1 && file.header.end_offset >= log_end;
+        let writing = self.writing.lock();
         let mut state = self.state.lock();
         self.truncate_sync_point(&mut state, log_end)?;
         let Some(first) = state.files.iter().position(is_touched) else { return Ok(()) };
@@ -23,7 +24,7 @@ impl Index {
             }
         }
         state.files[first..].iter_mut().try_for_each(|file| file.truncate(log_end, log))?;
-        drop(state);
+        drop((state, writing));
         self.close()
     }
 }
