@@ -227,14 +227,12 @@ impl SuspendedPulls {
         let mut settled = None;
         // The appended messages are in their queues, so a pull that is suspended from now on sees them itself.
         fence(Ordering::SeqCst);
-        for arrival in arrivals {
-            if arrival.queue.holds.load(Ordering::SeqCst) == 0 {
-                continue;
-            }
+        // A `for` loop would re-enter the nested iterators for each message of a batch, which is several times slower.
+        arrivals.filter(|arrival| arrival.queue.holds.load(Ordering::SeqCst) != 0).for_each(|arrival| {
             consumers.pop_polls.wake(arrival.queue);
             let address = address_of(arrival.queue);
             if settled == Some(address) {
-                continue;
+                return;
             }
             settled = Some(address);
             let mut table = self.table.lock();
@@ -259,7 +257,7 @@ impl SuspendedPulls {
                 Some(log_end) => keys.into_iter().for_each(|key| self.wake_after_flush(&mut table, key, log_end)),
                 None => woken.extend(keys.into_iter().filter_map(|key| Some((table.remove(key)?, arrival)))),
             }
-        }
+        });
         woken
     }
 
