@@ -2,6 +2,9 @@
 
 use raptormq_protocol::frame::{self, Frame, FrameError, PREFIX_BYTES};
 
+/// Copying a shorter frame costs less than a further read.
+const LARGE_FRAME_BYTES: usize = 16 << 10;
+
 /// Whether to continue with the next frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flow {
@@ -29,6 +32,19 @@ impl Inbox {
     /// The length of the frame at the front, once that is known.
     pub(crate) fn announced_len(&self) -> Option<usize> {
         frame::announced_len(&self.buffer[self.handled..])
+    }
+
+    /// If `data` continues the buffered bytes with large frames and ends within one, returns the length that would
+    /// complete it. The lengths are not validated yet.
+    pub(crate) fn end_of_cut_frame(&self, data: &[u8]) -> Option<usize> {
+        let mut end = match self.buffer.len() - self.handled {
+            0 => 0,
+            buffered => self.announced_len()?.checked_sub(buffered)?,
+        };
+        while end < data.len() {
+            end += frame::announced_len(&data[end..]).filter(|len| *len >= LARGE_FRAME_BYTES)?;
+        }
+        (end > data.len()).then_some(end)
     }
 
     /// Passes each complete frame in the buffered bytes, followed by `data`, to `take` until it returns [`Flow::Stop`].
@@ -166,6 +182,26 @@ mod tests {
             }
             prop_assert_eq!(got, frames);
             prop_assert_eq!(inbox.capacity(), 0);
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_cut_frame_is_known_if_the_frames_are_large() {
+        let wire = [20_000, 30_000, 100, 20_000].map(|len| frame_of(len - PREFIX_BYTES, 7)).concat();
+        for (read, expected) in [
+            (0..10_000, Some(20_000)),
+            (0..25_000, Some(50_000)),
+            (5_000..25_000, Some(45_000)),
+            (0..50_000, None),
+            // A length field is cut.
+            (0..20_002, None),
+            (2..25_000, None),
+            // A small frame ends the search.
+            (0..60_000, None),
+        ] {
+            let mut inbox = Inbox::default();
+            inbox.drain(&wire[..read.start], MAX, &mut |_, _| Flow::Continue).unwrap();
+            assert_eq!(inbox.end_of_cut_frame(&wire[read.clone()]), expected, "{read:?}");
         }
     }
 

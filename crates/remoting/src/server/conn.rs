@@ -223,7 +223,7 @@ impl<S: Service> Conn<S> {
     /// Reads and handles the available data, up to the limits of one turn.
     fn read(self: &Rc<Self>, thread: &Thread<S>, state: &mut State<S::Ticket>, context: &mut Context<'_>) {
         let mut input = thread.input.borrow_mut();
-        let mut pass = Pass { frames: thread.common.options.turn_frames_max, bytes: input.len() };
+        let mut pass = Pass { frames: thread.common.options.turn_frames_max, bytes: thread.read_bytes };
         let mut flow = Flow::Continue;
         if std::mem::take(&mut state.has_backlog) {
             flow = self.handle(thread, state, &[], &mut pass);
@@ -231,14 +231,17 @@ impl<S: Service> Conn<S> {
         while flow == Flow::Continue && state.end.is_none() && pass.bytes > 0 {
             let read = match thread.frame_budget.poll_read_limit(&mut state.reservation, &state.inbox, context) {
                 Poll::Ready(limit) => {
-                    let limit = limit.min(input.len());
+                    let limit = limit.min(thread.read_bytes);
                     state.socket.poll_read(context, &mut input[..limit])
                 }
                 Poll::Pending => Poll::Pending,
             };
             match read {
                 Poll::Ready(Ok(0)) => state.end = Some(End::Closed),
-                Poll::Ready(Ok(count)) => {
+                Poll::Ready(Ok(mut count)) => {
+                    if count == thread.read_bytes {
+                        count += self.complete_frame(thread, state, &mut input, context);
+                    }
                     self.active.set(true);
                     if let Some(client) = state.socket.take_proxied() {
                         self.public.set_client_addr(client);
@@ -257,6 +260,30 @@ impl<S: Service> Conn<S> {
         }
         self.track_session(thread, state);
         state.has_backlog = true;
+    }
+
+    /// After a full read, reads the rest of the large frame that it has cut, and returns the number of bytes added to
+    /// `input`. Otherwise most of a producer's pipelined batches would be copied through the inbox.
+    #[cold]
+    fn complete_frame(
+        &self,
+        thread: &Thread<S>,
+        state: &mut State<S::Ticket>,
+        input: &mut Vec<u8>,
+        context: &mut Context<'_>,
+    ) -> usize {
+        let start = thread.read_bytes;
+        let Some(end) = state.inbox.end_of_cut_frame(&input[..start]).filter(|end| *end <= 2 * start) else { return 0 };
+        input.resize(end.max(input.len()), 0);
+        match state.socket.poll_read(context, &mut input[start..end]) {
+            Poll::Ready(Ok(count)) => count,
+            Poll::Ready(Err(error)) => {
+                self.log_invalid_data(thread, &error);
+                state.end = Some(End::Broken);
+                0
+            }
+            Poll::Pending => 0,
+        }
     }
 
     /// Handles the frames that `data` completes.

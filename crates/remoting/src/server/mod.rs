@@ -106,7 +106,7 @@ pub struct ServerOptions {
     pub language: Language,
     /// Maximum size of a received frame, including its length prefix. Default: 16 MiB, as in Java.
     pub frame_bytes_max: usize,
-    /// Maximum bytes read from one connection per turn. Default: 256 KiB.
+    /// Maximum bytes read from one connection per turn, and as many again to complete a large frame. Default: 256 KiB.
     pub turn_bytes_max: usize,
     /// Maximum requests handled from one connection per turn. Default: 1024.
     pub turn_frames_max: usize,

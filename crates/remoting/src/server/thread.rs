@@ -71,6 +71,8 @@ pub(super) struct Thread<S: Service> {
     pub(super) phase: Cell<Phase>,
     /// The read buffer shared by all connections. Its contents are not preserved between reads.
     pub(super) input: RefCell<Vec<u8>>,
+    /// The size of one read. `input` grows to at most twice this, in order to complete a frame.
+    pub(super) read_bytes: usize,
     pub(super) reader: RefCell<CommandReader>,
     pub(super) frame_budget: Rc<FrameBudget>,
     pub(super) direct: DirectCalls<S::Ticket>,
@@ -126,14 +128,15 @@ impl<S: Service> Thread<S> {
             .await;
         });
         let turn = waker_receiver.await.expect("the end-of-turn task sends its waker first");
-        let input = vec![0; common.options.turn_bytes_max.max(proxy_protocol::HEADER_BYTES_MAX)];
+        let read_bytes = common.options.turn_bytes_max.max(proxy_protocol::HEADER_BYTES_MAX);
         let frame_budget = Rc::new(FrameBudget::new(&common.options));
         let mailbox = Arc::new(Mailbox::new(turn, common.overflow.clone()));
         let thread = Rc::new(Thread {
             service,
             common,
             phase: Cell::new(Phase::Running),
-            input: RefCell::new(input),
+            input: RefCell::new(vec![0; read_bytes]),
+            read_bytes,
             reader: RefCell::default(),
             frame_budget,
             direct: DirectCalls::new(),

@@ -33,6 +33,19 @@ async fn responses_are_sent_immediately_or_at_the_end_of_the_turn() {
 }
 
 #[tokio::test]
+async fn pipelined_frames_of_about_the_read_size_arrive_intact() {
+    let (server, _) = server(|options| options.turn_bytes_max = 24_000);
+    let mut raw = Raw::served(&server).await;
+    let bodies = [17_000, 17_000, 30_000, 60_000, 20_000, 10, 30_000]
+        .map(|len| std::iter::repeat_with(|| fastrand::u8(..)).take(len).collect::<Vec<u8>>());
+    raw.send(&bodies.each_ref().map(|body| request(Head::request(NOW, 1), body)).concat()).await;
+    for body in bodies {
+        assert_eq!(raw.read().await.unwrap().body, body);
+    }
+    server.shutdown().await;
+}
+
+#[tokio::test]
 async fn one_turn_spans_all_connections_that_are_ready() {
     let (server, seen) = server(|_| {});
     let mut blocker = Raw::served(&server).await;
