@@ -6,7 +6,7 @@ use crate::consume_queue::tails::TailsFile;
 pub use crate::epoch::is_filling;
 pub use crate::maintenance::snapshot::Snapshot;
 pub use crate::write::saved_tail::{read_saved_tail, record_before, save_tail};
-use crate::{Offline, Store};
+use crate::{Arrival, Offline, Staging, Store};
 
 /// Stops the background flushes, so that dropping the store flushes nothing.
 pub fn stop_flushing(store: &Store) {
@@ -24,8 +24,15 @@ pub fn lacks_log_start(store: &Offline) -> bool {
     !store.has_abort && tails.log_min().is_some_and(|min| min < store.log_min_offset())
 }
 
+/// The [arrivals](Staging::arrivals) that a request may be waiting for. The iterator is lazy: it skips the rest of a
+/// batch as soon as the last request of its queue has been woken.
+pub fn awaited_arrivals(staging: &Staging) -> impl Iterator<Item = Arrival<'_>> {
+    // A record with an offset property may also be in LMQs, which have requests of their own.
+    staging.arrivals_while(move |queue| staging.has_offset_property || queue.holds.load(Ordering::SeqCst) != 0)
+}
+
 /// Allocates the memory for a large batch at once.
-pub fn reserve(staging: &mut crate::Staging, record_count: usize, bytes: usize) {
+pub fn reserve(staging: &mut Staging, record_count: usize, bytes: usize) {
     staging.records.reserve(record_count);
     staging.buffer.reserve(bytes);
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_remoting::Responder;
+use raptormq_store::unstable::awaited_arrivals;
 use raptormq_store::{Arrival, Queue, Staging, Store, Watermark};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -227,7 +228,7 @@ impl SuspendedPulls {
         let mut settled = None;
         // The appended messages are in their queues, so a pull that is suspended from now on sees them itself.
         fence(Ordering::SeqCst);
-        // A `for` loop would re-enter the nested iterators for each message of a batch, which is several times slower.
+        // A `for` loop would re-enter the nested iterators for each message of a batch.
         arrivals.filter(|arrival| arrival.queue.holds.load(Ordering::SeqCst) != 0).for_each(|arrival| {
             consumers.pop_polls.wake(arrival.queue);
             let address = address_of(arrival.queue);
@@ -336,7 +337,7 @@ pub(crate) fn wake_after_turn(consumers: &Consumers, staging: &Staging) {
         return;
     }
     let log_end = if consumers.core.identity.reads_flushed { staging.log_end() } else { 0 };
-    wake_for(consumers, staging.arrivals(), log_end);
+    wake_for(consumers, awaited_arrivals(staging), log_end);
 }
 
 /// Resumes the pulls that wait for one of these messages, which end at `log_end`. Called with no lock held.

@@ -395,9 +395,17 @@ impl Staging {
 
     /// The appended messages in log order. They are readable now, or under SYNC_FLUSH once they are flushed.
     pub fn arrivals(&self) -> impl Iterator<Item = Arrival<'_>> {
+        self.arrivals_while(|_| true)
+    }
+
+    /// Like [`Staging::arrivals`], but skips the rest of a put once `is_wanted` is false for its queue.
+    pub(crate) fn arrivals_while(
+        &self,
+        is_wanted: impl Fn(&Queue) -> bool + Copy,
+    ) -> impl Iterator<Item = Arrival<'_>> {
         self.appended().flat_map(move |put| {
             let queued = self.records[put.records.clone()].iter().filter(|record| record.is_queued);
-            queued.flat_map(move |record| {
+            queued.take_while(move |_| is_wanted(&put.queue)).flat_map(move |record| {
                 let lmqs = record.offset_property.iter().flat_map(|offset_property| offset_property.places());
                 let places = std::iter::once((&put.queue, record.queue_offset)).chain(lmqs);
                 places.map(move |(queue, queue_offset)| Arrival {

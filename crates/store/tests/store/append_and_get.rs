@@ -1,6 +1,7 @@
 //! Appending and reading: turns, batches, file boundaries, limits, filters and statuses.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::{batch, sys_flag};
@@ -42,6 +43,23 @@ fn a_turn_is_one_slice_of_the_log() {
     assert_eq!(arrivals, [(0, 0), (1, second)]);
     let result = get(&store, "T", 0, 0);
     assert_eq!((result.slices.len(), result.count, result.bytes as i64), (1, 2, store.log_max_offset()));
+}
+
+#[test]
+fn arrivals_are_skipped_once_no_request_waits_for_their_queue() {
+    let store = open(&MemoryDisk::default(), &clock());
+    let mut staging = store.staging();
+    for queue_id in [0, 1, 1, 1] {
+        stage(&store, &mut staging, "T", queue_id, &message(b"one", &[]));
+    }
+    store.append(&mut staging);
+    staging.queues().last().unwrap().holds.store(2, Ordering::SeqCst);
+    let mut seen = Vec::new();
+    for arrival in raptormq_store::unstable::awaited_arrivals(&staging) {
+        arrival.queue.holds.fetch_sub(1, Ordering::SeqCst);
+        seen.push((arrival.queue.queue_id, arrival.queue_offset));
+    }
+    assert_eq!(seen, [(1, 0), (1, 1)]);
 }
 
 #[test]
