@@ -14,6 +14,9 @@ pytestmark = [pytest.mark.interop, pytest.mark.job(needs=["binary", "kits"])]
 GATE_KIT = pytest.param("java-5.5.0", marks=pytest.mark.job(level="gate", needs=["binary", "gate_kits"]))
 # The cases of 5.3.3 are a subset of those of 5.5.0, and most other jobs use that client.
 KITS = [GATE_KIT, *variants(full=["java-4.9.8", "go", "python", "node"], campaign=["java-5.3.3"])]
+# One body is long enough to be compressed, or to fill a batch.
+BODIES = [f"{7:06000}", *(f"body {number}, äöü" for number in range(49))]
+SENT = {f"TagX KeyX blue {body}" for body in BODIES}
 
 
 @pytest.mark.job(cores=0.1, minutes=7)
@@ -50,34 +53,62 @@ def test_our_client(job):
         job.count(job.start("cases", TARGET / "debug/examples/cases", NAMESRV))
 
 
+@pytest.mark.job(cores=0.3, minutes=1, needs=["build", "binary", "kits"])
+@pytest.mark.parametrize("broker", variants(full=["ours", "java"]))
+def test_batch_queues(job, broker):
+    """In BatchCQ topics, the Java client and ours read each other's batches. Ours can be filtered by tag."""
+    crossing, file = [*java(job.directory), "Crossing"], bodies_file(job)
+    with Cluster(job).up(broker=broker) as cluster:
+        for topic in ("BatchQueueTest", "From_java"):
+            cluster.change("updateTopic", "-t", topic, "-r", 2, "-w", 2, "-a", "+queue.type=BatchCQ")
+            until(f"{topic} has a route", lambda topic=topic: BROKER_A in cluster.mqadmin("topicRoute", "-t", topic))
+        ours = job.run("batch_queue", TARGET / "debug/examples/batch_queue", stdin=file, NAMESRV_ADDR=NAMESRV)
+        if has_sent(job, ours):
+            job.check(len(set(ours.output.split())) < len(SENT), Failure("each message has a record of its own"))
+            other_receives(job, "java", crossing, "BatchQueueTest", "TagX")
+        if has_sent(job, job.run("java", *crossing, "batch", NAMESRV, "From_java", stdin=file)):
+            ours_receives(job, "java", "From_java")
+
+
 def exchange_messages(job, other, program):
-    """Each message keeps its tag, key, property and body; one is long enough to be compressed."""
-    bodies = [f"{7:06000}", *(f"body {number}, äöü" for number in range(49))]
+    """Each message keeps its tag, key, property and body."""
+    file = bodies_file(job)
+    options = "-q -t TagX -k KeyX -p color=blue -l".split()
+    if has_sent(job, job.run("send", RAPTORMQ, "send", f"To_{other}", "-n", NAMESRV, *options, file)):
+        other_receives(job, other, program, f"To_{other}")
+    if has_sent(job, job.run(other, *program, "send", NAMESRV, f"From_{other}", stdin=file)):
+        ours_receives(job, other, f"From_{other}")
+
+
+def bodies_file(job):
     file = job.directory / "bodies"
-    file.write_text("".join(f"{body}\n" for body in bodies))
-    sent = {f"TagX KeyX blue {body}" for body in bodies}
+    file.write_text("".join(f"{body}\n" for body in BODIES))
+    return file
 
-    def compare(direction, consumed):
-        reason = f"{direction}: {len(sent - consumed)} of {len(sent)} missing; unexpected: {list(consumed - sent)[:2]}"
-        job.check(consumed == sent, Failure(reason))
 
-    def sends(sender):
-        job.check(sender.status == 0, Failure(sender.ending(), is_final=not is_rpc_timeout(sender.output)))
-        return sender.status == 0
+def has_sent(job, sender):
+    job.check(sender.status == 0, Failure(sender.ending(), is_final=not is_rpc_timeout(sender.output)))
+    return sender.status == 0
 
-    topic, lines = f"To_{other}", job.directory / f"to-{other}"
-    if sends(job.run("send", RAPTORMQ, "send", topic, "-n", NAMESRV, *"-q -t TagX -k KeyX -p color=blue -l".split(), file)):
-        job.run(other, "sh", "-c", 'exec "$@" > "$0"', lines, *program, "recv", NAMESRV, topic, f"g_{topic}", len(sent))
-        compare(f"ours to {other}", set(lines.read_text().splitlines()))
 
-    topic = f"From_{other}"
-    if sends(job.run(other, *program, "send", NAMESRV, topic, stdin=file)):
-        recv = job.start("recv", RAPTORMQ, "recv", topic, "-n", NAMESRV, "-g", f"g_{topic}", "--from", "first", "-f", "json")
-        try:
-            until("all messages are received", lambda: len(received(recv.output)) >= len(sent))
-        finally:
-            compare(f"{other} to ours", received(recv.output))
-        recv.stop()
+def other_receives(job, other, program, topic, *tag):
+    lines = job.directory / f"to-{other}"
+    job.run(other, "sh", "-c", 'exec "$@" > "$0"', lines, *program, "recv", NAMESRV, topic, f"g_{topic}", len(SENT), *tag)
+    compare(job, f"ours to {other}", set(lines.read_text().splitlines()))
+
+
+def ours_receives(job, other, topic):
+    recv = job.start("recv", RAPTORMQ, "recv", topic, "-n", NAMESRV, "-g", f"g_{topic}", "--from", "first", "-f", "json")
+    try:
+        until("all messages are received", lambda: len(received(recv.output)) >= len(SENT))
+    finally:
+        compare(job, f"{other} to ours", received(recv.output))
+    recv.stop()
+
+
+def compare(job, direction, consumed):
+    reason = f"{direction}: {len(SENT - consumed)} of {len(SENT)} missing; unexpected: {list(consumed - SENT)[:2]}"
+    job.check(consumed == SENT, Failure(reason))
 
 
 def received(output):

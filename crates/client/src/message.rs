@@ -251,14 +251,19 @@ impl Message {
         (times, take(name::MAX_RECONSUME_TIMES))
     }
 
+    /// Encodes the properties that were set, except for the id of a copy.
+    pub(crate) fn append_properties(&self, text: &mut String) {
+        for (name, value) in self.properties.iter().filter(|(known, _)| known != name::UNIQ_KEY) {
+            properties::append(text, name, value);
+        }
+    }
+
     /// Encodes the properties for the wire, including those that every message has.
     pub(crate) fn property_text(&self, unique_key: &str) -> Result<String> {
         let mut text = String::with_capacity(self.property_bytes() + unique_key.len() + 24);
         properties::append(&mut text, name::UNIQ_KEY, unique_key);
         properties::append(&mut text, name::WAIT, if self.waits_for_store { "true" } else { "false" });
-        for (name, value) in self.properties.iter().filter(|(known, _)| known != name::UNIQ_KEY) {
-            properties::append(&mut text, name, value);
-        }
+        self.append_properties(&mut text);
         if text.len() > properties::BYTES_MAX {
             let text = format!("the properties are {} bytes; the limit is {}", text.len(), properties::BYTES_MAX);
             return Err(Error::new(ErrorKind::TooLarge, text));

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use raptormq_protocol::message::properties::name;
+use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::unstable::trace::{Batch, Event, MessageType, Record, Subject};
 use raptormq_remoting::task;
 use tokio::sync::{mpsc, oneshot};
@@ -59,10 +59,10 @@ impl TraceAttributes {
         TraceAttributes { tags, keys, body_bytes: message.body().len(), message_type, region: None, is_wanted: true }
     }
 
-    /// The attributes of a batch with the given size.
-    pub(crate) fn batch(body_bytes: usize) -> TraceAttributes {
-        let message_type = MessageType::Normal;
-        TraceAttributes { tags: None, keys: None, body_bytes, message_type, region: None, is_wanted: true }
+    /// The attributes of a batch, or of a message in one.
+    pub(crate) fn normal(properties: Properties<'_>, body_bytes: usize) -> TraceAttributes {
+        let [tags, keys] = [name::TAGS, name::KEYS].map(|name| properties.get(name).map(str::to_owned));
+        TraceAttributes { tags, keys, body_bytes, message_type: MessageType::Normal, region: None, is_wanted: true }
     }
 
     /// Records the region and the trace switch from the fields of a broker's response.

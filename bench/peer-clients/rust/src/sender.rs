@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use crate::round::{Round, STALL};
 
 /// What `auto_batch` counts for each message besides its body. A round's batch size counts only bodies.
-const ENVELOPE_BYTES: usize = 75;
+const ENVELOPE_BYTES: usize = 64;
 
 pub struct Sender {
     round: Round,
@@ -90,7 +90,7 @@ async fn settle(acks: &mut VecDeque<Ack>, left: usize) -> Result<()> {
     while acks.len() > left
         && let Some(ack) = acks.pop_front()
     {
-        ack.await?;
+        ack.status().await?;
     }
     Ok(())
 }

@@ -174,6 +174,11 @@ impl Client {
         self.shared.unique_ids.next(now_ms)
     }
 
+    /// Like [`Client::new_message_id`], without an allocation.
+    pub(crate) fn append_message_id(&self, now_ms: i64, text: &mut String) {
+        self.shared.unique_ids.append_to(now_ms, text);
+    }
+
     /// Calls a broker. An unsuccessful response is an error.
     pub(crate) async fn call(&self, address: &str, request: Request) -> Result<Response> {
         self.call_within(address, request, CALL_TIMEOUT).await

@@ -10,6 +10,7 @@ use raptormq_remoting::task;
 use tokio::sync::Semaphore;
 
 use super::batching::{BatchLimits, Batcher};
+use super::capacity::Capacity;
 use super::fault::Faults;
 use super::hook::ProducerHook;
 use super::transaction::{CHECKS_RUNNING, TransactionChecker, TransactionProducer, TransactionState};
@@ -45,6 +46,7 @@ pub(crate) struct ProducerSettings {
     pub(super) in_flight_max: usize,
     pub(super) in_flight_bytes_max: usize,
     pub(super) batch_limits: Option<BatchLimits>,
+    pub(super) inner_batches: bool,
     pub(super) compress_from_bytes: usize,
     pub(super) compression: (Compression, i32),
     pub(super) body_bytes_max: usize,
@@ -70,6 +72,7 @@ impl ProducerSettings {
             in_flight_max: 1024,
             in_flight_bytes_max: 100 << 20,
             batch_limits: None,
+            inner_batches: false,
             compress_from_bytes: 4096,
             compression: (Compression::Zlib, ZLIB_LEVEL),
             body_bytes_max: BODY_BYTES_MAX,
@@ -84,6 +87,9 @@ impl ProducerSettings {
 
 /// The number of queues per broker for an automatically created topic.
 pub(crate) const DEFAULT_TOPIC_QUEUES: i32 = 4;
+
+/// The limits of inner batches, unless the application sets them.
+const INNER_BATCH_LIMITS: BatchLimits = BatchLimits { bytes_max: 256 << 10, linger: Duration::ZERO };
 
 /// The zlib level that Java producers use.
 const ZLIB_LEVEL: i32 = 5;
@@ -176,6 +182,22 @@ impl ProducerBuilder {
     #[doc(alias = "batchMaxDelayMs")]
     pub fn auto_batch(mut self, bytes: usize, linger: Duration) -> ProducerBuilder {
         self.settings.batch_limits = Some(BatchLimits { bytes_max: bytes, linger });
+        self
+    }
+
+    /// Sends each batch so that a topic with `queue.type=BatchCQ` stores it as one record, which takes less of the
+    /// broker's CPU and disk. Use this producer only for such topics.
+    ///
+    /// Unless [`auto_batch`](ProducerBuilder::auto_batch) is set, batches have up to 256 KiB and do not linger.
+    ///
+    /// - A batch has one tag, so a change of the tag starts a new batch.
+    /// - Brokers neither index the messages' keys and ids, nor see their properties in an SQL filter.
+    /// - The messages of a batch share an offset id. They time out with the first, and are retried together.
+    /// - Bodies are not compressed. Messages that cannot be in a batch, such as delayed ones, are rejected.
+    #[doc(alias = "BatchCQ")]
+    pub fn inner_batches(mut self) -> ProducerBuilder {
+        self.settings.inner_batches = true;
+        self.settings.batch_limits.get_or_insert(INNER_BATCH_LIMITS);
         self
     }
 
@@ -305,9 +327,7 @@ impl ProducerBuilder {
         let limits = settings.batch_limits.unwrap_or_default();
         Ok(Shared {
             batcher: Batcher::new(BatchLimits { bytes_max: limits.bytes_max.min(settings.body_bytes_max), ..limits }),
-            stored: AtomicUsize::new(0),
-            messages: Arc::new(Semaphore::new(settings.in_flight_max)),
-            bytes: Arc::new(Semaphore::new(settings.in_flight_bytes_max)),
+            capacity: Arc::new(Capacity::new(&settings)),
             next_queue: AtomicUsize::new(crate::clock::now_ms() as usize),
             shutdown: Shutdown::default(),
             faults: latency_faults.then(|| Faults::new(detector)),

@@ -1,10 +1,7 @@
 //! Delivers one message to a broker: queue selection, retries, and reporting to hooks and traces.
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,16 +14,22 @@ use raptormq_protocol::hash::jump_hash;
 use raptormq_protocol::header::Header;
 use raptormq_remoting::{CallError, CallbackRequest, NoResponse};
 use smallvec::SmallVec;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::ack::Receiver;
+use super::batching::BatchMode;
+use super::capacity::Reservation;
 use super::fault::AttemptOutcome;
 use super::hook::SentContext;
 use super::outgoing::Outgoing;
+use super::receipt::BatchReceipt;
 use super::send::Target;
+use super::timing::Timing;
 use super::{Ack, Producer, SendReceipt, SendStatus, Shared};
 use crate::clock;
 use crate::error::{Error, ErrorKind, Result};
+use crate::message::Message;
 use crate::route::{PublishQueue, Route};
 use crate::trace::SendEvent;
 
@@ -91,25 +94,21 @@ fn may_be_stored(error: &Error) -> bool {
 impl Producer {
     /// Passes the first attempt to a connection. The task that reads the response completes the delivery or spawns a
     /// retry. Capacity is therefore released, and failures are retried, even if the [`Ack`] is never awaited.
-    pub(super) async fn dispatch(&self, outgoing: Outgoing, target: Target, timeout: Duration) -> Result<Ack> {
-        let began = Instant::now();
-        let (sender, receipt) = oneshot::channel();
-        let mut delivery = Box::new(Delivery {
-            shared: self.shared.clone(),
-            outgoing,
-            timeout,
-            deadline: began + timeout,
-            began,
-            attempt_began: began,
-            is_bound: target.is_bound(),
-            tries: SmallVec::new(),
-            uncertain_try: None,
-            sender,
-            permit: None,
-        });
+    pub(super) async fn dispatch(
+        &self,
+        outgoing: Outgoing,
+        target: Target,
+        timeout: Duration,
+        mode: BatchMode,
+    ) -> Result<Ack> {
+        let (mut delivery, receiver) = {
+            let timing = Timing::start(&self.shared.settings, timeout);
+            let (delivery, receiver) = Delivery::new(&self.shared, outgoing, timing, target.is_bound());
+            (Box::new(delivery), receiver)
+        };
         let begun = match delivery.prepare_first(target).await {
-            Ok(now) if delivery.outgoing.batch_mode.is_buffered(delivery.is_bound) => {
-                self.shared.batcher.push(delivery, now);
+            Ok(_) if mode.is_buffered(delivery.is_bound) => {
+                self.shared.buffer_alone(delivery);
                 Ok(())
             }
             Ok(now) => delivery.begin_attempt(now).await,
@@ -128,7 +127,7 @@ impl Producer {
                 return Err(error);
             }
         }
-        Ok(Ack { receipt })
+        Ok(Ack::own(receiver))
     }
 
     /// Sends once, without waiting for a response.
@@ -162,6 +161,70 @@ impl Producer {
 }
 
 impl Shared {
+    /// Records an attempt's latency or error, if latency faults are tracked.
+    pub(super) fn record_attempt(&self, to: &PublishQueue, began: Instant, error: Option<&Error>) {
+        let Some(faults) = &self.faults else { return };
+        let observed = match error {
+            None => AttemptOutcome::Succeeded(began.elapsed()),
+            Some(error) if error.code().is_some() => AttemptOutcome::Rejected,
+            Some(error) if matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::Timeout) => {
+                AttemptOutcome::Unreachable
+            }
+            Some(_) => return,
+        };
+        faults.record(&to.queue.broker_name, observed, Instant::now());
+    }
+
+    /// Reports a message that failed before it reached a batch.
+    #[cold]
+    pub(super) fn report_unsent(self: &Arc<Self>, message: &Message, error: &Error) {
+        let Ok(outgoing) = Outgoing::single(&self.client, &self.settings, message.clone()) else { return };
+        let (delivery, _) = Delivery::new(self, outgoing, Timing::start(&self.settings, Duration::ZERO), true);
+        let outcome = Err(error.clone());
+        delivery.record(&outcome);
+        delivery.report(&outcome);
+    }
+
+    /// The cached route, if it has all queues that the target selects from.
+    pub(super) fn complete_route(&self, topic: &str, target: &Target) -> Option<Arc<Route>> {
+        self.client.known_publish_route(topic).filter(|route| !(route.lacks_key_queues && target.is_bound()))
+    }
+
+    /// Resolves a target for which there is no [complete route](Shared::complete_route).
+    pub(super) async fn wait_for_queue(
+        &self,
+        topic: &str,
+        target: Target,
+        timing: &Timing,
+    ) -> Result<Arc<PublishQueue>> {
+        let route = self.route(topic, timing).await?;
+        match route.lacks_key_queues {
+            true => self.select_during_outage(topic, &route, target, timing.deadline).await,
+            false => self.select_queue(&route, target),
+        }
+    }
+
+    /// The route of a topic. If the cached one has no master, waits briefly for an election and then queries a name server.
+    async fn route(&self, topic: &str, timing: &Timing) -> Result<Arc<Route>> {
+        let Shared { client, settings, .. } = self;
+        let is_masterless = |route: Arc<Route>| {
+            route.publish.is_empty() && route.subscribe.iter().any(|queue| route.master(&queue.broker_name).is_none())
+        };
+        let now = Instant::now();
+        let elected_by = now + ELECTION_WAIT.min(timing.deadline.saturating_duration_since(now) / 2);
+        while client.known_route(topic).is_some_and(is_masterless) && Instant::now() < elected_by {
+            client.suspect_route(topic);
+            tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
+        }
+        let route = client.publish_route(topic, settings.default_topic_queues);
+        tokio::time::timeout_at(timing.deadline, route).await.map_err(|_| {
+            Error::new(
+                ErrorKind::Timeout,
+                format!("the route lookup timed out after {} ms", timing.timeout.as_millis()),
+            )
+        })?
+    }
+
     /// Resolves a target to a queue.
     pub(super) fn select_queue(&self, route: &Route, target: Target) -> Result<Arc<PublishQueue>> {
         match target {
@@ -233,44 +296,25 @@ impl Shared {
     }
 }
 
-/// A message's share of the in-flight limits.
-struct InFlightPermit {
-    _message: OwnedSemaphorePermit,
-    _bytes: OwnedSemaphorePermit,
-}
-
-impl InFlightPermit {
-    async fn take(shared: &Arc<Shared>, bytes: usize) -> Result<InFlightPermit> {
-        let closed = |_| Error::closed("producer");
-        // Clamp the size so that an oversized message can still be sent. The builder keeps the limit within a u32.
-        let bytes = bytes.min(shared.settings.in_flight_bytes_max) as u32;
-        let message = shared.messages.clone().acquire_owned().await.map_err(closed)?;
-        let bytes = shared.bytes.clone().acquire_many_owned(bytes).await.map_err(closed)?;
-        Ok(InFlightPermit { _message: message, _bytes: bytes })
-    }
-}
-
 /// The default number of attempts: the first and two retries.
 const DEFAULT_ATTEMPTS: usize = 3;
 
 /// A message being sent, and its attempts so far.
 pub(super) struct Delivery {
-    pub(super) shared: Arc<Shared>,
+    shared: Arc<Shared>,
     pub(super) outgoing: Outgoing,
-    timeout: Duration,
-    deadline: Instant,
-    began: Instant,
-    pub(super) attempt_began: Instant,
+    pub(super) timing: Timing,
     /// Whether the target queue is fixed, which rules out retries.
-    pub(super) is_bound: bool,
+    is_bound: bool,
     /// The queue of each attempt. Not empty once a request has been sent.
     tries: SmallVec<[Arc<PublishQueue>; DEFAULT_ATTEMPTS]>,
     /// The last attempt that may have stored the message, as an index into `tries`.
     uncertain_try: Option<usize>,
     /// Completes the [`Ack`].
     sender: oneshot::Sender<Result<SendReceipt>>,
-    /// `None` while waiting for capacity.
-    permit: Option<InFlightPermit>,
+    pub(super) reservation: Reservation,
+    /// If this is the retry of an inner batch, its messages, which get the result.
+    pub(super) members: Vec<Delivery>,
 }
 
 /// What to do after an attempt.
@@ -301,6 +345,29 @@ impl CallbackRequest for Delivery {
 }
 
 impl Delivery {
+    /// Creates a delivery that has neither capacity nor a queue yet.
+    #[inline]
+    pub(super) fn new(
+        shared: &Arc<Shared>,
+        outgoing: Outgoing,
+        timing: Timing,
+        is_bound: bool,
+    ) -> (Delivery, Receiver) {
+        let (sender, receiver) = oneshot::channel();
+        let delivery = Delivery {
+            shared: shared.clone(),
+            outgoing,
+            timing,
+            is_bound,
+            tries: SmallVec::new(),
+            uncertain_try: None,
+            sender,
+            reservation: Reservation::empty(&shared.capacity),
+            members: Vec::new(),
+        };
+        (delivery, receiver)
+    }
+
     /// Completes the send or begins a retry.
     #[inline(always)]
     fn end_attempt(self: Box<Self>, receipt: Result<SendReceipt>) {
@@ -311,24 +378,12 @@ impl Delivery {
         }
     }
 
-    /// Ends the first attempt of a buffered message. Its request `began` after the linger time, which must not count as
-    /// the broker's latency.
-    pub(super) fn end_buffered_attempt(
-        mut self: Box<Self>,
-        to: &Arc<PublishQueue>,
-        began: Instant,
-        receipt: Result<SendReceipt>,
-    ) {
-        if !Arc::ptr_eq(self.last_attempt(), to) {
-            self.tries[0] = to.clone();
-        }
-        self.attempt_began = began;
-        self.end_attempt(receipt);
-    }
-
-    /// Gives a buffered message its whole timeout again, counted from `start`.
-    pub(super) fn restart_timeout(&mut self, start: Instant) {
-        (self.attempt_began, self.deadline) = (start, start + self.timeout);
+    /// Ends the first attempt of a buffered message.
+    pub(super) fn end_buffered_attempt(mut self, to: &Arc<PublishQueue>, began: Instant, receipt: Result<SendReceipt>) {
+        self.tries.clear();
+        self.tries.push(to.clone());
+        self.timing.attempt_began = began;
+        Box::new(self).end_attempt(receipt);
     }
 
     /// The queue of the current attempt.
@@ -336,83 +391,19 @@ impl Delivery {
         self.tries.last().expect("a queue is selected before each attempt")
     }
 
-    /// The route of the topic.
-    async fn route(&self) -> Result<Arc<Route>> {
-        match self.shared.client.known_publish_route(&self.outgoing.topic) {
-            Some(route) => Ok(route),
-            // Boxed, because it would nearly double the size of every send's future.
-            None => Box::pin(self.fetch_route()).await,
-        }
-    }
-
-    /// Waits briefly for an election if the cached route has no master, and then queries a name server.
-    async fn fetch_route(&self) -> Result<Arc<Route>> {
-        let Shared { client, settings, .. } = &*self.shared;
-        let is_masterless = |route: Arc<Route>| {
-            route.publish.is_empty() && route.subscribe.iter().any(|queue| route.master(&queue.broker_name).is_none())
-        };
-        let now = Instant::now();
-        let elected_by = now + ELECTION_WAIT.min(self.deadline.saturating_duration_since(now) / 2);
-        while client.known_route(&self.outgoing.topic).is_some_and(is_masterless) && Instant::now() < elected_by {
-            client.suspect_route(&self.outgoing.topic);
-            tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
-        }
-        let route = client.publish_route(&self.outgoing.topic, settings.default_topic_queues);
-        tokio::time::timeout_at(self.deadline, route).await.map_err(|_| self.timed_out())?
-    }
-
     /// Acquires capacity and selects the first queue. Returns the start time of the first attempt.
     async fn prepare_first(&mut self, target: Target) -> Result<Instant> {
-        let (permit, now) = self.acquire_permit().await?;
-        self.permit = Some(permit);
-        let Outgoing { topic, batch_mode, .. } = &self.outgoing;
-        if batch_mode.is_batched()
-            && !self.is_bound
-            && let Some(to) = self.shared.batcher.sticky_queue(topic)
-        {
-            self.tries.push(to);
-            return Ok(now);
-        }
-        let route = self.route().await?;
-        let to = match route.lacks_key_queues && self.is_bound {
-            // Boxed, so that the future of an ordinary send stays small.
-            true => {
-                Box::pin(self.shared.select_during_outage(&self.outgoing.topic, &route, target, self.deadline)).await?
-            }
-            false => self.shared.select_queue(&route, target)?,
-        };
-        self.tries.push(to);
-        Ok(now)
-    }
-
-    /// Acquires capacity and returns it with the time of acquisition. The fast path needs no timer or clock read. As
-    /// long as earlier messages are being stored, the wait is back pressure and the timeout restarts.
-    async fn acquire_permit(&mut self) -> Result<(InFlightPermit, Instant)> {
-        let mut taking = pin!(InFlightPermit::take(&self.shared, self.outgoing.body_bytes()));
-        if let Poll::Ready(permit) = poll_fn(|context| Poll::Ready(taking.as_mut().poll(context))).await {
-            return Ok((permit?, self.began));
-        }
-        // Lingering messages would wait in vain for this one. The task may also just have used up its budget.
-        let Shared { messages, bytes, batcher, settings, .. } = &*self.shared;
-        let is_exhausted =
-            || messages.available_permits() == 0 || bytes.available_permits() < self.outgoing.body_bytes();
-        let _flushing = (settings.batch_limits.is_some() && is_exhausted()).then(|| batcher.flush());
-        let mut stored = self.shared.stored.load(Ordering::Relaxed);
-        loop {
-            let permit = clock::before(self.deadline, taking.as_mut()).await;
-            let now = Instant::now();
-            if std::mem::replace(&mut stored, self.shared.stored.load(Ordering::Relaxed)) != stored {
-                self.deadline = now + self.timeout;
-            }
-            match permit {
-                _ if now >= self.deadline => break,
-                Some(permit) => return Ok((permit?, now)),
-                None => {}
-            }
-        }
-        let text = format!("not sent within {} ms: too many messages are in flight", self.timeout.as_millis());
-        Err(Error::new(ErrorKind::Timeout, text)
-            .with_advice("check the brokers' load, or increase timeout() or max_in_flight()"))
+        let Delivery { shared, outgoing, timing, .. } = self;
+        // The waits are boxed, so that the future of an ordinary send stays small.
+        self.reservation.add(match shared.capacity.try_take(outgoing.body_bytes()) {
+            Some(permit) => permit,
+            None => Box::pin(shared.wait_for_capacity(outgoing.body_bytes(), timing)).await?,
+        });
+        self.tries.push(match shared.complete_route(&outgoing.topic, &target) {
+            Some(route) => shared.select_queue(&route, target)?,
+            None => Box::pin(shared.wait_for_queue(&outgoing.topic, target, timing)).await?,
+        });
+        Ok(timing.attempt_began)
     }
 
     /// Selects the queue for a retry, unless one is `given`.
@@ -420,7 +411,10 @@ impl Delivery {
         let failed_broker = self.tries.last().map(|to| to.queue.broker_name.as_str());
         let to = match given {
             Some(to) => to,
-            None => self.shared.choose(&*self.route().await?, failed_broker).clone(),
+            None => {
+                let route = self.shared.route(&self.outgoing.topic, &self.timing).await?;
+                self.shared.choose(&route, failed_broker).clone()
+            }
         };
         self.tries.push(to);
         Ok(())
@@ -431,7 +425,7 @@ impl Delivery {
     async fn queue_in_same_group(&self, error: Option<&Error>) -> Option<Arc<PublishQueue>> {
         let (client, topic) = (&self.shared.client, &self.outgoing.topic);
         let (group, last) = (&self.tries[self.uncertain_try?].queue.broker_name, self.last_attempt());
-        let half_left = || self.deadline.saturating_duration_since(Instant::now()) / 2;
+        let half_left = || self.timing.deadline.saturating_duration_since(Instant::now()) / 2;
         // Another broker is asked, because this one has just failed.
         let other = client.known_route(topic)?.publish.iter().find(|to| to.queue.broker_name != *group)?.clone();
         let config =
@@ -460,8 +454,8 @@ impl Delivery {
     /// Writes the request to the selected broker's connection, which later passes the response to this delivery. If the
     /// write buffer is full, waits unless another broker can be tried.
     async fn begin_attempt(mut self: Box<Self>, now: Instant) -> Result<(), (Error, Box<Self>)> {
-        self.attempt_began = now;
-        let left = self.attempt_timeout();
+        self.timing.attempt_began = now;
+        let left = self.timing.attempt_timeout();
         let (shared, to) = (self.shared.clone(), self.last_attempt().clone());
         let mut pause = FULL_BACKOFF.min;
         loop {
@@ -484,15 +478,10 @@ impl Delivery {
         route.is_some_and(|route| route.publish.iter().any(|to| to.queue.broker_name != last.queue.broker_name))
     }
 
-    /// The timeout of the current attempt.
-    pub(super) fn attempt_timeout(&self) -> Duration {
-        self.deadline.saturating_duration_since(self.attempt_began).min(self.shared.settings.try_timeout)
-    }
-
     /// Converts a response into a receipt or an error.
     fn parse_response(&mut self, response: Result<&Command<'_>, NoResponse>) -> Result<SendReceipt> {
-        let response =
-            response.map_err(|why| why.explain(&self.last_attempt().address, self.code(), self.attempt_timeout()))?;
+        let response = response
+            .map_err(|why| why.explain(&self.last_attempt().address, self.code(), self.timing.attempt_timeout()))?;
         if let Some(traced) = &mut self.outgoing.traced {
             traced.record_response(|name| response.fields.get(name));
         }
@@ -506,7 +495,7 @@ impl Delivery {
     fn has_attempt_left(&self) -> bool {
         let tried = self.tries.len();
         let may_move = !self.is_bound && !self.outgoing.is_oneway;
-        may_move && tried > 0 && tried <= self.shared.settings.retries as usize && Instant::now() < self.deadline
+        may_move && tried > 0 && tried <= self.shared.settings.retries as usize && Instant::now() < self.timing.deadline
     }
 
     /// Whether the error is retryable and another attempt is allowed.
@@ -557,7 +546,7 @@ impl Delivery {
                 tracing::debug!(%error, topic = self.outgoing.topic, "retrying the send");
                 if error.code() == Some(ResponseCode::FLOW_CONTROL) {
                     // The other half of the remaining time is left to the retry.
-                    let left = self.deadline.saturating_duration_since(Instant::now());
+                    let left = self.timing.deadline.saturating_duration_since(Instant::now());
                     tokio::time::sleep((RATE_LIMIT_PAUSE * self.tries.len() as u32).min(left / 2)).await;
                 }
                 let needs_route = matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::NoRoute);
@@ -578,12 +567,32 @@ impl Delivery {
 
     /// Completes the send.
     fn end(self: Box<Self>, outcome: Result<SendReceipt>) {
+        if !self.members.is_empty() {
+            return self.end_members(outcome);
+        }
         self.report(&outcome);
-        self.shared.stored.fetch_add(usize::from(outcome.is_ok()), Ordering::Relaxed);
-        let Delivery { sender, permit, .. } = *self;
+        if outcome.is_ok() {
+            self.shared.capacity.record_progress();
+        }
+        let Delivery { sender, reservation, .. } = *self;
         // The `Ack` may have been dropped.
         drop(sender.send(outcome));
-        drop(permit);
+        drop(reservation);
+    }
+
+    /// Gives each message of an inner batch its part of the result.
+    #[cold]
+    fn end_members(self, outcome: Result<SendReceipt>) {
+        // The error for a weak acknowledgement must have the receipt of its own message.
+        let whole = outcome.or_else(|error| error.receipt().cloned().ok_or(error));
+        let batch = whole.and_then(|whole| BatchReceipt::new(whole, &(0..self.members.len()), true));
+        for (index, member) in self.members.into_iter().enumerate() {
+            let receipt = batch.as_ref().map(|batch| batch.of_message(index, &member.outgoing.message_id));
+            let outcome =
+                receipt.map_err(Error::clone).and_then(|receipt| receipt.accept(self.shared.settings.weak_ack));
+            Box::new(Delivery { tries: self.tries.clone(), timing: self.timing, ..member })
+                .spawn(Step::Complete(outcome));
+        }
     }
 
     /// Records the outcome of an attempt for future broker selection.
@@ -591,16 +600,9 @@ impl Delivery {
         if outcome.as_ref().is_err_and(may_have_moved) {
             self.shared.client.suspect_route(&self.outgoing.topic);
         }
-        let (Some(faults), Some(to)) = (&self.shared.faults, self.tries.last()) else { return };
-        let observed = match outcome {
-            Ok(_) => AttemptOutcome::Succeeded(self.attempt_began.elapsed()),
-            Err(error) if error.code().is_some() => AttemptOutcome::Rejected,
-            Err(error) if matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::Timeout) => {
-                AttemptOutcome::Unreachable
-            }
-            Err(_) => return,
-        };
-        faults.record(&to.queue.broker_name, observed, Instant::now());
+        if let Some(to) = self.tries.last() {
+            self.shared.record_attempt(to, self.timing.attempt_began, outcome.as_ref().err());
+        }
     }
 
     /// Reports the outcome to hooks and traces.
@@ -611,7 +613,7 @@ impl Delivery {
         }
         let last = self.tries.last();
         if let (Some(tracer), Some(traced)) = (tracer, &self.outgoing.traced) {
-            let elapsed_ms = self.attempt_began.elapsed().as_millis() as i64;
+            let elapsed_ms = self.timing.attempt_began.elapsed().as_millis() as i64;
             let address = last.map(|to| to.address.as_str()).unwrap_or_default();
             let sent = SendEvent {
                 topic: &self.outgoing.topic,
@@ -644,7 +646,7 @@ impl Delivery {
         }
         let pause = SAME_BROKER_PAUSES[self.tries.len().min(SAME_BROKER_PAUSES.len()) - 1];
         let until = Instant::now() + pause;
-        if until >= self.deadline {
+        if until >= self.timing.deadline {
             return false;
         }
         let (client, topic) = (&self.shared.client, &self.outgoing.topic);
@@ -656,10 +658,6 @@ impl Delivery {
         true
     }
 
-    fn timed_out(&self) -> Error {
-        Error::new(ErrorKind::Timeout, format!("the route lookup timed out after {} ms", self.timeout.as_millis()))
-    }
-
     /// The final error of the send. After several attempts it is prefixed with RocketMQ's summary.
     fn failure(&self, error: Error) -> Error {
         if self.tries.len() < 2 {
@@ -669,7 +667,7 @@ impl Delivery {
         error.during(format_args!(
             "Send [{}] times, still failed, cost [{}]ms, Topic: {}, BrokersSent: [{}]",
             self.tries.len(),
-            self.began.elapsed().as_millis(),
+            self.timing.began.elapsed().as_millis(),
             self.outgoing.topic,
             brokers.join(", ")
         ))

@@ -5,10 +5,12 @@
 //! `detect` track which brokers to avoid, `key_queue` keeps keys in their queues during an outage, and `topic_configs`
 //! caches the attributes that affect a send. `transaction` and `request` implement transactions and request-reply,
 //! `recall` cancels timer messages, and `hook` defines the application's hooks. `batching` combines the first attempts
-//! of messages for the same queue.
+//! of messages for the same queue. `capacity` and `timing` limit a send, and `ack` delivers its result.
 
+mod ack;
 mod batching;
 mod builder;
+mod capacity;
 mod detect;
 mod dispatch;
 mod fault;
@@ -19,6 +21,7 @@ mod recall;
 mod receipt;
 mod request;
 mod send;
+mod timing;
 mod topic_configs;
 mod transaction;
 
@@ -27,17 +30,18 @@ use std::sync::atomic::AtomicUsize;
 
 use raptormq_protocol::body::MessageQueue;
 use raptormq_remoting::task;
-use tokio::sync::Semaphore;
 
+pub use self::ack::Ack;
 use self::batching::Batcher;
 pub use self::builder::ProducerBuilder;
 pub(crate) use self::builder::{DEFAULT_TOPIC_QUEUES, ProducerSettings};
+use self::capacity::Capacity;
 use self::fault::Faults;
 pub use self::hook::{EndedContext, ProducerHook, SentContext};
 pub(crate) use self::outgoing::Outgoing;
 pub use self::receipt::{SendReceipt, SendStatus};
 pub(crate) use self::request::Requests;
-pub use self::send::{Ack, Send};
+pub use self::send::Send;
 use self::topic_configs::TopicConfigs;
 pub(crate) use self::transaction::{CheckRequest, TransactionChecker};
 pub use self::transaction::{Transaction, TransactionProducer, TransactionState};
@@ -80,12 +84,7 @@ struct Shared {
     settings: ProducerSettings,
     /// The round-robin counter, shared by all topics.
     next_queue: AtomicUsize,
-    /// Counts successful sends, so that sends waiting for capacity can detect progress.
-    stored: AtomicUsize,
-    /// Limits the messages in flight.
-    messages: Arc<Semaphore>,
-    /// Limits the bytes in flight.
-    bytes: Arc<Semaphore>,
+    capacity: Arc<Capacity>,
     batcher: Batcher,
     shutdown: Shutdown,
     /// The brokers to avoid, if latency faults are enabled.
@@ -164,10 +163,7 @@ impl Producer {
     /// for a [batch](ProducerBuilder::auto_batch) are sent at once.
     pub async fn flush(&self) {
         let _flushing = self.shared.batcher.flush();
-        // Each message in flight holds a permit until it gets a response or times out.
-        let all = u32::try_from(self.shared.settings.in_flight_max).unwrap_or(u32::MAX);
-        // This fails only for a closed semaphore, and this one is never closed.
-        drop(self.shared.messages.acquire_many(all).await);
+        self.shared.capacity.drained().await;
     }
 
     /// Rejects new sends, waits for the messages in flight, and unregisters the producer from the brokers. Waits up to

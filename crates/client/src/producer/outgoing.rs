@@ -7,13 +7,12 @@ use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_protocol::message::batch::{self, InnerMessage};
-use raptormq_protocol::message::compress::{self, Compression};
-use raptormq_protocol::message::properties::{self, name};
+use raptormq_protocol::message::compress;
+use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::sys_flag;
 use raptormq_remoting::Request;
 
 use super::ProducerSettings;
-use super::batching::BatchMode;
 use crate::client::Client;
 use crate::clock;
 use crate::error::{Error, ErrorKind, Result};
@@ -22,7 +21,9 @@ use crate::names::{AUTO_CREATE_TOPIC, RETRY_PREFIX};
 use crate::trace::TraceAttributes;
 
 /// The size of the lengths, flag and checksum of a message in a batch.
-const NUMBERS_BYTES: usize = 22;
+pub(super) const NUMBERS_BYTES: usize = 22;
+/// An upper bound for the properties that every message has, with an IPv6 id.
+const ID_AND_WAIT_BYTES: usize = 56 + 24;
 
 /// The kind of message being sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,25 +51,62 @@ pub(crate) struct Outgoing {
     retried: Option<(i32, Option<i32>)>,
     /// The attributes to trace, if tracing is enabled.
     pub(super) traced: Option<Box<TraceAttributes>>,
-    pub(super) batch_mode: BatchMode,
     /// Set for a one-way send that passes through a buffer. It is neither retried nor reported.
     pub(super) is_oneway: bool,
+}
+
+/// What the messages of a batch have in common.
+#[derive(Clone)]
+pub(super) struct BatchHeader {
+    /// Includes the namespace.
+    topic: String,
+    born_timestamp_ms: i64,
+    pub(super) waits_for_store: bool,
+    /// Set only for an inner batch, which brokers filter by it.
+    pub(super) tag: Option<String>,
+}
+
+impl BatchHeader {
+    pub(super) fn of(settings: &ProducerSettings, topic: &str, first: &Message, born_timestamp_ms: i64) -> BatchHeader {
+        let tag = first.get(name::TAGS).filter(|_| settings.inner_batches).map(str::to_owned);
+        BatchHeader { topic: topic.to_owned(), born_timestamp_ms, waits_for_store: first.waits_for_store(), tag }
+    }
+
+    /// An ordinary send with this header, which adds `WAIT` to the properties.
+    fn outgoing(&self, code: RequestCode, body: Bytes, mut properties: String) -> Outgoing {
+        properties::append(&mut properties, name::WAIT, if self.waits_for_store { "true" } else { "false" });
+        Outgoing {
+            topic: self.topic.clone(),
+            message_id: String::new(),
+            code,
+            body,
+            properties,
+            flag: 0,
+            sys_flag: 0,
+            born_timestamp_ms: self.born_timestamp_ms,
+            retried: None,
+            traced: None,
+            is_oneway: false,
+        }
+    }
 }
 
 impl Outgoing {
     /// Validates a message, assigns its id and compresses its body.
     pub(crate) fn single(client: &Client, settings: &ProducerSettings, message: Message) -> Result<Outgoing> {
-        Outgoing::of_kind(client, settings, message, Kind::Normal)
+        message.check(settings.body_bytes_max)?;
+        let compressed = compressed(message.body(), settings)?;
+        Outgoing::of_valid(client, settings, message, Kind::Normal, compressed)
     }
 
-    /// Like [`Outgoing::single`], for a message of any kind.
-    pub(super) fn of_kind(
+    /// Encodes a valid message of any kind, with its [`compressed`] body if it has one.
+    pub(super) fn of_valid(
         client: &Client,
         settings: &ProducerSettings,
         mut message: Message,
         kind: Kind,
+        compressed: Option<Bytes>,
     ) -> Result<Outgoing> {
-        message.check(settings.body_bytes_max)?;
         let now_ms = clock::now_ms();
         let message_id = message.original_id().unwrap_or_else(|| client.new_message_id(now_ms));
         let retried = message.topic().starts_with(RETRY_PREFIX).then(|| message.take_retries());
@@ -80,20 +118,15 @@ impl Outgoing {
         let properties = message.property_text(&message_id)?;
         let traced = settings.traces.then(|| Box::new(TraceAttributes::of(&message, kind == Kind::Half)));
         let flag = message.user_flag();
-        let mut batch_mode = match (&settings.batch_limits, kind) {
-            (None, _) => BatchMode::Off,
-            (Some(_), Kind::Normal) => BatchMode::of(&message),
-            (Some(_), Kind::Half | Kind::Reply) => BatchMode::Redirected,
-        };
+        let compressed_flag = if compressed.is_some() { settings.compression.0.flag() } else { 0 };
         let (topic, body) = message.into_topic_and_body();
-        let (body, compressed_flag) = compressed(body, settings)?;
-        if compressed_flag != 0 && batch_mode.is_batched() {
-            batch_mode = BatchMode::Alone;
-        }
         Ok(Outgoing {
-            topic: full_topic(client, settings, topic, kind),
+            topic: match full_topic(client, settings, &topic, kind) {
+                Cow::Owned(full) => full,
+                Cow::Borrowed(_) => topic,
+            },
             code,
-            body,
+            body: compressed.unwrap_or(body),
             properties,
             message_id,
             flag,
@@ -101,7 +134,6 @@ impl Outgoing {
             born_timestamp_ms: now_ms,
             retried,
             traced,
-            batch_mode,
             is_oneway: false,
         })
     }
@@ -125,6 +157,11 @@ impl Outgoing {
             if message.waits_for_store() != first.waits_for_store() {
                 return Err(Error::invalid("The waitStoreMsgOK of the messages in one batch should be the same"));
             }
+            if settings.inner_batches && message.get(name::TAGS) != first.get(name::TAGS) {
+                return Err(Error::invalid(
+                    "the messages of an inner batch must have the same tag: send a batch for each",
+                ));
+            }
             if message.is_delayed() {
                 return Err(Error::invalid(
                     "TimeDelayLevel is not supported for batching: send delayed messages individually",
@@ -145,47 +182,40 @@ impl Outgoing {
             }
             ids.push(id);
         }
-        let topic = full_topic(client, settings, first.topic().to_owned(), Kind::Normal);
+        let header =
+            BatchHeader::of(settings, &full_topic(client, settings, first.topic(), Kind::Normal), first, now_ms);
         Ok(Outgoing {
-            traced: settings.traces.then(|| Box::new(TraceAttributes::batch(body.len()))),
+            traced: settings.traces.then(|| Box::new(TraceAttributes::normal(Properties(""), body.len()))),
             message_id: ids.join(","),
-            batch_mode: if settings.batch_limits.is_some() { BatchMode::Alone } else { BatchMode::Off },
-            ..Outgoing::of_batch_body(topic, body, first.waits_for_store(), now_ms)
+            ..Outgoing::of_batch_body(client, settings, &header, body.into())
         })
     }
 
-    /// Encodes single messages that may share a batch into one, which has the born timestamp of the first.
-    pub(super) fn joined<'m>(messages: impl Iterator<Item = &'m Outgoing> + Clone) -> Result<Outgoing> {
-        let first = messages.clone().next().ok_or_else(|| Error::invalid("a batch needs at least one message"))?;
-        let mut body = Vec::with_capacity(messages.clone().map(Outgoing::bytes_in_batch).sum());
-        for message in messages {
-            let inner = InnerMessage { flag: message.flag, body: &message.body, properties: &message.properties };
-            batch::encode(&inner, &mut body).map_err(|error| Error::new(ErrorKind::TooLarge, error.to_string()))?;
-        }
-        let waits_for_store = matches!(first.batch_mode, BatchMode::Batched { waits_for_store: true, .. });
-        Ok(Outgoing::of_batch_body(first.topic.clone(), body, waits_for_store, first.born_timestamp_ms))
+    /// A batch of encoded messages.
+    pub(super) fn of_batch_body(
+        client: &Client,
+        settings: &ProducerSettings,
+        header: &BatchHeader,
+        body: Bytes,
+    ) -> Outgoing {
+        // A batch queue stores a batch as one record if that has an id of its own.
+        let id = settings.inner_batches.then(|| client.new_message_id(clock::now_ms()));
+        let pairs = [(name::UNIQ_KEY, &id), (name::TAGS, &header.tag)];
+        let properties =
+            properties::encode(pairs.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
+        header.outgoing(RequestCode::SEND_BATCH_MESSAGE, body, properties)
     }
 
-    fn of_batch_body(topic: String, body: Vec<u8>, waits_for_store: bool, born_timestamp_ms: i64) -> Outgoing {
+    /// A message of a batch as a send of its own. The body is copied, so that a retry does not retain the batch.
+    pub(super) fn unpacked(settings: &ProducerSettings, header: &BatchHeader, message: &InnerMessage<'_>) -> Outgoing {
+        let properties = Properties(message.properties);
+        let body = Bytes::copy_from_slice(message.body);
         Outgoing {
-            topic,
-            message_id: String::new(),
-            code: RequestCode::SEND_BATCH_MESSAGE,
-            body: body.into(),
-            properties: properties::encode([(name::WAIT, if waits_for_store { "true" } else { "false" })]),
-            flag: 0,
-            sys_flag: 0,
-            born_timestamp_ms,
-            retried: None,
-            traced: None,
-            batch_mode: BatchMode::Off,
-            is_oneway: false,
+            message_id: properties.get(name::UNIQ_KEY).unwrap_or_default().to_owned(),
+            flag: message.flag,
+            traced: settings.traces.then(|| Box::new(TraceAttributes::normal(properties, body.len()))),
+            ..header.outgoing(RequestCode::SEND_MESSAGE_V2, body, message.properties.to_owned())
         }
-    }
-
-    /// The size that this has as a message of a batch.
-    pub(super) fn bytes_in_batch(&self) -> usize {
-        NUMBERS_BYTES + self.body.len() + self.properties.len()
     }
 
     /// Whether this is a half message.
@@ -239,14 +269,9 @@ impl Outgoing {
 }
 
 /// The broker-side topic name. Replies go to a cluster-wide topic, which has no namespace.
-fn full_topic(client: &Client, settings: &ProducerSettings, topic: String, kind: Kind) -> String {
-    if settings.is_inner || kind == Kind::Reply {
-        return topic;
-    }
-    match client.with_namespace(&topic) {
-        Cow::Owned(full) => full,
-        Cow::Borrowed(_) => topic,
-    }
+#[inline]
+pub(super) fn full_topic<'t>(client: &Client, settings: &ProducerSettings, topic: &'t str, kind: Kind) -> Cow<'t, str> {
+    if settings.is_inner || kind == Kind::Reply { Cow::Borrowed(topic) } else { client.with_namespace(topic) }
 }
 
 /// Appends a message of a batch.
@@ -258,8 +283,12 @@ fn encode_inner(message: &Message, id: &str, body: &mut Vec<u8>) -> Result<()> {
 
 /// An upper bound for a message's size in a batch: lengths, flag, checksum, body and properties, with an IPv6 id.
 pub(super) fn inner_bytes(message: &Message) -> usize {
-    const ID_AND_WAIT_BYTES: usize = 56 + 24;
     NUMBERS_BYTES + message.body().len() + message.property_bytes() + ID_AND_WAIT_BYTES
+}
+
+/// Whether the length fields of a batch can certainly express a message.
+pub(super) fn fits_batch_format(message: &Message) -> bool {
+    message.property_bytes() + ID_AND_WAIT_BYTES <= properties::BYTES_MAX && i32::try_from(inner_bytes(message)).is_ok()
 }
 
 /// Splits messages into batches of at most `bytes_max` bytes. A larger message forms a batch by itself.
@@ -282,20 +311,22 @@ pub(super) fn split(messages: impl IntoIterator<Item = Message>, bytes_max: usiz
     batches
 }
 
-/// Returns the body to send and its system flag. A body that reaches the size threshold is compressed if that makes it
-/// smaller.
-fn compressed(body: Bytes, settings: &ProducerSettings) -> Result<(Bytes, i32)> {
-    if body.len() < settings.compress_from_bytes {
-        return Ok((body, 0));
+/// Compresses a body if it reaches the size threshold and becomes smaller. An inner batch cannot hold such a body.
+#[inline]
+pub(super) fn compressed(body: &[u8], settings: &ProducerSettings) -> Result<Option<Bytes>> {
+    if body.len() < settings.compress_from_bytes || settings.inner_batches {
+        return Ok(None);
     }
-    let (compression, level): (Compression, i32) = settings.compression;
+    let (compression, level) = settings.compression;
     let failed = |error| Error::invalid("cannot compress the body").with_source(error);
-    let short = compress::compress(compression, level, &body).map_err(failed)?;
-    if short.len() < body.len() { Ok((short.into(), compression.flag())) } else { Ok((body, 0)) }
+    let short = compress::compress(compression, level, body).map_err(failed)?;
+    Ok((short.len() < body.len()).then(|| short.into()))
 }
 
 #[cfg(test)]
 mod tests {
+    use raptormq_protocol::message::compress::Compression;
+
     use super::*;
 
     #[test]
@@ -304,16 +335,14 @@ mod tests {
             let mut settings = ProducerSettings::of_group("p");
             (settings.compress_from_bytes, settings.compression) = (5001, (compression, 5));
             let text = Bytes::from(vec![b'a'; 5000]);
-            assert_eq!(compressed(text.clone(), &settings).unwrap(), (text.clone(), 0));
+            assert_eq!(compressed(&text, &settings).unwrap(), None);
             settings.compress_from_bytes = 5000;
-            let (short, sys_flag) = compressed(text.clone(), &settings).unwrap();
-            assert_eq!(sys_flag, compression.flag());
+            let short = compressed(&text, &settings).unwrap().unwrap();
             assert_eq!(compress::decompress(compression, &short, 5000).unwrap(), text);
             // A second compression cannot help.
             settings.compress_from_bytes = 1;
             let noise: Bytes = (0..5000_u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
-            let (sent, _) = compressed(noise.clone(), &settings).unwrap();
-            assert!(sent.len() <= noise.len());
+            assert!(compressed(&noise, &settings).unwrap().is_none_or(|sent| sent.len() < noise.len()));
         }
     }
 

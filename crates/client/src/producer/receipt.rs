@@ -1,6 +1,7 @@
 //! The result of a send.
 
 use std::fmt;
+use std::ops::Range;
 
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::ResponseCode;
@@ -159,6 +160,69 @@ impl fmt::Display for SendReceipt {
     }
 }
 
+/// The receipt of a batch, from which those of its messages are built on demand.
+pub(super) struct BatchReceipt {
+    pub(super) whole: SendReceipt,
+    first_index: usize,
+    offset_ids: OffsetIds,
+}
+
+/// How the offset ids of a response belong to the messages.
+enum OffsetIds {
+    /// The whole text belongs to each message.
+    Shared,
+    /// Each message has an id of this length, so the list need not be searched.
+    Uniform(usize),
+    /// The ids of duplicates can name both IPv4 and IPv6 brokers.
+    Mixed,
+}
+
+impl BatchReceipt {
+    /// Checks that `whole` has an offset id for each of these messages. An inner batch has one for all.
+    pub(super) fn new(whole: SendReceipt, indexes: &Range<usize>, may_be_inner: bool) -> Result<BatchReceipt> {
+        let ids = &whole.offset_message_id;
+        let count = indexes.len();
+        let id_count = || ids.split(',').count();
+        let offset_ids = match ids.find(',') {
+            // An explicit batch counts as one message, and keeps all its ids.
+            _ if count == 1 => OffsetIds::Shared,
+            None if may_be_inner => OffsetIds::Shared,
+            Some(id_bytes) if (id_bytes + 1) * count == ids.len() + 1 => OffsetIds::Uniform(id_bytes),
+            _ if id_count() == count => OffsetIds::Mixed,
+            _ => {
+                let broker = &whole.queue.broker_name;
+                let text = format!("{broker} returned {} ids for a batch of {count} messages", id_count());
+                return Err(Error::protocol(text).with_outcome_unknown());
+            }
+        };
+        Ok(BatchReceipt { whole, first_index: indexes.start, offset_ids })
+    }
+
+    pub(super) fn status(&self) -> SendStatus {
+        self.whole.status
+    }
+
+    pub(super) fn of_message(&self, index: usize, message_id: &str) -> SendReceipt {
+        let whole = &self.whole;
+        let ids = whole.offset_message_id.as_str();
+        let position = index - self.first_index;
+        let offset_id = match self.offset_ids {
+            OffsetIds::Shared => Some(ids),
+            OffsetIds::Uniform(id_bytes) => ids.get(position * (id_bytes + 1)..).and_then(|rest| rest.get(..id_bytes)),
+            OffsetIds::Mixed => ids.split(',').nth(position),
+        };
+        SendReceipt {
+            status: whole.status,
+            message_id: message_id.to_owned(),
+            offset_message_id: offset_id.unwrap_or_default().to_owned(),
+            queue: whole.queue.clone(),
+            // A static topic's new leader reports -1 until its offsets are decided.
+            queue_offset: whole.queue_offset.saturating_add(if whole.queue_offset < 0 { 0 } else { position as i64 }),
+            recall_handle: whole.recall_handle.clone(),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -173,6 +237,23 @@ mod tests {
         let queue = MessageQueue { topic: "TopicTest".into(), broker_name: "broker-a".into(), queue_id: 0 };
         let response = Response::new(code).with_header(&header);
         SendReceipt::of(&response, "C0A80001000051AF0000000000000000", &queue, "b:1")
+    }
+
+    #[test]
+    fn each_message_of_a_batch_gets_its_offset_id() {
+        for (ids, may_be_inner, expected) in [
+            ("AA,BB,CC", false, Some("BB")),
+            ("AA,BB,CC", true, Some("BB")),
+            ("AA,BBBB,CC", false, Some("BBBB")),
+            ("AA", true, Some("AA")),
+            ("AA", false, None),
+            ("AA,BB", true, None),
+        ] {
+            let whole = SendReceipt { offset_message_id: ids.to_owned(), ..receipt(ResponseCode::SUCCESS).unwrap() };
+            let second = BatchReceipt::new(whole, &(5..8), may_be_inner).ok().map(|batch| batch.of_message(6, "id"));
+            let place = second.as_ref().map(|second| (second.offset_message_id.as_str(), second.queue_offset));
+            assert_eq!(place, expected.map(|id| (id, 12)), "{ids}");
+        }
     }
 
     #[test]

@@ -1,17 +1,18 @@
-//! The options of a send, and the future for its acknowledgement.
+//! The options of a send, and the choice of its path.
 
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::properties::name;
-use tokio::sync::oneshot;
+use tokio::task::coop;
 
-use super::outgoing::{Kind, Outgoing};
-use super::{Producer, SendReceipt};
+use super::batching::{BatchMode, SendOptions};
+use super::outgoing::{self, Kind, Outgoing};
+use super::{Ack, Producer, SendReceipt, Shared};
 use crate::clock::TIMEOUT_MAX;
 use crate::error::{Error, Result};
 use crate::message::Message;
@@ -20,6 +21,16 @@ use crate::message::Message;
 enum Payload {
     One(Message),
     Batch(Vec<Message>),
+}
+
+impl Payload {
+    /// Encodes a prepared payload for a request of its own.
+    fn encode(self, shared: &Shared, kind: Kind, compressed: Option<Bytes>) -> Result<Outgoing> {
+        match self {
+            Payload::One(message) => Outgoing::of_valid(&shared.client, &shared.settings, message, kind, compressed),
+            Payload::Batch(messages) => Outgoing::batch(&shared.client, &shared.settings, &messages),
+        }
+    }
 }
 
 /// How the queue is selected.
@@ -110,45 +121,69 @@ impl<'a> Send<'a> {
     }
 
     /// Starts the send and returns once the message is in flight. See [`Producer::enqueue`].
-    pub async fn enqueue(self) -> Result<Ack> {
-        let (producer, timeout) = (self.producer, self.timeout.min(TIMEOUT_MAX));
-        let (outgoing, target) = self.prepare()?;
-        producer.dispatch(outgoing, target, timeout).await
+    pub async fn enqueue(mut self) -> Result<Ack> {
+        // Nothing else need wait, and a loop of sends must not starve the tasks that write them.
+        coop::consume_budget().await;
+        let shared = &self.producer.shared;
+        let (mode, compressed) = self.prepare()?;
+        let options = self.options(false);
+        if let (BatchMode::Batched, Payload::One(message)) = (mode, &self.payload) {
+            let added = shared.add_to_batch(message, self.target, options).await;
+            return added.inspect_err(|error| shared.report_unsent(message, error));
+        }
+        let outgoing = self.payload.encode(shared, self.kind, compressed)?;
+        self.producer.dispatch(outgoing, self.target, options.timeout, mode).await
     }
 
     /// Sends without waiting for a response. See [`Producer::send_oneway`].
-    pub async fn oneway(self) -> Result<()> {
-        let (producer, timeout) = (self.producer, self.timeout.min(TIMEOUT_MAX));
-        let (mut outgoing, target) = self.prepare()?;
-        if outgoing.batch_mode.is_buffered(target.is_bound()) {
+    pub async fn oneway(mut self) -> Result<()> {
+        coop::consume_budget().await;
+        let shared = &self.producer.shared;
+        let (mode, compressed) = self.prepare()?;
+        let options = self.options(true);
+        if let (BatchMode::Batched, Payload::One(message)) = (mode, &self.payload) {
+            return shared.add_to_batch(message, self.target, options).await.map(drop);
+        }
+        let mut outgoing = self.payload.encode(shared, self.kind, compressed)?;
+        if mode.is_buffered(options.is_bound) {
             outgoing.is_oneway = true;
             // Boxed, so that the future of an unbuffered send stays small.
-            return Box::pin(producer.dispatch(outgoing, target, timeout)).await.map(drop);
+            return Box::pin(self.producer.dispatch(outgoing, self.target, options.timeout, mode)).await.map(drop);
         }
-        producer.dispatch_oneway(outgoing, target, timeout).await
+        self.producer.dispatch_oneway(outgoing, self.target, options.timeout).await
     }
 
-    /// Runs the hooks, then validates and encodes the payload.
-    fn prepare(self) -> Result<(Outgoing, Target)> {
+    fn options(&self, is_oneway: bool) -> SendOptions {
+        SendOptions { timeout: self.timeout.min(TIMEOUT_MAX), is_bound: self.target.is_bound(), is_oneway }
+    }
+
+    /// Runs the hooks and validates a single message. Returns the send's mode, and the compressed body if there is one.
+    fn prepare(&mut self) -> Result<(BatchMode, Option<Bytes>)> {
         self.producer.check_open()?;
         let shared = &self.producer.shared;
-        let mut target = self.target;
-        let outgoing = match self.payload {
-            Payload::One(mut message) => {
-                shared.before_send(&mut message)?;
-                if let (Target::RoundRobin, Some(lite_topic)) = (&target, message.get(name::LITE_TOPIC)) {
-                    target = Target::LiteTopic(java_hash(lite_topic));
-                }
-                Outgoing::of_kind(&shared.client, &shared.settings, message, self.kind)?
-            }
-            Payload::Batch(mut messages) => {
-                for message in &mut messages {
-                    shared.before_send(message)?;
-                }
-                Outgoing::batch(&shared.client, &shared.settings, &messages)?
+        let settings = &shared.settings;
+        let message = match &mut self.payload {
+            Payload::One(message) => message,
+            Payload::Batch(messages) => {
+                messages.iter_mut().try_for_each(|message| shared.before_send(message))?;
+                return Ok((if settings.batch_limits.is_some() { BatchMode::Alone } else { BatchMode::Off }, None));
             }
         };
-        Ok((outgoing, target))
+        shared.before_send(message)?;
+        message.check(settings.body_bytes_max)?;
+        if let (Target::RoundRobin, Some(lite_topic)) = (&self.target, message.get(name::LITE_TOPIC)) {
+            self.target = Target::LiteTopic(java_hash(lite_topic));
+        }
+        let compressed = outgoing::compressed(message.body(), settings)?;
+        match BatchMode::of(settings, message, self.kind) {
+            BatchMode::Batched if compressed.is_some() => Ok((BatchMode::Alone, compressed)),
+            // RocketMQ would acknowledge the message and never deliver it.
+            BatchMode::Alone | BatchMode::Redirected if settings.inner_batches => Err(Error::invalid(
+                "with inner_batches(), a message can have only a tag, keys and user properties, in less than 32 KiB: \
+                 send delayed, transactional and other special messages with another producer",
+            )),
+            mode => Ok((mode, compressed)),
+        }
     }
 }
 
@@ -158,23 +193,5 @@ impl<'a> IntoFuture for Send<'a> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move { self.enqueue().await?.await })
-    }
-}
-
-/// A future that resolves to the receipt of an enqueued message.
-///
-/// The message is sent and retried whether or not this is awaited. Dropping it only discards the result.
-#[must_use = "await the Ack to find out whether the message was stored"]
-pub struct Ack {
-    pub(super) receipt: oneshot::Receiver<Result<SendReceipt>>,
-}
-
-impl Future for Ack {
-    type Output = Result<SendReceipt>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        // A delivery is dropped prematurely only when its runtime shuts down.
-        let ended = |error| Error::closed("client's runtime").with_outcome_unknown().with_source(error);
-        Pin::new(&mut self.receipt).poll(context).map(|receipt| receipt.map_err(ended).flatten())
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use raptormq_client::{Ack, Client, ErrorKind, Message, Producer, ProducerBuilder};
+use raptormq_client::{Ack, Client, ErrorKind, Message, Producer, ProducerBuilder, SendStatus};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::SendMessageResponseHeader;
 use raptormq_remoting::Response;
@@ -80,6 +80,59 @@ async fn only_the_round_robin_messages_of_a_failed_batch_are_retried() {
     assert_eq!(free.await.unwrap().queue_offset, 0);
     for ack in bound {
         assert_eq!(ack.await.unwrap_err().kind(), ErrorKind::Busy);
+    }
+}
+
+#[tokio::test]
+async fn the_message_after_a_full_batch_does_not_linger_alone() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    let producer = builder(&cluster).await.start().await.unwrap();
+    let mut statuses = Vec::new();
+    for _ in 0..21 {
+        statuses.push(producer.enqueue(message()).await.unwrap().status());
+    }
+    assert_eq!(in_time(try_join_all(statuses.drain(..20))).await.unwrap(), [SendStatus::SendOk; 20]);
+    assert_eq!(cluster.count(BATCH), 2);
+}
+
+#[tokio::test]
+async fn a_split_batch_keeps_its_order_and_returns_its_capacity() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    let producer = builder(&cluster).await.max_in_flight(9, 9 * message().body().len()).start().await.unwrap();
+    for first_offset in [0, 8] {
+        cluster.script_responses(0, BATCH, &[ResponseCode::MESSAGE_ILLEGAL; 3]);
+        cluster.script_responses(0, RequestCode::SEND_MESSAGE_V2, &[ResponseCode::MESSAGE_ILLEGAL]);
+        let mut acks = enqueue(&producer, 9).await;
+        in_time(producer.flush()).await;
+        assert_eq!(acks.remove(0).status().await.unwrap_err().code(), Some(ResponseCode::MESSAGE_ILLEGAL));
+        for (offset, receipt) in (first_offset..).zip(try_join_all(acks).await.unwrap()) {
+            assert_eq!(receipt.queue_offset, offset as i64);
+            let record = cluster.state.lock().queues[&queue("T", 0)][offset].clone();
+            assert!(String::from_utf8_lossy(&record).contains(&receipt.message_id));
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_inner_batch_is_retried_as_a_whole() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    cluster.script_responses(0, BATCH, &[ResponseCode::SYSTEM_BUSY]);
+    let producer = builder(&cluster).await.inner_batches().start().await.unwrap();
+    let mut acks = Vec::new();
+    for _ in 0..3 {
+        acks.push(producer.enqueue(Message::new("T", "x")).await.unwrap());
+    }
+    in_time(producer.flush()).await;
+    let offsets: Vec<_> = try_join_all(acks).await.unwrap().iter().map(|receipt| receipt.queue_offset).collect();
+    assert_eq!((offsets, cluster.count(BATCH)), (vec![0, 1, 2], 2));
+}
+
+#[tokio::test]
+async fn what_an_inner_batch_cannot_hold_is_rejected() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    let producer = builder(&cluster).await.inner_batches().start().await.unwrap();
+    for send in [producer.send(message().delay_level(1)), producer.send_batch([message().tag("A"), message()])] {
+        assert!(in_time(send).await.unwrap_err().text().contains("inner"));
     }
 }
 

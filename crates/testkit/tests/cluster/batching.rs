@@ -178,6 +178,24 @@ async fn other_kinds_of_sends_keep_their_place_in_the_queue() {
     cluster.shutdown().await;
 }
 
+#[tokio::test]
+async fn a_batch_queue_stores_one_record_for_each_run_of_a_tag() {
+    let cluster = Cluster::start().await.unwrap();
+    create_topic(&cluster, 1, "+queue.type=BatchCQ").await;
+    let producer = lingering(&cluster, 1 << 20).await.inner_batches().start().await.unwrap();
+    let message = |tag: &str| Message::new("T", vec![b'a'; 5000]).tag(tag);
+    let results = send_all(&producer, ["A", "A", "A", "B", "A", "A"].map(message)).await;
+    let receipts: Vec<_> = results.into_iter().map(Result::unwrap).collect();
+    assert!(receipts.iter().map(|receipt| receipt.queue_offset).eq(0..6));
+    producer.send_batch(["C", "C"].map(message)).await.unwrap();
+    let stored = stored(&cluster, 1).await;
+    let records: Vec<_> =
+        stored.values().map(|record| (record.queue_offset, record.property("TAGS").unwrap())).collect();
+    assert_eq!(records, [(0, "A"), (3, "B"), (4, "A"), (6, "C")]);
+    assert_eq!(receipts[5].offset_message_id, stored[&(0, 4)].msg_id);
+    cluster.shutdown().await;
+}
+
 /// A message is retried by itself after its batch has failed.
 #[tokio::test]
 async fn a_retry_is_recognized_as_a_duplicate_of_a_message_in_a_batch() {

@@ -9,7 +9,7 @@ use raptormq_testkit::{Cluster, try_until_blocking};
 /// Longer than any example takes on a busy machine.
 const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Texts that each example must print. There is a row for each file in `crates/client/examples`, except for the program
+/// Texts that each example must print. There is a row for each file in `crates/client/examples`, except for the programs
 /// that the interop tests run.
 const EXAMPLES: &[(&str, &[&str])] = &[
     (
@@ -38,8 +38,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
 /// The one that needs a cluster with accounts.
 const WITH_ACCOUNT: (&str, &[&str]) = ("access_control", &["SendResult [sendStatus=SEND_OK", "check the access key"]);
 
-/// Programs for tests, which are not examples.
-const PROGRAMS: &[&str] = &["cases"];
+/// The programs that the interop tests run.
+const PROGRAMS: &[&str] = &["batch_queue", "cases"];
 
 /// Builds the examples and returns their directory. It selects the whole workspace, so that the features are those with
 /// which `cargo test --workspace` has built them.

@@ -3,10 +3,16 @@
 //! A queue that has buffered messages has a [`sender`] task, which keeps one request in flight. That preserves the order
 //! also at RocketMQ's brokers and at proxies, which process the requests of one connection in parallel.
 //!
-//! A batch is only the first attempt of its messages. Each remains a [`Delivery`] with its own deadline and result, and
-//! is retried as it would be without batching.
+//! A message is encoded straight into its queue's last [`batch`], and a successful response completes the whole batch in
+//! one step. A message becomes a [`Delivery`] only if that [`attempt`] fails, or if hooks or traces need its receipt. It
+//! is then retried and reported as it would be without batching.
+//!
+//! The lock of the [`Batcher`] is taken before that of a batch's results.
 
+mod attempt;
+mod batch;
 mod buffer;
+mod packed;
 mod sender;
 
 use std::collections::BTreeMap;
@@ -16,11 +22,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::message::properties::name;
-use tokio::time::Instant;
 
-use self::buffer::{Buffer, Entry};
+pub(super) use self::batch::SendOptions;
+use self::batch::{Batch, Terms};
+use self::buffer::Buffer;
 use self::sender::Sender;
+use super::capacity::Permit;
 use super::dispatch::Delivery;
+use super::outgoing::{self, Kind};
+use super::send::Target;
+use super::timing::Timing;
+use super::{Ack, ProducerSettings, Shared};
+use crate::clock;
+use crate::error::Result;
 use crate::message::Message;
 use crate::names::RETRY_PREFIX;
 use crate::route::PublishQueue;
@@ -38,7 +52,7 @@ pub(super) enum BatchMode {
     /// The producer does not batch.
     Off,
     /// The message may share a request with its neighbors.
-    Batched { has_key: bool, waits_for_store: bool },
+    Batched,
     /// The send needs its own request, and keeps its place in the queue's order.
     Alone,
     /// The broker stores the message later or elsewhere, so it waits for its queue only if the application chose that.
@@ -46,22 +60,29 @@ pub(super) enum BatchMode {
 }
 
 impl BatchMode {
-    /// The mode of an uncompressed message that is neither a half message nor a reply.
-    pub(super) fn of(message: &Message) -> BatchMode {
+    /// The mode of a message, unless it gets compressed.
+    #[inline]
+    pub(super) fn of(settings: &ProducerSettings, message: &Message, kind: Kind) -> BatchMode {
         let redirects = |name| message.get(name).is_some();
         // Brokers and proxies act on other reserved properties only in a request's header, or for its whole batch.
         let is_plain =
             |name: &str| matches!(name, name::TAGS | name::KEYS | name::TRACE_CONTEXT) || !name::ALL.contains(&name);
-        if message.is_delayed() || redirects(name::PRIORITY) || redirects(name::INNER_MULTI_DISPATCH) {
+        if settings.batch_limits.is_none() {
+            BatchMode::Off
+        } else if kind != Kind::Normal
+            || message.is_delayed()
+            || redirects(name::PRIORITY)
+            || redirects(name::INNER_MULTI_DISPATCH)
+        {
             BatchMode::Redirected
         } else if redirects(name::LITE_TOPIC)
             || message.topic().starts_with(RETRY_PREFIX)
             || !message.property_names().all(is_plain)
+            || !outgoing::fits_batch_format(message)
         {
             BatchMode::Alone
         } else {
-            let has_key = message.get(name::KEYS).is_some();
-            BatchMode::Batched { has_key, waits_for_store: message.waits_for_store() }
+            BatchMode::Batched
         }
     }
 
@@ -69,13 +90,117 @@ impl BatchMode {
     pub(super) fn is_buffered(self, is_bound: bool) -> bool {
         match self {
             BatchMode::Off => false,
-            BatchMode::Batched { .. } | BatchMode::Alone => true,
+            BatchMode::Batched | BatchMode::Alone => true,
             BatchMode::Redirected => is_bound,
         }
     }
+}
 
-    pub(super) fn is_batched(self) -> bool {
-        matches!(self, BatchMode::Batched { .. })
+/// A message on its way into a batch.
+struct Addition<'a> {
+    /// Includes the namespace.
+    topic: &'a str,
+    message: &'a Message,
+    terms: Terms,
+    /// Set if the message had to wait for capacity or a route. Otherwise its timeout begins in the batch.
+    waited: Option<&'a Timing>,
+}
+
+impl<'a> Addition<'a> {
+    #[inline]
+    fn new(topic: &'a str, message: &'a Message, options: SendOptions, waited: Option<&'a Timing>) -> Addition<'a> {
+        let terms =
+            Terms { born_timestamp_ms: clock::now_ms(), options, is_keyless: message.get(name::KEYS).is_none() };
+        Addition { topic, message, terms, waited }
+    }
+}
+
+impl Shared {
+    /// Adds a valid message to a batch. The waits are boxed, because they are rare and would enlarge every send's future.
+    pub(super) async fn add_to_batch(
+        self: &Arc<Self>,
+        message: &Message,
+        target: Target,
+        options: SendOptions,
+    ) -> Result<Ack> {
+        let topic = outgoing::full_topic(&self.client, &self.settings, message.topic(), Kind::Normal);
+        let start = || Timing::start(&self.settings, options.timeout);
+        let mut waited = None;
+        let mut permit = match self.capacity.try_take(message.body().len()) {
+            Some(permit) => permit,
+            None => Box::pin(self.wait_for_capacity(message.body().len(), waited.insert(start()))).await?,
+        };
+        if !options.is_bound {
+            match self.add_to_sticky(&Addition::new(&topic, message, options, waited.as_ref()), permit) {
+                Ok(ack) => return Ok(ack),
+                Err(unused) => permit = unused,
+            }
+        }
+        let to = match self.complete_route(&topic, &target) {
+            Some(route) => self.select_queue(&route, target)?,
+            None => Box::pin(self.wait_for_queue(&topic, target, waited.get_or_insert_with(start))).await?,
+        };
+        let addition = Addition::new(&topic, message, options, waited.as_ref());
+        Ok(self.fill_buffer(&topic, &to, |topic, index| topic.append(self, index, &addition, permit)))
+    }
+
+    /// Adds a message to the batch at which round-robin stays. Returns the permit if it must move on.
+    #[inline]
+    fn add_to_sticky<'p>(&self, addition: &Addition<'_>, permit: Permit<'p>) -> Result<Ack, Permit<'p>> {
+        let mut state = self.batcher.state.lock();
+        let Some(topic) = state.topics.get_mut(addition.topic) else { return Err(permit) };
+        let Some(buffer) = topic.buffers.get_mut(topic.sticky_index) else { return Err(permit) };
+        let Some(batch) = buffer.batches.back().filter(|batch| batch.is_sticky) else { return Err(permit) };
+        let added = if batch.accepts(self, addition) {
+            Ok(buffer.append(self, addition, permit))
+        } else {
+            // In this queue, the message would linger alone behind the full batch.
+            topic.expected_bytes = buffer.seal().unwrap_or(topic.expected_bytes);
+            Err(permit)
+        };
+        let wakeup = buffer.take_wakeup();
+        drop(state);
+        if let Some(wakeup) = wakeup {
+            wakeup.notify_one();
+        }
+        added
+    }
+
+    /// Buffers a delivery that has capacity and a queue, and needs its own request.
+    pub(super) fn buffer_alone(self: &Arc<Self>, delivery: Box<Delivery>) {
+        let topic = delivery.outgoing.topic.clone();
+        let to = delivery.last_attempt().clone();
+        self.fill_buffer(&topic, &to, |topic, index| topic.buffers[index].push(Batch::alone(delivery)));
+    }
+
+    /// Calls `fill` with the topic and the index of a queue's buffer, and then starts or wakes its sender.
+    fn fill_buffer<T>(
+        self: &Arc<Self>,
+        name: &str,
+        to: &Arc<PublishQueue>,
+        fill: impl FnOnce(&mut Topic, usize) -> T,
+    ) -> T {
+        let mut state = self.batcher.state.lock();
+        let topic = match state.topics.get_mut(name) {
+            Some(topic) => topic,
+            None => state.topics.entry(name.to_owned()).or_default(),
+        };
+        let mut sender = None;
+        let index = topic.find(&to.queue).unwrap_or_else(|index| {
+            let buffer = Buffer::new(to.clone());
+            sender = Some(Sender::new(self.clone(), name, &buffer));
+            topic.insert(index, buffer);
+            index
+        });
+        let filled = fill(topic, index);
+        let wakeup = topic.buffers[index].take_wakeup();
+        drop(state);
+        match (sender, wakeup) {
+            (Some(sender), _) => sender.start(),
+            (None, Some(wakeup)) => wakeup.notify_one(),
+            (None, None) => {}
+        }
+        filled
     }
 }
 
@@ -97,8 +222,10 @@ struct State {
 struct Topic {
     /// The queues that have a sender, sorted by [`sort_key`].
     buffers: Vec<Buffer>,
-    /// The queue that gets round-robin messages until its batch is full, sent or overdue.
-    sticky: Option<Arc<PublishQueue>>,
+    /// The buffer that got the last round-robin message. It gets more until its batch is full, sent or overdue.
+    sticky_index: usize,
+    /// The size of the batch that was sealed last. Only the next one allocates as much, which bounds the unused memory.
+    expected_bytes: usize,
     /// Whether a message without a key has been stored, which shows that the topic is not compacted. Until then such
     /// messages are sent alone: in a batch for a compacted topic, RocketMQ would acknowledge and never deliver them.
     accepts_keyless: bool,
@@ -107,44 +234,6 @@ struct Topic {
 impl Batcher {
     pub(super) fn new(limits: BatchLimits) -> Batcher {
         Batcher { limits, state: Mutex::default() }
-    }
-
-    /// The queue whose batch a round-robin message should join, if there is one.
-    pub(super) fn sticky_queue(&self, topic: &str) -> Option<Arc<PublishQueue>> {
-        self.state.lock().topics.get(topic)?.sticky.clone()
-    }
-
-    /// Buffers a delivery that has capacity and a queue. Its first attempt begins `now`.
-    pub(super) fn push(&self, delivery: Box<Delivery>, now: Instant) {
-        let entry = Entry::new(delivery, now, self.limits.linger);
-        let (to, outgoing) = (entry.delivery.last_attempt(), &entry.delivery.outgoing);
-        let mut state = self.state.lock();
-        let topic = match state.topics.get_mut(&outgoing.topic) {
-            Some(topic) => topic,
-            None => state.topics.entry(outgoing.topic.clone()).or_default(),
-        };
-        if topic.sticky.is_none() && outgoing.batch_mode.is_batched() && !entry.delivery.is_bound {
-            topic.sticky = Some(to.clone());
-        }
-        let mut sender = None;
-        let index = topic.find(&to.queue).unwrap_or_else(|index| {
-            let buffer = Buffer::new(to.clone(), self.limits.bytes_max);
-            sender = Some(Sender::new(entry.delivery.shared.clone(), &outgoing.topic, &buffer));
-            topic.buffers.insert(index, buffer);
-            index
-        });
-        let buffer = &mut topic.buffers[index];
-        let wakeup = buffer.push(entry).then(|| buffer.wakeup.clone());
-        // A slow broker must not attract the messages of the whole topic.
-        if buffer.is_full() || (buffer.is_sending && buffer.due() <= Some(now)) {
-            topic.unstick(index);
-        }
-        drop(state);
-        match (sender, wakeup) {
-            (Some(sender), _) => sender.start(),
-            (None, Some(wakeup)) => wakeup.notify_one(),
-            (None, None) => {}
-        }
     }
 
     /// Suspends lingering for as long as the guard lives.
@@ -174,10 +263,27 @@ impl Topic {
         self.buffers.binary_search_by(|buffer| sort_key(&buffer.to.queue).cmp(&sort_key(queue)))
     }
 
-    /// Lets round-robin move on, if it is at this buffer's queue.
-    fn unstick(&mut self, index: usize) {
-        let queue = sort_key(&self.buffers[index].to.queue);
-        self.sticky.take_if(|sticky| sort_key(&sticky.queue) == queue);
+    fn insert(&mut self, index: usize, buffer: Buffer) {
+        self.sticky_index += usize::from(index <= self.sticky_index);
+        self.buffers.insert(index, buffer);
+    }
+
+    fn remove(&mut self, index: usize) -> Buffer {
+        self.sticky_index -= usize::from(index < self.sticky_index);
+        self.buffers.remove(index)
+    }
+
+    /// Appends a message to a buffer, in a new batch if necessary.
+    fn append(&mut self, shared: &Shared, index: usize, addition: &Addition<'_>, permit: Permit<'_>) -> Ack {
+        let buffer = &mut self.buffers[index];
+        if !buffer.batches.back().is_some_and(|batch| batch.accepts(shared, addition)) {
+            let expected_bytes = buffer.seal().unwrap_or_else(|| std::mem::take(&mut self.expected_bytes));
+            buffer.push(Batch::open(shared, addition, expected_bytes));
+        }
+        if !addition.terms.options.is_bound {
+            self.sticky_index = index;
+        }
+        buffer.append(shared, addition, permit)
     }
 }
 

@@ -1,18 +1,22 @@
-//! The task that sends the buffered messages of one queue, and gives each its result.
+//! The task that sends the batches of one queue.
 
+use std::collections::VecDeque;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_remoting::{CallError, Request, Response};
+use raptormq_remoting::{CallError, Response};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::buffer::{Buffer, Entry};
-use super::{BatchMode, Topic};
+use super::Topic;
+use super::attempt::Attempt;
+use super::batch::{self, Batch};
+use super::buffer::Buffer;
 use crate::clock;
 use crate::error::{Error, ErrorKind, Result};
-use crate::producer::outgoing::Outgoing;
+use crate::producer::receipt::BatchReceipt;
 use crate::producer::{SendReceipt, Shared};
 use crate::route::PublishQueue;
 
@@ -29,7 +33,7 @@ pub(super) struct Sender {
 
 /// What the sender does next.
 enum Next {
-    Send(Vec<Entry>),
+    Send(Batch),
     LingerUntil(Instant),
     Stop,
 }
@@ -68,136 +72,101 @@ impl Sender {
     fn next(&self, now: Instant) -> Next {
         let next = self.with_buffer(|topic, index, is_flushing| {
             let buffer = &mut topic.buffers[index];
-            let Some(due) = buffer.due() else {
-                topic.unstick(index);
-                topic.buffers.remove(index);
+            let Some(first) = buffer.batches.front() else {
+                topic.remove(index);
                 return Next::Stop;
             };
-            buffer.is_sending = due <= now || is_flushing || buffer.is_full();
-            if !buffer.is_sending {
+            let due = first.lingers_until().filter(|due| *due > now && !is_flushing);
+            buffer.is_sending = due.is_none();
+            if let Some(due) = due {
                 return Next::LingerUntil(due);
             }
-            let batch = buffer.take(topic.accepts_keyless);
-            topic.unstick(index);
-            Next::Send(batch)
+            topic.expected_bytes = first.open_bytes().unwrap_or(topic.expected_bytes);
+            // A topic with batch queues cannot be compacted.
+            buffer.take(topic.accepts_keyless || self.shared.settings.inner_batches).map_or(Next::Stop, Next::Send)
         });
         next.unwrap_or(Next::Stop)
     }
 
     /// Sends one request and ends the attempt of its messages, or returns them to the buffer.
-    async fn send(&mut self, batch: Vec<Entry>) {
+    async fn send(&mut self, mut batch: Batch) {
         // The queue may have a new master by now.
         let route = self.shared.client.known_route(&self.topic);
         if let Some(to) = route.and_then(|route| self.shared.named(&route, self.to.queue.clone()).ok()) {
             self.to = to;
         }
-        let (request, began) = (self.request(&batch), Instant::now());
-        let is_keyless =
-            |entry: &Entry| matches!(entry.delivery.outgoing.batch_mode, BatchMode::Batched { has_key: false, .. });
-        let has_keyless = batch.iter().any(is_keyless);
-        let mut batch: Vec<Option<Entry>> = batch.into_iter().map(Some).collect();
-        let response = match request {
-            Ok(request) => self.call(request, &mut batch, began).await,
-            Err(error) => Err(error),
-        };
-        let outcome = response.as_ref().map_err(Error::clone).and_then(|response| self.receipt(response, batch.len()));
-        if batch.len() > 1 && outcome.as_ref().is_err_and(rejects_content) {
-            let batch = batch.into_iter().flatten().collect();
-            self.with_buffer(|topic, index, _| topic.buffers[index].split(batch, began));
+        if self.shared.settings.inner_batches {
+            batch.share_timing();
+        }
+        let attempt = self.attempt(&batch);
+        let indexes = batch.first_index()..batch.first_index() + batch.count();
+        let has_keyless = batch.keyed_count() < indexes.len();
+        let mut parts = VecDeque::from([batch]);
+        let response = self.call(&attempt, &mut parts).await;
+        let outcome = response.as_ref().map_err(Error::clone).and_then(|response| self.receipt(response, &indexes));
+        let is_rejected = outcome.as_ref().is_err_and(rejects_content);
+        if is_rejected && indexes.len() > 1 {
+            self.with_buffer(|topic, index, _| topic.buffers[index].take_back(parts));
             return;
         }
         self.with_buffer(|topic, index, _| {
-            let buffer = &mut topic.buffers[index];
-            buffer.grow();
             if outcome.is_ok() {
-                buffer.stored_at = Some(Instant::now());
+                topic.buffers[index].stored_at = Some(Instant::now());
             }
             if has_keyless {
                 topic.accepts_keyless = outcome.is_ok();
             }
         });
-        // An explicit batch is a single entry, and keeps all its ids.
-        let mut offset_ids = outcome.as_ref().map_or("", |whole| &whole.offset_message_id).splitn(batch.len(), ',');
-        for (position, entry) in (0..).zip(batch) {
-            let offset_id = offset_ids.next().unwrap_or_default();
-            let Some(Entry { mut delivery, .. }) = entry else { continue };
-            if let (Some(traced), Ok(response)) = (&mut delivery.outgoing.traced, &response) {
-                traced.record_response(|name| response.fields.get(name));
-            }
-            let receipt = outcome.as_ref().map_err(Error::clone).map(|whole| SendReceipt {
-                status: whole.status,
-                message_id: delivery.outgoing.message_id.clone(),
-                offset_message_id: offset_id.to_owned(),
-                queue: whole.queue.clone(),
-                // A static topic's new leader reports -1 until its offsets are decided.
-                queue_offset: whole.queue_offset.saturating_add(if whole.queue_offset < 0 { 0 } else { position }),
-                recall_handle: whole.recall_handle.clone(),
-            });
-            delivery.end_buffered_attempt(&self.to, began, receipt);
-        }
+        parts.into_iter().for_each(|part| attempt.end(part, &outcome, response.as_ref().ok()));
     }
 
-    fn request(&self, batch: &[Entry]) -> Result<Request> {
-        let (settings, queue) = (&self.shared.settings, &self.to.queue);
-        Ok(match batch {
-            [single] => single.delivery.outgoing.request(settings, queue),
-            _ => Outgoing::joined(batch.iter().map(|entry| &entry.delivery.outgoing))?.request(settings, queue),
-        })
+    fn attempt(&self, batch: &Batch) -> Attempt<'_> {
+        Attempt { shared: &self.shared, to: &self.to, outgoing: batch.outgoing(&self.shared), began: Instant::now() }
     }
 
-    /// Waits for the response. Meanwhile messages time out individually, both in the batch and in the buffer.
-    async fn call(&self, request: Request, batch: &mut [Option<Entry>], began: Instant) -> Result<Response> {
-        let last_expiry = batch.iter().flatten().map(|entry| entry.expiry).max().unwrap_or(began);
-        let (address, code) = (&self.to.address, request.code);
-        let timeout = last_expiry.saturating_duration_since(began);
+    /// Waits for the response. Meanwhile messages time out, both in the buffer and in the batch, of which `parts` remain.
+    async fn call(&self, attempt: &Attempt<'_>, parts: &mut VecDeque<Batch>) -> Result<Response> {
+        let last_expiry = parts.iter().flat_map(Batch::expiries).max().unwrap_or(attempt.began);
+        let address = &self.to.address;
+        let request = attempt.outgoing.request(&self.shared.settings, &self.to.queue);
+        let timeout = last_expiry.saturating_duration_since(attempt.began);
         let mut call = pin!(self.shared.client.remoting().call(address, request, timeout));
         loop {
-            let expiries = batch.iter().flatten().map(|entry| entry.expiry).chain(self.expire_buffered(Instant::now()));
+            let expiries = parts.iter().flat_map(Batch::expiries).chain(self.expire_buffered(Instant::now()));
             // The call has its own timeout, which also detects a dead connection.
             let check_at = expiries.filter(|expiry| *expiry != last_expiry).min();
             tokio::select! {
                 biased;
                 response = &mut call => return Ok(response?),
                 () = self.wakeup.notified() => {}
-                () = tokio::time::sleep_until(check_at.unwrap_or(began)), if check_at.is_some() => {}
+                () = tokio::time::sleep_until(check_at.unwrap_or(attempt.began)), if check_at.is_some() => {}
             }
-            let now = Instant::now();
-            for Entry { delivery, .. } in batch.iter_mut().filter_map(|slot| slot.take_if(|entry| entry.expiry <= now))
-            {
-                let timeout = delivery.attempt_timeout();
-                let error = CallError::Timeout { address: address.clone(), code, timeout, sent: true };
-                delivery.end_buffered_attempt(&self.to, began, Err(error.into()));
+            for part in batch::extract_expired(parts, Instant::now()) {
+                let timeout = part.runs[0].timing.attempt_timeout();
+                let error =
+                    CallError::Timeout { address: address.clone(), code: attempt.outgoing.code(), timeout, sent: true };
+                attempt.end(part, &Err(error.into()), None);
             }
         }
     }
 
-    /// Parses the response to a request with `count` messages.
-    fn receipt(&self, response: &Response, count: usize) -> Result<SendReceipt> {
-        let mut receipt = SendReceipt::of(response, "", &self.to.queue, &self.to.address)?;
-        self.shared.client.strip_namespace(&mut receipt.queue.topic);
-        let id_count = receipt.offset_message_id.bytes().filter(|byte| *byte == b',').count() + 1;
-        if count > 1 && id_count != count {
-            let text = format!("{} returned {id_count} ids for a batch of {count} messages", self.to.address);
-            return Err(Error::protocol(text).with_outcome_unknown());
-        }
-        Ok(receipt)
+    /// Parses the response to a request with these messages.
+    fn receipt(&self, response: &Response, indexes: &Range<usize>) -> Result<Arc<BatchReceipt>> {
+        let mut whole = SendReceipt::of(response, "", &self.to.queue, &self.to.address)?;
+        self.shared.client.strip_namespace(&mut whole.queue.topic);
+        BatchReceipt::new(whole, indexes, self.shared.settings.inner_batches).map(Arc::new)
     }
 
     /// Fails the attempts that have timed out in the buffer. Returns when to check again.
     fn expire_buffered(&self, now: Instant) -> Option<Instant> {
-        let (expired, check_at) = self.with_buffer(|topic, index, _| {
-            let (expired, check_at) = topic.buffers[index].expire(now);
-            if !expired.is_empty() {
-                topic.unstick(index);
-            }
-            (expired, check_at)
-        })?;
-        for Entry { delivery, .. } in expired {
-            let (timeout_ms, address) = (delivery.attempt_timeout().as_millis(), &self.to.address);
+        let (expired, check_at) = self.with_buffer(|topic, index, _| topic.buffers[index].expire(now))?;
+        let address = &self.to.address;
+        for batch in expired {
+            let timeout_ms = batch.runs[0].timing.attempt_timeout().as_millis();
             let text = format!("not sent within {timeout_ms} ms: the message was waiting in the buffer for {address}");
             let error = Error::new(ErrorKind::Timeout, text).with_broker(address);
             let error = error.with_advice("check the broker's load, or increase timeout()");
-            delivery.end_buffered_attempt(&self.to, now, Err(error));
+            self.attempt(&batch).end(batch, &Err(error), None);
         }
         check_at
     }
@@ -206,11 +175,7 @@ impl Sender {
 impl Drop for Sender {
     /// If the runtime shuts down, this drops the buffered messages, which completes their `Ack`s.
     fn drop(&mut self) {
-        let buffer = self.with_buffer(|topic, index, _| {
-            topic.unstick(index);
-            topic.buffers.remove(index)
-        });
-        drop(buffer);
+        drop(self.with_buffer(|topic, index, _| topic.remove(index)));
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use raptormq_client::{Ack, Client, Producer, Result, SendReceipt, SendStatus};
+use raptormq_client::{Ack, Client, Producer, Result, SendStatus};
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
@@ -141,7 +141,7 @@ impl Worker {
             }
             // Acknowledgements come in about the order of the messages.
             let Some((sent, ack)) = in_flight.pop_front() else { continue };
-            self.record(sent, ack.await);
+            self.record(sent, ack.status().await);
         }
         self.wait_for(in_flight).await;
     }
@@ -154,7 +154,7 @@ impl Worker {
             let has_capacity = in_flight.len() < self.plan.depth;
             let first_ack = async {
                 match in_flight.front_mut() {
-                    Some((sent, ack)) => (*sent, ack.await),
+                    Some((sent, ack)) => (*sent, ack.await.map(|receipt| receipt.status)),
                     None => std::future::pending().await,
                 }
             };
@@ -191,13 +191,13 @@ impl Worker {
     }
 
     /// Records the result of a send.
-    fn record(&self, Sent { number, since }: Sent, outcome: Result<SendReceipt>) {
+    fn record(&self, Sent { number, since }: Sent, outcome: Result<SendStatus>) {
         let now = Instant::now();
         let (from, until) = self.plan.window();
         let mut tally = self.tally.borrow_mut();
         match outcome {
-            Ok(receipt) => {
-                tally.weak_acks += u64::from(receipt.status != SendStatus::SendOk);
+            Ok(status) => {
+                tally.weak_acks += u64::from(status != SendStatus::SendOk);
                 tally.last_ack = Some(now);
                 self.plan.acknowledged.fetch_add(1, Ordering::Relaxed);
                 if since >= from && now <= until {
@@ -216,7 +216,7 @@ impl Worker {
     /// Waits for the messages that are still in flight at the end of the run.
     async fn wait_for(&self, in_flight: VecDeque<(Sent, Ack)>) {
         for (sent, ack) in in_flight {
-            self.record(sent, ack.await);
+            self.record(sent, ack.status().await);
         }
     }
 }
