@@ -78,6 +78,21 @@ async fn bodies_of_any_size_round_trip() {
 }
 
 #[tokio::test]
+async fn frames_that_a_read_cuts_within_a_tls_record_arrive_intact() {
+    let (server, _) = server(|options| {
+        options.tls = Some(mode(TlsMode::Enforcing));
+        options.turn_bytes_max = 24_000;
+    });
+    let client = client(Some(&TlsConfig::default()));
+    let body = |len: usize| std::iter::repeat_with(|| fastrand::u8(..)).take(len).collect::<Vec<u8>>();
+    let calls = (16_000..50_000).step_by(997).map(|len| is_served(&client, &server, body(len)));
+    for served in futures_util::future::join_all(calls).await {
+        assert_eq!(served, Ok(()));
+    }
+    server.shutdown().await;
+}
+
+#[tokio::test]
 async fn large_responses_to_a_slow_reader_arrive_complete() {
     let server = server_with(mode(TlsMode::Enforcing));
     let client = client(Some(&TlsConfig::default()));

@@ -483,6 +483,75 @@ mod tests {
         }
     }
 
+    /// A file that runs `action` at the start of the first write at `at`.
+    struct Interrupted<F> {
+        file: Arc<dyn LogFile>,
+        at: u64,
+        action: Mutex<Option<F>>,
+    }
+
+    impl<F: FnOnce() + Send> LogFile for Interrupted<F> {
+        fn len(&self) -> u64 {
+            self.file.len()
+        }
+
+        fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
+            let action = self.action.lock().take_if(|_| at == self.at);
+            if let Some(action) = action {
+                action();
+            }
+            self.file.write_at(at, bytes)
+        }
+
+        fn read_at(&self, at: u64, into: &mut [u8]) -> io::Result<()> {
+            self.file.read_at(at, into)
+        }
+
+        fn view(&self, at: u64, len: usize) -> io::Result<bytes::Bytes> {
+            self.file.view(at, len)
+        }
+
+        fn zero(&self, at: u64, len: u64) -> io::Result<()> {
+            self.file.zero(at, len)
+        }
+
+        fn sync(&self) -> io::Result<()> {
+            self.file.sync()
+        }
+    }
+
+    #[test]
+    fn files_are_filled_and_deleted_during_a_write_of_slots_or_header() {
+        let options = Arc::new(StoreOptions { index_slots: 4096, index_entries: 4, ..StoreOptions::new("/s") });
+        // The header, and the page of slots 2500 and 2501.
+        for at in [0, 8192] {
+            let disk = MemoryDisk::default();
+            let load = || Index::load(Arc::new(disk.clone()), options.clone(), &mut Vec::new()).unwrap();
+            let index = Arc::new(load());
+            // The fourth key starts the second file.
+            index.writer().put(&[1, 2, 3, 4], 1, 0);
+            index.write(true).unwrap();
+            index.sync_full().unwrap();
+            index.writer().put(&[2500], 7, 0);
+            let shared = index.clone();
+            let action = Mutex::new(Some(move || {
+                assert!(!shared.state.is_locked(), "appends would wait for the write at {at}");
+                shared.writer().put(&[2501, 5], 7, 0);
+                shared.delete_before(7).unwrap();
+            }));
+            let file = index.state.lock().files[1].file.clone().unwrap();
+            index.state.lock().files[1].file = Some(Arc::new(Interrupted { file, at, action }));
+            index.write(true).unwrap();
+            index.close().unwrap();
+            let read = load();
+            assert_eq!(read.state.lock().files.len(), 2);
+            for java_hash in [2500, 2501, 5] {
+                let query = KeyQuery { java_hash, begin_ms: 0, end_ms: 0, count_max: 1 };
+                assert_eq!(read.query(&query).unwrap().log_offsets, [7], "key {java_hash}, write at {at}");
+            }
+        }
+    }
+
     #[test]
     fn files_that_are_only_in_memory_yet_can_be_cut_off() {
         struct ShorterLog;
