@@ -22,6 +22,8 @@ from page_cache import PageCache
 TOOLS = os.environ.get("BENCH_TOOLS", "/tmp/raptormq-bench")
 TARGET = os.environ.get("CARGO_TARGET_DIR", f"{ROOT}/target")
 FILE_BYTES = 1 << 30
+# Without this option, a JVM ends idle compiler threads, whose CPU time can then no longer be told from the rest.
+KEEP_COMPILERS = "-XX:-UseDynamicNumberOfCompilerThreads"
 
 
 def run(*command, **options):

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from common import TARGET, Bench, Server, fetch_jars, frame, read_answer, run
+from common import KEEP_COMPILERS, TARGET, Bench, Server, fetch_jars, frame, read_answer, run
 from launcher import until
 
 BINARY = os.path.abspath(os.environ.get("RAPTORMQ_BIN", f"{TARGET}/release/raptormq"))
@@ -88,10 +88,11 @@ class Group:
         registered = self.registered()
         return 0 in registered and sorted(registered.values()) == sorted(self.brokers)
 
-    def create_topic(self, topic: str = TOPIC, queues: int = 8) -> None:
+    def create_topic(self, topic: str = TOPIC, queues: int = 8, is_batch_queue: bool = False) -> None:
         wait_until("the group is complete", self.is_complete)
         where = ["-n", f"127.0.0.1:{self.namesrv}", "-b", f"127.0.0.1:{self.registered()[0]}"]
-        self.admin("updateTopic", *where, "-t", topic, "-r", queues, "-w", queues, "-a", "+message.type=NORMAL")
+        attributes = "+message.type=NORMAL" + (",+queue.type=BatchCQ" if is_batch_queue else "")
+        self.admin("updateTopic", *where, "-t", topic, "-r", queues, "-w", queues, "-a", attributes)
 
 
 class DLedgerGroup(Group):
@@ -180,7 +181,7 @@ def java_command(role: str, home: Path, memory: list[str]) -> list[str]:
     """The command line of one of RocketMQ's servers."""
     lib = os.environ.get("JAVA_LIB") or fetch_jars()
     packages = ["java.nio", "java.lang", "java.util", "jdk.internal.ref", "sun.nio.ch"]
-    command = ["java", *memory, *(f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in packages)]
+    command = ["java", KEEP_COMPILERS, *memory, *(f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in packages)]
     command += [f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", f"-Drocketmq.client.logRoot={home}/logs"]
     command += [f"-Drmq.logback.configurationFile=rmq.{role}.logback.xml", "-cp", f"{lib}/*"]
     command += [f"org.apache.rocketmq.{role}.{role.capitalize()}Startup", "-pc" if role == "proxy" else "-c", f"{home}/conf"]

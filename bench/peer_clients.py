@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import astuple, dataclass
 from pathlib import Path
 
-from common import ROOT, TOOLS, Bench, cpu_seconds, fetch_jars, run
+from common import KEEP_COMPILERS, ROOT, TOOLS, Bench, fetch_jars, run
 from replicas import Cluster
 from rivals import kafka_java
 
@@ -80,9 +80,6 @@ class Program:
     def run(self) -> Outcome:
         return Outcome(**json.loads(self.ask()))
 
-    def cpu_seconds(self) -> float:
-        return float(cpu_seconds(self.process.pid))
-
     def close(self) -> None:
         self.process.kill()
         self.process.wait()
@@ -92,7 +89,7 @@ def java_client(bench: Bench, main: str, jars: str) -> Program:
     run("javac", "-nowarn", "-proc:none", "-d", bench.work, "-cp", jars, SOURCES / "Round.java", SOURCES / f"{main}.java")
     # The collector with the highest throughput. Its pauses are short, because few objects survive.
     memory = ["-Xms2g", "-Xmx2g", "-XX:+UseParallelGC", "-XX:+AlwaysPreTouch"]
-    return Program(bench, ["java", *memory, f"-Duser.home={bench.work}", "-cp", f"{bench.work}:{jars}", main])
+    return Program(bench, ["java", KEEP_COMPILERS, *memory, f"-Duser.home={bench.work}", "-cp", f"{bench.work}:{jars}", main])
 
 
 def kafka_client(bench: Bench) -> Program:
@@ -118,3 +115,7 @@ def build_rust_load() -> str:
 
 def rust_client(bench: Bench) -> Program:
     return Program(bench, [build_rust_load()])
+
+
+def batch_queue_client(bench: Bench) -> Program:
+    return Program(bench, [build_rust_load(), "--inner-batches"])

@@ -104,7 +104,8 @@ def retention_keys(file_bytes: int) -> str:
 class Brokers:
     """A group of RaptorMQ's or RocketMQ's brokers, which has the `retention_keys`."""
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: Group, is_batch_queue: bool = False) -> None:
+        self.is_batch_queue = is_batch_queue
         self.group, self.servers, self.topic = group, list(group.servers.values()), ""
         self.first_cleaning = time.monotonic() + (FIRST_CLEANING_S if isinstance(group, FixedJavaGroup) else 0)
 
@@ -112,7 +113,7 @@ class Brokers:
         if time.monotonic() >= self.first_cleaning:
             self.delete_logs()
         self.topic = next(TOPICS)
-        self.group.create_topic(self.topic, QUEUES)
+        self.group.create_topic(self.topic, QUEUES, self.is_batch_queue)
         wait_until("the topic has a route", lambda: call(self.group.namesrv, GET_ROUTE, topic=self.topic)[0]["code"] == 0)
 
     def delete_logs(self) -> None:

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from common import ROOT, TOOLS, Bench, Server, fetch_jars, run
+from common import KEEP_COMPILERS, ROOT, TOOLS, Bench, Server, fetch_jars, run
 
 TOPIC = "LoadTest"
 NATS = "github.com/nats-io/nats-server/v2@v2.14.0"
@@ -45,7 +45,7 @@ def nats_request(port: int, subject: str, body: object = None, timeout_s: float 
 
 def kafka_java() -> list[str]:
     """The command that runs a class of Kafka."""
-    return ["java", "-cp", fetch_jars("kafka-lib", f"{ROOT}/bench/kafka.pom.xml") + "/*"]
+    return ["java", KEEP_COMPILERS, "-cp", fetch_jars("kafka-lib", f"{ROOT}/bench/kafka.pom.xml") + "/*"]
 
 
 def start_kafka(bench: Bench) -> Server:

@@ -2,6 +2,7 @@
 //!
 //! It does for each message what Round.java does. The producer and the consumer have a thread and a connection each.
 //! With `--in-turn`, the consumer starts when all messages are stored, so that bench/instructions can count each alone.
+//! `--inner-batches` is for topics with `queue.type=BatchCQ`.
 
 mod receiver;
 mod round;
@@ -18,25 +19,32 @@ use crate::sender::Sender;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Sends and receives the messages of a round that began at the given time.
-type Exchange = fn(&Sender, &Receiver, Instant) -> Result<()>;
+#[derive(Default)]
+struct Options {
+    is_in_turn: bool,
+    has_inner_batches: bool,
+}
 
 fn main() -> Result<()> {
-    let exchange: Exchange = match std::env::args().nth(1).as_deref() {
-        None => at_once,
-        Some("--in-turn") => in_turn,
-        Some(other) => bail!("unknown argument {other}; the only option is --in-turn"),
-    };
+    let mut options = Options::default();
+    for argument in std::env::args().skip(1) {
+        match argument.as_str() {
+            "--in-turn" => options.is_in_turn = true,
+            "--inner-batches" => options.has_inner_batches = true,
+            _ => bail!("unknown argument {argument}; expected --in-turn or --inner-batches"),
+        }
+    }
     while let Some(line) = read_command()? {
         let round = Round::parse(&line).with_context(|| format!("invalid round: {line}"))?;
-        serve(&round, exchange)?;
+        serve(&round, &options)?;
         respond("closed");
     }
     Ok(())
 }
 
-fn serve(round: &Round, exchange: Exchange) -> Result<()> {
-    let sender = Sender::connect(round)?;
+fn serve(round: &Round, options: &Options) -> Result<()> {
+    let exchange = if options.is_in_turn { in_turn } else { at_once };
+    let sender = Sender::connect(round, options.has_inner_batches)?;
     let receiver = Receiver::connect(round)?;
     respond("ready");
     read_command()?;

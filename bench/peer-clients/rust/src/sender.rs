@@ -22,7 +22,7 @@ pub struct Sender {
 
 impl Sender {
     /// Connects, and sends message 0.
-    pub fn connect(round: &Round) -> Result<Sender> {
+    pub fn connect(round: &Round, has_inner_batches: bool) -> Result<Sender> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let client = runtime.block_on(Client::connect(&round.address))?;
         let body_bytes = round.template.len();
@@ -32,6 +32,7 @@ impl Sender {
             .max_in_flight(round.in_flight, usize::MAX)
             .compress_from(usize::MAX)
             .timeout(STALL);
+        let builder = if has_inner_batches { builder.inner_batches() } else { builder };
         let producer = runtime.block_on(builder.start())?;
         let sender = Sender { round: round.clone(), producer, client, runtime };
         let mut first = Some(0);
