@@ -429,3 +429,21 @@ async fn a_group_may_have_255_characters() {
     let error = builder(256).start(|_| async { Ok(()) }).await.err().unwrap();
     assert!(error.to_string().ends_with("max length: 255"), "{error}");
 }
+
+#[tokio::test]
+async fn the_messages_of_large_responses_outlive_their_consumer() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    let sent = Vec::from_iter((1..=200).map(|number| format!("{number} ").repeat(number * 20)));
+    for (queue_id, half) in (0..).zip(sent.chunks(100)) {
+        cluster.put("T", queue_id, &Vec::from_iter(half.iter().map(String::as_str)));
+    }
+    let seen = Seen::default();
+    let consumer = collecting(builder(&cluster).await.max_cached(1000, 1), &seen).await;
+    until("all messages", async || seen.lock().len() == sent.len()).await;
+    assert!(bodies(&seen) == BTreeSet::from_iter(sent));
+    // What the application keeps does not count toward the limit.
+    cluster.put("T", 0, &["last"]);
+    until("the next pull", async || bodies(&seen).contains("last")).await;
+    consumer.shutdown().await;
+    assert!(seen.lock().iter().all(|message| message.ext().body == message.body()));
+}

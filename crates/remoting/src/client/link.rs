@@ -9,19 +9,16 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{Command, FLAG_RESPONSE};
-use raptormq_protocol::frame::Frame;
 use raptormq_protocol::unstable::tables::FLAG_PART;
 use tokio::time::{Instant, Sleep};
 
 use super::pool::Pool;
+use super::read_buffer::ReadBuffer;
 use super::silence::Silence;
 use crate::calls::{NoResponse, TIMEOUT_MAX};
-use crate::inbox::{Flow, Inbox};
 use crate::socket::Socket;
 use crate::{Connection, Output};
 
-/// Size of the read buffer.
-const INPUT_BYTES: usize = 64 << 10;
 /// Maximum number of reads before yielding to other tasks.
 const READS_MAX: usize = 16;
 
@@ -33,8 +30,7 @@ pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<s
         output: connection.new_output(),
         connection,
         socket,
-        inbox: Inbox::default(),
-        input: Vec::new(),
+        input: ReadBuffer::default(),
         address,
         pool,
         active: true,
@@ -54,8 +50,7 @@ pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<s
 struct Link {
     connection: Connection,
     socket: Socket,
-    inbox: Inbox,
-    input: Vec<u8>,
+    input: ReadBuffer,
     output: Output,
     address: Box<str>,
     pool: Arc<Pool>,
@@ -129,21 +124,20 @@ impl Link {
     }
 
     fn read(&mut self, context: &mut Context<'_>) -> Poll<String> {
-        if self.input.is_empty() {
-            self.input = vec![0; INPUT_BYTES];
-        }
         // This bounds the responses queued for a server that sends requests but does not read.
         self.is_read_paused = self.output.len() > self.pool.options.outbox_bytes_max;
         if self.is_read_paused {
             return Poll::Pending;
         }
         for _ in 0..READS_MAX {
-            match self.socket.poll_read(context, &mut self.input) {
+            match self.socket.poll_read(context, self.input.space()) {
                 Poll::Ready(Ok(0)) => return Poll::Ready("closed by the server".to_owned()),
                 Poll::Ready(Ok(count)) => {
                     self.active = true;
-                    self.silence.record_activity(Instant::now());
-                    if let Err(reason) = self.handle(count) {
+                    let now = Instant::now();
+                    self.silence.record_activity(now);
+                    self.input.advance(count, now);
+                    if let Err(reason) = self.handle() {
                         tracing::warn!(address = %self.address, reason, "connection closed: the server sent an invalid frame");
                         return Poll::Ready(reason);
                     }
@@ -156,25 +150,21 @@ impl Link {
         Poll::Pending
     }
 
-    fn handle(&mut self, count: usize) -> Result<(), String> {
-        let Link { connection, inbox, input, output, pool, address, .. } = self;
-        let mut decode_error = None;
+    fn handle(&mut self) -> Result<(), String> {
+        let Link { connection, input, output, pool, address, .. } = self;
         let mut scratch = Vec::new();
         let max = connection.received_bytes_max().max(pool.received_bytes_max.load(Ordering::Relaxed));
-        let drained = inbox.drain(&input[..count], max, &mut |bytes: &[u8], frame: &Frame| {
+        while let Some((bytes, frame)) = input.next_frame(max).map_err(|error| error.to_string())? {
             let mut command = Command::empty();
-            if let Err(error) = command.read(bytes, frame, &mut scratch) {
-                decode_error = Some(error.to_string());
-                return Flow::Stop;
-            }
+            command.read(bytes, &frame, &mut scratch).map_err(|error| error.to_string())?;
             if command.flag != FLAG_RESPONSE {
                 if !command.is_response() {
                     pool.inbound.handle(connection, &command, output);
-                    return Flow::Continue;
+                    continue;
                 }
                 if command.flag & FLAG_PART != 0 {
-                    decode_error = connection.deliver_part(&command).err();
-                    return if decode_error.is_some() { Flow::Stop } else { Flow::Continue };
+                    connection.deliver_part(&command)?;
+                    continue;
                 }
             }
             if command.code == ResponseCode::GO_AWAY.0 {
@@ -184,13 +174,8 @@ impl Link {
             if !connection.deliver_response(&command) {
                 tracing::debug!(server = %connection.peer_addr(), opaque = command.opaque, "received a response after its call had ended");
             }
-            Flow::Continue
-        });
-        match (drained, decode_error) {
-            (Ok(_), None) => Ok(()),
-            (Ok(_), Some(error)) => Err(error),
-            (Err(error), _) => Err(error.to_string()),
         }
+        Ok(())
     }
 
     fn send(&mut self, context: &mut Context<'_>) -> Poll<String> {

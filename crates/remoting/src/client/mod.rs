@@ -5,6 +5,7 @@
 mod dial;
 mod link;
 mod pool;
+mod read_buffer;
 mod silence;
 mod tls;
 pub(crate) mod versions;

@@ -1,0 +1,134 @@
+//! The read buffer of a client connection.
+
+use std::time::Duration;
+
+use raptormq_protocol::frame::{self, Frame, FrameError};
+use tokio::time::Instant;
+
+/// The size of the buffer, and of a read, unless a frame is larger.
+const READ_BYTES: usize = 64 << 10;
+/// A larger buffer is freed as soon as its frame is handled.
+const RETAINED_BYTES_MAX: usize = 8 << 20;
+/// A grown buffer is freed by the first read that follows this long after the last large frame.
+const RETENTION: Duration = Duration::from_secs(1);
+
+/// Grows to fit a frame, so that a series of large responses needs neither copies nor allocations. It grows with the
+/// bytes received, never with the length that a frame announces.
+#[derive(Default)]
+pub(super) struct ReadBuffer {
+    bytes: Vec<u8>,
+    /// The number of bytes at the front that have been handled.
+    handled: usize,
+    /// The number of bytes at the front that have been received.
+    filled: usize,
+    /// When a large frame was last read, if the buffer has grown.
+    needed_at: Option<Instant>,
+}
+
+impl ReadBuffer {
+    /// The space for the next read. [`next_frame`](ReadBuffer::next_frame) must have returned all complete frames.
+    #[inline]
+    pub(super) fn space(&mut self) -> &mut [u8] {
+        if self.handled > 0 {
+            self.discard_handled();
+        }
+        // Whatever was read beyond a large frame would have to be moved.
+        let wanted = frame::announced_len(&self.bytes[..self.filled]).unwrap_or(0).max(READ_BYTES);
+        if self.bytes.is_empty() {
+            self.bytes = vec![0; READ_BYTES];
+        } else if self.filled == self.bytes.len() {
+            self.bytes.resize(wanted.min(self.filled * 2), 0);
+        }
+        let end = wanted.min(self.bytes.len());
+        &mut self.bytes[self.filled..end]
+    }
+
+    /// Records a read into the [`space`](ReadBuffer::space).
+    #[inline]
+    pub(super) fn advance(&mut self, count: usize, now: Instant) {
+        self.filled += count;
+        if self.filled > READ_BYTES {
+            self.needed_at = Some(now);
+        } else if self.needed_at.is_some_and(|needed_at| now - needed_at >= RETENTION) {
+            self.shrink();
+        }
+    }
+
+    /// Takes the next complete frame.
+    #[inline]
+    pub(super) fn next_frame(&mut self, frame_bytes_max: usize) -> Result<Option<(&[u8], Frame)>, FrameError> {
+        let rest = &self.bytes[self.handled..self.filled];
+        let Some(frame) = frame::split(rest, frame_bytes_max)? else { return Ok(None) };
+        self.handled += frame.len();
+        Ok(Some((&rest[..frame.len()], frame)))
+    }
+
+    fn discard_handled(&mut self) {
+        if self.handled < self.filled {
+            self.bytes.copy_within(self.handled..self.filled, 0);
+        }
+        self.filled -= std::mem::take(&mut self.handled);
+        if self.bytes.len() > RETAINED_BYTES_MAX {
+            self.shrink();
+        }
+    }
+
+    #[cold]
+    fn shrink(&mut self) {
+        self.bytes = self.bytes[..READ_BYTES].to_vec();
+        self.needed_at = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAX: usize = 16 << 20;
+
+    fn frame_of(len: usize) -> Vec<u8> {
+        [&(len as u32 - 4).to_be_bytes()[..], &[0; 4], &vec![len as u8; len - 8]].concat()
+    }
+
+    /// Returns the frames of `wire`, which arrives in reads of up to `step` bytes.
+    fn receive(buffer: &mut ReadBuffer, mut wire: &[u8], step: usize, now: Instant) -> Vec<Vec<u8>> {
+        let mut frames = Vec::new();
+        loop {
+            let space = buffer.space();
+            let count = space.len().min(step).min(wire.len());
+            if count == 0 {
+                return frames;
+            }
+            space[..count].copy_from_slice(wire.split_off(..count).unwrap());
+            buffer.advance(count, now);
+            while let Some((bytes, _)) = buffer.next_frame(MAX).unwrap() {
+                frames.push(bytes.to_vec());
+            }
+        }
+    }
+
+    #[test]
+    fn frames_are_the_same_wherever_reads_end() {
+        let frames = [READ_BYTES - 2, 8, READ_BYTES, READ_BYTES + 1, 9, 300_000, 200_000, 100].map(frame_of);
+        for step in [3, 1000, READ_BYTES, MAX] {
+            assert!(receive(&mut ReadBuffer::default(), &frames.concat(), step, Instant::now()) == frames, "{step}");
+        }
+    }
+
+    #[test]
+    fn memory_follows_what_has_recently_arrived() {
+        let mut buffer = ReadBuffer::default();
+        let start = Instant::now();
+        let huge = frame_of(MAX);
+        for (wire, time, expected) in [
+            (&huge[..100_000], start, READ_BYTES * 2),
+            (&huge[100_000..], start, READ_BYTES),
+            (&frame_of(1 << 20)[..], start, 1 << 20),
+            (&frame_of(100)[..], start, 1 << 20),
+            (&frame_of(100)[..], start + RETENTION, READ_BYTES),
+        ] {
+            receive(&mut buffer, wire, MAX, time);
+            assert_eq!(buffer.bytes.capacity(), expected);
+        }
+    }
+}
