@@ -1,12 +1,13 @@
 //! Splits a pull response into messages.
 
 use std::ops::Range;
+use std::ptr;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use raptormq_protocol::header::PullMessageResponseHeader;
 use raptormq_protocol::message::batch::InnerMessage;
-use raptormq_protocol::message::record::{RecordError, RecordView};
+use raptormq_protocol::message::record::{RecordError, RecordView, body_crc};
 use raptormq_protocol::message::{MessageExt, sys_flag};
 use raptormq_protocol::unstable::inner_batch;
 
@@ -23,7 +24,7 @@ pub(super) fn messages(
     header: &PullMessageResponseHeader,
     body: &[u8],
 ) -> Result<Vec<MessageView>, RecordError> {
-    let topic = &pull.queue.topic;
+    let topic = pull.queue.topic.as_str();
     let is_retry = topic.starts_with(names::RETRY_PREFIX);
     let origin = Arc::new(origin);
     let mut decoder = Decoder { pull, header, origin: &origin, messages: Vec::new() };
@@ -31,14 +32,18 @@ pub(super) fn messages(
     let mut rest = body;
     while !rest.is_empty() {
         let record = RecordView::parse_after(rest, topic)?;
-        // The messages of a retry topic or an LMQ each have a topic of their own.
-        let is_plain = !is_retry && record.topic == topic && record.sys_flag & sys_flag::COMPRESSED == 0;
-        if is_plain && !inner_batch::is_flagged(record.sys_flag) && record.crc_matches() {
+        // The messages of a retry topic or an LMQ each have a topic of their own. The parser returns `topic` itself if
+        // the record's is equal.
+        let is_plain = !is_retry && ptr::eq(record.topic, topic) && record.sys_flag & sys_flag::COMPRESSED == 0;
+        if is_plain && !inner_batch::is_flagged(record.sys_flag) && body_crc(record.body) == record.body_crc {
             decoder.add_encoded(&mut chunker, rest, &record);
-        } else if is_plain && let Some(parts) = inner_batch::parts(&record) {
-            decoder.add_batch(&record, parts);
         } else {
-            decoder.add_decoded(&record);
+            // Parsing it again lets the compiler omit the fields that the common case does not use.
+            let record = RecordView::parse(rest)?;
+            match is_plain.then(|| inner_batch::parts(&record)).flatten() {
+                Some(parts) => decoder.add_batch(&record, parts),
+                None => decoder.add_decoded(&record),
+            }
         }
         rest = &rest[record.size..];
     }
@@ -57,10 +62,12 @@ impl Decoder<'_> {
     #[inline(always)]
     fn add_encoded(&mut self, chunker: &mut Chunker<'_>, from: &[u8], record: &RecordView<'_>) {
         let chunk = chunker.cover(from, record.properties_bytes);
+        let properties = chunker.locate(record.properties_bytes);
         let is_static = self.header.offset_delta.is_some();
         self.messages.push(MessageView::encoded(Encoded {
-            start: chunker.locate(from).start,
-            properties: chunker.locate(record.properties_bytes),
+            // A record's size has 32 bits.
+            start: chunker.locate(from).start as u32,
+            properties: properties.start as u32..properties.end as u32,
             body: chunk.bytes.slice(chunker.locate(record.body)),
             chunk,
             flag: record.flag,
@@ -72,6 +79,7 @@ impl Decoder<'_> {
         }));
     }
 
+    #[inline(never)]
     fn add_batch(&mut self, batch: &RecordView<'_>, parts: Vec<(InnerMessage<'_>, &[u8])>) {
         let shared = MessageExt::bare(&RecordView { properties_bytes: &[], ..*batch });
         let mut chunker = Chunker::new(batch.body, self.origin, Some(Arc::new(shared)));
@@ -86,6 +94,7 @@ impl Decoder<'_> {
         }
     }
 
+    #[inline(never)]
     fn add_decoded(&mut self, record: &RecordView<'_>) {
         let queue = self.pull.queue;
         let mut messages = match MessageExt::from_record(record, BODY_BYTES_MAX) {
@@ -125,7 +134,7 @@ impl<'a> Chunker<'a> {
     }
 
     /// Returns a chunk with everything from the start of `first` to the end of `last`, and makes it the current one.
-    #[inline]
+    #[inline(always)]
     fn cover(&mut self, first: &[u8], last: &[u8]) -> Arc<Chunk> {
         let end = self.locate(last).end;
         match &self.current {
@@ -134,6 +143,7 @@ impl<'a> Chunker<'a> {
         }
     }
 
+    #[cold]
     fn start_chunk(&mut self, message: Range<usize>) -> Arc<Chunk> {
         self.rest = &self.rest[message.start..];
         // A message that is cut off is copied again. Neighbors tend to have the same size, so a multiple avoids that.

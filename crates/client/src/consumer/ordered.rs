@@ -74,10 +74,11 @@ async fn handle(
     let began = Instant::now();
     let outcome = shared.run(handler, prepare(batch)).await;
     let done = outcome.as_ref().map_or_else(Failure::done, |()| batch.len()).min(batch.len());
-    let took = began.elapsed();
+    let ended = Instant::now();
+    let took = ended - began;
     slice.used += took;
     queue.counters.handled(done, batch.len() - done, took);
-    queue.finish_all(batch.drain(..done).map(|(delivery_tag, _)| delivery_tag));
+    queue.finish_all(batch.drain(..done).map(|(delivery_tag, _)| delivery_tag), ended);
     let Err(failure) = outcome else { return Some(Duration::ZERO) };
     settle(shared, queue, batch, &failure).await;
     drop(permit);

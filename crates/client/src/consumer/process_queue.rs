@@ -106,7 +106,7 @@ struct State {
     locked: Instant,
     last_lock_ms: i64,
     last_pull_ms: i64,
-    last_consume_ms: i64,
+    last_consumed: Instant,
 }
 
 impl State {
@@ -163,7 +163,7 @@ impl ProcessQueue {
             locked: Instant::now(),
             last_lock_ms: now_ms,
             last_pull_ms: now_ms,
-            last_consume_ms: now_ms,
+            last_consumed: Instant::now(),
         };
         ProcessQueue {
             queue,
@@ -215,11 +215,11 @@ impl ProcessQueue {
 
     /// Marks a message as done.
     pub(crate) fn finish(&self, delivery_tag: DeliveryTag) {
-        self.finish_all([delivery_tag]);
+        self.finish_all([delivery_tag], Instant::now());
     }
 
     /// Marks messages as done.
-    pub(crate) fn finish_all(&self, delivery_tags: impl IntoIterator<Item = DeliveryTag>) {
+    pub(crate) fn finish_all(&self, delivery_tags: impl IntoIterator<Item = DeliveryTag>, now: Instant) {
         {
             let mut state = self.state.lock();
             for delivery_tag in delivery_tags.into_iter() {
@@ -227,7 +227,7 @@ impl ProcessQueue {
                     state.remove(delivery_tag.offset);
                 }
             }
-            state.last_consume_ms = clock::now_ms();
+            state.last_consumed = now;
         }
         self.capacity.notify_one();
     }
@@ -317,7 +317,7 @@ impl ProcessQueue {
             cached_msg_max_offset: last,
             cached_msg_size_in_mi_b: (state.bytes >> 20) as i32,
             droped: self.is_dropped(),
-            last_consume_timestamp: state.last_consume_ms,
+            last_consume_timestamp: clock::now_ms() - state.last_consumed.elapsed().as_millis() as i64,
             last_lock_timestamp: state.last_lock_ms,
             last_pull_timestamp: state.last_pull_ms,
             locked: is_locked,

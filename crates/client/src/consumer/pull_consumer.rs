@@ -225,7 +225,7 @@ impl PollBuffer {
     fn finish_polled(&self) {
         let polled = self.state.lock().polled.take();
         if let Some((queue, delivery_tags)) = polled {
-            queue.finish_all(delivery_tags);
+            queue.finish_all(delivery_tags, Instant::now());
         }
     }
 

@@ -151,10 +151,11 @@ async fn handle(shared: &Arc<Shared>, concurrent: &Concurrent, mut work: Work, s
     let messages = prepare(&mut work.messages);
     let outcome = shared.run(&concurrent.handler, messages).await;
     let done = outcome.as_ref().map_or_else(Failure::done, |()| work.messages.len()).min(work.messages.len());
-    let took = began.elapsed();
+    let ended = Instant::now();
+    let took = ended - began;
     slice.used += took;
     work.queue.counters.handled(done, work.messages.len() - done, took);
-    work.queue.finish_all(work.messages.drain(..done).map(|(delivery_tag, _)| delivery_tag));
+    work.queue.finish_all(work.messages.drain(..done).map(|(delivery_tag, _)| delivery_tag), ended);
     if let Err(failure) = outcome {
         send_back_failed(shared, work, failure).await;
     }

@@ -51,9 +51,9 @@ pub(crate) struct Chunk {
 pub(crate) struct Encoded {
     pub(crate) chunk: Arc<Chunk>,
     /// Where the message starts in the chunk.
-    pub(crate) start: usize,
+    pub(crate) start: u32,
     /// Where its properties are in the chunk.
-    pub(crate) properties: Range<usize>,
+    pub(crate) properties: Range<u32>,
     pub(crate) body: Bytes,
     pub(crate) flag: i32,
     pub(crate) queue_id: i32,
@@ -93,7 +93,8 @@ impl Encoded {
         let mut message = match batch {
             Some(batch) => inner_batch::message(batch, self.flag, body, self.property_bytes()),
             None => {
-                let record = RecordView::parse(&bytes[self.start..]).expect("it was parsed when it was received");
+                let record =
+                    RecordView::parse(&bytes[self.start as usize..]).expect("it was parsed when it was received");
                 MessageExt { body, ..MessageExt::bare(&record) }
             }
         };
@@ -109,6 +110,6 @@ impl Encoded {
     }
 
     fn property_bytes(&self) -> &[u8] {
-        &self.chunk.bytes[self.properties.clone()]
+        &self.chunk.bytes[self.properties.start as usize..self.properties.end as usize]
     }
 }

@@ -38,6 +38,7 @@ impl MessageView {
     }
 
     /// The body, decompressed.
+    #[inline]
     pub fn body(&self) -> &Bytes {
         match &self.form {
             Form::Encoded(message) => &message.body,
@@ -127,6 +128,7 @@ impl MessageView {
     }
 
     /// Sets `CONSUME_START_TIME`. Clones are not affected.
+    #[inline]
     pub(crate) fn set_consume_start(&mut self, now_ms: i64) {
         match &mut self.form {
             Form::Encoded(message) => Encoded::edit(message).consume_start_ms = Some(now_ms),
