@@ -84,13 +84,16 @@ impl Decoder<'_> {
         let shared = MessageExt::bare(&RecordView { properties_bytes: &[], ..*batch });
         let mut chunker = Chunker::new(batch.body, self.origin, Some(Arc::new(shared)));
         self.messages.reserve(parts.len());
+        // Include each message's header, or a chunk would end just short of its last message.
+        let mut start = batch.body;
         for (index, (InnerMessage { flag, body, .. }, properties_bytes)) in (0..).zip(parts) {
             let queue_offset = batch.queue_offset.saturating_add(index);
             // A pull that begins within a batch returns all of it.
             if self.logical(queue_offset) >= self.pull.offset {
                 let record = RecordView { queue_offset, flag, body, properties_bytes, ..*batch };
-                self.add_encoded(&mut chunker, body, &record);
+                self.add_encoded(&mut chunker, start, &record);
             }
+            start = &properties_bytes[properties_bytes.len()..];
         }
     }
 
@@ -286,11 +289,17 @@ mod tests {
     }
 
     #[test]
+    fn messages_of_equal_size_are_copied_once() {
+        for body in [0, 100, 1024, 3000, 10_000].into_iter().flat_map(|size| both_forms(&[size; 1000], "")) {
+            let held: usize = MessageView::held_bytes(&views(&body, 0, None)).sum();
+            assert!(held.abs_diff(body.len()) < body.len() / 100, "{held} of {} bytes", body.len());
+        }
+    }
+
+    #[test]
     fn a_retained_message_holds_one_chunk() {
         for body in both_forms(&[100; 10_000], "") {
             let views = views(&body, 0, None);
-            let held: usize = MessageView::held_bytes(&views).sum();
-            assert!(held.abs_diff(body.len()) < body.len() / 50, "{held} of {} bytes", body.len());
             for retained in Vec::from_iter(views.into_iter().step_by(1000)) {
                 let body = retained.body().clone();
                 drop(retained);
