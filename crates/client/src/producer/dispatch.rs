@@ -275,7 +275,7 @@ impl Shared {
 
     /// Selects the next queue round-robin. Avoids the broker that failed last and, if latency faults are tracked, slow
     /// brokers.
-    fn choose<'r>(&self, route: &'r Route, failed_broker: Option<&str>) -> &'r Arc<PublishQueue> {
+    pub(super) fn choose<'r>(&self, route: &'r Route, failed_broker: Option<&str>) -> &'r Arc<PublishQueue> {
         let queues = &route.publish;
         let first = self.next_queue.fetch_add(1, Ordering::Relaxed);
         if failed_broker.is_none() && self.faults.is_none() {

@@ -183,6 +183,16 @@ async fn round_robin_does_not_stay_at_a_hung_broker() {
     until("the other broker's share", async || stored() >= 25).await;
 }
 
+#[tokio::test]
+async fn full_batches_for_a_hung_broker_do_not_use_up_the_capacity() {
+    let cluster = Cluster::start(2).with_topics(&["T"]);
+    let producer = builder(&cluster).await.max_in_flight(400, usize::MAX).start().await.unwrap();
+    cluster.state.lock().hung.insert("broker-0".to_owned());
+    for _ in 0..1200 {
+        drop(in_time(producer.enqueue(message())).await.unwrap());
+    }
+}
+
 #[test]
 fn a_lingering_message_fails_when_its_runtime_shuts_down() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -42,6 +42,11 @@ impl Buffer {
         }
     }
 
+    /// The number of sealed batches that wait to be sent.
+    pub(super) fn backlog(&self) -> usize {
+        self.batches.len() - usize::from(self.batches.back().and_then(Batch::open_bytes).is_some())
+    }
+
     pub(super) fn push(&mut self, batch: Batch) {
         self.seal();
         batch.expiries().for_each(|expiry| self.lower_expiry(expiry));

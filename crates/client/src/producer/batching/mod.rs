@@ -7,7 +7,7 @@
 //! one step. A message becomes a [`Delivery`] only if that [`attempt`] fails, or if hooks or traces need its receipt. It
 //! is then retried and reported as it would be without batching.
 //!
-//! The lock of the [`Batcher`] is taken before that of a batch's results.
+//! The lock of the [`Batcher`] is taken before those of a batch's results and of the latency faults.
 
 mod attempt;
 mod batch;
@@ -37,7 +37,7 @@ use crate::clock;
 use crate::error::Result;
 use crate::message::Message;
 use crate::names::RETRY_PREFIX;
-use crate::route::PublishQueue;
+use crate::route::{PublishQueue, Route};
 
 /// When a batch is sent.
 #[derive(Clone, Copy, Default)]
@@ -137,11 +137,23 @@ impl Shared {
             }
         }
         let to = match self.complete_route(&topic, &target) {
-            Some(route) => self.select_queue(&route, target)?,
+            Some(route) if options.is_bound => self.select_queue(&route, target)?,
+            Some(route) => self.choose_by_backlog(&topic, &route).clone(),
             None => Box::pin(self.wait_for_queue(&topic, target, waited.get_or_insert_with(start))).await?,
         };
         let addition = Addition::new(&topic, message, options, waited.as_ref());
         Ok(self.fill_buffer(&topic, &to, |topic, index| topic.append(self, index, &addition, permit)))
+    }
+
+    /// Selects the next queue round-robin, but skips those with more than the average backlog. Otherwise the batches for
+    /// a slow broker would use up the producer's capacity, and stop the sends to all others.
+    fn choose_by_backlog<'r>(&self, topic: &str, route: &'r Route) -> &'r Arc<PublishQueue> {
+        let next = self.choose(route, None);
+        let state = self.batcher.state.lock();
+        let Some(topic) = state.topics.get(topic).filter(|topic| topic.backlog(next) > 0) else { return next };
+        let average = topic.buffers.iter().map(Buffer::backlog).sum::<usize>() / route.publish.len();
+        let others = (1..route.publish.len()).map(|_| self.choose(route, None));
+        std::iter::once(next).chain(others).find(|to| topic.backlog(to) <= average).unwrap_or(next)
     }
 
     /// Adds a message to the batch at which round-robin stays. Returns the permit if it must move on.
@@ -261,6 +273,10 @@ impl Topic {
     /// The index of a queue's buffer, or else where to insert it.
     fn find(&self, queue: &MessageQueue) -> Result<usize, usize> {
         self.buffers.binary_search_by(|buffer| sort_key(&buffer.to.queue).cmp(&sort_key(queue)))
+    }
+
+    fn backlog(&self, to: &PublishQueue) -> usize {
+        self.find(&to.queue).map_or(0, |index| self.buffers[index].backlog())
     }
 
     fn insert(&mut self, index: usize, buffer: Buffer) {
