@@ -188,9 +188,12 @@ async fn full_batches_for_a_hung_broker_do_not_use_up_the_capacity() {
     let cluster = Cluster::start(2).with_topics(&["T"]);
     let producer = builder(&cluster).await.max_in_flight(400, usize::MAX).start().await.unwrap();
     cluster.state.lock().hung.insert("broker-0".to_owned());
-    for _ in 0..1200 {
-        drop(in_time(producer.enqueue(message())).await.unwrap());
-    }
+    let sending = async {
+        for _ in 0..3000 {
+            drop(producer.enqueue(message()).await.unwrap());
+        }
+    };
+    in_time(sending).await;
 }
 
 #[test]
