@@ -156,6 +156,7 @@ impl Message {
     }
 
     /// The value of a property that was set.
+    #[inline]
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.properties.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
@@ -236,6 +237,7 @@ impl Message {
     }
 
     /// The encoded size of the properties that were set.
+    #[inline]
     pub(crate) fn property_bytes(&self) -> usize {
         self.properties.iter().map(|(name, value)| name.len() + value.len() + 2).sum()
     }
@@ -252,6 +254,7 @@ impl Message {
     }
 
     /// Encodes the properties that were set, except for the id of a copy.
+    #[inline]
     pub(crate) fn append_properties(&self, text: &mut String) {
         for (name, value) in self.properties.iter().filter(|(known, _)| known != name::UNIQ_KEY) {
             properties::append(text, name, value);

@@ -40,6 +40,7 @@ pub fn check_topic(topic: &str) -> Result<()> {
 }
 
 /// Checks the name of a topic to send to.
+#[inline]
 pub(crate) fn check_send_topic(topic: &str) -> Result<()> {
     check_topic(topic)?;
     if names::is_send_forbidden(topic) {

@@ -103,6 +103,7 @@ impl Producer {
     /// If the broker is unreachable, busy or lacks the topic, the send is retried on another broker. A lost response
     /// can therefore cause a duplicate. If the topic has the attribute `dedup.window.seconds`, such a retry goes to the
     /// same broker group as long as that is reachable, and the message is stored once.
+    #[inline]
     pub fn send(&self, message: Message) -> Send<'_> {
         Send::one(self, message)
     }
@@ -111,8 +112,10 @@ impl Producer {
     ///
     /// This waits only for in-flight capacity, the route of a new topic and a connection. Consecutive messages are
     /// written together, which is many times faster than awaiting each receipt.
-    pub async fn enqueue(&self, message: Message) -> Result<Ack> {
-        self.send(message).enqueue().await
+    #[inline]
+    pub fn enqueue(&self, message: Message) -> impl Future<Output = Result<Ack>> {
+        // An `async fn` would copy the message into a second future.
+        self.send(message).enqueue()
     }
 
     /// Sends a message without waiting for a response. If the broker rejects it, the message is lost without notice.
@@ -186,6 +189,7 @@ impl Producer {
         }
     }
 
+    #[inline]
     fn check_open(&self) -> Result<()> {
         if self.shared.shutdown.has_begun() { Err(Error::closed("producer")) } else { Ok(()) }
     }
@@ -193,6 +197,7 @@ impl Producer {
 
 impl Shared {
     /// Runs the hooks on a message.
+    #[inline]
     fn before_send(&self, message: &mut Message) -> Result<()> {
         self.settings.hooks.iter().try_for_each(|hook| hook.before_send(&self.settings.group, message))
     }

@@ -282,11 +282,13 @@ fn encode_inner(message: &Message, id: &str, body: &mut Vec<u8>) -> Result<()> {
 }
 
 /// An upper bound for a message's size in a batch: lengths, flag, checksum, body and properties, with an IPv6 id.
+#[inline]
 pub(super) fn inner_bytes(message: &Message) -> usize {
     NUMBERS_BYTES + message.body().len() + message.property_bytes() + ID_AND_WAIT_BYTES
 }
 
 /// Whether the length fields of a batch can certainly express a message.
+#[inline]
 pub(super) fn fits_batch_format(message: &Message) -> bool {
     message.property_bytes() + ID_AND_WAIT_BYTES <= properties::BYTES_MAX && i32::try_from(inner_bytes(message)).is_ok()
 }

@@ -69,6 +69,7 @@ pub struct Send<'a> {
 }
 
 impl<'a> Send<'a> {
+    #[inline]
     pub(super) fn one(producer: &'a Producer, message: Message) -> Send<'a> {
         Send::new(producer, Payload::One(message))
     }
@@ -77,6 +78,7 @@ impl<'a> Send<'a> {
         Send::new(producer, Payload::Batch(messages))
     }
 
+    #[inline]
     fn new(producer: &'a Producer, payload: Payload) -> Send<'a> {
         let timeout = producer.shared.settings.timeout;
         Send { producer, payload, target: Target::RoundRobin, kind: Kind::Normal, timeout }
@@ -128,6 +130,9 @@ impl<'a> Send<'a> {
         let (mode, compressed) = self.prepare()?;
         let options = self.options(false);
         if let (BatchMode::Batched, Payload::One(message)) = (mode, &self.payload) {
+            if let Some(ack) = shared.try_add_to_batch(message, options) {
+                return Ok(ack);
+            }
             let added = shared.add_to_batch(message, self.target, options).await;
             return added.inspect_err(|error| shared.report_unsent(message, error));
         }
@@ -153,11 +158,13 @@ impl<'a> Send<'a> {
         self.producer.dispatch_oneway(outgoing, self.target, options.timeout).await
     }
 
+    #[inline]
     fn options(&self, is_oneway: bool) -> SendOptions {
         SendOptions { timeout: self.timeout.min(TIMEOUT_MAX), is_bound: self.target.is_bound(), is_oneway }
     }
 
     /// Runs the hooks and validates a single message. Returns the send's mode, and the compressed body if there is one.
+    #[inline]
     fn prepare(&mut self) -> Result<(BatchMode, Option<Bytes>)> {
         self.producer.check_open()?;
         let shared = &self.producer.shared;

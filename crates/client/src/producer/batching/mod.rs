@@ -63,26 +63,26 @@ impl BatchMode {
     /// The mode of a message, unless it gets compressed.
     #[inline]
     pub(super) fn of(settings: &ProducerSettings, message: &Message, kind: Kind) -> BatchMode {
-        let redirects = |name| message.get(name).is_some();
         // Brokers and proxies act on other reserved properties only in a request's header, or for its whole batch.
-        let is_plain =
-            |name: &str| matches!(name, name::TAGS | name::KEYS | name::TRACE_CONTEXT) || !name::ALL.contains(&name);
+        let is_plain = |name: &str| match name {
+            name::TAGS | name::KEYS | name::TRACE_CONTEXT => true,
+            name::PRIORITY | name::LITE_TOPIC => false,
+            _ => !name::ALL.contains(&name),
+        };
+        let has = |name| message.get(name).is_some();
         if settings.batch_limits.is_none() {
             BatchMode::Off
-        } else if kind != Kind::Normal
-            || message.is_delayed()
-            || redirects(name::PRIORITY)
-            || redirects(name::INNER_MULTI_DISPATCH)
-        {
+        } else if kind != Kind::Normal {
             BatchMode::Redirected
-        } else if redirects(name::LITE_TOPIC)
-            || message.topic().starts_with(RETRY_PREFIX)
-            || !message.property_names().all(is_plain)
-            || !outgoing::fits_batch_format(message)
+        } else if message.property_names().all(is_plain)
+            && !message.topic().starts_with(RETRY_PREFIX)
+            && outgoing::fits_batch_format(message)
         {
-            BatchMode::Alone
-        } else {
             BatchMode::Batched
+        } else if message.is_delayed() || has(name::PRIORITY) || has(name::INNER_MULTI_DISPATCH) {
+            BatchMode::Redirected
+        } else {
+            BatchMode::Alone
         }
     }
 
@@ -116,6 +116,18 @@ impl<'a> Addition<'a> {
 }
 
 impl Shared {
+    /// Adds a valid round-robin message to the current batch, if that has room and there is capacity. Most sends end here,
+    /// without the cost of a future.
+    #[inline]
+    pub(super) fn try_add_to_batch(&self, message: &Message, options: SendOptions) -> Option<Ack> {
+        if options.is_bound {
+            return None;
+        }
+        let topic = outgoing::full_topic(&self.client, &self.settings, message.topic(), Kind::Normal);
+        let permit = self.capacity.try_take(message.body().len())?;
+        self.add_to_sticky(&Addition::new(&topic, message, options, None), permit).ok()
+    }
+
     /// Adds a valid message to a batch. The waits are boxed, because they are rare and would enlarge every send's future.
     pub(super) async fn add_to_batch(
         self: &Arc<Self>,
@@ -157,7 +169,7 @@ impl Shared {
     }
 
     /// Adds a message to the batch at which round-robin stays. Returns the permit if it must move on.
-    #[inline]
+    #[inline(always)]
     fn add_to_sticky<'p>(&self, addition: &Addition<'_>, permit: Permit<'p>) -> Result<Ack, Permit<'p>> {
         let mut state = self.batcher.state.lock();
         let Some(topic) = state.topics.get_mut(addition.topic) else { return Err(permit) };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raptormq_protocol::message::batch::{self, InnerMessage};
-use raptormq_protocol::message::properties::name;
+use raptormq_protocol::message::properties::{NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR, name};
 use tokio::sync::oneshot;
 
 use super::Addition;
@@ -31,11 +31,10 @@ pub(super) struct Packed {
     reservation: Reservation,
 }
 
-#[derive(Default)]
 struct Draft {
     body: Vec<u8>,
     ids: String,
-    /// Reused for each message.
+    /// Reused for each message. It always begins with the name of the id's property.
     properties: String,
 }
 
@@ -44,7 +43,11 @@ impl Packed {
     pub(super) fn new(shared: &Shared, first: &Addition<'_>, expected_bytes: usize) -> Packed {
         Packed {
             header: BatchHeader::of(&shared.settings, first.topic, first.message, first.terms.born_timestamp_ms),
-            draft: Some(Draft { body: Vec::with_capacity(expected_bytes), ..Draft::default() }),
+            draft: Some(Draft {
+                body: Vec::with_capacity(expected_bytes),
+                ids: String::new(),
+                properties: format!("{}{NAME_VALUE_SEPARATOR}", name::UNIQ_KEY),
+            }),
             body: Bytes::new(),
             indexes: 0..0,
             results: Arc::default(),
@@ -65,8 +68,9 @@ impl Packed {
         let id_start = ids.len();
         shared.client.append_message_id(addition.terms.born_timestamp_ms, ids);
         // `WAIT` is only in the header, which shortens each record.
-        properties.clear();
-        raptormq_protocol::message::properties::append(properties, name::UNIQ_KEY, &ids[id_start..]);
+        properties.truncate(name::UNIQ_KEY.len() + 1);
+        properties.push_str(&ids[id_start..]);
+        properties.push(PROPERTY_SEPARATOR);
         message.append_properties(properties);
         let inner = InnerMessage { flag: message.user_flag(), body: message.body(), properties };
         batch::encode(&inner, body).expect("a message that is too long is not batched");
