@@ -140,7 +140,8 @@ async fn what_an_inner_batch_cannot_hold_is_rejected() {
 async fn messages_time_out_individually_at_a_hung_broker() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     cluster.state.lock().silent.insert(BATCH);
-    let producer = builder(&cluster).await.start().await.unwrap();
+    // Register first: a heartbeat that timed out in the skipped time would close the connection.
+    let producer = builder(&cluster).await.topics(["T"]).start().await.unwrap();
     let impatient = async || producer.send(message()).to_queue(queue("T", 0)).timeout(HOUR / 10).enqueue().await;
     let in_batch = impatient().await.unwrap();
     let mut patient = enqueue(&producer, 11).await;
