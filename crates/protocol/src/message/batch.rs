@@ -41,17 +41,15 @@ pub enum BatchError {
 }
 
 /// Appends `message` to `out`.
+#[inline]
 pub fn encode(message: &InnerMessage<'_>, out: &mut Vec<u8>) -> Result<(), BatchError> {
     let total = FIXED_BYTES + message.body.len() + message.properties.len();
     if message.properties.len() > properties::BYTES_MAX {
         return Err(BatchError::TooLong);
     }
     let total = i32::try_from(total).map_err(|_| BatchError::TooLong)?;
-    out.extend_from_slice(&total.to_be_bytes());
-    out.extend_from_slice(&[0; 8]);
-    out.extend_from_slice(&message.flag.to_be_bytes());
     // The body is shorter than the total, and the properties were checked: both casts keep the value.
-    out.extend_from_slice(&(message.body.len() as i32).to_be_bytes());
+    out.extend_from_slice([total, 0, 0, message.flag, message.body.len() as i32].map(i32::to_be_bytes).as_flattened());
     out.extend_from_slice(message.body);
     out.extend_from_slice(&(message.properties.len() as i16).to_be_bytes());
     out.extend_from_slice(message.properties.as_bytes());

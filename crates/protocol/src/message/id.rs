@@ -169,8 +169,9 @@ impl UniqueIdGenerator {
         let since_month = now_ms - self.month_start_ms.load(Ordering::Acquire);
         let counter = self.counter.fetch_add(1, Ordering::Relaxed);
         out.push_str(&self.prefix);
-        push_hex(out, since_month as u32, 8);
-        push_hex(out, u32::from(counter), 4);
+        let digits = hex_digits(since_month << u16::BITS | i64::from(counter));
+        // The mask shows the compiler that each digit is one byte of UTF-8.
+        out.extend(digits[2..].as_flattened().iter().map(|digit| char::from(digit & 0x7F)));
     }
 
     /// A new id: see [`UniqueIdGenerator::append_to`].
@@ -179,19 +180,6 @@ impl UniqueIdGenerator {
         self.append_to(now_ms, &mut id);
         id
     }
-}
-
-/// `digits` upper-case hexadecimal digits of `value`, at most 32, without the formatting machinery: this runs for every
-/// message.
-fn push_hex(out: &mut String, value: impl Into<u128>, digits: usize) {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    let mut text = [0; 32];
-    let mut rest = value.into();
-    for place in text[..digits].iter_mut().rev() {
-        *place = HEX[(rest & 0xF) as usize];
-        rest >>= 4;
-    }
-    out.push_str(std::str::from_utf8(&text[..digits]).expect("hexadecimal digits are valid UTF-8"));
 }
 
 #[cfg(test)]
