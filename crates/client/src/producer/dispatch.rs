@@ -482,13 +482,22 @@ impl Delivery {
     fn parse_response(&mut self, response: Result<&Command<'_>, NoResponse>) -> Result<SendReceipt> {
         let response = response
             .map_err(|why| why.explain(&self.last_attempt().address, self.code(), self.timing.attempt_timeout()))?;
-        if let Some(traced) = &mut self.outgoing.traced {
-            traced.record_response(|name| response.fields.get(name));
-        }
+        self.trace_response(|name| response.fields.get(name));
         let to = self.last_attempt();
         let mut receipt = SendReceipt::of(response, &self.outgoing.message_id, &to.queue, &to.address)?;
         self.shared.client.strip_namespace(&mut receipt.queue.topic);
         Ok(receipt)
+    }
+
+    /// Passes the fields of a broker's response to the trace of this send, or to those of its members.
+    #[inline]
+    pub(super) fn trace_response<'r>(&mut self, field: impl Fn(&str) -> Option<&'r str> + Copy) {
+        if self.shared.settings.traces {
+            let members = self.members.iter_mut().map(|member| &mut member.outgoing.traced);
+            for traced in members.chain([&mut self.outgoing.traced]).flatten() {
+                traced.record_response(field);
+            }
+        }
     }
 
     /// Whether the retry count and the deadline allow another attempt.

@@ -128,6 +128,24 @@ async fn an_inner_batch_is_retried_as_a_whole() {
 }
 
 #[tokio::test]
+async fn a_retried_inner_batch_is_traced_only_if_the_broker_allows_it() {
+    for is_traced in [true, false] {
+        let cluster = Cluster::start(1).with_topics(&["T", "Traces"]);
+        cluster.state.lock().silent.insert(BATCH);
+        let producer = builder(&cluster).await.inner_batches().trace_to("Traces").start().await.unwrap();
+        let ack = producer.enqueue(Message::new("T", vec![b'a'; 20_000])).await.unwrap();
+        let stored = Response::new(ResponseCode::SUCCESS).with_header(&SendMessageResponseHeader::default());
+        for response in [Response::new(ResponseCode::SYSTEM_BUSY), stored.field("TRACE_ON", &is_traced.to_string())] {
+            until("the next attempt", async || !cluster.state.lock().pending.is_empty()).await;
+            cluster.state.lock().pending.remove(0).respond_with(&response);
+        }
+        in_time(ack).await.unwrap();
+        in_time(producer.shutdown()).await;
+        assert_eq!(cluster.count(RequestCode::SEND_MESSAGE_V2), usize::from(is_traced));
+    }
+}
+
+#[tokio::test]
 async fn what_an_inner_batch_cannot_hold_is_rejected() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     let producer = builder(&cluster).await.inner_batches().start().await.unwrap();

@@ -36,7 +36,7 @@ impl Attempt<'_> {
                 packed.store(receipt.clone());
             }
             (batch @ Batch { content: Content::Packed(_), .. }, None) if settings.inner_batches => {
-                self.end_as_whole(batch, outcome);
+                self.end_as_whole(batch, outcome, response);
             }
             (batch, _) => self.end_individually(batch, outcome, response),
         }
@@ -44,8 +44,8 @@ impl Attempt<'_> {
 
     fn end_individually(&self, batch: Batch, outcome: &Result<Arc<BatchReceipt>>, response: Option<&Response>) {
         for (index, mut delivery) in (batch.first_index()..).zip(batch.unpack(self.shared)) {
-            if let (Some(traced), Some(response)) = (&mut delivery.outgoing.traced, response) {
-                traced.record_response(|name| response.fields.get(name));
+            if let Some(response) = response {
+                delivery.trace_response(|name| response.fields.get(name));
             }
             let receipt = outcome.as_ref().map(|receipt| receipt.of_message(index, &delivery.outgoing.message_id));
             delivery.end_buffered_attempt(self.to, self.began, receipt.map_err(Error::clone));
@@ -53,9 +53,12 @@ impl Attempt<'_> {
     }
 
     /// A broker recognizes the retry of an inner batch only if it has the same id and content.
-    fn end_as_whole(&self, batch: Batch, outcome: &Result<Arc<BatchReceipt>>) {
+    fn end_as_whole(&self, batch: Batch, outcome: &Result<Arc<BatchReceipt>>, response: Option<&Response>) {
         let (mut delivery, _) = batch.runs[0].delivery(self.shared, self.outgoing.clone());
         delivery.members = batch.unpack(self.shared);
+        if let Some(response) = response {
+            delivery.trace_response(|name| response.fields.get(name));
+        }
         delivery.end_buffered_attempt(self.to, self.began, outcome.clone().map(|receipt| receipt.whole.clone()));
     }
 }
