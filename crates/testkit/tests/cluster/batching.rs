@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_client::{
-    Ack, Client, Message, Producer, ProducerBuilder, ProducerHook, Result, SendReceipt, SentContext,
+    Ack, Client, ConsumeFrom, Message, MessageView, Producer, ProducerBuilder, ProducerHook, Result, Retry,
+    SendReceipt, SentContext,
 };
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -193,6 +194,40 @@ async fn a_batch_queue_stores_one_record_for_each_run_of_a_tag() {
         stored.values().map(|record| (record.queue_offset, record.property("TAGS").unwrap())).collect();
     assert_eq!(records, [(0, "A"), (3, "B"), (4, "A"), (6, "C")]);
     assert_eq!(receipts[5].offset_message_id, stored[&(0, 4)].msg_id);
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn an_ordinary_topic_stores_each_message_of_an_inner_batch() {
+    let cluster = Cluster::start().await.unwrap();
+    create_topic(&cluster, 1, "").await;
+    let producer = lingering(&cluster, 1 << 20).await.inner_batches().start().await.unwrap();
+    let results = send_all(&producer, (0..3).map(|number| numbered("T", number))).await;
+    let stored = stored(&cluster, 1).await;
+    assert_eq!(stored.len(), 3);
+    for (number, result) in results.into_iter().enumerate() {
+        assert_eq!(&message_of(&stored, &result.unwrap()).body, numbered("T", number).body());
+    }
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn only_the_failed_message_of_an_inner_batch_is_dead_lettered() {
+    let cluster = Cluster::start().await.unwrap();
+    create_topic(&cluster, 1, "+queue.type=BatchCQ").await;
+    let producer = lingering(&cluster, 1 << 20).await.inner_batches().start().await.unwrap();
+    let failed = send_all(&producer, (0..3).map(|number| numbered("T", number))).await.remove(1).unwrap();
+    let client = client(&cluster).await;
+    let handler = |message: MessageView| {
+        std::future::ready(if message.queue_offset() == 1 { Err(Retry::DeadLetter) } else { Ok(()) })
+    };
+    let consumer = client.consumer("g").subscribe("T", "*").from(ConsumeFrom::First).start(handler).await.unwrap();
+    let peer = Peer::new(cluster.broker_addr());
+    until("a dead letter is stored", async || !peer.pull("%DLQ%g", 0, 0).await.messages.is_empty()).await;
+    consumer.shutdown().await;
+    let dead = peer.pull("%DLQ%g", 0, 0).await.messages;
+    assert_eq!(dead.len(), 1);
+    assert_eq!((dead[0].unique_key(), &dead[0].body), (Some(&*failed.message_id), numbered("T", 1).body()));
     cluster.shutdown().await;
 }
 
