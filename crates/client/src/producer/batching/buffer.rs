@@ -97,8 +97,8 @@ impl Buffer {
         Some(batch)
     }
 
-    /// Takes back the messages of a rejected request in halves, until the invalid message is alone or the batch is small
-    /// enough.
+    /// Splits a rejected batch in two and requeues both parts. This repeats until the invalid message is alone or the
+    /// batch is small enough.
     pub(super) fn take_back(&mut self, parts: VecDeque<Batch>) {
         for mut part in parts.into_iter().rev() {
             part.expiries().for_each(|expiry| self.lower_expiry(expiry));

@@ -96,7 +96,7 @@ impl BatchMode {
     }
 }
 
-/// A message on its way into a batch.
+/// A message to be added to a batch.
 struct Addition<'a> {
     /// Includes the namespace.
     topic: &'a str,
