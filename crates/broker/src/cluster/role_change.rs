@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::Cluster;
 use crate::consume::start_log;
+use crate::core::Core;
 use crate::core::members::MASTER_ID;
 use crate::core::quorum::Quorum;
 use crate::core::replicas::SyncRule;
@@ -37,6 +38,9 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
             }
             start_log::restore(core);
             if quorum.is_none() {
+                if was_slave || may_lack_consumed(core) {
+                    cluster.consumers.reused_offsets.watch(core);
+                }
                 record_term(cluster);
             }
             core.role.set_broker_id(MASTER_ID);
@@ -68,6 +72,12 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
         }
         cluster.registrar.topics_changed();
     }
+}
+
+/// Whether consumers may have read beyond the log with which a configured master begins its term.
+fn may_lack_consumed(core: &Core) -> bool {
+    let record = core.lineage.snapshot(&core.store);
+    record.is_follower || record.is_copy || (record.has_crashed && !core.identity.is_sync_flush)
 }
 
 /// Adds a configured master's term to its history. A broker that no other can find needs none.

@@ -1,7 +1,7 @@
 //! Connected [`clients`] and [`proxies`], and message consumption: [`rebalance`] notifications, queue [`assignment`]
 //! and [`locks`], message [`filter`]s, the [`reader`] of all consumers, and the execution of a [`pull`]. Requests
 //! wait for messages in [`long_polling`] and [`pop_polling`], and for the disk in the [`read_pools`]. [`start_offsets`], [`start_log`] and
-//! [`recreated_topics`] decide where a group starts.
+//! [`recreated_topics`] decide where a group starts, and [`reused_offsets`] where it continues after a loss.
 //!
 //! Layer: above `core`, `access` and `stats`. Its state is [`Consumers`].
 
@@ -18,6 +18,7 @@ pub(crate) mod read_pools;
 pub(crate) mod reader;
 pub(crate) mod rebalance;
 pub(crate) mod recreated_topics;
+mod reused_offsets;
 pub(crate) mod slow_groups;
 pub(crate) mod start_log;
 pub(crate) mod start_offsets;
@@ -35,6 +36,7 @@ use self::long_polling::SuspendedPulls;
 use self::pop_polling::Polls;
 use self::proxies::Proxies;
 use self::read_pools::ReadPools;
+use self::reused_offsets::ReusedOffsets;
 use self::start_log::PendingStarts;
 use crate::base::budget::Budget;
 use crate::core::Core;
@@ -59,6 +61,7 @@ pub(crate) struct Consumers {
     pub(crate) pop_polls: Polls,
     pub(crate) lite_arrivals: LiteArrivals,
     pub(crate) read_pools: ReadPools,
+    pub(crate) reused_offsets: ReusedOffsets,
     starts: PendingStarts,
 }
 
@@ -82,6 +85,7 @@ impl Consumers {
             pop_polls: Polls::new(budget),
             lite_arrivals: LiteArrivals::default(),
             read_pools: ReadPools::new(&Arc::downgrade(&core), &settings.broker),
+            reused_offsets: ReusedOffsets::default(),
             starts: PendingStarts::default(),
             core,
             stats,

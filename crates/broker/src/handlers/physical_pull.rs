@@ -29,6 +29,7 @@ pub(super) fn run(
         return super::lite::pull(broker, call, header, pull, name);
     }
     if pull.progress.is_unusual_pull(header.queue_offset) {
+        broker.consumers.reused_offsets.check(&broker.core, header, &pull.progress);
         history::note_pull(&broker.pops, header, &pull.progress);
     }
     if recreated_topics::has_old_offset(&broker.consumers, &pull, call.peer) {

@@ -4,9 +4,11 @@
 use std::sync::Arc;
 
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType};
+use raptormq_protocol::code::ResponseCode;
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use raptormq_store::{Store, StoreOptions, SystemClock};
 
+use crate::group::commit;
 use crate::support::*;
 
 const ROOT: &str = "/store";
@@ -97,5 +99,33 @@ async fn a_slave_follows_a_master_that_has_either_of_its_secrets() {
             (settings.store.ha_shared_secret, settings.store.ha_alternate_shared_secret) = ("new".into(), "old".into());
         });
         assert_eq!(send(&master.peer()).await, recovered(disk.after_kill()));
+    }
+}
+
+#[tokio::test]
+async fn a_running_consumer_gets_the_messages_that_reuse_lost_offsets() {
+    // The new queue ends before or after the consumer's position.
+    for new_count in [1, 5] {
+        let (mut rig, disk) = start(FlushDiskType::AsyncFlush, |_| ());
+        let peer = rig.peer();
+        peer.send_together("T", 2).await;
+        peer.try_pull(Pull::new("T", 0)).await;
+        peer.ok(commit(2)).await;
+        // The stop writes the offset. Everything after the image is lost.
+        rig.restart().await;
+        rig.disk = Arc::new(disk.after_kill());
+        let peer = rig.peer();
+        peer.send_together("T", 3).await;
+        assert_eq!(bodies(&peer.try_pull(Pull::new("T", 2)).await).len(), 3);
+        rig.kill();
+        rig.start();
+
+        let peer = rig.peer();
+        peer.send_together("T", new_count).await;
+        peer.ok(commit(5)).await;
+        let moved = peer.try_pull(Pull::new("T", 5).waiting(1)).await;
+        assert_eq!((moved.code, moved.fields.get("nextBeginOffset")), (ResponseCode::PULL_OFFSET_MOVED, Some("2")));
+        assert_eq!(peer.consumer_offset("g", "T", 0).await, Some(2));
+        assert_eq!(bodies(&peer.try_pull(Pull::new("T", 2).waiting(1)).await).len(), new_count);
     }
 }
