@@ -3,6 +3,7 @@
 //! `processor/AbstractSendMessageProcessor.java`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raptormq_protocol::body::{PERM_WRITE, SubscriptionGroupConfig};
 use raptormq_protocol::command::Version;
@@ -12,8 +13,10 @@ use raptormq_protocol::message::record::RecordView;
 pub(crate) use raptormq_protocol::send_back::{ignores_errors, is_temporary};
 use raptormq_protocol::state::ATTEMPTS_FIELD;
 use raptormq_protocol::unstable::inner_batch;
-use raptormq_remoting::Responder;
+use raptormq_remoting::{Responder, task};
 use raptormq_store::{NewMessage, PutError, PutStatus, Queue, ReadError, Slot, Staging, Wait, is_archive_error};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout_at};
 
 use super::call::{Call, Reply};
 use super::send_result;
@@ -23,8 +26,8 @@ use crate::base::failure::Failure;
 use crate::base::responses;
 use crate::broker::Broker;
 use crate::consume::reader::shared_retries;
-use crate::core::Core;
 use crate::core::quorum::{self, Scope};
+use crate::core::{Core, replicas};
 use crate::deferred::redelivery;
 use crate::metadata::names;
 use crate::metadata::topics::UNIT_SUB;
@@ -32,6 +35,8 @@ use crate::stats::Event;
 
 /// The delay level of a message's first retry.
 const FIRST_LEVEL: i32 = 3;
+/// The longest wait for the disk and the slaves. A client that times out, after 3 s or more, stores a second copy.
+const DURABILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// CONSUMER_SEND_MSG_BACK (36).
 pub(crate) fn send_back(
@@ -73,7 +78,9 @@ pub(crate) fn send_back(
         _ => {
             let may_expire = header.origin_topic.is_some_and(|topic| store.reserve_time(topic).is_some());
             let pool = pools.for_record(store, back.log_offset, &pools.send_backs);
+            let runtime = Handle::current();
             pool.run_for(&broker.this, call.responder(), back.ignores_errors, move |broker, responder| {
+                let _context = runtime.enter();
                 read_and_store(broker, &back, may_expire, responder);
             });
             return Ok(Reply::Done);
@@ -284,7 +291,7 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, staged: StagedRetry,
         PutStatus::PutOk => {
             broker.stats.note(Event::SendBack, &staged.topic, &staged.group, 1);
             let permit = broker.core.limits.sends.acquire();
-            return quorum::on_confirmation(&broker.core, Scope::Log, move |outcome| {
+            return when_durable(&broker.core, move |outcome| {
                 drop(permit);
                 staged.respond(responder, outcome);
             });
@@ -294,6 +301,31 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, staged: StagedRetry,
     };
     broker.stats.counters.count_failed_append(&broker.core.store, staging.placed(staged.slot).status);
     staged.respond(responder, Err(failure));
+}
+
+/// Calls `next` once a retry is as durable as an acknowledged send, because its consumer then moves past the original.
+/// A missing slave or a slow disk is no error: the retry is stored, and consumption must continue.
+fn when_durable(core: &Arc<Core>, next: impl FnOnce(Result<(), Failure>) + Send + 'static) {
+    if core.role.is_elected() {
+        return quorum::on_confirmation(core, Scope::Log, next);
+    }
+    let log_end = core.store.log_max_offset();
+    let slaves = replicas::sync_rule(core).ok().flatten().filter(|_| core.slaves.is_slave_ok(log_end));
+    if slaves.is_none() && !core.identity.is_sync_flush {
+        return next(Ok(()));
+    }
+    let core = Arc::clone(core);
+    let deadline = Instant::now() + DURABILITY_TIMEOUT;
+    task::spawn(async move {
+        if core.identity.is_sync_flush {
+            let flushed = core.store.watermarks().flushed;
+            let _ = timeout_at(deadline, flushed.reached(log_end)).await;
+        }
+        if let Some(rule) = slaves {
+            let _ = replicas::replicated(&core, rule, log_end, deadline).await;
+        }
+        next(Ok(()));
+    });
 }
 
 impl StagedRetry {

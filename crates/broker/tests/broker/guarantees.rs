@@ -2,13 +2,15 @@
 //! tests the others.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType};
 use raptormq_protocol::code::ResponseCode;
+use raptormq_store::disk::faulty::FaultyDisk;
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use raptormq_store::{Store, StoreOptions, SystemClock};
 
-use crate::group::commit;
+use crate::group::{commit, log_offset, send_back};
 use crate::support::*;
 
 const ROOT: &str = "/store";
@@ -127,5 +129,30 @@ async fn a_running_consumer_gets_the_messages_that_reuse_lost_offsets() {
         assert_eq!((moved.code, moved.fields.get("nextBeginOffset")), (ResponseCode::PULL_OFFSET_MOVED, Some("2")));
         assert_eq!(peer.consumer_offset("g", "T", 0).await, Some(2));
         assert_eq!(bodies(&peer.try_pull(Pull::new("T", 2).waiting(1)).await).len(), new_count);
+    }
+}
+
+#[tokio::test]
+async fn a_retry_waits_for_the_disks_of_master_and_slave_but_not_for_ever() {
+    let hanging = |(mut rig, disk): (Rig, MemoryDisk)| async move {
+        let disk = FaultyDisk::new(disk, None);
+        rig.disk = Arc::new(disk.clone());
+        rig.restart().await;
+        (rig, disk)
+    };
+    let (master, own) =
+        hanging(start(FlushDiskType::SyncFlush, |it| it.store.broker_role = BrokerRole::SyncMaster)).await;
+    let (_slave, other) = hanging(start(FlushDiskType::SyncFlush, |settings| follow(&master, settings))).await;
+    let peer = master.peer();
+    send(&peer).await;
+    let failed = log_offset(&peer.try_send("T", "failed").await);
+    peer.ok(send_back(failed)).await;
+    for disk in [other, own] {
+        disk.hang(true);
+        let began = Instant::now();
+        let response = peer.call(send_back(failed)).await;
+        let waited = began.elapsed();
+        disk.hang(false);
+        assert!(response.is_success() && waited >= Duration::from_secs(1), "{response:?} after {waited:?}");
     }
 }
