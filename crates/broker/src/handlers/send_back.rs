@@ -187,6 +187,10 @@ impl SendBack {
         let view_properties = Properties(&text);
         let first_topic = view_properties.get(name::RETRY_TOPIC).unwrap_or(view.topic);
         let mut text = changed(&broker.core, &view, view_properties, level, first_topic);
+        if delay.is_some() {
+            // Those of earlier attempts would add up until the properties are too long.
+            text = properties::changed(&text, &[(name::REAL_TOPIC, None), (name::REAL_QID, None)]);
+        }
         if let Some(attempts) = self.attempts.filter(|count| level.is_none() && *count - 1 != view.reconsume_times) {
             let counted = properties::changed(&text, &[(name::ATTEMPTS, Some(&attempts.to_string()))]);
             // The count is only displayed, so it must not make the dead letter too long.

@@ -97,8 +97,10 @@ async fn a_message_that_is_sent_back_is_retried_until_it_is_dead_lettered() {
     assert_eq!(again.reconsume_times, 1);
     assert_eq!(properties_of(&again, &names), ["T", &first.msg_id, "3", "false", "a", "%RETRY%g", "0"]);
 
+    let first_bytes = again.store_size;
     send_back(&peer, &again, "g", 1).await;
     let again = wait_for(&peer, "%RETRY%g", 0, 2).await.remove(1);
+    assert_eq!(again.store_size, first_bytes, "a retry does not grow");
     assert_eq!(properties_of(&again, &names), ["T", &first.msg_id, "1", "false", "a", "%RETRY%g", "0"]);
     send_back(&peer, &again, "g", 1).await;
     let dead = wait_for(&peer, "%DLQ%g", 0, 1).await.remove(0);
