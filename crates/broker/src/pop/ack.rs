@@ -149,6 +149,8 @@ impl<'a> Acker<'a> {
                 new.pop_time_ms += 1;
             }
             state.open(&pops.buffer, new, vec![offset], held_since_ms);
+            // A skipped message is never revived, so it would count as lag for ever.
+            state.in_flight -= usize::from(offset < cursor.progress.skipped());
             if let Some(checkpoint) = state.checkpoints.get_mut(&new.key()) {
                 checkpoint.is_postponed = change != Change::Renewal;
                 checkpoint.is_suspended = change == Change::Suspension;

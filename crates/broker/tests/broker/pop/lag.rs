@@ -83,3 +83,12 @@ async fn a_dead_letter_from_a_pop_retry_topic_counts_for_its_origin() {
     let line = page.lines().find(|line| line.starts_with("rocketmq_send_to_dlq_messages_total")).unwrap();
     assert!(line.contains(r#"topic="T""#), "{line}");
 }
+
+#[tokio::test]
+async fn a_message_that_fails_after_it_was_skipped_is_no_lag() {
+    let popper = Popper::new(1, metrics::serve).await;
+    let skipped = popper.pop(1).await.remove(0);
+    popper.call(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, "group=g topic=T timestamp=-1 isForce=true").await;
+    popper.change(&skipped, INVISIBLE_MS).await;
+    assert_eq!(popper.in_flight_and_age().await, (0, 0));
+}
