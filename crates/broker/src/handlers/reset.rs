@@ -288,6 +288,12 @@ fn through_clients(
         );
         return Err(Failure::new(ResponseCode::CONSUMER_NOT_ONLINE, remark));
     }
+    // Tools send the timestamp 0 with an offset, which would replay the whole topic.
+    if let Some(offset) = header.offset.filter(|offset| *offset != -1 && header.queue_id >= 0) {
+        check_queue(&topic, header.queue_id)?;
+        let queue = names::message_queue(name, &core.settings().broker.broker_name, header.queue_id);
+        offset_table = BTreeMap::from([(queue, checked(core, header, offset)?)]);
+    }
     let body = match language {
         // A request from a C++ tool implies C++ clients.
         Language::CPP => json::to_vec(&ResetOffsetBodyForC { offset_table: list_of(&offset_table) }),

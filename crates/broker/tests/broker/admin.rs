@@ -261,6 +261,9 @@ async fn offsets_are_reset_through_clients_without_server_side_reset() {
     let back = ResetOffsetRequestHeader { is_force: false, ..reset("g", "T", -1) };
     let response = peer.get(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &back).await;
     assert_eq!(body::<ResetOffsetBody>(&response).offset_table[&queue("T", 0)], 2, "not forward without force");
+    let single = ResetOffsetRequestHeader { queue_id: 0, offset: Some(3), ..reset("g", "T", 0) };
+    let response = peer.get(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &single).await;
+    assert_eq!(Vec::from_iter(body::<ResetOffsetBody>(&response).offset_table), [(queue("T", 0), 3)]);
 
     let drain = Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC).field("topic", "T").field("perm", "6");
     peer.ok(drain.field("readQueueNums", "4").field("writeQueueNums", "0")).await;
