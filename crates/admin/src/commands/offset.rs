@@ -1,6 +1,6 @@
 //! Commands that move or delete the offsets of groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_client::unstable::offset_deletion;
 use raptormq_client::{QueueReset, ResponseCode};
@@ -294,6 +294,7 @@ async fn clone(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         return Err(Failure::argument(format!("group {source} has no offsets in topic {topic}: nothing to copy")));
     }
     let mut is_copied = false;
+    let mut ignored = BTreeSet::new();
     for (queue, offset) in offsets {
         let broker = logical.get(queue).map_or(&queue.broker_name, |logical| &logical.leader);
         let Some(address) = brokers.get(broker.as_str()) else {
@@ -303,6 +304,14 @@ async fn clone(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         };
         commit(session, address, target, queue, offset.consumer_offset).await?;
         is_copied = true;
+        let is_other = |stored: Option<i64>| stored != Some(offset.consumer_offset);
+        if !session.is_dry_run() && session.admin.committed_offset(address, target, queue).await.is_ok_and(is_other) {
+            ignored.insert((*address, queue.topic.as_str()));
+        }
+    }
+    // After a reset, a broker ignores commits until the group consumes again, but it still clones.
+    for (address, topic) in ignored {
+        session.admin.clone_offsets(address, source, target, topic).await?;
     }
     if is_copied {
         print!(session, "clone group offset success. srcGroup[{source}], destGroup=[{target}], topic[{topic}]");

@@ -127,6 +127,10 @@ async fn groups_brokers_and_name_servers_are_administrated() {
     ok(&cluster, "updateSubGroup -c DefaultCluster -g heirs").await;
     ok(&cluster, "cloneGroupOffset -s readers -d heirs -t Orders").await;
     assert!(ok(&cluster, "consumerProgress -g heirs").await.contains("Orders"));
+    ok(&cluster, "resetOffsetByTime -g heirs -t Orders -s 0").await;
+    ok(&cluster, "cloneGroupOffset -s readers -d heirs -t Orders").await;
+    let progress = ok(&cluster, "consumerProgress -g heirs").await;
+    assert!(progress.contains("Consume Diff Total: 0\n"), "a clone replaces a reset: {progress}");
     assert!(
         ok(&cluster, "getConsumerConfig -g readers").await.contains("retryMaxTimes                           =  3\n")
     );
