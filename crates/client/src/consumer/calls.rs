@@ -283,7 +283,8 @@ pub(crate) async fn send_back(
     call_about(client, address, queue, request).await.map(drop)
 }
 
-/// Names the broker whose offsets a request refers to, so that another one that has taken its address rejects it.
+/// Names the broker that a request is for. A proxy has one address for all brokers, and a broker that has taken another
+/// one's address must reject requests for its offsets.
 pub(crate) fn for_broker(request: Request, broker_name: &str) -> Request {
     request.field("bname", broker_name)
 }

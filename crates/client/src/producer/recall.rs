@@ -7,6 +7,7 @@ use raptormq_protocol::header::RecallMessageRequestHeader;
 use raptormq_remoting::Request;
 
 use super::{Producer, Shared};
+use crate::consumer::calls::for_broker;
 use crate::error::{Error, ErrorKind, Result};
 
 impl Producer {
@@ -31,7 +32,7 @@ impl Producer {
         };
         let header =
             RecallMessageRequestHeader { producer_group: Some(&settings.group), topic: &topic, recall_handle: handle };
-        let request = Request::new(RequestCode::RECALL_MESSAGE).header(&header);
+        let request = for_broker(Request::new(RequestCode::RECALL_MESSAGE).header(&header), &broker_name);
         let response = match route.as_ref().and_then(|route| route.master(&broker_name)) {
             Some(address) => client.call_within(address, request, settings.timeout).await,
             None => Err(Error::new(ErrorKind::NoRoute, format!("broker {broker_name} has no master for {topic}"))),

@@ -25,6 +25,7 @@ use tokio::sync::Semaphore;
 use super::hook::EndedContext;
 use super::outgoing::Kind;
 use super::{Producer, Send, SendReceipt, SendStatus, Shared};
+use crate::consumer::calls::for_broker;
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::Message;
 use crate::trace::TransactionEvent;
@@ -219,7 +220,7 @@ impl Transaction {
             msg_id: &receipt.message_id,
             transaction_id: Some(&receipt.message_id),
         };
-        let request = Request::new(RequestCode::END_TRANSACTION).header(&header);
+        let request = for_broker(Request::new(RequestCode::END_TRANSACTION).header(&header), broker);
         shared.client.call_within(&address, request, shared.settings.timeout).await?;
         let ended = TransactionEvent {
             topic,

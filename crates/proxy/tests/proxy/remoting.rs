@@ -3,6 +3,7 @@
 mod failover;
 mod old_clients;
 mod pops;
+mod rust_client;
 mod tables;
 
 use raptormq_auth::Credentials;

@@ -18,7 +18,6 @@ use super::Shared;
 use super::batch::{Place, Receipt};
 use super::sources::Source;
 use crate::clock::TIMEOUT_MAX;
-use crate::consumer::calls;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::CALL_TIMEOUT;
 use crate::names::RETRY_PREFIX;
@@ -141,7 +140,6 @@ impl Lease {
             max_reconsume_times: Some(0),
         };
         let request = Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&header);
-        let request = calls::for_broker(request, &self.source.broker_name);
         self.call(term, request.field(ATTEMPTS_FIELD, &attempts.to_string())).await?;
         self.end(&mut held).await
     }

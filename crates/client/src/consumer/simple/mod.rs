@@ -30,6 +30,7 @@ pub use self::delivery::Delivery;
 use self::sources::{Source, Sources};
 use crate::client::Client;
 use crate::clock::TIMEOUT_MAX;
+use crate::consumer::calls::for_broker;
 use crate::error::{Error, ErrorKind, Result};
 use crate::shutdown::Shutdown;
 
@@ -177,6 +178,7 @@ impl Shared {
         accepts: fn(ResponseCode) -> bool,
     ) -> Result<Response> {
         let Source { topic, broker_name, .. } = source;
+        let request = for_broker(request, broker_name);
         let route = self.client.known_route(topic);
         let response = match route.as_ref().and_then(|route| route.master(broker_name)) {
             Some(address) => self.client.call_accepting(address, request, timeout, accepts).await,
