@@ -13,13 +13,17 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
+    SignatureScheme,
 };
 
 use super::{TlsError, material};
 
-/// The verifier's name for a server certificate that is marked as an authority. rustls has no variant for it.
+/// The verifier's name for a certificate that is marked as an authority. rustls has no variant for it.
 const IS_AUTHORITY: &str = "CaUsedAsEndEntity";
+/// Replaces that name for a server. The verifier stops at the mark, so it is unknown who has signed the certificate.
+const UNLISTED_AUTHORITY: &str = "its certificate is self-signed or otherwise marked as an authority, and is not trusted; \
+    add it to the trusted certificates, or have a trusted authority issue it with basicConstraints=CA:FALSE";
 
 /// Trusted certificates. A server's certificate must be signed by one of them, or be one of them.
 #[derive(Debug)]
@@ -78,9 +82,13 @@ impl Trust {
     /// Whether a certificate is itself trusted, and `cause` objects only to its place in a chain.
     fn excuses(&self, certificate: &CertificateDer<'_>, cause: &CertificateError) -> bool {
         // `openssl req -x509` marks a certificate as an authority. Its dates are checked before either error.
-        (*cause == CertificateError::UnknownIssuer || cause.to_string().contains(IS_AUTHORITY))
+        (*cause == CertificateError::UnknownIssuer || is_authority(cause))
             && self.certificates.iter().any(|listed| listed == certificate)
     }
+}
+
+fn is_authority(cause: &CertificateError) -> bool {
+    matches!(cause, CertificateError::Other(name) if name.to_string().contains(IS_AUTHORITY))
 }
 
 /// The verifier of client certificates, or `None` if clients are not asked for one.
@@ -155,6 +163,10 @@ pub(super) fn certificate_error(error: &Error) -> Option<String> {
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
             Some(format!("its certificate is not valid before Unix time {}; check the clocks", not_before.as_secs()))
+        }
+        CertificateError::Other(reason) if reason.to_string() == UNLISTED_AUTHORITY => Some(reason.to_string()),
+        _ if is_authority(cause) => {
+            Some("its client certificate is marked as an authority; issue it with basicConstraints=CA:FALSE".to_owned())
         }
         _ => is_version_1(error).then(|| format!("its certificate {VERSION_1}")),
     }
@@ -268,6 +280,11 @@ impl ServerCertVerifier for Trusted {
         let roots = &self.trust.roots;
         match verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, algorithms) {
             Err(Error::InvalidCertificate(cause)) if self.trust.excuses(end_entity, &cause) => {}
+            // Explained here, because HTTPS clients report this error as it is.
+            Err(Error::InvalidCertificate(cause)) if is_authority(&cause) => {
+                let reason = Box::<dyn std::error::Error + Send + Sync>::from(UNLISTED_AUTHORITY);
+                return Err(Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::from(reason)))));
+            }
             result => result?,
         }
         if self.verifies_hostname {
@@ -339,5 +356,26 @@ mod tests {
             assert_eq!(accepts("host", 2025), is_trusted, "{what}");
             assert_eq!([accepts("other", 2025), accepts("host", 2015), accepts("host", 2035)], [false; 3], "{what}");
         }
+    }
+
+    #[test]
+    fn the_rejection_of_a_certificate_that_is_marked_as_an_authority_says_what_to_do() {
+        let [listed, presented] = ["listed", "presented"].map(|subject| {
+            let marked = parameters(subject, IsCa::Ca(BasicConstraints::Unconstrained));
+            marked.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+        });
+        let trust = Trust::default().with(vec![listed]);
+        let now = UnixTime::since_unix_epoch(Duration::from_secs((2025 - 1970) * 365 * 86_400));
+
+        let clients =
+            WebPkiClientVerifier::builder_with_provider(Arc::new(trust.roots.clone()), crate::tls::provider());
+        let error = clients.build().unwrap().verify_client_cert(&presented, &[], now).unwrap_err();
+        assert!(certificate_error(&error).unwrap().contains("client certificate is marked"), "{error}");
+
+        let servers = server_verifier(Some(Arc::new(trust)), false, crate::tls::provider()).unwrap();
+        let host = ServerName::try_from("host").unwrap();
+        let error = servers.verify_server_cert(&presented, &[], &host, &[], now).unwrap_err();
+        assert!(error.to_string().contains(UNLISTED_AUTHORITY), "{error}");
+        assert_eq!(certificate_error(&error).unwrap(), UNLISTED_AUTHORITY);
     }
 }
