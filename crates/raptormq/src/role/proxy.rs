@@ -21,6 +21,11 @@ const EXIT_FAILED: ExitCode = ExitCode::FAILURE;
 /// The key that makes a server request client certificates.
 const CLIENT_AUTH: &str = "tls.server.need.client.auth";
 
+/// RocketMQ's local mode needs no credentials, because it serves only its own broker.
+const UNSIGNED_WARNING: &str = "the proxy also calls the other brokers of a topic, which reject its unsigned requests \
+    unless they allowlist its address; with several brokers, set innerClientAuthenticationCredentials to a Super user or \
+    an admin account";
+
 /// Command-line options.
 #[derive(clap::Parser)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
@@ -133,6 +138,11 @@ fn settings(
             None => warnings
                 .push("enableAclRpcHookForClusterMode: conf/tools.yml has no account, so requests are unsigned".into()),
         }
+    }
+    let has_access_control =
+        |settings: &BrokerSettings| settings.broker.acl_enable || settings.auth.authentication_enabled;
+    if credentials.is_empty() && broker.as_ref().is_some_and(has_access_control) {
+        warnings.push(UNSIGNED_WARNING.into());
     }
     Ok((Settings { proxy, broker }, warnings))
 }

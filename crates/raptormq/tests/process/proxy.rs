@@ -65,6 +65,23 @@ fn the_proxy_of_a_broker_has_its_tls_mode_and_logs_both_boot_lines() {
 }
 
 #[test]
+fn a_local_proxy_warns_if_other_brokers_would_reject_it() {
+    let home = tempfile::tempdir().unwrap();
+    let inner = r#"innerClientAuthenticationCredentials={"accessKey":"servers","secretKey":"password"}"#;
+    for (keys, warns) in [
+        (["", ""], false),
+        (["aclEnable=true", ""], true),
+        (["authenticationEnabled=true", ""], true),
+        (["aclEnable=true", inner], false),
+    ] {
+        let conf = format!("rocketmqHome={}\n{}", home.path().display(), keys.join("\n"));
+        fs::write(home.path().join("b.conf"), conf).unwrap();
+        let ended = run(home.path(), &["proxy", "-pm", "local", "-bc", "b.conf", "-p"]);
+        assert_eq!((ended.status, ended.stderr.contains("its unsigned requests")), (Some(0), warns), "{ended:?}");
+    }
+}
+
+#[test]
 fn a_proxys_startup_errors_are_one_line() {
     let (home, namesrv) = (tempfile::tempdir().unwrap(), format!("127.0.0.1:{}", free_broker_port()));
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
