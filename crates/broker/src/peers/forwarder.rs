@@ -12,6 +12,9 @@ use crate::core::quorum::Destination;
 
 /// How long requests wait for a new master after the old one is lost. Clients time out after 3 s.
 const HOLD_MAX: Duration = Duration::from_secs(1);
+/// How long they wait at a DLedger master that has lost its majority. With the half second that it takes to notice,
+/// this is as long as RocketMQ waits for a majority.
+const MAJORITY_WAIT: Duration = Duration::from_secs(2);
 /// The timeout for the master's response.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum total size of forwarded requests in flight.
@@ -42,9 +45,18 @@ impl Forwarder {
 
     /// Makes requests wait for the next master, if there was one until now.
     pub(crate) fn hold(&self) {
+        self.hold_for(HOLD_MAX);
+    }
+
+    /// Makes requests wait until this master has its majority again, or a successor.
+    pub(crate) fn hold_for_majority(&self) {
+        self.hold_for(MAJORITY_WAIT);
+    }
+
+    fn hold_for(&self, limit: Duration) {
         self.destination.send_modify(|destination| {
             if matches!(destination, Destination::Master(_)) {
-                *destination = Destination::Awaited(Instant::now() + HOLD_MAX);
+                *destination = Destination::Awaited(Instant::now() + limit);
             }
         });
     }

@@ -107,6 +107,27 @@ async fn without_a_majority_nothing_is_acknowledged_or_delivered_and_the_old_mas
 }
 
 #[tokio::test]
+async fn a_send_outlasts_a_short_loss_of_the_majority() {
+    let mut group = Group::new(2, |_| ());
+    group.ok(create("T")).await;
+    // On a busy machine, the slave can return too late.
+    until("a held send succeeds", async || {
+        let master = group.settled().await;
+        let peer = group.rigs[master].peer();
+        let slave = &mut group.rigs[1 - master];
+        slave.kill();
+        until("the majority is lost", async || peer.runtime().await["brokerActive"] == "false").await;
+        let restarting = async {
+            // This follows the send on the same connection.
+            peer.runtime().await;
+            slave.start();
+        };
+        tokio::join!(biased; peer.try_send("T", "held"), restarting).0.is_success()
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn a_retry_of_the_go_client_gets_a_response_only_if_it_is_safe() {
     let mut group = Group::new(3, |_| ());
     let retry = send_back(log_offset(&group.ok(Message::new("T").request("kept")).await));

@@ -158,6 +158,16 @@ async fn accept_while_allowed(context: &Context) {
                 cluster.terms.resume();
                 elected.forwarder.aim(Destination::Master(cluster.registrar.broker_addr()));
             }
+            // Half a second of silence costs a DLedger master its majority, and a busy machine can cause that.
+            Role::Master { is_handing_over: false, .. } if cluster.controlled().is_none() => {
+                elected.forwarder.hold_for_majority();
+                cluster.terms.pause();
+                tokio::select! {
+                    biased;
+                    Ok(()) = roles.changed() => continue,
+                    _ = elected.forwarder.master() => elected.forwarder.aim(Destination::Nowhere),
+                }
+            }
             Role::Master { is_handing_over: false, .. } => {
                 elected.forwarder.aim(Destination::Nowhere);
                 cluster.terms.pause();
