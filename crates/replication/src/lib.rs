@@ -85,7 +85,7 @@ pub trait Host: Send + Sync + 'static {
         String::new()
     }
 
-    /// Whether the group has messages in tiered storage that this broker cannot read. Must not block.
+    /// Whether this broker cannot read its group's messages in tiered storage, or its encrypted users. Must not block.
     #[doc(hidden)]
     fn lacks_archive(&self) -> bool {
         false

@@ -22,7 +22,7 @@ pub fn missing_in(store: &Store) -> Missing {
 
 /// What a broker lacks in any mode.
 pub(crate) fn missing_at(host: &impl Host) -> Missing {
-    missing_in(host.store()).with(Missing::BUCKET, host.lacks_archive())
+    missing_in(host.store()).with(Missing::UNREADABLE, host.lacks_archive())
 }
 
 /// The further parts that only controllers consider.

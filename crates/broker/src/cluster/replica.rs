@@ -10,8 +10,8 @@ use raptormq_remoting::Client;
 use raptormq_replication::{Following, Host, Slaves};
 use raptormq_store::{Arrival, Store};
 
-use super::Cluster;
 use super::configured::{follow, saved};
+use super::{Cluster, missing};
 use crate::consume::long_polling;
 use crate::metadata::names::{METADATA_TOPIC, SYNC_QUEUE_ID};
 
@@ -72,7 +72,7 @@ impl Host for Replica {
     }
 
     fn lacks_archive(&self) -> bool {
-        self.cluster.tiering.cannot_use_bucket()
+        self.cluster.tiering.cannot_use_bucket() || missing::users(&self.cluster).is_some()
     }
 
     fn sends_whole_log(&self) -> bool {

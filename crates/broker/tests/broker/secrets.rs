@@ -37,9 +37,9 @@ fn with_files(directory: &Path) -> Vec<PathBuf> {
     fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()).chain([directory.to_owned()]).collect()
 }
 
-/// Two members in controller mode with the user `app`, and the index of the master.
-async fn controlled() -> (Group, usize) {
-    let group = Group::in_mode(Mode::Controller, 2, |settings| {
+/// A group in controller mode with the user `app`, and the index of the master.
+async fn controlled(count: usize) -> (Group, usize) {
+    let group = Group::in_mode(Mode::Controller, count, |settings| {
         checking(settings);
         settings.auth.authentication_whitelist = "28".into();
         settings.auth.authorization_whitelist = "28".into();
@@ -51,6 +51,16 @@ async fn controlled() -> (Group, usize) {
     (group, master)
 }
 
+async fn restart_without_super_user(slave: &mut Rig) {
+    slave.stop().await;
+    fs::remove_file(slave.store_path("config/auth.json")).unwrap();
+    slave.settings.auth.init_authentication_user = Default::default();
+    slave.settings.auth.inner_client_authentication_credentials =
+        r#"{"accessKey":"app","secretKey":"app-secret"}"#.into();
+    slave.start();
+    until("it names the reason", async || slave.broker().health().to_string().contains("cannot decrypt")).await;
+}
+
 fn log_has_passwords(rig: &Rig) -> bool {
     let mut files = fs::read_dir(rig.store_path("commitlog")).unwrap().flat_map(|file| fs::read(file?.path()));
     files.any(|bytes| String::from_utf8_lossy(&bytes).contains("-secret"))
@@ -58,7 +68,7 @@ fn log_has_passwords(rig: &Rig) -> bool {
 
 #[tokio::test]
 async fn the_log_of_controller_mode_has_passwords_only_for_a_member_of_an_earlier_release() {
-    let (group, master) = controlled().await;
+    let (group, master) = controlled(2).await;
     let rig = &group.rigs[master];
     let locate_as = async |user: &str, password: &str| {
         let query = request("- - 906");
@@ -81,21 +91,33 @@ async fn the_log_of_controller_mode_has_passwords_only_for_a_member_of_an_earlie
 
 #[tokio::test]
 async fn a_member_needs_the_password_of_any_super_user_to_read_the_users() {
-    let (mut group, master) = controlled().await;
+    let (mut group, master) = controlled(2).await;
     group.ok(request(&format!(r#"{ROOT} 3001 username=next body={{"password":"right","userType":"Super"}}"#))).await;
     let slave = &mut group.rigs[1 - master];
-    slave.stop().await;
-    fs::remove_file(slave.store_path("config/auth.json")).unwrap();
-    slave.settings.auth.init_authentication_user = Default::default();
-    slave.settings.auth.inner_client_authentication_credentials =
-        r#"{"accessKey":"app","secretKey":"app-secret"}"#.into();
-    slave.start();
-    until("it names the reason", async || slave.broker().health().to_string().contains("cannot decrypt")).await;
+    restart_without_super_user(slave).await;
     rejected(&slave.peer(), "- -", "26", "username").await;
 
     slave.settings.auth.inner_client_authentication_credentials = r#"{"accessKey":"next","secretKey":"right"}"#.into();
     slave.restart().await;
     until("it has the users", async || slave.persisted("auth.json").contains("root-secret")).await;
+}
+
+#[tokio::test]
+async fn a_member_that_cannot_decrypt_the_users_loses_the_election() {
+    let (mut group, master) = controlled(3).await;
+    let unable = &mut group.rigs[(master + 1) % 3];
+    unable.settings.broker.broker_election_priority = 0;
+    unable.settings.broker.broker_heartbeat_interval = 5;
+    restart_without_super_user(unable).await;
+    let unable_address = unable.broker().broker_addr().to_owned();
+    // Many of its heartbeats reach the controller meanwhile.
+    group.rigs[(master + 2) % 3].restart().await;
+
+    let master = group.settled().await;
+    let old_address = group.rigs[master].broker().broker_addr().to_owned();
+    group.rigs[master].kill();
+    let successor = async || group.replicas().await?.master_address.filter(|address| *address != old_address);
+    assert_ne!(until("a successor", successor).await, unable_address);
 }
 
 #[tokio::test]

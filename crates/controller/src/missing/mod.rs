@@ -25,8 +25,8 @@ impl Missing {
     pub const DISABLED_LMQS: Missing = Missing(1 << 3);
     /// The entries of lite topics whose messages are only in the bucket.
     pub const LITE_BACKLOG: Missing = Missing(1 << 4);
-    /// The messages in the group's bucket, which it cannot use.
-    pub const BUCKET: Missing = Missing(1 << 5);
+    /// The messages in a bucket that it cannot use, or users that it cannot decrypt.
+    pub const UNREADABLE: Missing = Missing(1 << 5);
     /// The `tieredStoreUrl` of its master, whose bucket may have records that its log lacks.
     pub const BUCKET_URL: Missing = Missing(1 << 6);
     /// The popped messages or open transactions that its RocketMQ master keeps outside the log.
@@ -45,7 +45,7 @@ impl Missing {
             | Self::LMQ_ENDS.0
             | Self::DISABLED_LMQS.0
             | Self::LITE_BACKLOG.0
-            | Self::BUCKET.0,
+            | Self::UNREADABLE.0,
     );
 
     /// Whether any of these parts is missing.
