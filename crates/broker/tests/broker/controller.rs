@@ -227,6 +227,27 @@ async fn a_converted_slave_waits_for_a_master_that_is_down() {
     assert_eq!(group.bodies("T", 0).await, ["first", "second"]);
 }
 
+#[tokio::test]
+async fn a_group_that_has_returned_to_configured_roles_can_rejoin_its_controllers() {
+    let mut group = Group::in_mode(Mode::Controller, 1, |_| ());
+    group.ok(Message::new("T").request("first")).await;
+    group.rigs[0].stop().await;
+    let header = CleanControllerBrokerDataRequestHeader { broker_name: "broker-a", ..Default::default() };
+    let clean = Request::new(RequestCode::CLEAN_BROKER_DATA).header(&header);
+    until("the group is removed", async || group.controller().call(clean.clone()).await.is_success()).await;
+    let rig = &mut group.rigs[0];
+    for name in ["brokerIdentity", "epochFileCheckpoint", "raptormq.fence", "raptormq.boot"] {
+        std::fs::remove_file(rig.store_path(name)).unwrap();
+    }
+    rig.settings.broker.enable_controller_mode = false;
+    rig.start();
+    until("it serves", async || rig.peer().try_send("T", "second").await.is_success()).await;
+
+    rig.settings.broker.enable_controller_mode = true;
+    rig.restart().await;
+    assert_eq!(group.bodies("T", 0).await, ["first", "second"]);
+}
+
 /// Restarts a broker on a store as RocketMQ leaves it: with changed files in `config/`, and no `raptormq.fence`. The
 /// topic Older has become Newer.
 async fn restart_after_rocketmq(rig: &mut Rig) {
