@@ -26,6 +26,8 @@ pub struct Broker {
     pub(super) has_bucket: bool,
     /// The bucket's default retention, if the broker reports it.
     pub(super) bucket_default_ms: Option<u64>,
+    /// Empty if the account may not list them.
+    system_topics: Vec<String>,
 }
 
 impl Broker {
@@ -44,15 +46,13 @@ impl Broker {
             config,
             has_bucket: runtime.contains_key("tieredStoreBytes"),
             bucket_default_ms: runtime.get("tieredStoreReservedMillis").map(|ms| ms.parse().unwrap_or(u64::MAX)),
+            system_topics: admin.system_topics(address).await.unwrap_or_default(),
         })
     }
 
     /// Why it would reject an update or the deletion of this topic, if that is one of its system topics.
     pub fn system_topic_conflict(&self, name: &str) -> Option<String> {
-        let is_system = names::is_system_topic(name)
-            || self.is_set("brokerName", name)
-            || self.is_set("brokerClusterName", name.strip_suffix(names::REPLY_TOPIC_SUFFIX).unwrap_or(name))
-            || (self.is_set("traceTopicEnable", "true") && self.is_set("msgTraceTopicName", name));
+        let is_system = names::is_system_topic(name) || self.system_topics.iter().any(|topic| topic == name);
         let is_checked = !self.is_set("validateSystemTopicWhenUpdateTopic", "false") || name == names::METADATA_TOPIC;
         (is_system && is_checked)
             .then(|| "the broker rejects changes to its system topics; name another topic".to_owned())
