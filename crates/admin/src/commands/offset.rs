@@ -19,7 +19,11 @@ use crate::session::{Session, line, print, record};
 
 const GROUP: Opt = Opt::value("g", "group", "Name of the consumer group").required();
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
-const FORCE: Opt = Opt::value("f", "force", "Whether offsets may also move forward, true or false (default: true)");
+const FORCE: Opt = Opt::value(
+    "f",
+    "force",
+    "Whether offsets may also move forward (default: true); brokers ignore false unless useServerSideResetOffset is off",
+);
 const CLUSTER: Opt = Opt::value("c", "cluster", "The cluster, for topics that have no route of their own");
 
 pub(crate) const RESET: Command = Command {
@@ -78,7 +82,7 @@ async fn reset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         _ => arguments.timestamp("s")?.unwrap_or_default(),
     };
     let queue_id: Option<i32> = arguments.number("q")?;
-    let offset: Option<i64> = arguments.number("o")?;
+    let offset: Option<i64> = arguments.number_at_least("o", 0)?;
     if let (Some(address), Some(queue_id @ 0..)) = (arguments.get("b"), queue_id) {
         line!(
             session,
@@ -87,7 +91,7 @@ async fn reset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         );
         let queue = MessageQueue { broker_name: String::new(), queue_id, topic: topic.to_owned() };
         let offset = match offset {
-            Some(offset) => offset,
+            Some(offset) => checked_offset(session, address, &queue, offset).await?,
             None => session.admin.offset_by_time(address, &queue, time_ms).await?,
         };
         return reset_queue(session, address, group, &queue, offset).await;
@@ -135,6 +139,19 @@ struct Reset<'a> {
     topic: &'a str,
     time_ms: i64,
     force: bool,
+}
+
+/// Rejects an offset beyond the queue, if its end can be read. The broker checks the reset, but not the commit before it.
+async fn checked_offset(session: &Session<'_>, address: &str, queue: &MessageQueue, offset: i64) -> Result<i64> {
+    let stats = session.admin.topic_stats(address, &queue.topic).await.unwrap_or_default();
+    match stats.offset_table.iter().find(|(known, _)| known.queue_id == queue.queue_id) {
+        // Brokers accept one more than the end.
+        Some((_, range)) if offset - 1 > range.max_offset => Err(Failure::argument(format!(
+            "-o {offset}: expected {} to {}, the range of this queue; nothing was changed",
+            range.min_offset, range.max_offset
+        ))),
+        _ => Ok(offset),
+    }
 }
 
 /// Resets a group's offset in one queue.

@@ -1,7 +1,7 @@
 //! Commands say what they changed, and change no more than they were told to.
 
 use raptormq_client::Client;
-use raptormq_testkit::Cluster;
+use raptormq_testkit::{Cluster, Peer};
 
 use crate::cluster::{call, ok, rejected};
 use crate::scripts::unreachable_broker;
@@ -159,5 +159,19 @@ async fn a_dry_run_predicts_whether_a_system_topic_is_rejected() {
         let predicted = call(&cluster, &format!("{line} --dry-run")).await;
         assert_eq!((predicted.status, predicted.errors.contains("broker rejects")), (0, is_rejected), "{line}");
         assert_eq!(call(&cluster, &line).await.status != 0, is_rejected, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_reset_keeps_the_offset() {
+    let cluster = Cluster::start().await.unwrap();
+    let peer = Peer::new(cluster.broker_addr());
+    ok(&cluster, &format!("updateTopic {ALL} -t Orders -r 1 -w 1")).await;
+    ok(&cluster, &format!("updateSubGroup {ALL} -g readers")).await;
+    let before = peer.consumer_offset("readers", "Orders", 0).await;
+    for offset in [9999, -5, -1] {
+        let line = format!("resetOffsetByTime -g readers -t Orders -s 0 -b {} -q 0 -o {offset}", cluster.broker_addr());
+        assert!(rejected(&cluster, &line).await.contains(&format!("-o {offset}: ")));
+        assert_eq!(peer.consumer_offset("readers", "Orders", 0).await, before);
     }
 }

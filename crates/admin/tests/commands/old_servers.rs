@@ -38,6 +38,7 @@ impl Service for OldBroker {
             Code::GET_SYSTEM_TOPIC_LIST_FROM_BROKER
             | Code::GET_BROKER_RUNTIME_INFO
             | Code::GET_BROKER_CONFIG
+            | Code::GET_TOPIC_STATS_INFO
             | Code::UPDATE_AND_CREATE_TOPIC
             | Code::UPDATE_CONSUMER_OFFSET
             | Code::GET_CONSUMER_CONNECTION_LIST
