@@ -329,7 +329,7 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let clean_offset = arguments.boolean("r").unwrap_or(false);
     if let Some(address) = arguments.get("b") {
         targets::check_master(session, address).await?;
-        check_known(session, std::slice::from_ref(&address.to_owned()), group).await?;
+        check_known(session, std::slice::from_ref(&address.to_owned()), group, clean_offset).await?;
         remove(session, address, group, clean_offset).await?;
         line!(session, "delete subscription group [{group}] from broker [{address}] success.");
         return Ok(());
@@ -340,7 +340,9 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         // RocketMQ continues and removes the group's topics from the name servers.
         return Ok(());
     }
-    check_known(session, &masters.iter().cloned().collect::<Vec<_>>(), group).await?;
+    if !has_topics(session, group, cluster).await {
+        check_known(session, &masters.iter().cloned().collect::<Vec<_>>(), group, clean_offset).await?;
+    }
     for address in &masters {
         remove(session, address, group, clean_offset).await?;
         line!(session, "delete subscription group [{group}] from broker [{address}] in cluster [{cluster}] success.");
@@ -371,13 +373,30 @@ async fn remove(session: &Session<'_>, address: &str, group: &str, clean_offset:
     Ok(())
 }
 
+/// Whether the cluster has the group's retry or dead-letter topic. They outlast a deletion with `-b`.
+async fn has_topics(session: &Session<'_>, group: &str, cluster: &str) -> bool {
+    for topic in [retry_topic(group), dead_letter_topic(group)] {
+        let route = session.admin.topic_route(&topic).await.unwrap_or_default();
+        if route.broker_datas.iter().any(|broker| broker.cluster == cluster) {
+            return true;
+        }
+    }
+    false
+}
+
 /// Rejects a group that no broker has. RocketMQ reports success. LMQ groups are in no broker's list.
-async fn check_known(session: &Session<'_>, addresses: &[String], group: &str) -> Result<()> {
+async fn check_known(session: &Session<'_>, addresses: &[String], group: &str, clean_offset: bool) -> Result<()> {
     if is_lmq(group) {
         return Ok(());
     }
     for address in addresses {
         if session.admin.group_config(address, group).await?.is_some() {
+            return Ok(());
+        }
+        // Offsets outlast a deletion without `-r true`.
+        if clean_offset
+            && session.admin.consume_stats(address, group, None).await.is_ok_and(|stats| !stats.offset_table.is_empty())
+        {
             return Ok(());
         }
     }

@@ -80,6 +80,10 @@ async fn delete_kv(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (namespace, key) = (arguments.require("s")?, arguments.require("k")?);
     match session.admin.kv_config(namespace, key).await {
         Err(error) if error.code() == Some(raptormq_client::ResponseCode::QUERY_NOT_FOUND) => {
+            // Another name server may have missed an earlier deletion.
+            if !session.is_dry_run() {
+                session.admin.delete_kv_config(namespace, key).await?;
+            }
             return Err(Failure::argument(format!("key {key} does not exist in namespace {namespace}")));
         }
         known => known?,

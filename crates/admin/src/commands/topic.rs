@@ -284,7 +284,8 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         return Ok(());
     }
     // Fail if the topic does not exist. RocketMQ reports success. An LMQ exists without a route.
-    let route = if is_lmq(topic) { TopicRouteData::default() } else { session.admin.topic_route(topic).await? };
+    let route =
+        if is_lmq(topic) { TopicRouteData::default() } else { route_to_delete(session, topic, cluster).await? };
     if !is_lmq(topic) && route.broker_datas.iter().all(|group| group.cluster != cluster) {
         return Err(Failure::argument(format!("topic {topic} is not in cluster {cluster}; see topicClusterList")));
     }
@@ -306,6 +307,15 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     session.change(format_args!("remove topic {topic} from the name servers"), work).await?;
     line!(session, "delete topic [{topic}] from NameServer success.");
     Ok(())
+}
+
+/// If there is no route, this also removes it from any name server that has missed an earlier deletion.
+async fn route_to_delete(session: &Session<'_>, topic: &str, cluster: &str) -> Result<TopicRouteData> {
+    let route = session.admin.topic_route(topic).await;
+    if route.as_ref().is_err_and(|error| error.kind() == ErrorKind::TopicNotExist) && !session.is_dry_run() {
+        session.admin.delete_topic_in_name_servers(topic, Some(cluster)).await?;
+    }
+    Ok(route?)
 }
 
 async fn update_perm(session: &Session<'_>, arguments: &Arguments) -> Result<()> {

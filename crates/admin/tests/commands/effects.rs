@@ -175,3 +175,31 @@ async fn a_rejected_reset_keeps_the_offset() {
         assert_eq!(peer.consumer_offset("readers", "Orders", 0).await, before);
     }
 }
+
+#[tokio::test]
+async fn a_repeated_deletion_removes_what_is_left_of_a_group() {
+    let cluster = Cluster::start().await.unwrap();
+    ok(&cluster, &format!("updateTopic {ALL} -t Orders")).await;
+    ok(&cluster, &format!("updateTopic {ALL} -t %DLQ%readers")).await;
+    ok(&cluster, &format!("updateSubGroup {ALL} -g readers")).await;
+    ok(&cluster, "resetOffsetByTime -g readers -t Orders -s 0").await;
+    let broker = format!("-b {}", cluster.broker_addr());
+    for options in [broker.as_str(), &format!("{broker} -r true"), ALL] {
+        let line = format!("deleteSubGroup -g readers {options}");
+        ok(&cluster, &line).await;
+        assert!(rejected(&cluster, &line).await.contains("does not exist"), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_repeated_deletion_reaches_the_name_server_that_missed_it() {
+    let cluster = Cluster::start().await.unwrap();
+    let stale = Cluster::start().await.unwrap();
+    let _registration = unreachable_broker(&stale, "DefaultCluster", "0", "Orders").await;
+    ok(&stale, "updateKvConfig -s N -k k -v v").await;
+    for line in ["deleteTopic -c DefaultCluster -t Orders", "deleteKvConfig -s N -k k"] {
+        call(&cluster, &format!("{line} -n {};{}", cluster.namesrv_addr(), stale.namesrv_addr())).await;
+    }
+    rejected(&stale, "topicRoute -t Orders").await;
+    rejected(&stale, "deleteKvConfig -s N -k k").await;
+}
