@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_client::{Admin, ResponseCode};
+use raptormq_client::{Admin, ErrorKind, ResponseCode};
 use raptormq_config::is_secret;
 use raptormq_config::unstable::{NO_EFFECT, broker_key, is_same_value, plain_value};
 
@@ -67,7 +67,13 @@ impl SettingChange<'_> {
     /// The server's value, if it lists one. Fails if the server does not have the key.
     async fn current_value(&self, session: &Session<'_>, address: &str) -> Result<Option<String>> {
         let key = self.key;
-        let value = self.kind.read(&session.admin, address).await?.remove(key);
+        let value = match self.kind.read(&session.admin, address).await {
+            // An account may have the permission to change a broker's settings, but not to read them.
+            Err(error) if error.kind() == ErrorKind::NotPermitted && self.kind == ServerKind::Broker => {
+                return Ok(None);
+            }
+            settings => settings?.remove(key),
+        };
         // RaptorMQ does not list some of a broker's keys while they have their defaults.
         let may_be_unlisted = self.kind == ServerKind::Broker && broker_key(key).is_some();
         if value.is_some() || is_secret(key) || may_be_unlisted && is_raptormq(session, address).await {

@@ -390,8 +390,11 @@ async fn check_known(session: &Session<'_>, addresses: &[String], group: &str, c
         return Ok(());
     }
     for address in addresses {
-        if session.admin.group_config(address, group).await?.is_some() {
-            return Ok(());
+        match session.admin.group_config(address, group).await {
+            Ok(None) => {}
+            // An account may have the permission to delete a group, but not to list all.
+            Err(error) if error.kind() != ErrorKind::NotPermitted => return Err(error.into()),
+            _ => return Ok(()),
         }
         // Offsets outlast a deletion without `-r true`.
         if clean_offset

@@ -375,7 +375,17 @@ async fn topic_at(
     let queues =
         group.and_then(|group| route.queue_datas.iter().find(|queues| queues.broker_name == group.broker_name));
     let Some(queues) = queues else { return Ok(None) };
-    let topic = session.admin.topic_config(address, name).await?;
+    let topic = match session.admin.topic_config(address, name).await {
+        // An account may have the permission to update a topic, but not to read its settings.
+        Err(error) if error.kind() == ErrorKind::NotPermitted => TopicConfig {
+            topic_name: name.to_owned(),
+            read_queue_nums: queues.read_queue_nums,
+            write_queue_nums: queues.write_queue_nums,
+            topic_sys_flag: queues.topic_sys_flag,
+            ..TopicConfig::default()
+        },
+        topic => topic?,
+    };
     // In a request, attributes are a list of changes, so leave them empty.
     Ok(Some(TopicConfig { perm: queues.perm, attributes: BTreeMap::new(), ..topic }))
 }

@@ -193,7 +193,7 @@ async fn a_deleted_topic_does_not_decide_on_the_queue_of_a_key() {
 }
 
 #[tokio::test]
-async fn an_account_that_may_not_read_a_compacted_topic_finds_a_queue() {
+async fn an_account_needs_no_permission_for_preliminary_queries() {
     let builder = Cluster::builder().set("authenticationEnabled", "true").set("authorizationEnabled", "true");
     let root = r#"{"accessKey":"root-user","secretKey":"password"}"#;
     let cluster = builder.set("innerClientAuthenticationCredentials", root).start().await.unwrap();
@@ -216,4 +216,14 @@ async fn an_account_that_may_not_read_a_compacted_topic_finds_a_queue() {
     }
     let printed = call_as("app-user", "sendMessage -t Table -p value -k order-1").await;
     assert_eq!(printed.lines().last().unwrap().split_whitespace().nth(1), Some("3"), "{printed}");
+
+    call_as("root-user", "updateSubGroup -c DefaultCluster -g readers").await;
+    for (permission, line) in [
+        ("Topic:Table -a Create", "updateTopicPerm -t Table -p 4"),
+        ("Group:readers -a Delete", "deleteSubGroup -g readers"),
+        ("Cluster:DefaultCluster -a Update", "updateBrokerConfig -k fileReservedTime -v 50"),
+    ] {
+        call_as("root-user", &format!("createAcl -c DefaultCluster -s User:app-user -r {permission} -d Allow")).await;
+        assert!(call_as("app-user", &format!("{line} -b {}", cluster.broker_addr())).await.contains("success"));
+    }
 }
