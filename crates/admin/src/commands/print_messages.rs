@@ -155,7 +155,12 @@ impl Span {
     ) -> Result<PullResult> {
         let Subscription { group, expression } = subscription;
         let from = PullFrom { queue: &self.queue, group, expression, offset, messages_max: count };
-        Ok(session.admin.pull(&self.address, from).await?)
+        let mut pulled = session.admin.pull(&self.address, from).await?;
+        // Brokers compare only the hashes of tags.
+        if !matches!(expression, "" | "*") {
+            pulled.messages.retain(|message| expression.split("||").any(|tag| message.tags() == Some(tag.trim())));
+        }
+        Ok(pulled)
     }
 }
 

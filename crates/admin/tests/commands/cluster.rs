@@ -101,6 +101,8 @@ async fn a_message_is_sent_and_found_in_every_way() {
     assert!(by_offset.contains("MAX_OFFSET=1"), "{by_offset}");
     let printed = ok(&cluster, "printMsg -t Orders").await;
     assert!(printed.contains(&format!("MSGID: {id} MessageExt [brokerName={name}")), "{printed}");
+    // This tag has the hash of TagA.
+    assert!(!ok(&cluster, "printMsg -t Orders -s UBgA").await.contains("MSGID"));
     let counted = ok(&cluster, &format!("printMsgByQueue -t Orders -a {name} -i 1 -f true")).await;
     assert_eq!(counted, format!("Tag: {:<30} Count: 1\n", "TagA"));
     assert!(ok(&cluster, &format!("consumeMessage -t Orders -b {name} -i 1")).await.starts_with("Consume ok\nMSGID: "));
