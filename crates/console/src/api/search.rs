@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use crate::bodies::Formats;
-use crate::cluster::{Cluster, Server};
+use crate::cluster::{Cluster, Server, concurrently};
 use crate::failure::{Code, Errors, Result, ServerError};
 use crate::http::call::{Call, expected};
 use crate::http::reply::{Reply, to_json};
@@ -273,8 +273,8 @@ async fn candidates(
         // The index stores times in whole seconds.
         let span = ((criteria.span.0 - 1000).max(0), criteria.span.1);
         let found = messages::by_key(cluster, topic, key, span, false).await?;
-        let hits = |server: &Server| found.messages.iter().filter(|message| message.broker_name == server.name).count();
-        if servers.iter().all(|server| hits(server) < INDEX_HITS_MAX) {
+        let limits = concurrently(servers, |server| index_hits_max(cluster, server)).await;
+        if servers.iter().zip(limits).all(|(server, limit)| index_hits(&found.messages, server, key) < limit) {
             add_failures(servers, found.failures, errors);
             let range = |MessageExt { topic, broker_name, queue_id, queue_offset, .. }| {
                 Range::on(servers, MessageQueue { topic, broker_name, queue_id }, queue_offset..queue_offset + 1)
@@ -283,6 +283,22 @@ async fn candidates(
         }
     }
     Ok(ranges::of_span(cluster, servers, topic, criteria.span, errors).await)
+}
+
+/// The number of index entries for a broker's messages. A message that repeats a key has several.
+fn index_hits(found: &[MessageExt], server: &Server, key: &str) -> usize {
+    let own = found.iter().filter(|message| message.broker_name == server.name);
+    own.flat_map(|message| message.keys().unwrap_or_default().split(' ')).filter(|one| *one == key).count()
+}
+
+/// The number of index entries at which a broker ends a query.
+async fn index_hits_max(cluster: &Cluster, server: &Server) -> usize {
+    let config = cluster.fail_fast_admin().broker_config(&server.address).await.unwrap_or_default();
+    if config.get("messageIndexEnable").is_some_and(|value| value == "false") {
+        return 0;
+    }
+    let limit = config.get("maxMsgsNumBatch").and_then(|count| count.parse().ok());
+    INDEX_HITS_MAX.min(limit.unwrap_or(INDEX_HITS_MAX))
 }
 
 /// Restricts the ranges to the request's `broker`, `queueId` and `offset`.

@@ -65,6 +65,18 @@ async fn filters_match_properties_and_body_fields_and_key_search_is_not_capped()
 }
 
 #[tokio::test]
+async fn a_key_search_is_complete_with_repeated_keys_and_a_lower_limit() {
+    let (cluster, _site, caller) = with_topic().await;
+    caller.done("message/send", json!({ "topic": "T", "keys": "once twice twice", "body": "x", "copies": 40 })).await;
+    let has_all = |page: &Value| column(&page["messages"], "id").len() == 40;
+    caller.until("messages/search?topic=T&key=twice", has_all).await;
+    let admin = Client::connect(cluster.namesrv_addr()).await.unwrap().admin();
+    let settings = [("maxMsgsNumBatch".to_owned(), "10".to_owned())].into();
+    admin.configure_broker(cluster.broker_addr(), &settings).await.unwrap();
+    caller.until("messages/search?topic=T&key=once", has_all).await;
+}
+
+#[tokio::test]
 async fn a_tail_streams_new_messages_counts_dropped_ones_and_releases_its_permit() {
     let (cluster, site, caller) = with_topic().await;
     let tail = || {
