@@ -101,12 +101,14 @@ export const changes: Cases = {
     await createGroup("heirs");
     await visit("consumer/heirs");
     await press("clone");
-    await fill({ "clone.from": "reporting" });
+    await fill({ "clone.from": "reporting", topic: "orders" });
+    assert.equal(await front().getByText("cloneGroupOffset").count(), 0);
     await confirm("clone");
     await hasLag("heirs", 160);
 
     await press("skip");
     await sees("skipped: 160.");
+    await sees("These are not counted.");
     await sees("+63", rows("preview", "broker-a / 0"));
     await hasLag("heirs", 160);
     await confirm("reset");

@@ -124,6 +124,7 @@ function ResetOffsets({ topics, groups, queue, goal }: Choice & { goal: Goal }) 
   const warning = moves.some(({ to }) => to === null)
     ? t("reset.lite.warning")
     : t("reset.warning", { skipped: moved(1), again: moved(-1) });
+  const skipsRetries = ["end", "time"].includes(form.goal) && moves.some(({ from, to }) => (to ?? from) >= from);
   return (
     <Action
       title={queue ? "reset.queue" : "reset"}
@@ -131,10 +132,8 @@ function ResetOffsets({ topics, groups, queue, goal }: Choice & { goal: Goal }) 
       path="group/reset"
       bodies={bodies}
       disabled={!moves.length}
-      warning={moves.length ? warning : undefined}
-      mqadmin={(queue ? [] : form.groups).map((g) =>
-        mqadmin("resetOffsetByTime", { g, t: form.topic, s: position === ENDS.end ? "now" : position }),
-      )}
+      warning={moves.length ? warning + (skipsRetries ? ` ${t("reset.retries")}` : "") : undefined}
+      mqadmin={(queue ? [] : form.groups).map((g) => mqadmin("resetOffsetByTime", { g, t: form.topic, s: position }))}
       outcomes={({ rows, errors }, { group }) => [
         ...errors.map(({ broker, cause }) => ({ target: `${group} · ${broker}`, ok: false, detail: cause })),
         ...rows.map(({ broker, queueId, from, to }) => ({
@@ -199,6 +198,7 @@ function DeleteOffsets({ topics, groups }: Choice) {
   );
 }
 
+/** Shows no `mqadmin` command, because `cloneGroupOffset` copies all topics whichever one it is given. */
 export function CloneOffsets({ group }: { group: string }) {
   const [{ from, topic }, bind] = useForm({ from: "", topic: "" });
   return (
@@ -208,7 +208,6 @@ export function CloneOffsets({ group }: { group: string }) {
       path="group/clone"
       bodies={[{ group, from, topic: topic || undefined }]}
       warning={t("clone.warning", { group, from: from || "…" })}
-      mqadmin={topic ? [mqadmin("cloneGroupOffset", { s: from, d: group, t: topic })] : []}
     >
       <div class="fields">
         <Text label="clone.from" required suggestions={useNames("groups")} {...bind("from")} />
