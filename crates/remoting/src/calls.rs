@@ -130,6 +130,17 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
+    /// Completes the call with a response. A future shares the body with `owner`, the buffer that contains it, if given.
+    #[inline]
+    pub(crate) fn respond(self, response: &Command<'_>, owner: Option<&Bytes>) {
+        match (owner, self) {
+            (Some(owner), Waiter { recipient: Recipient::Future(sender), .. }) => {
+                drop(sender.send(Ok(Response::with_body(response, owner.slice_ref(response.body)))));
+            }
+            (_, waiter) => waiter.complete(Ok(response)),
+        }
+    }
+
     /// Delivers the result. The connection's lock must not be held, because the recipient may use the connection.
     pub(crate) fn complete(self, response: Result<&Command<'_>, NoResponse>) {
         match self.recipient {

@@ -163,6 +163,12 @@ impl Response {
 
     /// Copies a received response out of the read buffer.
     pub(crate) fn of(command: &Command<'_>) -> Response {
+        Response::with_body(command, Bytes::copy_from_slice(command.body))
+    }
+
+    /// Copies only the header of a received response.
+    #[inline]
+    pub(crate) fn with_body(command: &Command<'_>, body: Bytes) -> Response {
         let bytes = command.fields.iter().map(|(key, value)| key.len() + value.len()).sum();
         let mut fields = OwnedFields::with_capacity(command.fields.iter().len(), bytes);
         for (key, value) in command.fields.iter() {
@@ -174,7 +180,7 @@ impl Response {
             language: command.language,
             version: command.version,
             fields,
-            body: Bytes::copy_from_slice(command.body),
+            body,
         }
     }
 

@@ -13,7 +13,7 @@ use raptormq_protocol::unstable::tables::FLAG_PART;
 use tokio::time::{Instant, Sleep};
 
 use super::pool::Pool;
-use super::read_buffer::ReadBuffer;
+use super::read_buffer::{ReadBuffer, Received};
 use super::silence::Silence;
 use crate::calls::{NoResponse, TIMEOUT_MAX};
 use crate::socket::Socket;
@@ -154,7 +154,7 @@ impl Link {
         let Link { connection, input, output, pool, address, .. } = self;
         let mut scratch = Vec::new();
         let max = connection.received_bytes_max().max(pool.received_bytes_max.load(Ordering::Relaxed));
-        while let Some((bytes, frame)) = input.next_frame(max).map_err(|error| error.to_string())? {
+        while let Some(Received { bytes, frame, owner }) = input.next_frame(max).map_err(|error| error.to_string())? {
             let mut command = Command::empty();
             command.read(bytes, &frame, &mut scratch).map_err(|error| error.to_string())?;
             if command.flag != FLAG_RESPONSE {
@@ -171,7 +171,7 @@ impl Link {
                 // Retire it before delivering the response, so that a retry uses another connection.
                 pool.retire(address, connection);
             }
-            if !connection.deliver_response(&command) {
+            if !connection.deliver_response(&command, owner) {
                 tracing::debug!(server = %connection.peer_addr(), opaque = command.opaque, "received a response after its call had ended");
             }
         }

@@ -2,18 +2,21 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use raptormq_protocol::frame::{self, Frame, FrameError};
 use tokio::time::Instant;
 
 /// The size of the buffer, and of a read, unless a frame is larger.
 const READ_BYTES: usize = 64 << 10;
-/// A larger buffer is freed as soon as its frame is handled.
+/// The limit for all lent buffers together. A larger buffer is freed as soon as its frame is handled.
 const RETAINED_BYTES_MAX: usize = 8 << 20;
-/// A grown buffer is freed by the first read that follows this long after the last large frame.
+/// A buffer is not lent to a frame that is this many times smaller, whose response might be kept for long.
+const LENT_RATIO_MAX: usize = 4;
+/// Grown buffers are freed by the first read that follows this long after the last large frame.
 const RETENTION: Duration = Duration::from_secs(1);
 
-/// Grows to fit a frame, so that a series of large responses needs neither copies nor allocations. It grows with the
-/// bytes received, never with the length that a frame announces.
+/// Grows to fit a frame and lends its memory to the response, so that a series of large responses needs neither copies
+/// nor new buffers. It grows with the bytes received, never with the length that a frame announces.
 #[derive(Default)]
 pub(super) struct ReadBuffer {
     bytes: Vec<u8>,
@@ -23,6 +26,16 @@ pub(super) struct ReadBuffer {
     filled: usize,
     /// When a large frame was last read, if the buffer has grown.
     needed_at: Option<Instant>,
+    /// Earlier buffers, each of which is used again once its response has been dropped.
+    lent: Vec<Bytes>,
+}
+
+/// A complete frame.
+pub(super) struct Received<'a> {
+    pub(super) bytes: &'a [u8],
+    pub(super) frame: Frame,
+    /// The buffer that contains `bytes`, if a response may share it.
+    pub(super) owner: Option<&'a Bytes>,
 }
 
 impl ReadBuffer {
@@ -35,7 +48,7 @@ impl ReadBuffer {
         // Whatever was read beyond a large frame would have to be moved.
         let wanted = frame::announced_len(&self.bytes[..self.filled]).unwrap_or(0).max(READ_BYTES);
         if self.bytes.is_empty() {
-            self.bytes = vec![0; READ_BYTES];
+            self.renew();
         } else if self.filled == self.bytes.len() {
             self.bytes.resize(wanted.min(self.filled * 2), 0);
         }
@@ -56,11 +69,36 @@ impl ReadBuffer {
 
     /// Takes the next complete frame.
     #[inline]
-    pub(super) fn next_frame(&mut self, frame_bytes_max: usize) -> Result<Option<(&[u8], Frame)>, FrameError> {
-        let rest = &self.bytes[self.handled..self.filled];
-        let Some(frame) = frame::split(rest, frame_bytes_max)? else { return Ok(None) };
+    pub(super) fn next_frame(&mut self, frame_bytes_max: usize) -> Result<Option<Received<'_>>, FrameError> {
+        let start = self.handled;
+        let Some(frame) = frame::split(&self.bytes[start..self.filled], frame_bytes_max)? else { return Ok(None) };
+        if frame.len() > READ_BYTES && self.can_lend() {
+            let owner = self.lend();
+            return Ok(Some(Received { bytes: &owner[..frame.len()], frame, owner: Some(owner) }));
+        }
         self.handled += frame.len();
-        Ok(Some((&rest[..frame.len()], frame)))
+        Ok(Some(Received { bytes: &self.bytes[start..self.handled], frame, owner: None }))
+    }
+
+    fn can_lend(&self) -> bool {
+        let lent_bytes: usize = self.lent.iter().map(Bytes::len).sum();
+        self.bytes.len() < self.filled * LENT_RATIO_MAX && lent_bytes + self.bytes.len() <= RETAINED_BYTES_MAX
+    }
+
+    /// Gives up the buffer. A large frame is alone in it, because reads stop at its end.
+    fn lend(&mut self) -> &Bytes {
+        self.filled = 0;
+        self.lent.push(std::mem::take(&mut self.bytes).into());
+        &self.lent[self.lent.len() - 1]
+    }
+
+    /// Prefers the most recently used buffer, which may still be in the CPU's cache.
+    #[cold]
+    fn renew(&mut self) {
+        self.bytes = match self.lent.iter().rposition(Bytes::is_unique) {
+            Some(index) => self.lent.remove(index).into(),
+            None => vec![0; READ_BYTES],
+        };
     }
 
     fn discard_handled(&mut self) {
@@ -76,6 +114,7 @@ impl ReadBuffer {
     #[cold]
     fn shrink(&mut self) {
         self.bytes = self.bytes[..READ_BYTES].to_vec();
+        self.lent.clear();
         self.needed_at = None;
     }
 }
@@ -91,7 +130,7 @@ mod tests {
     }
 
     /// Returns the frames of `wire`, which arrives in reads of up to `step` bytes.
-    fn receive(buffer: &mut ReadBuffer, mut wire: &[u8], step: usize, now: Instant) -> Vec<Vec<u8>> {
+    fn receive(buffer: &mut ReadBuffer, mut wire: &[u8], step: usize, now: Instant) -> Vec<Bytes> {
         let mut frames = Vec::new();
         loop {
             let space = buffer.space();
@@ -101,8 +140,8 @@ mod tests {
             }
             space[..count].copy_from_slice(wire.split_off(..count).unwrap());
             buffer.advance(count, now);
-            while let Some((bytes, _)) = buffer.next_frame(MAX).unwrap() {
-                frames.push(bytes.to_vec());
+            while let Some(Received { bytes, owner, .. }) = buffer.next_frame(MAX).unwrap() {
+                frames.push(owner.map_or_else(|| Bytes::copy_from_slice(bytes), |owner| owner.slice_ref(bytes)));
             }
         }
     }
@@ -123,12 +162,26 @@ mod tests {
         for (wire, time, expected) in [
             (&huge[..100_000], start, READ_BYTES * 2),
             (&huge[100_000..], start, READ_BYTES),
-            (&frame_of(1 << 20)[..], start, 1 << 20),
-            (&frame_of(100)[..], start, 1 << 20),
+            (&frame_of(1 << 20)[..], start, READ_BYTES + (1 << 20)),
+            (&frame_of(100)[..], start, READ_BYTES + (1 << 20)),
             (&frame_of(100)[..], start + RETENTION, READ_BYTES),
         ] {
             receive(&mut buffer, wire, MAX, time);
-            assert_eq!(buffer.bytes.capacity(), expected);
+            assert_eq!(buffer.bytes.capacity() + buffer.lent.iter().map(Bytes::len).sum::<usize>(), expected);
         }
+    }
+
+    #[test]
+    fn lent_buffers_are_reused_and_limited() {
+        let mut buffer = ReadBuffer::default();
+        let now = Instant::now();
+        let frame = frame_of(1 << 20);
+        for _ in 0..5 {
+            receive(&mut buffer, &frame, MAX, now);
+            assert_eq!(buffer.lent.len(), 1);
+        }
+        assert!(receive(&mut buffer, &frame_of(100_000), MAX, now)[0].is_unique(), "a far smaller frame is copied");
+        let kept = receive(&mut buffer, &frame.repeat(12), MAX, now);
+        assert_eq!(kept.iter().filter(|frame| !frame.is_unique()).count(), RETAINED_BYTES_MAX / frame.len());
     }
 }

@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{Command, Head, Language, Version};
@@ -525,11 +526,11 @@ impl Connection {
         self.peer.notified.load(Ordering::Acquire)
     }
 
-    /// Delivers a response to its call. Returns `false` if no call is waiting for it.
-    pub(crate) fn deliver_response(&self, response: &Command<'_>) -> bool {
+    /// Delivers a response to its call, as [`Waiter::respond`] does. Returns `false` if no call is waiting for it.
+    pub(crate) fn deliver_response(&self, response: &Command<'_>, owner: Option<&Bytes>) -> bool {
         let waiter = self.peer.outbox.lock().calls.remove(response.opaque);
         self.peer.waiting.wake();
-        waiter.map(|waiter| waiter.complete(Ok(response))).is_some()
+        waiter.map(|waiter| waiter.respond(response, owner)).is_some()
     }
 
     /// Removes the calls that have timed out. The caller must fail them.

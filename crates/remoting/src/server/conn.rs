@@ -377,7 +377,7 @@ impl<S: Service> Conn<S> {
     }
 
     fn deliver_response(&self, command: &Command<'_>) {
-        if !self.public.deliver_response(command) {
+        if !self.public.deliver_response(command, None) {
             tracing::debug!(peer = %self.public.peer_addr(), opaque = command.opaque, "received a response that matches no call in flight");
         }
     }
