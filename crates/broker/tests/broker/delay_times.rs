@@ -10,6 +10,7 @@ use raptormq_store::clock::ManualClock;
 use raptormq_testkit::Cluster;
 
 use crate::support::*;
+use crate::transactions::half;
 
 const HOUR_MS: i64 = 3_600_000;
 /// Levels are served in order: once a message of the second level arrives, the first level has been checked.
@@ -121,6 +122,16 @@ async fn a_slave_takes_delay_and_revive_offsets_only_with_the_deliveries() {
 
 #[tokio::test]
 async fn a_delayed_message_keeps_its_expired_file_until_it_is_delivered() {
+    assert_keeps_expired_file(Message::new("T").property("DELAY", "1"), "T", 0).await;
+}
+
+#[tokio::test]
+async fn a_half_message_keeps_its_expired_file_until_a_round_of_checks_has_copied_it() {
+    assert_keeps_expired_file(half("open"), "RMQ_SYS_TRANS_HALF_TOPIC", 1).await;
+}
+
+/// Asserts that a message's file is deleted only after the message has moved on to this topic and offset.
+async fn assert_keeps_expired_file(message: Message, next_topic: &str, next_offset: i64) {
     const FILE_BYTES: usize = 65_536;
     let clock = still_clock();
     let rig = Rig::with_clock(clock.clone(), |settings| {
@@ -133,7 +144,7 @@ async fn a_delayed_message_keeps_its_expired_file_until_it_is_delivered() {
     for _ in 0..2 {
         assert!(peer.try_send("Other", &large).await.is_success());
     }
-    assert!(peer.call(Message::new("T").property("DELAY", "1").request("waits")).await.is_success());
+    assert!(peer.call(message.request("waits")).await.is_success());
     assert!(peer.try_send("Other", &large).await.is_success());
     for entry in std::fs::read_dir(rig.store_path("commitlog")).unwrap() {
         let file = std::fs::File::options().write(true).open(entry.unwrap().path()).unwrap();
@@ -150,6 +161,6 @@ async fn a_delayed_message_keeps_its_expired_file_until_it_is_delivered() {
     }
     clock.advance(7 * 86_400_000);
     rig.settle().await;
-    assert_eq!(bodies(&peer.try_pull(Pull::new("T", 0)).await), ["waits"]);
+    assert_eq!(bodies(&peer.try_pull(Pull::new(next_topic, next_offset)).await), ["waits"]);
     until("its file is deleted", async || expire().await == 2).await;
 }

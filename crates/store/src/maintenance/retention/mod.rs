@@ -345,10 +345,11 @@ impl Shared {
             if !self.is_copied(next_start)? {
                 return Ok(Outcome::AwaitsCompaction);
             }
+            let has_waiting = |lost: PendingCounts| lost.of(PendingKind::Delayed) + lost.of(PendingKind::Half) > 0;
             let lost = match pending.judge(next_start, self.clean.limit.may_lose(need), self.clean.is_full()) {
-                // Like a timer message, one that waits for its delay level does not expire. The next round asks again.
+                // Like timer messages, delayed and half messages do not expire. The next round asks again.
                 Verdict::Delete(lost)
-                    if !is_forced && !pending.keeps() && lost.is_none_or(|lost| lost.of(PendingKind::Delayed) > 0) =>
+                    if !is_forced && !pending.keeps() && lost.is_none_or(has_waiting) =>
                 {
                     pending.withdraw();
                     return Ok(Outcome::NotDue);

@@ -2,7 +2,8 @@
 //!
 //! Only the broker knows which they are, so retention opens an [`Inquiry`] about its oldest file before it deletes it.
 //! A store that [keeps them](Preflight::keep_pending) waits for the answer that there are none, and meanwhile lets the
-//! broker *carry them forward*: append them again. Any other store counts what it deletes, and lets no delayed message expire.
+//! broker *carry them forward*: append them again. Any other store counts what it deletes, and lets no delayed or half
+//! message expire.
 
 use std::fmt;
 use std::path::Path;
