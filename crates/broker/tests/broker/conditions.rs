@@ -176,6 +176,21 @@ async fn filters_survive_a_restart() {
 }
 
 #[tokio::test]
+async fn a_lower_version_replaces_a_filter_only_after_its_group_has_left() {
+    let rig = rig();
+    let peer = rig.peer();
+    send(&peer, "cheap", "5").await;
+    send(&peer, "dear", "50").await;
+    join(&peer, "g", vec![sql_subscription("T", "price > 10", 9)]).await;
+    for expected in ["dear", "cheap"] {
+        join(&peer, "g", vec![sql_subscription("T", "price < 10", 7)]).await;
+        assert_eq!(bodies(&peer.try_pull(of_group("T", 0, 7)).await), [expected]);
+        let leave = UnregisterClientRequestHeader { client_id: "c", consumer_group: Some("g"), producer_group: None };
+        assert!(peer.get(RequestCode::UNREGISTER_CLIENT, &leave).await.is_success());
+    }
+}
+
+#[tokio::test]
 async fn bit_maps_hide_no_matching_message() {
     let mut rig = Rig::with(|settings| {
         settings.broker.enable_property_filter = true;

@@ -174,7 +174,8 @@ impl ConsumerFilters {
         let known = self.get(&data.topic, group);
         if let Some(known) = &known {
             let version = known.client_version();
-            if data.sub_version < version || (data.sub_version == version && !known.is_dead()) {
+            // Versions come from the clients' clocks, so a dead filter may have a higher one than its successor.
+            if data.sub_version <= version && !known.is_dead() {
                 return Ok(());
             }
             if data.sub_version == version || *known.text == *data.sub_string {
