@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::hash::java_hash;
+use crate::unstable::subscribed_tags;
 
 /// A client's producer and consumer groups, sent to every broker it knows each 30 s and at every change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,7 +193,7 @@ impl SubscriptionData {
             return Err(SubscriptionError::NoTags);
         }
         subscription.sub_string = expression.to_owned();
-        for tag in expression.split("||").map(str::trim).filter(|tag| !tag.is_empty()) {
+        for tag in subscribed_tags(expression) {
             subscription.tags_set.insert(tag.to_owned());
             subscription.code_set.insert(java_hash(tag));
         }
@@ -238,6 +239,7 @@ mod tests {
         assert_eq!(read.tags_set, ["TagA".to_owned(), "TagB".to_owned()].into());
         assert_eq!(read.code_set, [2_598_919, 2_598_920].into());
         assert_eq!(read.sub_string, " TagA || TagB||");
+        assert!(SubscriptionData::parse("T", " a\u{3000} ").unwrap().tags_set.contains("a\u{3000}"));
         for all in ["", "*"] {
             let read = SubscriptionData::parse("T", all).unwrap();
             assert!(read.is_all() && read.tags_set.is_empty());

@@ -2,6 +2,7 @@
 
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SUBSCRIBE_ALL};
 use raptormq_protocol::message::properties::{Properties, name};
+use raptormq_protocol::unstable::subscribed_tags;
 
 use crate::consume::filter::sql::Expression;
 use crate::metadata::history::Filter;
@@ -30,7 +31,7 @@ fn accepts(filter: &Filter, properties: Properties<'_>) -> Option<bool> {
     match filter.kind.as_str() {
         EXPRESSION_TAG if filter.expression == SUBSCRIBE_ALL => Some(true),
         EXPRESSION_TAG => {
-            let mut tags = filter.expression.split("||").map(str::trim);
+            let mut tags = subscribed_tags(&filter.expression);
             Some(properties.get(name::TAGS).is_some_and(|own| tags.any(|tag| tag == own)))
         }
         EXPRESSION_SQL92 => Some(Expression::parse(&filter.expression).ok()?.matches(properties)),

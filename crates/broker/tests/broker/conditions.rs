@@ -191,6 +191,17 @@ async fn a_lower_version_replaces_a_filter_only_after_its_group_has_left() {
 }
 
 #[tokio::test]
+async fn a_tag_filter_matches_with_and_without_a_space_that_java_does_not_trim() {
+    let rig = rig();
+    let peer = rig.peer();
+    for tag in ["a\u{3000}", "other", "b"] {
+        assert!(peer.call(Message::new("T").property("TAGS", tag).request(tag)).await.is_success());
+    }
+    let pulled = peer.try_pull(Pull { expression: "a\u{3000} ||\u{a0}b", ..Pull::new("T", 0) }).await;
+    assert_eq!(bodies(&pulled), ["a\u{3000}", "b"]);
+}
+
+#[tokio::test]
 async fn bit_maps_hide_no_matching_message() {
     let mut rig = Rig::with(|settings| {
         settings.broker.enable_property_filter = true;

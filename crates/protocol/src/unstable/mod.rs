@@ -11,3 +11,13 @@ pub mod trace;
 /// The name servers' KV namespace that lists how many queues of a globally ordered topic each broker has.
 /// Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
 pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
+
+/// The tags that an expression such as `a || b` selects.
+///
+/// Java trims only ASCII, so a no-break or ideographic space belongs to its tag. Earlier releases of RaptorMQ trimmed
+/// those too, and subscriptions may rely on either, so such a tag is returned in both forms.
+pub fn subscribed_tags(expression: &str) -> impl Iterator<Item = &str> {
+    let tags = expression.split("||").map(|tag| tag.trim_matches(|character: char| character <= ' '));
+    tags.flat_map(|tag| std::iter::once(tag).chain(Some(tag.trim()).filter(|bare| bare.len() < tag.len())))
+        .filter(|tag| !tag.is_empty())
+}

@@ -9,6 +9,7 @@ pub(crate) mod registry;
 pub use raptormq_filter as sql;
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::heartbeat::{SUBSCRIBE_ALL, SubscriptionData};
+use raptormq_protocol::unstable::subscribed_tags;
 use smallvec::SmallVec;
 
 /// Separates the tags of an expression.
@@ -31,8 +32,7 @@ impl TagFilter {
         if expression.split(TAG_SEPARATOR).all(str::is_empty) {
             return None;
         }
-        let tags = expression.split(TAG_SEPARATOR).map(str::trim).filter(|tag| !tag.is_empty());
-        let mut codes: SmallVec<[i32; 4]> = tags.map(java_hash).collect();
+        let mut codes: SmallVec<[i32; 4]> = subscribed_tags(expression).map(java_hash).collect();
         codes.sort_unstable();
         codes.dedup();
         Some(TagFilter::Codes(codes))
