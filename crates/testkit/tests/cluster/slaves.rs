@@ -500,6 +500,15 @@ async fn an_empty_master_rejects_sends_and_its_slave_keeps_its_topics() {
 
 #[tokio::test]
 async fn a_replaced_master_rejects_sends_and_does_not_take_over_when_its_successor_stops() {
+    restart_replaced_master(true).await;
+}
+
+#[tokio::test]
+async fn a_replaced_master_rejects_sends_before_its_successor_has_a_message() {
+    restart_replaced_master(false).await;
+}
+
+async fn restart_replaced_master(sends_to_successor: bool) {
     let mut cluster = master_with_message().await;
     let mut successor = cluster.slave(1, READS).await.unwrap();
     let (peer, names) = (Peer::new(successor.addr()), Peer::new(cluster.namesrv_addr()));
@@ -508,7 +517,9 @@ async fn a_replaced_master_rejects_sends_and_does_not_take_over_when_its_success
     serves(&peer, &["first"]).await;
     cluster.stop_broker().await;
     update_settings(&peer, PROMOTION).await;
-    peer.send("T", 0, "second").await;
+    if sends_to_successor {
+        peer.send("T", 0, "second").await;
+    }
     until("the successor is registered", async || is_listed(format!("0:\"{}", successor.addr())).await).await;
 
     cluster.restart_broker().await.unwrap();

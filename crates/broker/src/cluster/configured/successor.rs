@@ -62,14 +62,14 @@ fn has_had_slave(cluster: &Cluster) -> bool {
     cluster.core.slaves.replicated(1).is_some_and(|replicated| replicated.value() > 0)
 }
 
-/// The master that the name servers list in place of this one, if it has later messages. A shared log is enough
-/// only after a pause, because two masters with the same log would otherwise both step aside.
+/// The master that the name servers list in place of this one, if it has a later term or later messages. A shared log
+/// is enough only after a pause, because two masters with the same log would otherwise both step aside.
 async fn successor(replica: &Replica, was_paused: bool) -> Option<String> {
     let members = membership::others_at_any(&replica.cluster, &replica.client).await?;
     let ((_, address), own) = (members.into_iter().find(|(id, _)| *id == MASTER_ID)?, Report::of(&replica.cluster));
     let master = other_master(replica, &own, &address).await?;
     let shares_log = master.log != Log::Other && master.report.log_end() > 0;
-    (was_paused && shares_log || master.is_later_than(&own)).then_some(address)
+    (was_paused && shares_log || master.has_succeeded(&own) || master.is_later_than(&own)).then_some(address)
 }
 
 async fn other_master(replica: &Replica, own: &Report, address: &str) -> Option<Peer> {

@@ -41,7 +41,7 @@ pub(super) enum Verdict<'a> {
     Empty(&'a Peer),
     /// That slave has later messages, which cannot be appended to this log.
     Outdated(&'a Peer),
-    /// That master runs with other messages.
+    /// That master runs with other messages, or already leads this log.
     StepAside(&'a Peer),
 }
 
@@ -59,7 +59,8 @@ pub(super) enum Tables {
 /// Decides for a master that has not begun its term, or has appended nothing in it.
 pub(super) fn decide<'a>(own: &Report, peers: &'a [Peer], awaits_slave: bool) -> Verdict<'a> {
     let is_slave = |peer: &&Peer| peer.report.role == Role::Slave;
-    if let Some(master) = peers.iter().find(|peer| !is_slave(peer) && peer.has_other_messages()) {
+    let leads_log = |peer: &Peer| peer.report.is_leading() && own.parting(&peer.report).is_some();
+    if let Some(master) = peers.iter().find(|peer| !is_slave(peer) && (peer.has_other_messages() || leads_log(peer))) {
         return Verdict::StepAside(master);
     }
     let slaves = || peers.iter().filter(is_slave);
@@ -147,6 +148,13 @@ impl Peer {
     /// An earlier address of this broker may still be listed, and has the same log.
     pub(super) fn has_other_messages(&self) -> bool {
         self.report.log_end() > 0 && self.log != Log::Same
+    }
+
+    /// Whether it leads a term that descends from this broker's last one. It may have no record yet, because producers
+    /// keep their routes for a while. Two masters cannot both find this.
+    pub(super) fn has_succeeded(&self, own: &Report) -> bool {
+        let parting = own.parting(&self.report);
+        self.report.is_leading() && parting.is_some_and(|it| it.own.terms.is_empty() && it.is_other_later())
     }
 
     /// Whether it has records that this log lacks, from a later term.

@@ -112,6 +112,21 @@ fn the_rules_hold_after_any_five_events() {
 }
 
 #[test]
+fn a_successor_is_recognized_before_its_first_record() {
+    let [mut former, mut successor] = pair();
+    successor.begin(1, Origin::Promotion);
+    successor.report.role = Role::IdleMaster;
+    former.report.role = Role::Master;
+    assert!(successor.as_peer_of(&former).has_succeeded(&former.report));
+    assert!(!former.as_peer_of(&successor).has_succeeded(&successor.report));
+
+    former.report.role = Role::WaitingMaster;
+    assert!(matches!(decide(&former.report, &[successor.as_peer_of(&former)], false), Verdict::StepAside(_)));
+    // It may find itself under an earlier address.
+    assert!(matches!(decide(&former.report, &[former.as_peer_of(&former)], false), Verdict::Lead));
+}
+
+#[test]
 fn a_slave_gives_up_a_tail_by_itself_only_where_the_guarantees_allow_its_loss() {
     use Origin::*;
     for (origin, is_sync, is_author, bytes, is_automatic) in [
