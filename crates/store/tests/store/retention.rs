@@ -119,6 +119,20 @@ fn what_is_deleted_when() {
     }
 }
 
+#[test]
+fn a_file_that_was_removed_by_hand_does_not_stop_retention() {
+    let disk = MemoryDisk::default();
+    let clock = clock();
+    let store = open_with(options(no_hour()), &disk, &clock);
+    fill(&store, "T", 2, 36);
+    settle(&store, &clock);
+    age(&disk, 3, 0);
+    disk.remove(&segment_path(0)).unwrap();
+    store.delete_expired_files();
+    settle(&store, &clock);
+    assert_eq!(store.log_min_offset(), 3 * SEGMENT);
+}
+
 /// The hour that the tests' clocks show, in this machine's time zone.
 fn clock_hour() -> Hours {
     let now = jiff::Timestamp::from_millisecond(START_MS).unwrap().to_zoned(jiff::tz::TimeZone::system());

@@ -319,7 +319,12 @@ impl Shared {
         };
         let may_hand_over =
             state.grace.is_some_and(|grace| !grace.is_over(now_ms)) && self.epochs.get().is_some_and(Epochs::is_master);
-        let outcome = self.disk.modified_ms(&path).and_then(|modified_ms| {
+        let modified_ms = match self.disk.modified_ms(&path) {
+            // A file that an operator has removed counts as expired. Its space is freed only when it is closed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(i64::MIN),
+            result => result,
+        };
+        let outcome = modified_ms.and_then(|modified_ms| {
             let is_old = options.is_old(modified_ms, now_ms);
             let next_start = self.log.next_segment_start(self.log.min_offset());
             let pending = &self.clean.pending;
