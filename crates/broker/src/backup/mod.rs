@@ -24,6 +24,7 @@ use self::source::Source;
 use crate::takeover::root::UNFINISHED_BACKUP_FILE;
 
 const INCOMPLETE: &str = "this replica has not finished copying from its master; back it up again when it is ready";
+const UNINDEXED: &str = "queries by key miss some messages, which is expected if messageIndexEnable has been false";
 /// The files that mark a replica which lacks something, and what follows for its backup.
 const WARNINGS: [(&str, &str); 4] = [
     ("raptormq.diverged", "this slave's log has diverged from its master's; back up another replica"),
@@ -67,14 +68,29 @@ fn write(source: &Source<'_>, destination: &Destination, report: &mut dyn FnMut(
 
     let options = StoreOptions { index_slots: source.options.index_slots, ..StoreOptions::new(copy) };
     let store = Offline::open(options, Arc::new(ReadOnlyDisk(RealDisk))).map_err(io::Error::other)?;
-    let summary = store.check(report)?;
-    let warnings = warnings(&store, copy);
+    let mut warnings = warnings(&store, copy);
+    let summary = check(&store, &mut warnings, report)?;
     // Some network file systems cannot rename a directory with open files.
     drop(store);
     // A damaged store may be the only one, so its copy is kept.
     let path = if summary.violation_count == 0 { &destination.verified } else { &destination.damaged };
     destination.finish(path).map_err(failed_to("create", path))?;
     Ok(Backup { path: path.clone(), written_bytes, left_out, warnings, summary })
+}
+
+/// A gap in the index is only a warning, because a store does not record when its index was turned off.
+fn check(store: &Offline, warnings: &mut Vec<&'static str>, report: &mut dyn FnMut(&Finding)) -> io::Result<Summary> {
+    let mut gap_count: u64 = 0;
+    let mut summary = store.check(&mut |finding| {
+        if !finding.is_repaired && unstable::is_index_gap(finding) {
+            gap_count += 1;
+        } else {
+            report(finding);
+        }
+    })?;
+    summary.violation_count -= gap_count;
+    warnings.extend((gap_count > 0).then_some(UNINDEXED));
+    Ok(summary)
 }
 
 fn warnings(store: &Offline, root: &Path) -> Vec<&'static str> {

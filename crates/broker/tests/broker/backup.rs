@@ -170,6 +170,23 @@ async fn a_backup_warns_of_a_log_directory_that_it_was_not_given() {
 }
 
 #[tokio::test]
+async fn a_store_whose_index_was_turned_off_is_not_damaged() {
+    let mut rig = Rig::with(|_| ());
+    let keyed = || Message::new("T").property("KEYS", "key").request("body");
+    rig.peer().ok(keyed()).await;
+    rig.stop().await;
+    for is_indexed in [false, true] {
+        rig.settings.store.message_index_enable = is_indexed;
+        rig.start();
+        rig.peer().ok(keyed()).await;
+        rig.stop().await;
+        let backup = Backup(TempDir::new().unwrap());
+        assert!(back_up(&rig.settings, &backup.path()).contains("messageIndexEnable"));
+        assert!(backup.path().exists());
+    }
+}
+
+#[tokio::test]
 async fn a_backup_warns_of_a_member_that_has_not_caught_up() {
     let disk = TempDir::new().unwrap();
     let mut group = Group::in_mode(Mode::Dledger, 3, |_| ());

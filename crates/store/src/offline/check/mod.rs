@@ -25,7 +25,7 @@ use crate::write::dispatch::{place, queue_of};
 use crate::write::properties::{DispatchProperties, Tags};
 
 mod compacted;
-mod index;
+pub(crate) mod index;
 mod lite;
 mod missing_queues;
 
