@@ -9,6 +9,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raptormq_protocol::header::PullMessageRequestHeader;
 
+use super::pull::Pull;
 use super::pull::validation::pull_flag;
 use crate::core::Core;
 use crate::metadata::offsets::Progress;
@@ -44,6 +45,8 @@ impl ReusedOffsets {
         });
         *self.0.lock() = State { ends, until_ms: core.now_ms() + RETURN_MS_MAX };
         core.offsets.for_each(|_, _, _, progress| progress.recheck_next_pull());
+        // Suspended pulls are only looked at again after a change of the rules.
+        core.persister.rules_changed();
     }
 
     /// Resets the group if this is its first pull from the queue, and begins beyond the recorded end.
@@ -68,6 +71,12 @@ impl ReusedOffsets {
             );
             core.offsets.reset(group, topic, queue_id, offset);
         }
+    }
+
+    /// Counts a pull that has waited since before the term as the first. It was not beyond the end of its queue.
+    #[cold]
+    pub(super) fn note_resumed(&self, pull: &Pull) {
+        self.take(&pull.group.group_name, &pull.queue.topic, pull.queue.queue_id);
     }
 
     /// Forgets the groups that have not returned in time.

@@ -113,6 +113,9 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
     if has_other_rules && let Err(failure) = revalidate(consumers, &mut pull, responder.connection().peer_addr()) {
         return reject_pending(responder, &failure);
     }
+    if has_other_rules {
+        consumers.reused_offsets.note_resumed(&pull);
+    }
     if has_other_rules && recreated_topics::has_old_offset(consumers, &pull, responder.connection()) {
         let response = to_start(consumers, &pull);
         return responder.write_response(|to, out| response.write(to, out));
