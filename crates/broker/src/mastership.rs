@@ -1,6 +1,16 @@
 //! The [`Mastership`]: all state that exists only during a [term](crate::core::term). A promotion builds it, and a
 //! demotion drops it. Each layer finds its part in a slot, which is empty at a slave.
 //!
+//! | Part | Content | At an acting master |
+//! |---|---|---|
+//! | `PopTerm` | cursors, checkpoints and acks; only the FIFO locks outlast the term | in memory only |
+//! | `LiteTerm` | subscriptions, ready lists and batches | yes |
+//! | `TransactionTerm` | which half messages have ended | no |
+//! | `TimerTerm` | the progress of timer deliveries | no |
+//! | `DedupTerm` | the tables of recent sends | no |
+//! | `Delivery` | the deliverer of delay levels, the transaction checker, the pop worker's rounds | no |
+//! | `Quorum` | what the replicas of an elected master have confirmed | no |
+//!
 //! Layer: above `lite`. `cluster::role_change` decides when a term begins and ends.
 
 use std::sync::Arc;

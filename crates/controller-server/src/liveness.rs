@@ -1,5 +1,8 @@
 //! Which brokers are alive, and what they last reported. Each controller has its own table, so a new leader needs no
 //! time to learn it. Time is a parameter.
+//!
+//! A broker is alive, dead or unknown. It is unknown while its silence may be the controller's fault: after a start, a
+//! stall or a change of leader. An unknown broker is neither elected nor deposed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

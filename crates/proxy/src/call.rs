@@ -1,4 +1,7 @@
 //! The context of a gRPC call: its caller and its headers, parsed and validated once.
+//!
+//! The signature is checked before the body is read. Waiting receives, renewals and streams check the caller's
+//! permissions again before they deliver or change anything.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

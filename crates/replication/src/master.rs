@@ -1,4 +1,9 @@
 //! The master's side of a connection.
+//!
+//! The appended watermark drives the stream, and an append wakes it only after releasing the log's lock. A slow slave
+//! is served from the log later, by a thread that may wait for the disk. A wake-up per append can cost more than the
+//! bytes, so a busy asynchronous slave (`STREAM_BYTES_PER_SECOND`) and one that the majority does not need
+//! (`SURPLUS_INTERVAL`) are served at intervals.
 
 use std::io;
 use std::ops::Range;

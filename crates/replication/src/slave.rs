@@ -1,4 +1,7 @@
 //! The slave's side: follows a master. Java: `store/ha/DefaultHAClient.java`.
+//!
+//! Before each connection, the slave compares its last record with the master's. If they differ, the logs have
+//! diverged. TLS (`haTlsMode`) is negotiated first, and then `haSharedSecret` authenticates both sides.
 
 use std::io;
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //! or as half messages for the end of a [`transaction`]. [`redelivery`] stores them again when they are due, and an
 //! [`alarm`] wakes the threads that do so. [`repeats`] keeps them from reaching a compacted topic twice.
 //!
+//! The thread `broker-deliver` delivers delayed messages in short steps, between which it checks open transactions. It
+//! sleeps until the next one is due, or a turn stages an earlier one. Progress is persisted only after the records that
+//! it produced are on disk, so a crash repeats deliveries.
+//!
 //! Layer: above `consume`, whose long polls it wakes. Its state is [`Deferred`].
 
 pub(crate) mod alarm;

@@ -4,6 +4,10 @@
 //! An elected master may have been deposed without knowing it. Its successor's journal does not undo every change: the
 //! offsets of lite topics are merged, and clients may have acted on a reset. So the master first has its quorum confirm
 //! the term, and only then calls the handler.
+//!
+//! As in RocketMQ, other requests may overtake a change, so a client waits for its response before it relies on it. A
+//! change runs in steps of the term in which it arrived. A demotion or a shutdown waits for the current step and
+//! rejects the rest.
 
 use std::cell::Cell;
 use std::pin::Pin;

@@ -2,6 +2,10 @@
 //!
 //! A lite topic is taken off the list and read without a lock. Its messages are claimed afterwards, if nothing has
 //! changed in between. It returns to the end of the list when they are acknowledged, so no lite topic starves.
+//!
+//! The members of a wildcard group share one list, which the first pop fills by scanning the lite topics on a read
+//! pool. Where a group has no offset, it reads from the log offset of its last reset (`metadata::lite_offsets::start`).
+//! If a lite topic has messages on both sides of that, the first pop searches on a read pool and stores the result.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! What a topic's attributes mean, and which features cannot be combined.
+//!
+//! The attributes are parsed once, into a `TopicPolicy`, and `CONFLICTS` lists the combinations that are rejected. An
+//! ordinary send tests one flag of its topic; every other one goes through `handlers::send::special`.
 
 use raptormq_protocol::attributes::{self, RESERVE_TIME};
 use raptormq_protocol::body::TopicConfig;

@@ -1,5 +1,8 @@
 //! The table of cursors. A cursor exists only while its queue is in use: without checkpoints, acks or a FIFO lock, the
 //! stored offset says everything.
+//!
+//! The worker visits only the cursors that have work. When it evicts one, the offset is packed
+//! (`metadata::offsets::row`), and pops skip the queue while that offset is at its end.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

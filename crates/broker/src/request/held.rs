@@ -3,6 +3,9 @@
 //! with its name.
 //!
 //! Rejecting them would send retries, which are most common just after a failover, to another broker.
+//!
+//! A deletion can hang, so sends are held for it only up to half of `sendThreadPoolQueueCapacity`. Commits of
+//! transactions wait for the deduplication tables too.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -6,6 +6,9 @@
 //! [`table`] stores the sessions. [`telemetry`] is a client's stream, on which [`settings`] are exchanged.
 //! [`register`] registers clients with brokers, and [`relay`] forwards the brokers' requests to them. [`identity`]
 //! tells brokers which proxy a client uses.
+//!
+//! Brokers tell the clients on a proxy's connection apart by client id. A session ends when its client terminates it,
+//! after `channelExpiredTimeout` of silence, or after `STREAMLESS_TIMEOUT` once its last Telemetry stream has ended.
 
 mod identity;
 mod register;

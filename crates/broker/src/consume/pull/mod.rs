@@ -2,6 +2,10 @@
 //!
 //! [`validation`] turns a request into a [`Pull`], [`filter`] selects its messages, and [`response`] reads them.
 //! Java: `processor/PullMessageProcessor.java`.
+//!
+//! Tag codes are compared in the consume queue before the log is touched. An SQL92 expression is compiled at the
+//! heartbeat and evaluated on each record's properties, unless a bit map in the queue's extension excludes the message.
+//! Adjacent records become one slice of a read-only mapping, and short isolated ones are copied together.
 
 pub(crate) mod filter;
 pub(crate) mod logical;

@@ -1,5 +1,7 @@
 //! Timer messages, which have individual delivery times. A send or [`stage`] puts them into the timer topic. The thread
 //! of [`run`] follows that topic with the store's [`timer`](raptormq_store::timer), and delivers the due messages.
+//!
+//! A slave builds the same lists of slots, and drops what its master has delivered or rolled.
 
 mod thread;
 

@@ -1,4 +1,8 @@
 //! Sends to a logical queue of a static topic.
+//!
+//! A send holds a guard on the mapping from its validation to its append. A change of the mapping is acknowledged when
+//! no guard on an earlier one is left, and the log up to there is visible to consumers. So the end of a queue that has
+//! moved away is final when the tool reads it.
 
 use super::Send;
 use super::send_properties::SendProperties;

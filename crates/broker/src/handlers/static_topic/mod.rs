@@ -1,5 +1,8 @@
 //! Requests about static topics: their creation and remapping ([`update`]), and the requests that name a logical queue,
 //! which the ordinary handlers pass here. Sends are in `send::logical`.
+//!
+//! A request is converted to a physical one, and its response back. `cluster::static_topics` forwards requests for
+//! earlier items to their brokers. Pops use physical queues. A broker without static topics tests one flag per request.
 
 pub(super) mod consumer_offsets;
 mod pull;
