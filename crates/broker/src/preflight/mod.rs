@@ -10,7 +10,6 @@ mod disk;
 pub(crate) mod dry_run;
 mod elections;
 mod group_access;
-mod log_location;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -122,13 +121,13 @@ impl LoadedState {
         let group = dledger::group(settings)?;
         controlled::check(settings)?;
         elections::check(settings, &**disk)?;
-        log_location::check(settings, &**disk)?;
         let ha_tls = HaTls::new(settings)?;
         let access = Access::open(settings, Arc::clone(disk), now_ms)?;
         let root = settings.store.store_path_root_dir.as_ref();
         let persister = Persister::new(Arc::clone(disk), root, settings.store.enable_lmq, options::intervals(settings));
         let topics: TopicConfigSerializeWrapper = persister.load_logged(Table::Topics)?;
         let mut store_options = options::store_options(settings)?;
+        takeover::log_location::check(&store_options, &**disk).map_err(OpenError::from)?;
         let batch_topics = topics.topic_config_table.iter().filter(|(_, config)| is_batch(config));
         store_options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect_tree();
         let filters = persister.load(Table::Filters)?;

@@ -17,6 +17,7 @@ pub(crate) mod import;
 mod inventory;
 mod ledger;
 mod lite;
+pub(crate) mod log_location;
 pub(crate) mod rehearsal;
 mod rocksdb;
 pub(crate) mod root;

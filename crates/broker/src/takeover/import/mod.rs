@@ -42,7 +42,7 @@ use super::rocksdb::messages::{Messages, Uses};
 use super::rocksdb::pop::{self, Pops};
 use super::rocksdb::queues::QueueEnds;
 use super::rocksdb::{self, Part, Source};
-use super::{Takeover, compaction, counted, lite};
+use super::{Takeover, compaction, counted, lite, log_location};
 use crate::error::StartError;
 use crate::metadata::topics::is_batch;
 use crate::options;
@@ -109,6 +109,7 @@ pub fn import_store(
     let unfinished =
         |error: io::Error| ImportError(format!("{error}; the import is unfinished: fix that and repeat it"));
     let options = options::store_options(settings).map_err(|error| unchanged(&error))?;
+    log_location::check(&options, &*disk).map_err(|error| unchanged(&error))?;
     let (root, now_ms) = (options.root.clone(), clock.now_ms());
     let mut report = ImportReport::default();
     let mut begun = None;

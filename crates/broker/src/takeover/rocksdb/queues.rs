@@ -11,7 +11,7 @@ use super::Source;
 use super::database::{number, skip, take_text};
 use crate::takeover::Takeover;
 
-pub(super) const DIRECTORIES: [&str; 2] = ["consumequeue", "consumequeue_rocksdb"];
+pub(in crate::takeover) const DIRECTORIES: [&str; 2] = ["consumequeue", "consumequeue_rocksdb"];
 
 /// The last message of a queue.
 #[derive(Clone, Copy, Debug)]

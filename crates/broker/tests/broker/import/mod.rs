@@ -381,6 +381,30 @@ fn append(store: &Store, topic: &str, properties: &str) {
     store.append(&mut staging);
 }
 
+#[test]
+fn a_store_whose_log_is_not_where_the_settings_say_is_neither_imported_nor_served() {
+    for name in ["5.5-default-stopped", "5.5-v1-stopped"] {
+        let mut store = JavaStore::unpack(name);
+        let configured = store.directory.path().join("configured");
+        let actual = store.directory.path().join("actual");
+        store.settings.store.store_path_commit_log = configured.to_str().unwrap().into();
+        let assert_rejected = |advice: &str| {
+            for error in [store.import_error(), store.rejection()] {
+                assert!(error.contains(advice), "{name}: {error}");
+            }
+        };
+        fs::create_dir(&configured).unwrap();
+        assert_rejected("correct storePathCommitLog");
+
+        fs::remove_dir(&configured).unwrap();
+        fs::rename(store.path("commitlog"), &actual).unwrap();
+        assert_rejected("set storePathCommitLog");
+
+        fs::rename(&actual, &configured).unwrap();
+        store.import();
+    }
+}
+
 /// A store that has only a later log file, with one record that RocksDB has not seen.
 fn expired_store() -> JavaStore {
     let store = JavaStore::unpack("5.5-v1-stopped");

@@ -1,0 +1,66 @@
+//! Rejects a RocketMQ store whose commit log is not where the settings say. Recovery would take the log for empty, and
+//! delete the queues.
+//!
+//! In older releases of RocketMQ 4, `storePathCommitLog` defaults to `~/store/commitlog` whatever `storePathRootDir` is.
+//! RocketMQ's DLedger mode ignores that key, and `store convert` writes the log to the default directory.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+use raptormq_store::disk::{Disk, Entry};
+use raptormq_store::{LayoutError, StoreOptions};
+
+use super::rocksdb::queues;
+
+pub(crate) fn check(options: &StoreOptions, disk: &dyn Disk) -> Result<(), LayoutError> {
+    // The store reports a directory that cannot be listed.
+    find_mismatch(options, disk).ok().flatten().map_or(Ok(()), Err)
+}
+
+fn find_mismatch(options: &StoreOptions, disk: &dyn Disk) -> io::Result<Option<LayoutError>> {
+    let entries = disk.list(&options.root)?;
+    // A DLedger log has its own check.
+    if entries.iter().any(|entry| entry.name.starts_with("raptormq.") || entry.name.starts_with("dledger-")) {
+        return Ok(None);
+    }
+    let mut configured = BTreeSet::new();
+    let mut has_directory = false;
+    for directory in options.commit_log_folders.iter().chain(&options.read_only_log_folders) {
+        configured.append(&mut log_files(disk, directory)?);
+        has_directory |= disk.changed_at(directory)?.is_some();
+    }
+    let default = options.root.join("commitlog");
+    // Otherwise the files may be left from before the log was moved.
+    let needs_default = configured.is_empty() || !entries.iter().any(|entry| entry.name == "checkpoint");
+    if needs_default && !log_files(disk, &default)?.is_subset(&configured) {
+        return Ok(Some(LayoutError::Wrong {
+            path: default,
+            expected: "the commit log in the directory of storePathCommitLog".to_owned(),
+            found: "its files here".to_owned(),
+            advice: "correct storePathCommitLog, or replace the files in that directory with these",
+        }));
+    }
+    let is_missing = configured.is_empty() && !has_directory && has_queues(disk, &options.root);
+    Ok(is_missing.then(|| LayoutError::Wrong {
+        path: options.commit_log_folders.first().cloned().unwrap_or(default),
+        expected: "the commit log of this store's consume queues".to_owned(),
+        found: "no such directory".to_owned(),
+        advice: "set storePathCommitLog to the directory in use. RocketMQ 4 may have used store/commitlog in its user's \
+                 home directory, even with storePathRootDir. If the log is lost, create the empty directory",
+    }))
+}
+
+/// The start offsets of the log files in a directory.
+fn log_files(disk: &dyn Disk, directory: &Path) -> io::Result<BTreeSet<u64>> {
+    Ok(disk.list(directory)?.iter().filter_map(|entry| entry.name.parse().ok()).collect())
+}
+
+/// Whether the store has queues in files or in RocksDB.
+fn has_queues(disk: &dyn Disk, root: &Path) -> bool {
+    queues::DIRECTORIES.iter().map(|name| root.join(name)).any(|directory| {
+        let is_topic = |entry: &Entry| disk.list(&directory.join(&entry.name)).is_ok_and(|ids| !ids.is_empty());
+        let entries = disk.list(&directory).unwrap_or_default();
+        entries.iter().any(|entry| entry.name.starts_with("MANIFEST-") || is_topic(entry))
+    })
+}
