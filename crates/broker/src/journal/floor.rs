@@ -41,7 +41,12 @@ impl Floor {
             disk.remove(&path).and_then(|()| disk.sync_folder(root)).map_err(failed)?;
             position = Position::default();
         }
-        Ok(Floor { disk, path, position: Mutex::new(position) })
+        let floor = Floor { disk, path: path.clone(), position: Mutex::new(position) };
+        // Any journal is that of an earlier group, and RocketMQ may have run since without ending it.
+        if store.epochs().is_empty() {
+            floor.raise_to_log_end(store).map_err(failed)?;
+        }
+        Ok(floor)
     }
 
     /// Marks everything in the log as out of date.

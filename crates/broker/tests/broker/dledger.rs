@@ -167,6 +167,24 @@ async fn metadata_survives_joining_and_leaving_a_group_and_no_client_writes_it()
 }
 
 #[tokio::test]
+async fn the_journal_of_an_earlier_group_does_not_undo_what_rocketmq_has_changed_since() {
+    let mut group = Group::new(1, |_| ());
+    group.ok(create("Older")).await;
+    let rig = &mut group.rigs[0];
+    rig.stop().await;
+    leave_dledger_mode(rig);
+    let topics = rig.persisted("topics.json").replace("Older", "Newer");
+    std::fs::write(rig.store_path("config/topics.json"), topics).unwrap();
+    rig.settings.store.enable_dleger_commit_log = true;
+    rig.start();
+    for _ in 0..2 {
+        group.ok(about(RequestCode::GET_TOPIC_CONFIG, "Newer")).await;
+        group.response_with(ResponseCode::TOPIC_NOT_EXIST, about(RequestCode::GET_TOPIC_CONFIG, "Older")).await;
+        group.rigs[0].restart().await;
+    }
+}
+
+#[tokio::test]
 async fn a_restored_copy_of_a_store_does_not_elect_a_member_that_lags() {
     let mut group = Group::new(3, |_| ());
     group.ok(Message::new("T").request("old")).await;
