@@ -13,6 +13,7 @@ use crate::broker::Broker;
 use crate::core::Core;
 use crate::pop;
 use crate::startup::{RunningBroker, saved_store};
+pub use crate::takeover::dledger::convert_dledger_log;
 pub use crate::takeover::root::check_finished;
 
 /// How long a thread may take before it counts as hung.

@@ -12,6 +12,7 @@
 
 pub(crate) mod bucket;
 pub(crate) mod compaction;
+pub(crate) mod dledger;
 mod files;
 pub(crate) mod import;
 mod inventory;

@@ -3,9 +3,8 @@
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use raptormq_broker::unstable::Copier;
+use raptormq_broker::unstable::{Copier, convert_dledger_log};
 use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{DledgerLog, DledgerSummary, Offline};
@@ -60,7 +59,7 @@ fn write_store(log: &DledgerLog<'_>, root: &Path, to: &Path) -> io::Result<Dledg
             taken.display()
         )));
     }
-    let written = log.convert(Arc::new(RealDisk), &staging).and_then(|summary| {
+    let written = convert_dledger_log(log, root, &staging).and_then(|summary| {
         let mut copier = Copier::new(&staging);
         for name in COPIED.into_iter().filter(|name| root.join(name).exists()) {
             copier.copy(&root.join(name), Path::new(name))?;

@@ -54,6 +54,18 @@ pub struct DledgerSummary {
     pub is_torn: bool,
 }
 
+/// The end of a queue in the store that is converted.
+pub struct SourceQueue {
+    /// Its topic.
+    pub topic: String,
+    /// Its id.
+    pub queue_id: i32,
+    /// The offset of its next message.
+    pub max_offset: i64,
+    /// The log offset of its last message, if that is known.
+    pub last_message: Option<i64>,
+}
+
 /// Rejects a store in which RocketMQ has run in DLedger mode, unless RaptorMQ has served it since.
 pub(crate) fn reject(disk: &dyn Disk, root: &Path) -> Result<(), LayoutError> {
     for directory in directories(disk, root)? {
@@ -129,27 +141,7 @@ impl<'a> DledgerLog<'a> {
     /// topics. Log offsets change and queue offsets do not. The first start builds queues and index, with the broker's
     /// settings.
     pub fn convert(&self, disk: Arc<dyn Disk>, root: &Path) -> io::Result<DledgerSummary> {
-        let old = self.store;
-        let log_min = old.log.segment_starts_from_last().pop().unwrap_or(i64::MAX).min(self.files[0].0);
-        let (directory, file_bytes) = (root.join("commitlog"), self.file_bytes as i64);
-        disk.create_folder(&directory)?;
-        let written = log_min - log_min % file_bytes;
-        let mut writer = Writer { disk: &*disk, directory, file_bytes, file: None, written, pending: Vec::new() };
-        let deleted = DeletedRecords::of(old)?;
-        let summary =
-            self.walk(|view, bytes| if deleted.contains(view) { Ok(()) } else { writer.push(view, bytes) })?;
-        writer.end_file()?;
-        let options = StoreOptions { queue_file_bytes: old.options.queue_file_bytes, ..StoreOptions::new(root) };
-        let (files, queues) = (QueueFiles::new(disk.clone(), &options), QueueTable::default());
-        for queue in old.queues.of_type(QueueType::Simple) {
-            // The log cannot supply the next offset of a queue whose messages have all expired.
-            if queue.last_entry(&old.files)?.is_none_or(|last| last.log_offset < log_min) {
-                let new = queues.get_or_create(&queue.topic, queue.queue_id).map_err(io::Error::other)?;
-                new.start_at(&files, queue.max_offset())?;
-            }
-        }
-        files.sync()?;
-        Ok(summary)
+        convert_with_queues(self, disk, root, Vec::new())
     }
 
     fn walk(&self, mut visit: impl FnMut(&RecordView<'_>, &[u8]) -> io::Result<()>) -> io::Result<DledgerSummary> {
@@ -207,6 +199,34 @@ impl<'a> DledgerLog<'a> {
     }
 }
 
+/// Like [`DledgerLog::convert`], for a store that has these queues besides those in files.
+pub fn convert_with_queues(
+    log: &DledgerLog<'_>,
+    disk: Arc<dyn Disk>,
+    root: &Path,
+    queues: Vec<SourceQueue>,
+) -> io::Result<DledgerSummary> {
+    let old = log.store;
+    let log_min = old.log.segment_starts_from_last().pop().unwrap_or(i64::MAX).min(log.files[0].0);
+    let (directory, file_bytes) = (root.join("commitlog"), log.file_bytes as i64);
+    disk.create_folder(&directory)?;
+    let written = log_min - log_min % file_bytes;
+    let mut writer = Writer { disk: &*disk, directory, file_bytes, file: None, written, pending: Vec::new() };
+    let deleted = DeletedRecords::of(old)?;
+    let mut expired = ExpiredQueues::of(old, queues, log_min)?;
+    let summary = log.walk(|view, bytes| {
+        if deleted.contains(view) {
+            return Ok(());
+        }
+        expired.exclude(view);
+        writer.push(view, bytes)
+    })?;
+    writer.end_file()?;
+    let options = StoreOptions { queue_file_bytes: old.options.queue_file_bytes, ..StoreOptions::new(root) };
+    expired.write(&QueueFiles::new(disk.clone(), &options))?;
+    Ok(summary)
+}
+
 /// Term, index and body of the entry at the start of `bytes`, if it has the expected position and follows `before`.
 fn entry(bytes: &[u8], position: i64, before: Option<(i64, i64)>) -> Option<((i64, i64), &[u8])> {
     let mut header = bytes.get(..HEADER_BYTES)?.strip_prefix(&ENTRY_MAGIC)?;
@@ -254,6 +274,45 @@ impl DeletedRecords {
             && !is_system_topic(record.topic)
             // An LMQ outlasts the topic that has its messages.
             && Properties(&record.properties()).get(name::INNER_MULTI_DISPATCH).is_none()
+    }
+}
+
+/// The next offsets of the queues whose messages have all expired, by topic and queue id. The log cannot supply them.
+struct ExpiredQueues(HashMap<String, HashMap<i32, i64>>);
+
+impl ExpiredQueues {
+    fn of(store: &Offline, mut queues: Vec<SourceQueue>, log_min: i64) -> io::Result<ExpiredQueues> {
+        for queue in store.queues.of_type(QueueType::Simple) {
+            queues.push(SourceQueue {
+                topic: queue.topic.to_string(),
+                queue_id: queue.queue_id,
+                max_offset: queue.max_offset(),
+                last_message: queue.last_entry(&store.files)?.map(|last| last.log_offset),
+            });
+        }
+        let mut expired = ExpiredQueues(HashMap::new());
+        for queue in queues.into_iter().filter(|queue| queue.last_message < Some(log_min)) {
+            let next = expired.0.entry(queue.topic).or_default().entry(queue.queue_id).or_default();
+            *next = queue.max_offset.max(*next);
+        }
+        Ok(expired)
+    }
+
+    /// A queue with a record only looks expired, in the files or the database that RocketMQ has stopped using.
+    fn exclude(&mut self, record: &RecordView<'_>) {
+        if let Some(queues) = self.0.get_mut(record.topic) {
+            queues.remove(&record.queue_id);
+        }
+    }
+
+    fn write(&self, files: &QueueFiles) -> io::Result<()> {
+        let table = QueueTable::default();
+        for (topic, queues) in &self.0 {
+            for (queue_id, next) in queues {
+                table.get_or_create(topic, *queue_id).map_err(io::Error::other)?.start_at(files, *next)?;
+            }
+        }
+        files.sync()
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Buf as _;
 use raptormq_protocol::names::CHECKPOINT_TOPIC;
 
 use super::Source;
-use super::database::{number, skip, take_text};
+use super::database::{Database, number, skip, take_text};
 use crate::takeover::Takeover;
 
 pub(in crate::takeover) const DIRECTORIES: [&str; 2] = ["consumequeue", "consumequeue_rocksdb"];
@@ -29,12 +29,18 @@ pub(in crate::takeover) struct QueueEnds {
 }
 
 impl QueueEnds {
-    /// Reads the database that is further ahead, if there are two.
     pub(in crate::takeover) fn read(takeover: &Takeover<'_>, source: &Source) -> io::Result<QueueEnds> {
+        QueueEnds::of_databases(source.directories.iter().map(|directory| takeover.open(directory)))
+    }
+
+    /// Reads the database that is further ahead, if there are two.
+    pub(in crate::takeover) fn of_databases(
+        databases: impl Iterator<Item = io::Result<Database>>,
+    ) -> io::Result<QueueEnds> {
         let mut newest = QueueEnds::default();
-        for directory in &source.directories {
+        for database in databases {
             let mut ends = QueueEnds::default();
-            let database = takeover.open(directory)?;
+            let database = database?;
             database.read("offset", "the offsets of a queue", |key, value| ends.add(key, value))?;
             // The database has no write-ahead log, so a flush that the manifest lacks may have the only trace of an
             // expired queue. It does not count as dispatched, because an earlier flush may be incomplete.

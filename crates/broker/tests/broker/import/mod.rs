@@ -1,9 +1,10 @@
 //! `raptormq store import` on stores that Java has written.
 //!
-//! Each archive in `tests/golden/stores` is the output of `interop/exchange/java_store.py`, without the timer wheel and
+//! Each archive that `JavaStore` unpacks is the output of `interop/exchange/java_store.py`, without the timer wheel and
 //! RocksDB's text files. `interop/exchange/state.py` describes the state in it, and `A.json` has its times.
 
 mod deletions;
+mod dledger;
 mod faults;
 mod history;
 mod tier;
