@@ -44,10 +44,11 @@ struct Inputs {
     expiry_period: i64,
 }
 
-/// What the store is told about one queue.
+/// What the store is told about one queue, unless that is deleted.
 struct Publication {
     topic: SmolStr,
     queue_id: i32,
+    last_log_offset: i64,
     start: Option<i64>,
     /// Where it continues if it has no local messages.
     end: Option<(QueueType, i64)>,
@@ -141,15 +142,16 @@ fn publish(shared: &Shared, host: &dyn Host, inputs: Inputs, mut gone: Vec<(Smol
     };
     gone.iter().for_each(|(topic, queue_id)| store.set_archived_from(topic, *queue_id, None));
     let (mut result, mut has_continued) = (Ok(()), false);
-    for Publication { topic, queue_id, start, end } in publications {
+    for Publication { topic, queue_id, last_log_offset, start, end } in publications {
         let local_end = || store.queue(&topic, queue_id).map_or(0, |queue| queue.max_offset());
-        if let Some((queue_type, end)) = end
-            && local_end() < end
-        {
+        let unreached_end = end.filter(|(_, end)| local_end() < *end);
+        // Read after the queue: a deletion is recorded before it removes the queue, which must not be created again.
+        let is_live = shared.local.deleted_before(&topic, queue_id) <= last_log_offset;
+        if let Some((queue_type, end)) = unreached_end.filter(|_| is_live) {
             result = result.and(store.continue_queue_at(&topic, queue_id, queue_type, end));
             has_continued |= local_end() == end;
         }
-        store.set_archived_from(&topic, queue_id, start);
+        store.set_archived_from(&topic, queue_id, start.filter(|_| is_live));
     }
     if has_continued {
         result = result.and(store.sync_queues());
@@ -168,13 +170,13 @@ fn publications(shared: &Shared, host: &dyn Host, catalog: &Catalog, inputs: Inp
         let expiry_ms = shared.expiry_ms(host, catalog, topic);
         let expired = &latest[..latest.partition_point(|(latest_ms, _)| *latest_ms < expiry_ms)];
         let expired_to = expired.last().map_or(0, |(_, log_end)| *log_end);
-        let is_live = shared.local.deleted_before(topic, queue_id) <= queue.last_log_offset;
-        let is_served = is_live && queue.live_from.max(0) < inputs.verified_to;
+        let is_served = queue.live_from.max(0) < inputs.verified_to;
         Publication {
             topic: topic.clone(),
             queue_id,
+            last_log_offset: queue.last_log_offset,
             start: is_served.then(|| start_after(queue, expired_to)),
-            end: end_before_log(queue, inputs).filter(|_| is_live).map(|end| (queue.queue_type, end)),
+            end: end_before_log(queue, inputs).map(|end| (queue.queue_type, end)),
         }
     };
     catalog.queues().map(publication).collect()

@@ -64,6 +64,8 @@ pub(crate) struct TestHost {
     /// While set, the metadata cannot be read.
     pub(crate) lacks_metadata: AtomicBool,
     pub(crate) deletions: Mutex<Vec<Deletion>>,
+    /// A topic that is deleted when the tier next looks up the reserve time of another.
+    pub(crate) racing_deletion: Mutex<Option<&'static str>>,
 }
 
 impl Group {
@@ -106,6 +108,7 @@ impl Group {
             origin,
             lacks_metadata,
             deletions: Mutex::default(),
+            racing_deletion: Mutex::default(),
         });
         let ((bucket, faults), is_full) = (self.bucket.with_faults(), Arc::default());
         let owner = Owner { cluster: "c".into(), broker_name: "a".into() };
@@ -274,6 +277,10 @@ impl Host for TestHost {
     }
 
     fn reserve_time(&self, topic: &str) -> ReserveTime {
+        let deleted = self.racing_deletion.lock().take_if(|deleted| *deleted != topic);
+        if let Some(deleted) = deleted {
+            self.store.delete_topic(deleted).unwrap();
+        }
         self.topics.lock().1.get(topic).map_or(ReserveTime::Unknown, |(reserve_time, _)| *reserve_time)
     }
 

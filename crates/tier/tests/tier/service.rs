@@ -154,6 +154,20 @@ fn records_that_a_slave_lacks_are_not_uploaded() {
 }
 
 #[test]
+fn a_topic_that_is_deleted_while_the_catalog_is_applied_stays_deleted() {
+    let group = Group::new();
+    let master = archived(&group);
+    master.send("U", "x");
+    master.await_upload();
+    let master = group.open(master.kill(), Role::Master);
+    *master.host.racing_deletion.lock() = Some("T");
+    // After a change of the topics, a promotion applies the catalog on this thread.
+    master.set_reserve_time("U", ReserveTime::Default);
+    master.tier.promote(None);
+    assert!(master.store().queue("T", 0).is_none());
+}
+
+#[test]
 fn a_deletion_during_an_outage_survives_a_kill() {
     let group = Group::new();
     let master = archived(&group);
