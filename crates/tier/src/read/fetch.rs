@@ -30,6 +30,7 @@ const REQUEST_BLOCKS_MAX: usize = 2048;
 /// The most damaged objects that are logged.
 const LOGGED_MAX: usize = 1000;
 
+/// A segment of 0 bytes records the gaps of a restore. It has no object, and is read as empty.
 pub(super) struct Fetcher {
     pub(super) bucket: Bucket,
     context: Arc<dyn Context>,
@@ -86,6 +87,10 @@ impl Fetcher {
     }
 
     pub(super) async fn open(self: &Arc<Self>, segment: Segment) -> Result<OpenSegment> {
+        if segment.bytes == 0 {
+            let empty = CachedDirectory { directory: Directory::default(), small_read_bytes: 0.into() };
+            return Ok(OpenSegment { segment, cached: Arc::new(empty) });
+        }
         let range = segment.directory_at..segment.bytes;
         match self.get(&segment, None, (Part::Directory, range), |_, _| None).await? {
             Value::Directory(cached) => Ok(OpenSegment { segment, cached }),
@@ -95,6 +100,9 @@ impl Fetcher {
 
     /// The numbers of the blocks that may have a key.
     pub(super) async fn find(self: &Arc<Self>, segment: &Segment, key: Key<'_>) -> Result<Vec<usize>> {
+        if segment.bytes == 0 {
+            return Ok(Vec::new());
+        }
         let range = segment.page_of(key);
         let part = Part::Page(range.start);
         let page = self.get(segment, None, (part, range), |_, _| None).await?;

@@ -24,6 +24,17 @@ fn flip(fixture: &Fixture, segment: &Segment, at: u64) {
 }
 
 #[test]
+fn the_segment_with_the_gaps_of_a_restore_is_not_damage() {
+    let mut fixture = fixture();
+    let gap = fixture.send(QUEUE, 10, "gap");
+    let (segment, runs) = fixture.put(gap.log_offset..fixture.log_end, |_| true).unwrap();
+    let segment = Segment { bytes: 0, table_at: 0, directory_at: 0, ..segment };
+    fixture.catalog.write().apply(&[Change::Add(segment, runs)]).unwrap();
+    assert!(fixture.read(QUEUE, gap.offset, Wait::Yes).unwrap().is_none());
+    assert!(fixture.reader.record(gap.log_offset, Wait::Yes).unwrap().is_none());
+}
+
+#[test]
 fn polling_shares_requests_and_succeeds() {
     let fixture = fixture();
     fixture.faults.fail_at(0, Fault::Hang);
