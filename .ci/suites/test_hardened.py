@@ -131,7 +131,7 @@ def start_console(job, checklist):
 
 
 def check_ports(job, checklist):
-    rows = re.findall(r"^\| ([\d, ]+) \|", PAGE, re.M)
+    rows = re.findall(r"^\| ([\d, ]+) \|", (ROOT / "docs/reference/security.md").read_text(), re.M)
     assert {int(port) for row in rows for port in row.split(",")} == set(PORTS)
     listening = {int(port) for port in re.findall(r":(\d+) ", job.run("ss", "ss", "-Hltun").output)}
     assert listening == {port for _, ports in PORTS.values() for port in ports}

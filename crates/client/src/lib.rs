@@ -81,7 +81,7 @@
 //! | find a message, and see what each group has done with it | [`Admin::find_messages`], [`Admin::message_state`] |
 //! | handle errors | [`Error`], [`ErrorKind`] |
 //!
-//! `docs/developing/rust-client.md` maps the Java client's API to this one, and `examples` has a program for each
+//! `docs/reference/rust-client.md` maps the Java client's API to this one, and `examples` has a program for each
 //! feature.
 //!
 //! In the source, `client` holds the shared state, `producer` and `consumer` implement sending and receiving, `reader`

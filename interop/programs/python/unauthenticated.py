@@ -1,4 +1,4 @@
-"""Checks that a client without credentials can do only what docs/operating/security.md lists. Prints PASS and FAIL lines.
+"""Checks that a client without credentials can do only what docs/reference/security.md lists. Prints PASS and FAIL lines.
 
 Usage: unauthenticated.py CA_FILE SECRET,... KIND:PORT ...
 """
