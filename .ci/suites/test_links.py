@@ -12,8 +12,6 @@ MANUAL_PAGE = re.compile(r"(?<![\w-]/)\bdocs/[\w/-]+\.md(?:#[\w-]+)?")
 EXCLUDED = [
     # Its unit tests use invented paths.
     ":!xtask/cli/src/workspace.rs",
-    # The deb installs these in /etc. Changing even a comment makes an unattended upgrade stop at dpkg's conffile prompt.
-    *(f":!distribution/conf/{name}" for name in ["broker.conf", "namesrv.conf", "console.properties"]),
 ]
 
 
