@@ -1,7 +1,7 @@
 # See docs/operating/kubernetes.md in the RaptorMQ repository.
 
 image:
-  # No image is published. Build one (docs/operating/install.md), push it to your registry, and name it here.
+  # A release's chart names its image here. In a clone, build one (docs/operating/install.md) and push it to your registry.
   repository: raptormq
   # Defaults to the chart's appVersion.
   tag: ""

@@ -45,7 +45,8 @@ incomplete file would otherwise remove or rename parts of the cluster. Takes the
 {{- $image := .root.Values.image -}}
 {{- $installedVersion := get .statefulSet.metadata.labels "app.kubernetes.io/version" -}}
 {{- $losesTag := not (has (splitList ":" $installed | last) (list $installedVersion .root.Chart.AppVersion)) -}}
-{{- $losesRepository := and (eq $image.repository "raptormq") (not (hasPrefix "raptormq:" $installed)) -}}
+{{- $default := .root.Chart.Annotations.defaultImage -}}
+{{- $losesRepository := and (eq $image.repository $default) (not (hasPrefix (print $default ":") $installed)) -}}
 {{- if and (not $image.tag) (or $losesTag $losesRepository) -}}
 {{- fail (printf "this upgrade would replace %s with %s:%s, because the values lack image.tag; set it and image.repository" $installed $image.repository .root.Chart.AppVersion) -}}
 {{- end -}}
