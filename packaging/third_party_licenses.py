@@ -18,7 +18,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[1]
 OUTPUT = ROOT / "THIRD-PARTY-LICENSES"
 CONSOLE_ASSETS = ROOT / "crates/console/assets"
-TARGETS = ["x86_64-unknown-linux-gnu", "x86_64-unknown-linux-musl", "aarch64-unknown-linux-gnu"]
+TARGETS = ["x86_64-unknown-linux-gnu", "x86_64-unknown-linux-musl", "aarch64-unknown-linux-gnu", "aarch64-unknown-linux-musl"]
 LICENSE_FILE = re.compile(r"((un)?licen[cs]e|copying|copyright|notice)s?([-_.]|$)", re.IGNORECASE)
 # Zstandard is offered under BSD-3-Clause or GPL-2.0. We use it under the former.
 UNUSED_ALTERNATIVES = {("zstd-sys", "zstd/COPYING")}

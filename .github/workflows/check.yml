@@ -26,16 +26,16 @@ jobs:
     env:
       CARGO_INCREMENTAL: "0"
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The API check unpacks the released commits.
           fetch-depth: 0
       # Warnings are errors, and the runner's newer Rust has new ones.
-      - name: Install the Rust version of Cargo.toml
+      - name: Install the toolchain of the releases
         run: |
-          rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$rust" --profile minimal --component clippy,rustfmt
-          rustup default "$rust"
+          . packaging/release/common.sh
+          rustup toolchain install "${toolchain:?}" --profile minimal --component clippy,rustfmt
+          rustup default "$toolchain"
       - uses: Swatinem/rust-cache@v2
       - run: cargo xtask check --all
       - name: Check the public API against the releases
@@ -49,7 +49,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
           command: check advisories bans licenses sources

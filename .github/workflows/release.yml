@@ -1,96 +1,90 @@
-# For a tag vVERSION, builds the tarball, packages and image of each architecture, and a static tarball and packages for amd64,
-# and attaches them to a draft release.
+# Publishes the release of a tag vVERSION. When started by hand, it builds the same files and publishes nothing.
 #
-# This workflow has not run on GitHub yet. Only actionlint has checked it.
+# This workflow has not run on GitHub yet. docs/internals/releasing.md says how its scripts are tested.
 name: Release
 
 on:
   push:
     tags: ["v[0-9]*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
 
+concurrency: release-${{ github.ref }}
+
+env:
+  REGISTRY: ghcr.io/${{ github.repository_owner }}
+
 jobs:
   build:
     strategy:
+      fail-fast: false
       matrix:
         include:
-          - { architecture: amd64, runner: ubuntu-24.04, target: x86_64-unknown-linux-gnu }
-          - { architecture: arm64, runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu }
-          - { architecture: amd64-static, runner: ubuntu-24.04, target: x86_64-unknown-linux-musl, static: true }
+          - { runner: ubuntu-24.04, target: x86_64-unknown-linux-gnu }
+          - { runner: ubuntu-24.04, target: x86_64-unknown-linux-musl }
+          - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu }
+          - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-musl }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
-    env:
-      ARCHITECTURE: ${{ matrix.architecture }}
-      TARGET: ${{ matrix.target }}
-      BINARY: target/${{ matrix.target }}/dist/raptormq
-      REVISION: ${{ matrix.static && '1.static' || '1' }}
+    # Debian 12 decides which glibc the binary needs, and supplies the image's tools. compile.sh selects the compiler.
+    container: rust:1.95.0-bookworm
+    timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
-      - name: Check that the tag matches Cargo.toml
-        run: |
-          version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
-            echo "::error::the tag is $GITHUB_REF_NAME, but Cargo.toml has version $version"
-            exit 1
-          fi
-          echo "VERSION=$version" >> "$GITHUB_ENV"
-      - run: sudo apt-get update -qq && sudo apt-get install -y -qq --no-install-recommends rpm
-      # Unless it is static, the binary requires the glibc of the system that built it, and the runner's is too new for many.
-      - name: Build the binary on Debian 12, with the Rust version of Cargo.toml
-        run: |
-          rust=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          docker run --rm -v "$PWD:/src" -w /src -e "RAPTORMQ_COMMIT=${GITHUB_SHA:0:12}" "rust:$rust-bookworm" sh -ec "
-            apt-get update -qq
-            apt-get install -y -qq --no-install-recommends musl-tools
-            rustup target add $TARGET
-            cargo build --profile dist --locked --target $TARGET
-            chown -R $(id -u):$(id -g) target"
-      - name: Strip and smoke-test the binary
-        run: |
-          strip "$BINARY"
-          "$BINARY" quickstart
-      - name: Check that the binary needs no library and no kernel newer than 3.10
-        if: matrix.static
-        run: |
-          test "$(readelf --dynamic "$BINARY" | grep -c NEEDED)" = 0
-          python3 -I .ci/runner/old_kernel.py "$BINARY" quickstart
-      - name: Build the tarball and the packages
-        run: |
-          mkdir artifacts
-          "$BINARY" dist "target/raptormq-$VERSION"
-          tar -C target --owner=0 --group=0 -czf "artifacts/raptormq-$VERSION-linux-$ARCHITECTURE.tar.gz" "raptormq-$VERSION"
-          packaging/build-deb.sh "$BINARY" artifacts
-          packaging/build-rpm.sh "$BINARY" artifacts
-      - name: Build the image
-        if: ${{ !matrix.static }}
-        run: |
-          docker build -f "target/raptormq-$VERSION/docker/Dockerfile" -t "raptormq:$VERSION" "target/raptormq-$VERSION"
-          docker run --rm "raptormq:$VERSION" raptormq --version
-          docker save -o "artifacts/raptormq-$VERSION-image-$ARCHITECTURE.tar" "raptormq:$VERSION"
-          gzip "artifacts/raptormq-$VERSION-image-$ARCHITECTURE.tar"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/checkout@v7
         with:
-          name: ${{ matrix.architecture }}
-          path: artifacts/
+          persist-credentials: false
+      - if: github.event_name == 'push'
+        run: packaging/release/check-tag.sh "$GITHUB_REF_NAME"
+      - run: packaging/release/install-tools.sh
+      - run: packaging/release/compile.sh ${{ matrix.target }}
+      - run: packaging/release/package.sh ${{ matrix.target }}
+      - uses: actions/upload-artifact@v7
+        with:
+          name: ${{ matrix.target }}
+          path: target/artifacts/
           if-no-files-found: error
 
-  publish:
+  image:
     needs: build
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, target: x86_64-unknown-linux-gnu }
+          - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu }
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          name: ${{ matrix.target }}
+          path: target/artifacts
+      - run: packaging/release/try-image.sh
+
+  publish:
+    needs: image
+    # The runner has gh, Helm, jq and Skopeo.
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
     permissions:
       contents: write
+      packages: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
         with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          path: target/artifacts
           merge-multiple: true
-      - name: Create the draft release
+      - run: packaging/release/assemble.sh
+      - if: github.event_name == 'push'
+        run: packaging/release/publish.sh
         env:
-          GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-        run: |
-          sha256sum raptormq* > SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "RaptorMQ ${GITHUB_REF_NAME#v}" \
-            --notes "See CHANGELOG.md." raptormq* SHA256SUMS
+          GH_TOKEN: ${{ github.token }}
+          REGISTRY_USER: ${{ github.actor }}
+          REGISTRY_PASSWORD: ${{ github.token }}
