@@ -73,12 +73,16 @@ RECIPES: Recipes = {
         """thrice cargo build --locked --manifest-path clients/rust-grpc/Cargo.toml --target-dir "$1/target"
         mv "$1"/target/debug/{kit,hello,endpoints} "$1"; rm -r "$1/target" """,
     ),
-    # The examples use the jars, modules and environments of the kits. Only Spring Boot has its own.
+    # The examples use the jars, modules and environments of the kits. Only the remoting ones have their own.
     "examples": (
         ["../examples/java/src", "../examples/go/main.go", "clients/java-grpc/pom.xml", "clients/go-grpc/go.mod"],
         GO_BUILD
         + """compile "$1" "$1/../java-grpc" ../examples/java/src/main/java/*.java
         gobuild clients/go-grpc -o "$1/hello-go" ../../../examples/go/main.go""",
+    ),
+    "java-remoting": (
+        ["../examples/java-remoting/pom.xml", "../examples/java-remoting/src"],
+        'cd ../examples/java-remoting; jars "$1" pom.xml; compile "$1" "$1" src/main/java/*.java',
     ),
     "spring-boot": (
         ["../examples/spring-boot/pom.xml", "../examples/spring-boot/src"],

@@ -10,22 +10,26 @@ from runner.machine import until
 from runner.page import BLOCK
 from runner.result import Failure, is_rpc_timeout
 
-PAGES = [*(f"developing/{name}" for name in ["ordered", "delayed", "transactions", "retries"]), "concepts/from-kafka"]
+GUIDES = ["remoting", "spring", "filtering", "secure-clients", "ordered", "delayed", "transactions", "retries"]
+PAGES = [*(f"developing/{name}" for name in GUIDES), "concepts/from-kafka"]
+EXAMPLE_LINK = re.compile(r"\]\(\.\./\.\./(examples/[^)]+)\)")
 # Jobs have no network, so the kits stand in for what Maven and pip would download. The job `examples` compares the versions.
 PRELUDE = """set -eu
 export PIP_NO_INDEX=1
 raptormq() { "$RAPTORMQ_BIN" "$@"; }
 python3() { [ "$1 $2" = "-m venv" ] && ln -s "$CACHE/python-grpc" "$3"; }
+jvm() { java -Duser.home="$HOME/clients" ${MAVEN_OPTS-} -cp "$CACHE/$1/classes:$CACHE/$2/lib/*" "${@:3}"; }
 mvn() {
-  [ "${*%=*}" = "-q compile exec:java -Dexec.mainClass" ] && [ -f pom.xml ] && [ -f "src/main/java/${4#*=}.java" ] &&
-    java -Duser.home="$HOME/clients" -cp "$CACHE/examples/classes:$CACHE/java-grpc/lib/*" "${4#*=}"
+  case "$(grep -o 'rocketmq-[a-z-]*' pom.xml) ${*%=*}" in
+    "rocketmq-client-java -q compile exec:java -Dexec.mainClass") jvm examples java-grpc "${4#*=}" ;;
+    "rocketmq-client -q compile exec:java -Dexec.mainClass") jvm java-remoting java-remoting "${4#*=}" ;;
+    # The first send loads much of the client, which counts towards its timeout.
+    "rocketmq-spring-boot-starter -q spring-boot:run")
+      jvm spring-boot spring-boot example.HelloApplication --rocketmq.producer.send-message-timeout=60000 ;;
+    *) echo "unsupported command or pom.xml: mvn $*" >&2; return 1 ;;
+  esac
 }
 """
-
-
-def blocks(page: Path) -> list[tuple[str, str]]:
-    """The language and the text of each code block."""
-    return [(language, text) for language, _, text in BLOCK.findall(page.read_text())]
 
 
 def is_excerpt(excerpt: str, program: Path) -> bool:
@@ -39,12 +43,14 @@ def is_excerpt(excerpt: str, program: Path) -> bool:
 @pytest.mark.parametrize("page", [ROOT / f"docs/{page}.md" for page in PAGES], ids=lambda page: page.stem)
 def test_guide(job, page):
     """The commands, output and excerpts of each application guide are true."""
-    programs = {"java": f"java/src/main/java/{page.stem.title()}.java", "python": f"python/{page.stem}.py"}
-    (_, start), *steps = blocks(page)
+    markdown = page.read_text()
+    first, *steps = BLOCK.finditer(markdown)
     script, outputs = [PRELUDE], {}
-    for number, (language, text) in enumerate(steps):
-        if language in programs:
-            program = ROOT / "examples" / programs[language]
+    for number, block in enumerate(steps):
+        language, _, text = block.groups()
+        if language in ["java", "python", "properties"]:
+            # An excerpt comes from the example that was linked last.
+            program = ROOT / EXAMPLE_LINK.findall(markdown, 0, block.start())[-1]
             job.check(is_excerpt(text, program), Failure(f"{page.name}: not in {program.name}:\n{text}"))
         elif language == "console":
             path = job.directory / f"block-{number}.txt"
@@ -57,7 +63,9 @@ def test_guide(job, page):
 
     home = job.directory / "ours-reader"
     home.mkdir()
+    preparation, _, start = first[3].rstrip().rpartition("\n")
     assert start.startswith("raptormq standalone"), start
+    job.succeeds(job.start("preparation", "env", "-C", home, "bash", "-euc", preparation))
     server = job.start("standalone", "env", "-C", home, RAPTORMQ, *start.split()[1:], HOME=home)
     until("standalone is ready", lambda: server.status is not None or "gRPC clients" in server.output)
     assert server.status is None, server.ending()
