@@ -14,7 +14,7 @@ permissions:
 concurrency: release-${{ github.ref }}
 
 env:
-  REGISTRY: ghcr.io/${{ github.repository_owner }}
+  REGISTRY: ${{ vars.REGISTRY }}
 
 jobs:
   build:
@@ -35,7 +35,9 @@ jobs:
         with:
           persist-credentials: false
       - if: github.event_name == 'push'
-        run: packaging/release/check-tag.sh "$GITHUB_REF_NAME"
+        run: |
+          : "${REGISTRY:?set this variable of the repository; see docs/internals/releasing.md}"
+          packaging/release/check-tag.sh "$GITHUB_REF_NAME"
       - run: packaging/release/install-tools.sh
       - run: packaging/release/compile.sh ${{ matrix.target }}
       - run: packaging/release/package.sh ${{ matrix.target }}
