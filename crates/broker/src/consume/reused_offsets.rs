@@ -2,98 +2,192 @@
 //!
 //! After a power loss, a restore or a promotion by hand, new messages get the offsets of the lost ones. A consumer that
 //! pulls keeps its position in memory, so correcting the stored offset would not stop it from skipping them.
+//!
+//! Often nothing was lost, but the broker cannot know that: a restored snapshot looks like a killed process. So it moves
+//! a consumer only if nothing in this term explains its position.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use raptormq_protocol::header::PullMessageRequestHeader;
+use raptormq_protocol::heartbeat::MessageModel;
+use raptormq_remoting::Connection;
 
+use super::Consumers;
 use super::pull::Pull;
 use super::pull::validation::pull_flag;
 use crate::core::Core;
-use crate::metadata::offsets::Progress;
+use crate::metadata::names;
 
 /// Running consumers return within this time. One that is ahead later has probably sought that offset.
 const RETURN_MS_MAX: i64 = 600_000;
+/// Once this many requests are remembered, no further consumer is moved.
+const SEEN_MAX: usize = 1 << 20;
 
-/// Queue ids and their end offsets, by group and topic.
-type QueueEnds = HashMap<(Arc<str>, Arc<str>), Vec<(i32, i64)>>;
-
-/// Where the queues ended when the term began, for each group that has not pulled from them since.
+/// Where the queues ended when the term began, and who has read them since.
 #[derive(Default)]
-pub(crate) struct ReusedOffsets(Mutex<State>);
+pub(crate) struct ReusedOffsets {
+    state: Mutex<State>,
+    /// Changed while `state` is locked.
+    is_watching: AtomicBool,
+}
 
+/// The tables hold the hashes of [`Key`]s.
 #[derive(Default)]
 struct State {
-    ends: QueueEnds,
+    ends: HashMap<u64, i64>,
+    /// The groups that had an offset when the term began.
+    stored: HashSet<u64>,
+    seen: HashSet<u64>,
+    /// A consumer was moved, so messages were probably lost.
+    has_moved: bool,
     until_ms: i64,
 }
 
+#[derive(Hash)]
+enum Key<'a> {
+    Queue { topic: &'a str, queue_id: i32 },
+    Group { group: &'a str, topic: &'a str, queue_id: i32 },
+    Member { group_key: u64, connection_id: u64 },
+    Seek { topic: &'a str, connection_id: u64 },
+}
+
 impl ReusedOffsets {
-    /// Records the ends of the queues in which groups have offsets. Called before the term's first append.
+    /// Records the ends of the queues. Called before the term's first append.
     pub(crate) fn watch(&self, core: &Core) {
-        let mut ends = QueueEnds::new();
+        let mut ends = HashMap::new();
+        let mut note_end = |topic: &str, queue_id: i32| {
+            let key = Key::Queue { topic, queue_id }.hashed();
+            ends.entry(key).or_insert_with(|| core.store.max_possible_offset(topic, queue_id));
+        };
+        for topic in core.topics.list().entries {
+            (0..topic.queue_count()).for_each(|queue_id| note_end(&topic.config.topic_name, queue_id));
+        }
+        let mut stored = HashSet::new();
         core.offsets.for_each_listed_row(&core.groups, &mut |group, topic, row| {
-            let mut of_row = Vec::new();
             row.for_each(|queue_id, progress| {
                 if progress.consumed().is_some() {
-                    of_row.push((queue_id, core.store.max_possible_offset(topic, queue_id)));
+                    // LMQs are not among the topics.
+                    note_end(topic, queue_id);
+                    stored.insert(Key::Group { group, topic, queue_id }.hashed());
                 }
             });
-            ends.insert((group.into(), topic.into()), of_row);
         });
-        *self.0.lock() = State { ends, until_ms: core.now_ms() + RETURN_MS_MAX };
-        core.offsets.for_each(|_, _, _, progress| progress.recheck_next_pull());
+        let mut state = self.state.lock();
+        *state = State { ends, stored, until_ms: core.now_ms() + RETURN_MS_MAX, ..State::default() };
+        self.is_watching.store(true, Ordering::Release);
+        drop(state);
         // Suspended pulls are only looked at again after a change of the rules.
         core.persister.rules_changed();
     }
 
-    /// Resets the group if this is its first pull from the queue, and begins beyond the recorded end.
+    /// Whether pulls need a [check](ReusedOffsets::check).
+    #[inline]
+    pub(crate) fn is_watching(&self) -> bool {
+        self.is_watching.load(Ordering::Acquire)
+    }
+
+    /// Moves a consumer back if it may have read lost messages. One that commits with its pulls is reset. For any other,
+    /// the stored offset may be days old or absent, so this returns where the pull must be redirected.
     #[cold]
-    pub(crate) fn check(&self, core: &Core, pull: &PullMessageRequestHeader<'_>, progress: &Progress) {
-        let PullMessageRequestHeader { consumer_group: group, topic, queue_id, queue_offset, .. } = *pull;
-        let Some(end) = self.take(group, topic, queue_id).filter(|end| queue_offset > *end) else { return };
-        // Tools choose their offsets, and do not wait for messages.
-        let is_consumer = pull.sys_flag & pull_flag::SUSPEND != 0;
-        if !is_consumer || progress.is_reset() || progress.is_popped() || core.is_slave() {
-            return;
+    pub(crate) fn check(&self, consumers: &Consumers, pull: &Pull, sys_flag: i32, peer: &Connection) -> Option<i64> {
+        let core = &*consumers.core;
+        let Pull { queue, progress, queue_offset, .. } = pull;
+        let group = pull.group.group_name.as_str();
+        let members = consumers.clients.consumer_group(group);
+        let is_broadcast = members.is_some_and(|members| members.mode().message_model == MessageModel::Broadcasting);
+        let is_committing = sys_flag & pull_flag::COMMIT_OFFSET != 0;
+        // Tools choose their offsets, and most do not wait for messages.
+        let is_tool = sys_flag & pull_flag::SUSPEND == 0 || names::is_system_group(group);
+        let is_exempt = is_tool || progress.is_reset() || progress.is_popped() || core.is_slave();
+
+        let mut state = self.state.lock();
+        let end = state.note_pull(pull, peer, is_broadcast)?;
+        let seek = Key::Seek { topic: &queue.topic, connection_id: peer.id() }.hashed();
+        // Push consumers cannot seek, but may share a connection with a producer that probes the broker in that way.
+        if is_exempt || (!is_committing && state.seen.contains(&seek)) {
+            return None;
         }
-        // A client that is reset drops the messages that it has not finished, so it must get those again too.
-        if let Some(offset) = progress.consumed().map(|consumed| consumed.min(end).max(0)) {
-            tracing::warn!(
-                group,
-                topic,
-                queue_id,
-                queue_offset,
-                offset,
-                "a consumer may have read messages that this master has lost; moving it back"
-            );
-            core.offsets.reset(group, topic, queue_id, offset);
+        state.has_moved = true;
+        drop(state);
+
+        tracing::warn!(
+            group,
+            topic = queue.topic.as_str(),
+            queue_id = queue.queue_id,
+            queue_offset = *queue_offset,
+            end,
+            "a consumer may have read messages that this master has lost; moving it back"
+        );
+        match progress.consumed() {
+            // A client that is reset drops the messages that it has not finished, so it must get those again too.
+            Some(consumed) if is_committing => {
+                core.offsets.reset(group, &queue.topic, queue.queue_id, consumed.min(end).max(0));
+                return None;
+            }
+            Some(consumed) if consumed > end => core.offsets.commit_to(progress, end, core.now_ms()),
+            _ => {}
         }
+        Some(end)
     }
 
     /// Counts a pull that has waited since before the term as the first. It was not beyond the end of its queue.
     #[cold]
-    pub(super) fn note_resumed(&self, pull: &Pull) {
-        self.take(&pull.group.group_name, &pull.queue.topic, pull.queue.queue_id);
-    }
-
-    /// Forgets the groups that have not returned in time.
-    pub(super) fn expire(&self, now_ms: i64) {
-        let mut state = self.0.lock();
-        let _expired = (now_ms >= state.until_ms).then(|| std::mem::take(&mut state.ends));
-        // I/O threads must not wait while a large table is freed.
-        drop(state);
-    }
-
-    fn take(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
-        let mut state = self.0.lock();
-        if state.ends.is_empty() {
-            return None;
+    pub(super) fn note_resumed(&self, pull: &Pull, peer: &Connection) {
+        if self.is_watching() {
+            self.state.lock().note_pull(pull, peer, false);
         }
-        let ends = state.ends.get_mut(&(Arc::from(group), Arc::from(topic)))?;
-        let index = ends.iter().position(|(id, _)| *id == queue_id)?;
-        Some(ends.swap_remove(index).1)
+    }
+
+    /// Records a query for the end of a queue or for the offset at a time, which precedes every seek.
+    pub(crate) fn note_seek(&self, topic: &str, peer: &Connection) {
+        if self.is_watching() {
+            self.state.lock().see(Key::Seek { topic, connection_id: peer.id() }.hashed());
+        }
+    }
+
+    /// Forgets the consumers that have not returned in time.
+    pub(super) fn expire(&self, now_ms: i64) {
+        let mut state = self.state.lock();
+        if now_ms >= state.until_ms {
+            self.is_watching.store(false, Ordering::Release);
+            let _expired = std::mem::take(&mut *state);
+            // I/O threads must not wait while a large table is freed.
+            drop(state);
+        }
+    }
+}
+
+impl State {
+    /// Returns the recorded end of the queue if this is a consumer's first pull, and begins beyond it.
+    fn note_pull(&mut self, pull: &Pull, peer: &Connection, is_broadcast: bool) -> Option<i64> {
+        let topic = pull.queue.topic.as_str();
+        let queue_id = pull.queue.queue_id;
+        let end = *self.ends.get(&Key::Queue { topic, queue_id }.hashed())?;
+        let group_key = Key::Group { group: &pull.group.group_name, topic, queue_id }.hashed();
+        let is_first_of_group = self.see(group_key);
+        let is_first_of_member = self.see(Key::Member { group_key, connection_id: peer.id() }.hashed());
+        let has_offset = pull.progress.consumed().is_some();
+        let is_returning = if has_offset && !is_broadcast {
+            // A group that got its first offset in this term has read nothing before.
+            is_first_of_group && self.stored.contains(&group_key)
+        } else {
+            // Each member has a position of its own. Without a sign of loss, this one has merely reconnected.
+            let is_ahead = pull.progress.pulled_max().is_some_and(|delivered| pull.queue_offset > delivered);
+            is_first_of_group || (is_first_of_member && (is_ahead || self.has_moved))
+        };
+        (is_returning && pull.queue_offset > end).then_some(end)
+    }
+
+    /// Returns whether the key is new.
+    fn see(&mut self, key: u64) -> bool {
+        self.seen.len() < SEEN_MAX && self.seen.insert(key)
+    }
+}
+
+impl Key<'_> {
+    fn hashed(&self) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(self)
     }
 }

@@ -77,6 +77,7 @@ pub(crate) fn search_offset(
     call: &mut Call<'_, '_>,
     header: SearchOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    broker.consumers.reused_offsets.note_seek(header.topic, call.peer);
     let boundary = match header.boundary_type {
         Some(upper) if upper.eq_ignore_ascii_case("UPPER") => Boundary::Upper,
         _ => Boundary::Lower,
@@ -107,6 +108,7 @@ pub(crate) fn max_offset(
     call: &mut Call<'_, '_>,
     header: GetMaxOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    broker.consumers.reused_offsets.note_seek(header.topic, call.peer);
     if let Some(queue) = static_topic::queue_of(broker, call, header.topic, header.queue_id)? {
         return queue_offsets::max(broker, call, queue);
     }

@@ -7,7 +7,7 @@ use super::pull_result::serve;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::pull::logical::Position;
-use crate::consume::pull::response::to_start;
+use crate::consume::pull::response::{redirect, to_start};
 use crate::consume::pull::validation::{pull_flag, validate};
 use crate::consume::{recreated_topics, start_log};
 use crate::group_state::history;
@@ -28,8 +28,14 @@ pub(super) fn run(
     if let Some(name) = super::lite::named_in(call) {
         return super::lite::pull(broker, call, header, pull, name);
     }
+    if broker.consumers.reused_offsets.is_watching()
+        && let Some(offset) =
+            broker.consumers.reused_offsets.check(&broker.consumers, &pull, header.sys_flag, call.peer)
+    {
+        redirect(&broker.consumers, &pull, offset).write(call.exchange(), call.out);
+        return Ok(Reply::Done);
+    }
     if pull.progress.is_unusual_pull(header.queue_offset) {
-        broker.consumers.reused_offsets.check(&broker.core, header, &pull.progress);
         history::note_pull(&broker.pops, header, &pull.progress);
     }
     if recreated_topics::has_old_offset(&broker.consumers, &pull, call.peer) {

@@ -104,31 +104,66 @@ async fn a_slave_follows_a_master_that_has_either_of_its_secrets() {
     }
 }
 
+/// A broker that has crashed, and recovered two messages and the offset 1 of the group `g`. It then got `new_count` more.
+async fn after_crash(new_count: usize) -> Rig {
+    let (mut rig, disk) = start(FlushDiskType::AsyncFlush, |_| ());
+    let peer = rig.peer();
+    peer.send_together("T", 2).await;
+    peer.try_pull(Pull::new("T", 0)).await;
+    peer.ok(commit(1)).await;
+    // The stop writes the offset.
+    rig.restart().await;
+    rig.disk = Arc::new(disk.after_kill());
+    rig.kill();
+    rig.start();
+    rig.peer().send_together("T", new_count).await;
+    rig
+}
+
+/// The code and the next offset of a long poll.
+async fn poll(peer: &Peer, pull: Pull<'_>) -> (ResponseCode, i64) {
+    let response = peer.try_pull(pull.waiting(1)).await;
+    (response.code, response.fields.get("nextBeginOffset").unwrap().parse().unwrap())
+}
+
 #[tokio::test]
 async fn a_running_consumer_gets_the_messages_that_reuse_lost_offsets() {
+    const COMMIT_OFFSET: i32 = 0x1;
     // The new queue ends before or after the consumer's position.
     for new_count in [1, 5] {
-        let (mut rig, disk) = start(FlushDiskType::AsyncFlush, |_| ());
+        let rig = after_crash(new_count).await;
         let peer = rig.peer();
-        peer.send_together("T", 2).await;
-        peer.try_pull(Pull::new("T", 0)).await;
-        peer.ok(commit(2)).await;
-        // The stop writes the offset. Everything after the image is lost.
-        rig.restart().await;
-        rig.disk = Arc::new(disk.after_kill());
-        let peer = rig.peer();
-        peer.send_together("T", 3).await;
-        assert_eq!(bodies(&peer.try_pull(Pull::new("T", 2)).await).len(), 3);
-        rig.kill();
-        rig.start();
-
-        let peer = rig.peer();
-        peer.send_together("T", new_count).await;
         peer.ok(commit(5)).await;
-        let moved = peer.try_pull(Pull::new("T", 5).waiting(1)).await;
-        assert_eq!((moved.code, moved.fields.get("nextBeginOffset")), (ResponseCode::PULL_OFFSET_MOVED, Some("2")));
+        // A producer's probe is no seek.
+        peer.max_offset("T", 0).await;
+        let pull = Pull { flags: SUBSCRIPTION | COMMIT_OFFSET, ..Pull::new("T", 5) };
+        assert_eq!(poll(&peer, pull).await, (ResponseCode::PULL_OFFSET_MOVED, 2));
         assert_eq!(peer.consumer_offset("g", "T", 0).await, Some(2));
         assert_eq!(bodies(&peer.try_pull(Pull::new("T", 2).waiting(1)).await).len(), new_count);
+    }
+}
+
+#[tokio::test]
+async fn consumers_with_their_own_offsets_continue_at_the_first_reused_one() {
+    let rig = after_crash(5).await;
+    for group in ["g", "broadcast", "broadcast"] {
+        let member = rig.peer();
+        let from = |offset| Pull { group, ..Pull::new("T", offset) };
+        assert_eq!(poll(&member, from(5)).await, (ResponseCode::PULL_RETRY_IMMEDIATELY, 2), "{group}");
+        assert_eq!(poll(&member, from(2)).await, (ResponseCode::SUCCESS, 7), "{group}");
+        assert_eq!(poll(&member, from(7)).await, (ResponseCode::PULL_NOT_FOUND, 7), "{group}");
+    }
+}
+
+#[tokio::test]
+async fn a_crash_without_a_loss_disturbs_neither_a_seek_nor_a_member_that_reconnects() {
+    let rig = after_crash(5).await;
+    let seeker = rig.peer();
+    seeker.max_offset("T", 0).await;
+    assert_eq!(poll(&seeker, Pull::new("T", 5)).await, (ResponseCode::SUCCESS, 7));
+    for offset in [2, 5] {
+        let pull = Pull { group: "broadcast", ..Pull::new("T", offset) };
+        assert_eq!(poll(&rig.peer(), pull).await, (ResponseCode::SUCCESS, 7));
     }
 }
 

@@ -118,7 +118,7 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
         return reject_pending(responder, &failure);
     }
     if has_other_rules {
-        consumers.reused_offsets.note_resumed(&pull);
+        consumers.reused_offsets.note_resumed(&pull, responder.connection());
     }
     if has_other_rules && recreated_topics::has_old_offset(consumers, &pull, responder.connection()) {
         let response = to_start(consumers, &pull);

@@ -180,6 +180,14 @@ pub(crate) fn to_start(consumers: &Consumers, pull: &Pull) -> PullResponse {
     response_for(consumers, pull, reset_to(&consumers.core, &pull.queue, 0), Duration::ZERO)
 }
 
+/// Makes the client pull again from `offset`. Unlike after a reset, it keeps the messages that it has not finished.
+#[cold]
+pub(crate) fn redirect(consumers: &Consumers, pull: &Pull, offset: i64) -> PullResponse {
+    let mut result = reset_to(&consumers.core, &pull.queue, offset);
+    result.status = GetStatus::NoMatchedMessage;
+    response_for(consumers, pull, result, Duration::ZERO)
+}
+
 /// The result of the first pull after the group's offset was reset.
 fn reset_to(core: &Core, queue: &Queue, offset: i64) -> GetResult {
     let mut result = GetResult::no_queue();
