@@ -141,7 +141,7 @@ struct Reset<'a> {
     force: bool,
 }
 
-/// Rejects an offset beyond the queue, if its end can be read. The broker checks the reset, but not the commit before it.
+/// Rejects an offset beyond the queue, if its end can be read. A broker checks a reset, but not a commit.
 async fn checked_offset(session: &Session<'_>, address: &str, queue: &MessageQueue, offset: i64) -> Result<i64> {
     let stats = session.admin.topic_stats(address, &queue.topic).await.unwrap_or_default();
     match stats.offset_table.iter().find(|(known, _)| known.queue_id == queue.queue_id) {
@@ -154,7 +154,7 @@ async fn checked_offset(session: &Session<'_>, address: &str, queue: &MessageQue
     }
 }
 
-/// Resets a group's offset in one queue.
+/// Resets a group's offset in one queue. RocketMQ's tool commits it first, so that even a rejected reset moves the group.
 async fn reset_queue(
     session: &Session<'_>,
     address: &str,
@@ -164,15 +164,16 @@ async fn reset_queue(
 ) -> Result<()> {
     let (topic, queue_id) = (queue.topic.as_str(), queue.queue_id);
     line!(session, "reset consumer offset to {offset}");
-    commit(session, address, group, queue, offset).await?;
     if session.is_dry_run() {
-        return Ok(());
+        return commit(session, address, group, queue, offset).await;
     }
     let header =
         ResetOffsetRequestHeader { topic, group, queue_id, offset: Some(offset), timestamp: 0, is_force: false };
     match session.admin.reset_offsets(address, &header).await {
-        // An offline group will read the committed offset when it starts.
-        Err(error) if error.code() == Some(ResponseCode::CONSUMER_NOT_ONLINE) => {}
+        // This broker resets only through members. An offline group will read the committed offset when it starts.
+        Err(error) if error.code() == Some(ResponseCode::CONSUMER_NOT_ONLINE) => {
+            commit(session, address, group, queue, offset).await?;
+        }
         outcome => drop(outcome?),
     }
     record!(session, "address": address, "queueId": queue_id, "offset": offset);

@@ -86,6 +86,7 @@ async fn a_reset_of_one_queue_does_not_rewind_the_others() {
     let error = rejected(&cluster, &line).await;
     assert!(error.contains("cannot reset one queue"), "{error}");
     assert_eq!(broker.language_of(Code::INVOKE_BROKER_TO_RESET_OFFSET), None);
+    assert_eq!(broker.language_of(Code::UPDATE_CONSUMER_OFFSET), None, "a rejected reset commits nothing");
 }
 
 #[tokio::test]
