@@ -40,8 +40,7 @@ pub(super) struct ElectMasterRequest {
 
 pub(super) async fn elect(call: &Call, request: ElectMasterRequest) -> Result<Outcomes> {
     // A cached snapshot may have an earlier leader or sync state set.
-    call.cluster.changed();
-    let snapshot = call.cluster.snapshot().await;
+    let snapshot = call.cluster.uncached_snapshot().await;
     let (controllers, group) = locate(&snapshot.controllers, &request)?;
     let (name, id) = (&group.name, request.id.0);
     let Some(leader) = &controllers.leader else {

@@ -167,10 +167,14 @@ pub(super) struct DeleteGroupsRequest {
 pub(super) async fn delete(call: &Call, request: DeleteGroupsRequest) -> Result<Outcomes> {
     let Batch(names) = &request.groups;
     names.iter().try_for_each(|name| call.permit(name))?;
-    let servers = call.cluster.brokers(&super::targets(request.clusters, request.brokers)?).await?;
+    let targets = super::targets(request.clusters, request.brokers)?;
+    let snapshot = call.cluster.snapshot().await;
+    let servers = call.cluster.brokers(&targets).await?;
     let mut outcomes = Outcomes::default();
     for name in names {
-        outcomes.add(name, groups::delete(&call.cluster, &servers, name).await);
+        let owners = snapshot.groups.get(name).map(|group| group.brokers.as_slice()).unwrap_or_default();
+        let deleted = groups::delete(&call.cluster, &servers, name).await;
+        outcomes.add(name, deleted.and_then(|()| snapshot.check_deleted(owners, &targets, &servers)));
     }
     Ok(outcomes)
 }

@@ -72,7 +72,7 @@ pub(super) async fn reset(call: &Call, request: ResetOffsetsRequest) -> Result<P
 async fn reset_topic(call: &Call, request: &ResetOffsetsRequest, timestamp: i64) -> Result<Partial<Rows<OffsetReset>>> {
     let (cluster, group, topic) = (&call.cluster, &request.group, &request.topic);
     call.permit(group)?;
-    let (snapshot, servers) = (cluster.snapshot().await, cluster.brokers_of(topic).await?);
+    let (snapshot, servers) = (cluster.uncached_snapshot().await, cluster.brokers_of(topic).await?);
     snapshot.group(group)?;
     let mut errors = snapshot.missing_from(topic, &servers);
     let header = ResetOffsetRequestHeader { topic, group, queue_id: -1, offset: None, timestamp, is_force: true };
@@ -171,7 +171,7 @@ pub(super) struct CloneOffsetsRequest {
 pub(super) async fn clone_offsets(call: &Call, request: CloneOffsetsRequest) -> Result<Outcomes> {
     let (cluster, to, from, only) = (&call.cluster, &request.group, &request.from, request.topic.as_deref());
     call.permit(to)?;
-    let snapshot = cluster.snapshot().await;
+    let snapshot = cluster.uncached_snapshot().await;
     let source = snapshot.group(from)?;
     if snapshot.group(to)?.consumers > Some(0) {
         return Err(
@@ -219,7 +219,7 @@ pub(super) async fn delete(call: &Call, request: DeleteOffsetsRequest) -> Result
     let cluster = &call.cluster;
     let admin = &cluster.slow_admin;
     let servers = cluster.brokers_of(topic).await?;
-    let mut errors = cluster.snapshot().await.missing_from(topic, &servers);
+    let mut errors = cluster.uncached_snapshot().await.missing_from(topic, &servers);
     let plan =
         cluster.query_each(&servers, &mut errors, |address| offset_deletion::plan(admin, address, group, topic)).await;
     errors.check_empty()?;

@@ -329,10 +329,14 @@ pub(super) async fn preview_deletion(call: &Call, request: DeleteTopicsRequest) 
 pub(super) async fn delete(call: &Call, request: DeleteTopicsRequest) -> Result<Outcomes> {
     let Batch(names) = &request.topics;
     names.iter().try_for_each(|name| call.permit(name))?;
-    let servers = call.cluster.brokers(&super::targets(request.clusters, request.brokers)?).await?;
+    let targets = super::targets(request.clusters, request.brokers)?;
+    let snapshot = call.cluster.snapshot().await;
+    let servers = call.cluster.brokers(&targets).await?;
     let mut outcomes = Outcomes::default();
     for name in names {
-        outcomes.add(name, topics::delete(&call.cluster, &servers, name).await);
+        let owners = snapshot.topics.get(name).map(|topic| topic.brokers.as_slice()).unwrap_or_default();
+        let deleted = topics::delete(&call.cluster, &servers, name).await;
+        outcomes.add(name, deleted.and_then(|()| snapshot.check_deleted(owners, &targets, &servers)));
     }
     Ok(outcomes)
 }

@@ -180,6 +180,12 @@ impl Cluster {
         survey::recent(self).await
     }
 
+    /// For a change that must not miss a broker that has just stopped, or a topic that a group has just begun to read.
+    pub(crate) async fn uncached_snapshot(self: &Arc<Self>) -> Arc<Snapshot> {
+        self.surveys.invalidate();
+        self.snapshot().await
+    }
+
     /// Stops reporting a broker that is no longer registered, until it registers again.
     pub(crate) async fn forget(self: &Arc<Self>, address: &str) -> Result<()> {
         survey::forget(self, address).await

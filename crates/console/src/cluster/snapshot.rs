@@ -24,7 +24,7 @@ use super::proxies::Proxies;
 use super::replicas::ReplicaGroup;
 use super::sizes::SizeHistogram;
 use super::tables::Tables;
-use super::{Server, groups, topics};
+use super::{Server, Targets, groups, topics};
 use crate::failure::{Code, Errors, Failure, Result, ServerError};
 
 #[derive(Default)]
@@ -340,6 +340,17 @@ impl Snapshot {
         let had = self.topic(topic).brokers;
         let is_missing = |name: &String| had.contains(name) && !route.iter().any(|server| server.name == *name);
         Errors(self.errors.0.iter().filter(|error| is_missing(&error.broker)).cloned().collect())
+    }
+
+    /// Fails if a deletion at `reached` has missed one of the `owners` that `targets` selects.
+    pub(crate) fn check_deleted(&self, owners: &[String], targets: &Targets, reached: &[Server]) -> Result<()> {
+        for Server { cluster, name, .. } in self.nodes.iter().map(|node| &node.server) {
+            if owners.contains(name) && targets.has(cluster, name) && reached.iter().all(|server| server.name != *name)
+            {
+                return Err(Code::Cluster.because(format!("{name} is down; repeat the deletion when it is back")));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn user_topics(&self) -> impl Iterator<Item = &Topic> {

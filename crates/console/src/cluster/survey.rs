@@ -97,9 +97,7 @@ pub(super) async fn fresh(cluster: Arc<Cluster>) -> Arc<Snapshot> {
 }
 
 pub(super) async fn forget(cluster: &Arc<Cluster>, address: &str) -> Result<()> {
-    // A cached snapshot may be from before the broker stopped.
-    cluster.surveys.invalidate();
-    let snapshot = cluster.snapshot().await;
+    let snapshot = cluster.uncached_snapshot().await;
     let node = snapshot.node(address)?;
     if node.is_registered {
         return Err(Code::Invalid.because(format!(

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use raptormq_client::Client;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
-use raptormq_testkit::{Cluster, Peer};
+use raptormq_testkit::{Cluster, Peer, until};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -146,6 +147,41 @@ async fn lag_has_a_lower_bound_until_a_stopped_broker_is_forgotten() {
 
     far.restart_broker().await.unwrap();
     caller.until("overview", |all| all["lag"] == 4).await;
+}
+
+#[tokio::test]
+async fn a_change_reports_a_broker_that_has_just_stopped() {
+    let (near, mut far, _relay) = two_brokers().await;
+    fall_behind(&near).await;
+    fall_behind(&far).await;
+    let site = TestConsole::start(&near, |_| {});
+    let caller = site.caller();
+    caller.until("overview", |all| all["lag"] == 4).await;
+    far.stop_broker().await;
+    let admin = Client::connect(near.namesrv_addr()).await.unwrap().admin();
+    until("it is unregistered", async || admin.cluster_info().await.unwrap().broker_addr_table.len() == 1).await;
+
+    let reset = caller.post("group/reset", json!({ "group": "G", "topic": "Both", "time": -1 })).await;
+    assert_eq!(column(&reset["errors"], "broker"), ["far"], "{reset}");
+    let topics = caller.post("topic/delete", json!({ "topics": ["Both", "Near"] })).await;
+    assert_eq!(column(&topics["results"], "ok"), [false, true], "{topics}");
+    let groups = caller.post("group/delete", json!({ "groups": ["G"] })).await;
+    assert_eq!(column(&groups["results"], "ok"), [false], "{groups}");
+    caller.done("topic/delete", json!({ "topics": ["Both"], "brokers": [near.broker_name()] })).await;
+}
+
+#[tokio::test]
+async fn a_clone_includes_a_topic_that_the_last_survey_lacks() {
+    let (near, _far, _relay) = two_brokers().await;
+    let site = TestConsole::start(&near, |_| {});
+    let caller = site.caller();
+    for group in ["G", "heirs"] {
+        caller.done("group/save", json!({ "group": group })).await;
+    }
+    caller.until("groups", |all| row(all, "heirs").is_object()).await;
+    fall_behind(&near).await;
+    let cloned = caller.done("group/clone", json!({ "group": "heirs", "from": "G" })).await;
+    assert_eq!(column(&cloned["results"], "target"), ["Both"]);
 }
 
 #[tokio::test]
