@@ -143,7 +143,10 @@ impl Brokers {
 
     /// The same brokers over separate connections, which close when the last clone of the result is dropped.
     pub(crate) fn with_own_connections(&self, language: Language, inbound: Arc<dyn Inbound>) -> Brokers {
-        Brokers::of(self.shared.clone(), language, inbound)
+        let brokers = Brokers::of(self.shared.clone(), language, inbound);
+        // No memory budget covers what these connections would keep, and their number grows with the clients.
+        brokers.clients().for_each(raptormq_remoting::unstable::free_read_buffers);
+        brokers
     }
 
     fn of(shared: Arc<Shared>, language: Language, inbound: Arc<dyn Inbound>) -> Brokers {

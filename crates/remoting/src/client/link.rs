@@ -30,7 +30,7 @@ pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<s
         output: connection.new_output(),
         connection,
         socket,
-        input: ReadBuffer::default(),
+        input: ReadBuffer::new(pool.frees_read_buffers.load(Ordering::Relaxed)),
         address,
         pool,
         active: true,

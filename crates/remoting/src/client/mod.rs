@@ -153,6 +153,12 @@ struct Shared {
     pool: Arc<Pool>,
 }
 
+/// Makes the client's future connections free the memory of a large response with that response, instead of keeping it
+/// for the next one. For a process with many clients, whose idle connections would each keep megabytes.
+pub fn free_read_buffers(client: &Client) {
+    client.shared.pool.frees_read_buffers.store(true, Ordering::Relaxed);
+}
+
 impl Client {
     /// Creates a client that passes server requests to `inbound`. Connections are opened on demand.
     pub fn new(options: ClientOptions, inbound: Arc<dyn Inbound>) -> Client {

@@ -34,6 +34,8 @@ pub(super) struct Pool {
     pub(super) server: Option<InProcess>,
     /// See [`Client::coalescing_writes`](super::Client::coalescing_writes).
     pub(super) coalesces_writes: AtomicBool,
+    /// See [`free_read_buffers`](super::free_read_buffers).
+    pub(super) frees_read_buffers: AtomicBool,
     /// See [`Client::receiving_up_to`](super::Client::receiving_up_to). Zero unless that was called.
     pub(super) received_bytes_max: AtomicUsize,
     next_id: AtomicU64,
@@ -72,6 +74,7 @@ impl Pool {
             inbound,
             server: None,
             coalesces_writes: false.into(),
+            frees_read_buffers: false.into(),
             received_bytes_max: 0.into(),
             next_id: AtomicU64::new(1),
             state: Mutex::default(),

@@ -28,6 +28,8 @@ pub(super) struct ReadBuffer {
     needed_at: Option<Instant>,
     /// Earlier buffers, each of which is used again once its response has been dropped.
     lent: Vec<Bytes>,
+    /// Whether a lent buffer is freed with its response instead.
+    frees_lent: bool,
 }
 
 /// A complete frame.
@@ -39,6 +41,10 @@ pub(super) struct Received<'a> {
 }
 
 impl ReadBuffer {
+    pub(super) fn new(frees_lent: bool) -> ReadBuffer {
+        ReadBuffer { frees_lent, ..ReadBuffer::default() }
+    }
+
     /// The space for the next read. [`next_frame`](ReadBuffer::next_frame) must have returned all complete frames.
     #[inline]
     pub(super) fn space(&mut self) -> &mut [u8] {
@@ -95,6 +101,9 @@ impl ReadBuffer {
     /// Prefers the most recently used buffer, which may still be in the CPU's cache.
     #[cold]
     fn renew(&mut self) {
+        if self.frees_lent {
+            self.lent.clear();
+        }
         self.bytes = match self.lent.iter().rposition(Bytes::is_unique) {
             Some(index) => self.lent.remove(index).into(),
             None => vec![0; READ_BYTES],
@@ -168,6 +177,15 @@ mod tests {
         ] {
             receive(&mut buffer, wire, MAX, time);
             assert_eq!(buffer.bytes.capacity() + buffer.lent.iter().map(Bytes::len).sum::<usize>(), expected);
+        }
+    }
+
+    #[test]
+    fn a_buffer_that_frees_what_it_lends_keeps_nothing_of_a_large_frame() {
+        let mut buffer = ReadBuffer::new(true);
+        for frame in [4 << 20, READ_BYTES + 1, RETAINED_BYTES_MAX, MAX].map(frame_of) {
+            assert!(receive(&mut buffer, &frame, MAX, Instant::now())[0] == frame);
+            assert_eq!((buffer.bytes.capacity(), buffer.lent.len()), (READ_BYTES, 0));
         }
     }
 
