@@ -57,7 +57,8 @@ pub enum ErrorKind {
     NotPermitted,
     /// The broker is overloaded and did not accept the message.
     Busy,
-    /// The broker is temporarily unavailable: its disk is full, it is a slave, or it is shutting down.
+    /// The broker is temporarily unavailable: its disk is full, it is a slave, it is shutting down, or a proxy
+    /// cannot reach it.
     ServiceUnavailable,
     /// The message was stored, but not flushed to disk in time. [`Error::receipt`] returns its location.
     FlushDiskTimeout,
@@ -77,6 +78,8 @@ pub enum ErrorKind {
 
 /// Appears in a broker's remark when access control rejects a request.
 const ACCESS_DENIED: &str = "AclException";
+/// Begins the remark of RaptorMQ's proxy when the server behind it is unreachable, or has not responded in time.
+const NO_RESPONSE: &str = "the proxy got no response";
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Error {
@@ -115,7 +118,9 @@ impl Error {
     /// Converts an unsuccessful response into an error.
     pub(crate) fn from_response(code: i32, remark: Option<&str>, broker: &str) -> Error {
         let code = ResponseCode(code);
+        let is_unanswered = remark.is_some_and(|remark| remark.starts_with(NO_RESPONSE));
         let kind = match code {
+            ResponseCode::SYSTEM_ERROR if is_unanswered => ErrorKind::ServiceUnavailable,
             ResponseCode::SYSTEM_BUSY | ResponseCode::FLOW_CONTROL => ErrorKind::Busy,
             ResponseCode::SERVICE_NOT_AVAILABLE | ResponseCode::GO_AWAY => ErrorKind::ServiceUnavailable,
             ResponseCode::NO_PERMISSION => ErrorKind::NotPermitted,
@@ -129,6 +134,7 @@ impl Error {
         let remark = remark.filter(|remark| !remark.is_empty()).unwrap_or("no reason given");
         let error = Error::new(kind, format!("{broker} returned {code}: {remark}")).with_code(code).with_broker(broker);
         let error = error.change(|inner| inner.remark = Some(remark.to_owned()));
+        let error = if is_unanswered { error.with_outcome_unknown() } else { error };
         match remark.contains(ACCESS_DENIED) {
             true => error.with_advice("check the access key, the secret key and the account's permissions"),
             false => error,
@@ -227,7 +233,7 @@ impl Error {
         )
     }
 
-    /// Whether the request may have taken effect despite the error, because it was sent but no response arrived.
+    /// Whether the request may have taken effect despite the error, because an attempt was sent but not confirmed.
     /// Resending such a message can create a duplicate.
     pub fn outcome_unknown(&self) -> bool {
         self.inner.outcome_unknown

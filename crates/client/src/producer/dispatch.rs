@@ -85,12 +85,6 @@ fn may_have_moved(error: &Error) -> bool {
     }
 }
 
-/// Whether a broker may have stored the message despite the error. An elected master that could not get it confirmed
-/// mentions its "DLedger group", in controller mode too.
-fn may_be_stored(error: &Error) -> bool {
-    error.outcome_unknown() || error.remark().is_some_and(|remark| remark.contains("DLedger group"))
-}
-
 impl Producer {
     /// Passes the first attempt to a connection. The task that reads the response completes the delivery or spawns a
     /// retry. Capacity is therefore released, and failures are retried, even if the [`Ack`] is never awaited.
@@ -547,7 +541,7 @@ impl Delivery {
                 Step::Complete(outcome) => return self.end(outcome),
                 Step::Retry(error) => error,
             };
-            if error.as_ref().is_none_or(may_be_stored) {
+            if error.as_ref().is_none_or(Error::outcome_unknown) {
                 self.uncertain_try = self.tries.len().checked_sub(1);
             }
             let same_group = self.queue_in_same_group(error.as_ref()).await;
@@ -669,6 +663,7 @@ impl Delivery {
 
     /// The final error of the send. After several attempts it is prefixed with RocketMQ's summary.
     fn failure(&self, error: Error) -> Error {
+        let error = if self.uncertain_try.is_some() { error.with_outcome_unknown() } else { error };
         if self.tries.len() < 2 {
             return error;
         }

@@ -117,7 +117,10 @@ impl SendReceipt {
         address: &str,
     ) -> Result<SendReceipt> {
         let Some(status) = SendStatus::of(response.code()) else {
-            return Err(Error::from_response(response.code().0, response.remark(), address));
+            let error = Error::from_response(response.code().0, response.remark(), address);
+            // An elected master that could not get the message confirmed says this, in controller mode too.
+            let may_be_stored = error.remark().is_some_and(|remark| remark.contains("DLedger group"));
+            return Err(if may_be_stored { error.with_outcome_unknown() } else { error });
         };
         let unreadable = |error| Error::protocol("invalid header in the send response").with_source(error);
         let header = response.header().map_err(unreadable)?;

@@ -131,6 +131,24 @@ async fn a_lost_response_leaves_the_outcome_unknown() {
 }
 
 #[tokio::test]
+async fn a_rejected_retry_does_not_hide_that_the_first_attempt_may_be_stored() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    cluster.state.lock().silent.insert(SEND);
+    let client = Client::connect(cluster.namesrv()).await.unwrap();
+    let producer = client.producer("p").timeout(Duration::MAX).start().await.unwrap();
+    for (remark, is_unknown) in [("the disk is full", false), ("the DLedger group has no majority", true)] {
+        let ack = producer.enqueue(Message::new("T", "x")).await.unwrap();
+        for (code, remark) in
+            [(ResponseCode::SERVICE_NOT_AVAILABLE, Some(remark)), (ResponseCode::MESSAGE_ILLEGAL, None)]
+        {
+            until("an attempt at the broker", async || !cluster.state.lock().pending.is_empty()).await;
+            cluster.state.lock().pending.remove(0).respond(code, remark);
+        }
+        assert_eq!(ack.await.unwrap_err().outcome_unknown(), is_unknown, "{remark}");
+    }
+}
+
+#[tokio::test]
 async fn enqueued_messages_are_sent_before_their_acks_are_awaited() {
     let cluster = Cluster::start(1).with_topics(&["T"]);
     let producer = producer(&cluster).await;

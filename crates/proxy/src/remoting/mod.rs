@@ -32,7 +32,7 @@ use raptormq_protocol::command::{Command, Version};
 use raptormq_protocol::{body_limit, send_back};
 use raptormq_remoting::task;
 use raptormq_remoting::{
-    Connection, Outcome, Output, Request, Response, Server, ServerOptions, Service, StartError, Warnings,
+    CallError, Connection, Outcome, Output, Request, Response, Server, ServerOptions, Service, StartError, Warnings,
 };
 
 use self::admission::{Admission, Admitted};
@@ -42,6 +42,10 @@ pub(crate) use self::limits::RequestLimits;
 use crate::Proxy;
 use crate::access::{AccessError, Caller};
 use crate::brokers::{Attributed, BrokerError};
+
+/// Begins the remark for a request that may have reached its broker in some attempt. The Rust client recognizes it, so it
+/// must not be reworded.
+const NO_RESPONSE: &str = "the proxy got no response";
 
 /// How a request is served.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -285,6 +289,9 @@ impl From<BrokerError> for Failure {
         match error {
             BrokerError::Rejected { code, remark } => Failure { code, remark },
             BrokerError::NoRoute(_) => Failure::new(ResponseCode::TOPIC_NOT_EXIST, error),
+            BrokerError::Call(cause) if !matches!(*cause, CallError::TooLong { .. }) => {
+                Failure::system(format!("{NO_RESPONSE}: {cause}"))
+            }
             _ => Failure::system(error),
         }
     }

@@ -63,3 +63,14 @@ async fn a_commit_and_a_recall_reach_the_broker_of_their_message() {
     let receipt = producer.send(Message::new(TOPIC, "later").deliver_after(HOUR)).to_queue(queue).await.unwrap();
     producer.recall(&receipt.recall_handle.unwrap()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_send_that_its_broker_does_not_respond_to_is_retryable_and_may_be_stored() {
+    let (_cluster, mut other, _proxy, client) = connected().await;
+    let producer = client.producer("P").timeout(TIMEOUT).start().await.unwrap();
+    let queues = producer.queues(TOPIC).await.unwrap();
+    let queue = queues.into_iter().find(|queue| queue.broker_name == "broker-b").unwrap();
+    other.stop().await;
+    let error = producer.send(Message::new(TOPIC, "text")).to_queue(queue).await.unwrap_err();
+    assert!(error.is_retryable() && error.outcome_unknown(), "{error}");
+}
