@@ -1,6 +1,7 @@
 //! A master with a configured role that returns after its slave has had a term of its own.
 
 use raptormq_config::BrokerRole;
+use raptormq_protocol::code::ResponseCode;
 use raptormq_testkit::Cluster;
 
 use crate::compaction::replicas::name_server;
@@ -124,6 +125,20 @@ async fn it_copies_nothing_from_a_slave_with_another_secret_and_accepts_no_chang
     peer.ok(request("29032 force=true")).await;
     metrics::probe(&master, "/readyz", 200, "").await;
     assert_eq!(peer.send("T", 0, "other").await, 1);
+}
+
+#[tokio::test]
+async fn it_moves_no_consumer_back_while_it_waits() {
+    let (_names, mut master, mut slave) = pair().await;
+    master.stop().await;
+    lead(&mut slave, &[]).await;
+    slave.settings.store.ha_shared_secret = "the secret of another group".into();
+    slave.restart().await;
+    master.start();
+    metrics::probe(&master, "/readyz", 503, "is copying").await;
+    let peer = master.peer();
+    assert_eq!(peer.pull("T", 0, 0).await.texts(), ["first"]);
+    assert_eq!(peer.pull("T", 0, 2).await.code, ResponseCode::SYSTEM_ERROR);
 }
 
 #[tokio::test]

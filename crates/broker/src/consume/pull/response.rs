@@ -96,6 +96,12 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         // Clients back off after an error; after PULL_NOT_FOUND they would retry a failing disk at once.
         GetStatus::OffsetFoundNull if is_unreadable => ResponseCode::SYSTEM_ERROR,
         GetStatus::MessageWasRemoving | GetStatus::NoMatchedMessage => ResponseCode::PULL_RETRY_IMMEDIATELY,
+        // A waiting master may still copy this offset, and a client that is moved drops its unfinished messages.
+        GetStatus::NoMatchedLogicQueue | GetStatus::NoMessageInQueue | GetStatus::OffsetOverflowBadly
+            if pull.queue_offset != 0 && consumers.core.role.awaits_bucket() =>
+        {
+            ResponseCode::SYSTEM_ERROR
+        }
         GetStatus::NoMatchedLogicQueue | GetStatus::NoMessageInQueue if pull.queue_offset != 0 => {
             ResponseCode::PULL_OFFSET_MOVED
         }
