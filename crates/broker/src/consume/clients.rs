@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::BuildHasher;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use foldhash::quality::FixedState;
@@ -18,7 +18,7 @@ use raptormq_auth::{Authority, Principal, Want};
 use raptormq_protocol::body::ClientOrigin;
 use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::command::{Language, Version};
-use raptormq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel};
+use raptormq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData};
 use raptormq_remoting::Connection;
 
 use super::filter::Subscription;
@@ -78,6 +78,11 @@ struct TopicHashes {
 
 fn hash_topic(topic: &str) -> u64 {
     FixedState::default().hash_one(topic)
+}
+
+/// A subscription without its version.
+fn filter_of(data: &SubscriptionData) -> [&str; 3] {
+    [data.topic.as_str(), data.expression_type.as_str(), data.sub_string.as_str()]
 }
 
 impl Member {
@@ -281,12 +286,13 @@ impl ConsumerGroup {
 
     /// Replaces the subscriptions with a member's, keeping the newer version for each topic. Returns whether topics
     /// were added or removed. Nothing changes if the budget is exhausted.
-    fn subscribe(&self, data: ConsumerData, budget: &Budget) -> Result<bool, Exhausted> {
+    fn subscribe(&self, data: ConsumerData, budget: &Budget, filter_changes: &AtomicU64) -> Result<bool, Exhausted> {
         let mut reservation = self.subscriptions_reservation.lock();
         let known = self.subscriptions.load_full();
         let mut next: HashMap<Box<str>, Arc<Subscription>> = HashMap::with_capacity(data.subscription_data_set.len());
         let mut is_other = false;
         let mut topics_changed = false;
+        let mut filters_changed = false;
         for reported in data.subscription_data_set.into_iter().take(SUBSCRIPTIONS_MAX) {
             let topic: Box<str> = reported.topic.as_str().into();
             match known.get(&topic) {
@@ -296,6 +302,7 @@ impl ConsumerGroup {
                 existing => {
                     is_other = true;
                     topics_changed |= existing.is_none();
+                    filters_changed |= existing.is_some_and(|old| filter_of(&old.data) != filter_of(&reported));
                     next.insert(topic, Arc::new(Subscription::new(reported)));
                 }
             }
@@ -304,6 +311,9 @@ impl ConsumerGroup {
         if is_other || topics_changed {
             *reservation = Some(budget.take(next.values().map(|subscription| bytes_of(subscription)).sum())?);
             self.subscriptions.store(Arc::new(next));
+        }
+        if filters_changed {
+            filter_changes.fetch_add(1, Ordering::Release);
         }
         Ok(topics_changed)
     }
@@ -370,6 +380,7 @@ pub(crate) struct Clients {
     producer_ids: papaya::HashMap<Box<str>, Connection>,
     /// Also locked while members join and leave, so that no group is dropped while a client joins it.
     joined: Mutex<BTreeMap<MemberKey, Memberships>>,
+    filter_changes: AtomicU64,
 }
 
 impl Clients {
@@ -381,7 +392,13 @@ impl Clients {
             producers: papaya::HashMap::default(),
             producer_ids: papaya::HashMap::default(),
             joined: Mutex::default(),
+            filter_changes: AtomicU64::new(0),
         }
+    }
+
+    /// How often any group has replaced a filter with another one.
+    pub(crate) fn filter_changes(&self) -> u64 {
+        self.filter_changes.load(Ordering::Acquire)
     }
 
     /// The group, if it has members.
@@ -493,7 +510,7 @@ impl Clients {
         if with_subscriptions && let Some(member) = group.members.0.read().get(caller.key) {
             member.set_topics(&data, &self.budget);
         }
-        let topics_changed = with_subscriptions && group.subscribe(data, &self.budget)?;
+        let topics_changed = with_subscriptions && group.subscribe(data, &self.budget, &self.filter_changes)?;
         let before = group.fingerprint.lock().replace(caller.fingerprint);
         let is_other_fingerprint = before.is_some_and(|before| before != caller.fingerprint);
         Ok(HeartbeatChange { is_new_member, topics_changed, is_other_fingerprint })

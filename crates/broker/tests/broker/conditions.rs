@@ -20,6 +20,16 @@ fn sql_subscription(topic: &str, expression: &str, version: i64) -> Subscription
     SubscriptionData { sub_version: version, ..data }
 }
 
+/// Subscriptions to one tag of the topic T, in each kind of filter.
+fn tag_subscriptions(tag: &str, version: i64) -> [SubscriptionData; 2] {
+    let by_tag = SubscriptionData { sub_version: version, ..SubscriptionData::parse("T", tag).unwrap() };
+    [by_tag, sql_subscription("T", &format!("TAGS = '{tag}'"), version)]
+}
+
+async fn send_tagged(peer: &Peer, tag: &'static str) {
+    assert!(peer.call(Message::new("T").property("TAGS", tag).request(tag)).await.is_success());
+}
+
 async fn join(peer: &Peer, group: &str, subscriptions: Vec<SubscriptionData>) {
     let mut consumer = consumer(group, &[]);
     consumer.subscription_data_set = subscriptions;
@@ -91,6 +101,26 @@ async fn a_suspended_pull_is_woken_only_by_a_matching_message() {
         }
     }
     panic!("no pull was woken by its message");
+}
+
+#[tokio::test]
+async fn a_suspended_pull_follows_a_change_of_its_groups_filter() {
+    for (old, new) in tag_subscriptions("old", 7).into_iter().zip(tag_subscriptions("new", 8)) {
+        let rig = rig();
+        let consumer = rig.peer();
+        let producer = rig.peer();
+        send_tagged(&producer, "first").await;
+        join(&consumer, "g", vec![old]).await;
+        let held = consumer.try_pull(Pull { flags: SUSPEND, suspend_ms: 60_000, ..of_group("T", 1, 7) });
+        let changing = async {
+            producer.wait_for_suspended(1).await;
+            join(&consumer, "g", vec![new]).await;
+            send_tagged(&producer, "new").await;
+            send_tagged(&producer, "old").await;
+        };
+        let (pulled, ()) = tokio::join!(held, changing);
+        assert_eq!(bodies(&pulled), ["new"]);
+    }
 }
 
 #[tokio::test]
@@ -195,7 +225,7 @@ async fn a_tag_filter_matches_with_and_without_a_space_that_java_does_not_trim()
     let rig = rig();
     let peer = rig.peer();
     for tag in ["a\u{3000}", "other", "b"] {
-        assert!(peer.call(Message::new("T").property("TAGS", tag).request(tag)).await.is_success());
+        send_tagged(&peer, tag).await;
     }
     let pulled = peer.try_pull(Pull { expression: "a\u{3000} ||\u{a0}b", ..Pull::new("T", 0) }).await;
     assert_eq!(bodies(&pulled), ["a\u{3000}", "b"]);

@@ -24,7 +24,7 @@ use raptormq_store::{Arrival, GetLimits, Queue};
 use self::filter::PullFilter;
 use self::logical::Position;
 use self::response::{read, read_cached, response_for, to_start};
-use self::validation::revalidate;
+use self::validation::{revalidate, rules_version};
 use super::long_polling::NotSuspended;
 use super::reader::Reader;
 use super::{Consumers, recreated_topics};
@@ -43,7 +43,7 @@ pub(crate) struct Pull {
     has_own_filter: bool,
     /// The queue may also hold the retries of other groups.
     is_shared: bool,
-    /// The [`Persister::rules`](crate::metadata::persister::Persister::rules) under which it was validated.
+    /// The [`rules_version`] under which it was validated.
     rules: u64,
     topic_sys_flag: i32,
     pub(crate) group: Arc<SubscriptionGroupConfig>,
@@ -113,7 +113,7 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
     if let Err(failure) = pull.reader.recheck(&consumers.core, pull.topic(), &pull.group.group_name) {
         return reject_pending(responder, &failure);
     }
-    let has_other_rules = pull.rules != consumers.core.persister.rules();
+    let has_other_rules = pull.rules != rules_version(consumers);
     if has_other_rules && let Err(failure) = revalidate(consumers, &mut pull, responder.connection().peer_addr()) {
         return reject_pending(responder, &failure);
     }

@@ -38,7 +38,7 @@ pub(crate) fn validate(
     last_topic: &LastTopic,
 ) -> Result<Pull, Failure> {
     // Read first, so that a change during validation is noticed when the pull resumes.
-    let rules = consumers.core.persister.rules();
+    let rules = rules_version(consumers);
     let Allowed { group, topic, queue } = check(&consumers.core, peer, header, is_lite, last_topic)?;
     let has_own_filter = header.sys_flag & pull_flag::SUBSCRIPTION != 0;
     let filter = match has_own_filter {
@@ -64,6 +64,11 @@ pub(crate) fn validate(
         progress: consumers.core.offsets.progress_or_new(header.consumer_group, header.topic, header.queue_id),
         group,
     })
+}
+
+/// Grows with every change of topics, groups, settings or the groups' filters.
+pub(super) fn rules_version(consumers: &Consumers) -> u64 {
+    consumers.core.persister.rules() + consumers.clients.filter_changes()
 }
 
 /// Validates a suspended pull against the current rules: the topic may have been deleted, or the group disabled. The
