@@ -72,6 +72,7 @@ pub(crate) struct Member {
 /// Smaller than the names, which every member would repeat.
 #[derive(Debug)]
 struct TopicHashes {
+    /// Of each topic and of its [filter](filter_of), sorted.
     hashes: Vec<u64>,
     _reservation: Reservation,
 }
@@ -85,15 +86,27 @@ fn filter_of(data: &SubscriptionData) -> [&str; 3] {
     [data.topic.as_str(), data.expression_type.as_str(), data.sub_string.as_str()]
 }
 
+fn hash_filter(data: &SubscriptionData) -> u64 {
+    FixedState::default().hash_one(filter_of(data))
+}
+
+impl TopicHashes {
+    fn contains(&self, hash: u64) -> bool {
+        self.hashes.binary_search(&hash).is_ok()
+    }
+}
+
 impl Member {
     /// Whether this consumer subscribes to the topic, or its topics are unknown.
     pub(crate) fn may_read(&self, topic: &str) -> bool {
-        self.topics.lock().as_ref().is_none_or(|topics| topics.hashes.contains(&hash_topic(topic)))
+        self.topics.lock().as_ref().is_none_or(|topics| topics.contains(hash_topic(topic)))
     }
 
     /// The topics become unknown if the budget is exhausted, or if there are none, as with manually assigned queues.
     fn set_topics(&self, data: &ConsumerData, budget: &Budget) {
-        let hashes: Vec<u64> = data.subscription_data_set.iter().map(|reported| hash_topic(&reported.topic)).collect();
+        let reported = data.subscription_data_set.iter();
+        let mut hashes: Vec<u64> = reported.flat_map(|one| [hash_topic(&one.topic), hash_filter(one)]).collect();
+        hashes.sort_unstable();
         let reservation = budget.take(size_of_val(hashes.as_slice())).ok().filter(|_| !hashes.is_empty());
         *self.topics.lock() = reservation.map(|reservation| TopicHashes { hashes, _reservation: reservation });
     }
@@ -284,6 +297,26 @@ impl ConsumerGroup {
         self.subscriptions.load().values().cloned().collect()
     }
 
+    /// Raises a heartbeat's versions above those of the filters that no member has any more. Otherwise the filter of a
+    /// member that started last, or whose clock was ahead, would outlive it and skip the others' messages.
+    pub(crate) fn supersede_abandoned(&self, data: &mut ConsumerData) {
+        for reported in &mut data.subscription_data_set {
+            if let Some(known) = self.subscription(&reported.topic)
+                && reported.sub_version < known.data.sub_version
+                && filter_of(reported) != filter_of(&known.data)
+                && self.is_abandoned(&known)
+            {
+                reported.sub_version = known.data.sub_version.saturating_add(1);
+            }
+        }
+    }
+
+    fn is_abandoned(&self, subscription: &Subscription) -> bool {
+        let hash = hash_filter(&subscription.data);
+        let members = self.members.0.read();
+        !members.values().any(|member| member.topics.lock().as_ref().is_some_and(|topics| topics.contains(hash)))
+    }
+
     /// Replaces the subscriptions with a member's, keeping the newer version for each topic. Returns whether topics
     /// were added or removed. Nothing changes if the budget is exhausted.
     fn subscribe(&self, data: ConsumerData, budget: &Budget, filter_changes: &AtomicU64) -> Result<bool, Exhausted> {
@@ -334,8 +367,8 @@ pub(crate) struct HeartbeatChange {
     pub(crate) is_new_member: bool,
     /// Topics were added or removed.
     pub(crate) topics_changed: bool,
-    /// The previous heartbeat of the group had another fingerprint, or none.
-    pub(crate) is_other_fingerprint: bool,
+    /// The group's previous heartbeat had another fingerprint or none, or no member has one of its filters.
+    pub(crate) needs_subscriptions: bool,
 }
 
 impl HeartbeatChange {
@@ -512,8 +545,9 @@ impl Clients {
         }
         let topics_changed = with_subscriptions && group.subscribe(data, &self.budget, &self.filter_changes)?;
         let before = group.fingerprint.lock().replace(caller.fingerprint);
-        let is_other_fingerprint = before.is_some_and(|before| before != caller.fingerprint);
-        Ok(HeartbeatChange { is_new_member, topics_changed, is_other_fingerprint })
+        let needs_subscriptions = before.is_some_and(|before| before != caller.fingerprint)
+            || (!with_subscriptions && group.subscriptions.load().values().any(|known| group.is_abandoned(known)));
+        Ok(HeartbeatChange { is_new_member, topics_changed, needs_subscriptions })
     }
 
     /// Unregisters a producer from the group.

@@ -129,7 +129,7 @@ pub(crate) fn note_heartbeat(pops: &Pops, data: &ConsumerData, with_subscription
         if retry_topics::kind_of(topic) != 0 || pops.core.topics.get(topic).is_none() {
             continue;
         }
-        // A pull without a filter gets the group's newest subscription, even after its member has left.
+        // A pull without a filter gets the group's newest subscription, whichever member reported it.
         let newest = members.as_ref().and_then(|members| members.subscription(topic));
         let newest =
             newest.filter(|newest| is_push && (!with_subscriptions || newest.data.sub_version >= reported.sub_version));

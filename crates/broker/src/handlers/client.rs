@@ -86,7 +86,7 @@ pub(crate) fn heartbeat(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
         }
         drop_repeats(&mut consumer.subscription_data_set, |subscription| &subscription.topic);
         let change = consume(broker, consumer, with_subscriptions, &caller)?;
-        is_wanted |= change.is_other_fingerprint || (change.is_new_member && !with_subscriptions);
+        is_wanted |= change.needs_subscriptions || (change.is_new_member && !with_subscriptions);
     }
     // While transactions are accepted, producers must be registered so that they can receive transaction checks.
     let config = &broker.core.settings().broker;
@@ -130,7 +130,7 @@ fn description<T: DeserializeOwned>(call: &Call<'_, '_>, field: &str) -> Option<
 
 fn consume(
     broker: &Broker,
-    data: ConsumerData,
+    mut data: ConsumerData,
     with_subscriptions: bool,
     caller: &Caller<'_>,
 ) -> Result<HeartbeatChange, Failure> {
@@ -138,6 +138,9 @@ fn consume(
     let Some(config) = broker.core.group_or_create(&group) else { return Ok(HeartbeatChange::default()) };
     create_retry_topic(&broker.core, &config, &data, with_subscriptions);
     if with_subscriptions {
+        if let Some(members) = broker.consumers.clients.consumer_group(&group) {
+            members.supersede_abandoned(&mut data);
+        }
         let log_end = || broker.core.store.log_max_offset();
         broker.consumers.filters.register(&group, &data.subscription_data_set, caller.now_ms, log_end)?;
     }

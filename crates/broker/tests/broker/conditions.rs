@@ -206,7 +206,35 @@ async fn filters_survive_a_restart() {
 }
 
 #[tokio::test]
-async fn a_lower_version_replaces_a_filter_only_after_its_group_has_left() {
+async fn a_lower_version_replaces_the_filter_of_a_member_that_has_left() {
+    for (lower, higher) in tag_subscriptions("stays", 7).into_iter().zip(tag_subscriptions("leaves", 9)) {
+        let rig = rig();
+        let staying = rig.peer();
+        let leaving = rig.peer();
+        send_tagged(&staying, "stays").await;
+        send_tagged(&staying, "leaves").await;
+        join(&leaving, "g", vec![higher]).await;
+        let short = HeartbeatData {
+            client_id: "c".into(),
+            heartbeat_fingerprint: 5,
+            without_sub: true,
+            consumer_data_set: vec![consumer("g", &[])],
+            ..HeartbeatData::default()
+        };
+        join(&staying, "g", vec![lower.clone()]).await;
+        assert!(staying.call(heartbeat_request(&short)).await.is_success());
+        assert_eq!(bodies(&staying.try_pull(of_group("T", 0, 7)).await), ["leaves"]);
+
+        let leave = UnregisterClientRequestHeader { client_id: "c", consumer_group: Some("g"), producer_group: None };
+        assert!(leaving.get(RequestCode::UNREGISTER_CLIENT, &leave).await.is_success());
+        assert_eq!(staying.call(heartbeat_request(&short)).await.fields.get("IS_SUB_CHANGE"), Some("true"));
+        join(&staying, "g", vec![lower]).await;
+        assert_eq!(bodies(&staying.try_pull(of_group("T", 0, 7)).await), ["stays"]);
+    }
+}
+
+#[tokio::test]
+async fn a_lower_version_replaces_the_filter_of_a_group_that_has_left() {
     let rig = rig();
     let peer = rig.peer();
     send(&peer, "cheap", "5").await;
