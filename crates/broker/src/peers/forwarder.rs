@@ -15,6 +15,8 @@ const HOLD_MAX: Duration = Duration::from_secs(1);
 /// How long they wait at a DLedger master that has lost its majority. With the half second that it takes to notice,
 /// this is as long as RocketMQ waits for a majority.
 const MAJORITY_WAIT: Duration = Duration::from_secs(2);
+/// How long they wait during a hand-over in controller mode, which may first need 1.5 s to remove a silent slave.
+const SYNC_SET_WAIT: Duration = Duration::from_millis(2500);
 /// The timeout for the master's response.
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum total size of forwarded requests in flight.
@@ -51,6 +53,11 @@ impl Forwarder {
     /// Makes requests wait until this master has its majority again, or a successor.
     pub(crate) fn hold_for_majority(&self) {
         self.hold_for(MAJORITY_WAIT);
+    }
+
+    /// Makes requests wait until this master has handed over its role.
+    pub(crate) fn hold_for_handover(&self, is_controlled: bool) {
+        self.hold_for(if is_controlled { SYNC_SET_WAIT } else { HOLD_MAX });
     }
 
     fn hold_for(&self, limit: Duration) {

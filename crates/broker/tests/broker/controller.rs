@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use raptormq_broker::{ImportOptions, import_store};
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType, Properties};
@@ -77,11 +78,11 @@ async fn an_operators_election_moves_current_offsets_and_locks() {
     assert!(!group.is_locked_for("second").await);
 }
 
-#[tokio::test]
-async fn an_idle_master_does_not_hand_over_to_a_slave_that_no_longer_responds() {
+/// A master at index 0, and a slave on the returned disk. The directory holds the slave's identity.
+async fn with_faulty_slave(lag_max_ms: u64) -> (Group, FaultyDisk, TempDir) {
     let mut group = Group::in_mode(Mode::Controller, 1, |settings| {
         (settings.store.flush_disk_type, settings.store.ha_max_time_slave_not_catchup) =
-            (FlushDiskType::SyncFlush, 300);
+            (FlushDiskType::SyncFlush, lag_max_ms);
     });
     group.ok(Message::new("T").request("first")).await;
     let (directory, disk) = (TempDir::new().unwrap(), FaultyDisk::new(MemoryDisk::default(), None));
@@ -90,6 +91,28 @@ async fn an_idle_master_does_not_hand_over_to_a_slave_that_no_longer_responds() 
     settings.store.store_path_broker_identity = directory.path().join("brokerIdentity").to_str().unwrap().into();
     group.rigs.push(Rig::on_with_clock(settings, Arc::new(disk.clone()), group.clock.clone()));
     elect(&group, 0).await;
+    (group, disk, directory)
+}
+
+#[tokio::test]
+async fn a_send_is_held_while_a_stopping_master_waits_for_a_silent_slave() {
+    let (mut group, disk, _directory) = with_faulty_slave(60_000).await;
+    let peer = group.rigs[0].peer();
+    disk.hang(true);
+    let began = Instant::now();
+    let sending = async {
+        until("the hand-over begins", async || peer.runtime().await["brokerActive"] == "false").await;
+        peer.try_send("T", "held").await;
+        disk.hang(false);
+        began.elapsed()
+    };
+    let ((), waited) = tokio::join!(group.rigs[0].stop(), sending);
+    assert!(waited > Duration::from_secs(2), "{waited:?} is too short to remove a slave with the default settings");
+}
+
+#[tokio::test]
+async fn an_idle_master_does_not_hand_over_to_a_slave_that_no_longer_responds() {
+    let (mut group, disk, _directory) = with_faulty_slave(300).await;
     disk.hang(true);
     group.rigs[0].stop().await;
     let set = group.replicas().await.unwrap().in_sync_replicas;

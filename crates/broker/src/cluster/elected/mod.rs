@@ -35,7 +35,7 @@ impl MemberHost for Replica {
         if let Some(elected) = &self.cluster.elected
             && let Some(quorum) = self.cluster.core.quorum.get()
         {
-            elected.forwarder.hold();
+            elected.forwarder.hold_for_handover(self.cluster.controlled().is_some());
             self.cluster.terms.drain();
             // Only a new record shows that the members of an idle sync state set still respond. The caller waits for it.
             if self.cluster.controlled().is_some() && self.cluster.core.slaves.sync_state_size() > 1 {

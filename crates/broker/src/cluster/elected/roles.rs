@@ -172,7 +172,10 @@ async fn accept_while_allowed(context: &Context) {
                 elected.forwarder.aim(Destination::Nowhere);
                 cluster.terms.pause();
             }
-            _ => context.pause(),
+            _ => {
+                elected.forwarder.hold_for_handover(cluster.controlled().is_some());
+                cluster.terms.pause();
+            }
         }
         if roles.changed().await.is_err() {
             return;
