@@ -10,6 +10,7 @@ use smol_str::SmolStr;
 
 use super::Source;
 use super::fetch::Location;
+use super::scans::Scan;
 use crate::Result;
 use crate::catalog::{Catalog, Mark, QueueState};
 use crate::segment::Segment;
@@ -83,6 +84,7 @@ impl Source {
 
     /// The queue's first run within `span`, in `segment` or a later one.
     async fn first_run(&self, queue: &QueueName, mut segment: Segment, span: &Range<i64>) -> Result<Option<Location>> {
+        let first = segment.id;
         loop {
             let open = self.fetcher.open(segment).await?;
             // A run outside the span belongs to another queue of the same name.
@@ -92,7 +94,8 @@ impl Source {
             {
                 return Ok(Some(Location { open, run, numbers }));
             }
-            let rest = open.segment.log.end..span.end;
+            let scan = Scan { queue: queue.clone(), span: span.clone(), first };
+            let rest = self.scans.advance(&self.catalog.read(), scan, &open.segment)..span.end;
             let Some(next) = overlapping(self.catalog.read().segments(), &rest).first().cloned() else {
                 return Ok(None);
             };

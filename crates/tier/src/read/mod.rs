@@ -7,9 +7,9 @@
 //! * `locate` finds the segment that has a queue offset, and `message_id` those that are likely to have a message id.
 //! * `cursors` recognizes sequential readers, and decides how far to read ahead.
 //! * `fetch` turns the parts of segments into requests, and `cache` keeps them.
-//! * `waiting` limits how long callers wait.
+//! * `waiting` limits how long callers wait, and `scans` lets their retries continue a long search.
 //!
-//! No lock of this module is taken while another is held.
+//! No lock of this module is taken while another is held, except that of `scans` under the catalog's.
 
 mod cache;
 mod cursors;
@@ -17,6 +17,7 @@ mod fetch;
 mod locate;
 mod message_id;
 mod queue;
+mod scans;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -37,6 +38,7 @@ use smol_str::SmolStr;
 use self::cursors::Cursors;
 use self::fetch::Fetcher;
 use self::locate::QueueName;
+use self::scans::Scans;
 use self::search::Query;
 use self::waiting::Waiting;
 use crate::bucket::Bucket;
@@ -92,6 +94,7 @@ struct Source {
     context: Arc<dyn Context>,
     fetcher: Arc<Fetcher>,
     cursors: Mutex<Cursors>,
+    scans: Scans,
     /// Limits the tasks that read ahead.
     read_ahead_permits: Arc<tokio::sync::Semaphore>,
     read_bytes: AtomicU64,
@@ -111,6 +114,7 @@ impl Reader {
             context,
             fetcher: fetcher.clone(),
             cursors: Mutex::new(Cursors::new(cache_bytes)),
+            scans: Scans::default(),
             read_ahead_permits: Arc::new(tokio::sync::Semaphore::new(queue::READ_AHEAD_TASKS_MAX)),
             read_bytes: AtomicU64::new(0),
         };

@@ -108,6 +108,25 @@ fn marks_spare_the_search_of_directories() {
 }
 
 #[test]
+fn a_repeated_search_does_not_scan_the_pause_of_a_queue_again() {
+    const SPARSE: Queue = ("audit", 0);
+    // The cache holds only a few directories, and the sparse queue keeps no mark at the end of its pause.
+    let mut fixture = Fixture::with_catalog(4096, Catalog::with_marks_max(4));
+    fill(&mut fixture, &[SPARSE], 1, 1, 10);
+    let pause_ms = fixture.now_ms;
+    fill(&mut fixture, &queues(1), 64, 1, 10);
+    fill(&mut fixture, &[SPARSE], 256, 1, 10);
+    let request_count = || {
+        let before = fixture.faults.request_count();
+        let search = || fixture.reader.offset_by_time(SPARSE.0, SPARSE.1, pause_ms).ok();
+        assert_eq!(until_blocking("the search succeeds", search), Some(1));
+        fixture.faults.request_count() - before
+    };
+    let counts = [request_count(), request_count()];
+    assert!(counts[0] > 64 && counts[1] < 16, "{counts:?}");
+}
+
+#[test]
 fn a_message_id_is_found_without_searching_all_segments() {
     let mut fixture = Fixture::new(64 << 20);
     let mut sent = Vec::new();
