@@ -14,6 +14,7 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{Boundary, Queue, Wait, is_archive_error};
 
 use super::{history, pop_retry_topics};
+use crate::base::location::after_missing;
 use crate::consume::{long_polling, recreated_topics};
 use crate::core::Core;
 use crate::metadata::names;
@@ -196,7 +197,7 @@ fn is_sent_before(view: &RecordView<'_>, time_ms: i64) -> bool {
 }
 
 /// The first of these offsets whose message is not `is_skipped`, or else their end. Unless it may `wait`, the scan also
-/// ends at an archived message that is not in memory.
+/// ends at an archived message that is not in memory. A gap counts as one offset, so the result may be after the end.
 pub(super) fn scan(
     core: &Core,
     queue: &Arc<Queue>,
@@ -204,14 +205,18 @@ pub(super) fn scan(
     wait: Wait,
     is_skipped: impl Fn(&RecordView<'_>) -> bool,
 ) -> io::Result<i64> {
-    let (from, end) = (offsets.start, offsets.end.min(queue.max_offset()));
-    for offset in from..end {
+    let end = queue.max_offset();
+    let mut offset = offsets.start;
+    for _ in offsets {
+        if offset >= end {
+            break;
+        }
         match core.store.record_of(queue, offset, wait) {
-            Ok(None) => {}
-            Ok(Some(record)) if RecordView::parse(&record).is_ok_and(|view| is_skipped(&view)) => {}
+            Ok(None) => offset = after_missing(&core.store, queue, offset),
+            Ok(Some(record)) if RecordView::parse(&record).is_ok_and(|view| is_skipped(&view)) => offset += 1,
             Err(error) if wait == Wait::Yes || !is_archive_error(&error) => return Err(error),
-            _ => return Ok(offset),
+            _ => break,
         }
     }
-    Ok(end.max(from))
+    Ok(offset)
 }

@@ -20,6 +20,7 @@ use raptormq_store::{NewMessage, Queue, Slot, Staging, Wait, is_archive_error};
 
 use super::record::PopId;
 use super::{PopTerm, retry, worker};
+use crate::base::location::after_missing;
 use crate::consume::long_polling::SUSPEND_MAX;
 use crate::consume::reader::shared_retries::is_of_other_group;
 use crate::core::Core;
@@ -88,9 +89,9 @@ fn move_queue(pops: &PopTerm, group: &str, queue: &Arc<Queue>, log_end: &mut i64
     let mut search = cursor.with(|state| state.search.take()).unwrap_or_default();
     let end = search.advance(pops, group, queue, first)?;
     cursor.with(|state| state.search = Some(search));
-    let records = read(core, queue, first..end)?;
+    let passed = read(core, queue, first..end)?;
     let (mut staging, mut slots) = (core.store.staging().for_stored(), Vec::new());
-    for record in records.iter().flatten() {
+    for record in passed.iter().filter_map(|step| step.record.as_ref()) {
         slots.extend(stage(pops, &mut staging, group, queue, record)?);
     }
     if !slots.is_empty() {
@@ -99,7 +100,7 @@ fn move_queue(pops: &PopTerm, group: &str, queue: &Arc<Queue>, log_end: &mut i64
     }
     cursor.with(|state| {
         if state.next == Some(from) {
-            state.move_to(first + records.len() as i64);
+            state.move_to(passed.last().map_or(first, |step| step.next_offset));
         }
     });
     Ok(())
@@ -128,8 +129,8 @@ impl Search {
         }
         self.end = self.end.max(first);
         let visible_end = pops.core.store.visible_end(queue).map_err(|error| error.to_string())?;
-        for record in read(&pops.core, queue, self.end..visible_end)? {
-            self.end += 1;
+        for Step { record, next_offset } in read(&pops.core, queue, self.end..visible_end)? {
+            self.end = next_offset;
             let view = record.as_deref().and_then(|record| RecordView::parse(record).ok());
             let text = view.as_ref().map(RecordView::properties).unwrap_or_default();
             match Destination::of(pops, group, &text) {
@@ -181,26 +182,33 @@ impl Destination {
     }
 }
 
-/// The first records of the range, up to the limits of a round; `None` for a deleted record. They end before an
-/// archived one that is not in memory, which a later round reads.
-pub(super) fn read(core: &Core, queue: &Arc<Queue>, range: Range<i64>) -> Result<Vec<Option<Bytes>>, String> {
-    let (mut records, mut bytes) = (Vec::new(), 0);
-    for offset in (range.start..range.end.min(queue.max_offset())).take(ROUND_COUNT_MAX) {
+/// One record of a queue, or adjacent offsets that have none.
+pub(super) struct Step {
+    pub(super) record: Option<Bytes>,
+    pub(super) next_offset: i64,
+}
+
+/// The first records of the range, up to the limits of a round. They end before an archived one that is not in memory,
+/// which a later round reads.
+pub(super) fn read(core: &Core, queue: &Arc<Queue>, range: Range<i64>) -> Result<Vec<Step>, String> {
+    let mut steps = Vec::new();
+    let mut bytes = 0;
+    let mut offset = range.start;
+    while offset < range.end.min(queue.max_offset()) && steps.len() < ROUND_COUNT_MAX && bytes < ROUND_BYTES_MAX {
         let record = match core.store.record_of(queue, offset, Wait::No) {
             Ok(record) => record,
             Err(error) if is_archive_error(&error) => break,
             Err(error) => return Err(error.to_string()),
         };
-        if record.is_none() && offset >= queue.min_offset() {
+        let next_offset = if record.is_some() { offset + 1 } else { after_missing(&core.store, queue, offset) };
+        if record.is_none() && next_offset == offset + 1 && offset >= queue.min_offset() {
             tracing::warn!(?queue, offset, "skipping a retry that cannot be read");
         }
         bytes += record.as_ref().map_or(0, Bytes::len);
-        records.push(record);
-        if bytes >= ROUND_BYTES_MAX {
-            break;
-        }
+        steps.push(Step { record, next_offset });
+        offset = next_offset;
     }
-    Ok(records)
+    Ok(steps)
 }
 
 /// Stages a message of the queue `source` for its [`Destination`].

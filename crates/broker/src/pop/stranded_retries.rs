@@ -117,9 +117,9 @@ fn move_queue(
     let Some(from) = cursor.with(|state| state.next) else { return Ok(0) };
     let first = from.max(queue.min_offset());
     let end = core.store.visible_end(queue).map_err(|error| error.to_string())?;
-    let records = pull_retries::read(core, queue, first..end)?;
+    let passed = pull_retries::read(core, queue, first..end)?;
     let (mut staging, mut slots) = (core.store.staging().for_stored(), Vec::new());
-    for record in records.iter().flatten() {
+    for record in passed.iter().filter_map(|step| step.record.as_ref()) {
         slots.extend(stage(pops, &mut staging, (group, queue), record, to)?);
     }
     if !slots.is_empty() {
@@ -128,10 +128,10 @@ fn move_queue(
     }
     cursor.with(|state| {
         if state.next == Some(from) {
-            state.move_to(first + records.len() as i64);
+            state.move_to(passed.last().map_or(first, |step| step.next_offset));
         }
     });
-    Ok(records.len())
+    Ok(passed.len())
 }
 
 /// Stages a message of the queue `source`, unless it is known to be another group's.

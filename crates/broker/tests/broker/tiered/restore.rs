@@ -190,6 +190,45 @@ async fn no_offset_is_used_again_after_a_restore_or_a_second_one() {
     .await;
 }
 
+/// Sends a message and fails it, and waits until the group's pull retry topic ends at `end`.
+async fn retry(peer: &Peer, clock: &ManualClock, number: i64, end: i64) {
+    let sent = ok(peer, numbered(number)).await;
+    ok(peer, send_back(log_offset(&sent))).await;
+    repeat_until("the retry is due", async || {
+        clock.advance(100);
+        offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, "%RETRY%g")).await) == end
+    })
+    .await;
+}
+
+/// A lost broker and its restored successor, which has an unread pull retry on each side of the gap.
+async fn retries_around_gap() -> (Tiered, Rig) {
+    let mut lost = Tiered::new(|_| ());
+    retry(&lost.peer, &lost.clock, 0, 1).await;
+    lost.evict().await;
+    lost.rig.kill();
+    let (rig, _) = restored(&lost.bucket, &lost.clock, |_| ());
+    retry(&rig.peer(), &lost.clock, 1, GAP + 2).await;
+    (lost, rig)
+}
+
+#[tokio::test]
+async fn pull_retries_after_the_gap_reach_a_group_that_pops() {
+    let (_lost, rig) = retries_around_gap().await;
+    assert_eq!(names(&pop_all(&rig.peer(), 4).await), "0 0 1 1");
+}
+
+#[tokio::test]
+async fn a_reset_skips_the_pull_retries_after_the_gap() {
+    let (lost, rig) = retries_around_gap().await;
+    let peer = rig.peer();
+    ok(&peer, crate::group::commit(0)).await;
+    lost.clock.advance(1000);
+    ok(&peer, reset(lost.clock.now_ms())).await;
+    let stored = ok(&peer, about(RequestCode::QUERY_CONSUMER_OFFSET, "%RETRY%g")).await;
+    assert_eq!(offset(&stored), GAP + 2);
+}
+
 #[tokio::test]
 async fn a_new_slave_of_a_restored_master_continues_after_the_gap() {
     let (bucket, clock) = abandoned().await;
