@@ -1,4 +1,4 @@
-//! The part of `raptormq store convert` that depends on the state that a DLedger member keeps in RocksDB.
+//! The part of `raptormq store convert` that depends on the state that a DLedger member keeps outside its log.
 
 use std::io;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use raptormq_protocol::lite::split_queue_name;
 use raptormq_store::disk::real::RealDisk;
-use raptormq_store::unstable::{SourceQueue, convert_with_queues};
+use raptormq_store::unstable::{SourceQueue, convert_with_queues, earlier_log_directories};
 use raptormq_store::{DledgerLog, DledgerSummary};
 
 use super::rocksdb::database::Database;
@@ -15,6 +15,14 @@ use super::rocksdb::queues::{DIRECTORIES, QueueEnds};
 
 /// [Converts](DledgerLog::convert) the log of the store in `root` into a store in `to`.
 pub fn convert_dledger_log(log: &DledgerLog<'_>, root: &Path, to: &Path) -> io::Result<DledgerSummary> {
+    // Its messages would pass for expired ones.
+    if let Some(missing) = earlier_log_directories(log)?.iter().find(|directory| !directory.exists()) {
+        return Err(io::Error::other(format!(
+            "this broker had a commit log before DLedger mode, but {} does not exist; specify its storePathCommitLog with \
+             --commitlog. If that log is lost, create the empty directory",
+            missing.display()
+        )));
+    }
     let queues = rocksdb_queues(root)?;
     let has_transactions =
         root.join("consumequeue").join(HALF_TOPIC).exists() || queues.iter().any(|queue| queue.topic == HALF_TOPIC);

@@ -2,9 +2,9 @@
 //! delete the queues.
 //!
 //! In older releases of RocketMQ 4, `storePathCommitLog` defaults to `~/store/commitlog` whatever `storePathRootDir` is.
-//! RocketMQ's DLedger mode ignores that key, and `store convert` writes the log to the default directory.
+//! RocketMQ's DLedger mode writes nothing there, and `store convert` writes the log to the default directory.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -24,7 +24,7 @@ fn find_mismatch(options: &StoreOptions, disk: &dyn Disk) -> io::Result<Option<L
     if entries.iter().any(|entry| entry.name.starts_with("raptormq.") || entry.name.starts_with("dledger-")) {
         return Ok(None);
     }
-    let mut configured = BTreeSet::new();
+    let mut configured = BTreeMap::new();
     let mut has_directory = false;
     for directory in options.commit_log_folders.iter().chain(&options.read_only_log_folders) {
         configured.append(&mut log_files(disk, directory)?);
@@ -33,12 +33,13 @@ fn find_mismatch(options: &StoreOptions, disk: &dyn Disk) -> io::Result<Option<L
     let default = options.root.join("commitlog");
     // Otherwise the files may be left from before the log was moved.
     let needs_default = configured.is_empty() || !entries.iter().any(|entry| entry.name == "checkpoint");
-    if needs_default && !log_files(disk, &default)?.is_subset(&configured) {
+    // An older file of the same name is from before DLedger mode.
+    if needs_default && log_files(disk, &default)?.iter().any(|(start, ms)| configured.get(start) < Some(ms)) {
         return Ok(Some(LayoutError::Wrong {
             path: default,
             expected: "the commit log in the directory of storePathCommitLog".to_owned(),
             found: "its files here".to_owned(),
-            advice: "correct storePathCommitLog, or replace the files in that directory with these",
+            advice: "correct storePathCommitLog, or empty that directory and move these files there",
         }));
     }
     let is_missing = configured.is_empty() && !has_directory && has_queues(disk, &options.root);
@@ -51,9 +52,15 @@ fn find_mismatch(options: &StoreOptions, disk: &dyn Disk) -> io::Result<Option<L
     }))
 }
 
-/// The start offsets of the log files in a directory.
-fn log_files(disk: &dyn Disk, directory: &Path) -> io::Result<BTreeSet<u64>> {
-    Ok(disk.list(directory)?.iter().filter_map(|entry| entry.name.parse().ok()).collect())
+/// When each log file in a directory was last written, by its start offset.
+fn log_files(disk: &dyn Disk, directory: &Path) -> io::Result<BTreeMap<i64, i64>> {
+    let mut files = BTreeMap::new();
+    for entry in disk.list(directory)? {
+        if let Ok(start) = entry.name.parse::<i64>() {
+            files.insert(start, disk.modified_ms(&directory.join(&entry.name))?);
+        }
+    }
+    Ok(files)
 }
 
 /// Whether the store has queues in files or in RocksDB.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
@@ -25,6 +25,28 @@ fn unpack(root: &Path) {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, (0..file["length"].as_u64().unwrap() as usize).map(byte).collect::<Vec<u8>>()).unwrap();
     }
+}
+
+#[test]
+fn a_log_from_before_dledger_mode_is_neither_left_out_nor_taken_for_the_converted_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    unpack(&home.join("java"));
+    fs::rename(home.join("java/commitlog"), home.join("log")).unwrap();
+    let rejected = run(home, &["store", "convert", "java", "--to", "new"]);
+    assert!(rejected.status == Some(2) && rejected.stderr.contains("--commitlog"), "{rejected:?}");
+    let converted = run(home, &["store", "convert", "java", "--to", "new", "--commitlog", "log"]);
+    assert!(converted.stdout.contains("76 messages"), "{converted:?}");
+
+    // With few messages in DLedger mode, both logs have the same file names.
+    for entry in fs::read_dir(home.join("new/commitlog")).unwrap() {
+        let path = home.join("log").join(entry.unwrap().file_name());
+        fs::File::create(path).unwrap().set_modified(UNIX_EPOCH).unwrap();
+    }
+    let keys = format!("{SIZES}storePathRootDir={0}/new\nstorePathCommitLog={0}/log\n", home.display());
+    fs::write(home.join("new.conf"), keys).unwrap();
+    let import = run(home, &["store", "import", "-c", "new.conf"]);
+    assert!(import.stderr.contains("correct storePathCommitLog"), "{import:?}");
 }
 
 #[tokio::test]

@@ -199,6 +199,16 @@ impl<'a> DledgerLog<'a> {
     }
 }
 
+/// The directories of the commit log that the broker had before DLedger mode, if it may still have messages. RocketMQ
+/// keeps DLedger's first entry until that log has expired.
+pub fn earlier_log_directories<'a>(log: &DledgerLog<'a>) -> io::Result<&'a [PathBuf]> {
+    let store = log.store;
+    let (start, path) = &log.files[0];
+    let bytes = store.disk.open_to_read(path)?.view_unwritten(0, log.file_bytes as usize)?;
+    let has_first_entry = matches!(entry(&bytes[..], *start, None), Some(((_, 0), _)));
+    Ok(if has_first_entry && *start > 0 { store.options.commit_log_folders.as_slice() } else { &[] })
+}
+
 /// Like [`DledgerLog::convert`], for a store that has these queues besides those in files.
 pub fn convert_with_queues(
     log: &DledgerLog<'_>,
