@@ -135,15 +135,17 @@ pub(super) fn listed(actions: &[Action]) -> String {
     actions.iter().map(|action| format!("{action:?}")).collect::<Vec<_>>().join(",")
 }
 
-/// Each new entry takes the place of the one with its policy type and resource, or is added.
+/// Each new entry takes the place of the first with its policy type and resource, or is added. As in RocketMQ, a
+/// user's initial entries are all kept, so that a resource can have both a Deny and an Allow.
 pub(super) fn merge(entries: &mut Vec<Entry>, new: Vec<Entry>) {
     let key = |entry: &Entry| (entry.policy_type, entry.resource.clone());
-    let mut places: HashMap<_, usize> = entries.iter().map(key).zip(0..).collect();
+    let is_update = !entries.is_empty();
+    let mut places: HashMap<_, usize> = entries.iter().map(key).zip(0..entries.len()).rev().collect();
     for entry in new {
         let place = *places.entry(key(&entry)).or_insert(entries.len());
         match entries.get_mut(place) {
-            Some(old) => *old = entry,
-            None => entries.push(entry),
+            Some(old) if is_update || *old == entry => *old = entry,
+            _ => entries.push(entry),
         }
     }
 }

@@ -81,6 +81,15 @@ fn the_narrowest_entry_decides_in_whatever_order_they_were_made() {
 }
 
 #[test]
+fn initial_entries_for_one_resource_are_all_kept_and_an_update_replaces_the_first() {
+    let mut kept = users(&["Custom Deny Topic:t Get", "Custom Allow Topic:t All"]);
+    kept.put_acl(&acl(&["Custom Deny Topic:t Pub"])).unwrap();
+    assert_eq!(kept, users(&["Custom Deny Topic:t Pub", "Custom Allow Topic:t All"]));
+    let authority = authority(kept);
+    assert_eq!([Want::publish("t"), Want::subscribe("t")].map(|want| may(&authority, want)), [false, true]);
+}
+
+#[test]
 fn source_addresses_must_hold_for_the_peer_and_for_the_client_that_it_names() {
     let authority = authority(users(&["Custom Allow Topic:t Pub 10.0.0.9/8 fd00::/16 192.0.2.1"]));
     for (peer, client, is_allowed) in [
