@@ -6,12 +6,18 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raptormq_store::disk::{Disk, Entry};
 use raptormq_store::{LayoutError, StoreOptions};
 
 use super::rocksdb::queues;
+
+/// Bytes that are compared at once.
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// Paths by start offset.
+type LogFiles = BTreeMap<i64, PathBuf>;
 
 pub(crate) fn check(options: &StoreOptions, disk: &dyn Disk) -> Result<(), LayoutError> {
     // The store reports a directory that cannot be listed.
@@ -33,8 +39,7 @@ fn find_mismatch(options: &StoreOptions, disk: &dyn Disk) -> io::Result<Option<L
     let default = options.root.join("commitlog");
     // Otherwise the files may be left from before the log was moved.
     let needs_default = configured.is_empty() || !entries.iter().any(|entry| entry.name == "checkpoint");
-    // An older file of the same name is from before DLedger mode.
-    if needs_default && log_files(disk, &default)?.iter().any(|(start, ms)| configured.get(start) < Some(ms)) {
+    if needs_default && !is_part_of(disk, &log_files(disk, &default)?, &configured)? {
         return Ok(Some(LayoutError::Wrong {
             path: default,
             expected: "the commit log in the directory of storePathCommitLog".to_owned(),
@@ -52,15 +57,37 @@ fn find_mismatch(options: &StoreOptions, disk: &dyn Disk) -> io::Result<Option<L
     }))
 }
 
-/// When each log file in a directory was last written, by its start offset.
-fn log_files(disk: &dyn Disk, directory: &Path) -> io::Result<BTreeMap<i64, i64>> {
-    let mut files = BTreeMap::new();
-    for entry in disk.list(directory)? {
-        if let Ok(start) = entry.name.parse::<i64>() {
-            files.insert(start, disk.modified_ms(&directory.join(&entry.name))?);
+fn log_files(disk: &dyn Disk, directory: &Path) -> io::Result<LogFiles> {
+    let file = |entry: &Entry| Some((entry.name.parse::<i64>().ok()?, directory.join(&entry.name)));
+    Ok(disk.list(directory)?.iter().filter_map(file).collect())
+}
+
+/// Names do not suffice: a converted log may differ from the one before DLedger mode only at the end of its last file.
+fn is_part_of(disk: &dyn Disk, part: &LogFiles, whole: &LogFiles) -> io::Result<bool> {
+    let Some((last, path)) = part.last_key_value() else { return Ok(true) };
+    let has_names = part.keys().all(|start| whole.contains_key(start));
+    Ok(has_names && (*path == whole[last] || is_prefix_of(disk, path, &whole[last])?))
+}
+
+/// Whether the file `whole` has all that was written to `part`. Unwritten bytes are zero.
+fn is_prefix_of(disk: &dyn Disk, part: &Path, whole: &Path) -> io::Result<bool> {
+    let part = disk.open_to_read(part)?;
+    let whole = disk.open_to_read(whole)?;
+    if whole.len() < part.len() {
+        return Ok(false);
+    }
+    let mut expected = vec![0_u8; CHUNK_BYTES];
+    let mut found = vec![0_u8; CHUNK_BYTES];
+    for at in (0..part.len()).step_by(CHUNK_BYTES) {
+        expected.truncate((part.len() - at) as usize);
+        found.truncate(expected.len());
+        part.read_at(at, &mut expected)?;
+        whole.read_at(at, &mut found)?;
+        if expected != found && expected.iter().zip(&found).any(|(byte, other)| *byte != 0 && byte != other) {
+            return Ok(false);
         }
     }
-    Ok(files)
+    Ok(true)
 }
 
 /// Whether the store has queues in files or in RocksDB.

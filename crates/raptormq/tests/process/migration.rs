@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
@@ -38,10 +38,12 @@ fn a_log_from_before_dledger_mode_is_neither_left_out_nor_taken_for_the_converte
     let converted = run(home, &["store", "convert", "java", "--to", "new", "--commitlog", "log"]);
     assert!(converted.stdout.contains("76 messages"), "{converted:?}");
 
-    // With few messages in DLedger mode, both logs have the same file names.
+    // With few messages in DLedger mode, both logs have the same file names and lengths.
     for entry in fs::read_dir(home.join("new/commitlog")).unwrap() {
-        let path = home.join("log").join(entry.unwrap().file_name());
-        fs::File::create(path).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        let entry = entry.unwrap();
+        let mut bytes = fs::read(entry.path()).unwrap();
+        *bytes.iter_mut().rfind(|byte| **byte != 0).unwrap() = 0;
+        fs::write(home.join("log").join(entry.file_name()), bytes).unwrap();
     }
     let keys = format!("{SIZES}storePathRootDir={0}/new\nstorePathCommitLog={0}/log\n", home.display());
     fs::write(home.join("new.conf"), keys).unwrap();
