@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use crate::consume_queue::tails::TailsFile;
 pub use crate::epoch::is_filling;
 pub use crate::maintenance::snapshot::Snapshot;
-pub use crate::offline::check::index::is_index_gap;
+pub use crate::offline::check::check_allowing_index_gaps;
 pub use crate::offline::dledger::{SourceQueue, convert_with_queues, earlier_log_directories};
 pub use crate::write::saved_tail::{read_saved_tail, record_before, save_tail};
 use crate::{Arrival, Offline, Staging, Store};

@@ -69,28 +69,15 @@ fn write(source: &Source<'_>, destination: &Destination, report: &mut dyn FnMut(
     let options = StoreOptions { index_slots: source.options.index_slots, ..StoreOptions::new(copy) };
     let store = Offline::open(options, Arc::new(ReadOnlyDisk(RealDisk))).map_err(io::Error::other)?;
     let mut warnings = warnings(&store, copy);
-    let summary = check(&store, &mut warnings, report)?;
+    // A gap in the index is only a warning, because a store does not record when its index was turned off.
+    let (summary, has_index_gap) = unstable::check_allowing_index_gaps(&store, report)?;
+    warnings.extend(has_index_gap.then_some(UNINDEXED));
     // Some network file systems cannot rename a directory with open files.
     drop(store);
     // A damaged store may be the only one, so its copy is kept.
     let path = if summary.violation_count == 0 { &destination.verified } else { &destination.damaged };
     destination.finish(path).map_err(failed_to("create", path))?;
     Ok(Backup { path: path.clone(), written_bytes, left_out, warnings, summary })
-}
-
-/// A gap in the index is only a warning, because a store does not record when its index was turned off.
-fn check(store: &Offline, warnings: &mut Vec<&'static str>, report: &mut dyn FnMut(&Finding)) -> io::Result<Summary> {
-    let mut gap_count: u64 = 0;
-    let mut summary = store.check(&mut |finding| {
-        if !finding.is_repaired && unstable::is_index_gap(finding) {
-            gap_count += 1;
-        } else {
-            report(finding);
-        }
-    })?;
-    summary.violation_count -= gap_count;
-    warnings.extend((gap_count > 0).then_some(UNINDEXED));
-    Ok(summary)
 }
 
 fn warnings(store: &Offline, root: &Path) -> Vec<&'static str> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use raptormq_protocol::message::record::RecordView;
 
-use super::{Check, Finding, REST_BYTES, first_nonzero, in_file};
+use super::{Check, REST_BYTES, first_nonzero, in_file};
 use crate::disk::LogFile;
 use crate::index::format::{ENTRY_BYTES, Entry, HEADER_BYTES, Header, Layout, index_hash};
 use crate::startup::recovery::key_hashes;
@@ -14,13 +14,6 @@ use crate::write::properties::is_indexed;
 
 /// Entries that are read at once.
 const ENTRIES: usize = 8192;
-/// How a finding ends that is about records without entries.
-const GAP: &str = "are missing, which is expected if they were stored with messageIndexEnable=false";
-
-/// Whether a finding only means that queries by key miss some messages.
-pub fn is_index_gap(finding: &Finding) -> bool {
-    finding.reason.ends_with(GAP)
-}
 
 /// The files, and the entry that comes next.
 pub(super) struct IndexCheck {
@@ -137,7 +130,7 @@ impl IndexCheck {
         self.has_begun = true;
         let path = self.files[self.current.min(self.files.len() - 1)].path.clone();
         if let Some((count, first)) = self.missing.take() {
-            check.violation(&path, 0, format!("the keys of {count} records starting at log offset {first} {GAP}"));
+            check.index_gap(&path, &format!("{count} records starting at log offset {first}"), false);
         }
         if !are_entries_of(keys, found) {
             let reason = format!("the entries for the record at log offset {log_offset} do not match its keys");
@@ -205,8 +198,8 @@ impl IndexCheck {
             self.take(check, &entry, at);
         }
         if let (Some((count, first)), Some(last)) = (self.missing, self.files.last()) {
-            let path = last.path.clone();
-            check.lag(&path, 0, format!("the keys of the last {count} records, starting at log offset {first}, {GAP}"));
+            let records = format!("the last {count} records, starting at log offset {first},");
+            check.index_gap(&last.path, &records, check.store.has_abort);
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ use crate::write::dispatch::{place, queue_of};
 use crate::write::properties::{DispatchProperties, Tags};
 
 mod compacted;
-pub(crate) mod index;
+mod index;
 mod lite;
 mod missing_queues;
 
@@ -95,8 +95,12 @@ impl Offline {
     /// # Errors
     /// Fails if a file cannot be read.
     pub fn check(&self, report: &mut dyn FnMut(&Finding)) -> io::Result<Summary> {
+        self.check_with(report, None)
+    }
+
+    fn check_with(&self, report: &mut dyn FnMut(&Finding), has_index_gap: Option<&mut bool>) -> io::Result<Summary> {
         let summary = Summary { was_clean: !self.has_abort, log_min: self.log.min_offset(), ..Summary::default() };
-        let mut check = Check { store: self, report, summary, tallies: HashMap::new() };
+        let mut check = Check { store: self, report, summary, tallies: HashMap::new(), has_index_gap };
         let mut index = IndexCheck::open(&mut check);
         check.log(&mut index)?;
         index.end(&mut check)?;
@@ -107,6 +111,13 @@ impl Offline {
         check.config();
         Ok(check.summary)
     }
+}
+
+/// Like [`Offline::check`], but records without index entries are no violation. Also returns whether there are any.
+pub fn check_allowing_index_gaps(store: &Offline, report: &mut dyn FnMut(&Finding)) -> io::Result<(Summary, bool)> {
+    let mut has_gap = false;
+    let summary = store.check_with(report, Some(&mut has_gap))?;
+    Ok((summary, has_gap))
 }
 
 /// The records of one queue seen in the log.
@@ -130,6 +141,8 @@ struct Check<'a> {
     summary: Summary,
     /// By the queue's serial number.
     tallies: HashMap<u64, QueueTally>,
+    /// If present, a gap in the index sets this instead of being a violation.
+    has_index_gap: Option<&'a mut bool>,
 }
 
 impl Check<'_> {
@@ -140,6 +153,15 @@ impl Check<'_> {
     /// Reports something that a crash can cause. It is a violation only after a clean shutdown.
     fn lag(&mut self, path: &Path, at: u64, reason: String) {
         self.find(path, at, reason, self.store.has_abort);
+    }
+
+    fn index_gap(&mut self, path: &Path, records: &str, is_repaired: bool) {
+        if !is_repaired && let Some(has_gap) = self.has_index_gap.as_deref_mut() {
+            *has_gap = true;
+        } else {
+            let hint = "which is expected if they were stored with messageIndexEnable=false";
+            self.find(path, 0, format!("the keys of {records} are missing, {hint}"), is_repaired);
+        }
     }
 
     fn find(&mut self, path: &Path, at: u64, reason: String, is_repaired: bool) {
