@@ -163,6 +163,12 @@ impl Failure {
         Failure::new(ResponseCode::SYSTEM_BUSY, remark)
     }
 
+    /// A broker that may still have to copy its tables cannot tell that a group is new, or has the default settings.
+    pub(crate) fn tables_not_copied() -> Failure {
+        let remark = "this broker may not have the current groups and offsets yet; see its /readyz, and try again";
+        Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
+    }
+
     /// SYSTEM_BUSY (2): too many requests are already queued.
     pub(crate) fn overload() -> Failure {
         Failure::new(ResponseCode::SYSTEM_BUSY, "[OVERLOAD]system busy, start flow control for a while")

@@ -160,9 +160,19 @@ pub(crate) fn get(
     call: &mut Call<'_, '_>,
     header: GetSubscriptionGroupConfigRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    // Proxies and clients keep the response, and would pop an ordered group's messages from the next master unordered.
+    if broker.core.role.awaits_bucket() || is_blank_slave(broker) {
+        return Err(Failure::tables_not_copied());
+    }
     let group = broker
         .core
         .group_or_create(header.group)
         .ok_or_else(|| Failure::new(ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST, "No group in this broker"))?;
     call.success_json(&*group)
+}
+
+/// Whether this slave has copied nothing yet. If it was the master before it lost its store, clients still ask it.
+fn is_blank_slave(broker: &Broker) -> bool {
+    let has_tables = broker.cluster.table_copies.tables.success_count() > 0;
+    broker.core.is_slave() && !has_tables && broker.core.store.log_max_offset() == 0
 }

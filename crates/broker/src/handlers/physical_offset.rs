@@ -40,6 +40,10 @@ pub(super) fn consumer_offset(broker: &Broker, header: &QueryConsumerOffsetReque
             return offsets.search(&core.store, group, &queue).map_err(disk_failure);
         }
     }
+    // Only for an unknown topic, whose end is 0: 4.x clients treat any error as "no offset", and go to the end.
+    if core.role.awaits_bucket() && core.topics.get(header.topic).is_none() {
+        return Err(Failure::tables_not_copied());
+    }
     let not_found = |remark| Err(Failure::new(ResponseCode::QUERY_NOT_FOUND, remark));
     if header.set_zero_if_not_found == Some(false) {
         return not_found("Not found, do not set to zero, maybe this group boot first");

@@ -45,9 +45,10 @@ async fn replay(part: &Value, steps: &[Value], comparison: &mut Comparison) {
             ours["remark"] = "[REJECTREQUEST]system busy, start flow control for a while".into();
         }
         if part["part"] == "slave" && step["code"] == 200 {
-            // Our slave rejects this request, but the following steps need the group. Querying the group creates it.
-            let query = serde_json::json!({"code": 352, "fields": {"group": step["json"]["groupName"]}});
-            clients[client].call(&query, &BTreeMap::new());
+            // Our slave rejects this request, but the following steps need the group. A 4.x client's commit creates it.
+            let fields = serde_json::json!({"consumerGroup": step["json"]["groupName"], "topic": "NoSuchTopic"});
+            let commit = serde_json::json!({"code": 15, "version": 401, "fields": fields});
+            clients[client].call(&commit, &BTreeMap::new());
         }
         if java["remark"].as_str().unwrap().starts_with("Cannot invoke") {
             assert_eq!(java["code"], ours["code"]);

@@ -499,6 +499,27 @@ async fn an_empty_master_rejects_sends_and_its_slave_keeps_its_topics() {
 }
 
 #[tokio::test]
+async fn a_replica_without_its_store_does_not_describe_groups() {
+    let mut cluster = master_with_message().await;
+    let slave = cluster.slave(1, READS).await.unwrap();
+    serves(&Peer::new(slave.addr()), &["first"]).await;
+    cluster.stop_broker().await;
+    std::fs::remove_dir_all(cluster.store_directory()).unwrap();
+    cluster.restart_broker().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    let lookup = Request::new(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG).field("group", "g");
+    let offset = Request::new(RequestCode::QUERY_CONSUMER_OFFSET).field("consumerGroup", "g").field("topic", "T");
+    for request in [lookup.clone(), offset.field("queueId", "0")] {
+        assert_eq!(master.call(request).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+    }
+
+    cluster.stop_broker().await;
+    let blank = cluster.slave(2, READS).await.unwrap();
+    assert_eq!(Peer::new(blank.addr()).call(lookup.clone()).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+    Peer::new(slave.addr()).ok(lookup).await;
+}
+
+#[tokio::test]
 async fn a_replaced_master_rejects_sends_and_does_not_take_over_when_its_successor_stops() {
     restart_replaced_master(true).await;
 }
