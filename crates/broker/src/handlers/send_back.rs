@@ -307,7 +307,7 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, staged: StagedRetry,
     staged.respond(responder, Err(failure));
 }
 
-/// Calls `next` once a retry is as durable as an acknowledged send, because its consumer then moves past the original.
+/// Calls `next` once a retry is as durable as an acknowledged send, because its consumer then commits the offset.
 /// A missing slave or a slow disk is no error: the retry is stored, and consumption must continue.
 fn when_durable(core: &Arc<Core>, next: impl FnOnce(Result<(), Failure>) + Send + 'static) {
     if core.role.is_elected() {

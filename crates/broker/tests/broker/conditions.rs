@@ -90,14 +90,14 @@ async fn a_suspended_pull_is_woken_only_by_a_matching_message() {
             producer.wait_for_suspended(1).await;
             let began = Instant::now();
             send(&producer, "cheap", "5").await;
-            send(&producer, "dear", "50").await;
+            send(&producer, "expensive", "50").await;
             began
         };
         let (pulled, began) = tokio::join!(held, sending);
         // After an excluded message a pull waits only three more seconds, so a stalled attempt proves nothing. Nor does
         // one in which that message arrives just as the pull is suspended: the pull then runs again, and finds nothing.
         if began.elapsed() < Duration::from_secs(3) && !bodies(&pulled).is_empty() {
-            return assert_eq!(bodies(&pulled), ["dear"]);
+            return assert_eq!(bodies(&pulled), ["expensive"]);
         }
     }
     panic!("no pull was woken by its message");
@@ -190,7 +190,7 @@ async fn filters_survive_a_restart() {
     let mut rig = rig();
     let peer = rig.peer();
     send(&peer, "cheap", "5").await;
-    send(&peer, "dear", "50").await;
+    send(&peer, "expensive", "50").await;
     join(&peer, "g", vec![sql_subscription("T", "price > 10", 7)]).await;
     rig.restart().await;
     let kept: ConsumerFilterTable = json::from_slice(rig.persisted("consumerFilter.json").as_bytes()).unwrap();
@@ -200,9 +200,9 @@ async fn filters_survive_a_restart() {
     // The filter is found by its text, although no member of the group has reconnected.
     let peer = rig.peer();
     let pulled = own(&peer, Pull { expression: "price > 10", ..Pull::new("T", 0) }, "SQL92").await;
-    assert_eq!(bodies(&pulled), ["dear"]);
+    assert_eq!(bodies(&pulled), ["expensive"]);
     join(&peer, "g", vec![sql_subscription("T", "price > 10", 7)]).await;
-    assert_eq!(bodies(&peer.try_pull(of_group("T", 0, 7)).await), ["dear"]);
+    assert_eq!(bodies(&peer.try_pull(of_group("T", 0, 7)).await), ["expensive"]);
 }
 
 #[tokio::test]
@@ -238,9 +238,9 @@ async fn a_lower_version_replaces_the_filter_of_a_group_that_has_left() {
     let rig = rig();
     let peer = rig.peer();
     send(&peer, "cheap", "5").await;
-    send(&peer, "dear", "50").await;
+    send(&peer, "expensive", "50").await;
     join(&peer, "g", vec![sql_subscription("T", "price > 10", 9)]).await;
-    for expected in ["dear", "cheap"] {
+    for expected in ["expensive", "cheap"] {
         join(&peer, "g", vec![sql_subscription("T", "price < 10", 7)]).await;
         assert_eq!(bodies(&peer.try_pull(of_group("T", 0, 7)).await), [expected]);
         let leave = UnregisterClientRequestHeader { client_id: "c", consumer_group: Some("g"), producer_group: None };

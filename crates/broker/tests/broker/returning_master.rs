@@ -122,23 +122,12 @@ async fn it_copies_nothing_from_a_slave_with_another_secret_and_accepts_no_chang
     metrics::probe(&master, "/readyz", 503, "haSharedSecret is missing or different").await;
     let peer = master.peer();
     assert!(peer.rejected(request("3003 username=a")).await.1.starts_with("nothing was changed"));
+    // It serves what it has, and does not move a consumer back that has read more at the slave.
+    assert_eq!(peer.pull("T", 0, 0).await.texts(), ["first"]);
+    assert_eq!(peer.pull("T", 0, 2).await.code, ResponseCode::SYSTEM_ERROR);
     peer.ok(request("29032 force=true")).await;
     metrics::probe(&master, "/readyz", 200, "").await;
     assert_eq!(peer.send("T", 0, "other").await, 1);
-}
-
-#[tokio::test]
-async fn it_moves_no_consumer_back_while_it_waits() {
-    let (_names, mut master, mut slave) = pair().await;
-    master.stop().await;
-    lead(&mut slave, &[]).await;
-    slave.settings.store.ha_shared_secret = "the secret of another group".into();
-    slave.restart().await;
-    master.start();
-    metrics::probe(&master, "/readyz", 503, "is copying").await;
-    let peer = master.peer();
-    assert_eq!(peer.pull("T", 0, 0).await.texts(), ["first"]);
-    assert_eq!(peer.pull("T", 0, 2).await.code, ResponseCode::SYSTEM_ERROR);
 }
 
 #[tokio::test]
