@@ -38,8 +38,7 @@ use raptormq_protocol::route::BrokerData;
 use raptormq_remoting::{Request, Response};
 use serde::de::DeserializeOwned;
 
-use crate::client::Client;
-use crate::consumer::calls::for_broker;
+use crate::client::{Client, for_broker};
 use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::read_body;
 use crate::names;

@@ -392,6 +392,12 @@ impl Shared {
     }
 }
 
+/// Names the broker that a request is for. A proxy has one address for all brokers, and a broker that has taken another
+/// one's address must reject requests for its offsets.
+pub(crate) fn for_broker(request: Request, broker_name: &str) -> Request {
+    request.field("bname", broker_name)
+}
+
 /// A random number that distinguishes this client's message ids from those of other clients in the process.
 fn random_number() -> u32 {
     use std::hash::{BuildHasher, Hasher};

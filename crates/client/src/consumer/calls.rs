@@ -19,7 +19,7 @@ use raptormq_remoting::unstable::known_version;
 use raptormq_remoting::{Request, Response};
 
 use super::decode;
-use crate::client::Client;
+use crate::client::{Client, for_broker};
 use crate::error::{Error, Result};
 use crate::name_server::read_body;
 use crate::view::MessageView;
@@ -281,12 +281,6 @@ pub(crate) async fn send_back(
 ) -> Result<()> {
     let request = Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(header);
     call_about(client, address, queue, request).await.map(drop)
-}
-
-/// Names the broker that a request is for. A proxy has one address for all brokers, and a broker that has taken another
-/// one's address must reject requests for its offsets.
-pub(crate) fn for_broker(request: Request, broker_name: &str) -> Request {
-    request.field("bname", broker_name)
 }
 
 async fn call_about(client: &Client, address: &str, queue: &MessageQueue, request: Request) -> Result<Response> {

@@ -7,7 +7,7 @@ use raptormq_protocol::header::RecallMessageRequestHeader;
 use raptormq_remoting::Request;
 
 use super::{Producer, Shared};
-use crate::consumer::calls::for_broker;
+use crate::client::for_broker;
 use crate::error::{Error, ErrorKind, Result};
 
 impl Producer {

@@ -25,7 +25,7 @@ use tokio::sync::Semaphore;
 use super::hook::EndedContext;
 use super::outgoing::Kind;
 use super::{Producer, Send, SendReceipt, SendStatus, Shared};
-use crate::consumer::calls::for_broker;
+use crate::client::for_broker;
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::Message;
 use crate::trace::TransactionEvent;

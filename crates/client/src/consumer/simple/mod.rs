@@ -28,9 +28,8 @@ use self::builder::Settings;
 pub use self::builder::SimpleConsumerBuilder;
 pub use self::delivery::Delivery;
 use self::sources::{Source, Sources};
-use crate::client::Client;
+use crate::client::{Client, for_broker};
 use crate::clock::TIMEOUT_MAX;
-use crate::consumer::calls::for_broker;
 use crate::error::{Error, ErrorKind, Result};
 use crate::shutdown::Shutdown;
 
