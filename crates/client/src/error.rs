@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::unstable::remarks;
 use raptormq_remoting::CallError;
 
 use crate::producer::SendReceipt;
@@ -78,8 +79,6 @@ pub enum ErrorKind {
 
 /// Appears in a broker's remark when access control rejects a request.
 const ACCESS_DENIED: &str = "AclException";
-/// Begins the remark of RaptorMQ's proxy when the server behind it is unreachable, or has not responded in time.
-const NO_RESPONSE: &str = "the proxy got no response";
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, text: impl Into<String>) -> Error {
@@ -118,7 +117,7 @@ impl Error {
     /// Converts an unsuccessful response into an error.
     pub(crate) fn from_response(code: i32, remark: Option<&str>, broker: &str) -> Error {
         let code = ResponseCode(code);
-        let is_unanswered = remark.is_some_and(|remark| remark.starts_with(NO_RESPONSE));
+        let is_unanswered = remark.is_some_and(|remark| remark.starts_with(remarks::NO_RESPONSE));
         let kind = match code {
             ResponseCode::SYSTEM_ERROR if is_unanswered => ErrorKind::ServiceUnavailable,
             ResponseCode::SYSTEM_BUSY | ResponseCode::FLOW_CONTROL => ErrorKind::Busy,

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::unstable::remarks::DLEDGER_GROUP;
 use raptormq_remoting::{Exchange, Output, Responder};
 use raptormq_store::{PutStatus, Term, Watermark};
 use tokio::runtime::Handle;
@@ -136,9 +137,10 @@ fn is_confirmed(quorum: Option<&Quorum>, term: &Term, log_end: i64, rules: u64) 
 
 /// The error for a request that was executed, but may be undone by a failover.
 pub(crate) fn unconfirmed() -> Failure {
-    // Proxies look for "DLedger group".
-    let remark = "too few replicas of the DLedger group or sync state set have confirmed the request; it may or may not \
-                  take effect";
+    let remark = format!(
+        "too few replicas of the {DLEDGER_GROUP} or sync state set have confirmed the request; it may or may not take \
+         effect"
+    );
     Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
 }
 
@@ -235,9 +237,8 @@ pub(crate) fn append_marker(core: &Core, queue_id: i32) -> Result<i64, Box<dyn s
 
 /// The error for a request that was not executed.
 fn unchanged(reason: &str) -> Failure {
-    // Proxies look for "DLedger group".
     let remark = format!(
-        "this broker cannot confirm that it is still the master of its DLedger group or sync state set ({reason}); \
+        "this broker cannot confirm that it is still the master of its {DLEDGER_GROUP} or sync state set ({reason}); \
          nothing was changed, so retry the request"
     );
     Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)

@@ -7,6 +7,7 @@ use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::{HeaderError, SendMessageResponseHeader};
+use raptormq_protocol::unstable::remarks;
 use raptormq_remoting::Response;
 
 use crate::error::{Error, ErrorKind, Result};
@@ -118,8 +119,7 @@ impl SendReceipt {
     ) -> Result<SendReceipt> {
         let Some(status) = SendStatus::of(response.code()) else {
             let error = Error::from_response(response.code().0, response.remark(), address);
-            // An elected master that could not get the message confirmed says this, in controller mode too.
-            let may_be_stored = error.remark().is_some_and(|remark| remark.contains("DLedger group"));
+            let may_be_stored = error.remark().is_some_and(|remark| remark.contains(remarks::DLEDGER_GROUP));
             return Err(if may_be_stored { error.with_outcome_unknown() } else { error });
         };
         let unreadable = |error| Error::protocol("invalid header in the send response").with_source(error);

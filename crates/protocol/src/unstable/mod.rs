@@ -4,6 +4,7 @@ pub mod group_names;
 pub mod inner_batch;
 pub mod pop_space;
 pub mod releases;
+pub mod remarks;
 pub mod retirement;
 pub mod tables;
 pub mod trace;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::unstable::remarks;
 use raptormq_remoting::{Begun, CallError, NoResponse, Outgoing, Request, Response};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -41,23 +42,6 @@ pub(crate) const REPEATABLE: [RequestCode; 8] = [
     RequestCode::ACK_MESSAGE,
     RequestCode::BATCH_ACK_MESSAGE,
 ];
-
-/// Fragments of brokers' remarks that distinguish failures with the same response code.
-///
-/// They are part of the wire protocol: proxies and brokers of different releases run side by side, so neither side may
-/// reword them.
-mod remarks {
-    /// SERVICE_NOT_AVAILABLE from a broker that has no elected master to forward the request to. That remark also
-    /// contains [`DLEDGER_GROUP`], so this fragment must be checked first.
-    pub(super) const NO_MASTER: &str = "reaches no master";
-    /// SERVICE_NOT_AVAILABLE from an elected master that could not get the request confirmed, in controller mode too.
-    pub(super) const DLEDGER_GROUP: &str = "DLedger group";
-    /// SYSTEM_BUSY from a RaptorMQ slave that does not serve reads. That remark also contains [`REJECTED`], so this
-    /// fragment must be checked first.
-    pub(super) const SLAVE: &str = "this broker is a slave";
-    /// RocketMQ's prefix for SYSTEM_BUSY from either a slave or an overloaded master.
-    pub(super) const REJECTED: &str = "[REJECTREQUEST]";
-}
 
 /// What the result of a request indicates about the address that it was sent to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

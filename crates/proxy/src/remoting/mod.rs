@@ -29,6 +29,7 @@ use std::time::Duration;
 use raptormq_config::ServerConfig;
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::command::{Command, Version};
+use raptormq_protocol::unstable::remarks::NO_RESPONSE;
 use raptormq_protocol::{body_limit, send_back};
 use raptormq_remoting::task;
 use raptormq_remoting::{
@@ -42,10 +43,6 @@ pub(crate) use self::limits::RequestLimits;
 use crate::Proxy;
 use crate::access::{AccessError, Caller};
 use crate::brokers::{Attributed, BrokerError};
-
-/// Begins the remark for a request that may have reached its broker in some attempt. The Rust client recognizes it, so it
-/// must not be reworded.
-const NO_RESPONSE: &str = "the proxy got no response";
 
 /// How a request is served.
 #[derive(Clone, Copy, PartialEq, Eq)]

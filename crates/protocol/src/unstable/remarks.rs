@@ -1,0 +1,17 @@
+//! Fragments of remarks that distinguish failures with the same response code.
+//!
+//! They are part of the wire protocol: clients, proxies and brokers of different releases run side by side, so none of
+//! them may be reworded.
+
+/// SERVICE_NOT_AVAILABLE from a broker that has no elected master to forward the request to. That remark also
+/// contains [`DLEDGER_GROUP`], so this fragment must be checked first.
+pub const NO_MASTER: &str = "reaches no master";
+/// SERVICE_NOT_AVAILABLE from an elected master that could not get the request confirmed, in controller mode too.
+pub const DLEDGER_GROUP: &str = "DLedger group";
+/// SYSTEM_BUSY from a RaptorMQ slave that does not serve reads. That remark also contains [`REJECTED`], so this
+/// fragment must be checked first.
+pub const SLAVE: &str = "this broker is a slave";
+/// RocketMQ's prefix for SYSTEM_BUSY from either a slave or an overloaded master.
+pub const REJECTED: &str = "[REJECTREQUEST]";
+/// Begins the remark of RaptorMQ's proxy for a request that may have reached its broker in some attempt.
+pub const NO_RESPONSE: &str = "the proxy got no response";
