@@ -27,6 +27,10 @@ pub(crate) fn of_group(pops: &Pops, group: &str, is_visible: impl Fn(&str) -> bo
     let mut topics: BTreeSet<String> = pops.core.offsets.topics_of(group);
     let subscriptions = pops.consumers.clients.consumer_group(group).map(|members| members.subscriptions());
     topics.extend(subscriptions.iter().flatten().map(|subscription| subscription.data.topic.clone()));
+    // A push consumer that has stopped soon after its start has no offset in its retry topic, but will read it.
+    if subscriptions.is_none() && topics.iter().any(|topic| was_pushed(&pops.core, group, topic)) {
+        topics.insert(names::retry_topic(group));
+    }
     topics.retain(|topic| super::is_consumed(pops, group, topic));
     topics.retain(|topic| {
         names::group_of_retry_topic(topic) == Some(group) || is_visible(retry_topics::origin(topic, group))
@@ -38,6 +42,12 @@ pub(crate) fn of_group(pops: &Pops, group: &str, is_visible: impl Fn(&str) -> bo
         }
     }
     Ok(state)
+}
+
+/// Whether the group's last members were push consumers that pulled the topic.
+fn was_pushed(core: &Core, group: &str, topic: &str) -> bool {
+    let history = core.offsets.histories.get(group, topic);
+    history.is_push && history.mode == Some(ConsumeMode::Pull)
 }
 
 /// The group's position in one queue. May wait for the disk.

@@ -6,9 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use raptormq_client::{Client, ConsumeFrom, MessageQueue, Retry};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{PopMessageRequestHeader, RegisterBrokerRequestHeader, SendMessageRequestHeaderV2};
+use raptormq_protocol::heartbeat::{ConsumeType, ConsumerData, HeartbeatData};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Request, Response};
-use raptormq_testkit::peer::send_header;
+use raptormq_testkit::peer::{consumer_data, heartbeat_request, pull_header, send_header};
 use raptormq_testkit::{Cluster, Impostor, Peer, until};
 use serde_json::{Value, json};
 
@@ -193,6 +194,32 @@ async fn a_resend_reaches_only_its_group_whether_that_pops_in_order_or_not() {
         until("the copy arrives", async || pop(&cluster, "g", order).await.as_deref() == Some("again")).await;
         assert_eq!(pop(&cluster, "other", order).await, None);
         has_counts(&caller, [0, 1, 0]).await;
+    }
+}
+
+#[tokio::test]
+async fn an_offline_group_gets_a_retry_only_if_its_consumers_will_read_it() {
+    for (consume_type, expected, counts) in [
+        (ConsumeType::ConsumePassively, json!([true, null]), [0, 1, 0]),
+        (ConsumeType::ConsumeActively, json!([false, "retriesNotRead"]), [1, 0, 0]),
+    ] {
+        let (cluster, _site, caller) = with_topic().await;
+        let member = Peer::new(cluster.broker_addr());
+        member.send("T", 0, "x").await;
+        let consumer_data_set = vec![ConsumerData { consume_type, ..consumer_data("g", "T", "*") }];
+        let heartbeat = HeartbeatData { client_id: "member".into(), consumer_data_set, ..HeartbeatData::default() };
+        member.ok(heartbeat_request(&heartbeat)).await;
+        member.call(Request::new(RequestCode::PULL_MESSAGE).header(&pull_header("g", "T"))).await;
+        let commit = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).field("consumerGroup", "g").field("topic", "T");
+        member.ok(commit.field("queueId", "0").field("commitOffset", "1")).await;
+        member.disconnect();
+        caller.until("group?group=g", |group| group["clients"] == json!([])).await;
+        bury(&cluster, ["again"]).await;
+        has_counts(&caller, [1, 0, 0]).await;
+        let request = json!({ "group": "g", "via": "retry", "messages": at(&cluster, &[0]) });
+        let result = &caller.post("message/resend", request).await["results"][0];
+        assert_eq!(json!([result["ok"], result["reason"]]), expected, "{result}");
+        has_counts(&caller, counts).await;
     }
 }
 

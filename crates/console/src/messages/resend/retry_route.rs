@@ -115,12 +115,14 @@ fn check_current(
     let reads_retries = members.subscription_table.contains_key(&retry_topic(group));
     let is_offline = members.connection_set.is_empty();
     let pops = of_topic().any(|queue| matches!(queue.mode, Some(ConsumeMode::Pop | ConsumeMode::PopOrderly)));
-    // The mode is unknown until the group reads for the first time after the broker's start.
+    // The mode is unknown until the group has read the topic at this broker.
     let only_pulls = !pops && of_topic().any(|queue| queue.mode.is_some());
-    let has_read_retries = state.queues.iter().any(|queue| queue.topic == retry_topic(group));
-    if reads_retries || (is_offline && has_read_retries) {
+    let broadcasts = of_topic().any(|queue| queue.mode == Some(ConsumeMode::Broadcast));
+    // The broker lists the retry topic of an offline group that has offsets there, or had push consumers.
+    let lists_retries = state.queues.iter().any(|queue| queue.topic == retry_topic(group));
+    if reads_retries || (is_offline && lists_retries && !broadcasts) {
         Ok(())
-    } else if !is_offline && only_pulls {
+    } else if only_pulls {
         Err(Reason::RetriesNotRead.with(Code::Unsupported.because(format!(
             "the consumers of {group} read no retry topic (broadcasting and pull consumers do not); resend to the \
              original topic"
