@@ -1,14 +1,15 @@
 //! Changes of a group's offsets: reset, clone, deletion, and skipping one message.
 
 use raptormq_client::MessageQueue;
+use raptormq_client::state::{ConsumeMode, GroupState, QueueState};
 use raptormq_client::unstable::offset_deletion;
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::lite;
-use raptormq_protocol::names::RETRY_PREFIX;
+use raptormq_protocol::names::{RETRY_PREFIX, retry_topic};
 use serde::{Deserialize, Serialize};
 
 use super::{QUEUES, Rows};
-use crate::cluster::groups;
+use crate::cluster::{Server, groups};
 use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::http::call::{Call, NATURAL, expected, missing};
 use crate::http::reply::Partial;
@@ -46,7 +47,18 @@ pub(super) struct OffsetReset {
     to: i64,
 }
 
-pub(super) async fn reset(call: &Call, request: ResetOffsetsRequest) -> Result<Partial<Rows<OffsetReset>>> {
+/// The queues of a reset, and the servers whose queues are missing.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub(super) struct OffsetResetList {
+    rows: Vec<OffsetReset>,
+    errors: Errors,
+    /// The most retries and unacknowledged pops that are discarded too. Null if a broker does not report them.
+    discarded_at_most: Option<i64>,
+}
+
+pub(super) async fn reset(call: &Call, request: ResetOffsetsRequest) -> Result<Partial<OffsetResetList>> {
     let ResetOffsetsRequest { group, topic, dry_run: Flag(is_dry_run), .. } = &request;
     let goal = match (request.time, request.offset) {
         (Some(time), None) => Goal::Time(time.0),
@@ -62,20 +74,23 @@ pub(super) async fn reset(call: &Call, request: ResetOffsetsRequest) -> Result<P
     };
     let queue = find_queue(call, group, topic, broker, queue_id).await?;
     let (from, mut to) = queue.plan_reset(goal).await?;
+    let states = group_states(call, std::slice::from_ref(&queue.server), group).await;
     if !is_dry_run {
         to = queue.reset(goal, to).await?;
     }
     let rows = vec![OffsetReset { broker: broker.clone(), queue_id: queue.queue.queue_id, from, to }];
-    Ok(Partial { body: Rows { rows, errors: Errors::default() }, failure: None })
+    let discarded_at_most = count_discarded(&request, &states, &rows);
+    Ok(Partial { body: OffsetResetList { rows, errors: Errors::default(), discarded_at_most }, failure: None })
 }
 
-async fn reset_topic(call: &Call, request: &ResetOffsetsRequest, timestamp: i64) -> Result<Partial<Rows<OffsetReset>>> {
+async fn reset_topic(call: &Call, request: &ResetOffsetsRequest, timestamp: i64) -> Result<Partial<OffsetResetList>> {
     let (cluster, group, topic) = (&call.cluster, &request.group, &request.topic);
     call.permit(group)?;
     let (snapshot, servers) = (cluster.uncached_snapshot().await, cluster.brokers_of(topic).await?);
     snapshot.group(group)?;
     let mut errors = snapshot.missing_from(topic, &servers);
     let header = ResetOffsetRequestHeader { topic, group, queue_id: -1, offset: None, timestamp, is_force: true };
+    let states = group_states(call, &servers, group).await;
     let plans = if request.dry_run.0 {
         cluster.query_each(&servers, &mut errors, |address| cluster.admin.plan_reset(address, group, topic, timestamp))
     } else {
@@ -88,7 +103,61 @@ async fn reset_topic(call: &Call, request: &ResetOffsetsRequest, timestamp: i64)
         to: row.timestamp_offset,
     });
     let failure = errors.check_empty().err().map(|failure| failure.message);
-    Ok(Partial { body: Rows { rows: rows.collect(), errors }, failure })
+    let rows: Vec<_> = rows.collect();
+    let discarded_at_most = count_discarded(request, &states, &rows);
+    Ok(Partial { body: OffsetResetList { rows, errors, discarded_at_most }, failure })
+}
+
+/// A group's state at the brokers that report it, each with the broker's name.
+async fn group_states(call: &Call, servers: &[Server], group: &str) -> Vec<(String, GroupState)> {
+    let cluster = &call.cluster;
+    let mut ignored = Errors::default();
+    let states = cluster.query_each(servers, &mut ignored, |address| cluster.admin.group_state(address, group)).await;
+    states.into_iter().filter_map(|(server, state)| Some((server.name.clone(), state?))).collect()
+}
+
+/// Each broker decides for itself whether a reset is a skip, which alone discards messages. The count is an upper bound,
+/// because a broker keeps the retries of later messages and of other topics, and all of them if a rewind is undone.
+fn count_discarded(
+    request: &ResetOffsetsRequest,
+    states: &[(String, GroupState)],
+    rows: &[OffsetReset],
+) -> Option<i64> {
+    let Some(Integer(time_ms)) = request.time else { return Some(0) };
+    let is_to_end = time_ms == -1 || time_ms >= crate::now_ms();
+    let mut count = 0;
+    for moves in rows.chunk_by(|one, next| one.broker == next.broker) {
+        let is_forward = is_to_end || moves.iter().any(|row| row.to > row.from);
+        if is_forward && moves.iter().all(|row| row.to >= row.from) {
+            let (_, state) = states.iter().find(|(broker, _)| *broker == moves[0].broker)?;
+            count += count_unfinished(request, state)?;
+        }
+    }
+    Some(count)
+}
+
+/// The unacknowledged pops in the queues that are reset at a broker. If those are all of the topic's, its retries too.
+fn count_unfinished(request: &ResetOffsetsRequest, state: &GroupState) -> Option<i64> {
+    let of_topic = || state.queues.iter().filter(|queue| queue.topic == request.topic);
+    // A broker omits a topic that the connected members do not subscribe to.
+    if of_topic().next().is_none() && !state.queues.is_empty() {
+        return None;
+    }
+    let is_reset = |queue: &QueueState| request.queue_id.is_none_or(|id| id.0 == i64::from(queue.queue_id));
+    let is_whole = of_topic().all(is_reset);
+    let shared = retry_topic(&request.group);
+    let retry_topics = [format!("{shared}_{}", request.topic), format!("{shared}+{}", request.topic), shared];
+    let mut count = 0;
+    for queue in &state.queues {
+        if queue.topic == request.topic {
+            if is_reset(queue) && queue.mode == Some(ConsumeMode::Pop) {
+                count += (queue.delivered - queue.consumed).max(0);
+            }
+        } else if is_whole && retry_topics.contains(&queue.topic) {
+            count += (queue.end - queue.consumed).max(0);
+        }
+    }
+    Some(count)
 }
 
 #[derive(Deserialize)]

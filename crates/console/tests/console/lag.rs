@@ -208,6 +208,27 @@ async fn one_queue_is_reset_as_previewed() {
 }
 
 #[tokio::test]
+async fn the_preview_of_a_skip_counts_unacknowledged_pops_and_retries() {
+    let (cluster, peer) = with_backlog(&[]).await;
+    let (_site, caller) = console(&cluster).await;
+    pop(&peer, false).await;
+    peer.create_topic("%RETRY%g_T", 1).await;
+    peer.send("%RETRY%g_T", 0, "retry").await;
+    let commit = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).field("consumerGroup", "g");
+    peer.ok(commit.field("topic", "%RETRY%g_T").field("queueId", "0").field("commitOffset", "0")).await;
+    for (mut request, count) in [
+        (json!({ "group": "g", "topic": "T", "time": -1 }), 4),
+        (json!({ "group": "g", "topic": "T", "time": 0 }), 0),
+        (in_queue(json!({ "time": -1 })), 3),
+        (in_queue(json!({ "time": -1, "queueId": 1 })), 0),
+        (in_queue(json!({ "offset": 4 })), 0),
+    ] {
+        request["dryRun"] = json!(true);
+        assert_eq!(caller.done("group/reset", request.clone()).await["discardedAtMost"], count, "{request}");
+    }
+}
+
+#[tokio::test]
 async fn a_reset_that_could_move_other_queues_is_rejected() {
     let (cluster, peer) = with_backlog(&[("useServerSideResetOffset", "false")]).await;
     let (_site, caller) = console(&cluster).await;

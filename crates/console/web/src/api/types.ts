@@ -2299,9 +2299,13 @@ export interface OffsetReset {
   to: number;
 }
 /**
- * A list, and the servers whose rows are missing from it.
+ * The queues of a reset, and the servers whose queues are missing.
  */
 export interface OffsetResetList {
+  /**
+   * The most retries and unacknowledged pops that are discarded too. Null if a broker does not report them.
+   */
+  discardedAtMost: number | null;
   /**
    * The servers that could not be queried, each with its first error.
    */

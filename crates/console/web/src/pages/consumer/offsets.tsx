@@ -26,6 +26,8 @@ type Move = Omit<OffsetReset, "to"> & { group: string; to: number | null };
 interface Preview {
   rows: Move[];
   errors: ServerError[];
+  /** For each group, the most retries and unacknowledged pops that are discarded; null if that is unknown. */
+  discarded: (number | null)[];
 }
 
 interface Choice {
@@ -92,14 +94,21 @@ export function ResetQueueButton({ group, queue }: { group: string; queue: Queue
 }
 
 async function dryRun(bodies: PostRequests["group/reset"][]): Promise<Preview> {
-  const moves: Preview = { rows: [], errors: [] };
+  const moves: Preview = { rows: [], errors: [], discarded: [] };
   for (const body of bodies) {
-    const { rows, errors } = await post("group/reset", { ...body, dryRun: true });
+    const { rows, errors, discardedAtMost } = await post("group/reset", { ...body, dryRun: true });
     const to = (row: OffsetReset) => (isLiteSum(row) && body.time !== ENDS.end ? null : row.to);
     moves.rows.push(...rows.map((row) => ({ ...row, to: to(row), group: body.group })));
     moves.errors.push(...errors);
+    moves.discarded.push(discardedAtMost);
   }
   return moves;
+}
+
+function discardWarning(discarded: Preview["discarded"]): string {
+  if (discarded.includes(null)) return t("reset.retries");
+  const total = discarded.reduce<number>((sum, one) => sum + (one ?? 0), 0);
+  return t("reset.discarded", { count: total });
 }
 
 function ResetOffsets({ topics, groups, queue, goal }: Choice & { goal: Goal }) {
@@ -125,6 +134,7 @@ function ResetOffsets({ topics, groups, queue, goal }: Choice & { goal: Goal }) 
     ? t("reset.lite.warning")
     : t("reset.warning", { skipped: moved(1), again: moved(-1) });
   const skipsRetries = ["end", "time"].includes(form.goal) && moves.some(({ from, to }) => (to ?? from) >= from);
+  const discards = skipsRetries ? ` ${discardWarning(preview.data?.discarded ?? [])}` : "";
   return (
     <Action
       title={queue ? "reset.queue" : "reset"}
@@ -132,7 +142,7 @@ function ResetOffsets({ topics, groups, queue, goal }: Choice & { goal: Goal }) 
       path="group/reset"
       bodies={bodies}
       disabled={!moves.length}
-      warning={moves.length ? warning + (skipsRetries ? ` ${t("reset.retries")}` : "") : undefined}
+      warning={moves.length ? warning + discards : undefined}
       mqadmin={(queue ? [] : form.groups).map((g) => mqadmin("resetOffsetByTime", { g, t: form.topic, s: position }))}
       outcomes={({ rows, errors }, { group }) => [
         ...errors.map(({ broker, cause }) => ({ target: `${group} · ${broker}`, ok: false, detail: cause })),
