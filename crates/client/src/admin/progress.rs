@@ -6,7 +6,9 @@ use futures_util::future::try_join_all;
 use raptormq_protocol::body::{ConsumeStats, MessageQueue, QueryConsumeTimeSpanBody, QueueTimeSpan};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::collections::CollectTree;
-use raptormq_protocol::header::{CloneGroupOffsetRequestHeader, QueryConsumeTimeSpanRequestHeader};
+use raptormq_protocol::header::{
+    CloneGroupOffsetRequestHeader, GetConsumeStatsRequestHeader, QueryConsumeTimeSpanRequestHeader,
+};
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::Request;
 
@@ -113,6 +115,15 @@ impl Admin {
         if offsets.is_empty() {
             let queues = self.topic_stats(address, topic).await?.offset_table.into_iter();
             offsets = queues.map(|(queue, offset)| (queue, (offset.max_offset, offset.min_offset))).collect_tree();
+            // Brokers omit a topic that the connected members do not subscribe to, unless it is in `topic_list`.
+            let header = GetConsumeStatsRequestHeader { consumer_group: group, topic: None, topic_list: Some(topic) };
+            let request = self.consume_stats_request(Request::new(RequestCode::GET_CONSUME_STATS).header(&header));
+            let listed: ConsumeStats = self.fetch_slow(address, request, "offsets").await?;
+            for (queue, stored) in listed.offset_table {
+                if let Some((_, consumer_offset)) = offsets.get_mut(&queue) {
+                    *consumer_offset = stored.consumer_offset.max(*consumer_offset);
+                }
+            }
         }
         let mut plan = Vec::new();
         for some in Vec::from_iter(offsets).chunks(QUEUES_AT_ONCE) {

@@ -9,7 +9,7 @@ use raptormq_protocol::names::{RETRY_PREFIX, retry_topic};
 use serde::{Deserialize, Serialize};
 
 use super::{QUEUES, Rows};
-use crate::cluster::{Server, groups};
+use crate::cluster::{Server, groups, topics};
 use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::http::call::{Call, NATURAL, expected, missing};
 use crate::http::reply::Partial;
@@ -248,7 +248,15 @@ pub(super) async fn clone_offsets(call: &Call, request: CloneOffsetsRequest) -> 
         );
     }
     let (servers, mut outcomes) = (source.servers(), Outcomes::default());
-    for topic in &source.topics {
+    let mut names = source.topics.clone();
+    // A survey lacks the topics that the connected members do not subscribe to.
+    if let Some(topic) = only
+        && !names.contains(topic)
+        && topics::groups(cluster, &servers, topic, &mut Errors::default()).await.contains(from)
+    {
+        names.insert(topic.to_owned());
+    }
+    for topic in &names {
         if only.map_or(!topic.starts_with(RETRY_PREFIX), |only| only == topic) {
             let cloned =
                 cluster.change(&servers, |address| Box::pin(cluster.admin.clone_offsets(address, from, to, topic)));

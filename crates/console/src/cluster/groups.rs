@@ -313,6 +313,17 @@ impl QueueProgress {
     }
 }
 
+/// A group's offsets in a topic on a broker, even if its connected members subscribe only to other topics.
+pub(crate) async fn offsets_at(
+    admin: &Admin,
+    address: &str,
+    group: &str,
+    topic: &str,
+) -> Result<BTreeMap<MessageQueue, i64>> {
+    let rows = admin.plan_reset(address, group, topic, -1).await?;
+    Ok(rows.into_iter().map(|row| (row.queue, row.consumer_offset)).collect_tree())
+}
+
 /// Resets a group's offsets on a broker. The timestamp -1 means the end of each queue.
 pub(crate) async fn reset_at(
     admin: &Admin,

@@ -46,8 +46,8 @@ impl GroupQueue<'_> {
             Goal::Offset(offset) if (min..=max).contains(&offset) => offset,
             Goal::Offset(_) => return Err(expected("offset", &format!("{min} to {max}, the range of this queue"))),
         };
-        let offsets = admin.consume_stats(address, group, None).await?.offset_table;
-        Ok((offsets.get(queue).map_or(min, |offset| offset.consumer_offset), to))
+        let offsets = groups::offsets_at(admin, address, group, topic).await?;
+        Ok((offsets.get(queue).copied().unwrap_or(min), to))
     }
 
     /// Applies a plan whose new offset is `planned`, and returns the offset that was set.

@@ -47,6 +47,12 @@ async fn offsets_are_reset_as_previewed_and_can_be_cloned_and_deleted() {
     assert!(rejection.contains("still subscribes"), "{rejection}");
     member.join("member", "g", "U", "*").await;
     assert_eq!(column(&caller.get("topic?topic=T").await["groups"], "group"), ["g", "h"], "the dialog offers these");
+    let mut reset = skip("dryRun", true);
+    assert_eq!(column(&caller.done("group/reset", reset.clone()).await["rows"], "from"), [2, 1, 0]);
+    reset["broker"] = json!(cluster.broker_name());
+    reset["queueId"] = json!(0);
+    assert_eq!(column(&caller.done("group/reset", reset).await["rows"], "from"), [2]);
+    caller.done("group/clone", json!({ "group": "h", "from": "g", "topic": "T" })).await;
     member.disconnect();
     until("the member has left", async || !peer.consumer_ids("g").await.is_success()).await;
     for (dry_run, offset) in [(true, Some(2)), (false, None)] {
