@@ -54,7 +54,8 @@ pub(super) struct OffsetReset {
 pub(super) struct OffsetResetList {
     rows: Vec<OffsetReset>,
     errors: Errors,
-    /// The most retries and unacknowledged pops that are discarded too. Null if a broker does not report them.
+    /// The most retries and unacknowledged pops that are discarded too, without the pops from before a restart or
+    /// failover. Null if a broker does not report them.
     discarded_at_most: Option<i64>,
 }
 
@@ -116,7 +117,7 @@ async fn group_states(call: &Call, servers: &[Server], group: &str) -> Vec<(Stri
     states.into_iter().filter_map(|(server, state)| Some((server.name.clone(), state?))).collect()
 }
 
-/// Each broker decides for itself whether a reset is a skip, which alone discards messages. The count is an upper bound,
+/// Each broker decides for itself whether a reset is a skip, which alone discards messages. This is an upper bound,
 /// because a broker keeps the retries of later messages and of other topics, and all of them if a rewind is undone.
 fn count_discarded(
     request: &ResetOffsetsRequest,

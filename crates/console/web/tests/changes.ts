@@ -108,7 +108,7 @@ export const changes: Cases = {
 
     await press("skip");
     await sees("skipped: 160.");
-    assert.equal(await front().getByText("discard").count(), 0);
+    await sees("discarded: up to 0,");
     await sees("+63", rows("preview", "broker-a / 0"));
     await hasLag("heirs", 160);
     await confirm("reset");

@@ -2303,7 +2303,8 @@ export interface OffsetReset {
  */
 export interface OffsetResetList {
   /**
-   * The most retries and unacknowledged pops that are discarded too. Null if a broker does not report them.
+   * The most retries and unacknowledged pops that are discarded too, without the pops from before a restart or
+   * failover. Null if a broker does not report them.
    */
   discardedAtMost: number | null;
   /**
