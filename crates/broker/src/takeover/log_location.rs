@@ -26,8 +26,10 @@ pub(crate) fn check(options: &StoreOptions, disk: &dyn Disk) -> Result<(), Layou
 
 fn find_mismatch(options: &StoreOptions, disk: &dyn Disk) -> io::Result<Option<LayoutError>> {
     let entries = disk.list(&options.root)?;
+    // A conversion writes that file before any broker has run.
+    let is_from_start = |name: &str| name.starts_with("raptormq.") && name != "raptormq.ends";
     // A DLedger log has its own check.
-    if entries.iter().any(|entry| entry.name.starts_with("raptormq.") || entry.name.starts_with("dledger-")) {
+    if entries.iter().any(|entry| is_from_start(&entry.name) || entry.name.starts_with("dledger-")) {
         return Ok(None);
     }
     let mut configured = BTreeMap::new();

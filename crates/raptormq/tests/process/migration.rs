@@ -45,6 +45,8 @@ fn a_log_from_before_dledger_mode_is_neither_left_out_nor_taken_for_the_converte
         *bytes.iter_mut().rfind(|byte| **byte != 0).unwrap() = 0;
         fs::write(home.join("log").join(entry.file_name()), bytes).unwrap();
     }
+    // A conversion writes this if a queue has expired.
+    fs::write(home.join("new/raptormq.ends"), "").unwrap();
     let keys = format!("{SIZES}storePathRootDir={0}/new\nstorePathCommitLog={0}/log\n", home.display());
     fs::write(home.join("new.conf"), keys).unwrap();
     let import = run(home, &["store", "import", "-c", "new.conf"]);

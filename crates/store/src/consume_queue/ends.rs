@@ -9,6 +9,8 @@
 //! Without it, a crash after the deletion would make a queue repeat offsets, and its consumers would skip messages. The
 //! space is allocated beforehand and written in place. Each deletion appends a frame, so that a torn write cannot destroy
 //! an earlier one. Recovery restores the ends, and the file is emptied once the queues' own files have them.
+//!
+//! A [converted](crate::offline::dledger) store has its expired queues here until its first start.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,6 +49,12 @@ pub(crate) struct EndsFile {
 }
 
 impl QueueEnd {
+    /// The end of a queue whose messages were all before `log_min`.
+    pub(crate) fn expired(topic: &str, queue_id: i32, max_offset: i64, log_min: i64) -> QueueEnd {
+        let topic = topic.to_owned();
+        QueueEnd { topic, queue_id, queue_offset: max_offset - 1, log_offset: log_min - 1, store_timestamp_ms: 0 }
+    }
+
     /// An entry that looks like that of the expired message.
     pub(crate) fn entry(&self) -> NewEntry<'static> {
         let QueueEnd { queue_offset, log_offset, store_timestamp_ms, .. } = *self;
@@ -104,6 +112,11 @@ impl EndsFile {
         EndsFile { disk, root: root.to_owned(), used_bytes: Mutex::new(0) }
     }
 
+    /// Durably writes the file of a new store, if there are any ends.
+    pub(crate) fn create(disk: &dyn Disk, root: &Path, ends: &[QueueEnd]) -> io::Result<()> {
+        if ends.is_empty() { Ok(()) } else { disk.replace(&root.join(FILE), &last_frame(ends)) }
+    }
+
     fn path(&self) -> PathBuf {
         self.root.join(FILE)
     }
@@ -149,10 +162,7 @@ impl EndsFile {
         if ends.is_empty() {
             return Ok(());
         }
-        let mut content = Vec::new();
-        ends.iter().for_each(|end| end.encode(&mut content));
-        let header = [content.len() as u32, crc32fast::hash(&content)].map(u32::to_be_bytes);
-        let bytes = [header.as_flattened(), &content, &[0; HEADER_BYTES]].concat();
+        let bytes = last_frame(ends);
         let mut used_bytes = self.used_bytes.lock();
         let (path, len) = (self.path(), *used_bytes + bytes.len() as u64);
         if len > FRAMES_BYTES_MAX {
@@ -180,4 +190,12 @@ impl EndsFile {
         file.write_at(at, bytes)?;
         file.sync()
     }
+}
+
+/// Encodes a frame, and the header of zeros after it.
+fn last_frame(ends: &[QueueEnd]) -> Vec<u8> {
+    let mut content = Vec::new();
+    ends.iter().for_each(|end| end.encode(&mut content));
+    let header = [content.len() as u32, crc32fast::hash(&content)].map(u32::to_be_bytes);
+    [header.as_flattened(), &content, &[0; HEADER_BYTES]].concat()
 }

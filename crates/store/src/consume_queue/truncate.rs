@@ -3,10 +3,9 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use super::entry::{ENTRY_BYTES, QueueEntry};
+use super::Queue;
+use super::entry::QueueEntry;
 use super::files::QueueFiles;
-use super::{Queue, QueueType};
-use crate::startup::layout::FILE_START_MAX;
 
 impl Queue {
     /// The last entry before a log offset.
@@ -49,14 +48,5 @@ impl Queue {
         }
         self.first_log_offset.store(-1, Ordering::Release);
         files.remove(self)
-    }
-
-    /// Starts a new simple queue at an offset. A blank entry before it preserves the offset across restarts.
-    pub(crate) fn start_at(&self, files: &QueueFiles, offset: i64) -> io::Result<()> {
-        if self.queue_type == QueueType::Simple && (1..FILE_START_MAX / ENTRY_BYTES as i64).contains(&offset) {
-            files.write(self, offset - 1, &QueueEntry::BLANK.encode())?;
-            self.set_tail(offset, offset, None);
-        }
-        Ok(())
     }
 }

@@ -17,11 +17,9 @@ use raptormq_protocol::names::is_system_topic;
 use crate::commit_log::BLANK_BYTES_MIN;
 use crate::commit_log::recover::Step;
 use crate::consume_queue::QueueType;
-use crate::consume_queue::files::QueueFiles;
-use crate::consume_queue::table::QueueTable;
+use crate::consume_queue::ends::{EndsFile, QueueEnd};
 use crate::disk::{Disk, LogFile, Space};
 use crate::offline::Offline;
-use crate::options::StoreOptions;
 use crate::startup::layout::{LayoutError, check_file, file_start};
 
 const ENTRY_MAGIC: [u8; 4] = [0, 0, 0, 1];
@@ -232,8 +230,8 @@ pub fn convert_with_queues(
         writer.push(view, bytes)
     })?;
     writer.end_file()?;
-    let options = StoreOptions { queue_file_bytes: old.options.queue_file_bytes, ..StoreOptions::new(root) };
-    expired.write(&QueueFiles::new(disk.clone(), &options))?;
+    // Queue files would need `mappedFileSizeConsumeQueue`, which a store with its queues in RocksDB does not show.
+    EndsFile::create(&*disk, root, &expired.ends(written))?;
     Ok(summary)
 }
 
@@ -301,7 +299,7 @@ impl ExpiredQueues {
             });
         }
         let mut expired = ExpiredQueues(HashMap::new());
-        for queue in queues.into_iter().filter(|queue| queue.last_message < Some(log_min)) {
+        for queue in queues.into_iter().filter(|queue| queue.max_offset > 0 && queue.last_message < Some(log_min)) {
             let next = expired.0.entry(queue.topic).or_default().entry(queue.queue_id).or_default();
             *next = queue.max_offset.max(*next);
         }
@@ -315,14 +313,12 @@ impl ExpiredQueues {
         }
     }
 
-    fn write(&self, files: &QueueFiles) -> io::Result<()> {
-        let table = QueueTable::default();
+    fn ends(&self, log_min: i64) -> Vec<QueueEnd> {
+        let mut ends = Vec::new();
         for (topic, queues) in &self.0 {
-            for (queue_id, next) in queues {
-                table.get_or_create(topic, *queue_id).map_err(io::Error::other)?.start_at(files, *next)?;
-            }
+            ends.extend(queues.iter().map(|(queue_id, next)| QueueEnd::expired(topic, *queue_id, *next, log_min)));
         }
-        files.sync()
+        ends
     }
 }
 

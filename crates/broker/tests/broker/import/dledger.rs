@@ -26,12 +26,17 @@ fn convert(directory: &Path) -> io::Result<Store> {
     let [root, to] = ["store", "converted"].map(|name| directory.join(name));
     let old = Offline::open(StoreOptions::new(&root), Arc::new(RealDisk)).unwrap();
     convert_dledger_log(&DledgerLog::open(&old, &[]).unwrap(), &root, &to)?;
-    let options = StoreOptions { segment_bytes: LOG_FILE_BYTES, index_enabled: false, ..StoreOptions::new(&to) };
+    let options = StoreOptions {
+        segment_bytes: LOG_FILE_BYTES,
+        queue_file_bytes: 400,
+        index_enabled: false,
+        ..StoreOptions::new(&to)
+    };
     Ok(Store::open_manual(options, Arc::new(RealDisk), Arc::new(SystemClock)).unwrap())
 }
 
 #[test]
-fn an_expired_queue_in_rocksdb_keeps_its_offset() {
+fn an_expired_queue_in_rocksdb_keeps_its_offset_with_any_size_of_queue_files() {
     let directory = unpack();
     let store = convert(directory.path()).unwrap();
     assert_eq!(["Idle", "Busy"].map(|topic| store.queue(topic, 0).unwrap().max_offset()), [5, 12]);
