@@ -26,7 +26,7 @@ pub fn convert_dledger_log(log: &DledgerLog<'_>, root: &Path, to: &Path) -> io::
     let queues = rocksdb_queues(root)?;
     let has_transactions =
         root.join("consumequeue").join(HALF_TOPIC).exists() || queues.iter().any(|queue| queue.topic == HALF_TOPIC);
-    // The import finds those that the database lacks by their log offsets, which the conversion changes.
+    // The new store does not show the kill, so the import would take an empty database for an unused one.
     if has_transactions && root.join("abort").exists() {
         return Err(io::Error::other(
             "this member was killed, so its RocksDB may lack open transactions; start RocketMQ's group again, and stop it \

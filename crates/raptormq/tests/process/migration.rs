@@ -38,7 +38,7 @@ fn a_log_from_before_dledger_mode_is_neither_left_out_nor_taken_for_the_converte
     let converted = run(home, &["store", "convert", "java", "--to", "new", "--commitlog", "log"]);
     assert!(converted.stdout.contains("76 messages"), "{converted:?}");
 
-    // With few messages in DLedger mode, both logs have the same file names and lengths.
+    // After an earlier release's conversion, both logs can have the same file names and lengths.
     for entry in fs::read_dir(home.join("new/commitlog")).unwrap() {
         let entry = entry.unwrap();
         let mut bytes = fs::read(entry.path()).unwrap();

@@ -218,7 +218,8 @@ pub fn convert_with_queues(
     let log_min = old.log.segment_starts_from_last().pop().unwrap_or(i64::MAX).min(log.files[0].0);
     let (directory, file_bytes) = (root.join("commitlog"), log.file_bytes as i64);
     disk.create_folder(&directory)?;
-    let written = log_min - log_min % file_bytes;
+    // Clients still have offsets of the old log. A retry or a lookup by one must not find another message.
+    let written = log.files[log.files.len() - 1].0 + file_bytes;
     let mut writer = Writer { disk: &*disk, directory, file_bytes, file: None, written, pending: Vec::new() };
     let deleted = DeletedRecords::of(old)?;
     let mut expired = ExpiredQueues::of(old, queues, log_min)?;

@@ -53,6 +53,7 @@ fn converted_it_has_what_javas_consumers_read() {
     for (place, read) in vector["queues"].as_object().unwrap() {
         let (topic, queue_id) = place.rsplit_once(' ').unwrap();
         let javas = MessageExt::decode_all(&unhex(read["hex"].as_str().unwrap()), 1 << 20).unwrap();
+        assert!(javas.iter().all(|message| message.commit_log_offset < store.log_min_offset()), "an offset is reused");
         assert_eq!(unplaced(messages(&get(&store, topic, queue_id.parse().unwrap(), 0))), unplaced(javas));
     }
     assert_eq!(store.query("Plain", "E29", 32, 0..=i64::MAX).unwrap().records.len(), 1);

@@ -75,7 +75,9 @@ impl Messages {
             checks: HashMap::new(),
             last_half: None,
         };
-        messages.read_timers(&database, takeover.store.log_min_offset())?;
+        // A converted DLedger store has no checkpoint yet, and its messages have new log offsets.
+        let is_converted = takeover.modified_ms("checkpoint")?.is_none();
+        messages.read_timers(&database, if is_converted { 0 } else { takeover.store.log_min_offset() })?;
         database.read(TRANSACTIONS, "an open transaction", |key, value| messages.add_transaction(key, value))?;
         Ok(messages)
     }
