@@ -17,15 +17,15 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::{TlsError, material};
+use super::{TlsError, mark, material};
 
 /// The verifier's name for a certificate that is marked as an authority. rustls has no variant for it.
 const IS_AUTHORITY: &str = "CaUsedAsEndEntity";
-/// Replaces that name for a server. The verifier stops at the mark, so it is unknown who has signed the certificate.
-const UNLISTED_AUTHORITY: &str = "its certificate is self-signed or otherwise marked as an authority, and is not trusted; \
-    add it to the trusted certificates, or have a trusted authority issue it with basicConstraints=CA:FALSE";
+/// For a server's certificate that has this mark and no trusted issuer. Most such certificates are self-signed.
+const UNLISTED_AUTHORITY: &str = "its certificate is self-signed or has an unknown issuer, and is not trusted; \
+    add it or its issuer to the trusted certificates";
 
-/// Trusted certificates. A server's certificate must be signed by one of them, or be one of them.
+/// Trusted certificates. A peer's certificate must be signed by one of them, or be one of them.
 #[derive(Debug)]
 pub struct Trust {
     certificates: Vec<CertificateDer<'static>>,
@@ -85,6 +85,25 @@ impl Trust {
         (*cause == CertificateError::UnknownIssuer || is_authority(cause))
             && self.certificates.iter().any(|listed| listed == certificate)
     }
+
+    /// Verifies the chain of a server's certificate that is marked as an authority.
+    fn verify_marked(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let cleared = mark::cleared(certificate).ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
+        let parsed = ParsedCertificate::try_from(&cleared)?;
+        match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, mark::algorithms()) {
+            // Explained here, because HTTPS clients report this error as it is.
+            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
+                let reason = Box::<dyn std::error::Error + Send + Sync>::from(UNLISTED_AUTHORITY);
+                Err(Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::from(reason)))))
+            }
+            result => result,
+        }
+    }
 }
 
 fn is_authority(cause: &CertificateError) -> bool {
@@ -104,11 +123,8 @@ pub(super) fn client_verifier(
         return Ok(Some(Arc::new(AcceptAny { is_required, provider: provider.clone() })));
     }
     let why = "when tls.server.authClient=true";
-    let roots = material::roots("tls.server.trustCertPath", &keys.server_trust_cert_path, why)?.roots;
-    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
-    let builder = if is_required { builder } else { builder.allow_unauthenticated() };
-    let verifier = builder.build().map_err(|error| Error::General(error.to_string()))?;
-    Ok(Some(verifier))
+    let trust = material::roots("tls.server.trustCertPath", &keys.server_trust_cert_path, why)?;
+    Ok(Some(Arc::new(TrustedClients::new(trust, is_required, provider)?)))
 }
 
 /// The trust roots for server certificates, or `None` if servers are not verified.
@@ -165,9 +181,6 @@ pub(super) fn certificate_error(error: &Error) -> Option<String> {
             Some(format!("its certificate is not valid before Unix time {}; check the clocks", not_before.as_secs()))
         }
         CertificateError::Other(reason) if reason.to_string() == UNLISTED_AUTHORITY => Some(reason.to_string()),
-        _ if is_authority(cause) => {
-            Some("its client certificate is marked as an authority; issue it with basicConstraints=CA:FALSE".to_owned())
-        }
         _ => is_version_1(error).then(|| format!("its certificate {VERSION_1}")),
     }
 }
@@ -280,10 +293,8 @@ impl ServerCertVerifier for Trusted {
         let roots = &self.trust.roots;
         match verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, algorithms) {
             Err(Error::InvalidCertificate(cause)) if self.trust.excuses(end_entity, &cause) => {}
-            // Explained here, because HTTPS clients report this error as it is.
             Err(Error::InvalidCertificate(cause)) if is_authority(&cause) => {
-                let reason = Box::<dyn std::error::Error + Send + Sync>::from(UNLISTED_AUTHORITY);
-                return Err(Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::from(reason)))));
+                self.trust.verify_marked(end_entity, intermediates, now)?;
             }
             result => result?,
         }
@@ -316,6 +327,75 @@ impl ServerCertVerifier for Trusted {
     }
 }
 
+/// Accepts the clients of a [`Trust`].
+#[derive(Debug)]
+struct TrustedClients {
+    trust: Trust,
+    chains: Arc<dyn ClientCertVerifier>,
+}
+
+impl TrustedClients {
+    fn new(trust: Trust, is_required: bool, provider: &CryptoProvider) -> Result<TrustedClients, Error> {
+        let mut provider = provider.clone();
+        // These apply only to certificates. The handshake's signature is verified through `mapping`.
+        provider.signature_verification_algorithms.all = mark::algorithms();
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(trust.roots.clone()), Arc::new(provider));
+        let builder = if is_required { builder } else { builder.allow_unauthenticated() };
+        let chains = builder.build().map_err(|error| Error::General(error.to_string()))?;
+        Ok(TrustedClients { trust, chains })
+    }
+}
+
+impl ClientCertVerifier for TrustedClients {
+    fn client_auth_mandatory(&self) -> bool {
+        self.chains.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.chains.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        match self.chains.verify_client_cert(end_entity, intermediates, now) {
+            Err(Error::InvalidCertificate(cause)) if self.trust.excuses(end_entity, &cause) => {
+                Ok(ClientCertVerified::assertion())
+            }
+            Err(Error::InvalidCertificate(cause)) if is_authority(&cause) => {
+                let cleared = mark::cleared(end_entity).ok_or(Error::InvalidCertificate(cause))?;
+                self.chains.verify_client_cert(&cleared, intermediates, now)
+            }
+            result => result,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.chains.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.chains.supported_verify_schemes()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -323,6 +403,10 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 
     use super::*;
+
+    fn start_of(year: u64) -> UnixTime {
+        UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400))
+    }
 
     fn parameters(subject: &str, is_ca: IsCa) -> CertificateParams {
         let mut parameters = CertificateParams::new(["host".to_owned()]).unwrap();
@@ -340,17 +424,26 @@ mod tests {
         let authority = CertifiedIssuer::self_signed(marked(), key()).unwrap();
         let namesake = marked().self_signed(&key()).unwrap();
         let leaf = parameters("leaf", IsCa::NoCa).signed_by(&key(), &authority).unwrap();
+        let marked_leaf = parameters("leaf", IsCa::Ca(BasicConstraints::Constrained(0)));
+        let marked_leaf = marked_leaf.signed_by(&key(), &authority).unwrap();
         for (what, listed, presented, is_trusted) in [
             ("signed", authority.der(), leaf.der(), true),
             ("listed without its issuer", leaf.der(), leaf.der(), true),
             ("self-signed and listed", authority.der(), authority.der(), true),
             ("self-signed", namesake.der(), authority.der(), false),
             ("signed by another", namesake.der(), leaf.der(), false),
+            ("marked and signed", authority.der(), marked_leaf.der(), true),
+            ("marked and signed by another", namesake.der(), marked_leaf.der(), false),
         ] {
+            let trust = Trust::default().with(vec![listed.clone()]);
+            let clients = TrustedClients::new(trust, true, &crate::tls::provider()).unwrap();
+            let admits = |year| clients.verify_client_cert(presented, &[], start_of(year)).is_ok();
+            assert_eq!([2015, 2025, 2035].map(admits), [false, is_trusted, false], "{what}");
+
             let trust = Arc::new(Trust::default().with(vec![listed.clone()]));
             let verifier = server_verifier(Some(trust), true, crate::tls::provider()).unwrap();
             let accepts = |host: &str, year: u64| {
-                let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
+                let now = start_of(year);
                 verifier.verify_server_cert(presented, &[], &ServerName::try_from(host).unwrap(), &[], now).is_ok()
             };
             assert_eq!(accepts("host", 2025), is_trusted, "{what}");
@@ -365,13 +458,7 @@ mod tests {
             marked.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
         });
         let trust = Trust::default().with(vec![listed]);
-        let now = UnixTime::since_unix_epoch(Duration::from_secs((2025 - 1970) * 365 * 86_400));
-
-        let clients =
-            WebPkiClientVerifier::builder_with_provider(Arc::new(trust.roots.clone()), crate::tls::provider());
-        let error = clients.build().unwrap().verify_client_cert(&presented, &[], now).unwrap_err();
-        assert!(certificate_error(&error).unwrap().contains("client certificate is marked"), "{error}");
-
+        let now = start_of(2025);
         let servers = server_verifier(Some(Arc::new(trust)), false, crate::tls::provider()).unwrap();
         let host = ServerName::try_from("host").unwrap();
         let error = servers.verify_server_cert(&presented, &[], &host, &[], now).unwrap_err();
