@@ -1,6 +1,6 @@
 //! The entries of a user's policies, and which of them decides. Java: `AclAuthorizationHandler.java` since 5.3.4.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -135,17 +135,26 @@ pub(super) fn listed(actions: &[Action]) -> String {
     actions.iter().map(|action| format!("{action:?}")).collect::<Vec<_>>().join(",")
 }
 
-/// Each new entry takes the place of the first with its policy type and resource, or is added. As in RocketMQ, a
-/// user's initial entries are all kept, so that a resource can have both a Deny and an Allow.
+/// The new entries for a policy type and resource replace the old ones in order, and the rest are added. They never
+/// replace each other: as in RocketMQ, a resource can have both a Deny and an Allow.
 pub(super) fn merge(entries: &mut Vec<Entry>, new: Vec<Entry>) {
     let key = |entry: &Entry| (entry.policy_type, entry.resource.clone());
-    let is_update = !entries.is_empty();
-    let mut places: HashMap<_, usize> = entries.iter().map(key).zip(0..entries.len()).rev().collect();
+    let mut old_places: HashMap<_, VecDeque<usize>> = HashMap::new();
+    for (place, entry) in entries.iter().enumerate() {
+        old_places.entry(key(entry)).or_default().push_back(place);
+    }
+    let mut last_places: HashMap<_, usize> = HashMap::new();
     for entry in new {
-        let place = *places.entry(key(&entry)).or_insert(entries.len());
+        let name = key(&entry);
+        let is_repeated = last_places.get(&name).is_some_and(|place| entries[*place] == entry);
+        if is_repeated {
+            continue;
+        }
+        let place = old_places.get_mut(&name).and_then(VecDeque::pop_front).unwrap_or(entries.len());
+        last_places.insert(name, place);
         match entries.get_mut(place) {
-            Some(old) if is_update || *old == entry => *old = entry,
-            _ => entries.push(entry),
+            Some(old) => *old = entry,
+            None => entries.push(entry),
         }
     }
 }

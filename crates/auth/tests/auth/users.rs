@@ -90,6 +90,16 @@ fn initial_entries_for_one_resource_are_all_kept_and_an_update_replaces_the_firs
 }
 
 #[test]
+fn a_copy_keeps_all_entries_for_one_resource_whatever_the_user_had() {
+    let source = ["Custom Deny Topic:t Pub", "Custom Allow Topic:t All"];
+    for earlier in [&source[..], &source[..1], &source[1..]] {
+        let mut copy = users(earlier);
+        copy.put_acl(&acl(&source)).unwrap();
+        assert_eq!(copy, users(&source), "{earlier:?}");
+    }
+}
+
+#[test]
 fn source_addresses_must_hold_for_the_peer_and_for_the_client_that_it_names() {
     let authority = authority(users(&["Custom Allow Topic:t Pub 10.0.0.9/8 fd00::/16 192.0.2.1"]));
     for (peer, client, is_allowed) in [
