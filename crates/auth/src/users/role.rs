@@ -171,7 +171,7 @@ impl ClientRole {
                 self.revoke(&mut after, &reply_topic(cluster), &mut plan.warnings);
                 plan.still_allowed = match is_super {
                     true => Some("a Super user may do everything; change the user's type".to_owned()),
-                    false => self.still_allowed(&after),
+                    false => self.still_allowed(&self.with_later_entries(&before, &after)),
                 };
             }
         }
@@ -183,6 +183,18 @@ impl ClientRole {
             }
         }
         plan.compared_with(&before)
+    }
+
+    /// The entries that a broker has after a revocation. Unless a plan deletes all entries of a resource, it changes
+    /// only the first.
+    fn with_later_entries(&self, before: &[Entry], after: &[Entry]) -> Vec<Entry> {
+        let mut all = after.to_vec();
+        for resource in self.named_resources().filter(|resource| custom(after, resource).is_some()) {
+            let own =
+                before.iter().filter(|entry| entry.policy_type == PolicyType::Custom && entry.resource == *resource);
+            all.extend(own.skip(1).cloned());
+        }
+        all
     }
 
     fn is_consumer(&self) -> bool {

@@ -116,6 +116,19 @@ fn an_entry_keeps_its_other_actions_and_its_source_addresses() {
 }
 
 #[test]
+fn a_revocation_reports_a_second_entry_that_keeps_the_role() {
+    for (first, is_kept) in [
+        ("Custom Deny Topic:t Sub", true),
+        ("Custom Allow Topic:t Pub,Sub 10.0.0.0/8", true),
+        ("Custom Allow Topic:t Pub 10.0.0.0/8", false),
+    ] {
+        let mut account = Account::with(&[first, "Custom Allow Topic:t Pub"]);
+        assert_eq!(account.change(Revoke, &producer("t")).still_allowed.is_some(), is_kept, "{first}");
+        assert_eq!(account.entries().is_empty(), !is_kept, "{first}");
+    }
+}
+
+#[test]
 fn a_deny_is_reported_and_never_replaced() {
     let mut account = Account::with(&["Custom Deny Group:g Delete"]);
     assert!(
