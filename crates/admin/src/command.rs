@@ -211,7 +211,12 @@ impl Arguments {
 
     /// The trimmed value of an option.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.found.iter().find(|(name, _)| name == key).map(|(_, value)| value.trim())
+        self.untrimmed(key).map(str::trim)
+    }
+
+    /// The value as it was given. A tag may begin or end with a space outside ASCII.
+    pub(crate) fn untrimmed(&self, key: &str) -> Option<&str> {
+        self.found.iter().find(|(name, _)| name == key).map(|(_, value)| value.as_str())
     }
 
     /// The value of a required option.

@@ -8,6 +8,7 @@ use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::names::TOOLS_GROUP;
+use raptormq_protocol::unstable::subscribed_tags;
 
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
@@ -158,7 +159,7 @@ impl Span {
         let mut pulled = session.admin.pull(&self.address, from).await?;
         // Brokers compare only the hashes of tags.
         if !matches!(expression, "" | "*") {
-            pulled.messages.retain(|message| expression.split("||").any(|tag| message.tags() == Some(tag.trim())));
+            pulled.messages.retain(|message| subscribed_tags(expression).any(|tag| message.tags() == Some(tag)));
         }
         Ok(pulled)
     }
@@ -171,7 +172,7 @@ async fn print_topic(session: &Session<'_>, arguments: &Arguments) -> Result<()>
         prints_body: arguments.boolean("d").unwrap_or(true),
     };
     let times = TimeRange { begin_ms: arguments.timestamp("b")?, end_ms: arguments.timestamp("e")? };
-    let expression = arguments.get("s").unwrap_or("*");
+    let expression = arguments.untrimmed("s").map_or("*", str::trim_ascii);
     let queues = session.admin.subscribe_queues(arguments.get("l").unwrap_or(topic)).await?;
     let count = queues.len();
     let mut printed = 0_u64;
@@ -224,7 +225,7 @@ async fn print_queue(session: &Session<'_>, arguments: &Arguments) -> Result<()>
     };
     let prints = arguments.boolean("p").unwrap_or(false);
     let counts = arguments.boolean("f").unwrap_or(false);
-    let expression = arguments.get("s").unwrap_or("*");
+    let expression = arguments.untrimmed("s").map_or("*", str::trim_ascii);
     let address = targets::address_of(session, topic, broker_name).await?;
     let queue = MessageQueue { broker_name: broker_name.to_owned(), queue_id, topic: topic.to_owned() };
     let times = TimeRange { begin_ms: arguments.timestamp("b")?, end_ms: arguments.timestamp("e")? };

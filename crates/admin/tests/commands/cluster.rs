@@ -21,7 +21,7 @@ pub(crate) async fn call(cluster: &Cluster, line: &str) -> Outcome {
 
 /// As [`call`], with system properties.
 pub(crate) async fn call_with(cluster: &Cluster, line: &str, system_properties: BTreeMap<String, String>) -> Outcome {
-    let mut words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    let mut words: Vec<String> = line.split_ascii_whitespace().map(str::to_owned).collect();
     words.extend(["-n".to_owned(), cluster.namesrv_addr().to_owned()]);
     let (done, outcome) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
@@ -456,4 +456,16 @@ async fn a_message_that_is_sent_again_keeps_its_id() {
     assert_eq!(both.len(), 2, "{both:?}");
     assert_eq!(both[0]["properties"], both[1]["properties"]);
     cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_space_outside_ascii_belongs_to_its_tag() {
+    let cluster = Cluster::start().await.unwrap();
+    ok(&cluster, "updateTopic -c DefaultCluster -t Orders -r 1 -w 1").await;
+    let producer = Client::connect(cluster.namesrv_addr()).await.unwrap().producer("P").start().await.unwrap();
+    producer.send(Message::new("Orders", "x").tag("paid\u{3000}")).await.unwrap();
+    for (expression, is_printed) in [("paid\u{3000}", true), ("paid\u{3000}||new", true), ("paid", false)] {
+        let printed = ok(&cluster, &format!("printMsg -t Orders -s {expression}")).await;
+        assert_eq!(printed.contains("MSGID"), is_printed, "{expression}");
+    }
 }
