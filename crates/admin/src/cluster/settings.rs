@@ -24,11 +24,12 @@ pub(crate) fn masked<'v>(key: &str, value: &'v str) -> &'v str {
     if may_reveal_secret(key, value) { "******" } else { value }
 }
 
-/// Rejects a permission that allows neither reading nor writing, or that has unknown bits.
+/// Rejects a permission that has unknown bits.
 pub(crate) fn perm(perm: i32) -> Result<i32> {
-    let wrong = || Failure::argument(format!("invalid permission {perm}: expected 2 (write), 4 (read) or 6 (both)"));
+    let wrong =
+        || Failure::argument(format!("invalid permission {perm}: expected 0 (none), 2 (write), 4 (read) or 6 (both)"));
     // The lowest bit lets new topics inherit from this one.
-    (2..=7).contains(&perm).then_some(perm).ok_or_else(wrong)
+    (0..=7).contains(&perm).then_some(perm).ok_or_else(wrong)
 }
 
 /// Turns attributes, as exports and people list them, into the changes that a request needs to set them.

@@ -203,3 +203,18 @@ async fn a_repeated_deletion_reaches_the_name_server_that_missed_it() {
     rejected(&stale, "topicRoute -t Orders").await;
     rejected(&stale, "deleteKvConfig -s N -k k").await;
 }
+
+#[tokio::test]
+async fn a_topic_can_be_closed_to_producers_and_consumers() {
+    let cluster = Cluster::start().await.unwrap();
+    for line in [
+        format!("updateTopic {ALL} -t Orders -p 0"),
+        format!("updateTopicPerm {ALL} -t Orders -p 0"),
+        topic_list(&cluster, r#"[{"topicName": "Orders", "perm": 0}]"#),
+    ] {
+        ok(&cluster, &format!("updateTopic {ALL} -t Orders")).await;
+        assert_eq!(call(&cluster, &line).await.status, 0, "{line}");
+        let admin = Client::connect(cluster.namesrv_addr()).await.unwrap().admin();
+        assert_eq!(admin.topic_config(cluster.broker_addr(), "Orders").await.unwrap().perm, 0, "{line}");
+    }
+}

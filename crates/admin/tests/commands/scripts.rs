@@ -85,7 +85,7 @@ async fn a_failure_has_the_words_that_scripts_search_for() {
         ("queryMsgByKey -t Orders -k none", "CODE: 208 "),
         ("queryMsgById -i xyz", "needs -t"),
         ("updateTopic -c DefaultCluster -t Orders -p 9", "permission 9"),
-        ("updateTopicPerm -c DefaultCluster -t Orders -p 1", "permission 1"),
+        ("updateTopicPerm -c DefaultCluster -t Orders -p 8", "permission 8"),
         (
             &format!("updateTopicList -c DefaultCluster -f {}", file.display()),
             "line 2: unknown key readQueueNum; did you",
