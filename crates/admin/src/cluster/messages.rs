@@ -5,6 +5,7 @@ use std::time::Duration;
 pub(crate) use raptormq_client::KeyQuery as Query;
 use raptormq_client::{IndexType, ResponseCode};
 use raptormq_protocol::message::MessageExt;
+use raptormq_protocol::names::is_lmq;
 use raptormq_protocol::unstable::inner_batch;
 
 use crate::failure::{Failure, Result};
@@ -56,7 +57,11 @@ pub(crate) async fn query_all(
     index: IndexType,
     last_key: Option<&str>,
 ) -> Result<Vec<MessageExt>> {
-    let found = session.admin.with_timeout(QUERY_TIMEOUT).query_index(cluster, query, index, last_key).await?;
+    let mut cluster = cluster.filter(|name| !name.is_empty());
+    // An LMQ has neither a route nor an index, so `-c` names its parent topic.
+    let parent = cluster.take_if(|_| is_lmq(query.topic));
+    let query = Query { topic: parent.unwrap_or(query.topic), ..*query };
+    let found = session.admin.with_timeout(QUERY_TIMEOUT).query_index(cluster, &query, index, last_key).await?;
     // Report failures but continue: another broker may have the message.
     found.failures.into_iter().for_each(|failure| session.report_failure(&failure.into()));
     Ok(found.messages)

@@ -28,7 +28,7 @@ const ENTRIES_MAX: i32 = 1024;
 const HOUR_MS: i64 = 3_600_000;
 
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
-const CLUSTER: Opt = Opt::value("c", "cluster", "Only the brokers of this cluster");
+const CLUSTER: Opt = Opt::value("c", "cluster", "The cluster, or an LMQ's parent");
 
 pub(crate) const BY_ID: Command = Command {
     name: "queryMsgById",

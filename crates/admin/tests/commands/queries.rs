@@ -28,6 +28,11 @@ async fn a_message_is_found_by_tag_by_time_and_in_its_lite_topic() {
 
     let in_lite_topic = ok(&cluster, "queryMsgByOffset -t %LMQ%$Chats$b -r Chats -b broker-a -i 0 -o 0 -f UTF-8").await;
     assert!(in_lite_topic.contains("Message Body:        second\n"), "{in_lite_topic}");
+    for query in
+        ["queryMsgByKey -k red -p T", &format!("queryMsgById -i {id}"), &format!("queryMsgByUniqueKey -i {id}")]
+    {
+        assert!(ok(&cluster, &format!("{query} -t %LMQ%$Chats$b -c Chats")).await.contains(&id), "{query}");
+    }
     cluster.shutdown().await;
 }
 
