@@ -218,3 +218,14 @@ async fn a_topic_can_be_closed_to_producers_and_consumers() {
         assert_eq!(admin.topic_config(cluster.broker_addr(), "Orders").await.unwrap().perm, 0, "{line}");
     }
 }
+
+#[tokio::test]
+async fn a_queue_reset_sets_a_first_offset_without_server_side_reset() {
+    let cluster = Cluster::builder().set("useServerSideResetOffset", "false").start().await.unwrap();
+    let address = cluster.broker_addr();
+    ok(&cluster, &format!("updateTopic {ALL} -t Orders")).await;
+    ok(&cluster, &format!("updateSubGroup {ALL} -g readers")).await;
+    ok(&cluster, "sendMessage -t Orders -p order -b broker-a -i 0").await;
+    ok(&cluster, &format!("resetOffsetByTime -g readers -t Orders -s 0 -b {address} -q 0 -o 1")).await;
+    assert_eq!(Peer::new(address).consumer_offset("readers", "Orders", 0).await, Some(1));
+}

@@ -269,11 +269,12 @@ fn through_clients(
         let remark = format!("[reset-offset] reset offset failed, no topic in this broker. topic={name}");
         Failure::new(ResponseCode::TOPIC_NOT_EXIST, remark)
     })?;
+    let requested = header.offset.filter(|offset| *offset != -1 && header.queue_id >= 0);
     let mut offset_table = BTreeMap::new();
     for (queue_id, wanted) in all_by_time(core, name, topic.queue_count(), header.timestamp)? {
         let consumed = core.offsets.get(group, name, queue_id);
-        // A queue that is being drained is reset only if the group reads it.
-        if consumed.is_none() && queue_id >= topic.config.write_queue_nums {
+        // A queue that is being drained is reset only if the group reads it. A given offset needs no earlier one.
+        if consumed.is_none() && (queue_id >= topic.config.write_queue_nums || requested.is_some()) {
             continue;
         }
         let consumed = consumed.ok_or_else(|| Failure::system(format!("THe consumer group <{group}> not exist")))?;
@@ -289,7 +290,7 @@ fn through_clients(
         return Err(Failure::new(ResponseCode::CONSUMER_NOT_ONLINE, remark));
     }
     // Tools send the timestamp 0 with an offset, which would replay the whole topic.
-    if let Some(offset) = header.offset.filter(|offset| *offset != -1 && header.queue_id >= 0) {
+    if let Some(offset) = requested {
         check_queue(&topic, header.queue_id)?;
         let queue = names::message_queue(name, &core.settings().broker.broker_name, header.queue_id);
         offset_table = BTreeMap::from([(queue, checked(core, header, offset)?)]);
