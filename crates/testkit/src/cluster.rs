@@ -349,6 +349,20 @@ pub(crate) fn environment(home: &Path, namesrv_addr: &str) -> Environment {
     }
 }
 
+/// Stops the broker, and restarts it on a store that is restored from its bucket.
+///
+/// # Errors
+/// The restore or the start fails, which leaves the cluster without a broker.
+pub async fn restore_broker(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.stop_broker().await;
+    std::fs::remove_dir_all(cluster.store_directory())?;
+    let settings = cluster.settings.clone();
+    let disk = Arc::clone(&cluster.disk);
+    let restoring = std::thread::spawn(move || raptormq_broker::restore_store(&settings, disk));
+    restoring.join().expect("the restore does not panic")?;
+    cluster.restart_broker().await
+}
+
 pub(crate) fn properties<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Properties {
     Properties::from_pairs("the test's settings", pairs)
 }

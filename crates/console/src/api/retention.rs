@@ -18,6 +18,7 @@ use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::http::call::Call;
 use crate::http::reply::Json;
 use crate::http::request::Integer;
+use crate::messages::ranges::Range;
 
 /// How often, and at which interval, a broker is queried until it applies a change.
 const CHECK_COUNT: u32 = 50;
@@ -157,10 +158,14 @@ async fn preview_at(
 ) -> Result<RetentionPreview> {
     let obstacle = request.obstacle(rules);
     let (to, age_ms) = if obstacle.is_some() { (rules.current(), None) } else { rules.plan(request.hours()) };
-    let old = match age_ms {
+    let whole = match age_ms {
         Some(age_ms) => retention::older_than(&cluster.slow_admin, server, &rules.topic, age_ms).await?,
         None => Vec::new(),
     };
+    let mut old: Vec<OldMessages> = Vec::new();
+    for parts in concurrently(whole, |of_queue| without_gaps(cluster, server, of_queue)).await {
+        old.extend(parts?);
+    }
     let messages = old.iter().map(|old| old.offsets.end - old.offsets.start).sum();
     Ok(RetentionPreview {
         broker: server.name.clone(),
@@ -175,6 +180,19 @@ async fn preview_at(
             _ => unconsumed(cluster, snapshot, server, &request.topic, &old).await?,
         },
     })
+}
+
+/// Leaves out the gaps of restores, across which the size was extrapolated too.
+async fn without_gaps(cluster: &Cluster, server: &Server, old: OldMessages) -> Result<Vec<OldMessages>> {
+    let OldMessages { queue, offsets, bytes } = old;
+    let whole = Range { server: server.clone(), queue, offsets };
+    let mut parts = Vec::new();
+    for part in whole.without_gaps(cluster).await? {
+        let share = part.count() as f64 / whole.count().max(1) as f64;
+        let bytes = bytes.map(|bytes| (bytes as f64 * share).round() as i64);
+        parts.push(OldMessages { queue: part.queue, offsets: part.offsets, bytes });
+    }
+    Ok(parts)
 }
 
 async fn unconsumed(

@@ -27,6 +27,9 @@ use super::tables::Tables;
 use super::{Server, Targets, groups, topics};
 use crate::failure::{Code, Errors, Failure, Result, ServerError};
 
+/// The offsets that a restore from tiered storage leaves out of each queue. The tier has the same value.
+pub(crate) const RESTORE_GAP: i64 = 4000 * 300_000 + 1;
+
 #[derive(Default)]
 pub(crate) struct Snapshot {
     /// Sorted by cluster, name and id.
@@ -172,7 +175,9 @@ impl Snapshot {
         for group in self.groups.values_mut() {
             group.describe_members();
             let dead = self.topics.get(&dead_letter_topic(&group.name));
-            group.dead_letters = dead.map_or(group.lag.map(|_| 0), |topic| topic.messages);
+            let offset_count = dead.map_or(group.lag.map(|_| 0), |topic| topic.messages);
+            // No group has as many dead letters as a gap has offsets.
+            group.dead_letters = offset_count.map(|count| count % RESTORE_GAP);
             for name in &group.topics {
                 if let Some(topic) = self.topics.get_mut(name) {
                     topic.groups = topic.groups.map(|count| count + 1);

@@ -47,7 +47,7 @@ pub(super) struct Counts {
 impl Counts {
     pub(super) fn of(queues: &[Queue]) -> Counts {
         let mut counts = Counts::default();
-        for (offsets, mark) in queues.iter().flat_map(|queue| queue.marks.parts(queue.stored.offsets.clone())) {
+        for (offsets, mark) in queues.iter().flat_map(|queue| queue.parts(&queue.stored.offsets)) {
             let count = offsets.end - offsets.start;
             match mark.state() {
                 DeadLetterState::Open => {
@@ -111,7 +111,7 @@ async fn candidates<'q>(call: &Call, queue: &'q Queue, query: &Query) -> Result<
         Some(Some(span)) => span.in_queue(&call.cluster, queue).await?,
         Some(None) => 0..0,
     };
-    let parts = queue.marks.parts(rest.clone()).into_iter();
+    let parts = queue.parts(&rest).into_iter();
     let matching = parts.filter(|(_, mark)| query.state.is_none_or(|state| mark.state() == state));
     let mut newest_first = matching.flat_map(|(offsets, _)| offsets).rev();
     let mut wanted: Vec<i64> = newest_first.by_ref().take(query.limit).collect();

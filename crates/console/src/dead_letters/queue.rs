@@ -3,7 +3,7 @@
 use raptormq_client::{MessageExt, MessageQueue};
 use raptormq_protocol::names::dead_letter_topic;
 
-use super::marks::Marks;
+use super::marks::{Mark, Marks};
 use super::store::{Anchor, QueueMarks};
 use crate::cluster::{Cluster, Server, topics};
 use crate::failure::{Code, Errors, Result};
@@ -13,6 +13,8 @@ use crate::messages::ranges::{BATCH, Range};
 pub(super) struct Queue {
     /// All stored messages.
     pub(super) stored: Range,
+    /// The parts of `stored` between the gaps of restores.
+    filled: Vec<Range>,
     /// The last message, or the last one that the console has seen if this server lags behind.
     pub(super) anchor: Anchor,
     pub(super) marks: Marks,
@@ -46,9 +48,16 @@ async fn on(call: &Call, servers: &[Server], topic: &str, errors: &mut Errors) -
     for (id, offsets) in topics::stats(&call.cluster, servers, topic, errors).await.offset_table {
         let saved = all.of_cluster(&call.cluster.name_servers).find(|saved| saved.queue == id);
         let Ok(stored) = Range::on(servers, id, offsets.min_offset.max(0)..offsets.max_offset.max(0)) else { continue };
+        let filled = match stored.without_gaps(&call.cluster).await {
+            Ok(filled) => filled,
+            Err(failure) => {
+                errors.add(stored.server.server_error(failure));
+                continue;
+            }
+        };
         let last_ms = offsets.last_update_timestamp;
         let anchor = Anchor { offset: stored.offsets.end - 1, store_ms: last_ms };
-        let mut queue = Queue { stored, anchor, marks: Marks::default(), last_ms };
+        let mut queue = Queue { stored, filled, anchor, marks: Marks::default(), last_ms };
         if let Some(saved) = saved
             && let Err(failure) = queue.adopt(&call.cluster, saved).await
         {
@@ -87,6 +96,18 @@ impl Queue {
         let at_found = self.read(cluster, found..found.saturating_add(1)).await?;
         let is_old = at_found.first().is_some_and(|message| message.store_timestamp_ms <= anchor.store_ms);
         Ok(end.min(found.saturating_add(is_old.into())))
+    }
+
+    /// Like [`Marks::parts`], for the offsets that have a message.
+    pub(super) fn parts(&self, range: &std::ops::Range<i64>) -> Vec<(std::ops::Range<i64>, &Mark)> {
+        let mut parts = Vec::new();
+        for Range { offsets, .. } in &self.filled {
+            let shared = range.start.max(offsets.start)..range.end.min(offsets.end);
+            if !shared.is_empty() {
+                parts.extend(self.marks.parts(shared));
+            }
+        }
+        parts
     }
 
     /// The part of a range that is stored.

@@ -113,7 +113,7 @@ async fn resend_span(
     let mut queue = queue::one(call, &span.queue).await?;
     span.offsets = span.in_queue(&call.cluster, &queue).await?;
     loop {
-        let parts = queue.marks.parts(span.offsets.clone()).into_iter();
+        let parts = queue.parts(&span.offsets).into_iter();
         let open: Vec<_> = parts.filter(|(_, mark)| mark.is_blank()).map(|(offsets, _)| offsets).collect();
         span.offsets.start = open.first().map_or(span.offsets.end, |offsets| offsets.start).max(0);
         let is_late = !progress.attempts.is_empty() && Instant::now() >= deadline;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::messages::view;
 use super::{SEE, client_exception};
-use crate::cluster::topics;
+use crate::cluster::{concurrently, topics};
 use crate::failure::{Code, Errors, Failure, Result};
 use crate::http::call::{Call, expected};
 use crate::messages::ranges::{self, Range};
@@ -89,7 +89,12 @@ fn page_of(call: &Call) -> Result<(i64, i64)> {
 }
 
 async fn page(call: &Call) -> Result<Value> {
-    let ((number, size), (mut ranges, last_ms)) = (page_of(call)?, ranges(call).await?);
+    let (number, size) = page_of(call)?;
+    let (whole, last_ms) = ranges(call).await?;
+    let mut ranges: Vec<Range> = Vec::new();
+    for parts in concurrently(&whole, |range| range.without_gaps(&call.cluster)).await {
+        ranges.extend(parts?);
+    }
     let counts: Vec<_> = ranges.iter().map(Range::count).collect();
     let (before, through) = (shares(&counts, number * size), shares(&counts, (number + 1) * size));
     for (at, Range { offsets, .. }) in ranges.iter_mut().enumerate() {

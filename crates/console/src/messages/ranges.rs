@@ -5,12 +5,15 @@ use raptormq_client::{Admin, Compression, MessageExt, MessageQueue, PullFrom};
 use raptormq_protocol::message::compress::{compress, decompress};
 use raptormq_protocol::names::TOOLS_GROUP;
 
+use crate::cluster::snapshot::RESTORE_GAP;
 use crate::cluster::{Cluster, Server, concurrently, topics};
 use crate::failure::{Code, Errors, Result};
 use crate::http::call::{NATURAL, expected};
 
 /// The default limit on the messages that brokers return for one pull.
 pub(crate) const BATCH: i64 = 32;
+/// The most places of a range that are searched for the gap of a restore.
+const GAP_PROBES_MAX: usize = 64;
 /// The maximum size of a decompressed cursor.
 const CURSOR_BYTES_MAX: usize = 1 << 20;
 
@@ -44,6 +47,59 @@ impl Range {
         pulled.messages.retain(|message| self.offsets.contains(&message.queue_offset));
         self.offsets.start = if pulled.next_offset > offset { pulled.next_offset } else { self.offsets.end };
         Ok(pulled.messages)
+    }
+
+    /// The parts of the range between the gaps of restores, in ascending order. A range that is shorter than a gap costs
+    /// no request.
+    pub(crate) async fn without_gaps(&self, cluster: &Cluster) -> Result<Vec<Range>> {
+        let end = self.offsets.end;
+        let mut parts = Vec::new();
+        let mut start = self.offsets.start;
+        let mut searched_to = start;
+        for _ in 0..GAP_PROBES_MAX {
+            // No gap fits between two probes.
+            let probe = searched_to.saturating_add(RESTORE_GAP - 1);
+            if probe >= end {
+                break;
+            }
+            searched_to = self.part(probe..end).first_offset(cluster).await?.unwrap_or(end);
+            if searched_to > probe {
+                let gap_start = self.part(start..probe).end_of_messages(cluster, RESTORE_GAP).await?;
+                parts.push(self.part(start..gap_start));
+                start = searched_to;
+            }
+        }
+        parts.push(self.part(start..end));
+        Ok(parts)
+    }
+
+    /// The offset after the last message, or the start if there is none. The gaps of a compacted queue can be long, so
+    /// this takes steps that double, and then bisects.
+    pub(crate) async fn end_of_messages(&self, cluster: &Cluster, mut step: i64) -> Result<i64> {
+        let mut low = self.offsets.start;
+        let mut high = self.offsets.end;
+        while low < high {
+            let middle = high.saturating_sub(step).max(low.midpoint(high));
+            match self.part(middle..high).first_offset(cluster).await? {
+                Some(offset) => low = offset + 1,
+                None => high = middle,
+            }
+            step = step.saturating_mul(2);
+        }
+        Ok(low)
+    }
+
+    async fn first_offset(mut self, cluster: &Cluster) -> Result<Option<i64>> {
+        while self.count() > 0 {
+            if let Some(message) = self.pull(cluster, 1).await?.pop() {
+                return Ok(Some(message.queue_offset));
+            }
+        }
+        Ok(None)
+    }
+
+    fn part(&self, offsets: std::ops::Range<i64>) -> Range {
+        Range { offsets, ..self.clone() }
     }
 
     /// Restricts the range to a time span. `last_ms` is the store time of the queue's last message.

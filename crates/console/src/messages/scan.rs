@@ -111,29 +111,10 @@ impl Reader<'_> {
                 self.read(&mut window, 1).await?.into_iter().for_each(|read| ahead.push_front(read));
             }
             if ahead.is_empty() {
-                unread.offsets.end = self.end_of_messages(unread).await?;
+                unread.offsets.end = unread.end_of_messages(self.cluster, self.batch).await?;
             }
         }
         Ok(())
-    }
-
-    /// The offset after the last message of a range, or its start if it has none. The gaps of a compacted queue can be
-    /// long, so this takes steps that double, and then bisects.
-    async fn end_of_messages(&self, range: &Range) -> Result<i64> {
-        let (mut low, mut high, mut step) = (range.offsets.start, range.offsets.end, self.batch);
-        while low < high {
-            let middle = high.saturating_sub(step).max(low.midpoint(high));
-            let (mut probe, mut found) = (Range { offsets: middle..high, ..range.clone() }, None);
-            while found.is_none() && probe.count() > 0 {
-                found = probe.pull(self.cluster, 1).await?.pop();
-            }
-            match found {
-                Some(message) => low = message.queue_offset + 1,
-                None => high = middle,
-            }
-            step = step.saturating_mul(2);
-        }
-        Ok(low)
     }
 
     async fn read(&self, range: &mut Range, sign: i64) -> Result<Vec<Read>> {

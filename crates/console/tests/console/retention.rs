@@ -2,7 +2,8 @@
 
 use raptormq_client::{Admin, Client, Message, MessageQueue};
 use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
-use raptormq_testkit::Cluster;
+use raptormq_testkit::unstable::restore_broker;
+use raptormq_testkit::{Cluster, Peer};
 use serde_json::{Value, json};
 
 use crate::support::{Caller, TestConsole, column, row, with_topic};
@@ -161,6 +162,48 @@ async fn a_tiered_topic_keeps_its_size_and_has_the_retention_of_its_bucket() {
     let saved = save(&caller, "T", 1).await;
     assert!(saved["results"][0]["detail"].to_string().contains("raise the retention before then"), "{saved}");
     assert_eq!(caller.get("messages/search?topic=T&order=oldest").await["messages"], json!([]));
+}
+
+#[tokio::test]
+async fn lists_previews_and_resends_leave_out_the_gap_of_a_restore() {
+    const DLQ: &str = "%DLQ%g";
+    let bucket = tempfile::tempdir().unwrap();
+    let builder = Cluster::builder().set("tieredStoreUrl", &format!("file://{}", bucket.path().display()));
+    let mut cluster = builder.set("tieredStoreUploadInterval", "1").start().await.unwrap();
+    cluster.restart_broker_in_the_past(5 * HOUR_MS).await.unwrap();
+    for topic in ["T", DLQ] {
+        Peer::new(cluster.broker_addr()).create_topic(topic, 1).await;
+        send(&cluster, &queue(topic, 0), 3, 1).await;
+    }
+    let before = admin(&cluster).await;
+    raptormq_testkit::until("the log is uploaded", async || {
+        let status = before.runtime_info(cluster.broker_addr()).await.unwrap();
+        status.get("tieredStoreUploadedOffset") == status.get("commitLogMaxOffset")
+    })
+    .await;
+    restore_broker(&mut cluster).await.unwrap();
+    let after = admin(&cluster).await;
+    raptormq_testkit::until("the restored broker accepts a send", async || {
+        after.send_to(cluster.broker_addr(), &queue(DLQ, 0), "p", &Message::new(DLQ, "new")).await.is_ok()
+    })
+    .await;
+    let member = Peer::new(cluster.broker_addr());
+    member.join("member", "g", "%RETRY%g", "*").await;
+    let site = TestConsole::start(&cluster, |_| {});
+    let caller = site.caller();
+
+    let page = caller.until("deadletters?group=g", |page| page["counts"]["open"] == 4).await;
+    assert_eq!(column(&page["rows"], "state"), ["open"; 4]);
+    caller.until("deadletters/groups", |groups| groups["rows"][0]["open"] == 4).await;
+    let all = json!({ "group": "g", "via": "retry", "selection": page["selection"] });
+    let progress = caller.post("deadletters/resend", all).await;
+    assert_eq!(json!([progress["resent"], progress["selection"]]), json!([4, null]), "{progress}");
+
+    let query = json!({ "topic": DLQ, "begin": 0, "end": 1_i64 << 50 });
+    let legacy = caller.done("/message/queryMessagePageByTopic.query", query).await["data"]["page"].clone();
+    assert_eq!([&legacy["numberOfElements"], &legacy["totalElements"]], [4, 4], "{legacy}");
+    let preview = caller.get("topic/retention/preview?topic=T&hours=1").await["rows"][0].clone();
+    assert!(preview["messages"] == 3 && preview["bytes"].as_i64().unwrap() < 3000, "{preview}");
 }
 
 #[tokio::test]
