@@ -5,7 +5,6 @@
 //! tolerates what some gRPC clients send as SNI. Java:
 //! `remoting/netty/TlsHelper.java`.
 
-mod mark;
 mod material;
 mod peer;
 mod server_name;

@@ -17,13 +17,13 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::{TlsError, mark, material};
+use super::{TlsError, material};
 
 /// The verifier's name for a certificate that is marked as an authority. rustls has no variant for it.
 const IS_AUTHORITY: &str = "CaUsedAsEndEntity";
-/// For a server's certificate that has this mark and no trusted issuer. Most such certificates are self-signed.
-const UNLISTED_AUTHORITY: &str = "its certificate is self-signed or has an unknown issuer, and is not trusted; \
-    add it or its issuer to the trusted certificates";
+/// Replaces that name for a server. The verifier stops at the mark, so it is unknown who has signed the certificate.
+const UNLISTED_AUTHORITY: &str = "its certificate is self-signed or otherwise marked as an authority, and is not trusted; \
+    add it to the trusted certificates, or have a trusted authority issue it with basicConstraints=CA:FALSE";
 
 /// Trusted certificates. A peer's certificate must be signed by one of them, or be one of them.
 #[derive(Debug)]
@@ -85,25 +85,6 @@ impl Trust {
         (*cause == CertificateError::UnknownIssuer || is_authority(cause))
             && self.certificates.iter().any(|listed| listed == certificate)
     }
-
-    /// Verifies the chain of a server's certificate that is marked as an authority.
-    fn verify_marked(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
-    ) -> Result<(), Error> {
-        let cleared = mark::cleared(certificate).ok_or(Error::InvalidCertificate(CertificateError::BadEncoding))?;
-        let parsed = ParsedCertificate::try_from(&cleared)?;
-        match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, mark::algorithms()) {
-            // Explained here, because HTTPS clients report this error as it is.
-            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature)) => {
-                let reason = Box::<dyn std::error::Error + Send + Sync>::from(UNLISTED_AUTHORITY);
-                Err(Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::from(reason)))))
-            }
-            result => result,
-        }
-    }
 }
 
 fn is_authority(cause: &CertificateError) -> bool {
@@ -124,7 +105,7 @@ pub(super) fn client_verifier(
     }
     let why = "when tls.server.authClient=true";
     let trust = material::roots("tls.server.trustCertPath", &keys.server_trust_cert_path, why)?;
-    Ok(Some(Arc::new(TrustedClients::new(trust, is_required, provider)?)))
+    Ok(Some(Arc::new(TrustedClients::new(trust, is_required, provider.clone())?)))
 }
 
 /// The trust roots for server certificates, or `None` if servers are not verified.
@@ -181,6 +162,10 @@ pub(super) fn certificate_error(error: &Error) -> Option<String> {
             Some(format!("its certificate is not valid before Unix time {}; check the clocks", not_before.as_secs()))
         }
         CertificateError::Other(reason) if reason.to_string() == UNLISTED_AUTHORITY => Some(reason.to_string()),
+        _ if is_authority(cause) => {
+            let advice = "add it to the trusted certificates, or issue it with basicConstraints=CA:FALSE";
+            Some(format!("its client certificate is marked as an authority; {advice}"))
+        }
         _ => is_version_1(error).then(|| format!("its certificate {VERSION_1}")),
     }
 }
@@ -293,8 +278,10 @@ impl ServerCertVerifier for Trusted {
         let roots = &self.trust.roots;
         match verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, algorithms) {
             Err(Error::InvalidCertificate(cause)) if self.trust.excuses(end_entity, &cause) => {}
+            // Explained here, because HTTPS clients report this error as it is.
             Err(Error::InvalidCertificate(cause)) if is_authority(&cause) => {
-                self.trust.verify_marked(end_entity, intermediates, now)?;
+                let reason = Box::<dyn std::error::Error + Send + Sync>::from(UNLISTED_AUTHORITY);
+                return Err(Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::from(reason)))));
             }
             result => result?,
         }
@@ -335,11 +322,8 @@ struct TrustedClients {
 }
 
 impl TrustedClients {
-    fn new(trust: Trust, is_required: bool, provider: &CryptoProvider) -> Result<TrustedClients, Error> {
-        let mut provider = provider.clone();
-        // These apply only to certificates. The handshake's signature is verified through `mapping`.
-        provider.signature_verification_algorithms.all = mark::algorithms();
-        let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(trust.roots.clone()), Arc::new(provider));
+    fn new(trust: Trust, is_required: bool, provider: Arc<CryptoProvider>) -> Result<TrustedClients, Error> {
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(trust.roots.clone()), provider);
         let builder = if is_required { builder } else { builder.allow_unauthenticated() };
         let chains = builder.build().map_err(|error| Error::General(error.to_string()))?;
         Ok(TrustedClients { trust, chains })
@@ -364,10 +348,6 @@ impl ClientCertVerifier for TrustedClients {
         match self.chains.verify_client_cert(end_entity, intermediates, now) {
             Err(Error::InvalidCertificate(cause)) if self.trust.excuses(end_entity, &cause) => {
                 Ok(ClientCertVerified::assertion())
-            }
-            Err(Error::InvalidCertificate(cause)) if is_authority(&cause) => {
-                let cleared = mark::cleared(end_entity).ok_or(Error::InvalidCertificate(cause))?;
-                self.chains.verify_client_cert(&cleared, intermediates, now)
             }
             result => result,
         }
@@ -432,11 +412,11 @@ mod tests {
             ("self-signed and listed", authority.der(), authority.der(), true),
             ("self-signed", namesake.der(), authority.der(), false),
             ("signed by another", namesake.der(), leaf.der(), false),
-            ("marked and signed", authority.der(), marked_leaf.der(), true),
+            ("marked and listed", marked_leaf.der(), marked_leaf.der(), true),
             ("marked and signed by another", namesake.der(), marked_leaf.der(), false),
         ] {
             let trust = Trust::default().with(vec![listed.clone()]);
-            let clients = TrustedClients::new(trust, true, &crate::tls::provider()).unwrap();
+            let clients = TrustedClients::new(trust, true, crate::tls::provider()).unwrap();
             let admits = |year| clients.verify_client_cert(presented, &[], start_of(year)).is_ok();
             assert_eq!([2015, 2025, 2035].map(admits), [false, is_trusted, false], "{what}");
 
@@ -459,6 +439,12 @@ mod tests {
         });
         let trust = Trust::default().with(vec![listed]);
         let now = start_of(2025);
+
+        let clients =
+            WebPkiClientVerifier::builder_with_provider(Arc::new(trust.roots.clone()), crate::tls::provider());
+        let error = clients.build().unwrap().verify_client_cert(&presented, &[], now).unwrap_err();
+        assert!(certificate_error(&error).unwrap().contains("client certificate is marked"), "{error}");
+
         let servers = server_verifier(Some(Arc::new(trust)), false, crate::tls::provider()).unwrap();
         let host = ServerName::try_from("host").unwrap();
         let error = servers.verify_server_cert(&presented, &[], &host, &[], now).unwrap_err();
