@@ -76,12 +76,12 @@ pub(crate) fn send_back(
     let record = match store.record_cached(back.log_offset) {
         Ok(Some(record)) if back.log_offset >= store.log_min_offset() && fits_turn(&broker.core, &record) => record,
         _ => {
-            let may_expire = header.origin_topic.is_some_and(|topic| store.reserve_time(topic).is_some());
+            let expiring = header.origin_topic.filter(|topic| store.reserve_time(topic).is_some()).map(str::to_owned);
             let pool = pools.for_record(store, back.log_offset, &pools.send_backs);
             let runtime = Handle::current();
             pool.run_for(&broker.this, call.responder(), back.ignores_errors, move |broker, responder| {
                 let _context = runtime.enter();
-                read_and_store(broker, &back, may_expire, responder);
+                read_and_store(broker, &back, expiring.as_deref(), responder);
             });
             return Ok(Reply::Done);
         }
@@ -105,14 +105,14 @@ fn missing(log_offset: i64) -> Failure {
     Failure::system(format!("look message by offset failed, {log_offset}"))
 }
 
-/// The slow path, on a thread that may wait for the disk or the archive. `may_expire` says that the message's topic has
-/// a `reserve.time`.
-fn read_and_store(broker: &Broker, back: &SendBack, may_expire: bool, responder: Responder) {
+/// The slow path, on a thread that may wait for the disk or the archive. `expiring` is the message's topic, if that has a
+/// `reserve.time`.
+fn read_and_store(broker: &Broker, back: &SendBack, expiring: Option<&str>, responder: Responder) {
     let store = &broker.core.store;
     let record = match store.record(back.log_offset) {
         Ok(record) => Ok(record),
         // An expired message is not retried. After an error, its consumer would send its own copy, or try for ever.
-        Err(ReadError::NotThere(_)) if may_expire && (0..store.log_max_offset()).contains(&back.log_offset) => {
+        Err(ReadError::NotThere(_)) if expiring.is_some_and(|topic| back.has_expired(&broker.core, topic)) => {
             return responder.write_response(responses::write_success);
         }
         Err(ReadError::Io(error)) if is_archive_error(&error) => Err(Failure::archive(error)),
@@ -153,6 +153,12 @@ struct SendBack {
 }
 
 impl SendBack {
+    /// Whether a message that is not at its offset has expired. The conversion of a store moves messages instead.
+    fn has_expired(&self, core: &Core, topic: &str) -> bool {
+        let is_gone = |id| core.store.query(topic, id, 1, 0..=i64::MAX).is_ok_and(|found| found.records.is_empty());
+        (0..core.store.log_max_offset()).contains(&self.log_offset) && self.message_id.as_deref().is_none_or(is_gone)
+    }
+
     /// Builds the retry or dead letter and passes it to `put`.
     fn stage(
         &self,

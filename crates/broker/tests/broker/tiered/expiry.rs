@@ -37,9 +37,14 @@ async fn expire(tiered: &Tiered, is_archived: bool) {
         group: "g",
         delay_level: -1,
         origin_topic: Some("T"),
+        origin_msg_id: Some("k0"),
         ..Default::default()
     };
     ok(peer, Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&dead_letter)).await;
+    // This message is at another offset, as after a conversion. The error makes its consumer send a copy.
+    let moved = ConsumerSendMsgBackRequestHeader { origin_msg_id: Some("k2"), ..dead_letter };
+    let response = peer.call(Request::new(RequestCode::CONSUMER_SEND_MSG_BACK).header(&moved)).await;
+    assert_eq!(response.code, ResponseCode::SYSTEM_ERROR);
     assert_eq!(offset(&peer.call(about(RequestCode::GET_MAX_OFFSET, "%DLQ%g")).await), 0);
     assert_eq!(names(&tiered.revived(1).await), "2");
     assert_eq!(names(&pop(peer, PopMessageRequestHeader { consumer_group: "new", ..long_pop(32) }).await), "2");
