@@ -1,18 +1,21 @@
 //! `raptormq replicas`, in each replication mode.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::message::sys_flag;
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::send_header;
 use raptormq_testkit::process::{Exit, Server};
-use raptormq_testkit::{Cluster, Controllers, Peer, free_broker_port, until};
+use raptormq_testkit::{Cluster, Controllers, Peer, free_broker_port, signal, until};
 
 use crate::common::{run, start_role};
 
 const SYNC_MASTER: &str = "brokerRole=SYNC_MASTER";
 const SLAVE: &str = "brokerRole=SLAVE\nbrokerId=1\nslaveReadEnable=true";
+/// Less than the registration period of [`Group::with_two_slaves`].
+const BEFORE_THE_PERIOD: Duration = Duration::from_secs(40);
 
 /// A name server in this process, and broker processes.
 struct Group {
@@ -43,6 +46,36 @@ impl Group {
         let peers = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).join(";");
         let keys = format!("enableDLegerCommitLog=true\ndLegerGroup=a\ndLegerPeers={peers}\ndLegerSelfId=");
         Group::start(&["n0", "n1", "n2"].map(|id| keys.clone() + id)).await
+    }
+
+    /// Neither a periodic registration nor an idle timeout soon tells these brokers of a promotion.
+    async fn with_two_slaves() -> Group {
+        let roles = ["brokerRole=ASYNC_MASTER", SLAVE, "brokerRole=SLAVE\nbrokerId=2\nslaveReadEnable=true"];
+        let settings =
+            roles.map(|role| format!("{role}\nregisterNameServerPeriod=60000\nhaHousekeepingInterval=120000"));
+        let group = Group::start(&settings).await;
+        group.brokers[0].acknowledges("first").await;
+        for broker in &group.brokers {
+            broker.serves(&["first"]).await;
+        }
+        group
+    }
+
+    /// Promotes the first slave. As in a short network outage, the master neither pauses nor loses its connections.
+    async fn promote_beside_master(&self) {
+        let names = Peer::new(self.names.namesrv_addr());
+        let departure = Request::new(RequestCode::UNREGISTER_BROKER)
+            .field("clusterName", "DefaultCluster")
+            .field("brokerName", "a")
+            .field("brokerAddr", &self.brokers[0].address)
+            .field("brokerId", "0");
+        let promotion = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("brokerRole=ASYNC_MASTER");
+        until("the slave is promoted", async || {
+            names.ok(departure.clone()).await;
+            self.brokers[1].peer().call(promotion.clone()).await.is_success()
+        })
+        .await;
+        self.brokers[1].acknowledges("second").await;
     }
 
     fn run(&self, words: &[&str]) -> Exit {
@@ -149,6 +182,25 @@ async fn a_switch_waits_for_a_slave_that_is_ready_but_lags() {
     }
     group.output(&["switch", "-b", &group.brokers[1].address]);
     assert_eq!(group.brokers[1].peer().max_offset("T", 0).await, 15);
+}
+
+#[tokio::test]
+async fn a_second_slave_leaves_a_replaced_master_that_is_still_connected() {
+    let group = Group::with_two_slaves().await;
+    group.promote_beside_master().await;
+    tokio::time::timeout(BEFORE_THE_PERIOD, group.brokers[2].serves(&["first", "second"])).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_replaced_master_steps_aside_while_a_second_slave_is_still_connected() {
+    let group = Group::with_two_slaves().await;
+    signal(group.brokers[2].server.as_ref().unwrap().id(), "STOP").unwrap();
+    group.promote_beside_master().await;
+    let former = group.brokers[0].peer();
+    let stepping_aside = until("it steps aside", async || {
+        former.try_send("T", "stray").await.remark.is_some_and(|remark| remark.contains("same brokerName"))
+    });
+    tokio::time::timeout(BEFORE_THE_PERIOD, stepping_aside).await.unwrap();
 }
 
 #[tokio::test]

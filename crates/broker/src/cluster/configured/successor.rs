@@ -24,7 +24,7 @@ pub(in crate::cluster) async fn watch_pauses(replica: &Replica) {
     let renewer = Renewer(&cluster.core.role.lease);
     loop {
         renewer.until_expired().await;
-        if has_had_slave(cluster) {
+        if has_had_slaves(cluster, 1) {
             let _hold = Hold::new(&cluster.core.role);
             // The first attempt may use a connection that was closed during the pause.
             for _ in 0..2 {
@@ -48,9 +48,9 @@ pub(super) async fn watch_listing(replica: &Replica) {
         {
             return step_aside(cluster, &other);
         }
+        let connected_count = cluster.core.slaves.status(0).len();
         // The next registration may be 30 s away, but a slave that is promoted disconnects.
-        if cluster.core.slaves.status(0).is_empty()
-            && has_had_slave(cluster)
+        if has_had_slaves(cluster, connected_count + 1)
             && let Some(master) = successor(replica, false).await
         {
             return step_aside(cluster, &master);
@@ -58,8 +58,8 @@ pub(super) async fn watch_listing(replica: &Replica) {
     }
 }
 
-fn has_had_slave(cluster: &Cluster) -> bool {
-    cluster.core.slaves.replicated(1).is_some_and(|replicated| replicated.value() > 0)
+fn has_had_slaves(cluster: &Cluster, count: usize) -> bool {
+    cluster.core.slaves.replicated(count).is_some_and(|replicated| replicated.value() > 0)
 }
 
 /// The master that the name servers list in place of this one, if it has a later term or later messages. A shared log

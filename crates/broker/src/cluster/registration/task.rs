@@ -23,6 +23,8 @@ const REST_MAX: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_secs(1);
 /// The retry interval after a rejection. It is longer because the name server logs each one.
 const REJECTED_PAUSE: Duration = Duration::from_secs(3);
+/// A slave that has received nothing for this long checks whether its master has been replaced.
+const SILENCE_MS: i64 = 1000;
 
 /// Why the task contacts the name server.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,6 +43,8 @@ struct Task {
     registered: Registered,
     /// The master that the name server reported at the last check.
     shown_master: Option<String>,
+    /// The master that it last reported while this slave's was connected but silent.
+    shown_in_silence: Option<String>,
     /// Since when the name server has not listed the master that caused this broker's rejection.
     other_missing_since: Option<Instant>,
 }
@@ -59,6 +63,7 @@ pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, nam
         name_server,
         registered: Registered::default(),
         shown_master: None,
+        shown_in_silence: None,
         other_missing_since: None,
     };
     let mut failure = None;
@@ -218,10 +223,30 @@ impl Task {
             if self.cluster.following.status().is_connected && self.cluster.registrar.master_addr().is_some() {
                 // After a restart the same address may have another `haListenPort`.
                 self.shown_master = None;
+                if self.is_silent_master_replaced().await {
+                    return;
+                }
             } else if self.new_master().await.is_some() {
                 return;
             }
         }
+    }
+
+    /// The connection to a master that is cut off stays open for a while. If that master returned after another slave's
+    /// promotion, this one would confirm sends that the successor never gets.
+    async fn is_silent_master_replaced(&mut self) -> bool {
+        let silence_ms = self.cluster.core.now_ms() - self.cluster.following.status().last_read_ms;
+        if self.cluster.core.role.is_elected() || silence_ms < SILENCE_MS {
+            return false;
+        }
+        let Ok(mut members) = self.members().await else { return false };
+        let shown = members.remove(&MASTER_ID);
+        // Only a change counts, or name servers that disagree would move this slave every second.
+        if shown.is_none() || shown == self.shown_in_silence {
+            return false;
+        }
+        self.shown_in_silence = shown;
+        self.shown_in_silence != self.cluster.registrar.master_addr()
     }
 
     /// The master that the name server reports, if it changed since the last check.
