@@ -215,8 +215,13 @@ async fn unconsumed(
     let mut all = Vec::from_iter(lite_groups.into_iter().map(|group| UnconsumedMessages { group, messages: None }));
     for (group, inspection) in names.into_iter().zip(inspections) {
         inspection.errors.check_empty()?;
+        let positions = if inspection.queues.is_empty() {
+            groups::offsets_at(&cluster.admin, &server.address, &group, topic).await?
+        } else {
+            inspection.queues.into_iter().map(|(queue, progress)| (queue, progress.consumer_offset)).collect_tree()
+        };
         let count = |OldMessages { queue, offsets, .. }: &OldMessages| {
-            let next = inspection.queues.get(queue).map_or(0, |progress| progress.consumer_offset);
+            let next = positions.get(queue).copied().unwrap_or(0);
             offsets.end - next.clamp(offsets.start, offsets.end)
         };
         let has_offsets = inspection.members.message_model != Some(MessageModel::Broadcasting);
