@@ -39,7 +39,7 @@ pub(super) fn run(
         history::note_pull(&broker.pops, header, &pull.progress);
     }
     if recreated_topics::has_old_offset(&broker.consumers, &pull, call.peer) {
-        to_start(&broker.consumers, &pull).write(call.exchange(), call.out);
+        to_start(&broker.consumers, &pull, call.peer).write(call.exchange(), call.out);
         return Ok(Reply::Done);
     }
     let is_committing = header.sys_flag & pull_flag::COMMIT_OFFSET != 0;

@@ -1,6 +1,7 @@
 //! A topic is deleted and recreated while its consumers run: they receive every message of the new topic.
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::command::Version;
 use raptormq_protocol::header::*;
 use raptormq_protocol::heartbeat::{ConsumerData, HeartbeatData, MessageModel};
 use raptormq_remoting::Response;
@@ -84,16 +85,22 @@ async fn a_pull_that_waited_through_the_deletion_skips_nothing() {
 #[tokio::test]
 async fn each_member_of_a_broadcasting_group_is_sent_to_the_start() {
     let rig = Rig::new();
-    let members = [rig.peer(), rig.peer()];
-    for (peer, id) in members.iter().zip(["c1", "c2"]) {
+    let members = [
+        (rig.peer(), Version::CURRENT, ResponseCode::PULL_OFFSET_MOVED),
+        (rig.peer(), Version::release(4, 9, 8), ResponseCode::PULL_OFFSET_MOVED),
+        (rig.peer(), Version::release(4, 9, 7), ResponseCode::PULL_RETRY_IMMEDIATELY),
+    ];
+    for ((peer, version, _), id) in members.iter().zip(["c1", "c2", "c3"]) {
         let data = ConsumerData { message_model: MessageModel::Broadcasting, ..consumer("g", &[("T", "*")]) };
         let data = HeartbeatData { client_id: id.into(), consumer_data_set: vec![data], ..HeartbeatData::default() };
-        peer.call(heartbeat_request(&data)).await;
+        let heartbeat = heartbeat_request(&data).field("proxiedLanguage", "JAVA");
+        peer.call(heartbeat.field("proxiedVersion", &version.0.to_string())).await;
     }
-    read_five(&members[0]).await;
-    recreate(&members[0], 8).await;
-    for peer in &members {
-        assert_eq!(moved_to(&peer.try_pull(Pull::new("T", 5)).await), 0);
+    read_five(&members[0].0).await;
+    recreate(&members[0].0, 8).await;
+    for (peer, version, code) in &members {
+        let moved = peer.try_pull(Pull::new("T", 5)).await;
+        assert_eq!((moved.code, moved.fields.get("nextBeginOffset")), (*code, Some("0")), "{version}");
         assert_eq!((read(peer, 0).await, read(peer, 5).await), (8, 3));
     }
 }

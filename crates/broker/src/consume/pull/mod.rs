@@ -121,7 +121,7 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
         consumers.reused_offsets.note_resumed(&pull, responder.connection());
     }
     if has_other_rules && recreated_topics::has_old_offset(consumers, &pull, responder.connection()) {
-        let response = to_start(consumers, &pull);
+        let response = to_start(consumers, &pull, responder.connection());
         return responder.write_response(|to, out| response.write(to, out));
     }
     let arrived = arrival.filter(|arrival| !has_other_rules && pull.begins_at(arrival));

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::command::write_found;
+use raptormq_protocol::command::{Language, Version, write_found};
 use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::PullMessageResponseHeader;
+use raptormq_protocol::heartbeat::MessageModel;
 use raptormq_protocol::message::properties::Properties;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_remoting::{Exchange, Output};
+use raptormq_remoting::{Connection, Exchange, Output};
 use raptormq_store::{Extension, Filter, GetResult, GetStatus, Queue};
 
 use super::Pull;
@@ -179,11 +180,24 @@ fn corrects_offsets(core: &Core, status: GetStatus) -> bool {
 
 /// The response to a pull with an offset of a deleted queue. Any offset that the group has committed since is stale
 /// too.
-pub(crate) fn to_start(consumers: &Consumers, pull: &Pull) -> PullResponse {
+pub(crate) fn to_start(consumers: &Consumers, pull: &Pull, peer: &Connection) -> PullResponse {
     if pull.progress.consumed().is_some() {
         consumers.core.offsets.commit_to(&pull.progress, 0, consumers.core.now_ms());
     }
+    if forgets_resets(consumers, pull, peer) {
+        return redirect(consumers, pull, 0);
+    }
     response_for(consumers, pull, reset_to(&consumers.core, &pull.queue, 0), Duration::ZERO)
+}
+
+/// Whether the client is an older Java broadcaster, which reads its old offset from its file again after a reset.
+fn forgets_resets(consumers: &Consumers, pull: &Pull, peer: &Connection) -> bool {
+    let group = consumers.clients.consumer_group(&pull.group.group_name);
+    let group = group.filter(|group| group.mode().message_model == MessageModel::Broadcasting);
+    group.and_then(|group| group.member_at(peer)).is_some_and(|member| {
+        let is_fixed = member.version == Version::release(4, 9, 8) || member.version >= Version::release(5, 3, 0);
+        member.language == Language::JAVA && !is_fixed
+    })
 }
 
 /// Makes the client pull again from `offset`. Unlike after a reset, it keeps the messages that it has not finished.
