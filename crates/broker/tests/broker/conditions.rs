@@ -110,6 +110,7 @@ async fn a_suspended_pull_follows_a_change_of_its_groups_filter() {
         let consumer = rig.peer();
         let producer = rig.peer();
         send_tagged(&producer, "first").await;
+        let is_by_tag = old.is_tag_type();
         join(&consumer, "g", vec![old]).await;
         let held = consumer.try_pull(Pull { flags: SUSPEND, suspend_ms: 60_000, ..of_group("T", 1, 7) });
         let changing = async {
@@ -118,7 +119,12 @@ async fn a_suspended_pull_follows_a_change_of_its_groups_filter() {
             send_tagged(&producer, "new").await;
             send_tagged(&producer, "old").await;
         };
-        let (pulled, ()) = tokio::join!(held, changing);
+        let (mut pulled, ()) = tokio::join!(held, changing);
+        if is_by_tag {
+            assert_eq!(pulled.code, ResponseCode::PULL_RETRY_IMMEDIATELY);
+            assert_eq!(pulled.fields.get("nextBeginOffset"), Some("1"));
+            pulled = consumer.try_pull(of_group("T", 1, 8)).await;
+        }
         assert_eq!(bodies(&pulled), ["new"]);
     }
 }

@@ -53,6 +53,14 @@ impl PullFilter {
         }
     }
 
+    /// The tags, if they come from the group's subscription.
+    pub(super) fn group_tags(&self) -> Option<&TagFilter> {
+        match self {
+            PullFilter::Of(subscription) => Some(&subscription.filter),
+            _ => None,
+        }
+    }
+
     pub(super) fn wants_all(&self) -> bool {
         match self {
             PullFilter::Own(filter) => matches!(filter, TagFilter::All),

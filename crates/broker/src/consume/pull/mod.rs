@@ -23,7 +23,7 @@ use raptormq_store::{Arrival, GetLimits, Queue};
 
 use self::filter::PullFilter;
 use self::logical::Position;
-use self::response::{read, read_cached, response_for, to_start};
+use self::response::{read, read_cached, redirect, response_for, to_start};
 use self::validation::{revalidate, rules_version};
 use super::long_polling::NotSuspended;
 use super::reader::Reader;
@@ -114,6 +114,7 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
         return reject_pending(responder, &failure);
     }
     let has_other_rules = pull.rules != rules_version(consumers);
+    let old_tags = if has_other_rules { pull.filter.group_tags().cloned() } else { None };
     if has_other_rules && let Err(failure) = revalidate(consumers, &mut pull, responder.connection().peer_addr()) {
         return reject_pending(responder, &failure);
     }
@@ -122,6 +123,11 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
     }
     if has_other_rules && recreated_topics::has_old_offset(consumers, &pull, responder.connection()) {
         let response = to_start(consumers, &pull, responder.connection());
+        return responder.write_response(|to, out| response.write(to, out));
+    }
+    // The client filters the response again, by the tags that it had when it sent the pull.
+    if old_tags.is_some_and(|old| pull.filter.group_tags() != Some(&old)) && !pull.progress.is_reset() {
+        let response = redirect(consumers, &pull, pull.queue_offset);
         return responder.write_response(|to, out| response.write(to, out));
     }
     let arrived = arrival.filter(|arrival| !has_other_rules && pull.begins_at(arrival));
