@@ -40,8 +40,8 @@ struct State {
     /// The groups that had an offset when the term began.
     stored: HashSet<u64>,
     seen: HashSet<u64>,
-    /// A consumer was moved, so messages were probably lost.
-    has_moved: bool,
+    /// The greatest offset from which each group was moved. If there is any, messages were probably lost.
+    moved_from: HashMap<u64, i64>,
     until_ms: i64,
 }
 
@@ -50,6 +50,8 @@ enum Key<'a> {
     Queue { topic: &'a str, queue_id: i32 },
     Group { group: &'a str, topic: &'a str, queue_id: i32 },
     Member { group_key: u64, connection_id: u64 },
+    Query { group_key: u64, connection_id: u64 },
+    FormerOwner { group_key: u64 },
     Seek { topic: &'a str, connection_id: u64 },
 }
 
@@ -109,7 +111,9 @@ impl ReusedOffsets {
         if is_exempt || (!is_committing && state.seen.contains(&seek)) {
             return None;
         }
-        state.has_moved = true;
+        let group_key = Key::Group { group, topic: &queue.topic, queue_id: queue.queue_id }.hashed();
+        let moved_from = state.moved_from.entry(group_key).or_default();
+        *moved_from = i64::max(*moved_from, *queue_offset);
         drop(state);
 
         tracing::warn!(
@@ -147,6 +151,14 @@ impl ReusedOffsets {
         }
     }
 
+    /// Records a query for the group's offset, with which a member takes over a queue.
+    pub(crate) fn note_query(&self, group: &str, topic: &str, queue_id: i32, peer: &Connection) {
+        if self.is_watching() {
+            let group_key = Key::Group { group, topic, queue_id }.hashed();
+            self.state.lock().see(Key::Query { group_key, connection_id: peer.id() }.hashed());
+        }
+    }
+
     /// Forgets the consumers that have not returned in time.
     pub(super) fn expire(&self, now_ms: i64) {
         let mut state = self.state.lock();
@@ -169,13 +181,21 @@ impl State {
         let is_first_of_group = self.see(group_key);
         let is_first_of_member = self.see(Key::Member { group_key, connection_id: peer.id() }.hashed());
         let has_offset = pull.progress.consumed().is_some();
+        let is_ahead = pull.progress.pulled_max().is_some_and(|delivered| pull.queue_offset > delivered);
         let is_returning = if has_offset && !is_broadcast {
+            let may_be_stale = if self.take(Key::Query { group_key, connection_id: peer.id() }.hashed()) {
+                // A client that was moved may keep committing its old offset for some seconds.
+                let was_moved = self.moved_from.get(&group_key).is_some_and(|from| pull.queue_offset <= *from);
+                is_first_of_group || (was_moved && (is_first_of_member || is_ahead))
+            } else {
+                // The first member to return takes over all queues, so their owners may not be the first to pull.
+                is_first_of_member && self.see(Key::FormerOwner { group_key }.hashed())
+            };
             // A group that got its first offset in this term has read nothing before.
-            is_first_of_group && self.stored.contains(&group_key)
+            may_be_stale && self.stored.contains(&group_key)
         } else {
             // Each member has a position of its own. Without a sign of loss, this one has merely reconnected.
-            let is_ahead = pull.progress.pulled_max().is_some_and(|delivered| pull.queue_offset > delivered);
-            is_first_of_group || (is_first_of_member && (is_ahead || self.has_moved))
+            is_first_of_group || (is_first_of_member && (is_ahead || !self.moved_from.is_empty()))
         };
         (is_returning && pull.queue_offset > end).then_some(end)
     }
@@ -183,6 +203,12 @@ impl State {
     /// Returns whether the key is new.
     fn see(&mut self, key: u64) -> bool {
         self.seen.len() < SEEN_MAX && self.seen.insert(key)
+    }
+
+    /// Forgets the key, and returns whether it was seen. A full table stays full, or the keys that it has missed would
+    /// count as new.
+    fn take(&mut self, key: u64) -> bool {
+        self.seen.len() < SEEN_MAX && self.seen.remove(&key)
     }
 }
 

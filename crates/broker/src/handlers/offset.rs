@@ -35,6 +35,7 @@ pub(crate) fn query_consumer_offset(
             if call.request.fields.get(FINAL_FIELD).is_some() {
                 queue_offsets::require_final_state(broker, header.topic)?;
             }
+            broker.consumers.reused_offsets.note_query(header.consumer_group, header.topic, header.queue_id, call.peer);
             let rewound = consumer_offsets::rewound(broker, call, &header);
             let offset = rewound.map_or_else(|| consumer_offset(broker, &header), Ok)?;
             Ok(call.success_with(&OffsetResponseHeader { offset }))

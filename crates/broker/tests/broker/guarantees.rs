@@ -144,6 +144,31 @@ async fn a_running_consumer_gets_the_messages_that_reuse_lost_offsets() {
 }
 
 #[tokio::test]
+async fn a_member_is_moved_back_although_another_has_taken_over_its_queue() {
+    let rig = after_crash(5).await;
+    let early = rig.peer();
+    assert_eq!(early.consumer_offset("g", "T", 0).await, Some(1));
+    assert_eq!(poll(&early, Pull::new("T", 1)).await, (ResponseCode::SUCCESS, 7));
+    assert_eq!(poll(&rig.peer(), Pull::new("T", 5)).await, (ResponseCode::PULL_RETRY_IMMEDIATELY, 2));
+    assert_eq!(poll(&rig.peer(), Pull::new("T", 5)).await, (ResponseCode::SUCCESS, 7), "a reconnection");
+}
+
+#[tokio::test]
+async fn a_member_that_inherits_a_lost_offset_is_moved_back() {
+    let rig = after_crash(5).await;
+    let owner = rig.peer();
+    let moved = (ResponseCode::PULL_RETRY_IMMEDIATELY, 2);
+    assert_eq!(poll(&owner, Pull::new("T", 5)).await, moved);
+    let successor = rig.peer();
+    let served = (ResponseCode::SUCCESS, 7);
+    for (offset, expected) in [(5, moved), (5, moved), (6, served), (4, served)] {
+        owner.ok(commit(offset)).await;
+        assert_eq!(successor.consumer_offset("g", "T", 0).await, Some(offset));
+        assert_eq!(poll(&successor, Pull::new("T", offset)).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn consumers_with_their_own_offsets_continue_at_the_first_reused_one() {
     let rig = after_crash(5).await;
     for group in ["g", "broadcast", "broadcast"] {
