@@ -5,9 +5,7 @@ use raptormq_protocol::message::record::RECORD_BYTES_MIN;
 
 use crate::catalog::QueueState;
 
-/// More messages than a queue can have waiting for the upload. A queue that was empty continues right after the start
-/// of a file of the default size, which therefore stays sparse. The store has the same value, as `RESTORE_GAP`.
-pub(crate) const OFFSETS: i64 = 4000 * 300_000 + 1;
+pub(crate) const OFFSETS: i64 = raptormq_protocol::unstable::RESTORE_GAP;
 
 /// Where all LMQs continue in a log that is restored at `log_start`. The bucket does not have their ends, so this exceeds
 /// the number of all messages. Every restored master begins a generation, so it also exceeds what followed an earlier

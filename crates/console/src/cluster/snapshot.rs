@@ -13,6 +13,7 @@ use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, dead_letter_topic};
+use raptormq_protocol::unstable::RESTORE_GAP;
 use serde::Serialize;
 
 use super::controllers::ControllerGroup;
@@ -26,9 +27,6 @@ use super::sizes::SizeHistogram;
 use super::tables::Tables;
 use super::{Server, Targets, groups, topics};
 use crate::failure::{Code, Errors, Failure, Result, ServerError};
-
-/// The offsets that a restore from tiered storage leaves out of each queue. The tier has the same value.
-pub(crate) const RESTORE_GAP: i64 = 4000 * 300_000 + 1;
 
 #[derive(Default)]
 pub(crate) struct Snapshot {

@@ -13,6 +13,11 @@ pub mod trace;
 /// Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
 pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 
+/// The offsets that a restore from tiered storage leaves out of each queue: more than can be waiting for the upload.
+///
+/// A queue that was empty continues right after the start of a file of the default size, which therefore stays sparse.
+pub const RESTORE_GAP: i64 = 4000 * 300_000 + 1;
+
 /// The tags that an expression such as `a || b` selects.
 ///
 /// Java trims only ASCII, so a no-break or ideographic space belongs to its tag. Earlier releases of RaptorMQ trimmed

@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use raptormq_protocol::unstable::RESTORE_GAP;
+
 use super::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, QueueEntry};
 use super::files::QueueFiles;
 use super::lite::{self, names::is_lite};
@@ -37,8 +39,6 @@ pub(crate) enum Replayed {
 const RECORD_BYTES_MIN: i64 = raptormq_protocol::message::record::RECORD_BYTES_MIN as i64;
 /// A queue may always skip this many offsets, regardless of the log's size.
 const PASSED_OVER_MAX: i64 = 1 << 16;
-/// The offsets that a restore from tiered storage leaves out of each queue; `gap::OFFSETS` in the crate `tier`.
-const RESTORE_GAP: i64 = 4000 * 300_000 + 1;
 /// How many such gaps may precede a queue's first entry.
 const RESTORE_GAPS_MAX: i64 = 1000;
 /// The same for LMQs, which continue after two gaps for each master that the bucket has had; see `gap::lmq_start`.
