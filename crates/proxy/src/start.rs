@@ -13,7 +13,7 @@ use raptormq_remoting::task;
 use raptormq_remoting::{Acceptor, ClientOptions, ClientTls, Inbound};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic_health::server::HealthReporter;
 
 use crate::access::{Access, Checks};
@@ -233,6 +233,7 @@ impl Serving {
         self.accept_tasks.shutdown().await;
         self.readiness.stop().await;
         let seconds = proxy.config.grpc_shutdown_time_seconds;
+        let began = Instant::now();
         if timeout(Duration::from_secs(seconds), self.drain()).await.is_err() {
             tracing::warn!(
                 seconds,
@@ -245,6 +246,9 @@ impl Serving {
         proxy.sessions.close();
         self.ports.close().await;
         trace::finish(proxy).await;
+        // Last, because older remoting clients fail from here until their connections close.
+        let left = Duration::from_secs(seconds).saturating_sub(began.elapsed());
+        timeout(left, self.limits.drain()).await.unwrap_or_default();
         proxy.brokers.close();
         self.ports.remoting.shutdown().await;
     }
@@ -264,7 +268,8 @@ impl Serving {
             sessions.close();
             consumers.close();
         };
-        tokio::join!(self.ports.drain(), end_polls, self.limits.drain());
+        self.limits.ask_to_reconnect();
+        tokio::join!(self.ports.drain(), end_polls);
     }
 }
 

@@ -34,6 +34,7 @@ pub(crate) struct RequestLimits {
     /// For the bytes of rejected requests that wait for a new copy of the users.
     unverified: Arc<Semaphore>,
     is_stopping: AtomicBool,
+    is_draining: AtomicBool,
 }
 
 struct Limit {
@@ -90,15 +91,23 @@ impl RequestLimits {
             heartbeat_bytes: limit(bytes.max(server.frame_bytes_max), "unfinishedBytesMax"),
             unverified: Arc::new(Semaphore::new(server.frame_bytes_max as usize)),
             is_stopping: AtomicBool::new(false),
+            is_draining: AtomicBool::new(false),
         }
     }
 
-    /// Rejects every request once the proxy is stopping.
+    /// Rejects requests once the proxy is stopping. A client that does not know GO_AWAY would use up its retries on the
+    /// same connection, so it is served until that is about to close.
     pub(super) fn check_running(&self, version: Version) -> Result<(), Failure> {
         if !self.is_stopping.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let code = if version > Version::V5_3_1 { ResponseCode::GO_AWAY } else { ResponseCode::SERVICE_NOT_AVAILABLE };
+        let code = if version > Version::V5_3_1 {
+            ResponseCode::GO_AWAY
+        } else if self.is_draining.load(Ordering::Relaxed) {
+            ResponseCode::SERVICE_NOT_AVAILABLE
+        } else {
+            return Ok(());
+        };
         Err(Failure::new(code, "the proxy is stopping"))
     }
 
@@ -133,9 +142,15 @@ impl RequestLimits {
         }
     }
 
+    /// Responds with GO_AWAY from now on, to the clients that know it.
+    pub(crate) fn ask_to_reconnect(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
     /// Stops accepting requests, and waits for all but long polls to complete.
     pub(crate) async fn drain(&self) {
-        self.is_stopping.store(true, Ordering::Relaxed);
+        self.ask_to_reconnect();
+        self.is_draining.store(true, Ordering::Relaxed);
         for limit in [&self.sends, &self.others] {
             drop(limit.semaphore.acquire_many(limit.size).await);
         }
@@ -243,5 +258,22 @@ fn subtract<K: Borrow<Q> + Eq + Hash, Q: Eq + Hash + ?Sized>(shares: &mut HashMa
     match shares.get_mut(key) {
         Some(share) if *share > amount => *share -= amount,
         _ => drop(shares.remove(key)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_does_not_know_go_away_is_served_until_the_drain() {
+        let limits = RequestLimits::new(&ProxySettings::new(&raptormq_config::Environment::default()));
+        let versions = [Version::V5_3_1, Version::release(5, 3, 2)];
+        let rejections = || versions.map(|version| limits.check_running(version).err().map(|failure| failure.code));
+        assert_eq!(rejections(), [None, None]);
+        limits.ask_to_reconnect();
+        assert_eq!(rejections(), [None, Some(ResponseCode::GO_AWAY)]);
+        limits.drain().await;
+        assert_eq!(rejections(), [Some(ResponseCode::SERVICE_NOT_AVAILABLE), Some(ResponseCode::GO_AWAY)]);
     }
 }
