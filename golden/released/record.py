@@ -8,7 +8,8 @@ import frames, launcher
 
 SEND, PULL, QUERY, OFFSET, COMMIT, CREATE_TOPIC, TOPICS, UPDATE_BROKER, MAX, MIN = 10, 11, 12, 14, 15, 17, 21, 25, 30, 31
 VIEW, END, UPDATE_ACCOUNT, PUT_KV, GET_KV, CREATE_GROUP, GROUPS, UPDATE_NAMESRV = 33, 37, 50, 100, 101, 200, 201, 318
-ROUTE, DRAIN = 105, 205
+ROUTE, DRAIN, RESET_OFFSET, REPLICA_STATE = 105, 205, 222, 29031
+OFFSET_MOVED = 21
 PREPARED, COMMITTED, ROLLED_BACK = 4, 8, 12
 PATIENCE_S = 60
 
@@ -81,8 +82,8 @@ def signed(code, body=b"", account=ADMIN, **fields):
     return {"code": code, "extFields": frames.signed(fields, body, *account)}
 
 
-def pull(topic, queue, offset, account=ADMIN, tags="*"):
-    return signed(PULL, account=account, consumerGroup="billing", topic=topic, queueId=queue, queueOffset=offset, maxMsgNums=1,
+def pull(topic, queue, offset, account=ADMIN, tags="*", group="billing"):
+    return signed(PULL, account=account, consumerGroup=group, topic=topic, queueId=queue, queueOffset=offset, maxMsgNums=1,
                   sysFlag=4, commitOffset=0, suspendTimeoutMillis=0, subscription=tags, subVersion=0, expressionType="TAG")
 
 
@@ -133,25 +134,42 @@ def fill_namesrv(namesrv, broker, directory):
     return signed(ROUTE, topic="Payments")
 
 
+def leave_reset_pending(broker):
+    """Returns the pull that learns of the reset, with its answer. That pull ends a reset, so there is a second one."""
+    reset = signed(RESET_OFFSET, topic="Orders", group="replay", queueId=0, offset=2, timestamp=-1, isForce="true")
+    broker.do(CREATE_GROUP, b'{"groupName":"replay"}')
+    broker.ask(reset)
+    noted = broker.noted(pull("Orders", 0, 9, group="replay"), code=OFFSET_MOVED)
+    broker.ask(reset)
+    return noted
+
+
+def first_term(broker):
+    request = signed(REPLICA_STATE, b'"report"')
+    return {"request": request, "term": json.loads(broker.ask(request, b'"report"')[1])["history"]["terms"][0]}
+
+
 def fill(broker, store):
-    """Returns the request that commits the open transaction."""
+    """Returns the request that commits the open transaction, and the pull that learns of a reset."""
     def has(name, text):
         return (store / name).exists() and text in "".join((store / name).read_text(errors="replace").split())
 
     send_orders(broker, range(30))
+    moved = leave_reset_pending(broker)
     send(broker, "Delayed", 0, b"delivered", UNIQ_KEY="delivered", DELAY=1)
     broker.ask(send_half(broker, "committed", COMMITTED))
     broker.ask(send_half(broker, "rolled-back", ROLLED_BACK))
     for group, queue, offset in OFFSETS:
         broker.do(COMMIT, consumerGroup=group, topic="Orders", queueId=queue, commitOffset=offset)
     until("consumer offsets on disk", lambda: has("config/consumerOffset.json", "{1:11}"))
+    until("the reset on disk", lambda: has("config/pendingResets.json", "Orders@replay"))
     until("delay offsets on disk", lambda: has("config/delayOffset.json", "{1:1"))
     until("the ends of the queues on disk", lambda: has("raptormq.queues", "Orders"))
     # After a kill only the commit log has what follows.
     send(broker, "Delayed", 0, b"two hours later", UNIQ_KEY="waiting", DELAY=18)
     commit = send_half(broker, "open", COMMITTED)
     send_orders(broker, range(30, 40))
-    return commit
+    return commit, moved
 
 
 def questions(broker):
@@ -186,8 +204,9 @@ def record(binary, folder, how):
         broker = Server(stack, binary, home, "broker", f"namesrvAddr=127.0.0.1:{namesrv.port}\n{BROKER}")
         configure(namesrv, broker)
         route = fill_namesrv(namesrv, broker, home / "namesrv")
-        answers = {"commit": fill(broker, home / "store"), "pullCommitted": pull("Payments", 0, 1),
-                   "pullDelayed": pull("Delayed", 0, 1), "broker": list(questions(broker)),
+        commit, moved = fill(broker, home / "store")
+        answers = {"commit": commit, "firstTerm": first_term(broker), "pullCommitted": pull("Payments", 0, 1),
+                   "pullDelayed": pull("Delayed", 0, 1), "broker": [*questions(broker), moved],
                    "namesrv": [namesrv.noted(signed(GET_KV, **entry)) for entry in (KV, REMEMBERED)], "drainedRoute": route}
         # In the other order, the broker's next start would end the drain.
         for server in (namesrv, broker):

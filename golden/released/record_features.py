@@ -17,6 +17,7 @@ from typing import Any
 from record import ADMIN, CREATE_GROUP, CREATE_TOPIC, MAX, PATIENCE_S, READER, Server, send, signed, until
 
 RUNTIME_INFO, CREATE_USER, CREATE_ACL, POP, ACK = 28, 3001, 3006, 200050, 200051
+DELETE_USER, LIST_USERS = 3003, 3005
 HOUR_S = 3600
 BROKER = f"""\
 brokerName=broker-a
@@ -48,6 +49,23 @@ def status(broker: Server) -> Any:
     return json.loads(broker.ask(signed(RUNTIME_INFO))[1])["table"]
 
 
+def noted_json(broker: Server, request: Any) -> dict[str, Any]:
+    return {"request": request, "code": 0, "json": json.loads(broker.ask(request)[1])}
+
+
+def fill_users(broker: Server) -> dict[str, Any]:
+    """Adds the reader and a deleted user. Returns the request for the users and their revisions, with its response."""
+    for name, password in (READER, ("former", "former-secret")):
+        broker.do(CREATE_USER, json.dumps({"password": password, "userType": "Normal"}).encode(), username=name)
+    broker.do(DELETE_USER, username="former")
+    entries = [{"resource": name, "actions": ["Sub"], "decision": "Allow"} for name in ("Topic:Orders", "Group:shipping")]
+    subject = f"User:{READER[0]}"
+    broker.do(CREATE_ACL, json.dumps({"subject": subject, "policies": [{"entries": entries}]}).encode(), subject=subject)
+    noted = noted_json(broker, signed(LIST_USERS, withRevisions="true"))
+    assert "deleted" in noted["json"]["revisions"]["former"]
+    return noted
+
+
 def pop(broker: Server, group: str, count: int, order: bool) -> list[Any]:
     """Pops the first messages of Orders for an hour, and returns the requests that acknowledge them."""
     popped = broker.do(POP, consumerGroup=group, topic="Orders", queueId=-1, maxMsgNums=count, invisibleTime=HOUR_S * 1000,
@@ -58,7 +76,7 @@ def pop(broker: Server, group: str, count: int, order: bool) -> list[Any]:
 
 
 def fill(broker: Server, store: Path) -> dict[str, Any]:
-    """Returns the acks that are left for a later release to send."""
+    """Returns the acks that are left for a later release to send, and the users that it must list."""
 
     def has(name: str, text: str) -> bool:
         return (store / name).exists() and text in "".join((store / name).read_text().split())
@@ -66,10 +84,7 @@ def fill(broker: Server, store: Path) -> dict[str, Any]:
     def end(topic: str) -> int:
         return int(broker.do(MAX, topic=topic, queueId=0)["offset"])
 
-    broker.do(CREATE_USER, json.dumps({"password": READER[1], "userType": "Normal"}).encode(), username=READER[0])
-    entries = [{"resource": name, "actions": ["Sub"], "decision": "Allow"} for name in ("Topic:Orders", "Group:shipping")]
-    subject = f"User:{READER[0]}"
-    broker.do(CREATE_ACL, json.dumps({"subject": subject, "policies": [{"entries": entries}]}).encode(), subject=subject)
+    users = fill_users(broker)
     for topic in ("Orders", "Timers"):
         broker.do(CREATE_TOPIC, topic=topic, defaultTopic="TBW102", readQueueNums=1, writeQueueNums=1, perm=6,
                   topicFilterType="SINGLE_TAG", order="false")  # fmt: skip
@@ -89,7 +104,7 @@ def fill(broker: Server, store: Path) -> dict[str, Any]:
     broker.ask(acks[1])
     until("the ack in the log", lambda: end("rmq_sys_wheel_timer") > timers)
     until("the FIFO table on disk", lambda: has("config/consumerOrderInfo.json", '"cm":1'))
-    return {"ack": acks[2], "fifoAck": fifo_acks[1]}
+    return {"ack": acks[2], "fifoAck": fifo_acks[1], "users": users}
 
 
 def take_sparse_files(home: Path) -> dict[str, Any]:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from record import (
+    ADMIN,
     COMMIT,
     CREATE_GROUP,
     CREATE_TOPIC,
@@ -23,6 +24,7 @@ from record import (
     MIN,
     OFFSET,
     PATIENCE_S,
+    RESET_OFFSET,
     UPDATE_BROKER,
     Server,
     free_port,
@@ -31,12 +33,12 @@ from record import (
     signed,
     until,
 )
-from record_features import ACK, status, take_sparse_files
+from record_features import ACK, fill_users, noted_json, status, take_sparse_files
 
 CREATE_TOPICS, DELETE_TOPIC, CREATE_GROUPS, EXPIRE, TOPIC, GROUP = 18, 215, 225, 329, 351, 352
 CREATE_STATIC_TOPIC, CONTROLLER_STATUS, POP_LITE, SUBSCRIBE_LITE = 513, 29005, 200070, 200071
-RESET_OFFSET, CLEAN_QUEUES, SET_COLD_THRESHOLD, COLD_READS = 222, 306, 2001, 2003
-TOPIC_NOT_EXIST = 17
+CLEAN_QUEUES, SET_COLD_THRESHOLD, COLD_READS, DELETE_OFFSETS = 306, 2001, 2003, 29010
+TOPIC_NOT_EXIST, QUERY_NOT_FOUND = 17, 22
 LOG_FILE_BYTES = 32768
 CENTURY_HOURS = 876000
 COMPACTED = "+cleanup.policy=COMPACTION"
@@ -75,6 +77,12 @@ maxIndexNum=100
 fileReservedTime={CENTURY_HOURS}
 tieredStoreFileReservedTime={CENTURY_HOURS}
 cleanFileForciblyEnable=false
+"""
+# With these settings, a master in controller mode seals the users in its log.
+AUTHENTICATION = f"""\
+authenticationEnabled=true
+initAuthenticationUser={{"username":"{ADMIN[0]}","password":"{ADMIN[1]}"}}
+innerClientAuthenticationCredentials={{"accessKey":"{ADMIN[0]}","secretKey":"{ADMIN[1]}"}}
 """
 
 
@@ -186,8 +194,14 @@ def fill_log(broker: Server, stores: list[Path]) -> None:
     send(broker, "Static", 0, b"logical")
 
 
-def noted_json(broker: Server, request: Any) -> dict[str, Any]:
-    return {"request": request, "code": 0, "json": json.loads(broker.ask(request)[1])}
+def delete_offsets(broker: Server) -> Iterator[dict[str, Any]]:
+    """The group audit loses its offset in Archive, and keeps the one in Prices."""
+    broker.do(CREATE_GROUP, b'{"groupName":"audit"}')
+    for topic in ("Archive", "Prices"):
+        broker.do(COMMIT, consumerGroup="audit", topic=topic, queueId=0, commitOffset=2)
+    assert "lag" in broker.do(DELETE_OFFSETS, group="audit", topic="Archive")
+    for topic, code in (("Archive", QUERY_NOT_FOUND), ("Prices", 0)):
+        yield broker.noted(signed(OFFSET, consumerGroup="audit", topic=topic, queueId=0, setZeroIfNotFound="false"), code=code)
 
 
 def responses(broker: Server) -> Iterator[dict[str, Any]]:
@@ -238,7 +252,7 @@ def record(binary: Path, directory: Path, count: int, signum: signal.Signals) ->
             address = f"127.0.0.1:{free_port()}"
             peers = f"controllerDLegerGroup=controllers\ncontrollerDLegerPeers=n0-{address}\ncontrollerDLegerSelfId=n0\n"
             start("controller", "controller", peers)
-            settings += f"enableControllerMode=true\ncontrollerAddr={address}\n"
+            settings += f"enableControllerMode=true\ncontrollerAddr={address}\n{AUTHENTICATION}"
         master = start("n0", "broker", settings)
         until("a master", lambda: status(master)["brokerActive"] == "true")
         brokers = [master, *(start(f"n{n}", "broker", settings) for n in range(1, count))]
@@ -248,8 +262,12 @@ def record(binary: Path, directory: Path, count: int, signum: signal.Signals) ->
         fill_lmqs(master, home / "n0/store")
         answers = fill_lite_topics(master)
         answers["endOfExpiredLmq"] = signed(MAX, topic=EXPIRED_LMQ, queueId=0)
+        answers["broker"] = list(delete_offsets(master))
+        if count > 1:
+            answers["broker"].append(fill_users(master))
+            assert any(b"sealedUsers" in path.read_bytes() for path in home.glob("n0/store/commitlog/*"))
         fill_log(master, [home / f"n{n}/store" for n in range(count)])
-        answers["broker"] = list(responses(master))
+        answers["broker"] += responses(master)
         if count > 1:
             answers["election"] = controller_status()["recentElections"][0]
         # A clean stop removes the change logs, and a group's log files are too small for such tables.

@@ -7,7 +7,7 @@ use raptormq_testkit::free_broker_port;
 use raptormq_testkit::peer::pull_header;
 
 use super::brokers::{ADMIN, Brokers, bodies, members, signed};
-use super::{Home, MINUTE_MS, broker_settings, check_store, fixtures, request};
+use super::{Home, MINUTE_MS, assert_recorded_response, broker_settings, check_store, fixtures, request};
 
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// May consume Orders as the group shipping.
@@ -40,6 +40,9 @@ async fn assert_every_release_resumes(case: &str) {
         let home = Home::copy_of(fixture);
 
         let brokers = start(&home, MINUTE_MS);
+        if let Some(users) = home.recording.get("users") {
+            assert_recorded_response(&brokers.call(request(&users["request"])).await, users);
+        }
         assert_eq!(brokers.call(signed(READER, pull("Timers"))).await.code, ResponseCode::NO_PERMISSION);
         assert_eq!(bodies(&brokers.call(signed(ADMIN, pull("Timers"))).await), ["delivered"]);
         assert_eq!(bodies(&brokers.call(signed(READER, pop("shipping", false))).await), ["order 4", "order 5"]);

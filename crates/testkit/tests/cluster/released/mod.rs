@@ -58,6 +58,11 @@ async fn assert_opens_intact(home: &Home) {
     assert_recorded_responses(&Peer::new(namesrv.local_addr().to_string()), &recording["namesrv"]).await;
     let (broker, peer) = home.broker(&namesrv, MINUTE_MS);
     assert_recorded_responses(&peer, &recording["broker"]).await;
+    if let Some(first) = recording.get("firstTerm") {
+        let response = peer.ok(request(&first["request"]).body(r#""report""#)).await;
+        let report: Value = serde_json::from_slice(&response.body).unwrap();
+        assert!(includes(&report["history"]["terms"][0], &first["term"]), "recorded {first}\nfound {report}");
+    }
     if let Some(route) = recording.get("drainedRoute") {
         assert_is_read_only(&Peer::new(namesrv.local_addr().to_string()), route).await;
     }

@@ -14,7 +14,7 @@ use raptormq_testkit::peer::{field, pull_header, send_header};
 use raptormq_testkit::{Peer, free_broker_port, until};
 use serde_json::Value;
 
-use super::brokers::{Brokers, bodies, members};
+use super::brokers::{ADMIN, Brokers, bodies, members, signed};
 use super::{
     Home, MINUTE_MS, assert_recorded_response, broker_settings, check_store, conf, fixtures, includes, request,
 };
@@ -104,7 +104,8 @@ async fn assert_has_recorded_topics(home: &Home, brokers: &Brokers) {
 
 async fn assert_clients_continue(home: &Home, brokers: &Brokers) {
     let subscription = home.recording["subscription"].as_str().unwrap().to_owned();
-    assert!(brokers.call(Request::new(RequestCode::LITE_SUBSCRIPTION_CTL).body(subscription)).await.is_success());
+    let subscribe = Request::new(RequestCode::LITE_SUBSCRIPTION_CTL).body(subscription);
+    assert!(brokers.call(signed(ADMIN, subscribe)).await.is_success());
     let mut popped = bodies(&brokers.call_until(request(&home.recording["popLite"]), Response::is_success).await);
     popped.sort();
     assert_eq!(popped, ["alice 1", "bob 0"], "the others were acknowledged or skipped");
@@ -158,14 +159,15 @@ fn settings(home: &Home, member: &Path, controller: &str) -> BrokerSettings {
 }
 
 fn pull(topic: &str) -> Request {
-    Request::new(RequestCode::PULL_MESSAGE).header(&pull_header("billing", topic))
+    signed(ADMIN, Request::new(RequestCode::PULL_MESSAGE).header(&pull_header("billing", topic)))
 }
 
 /// Sends a message as the recorder does, with `text` as its body and as a property. Returns its queue offset.
 async fn send(brokers: &Brokers, topic: &str, property: &str, text: &'static str) -> i64 {
     let properties = format!("{property}\u{1}{text}\u{2}");
     let header = SendMessageRequestHeaderV2 { flag: 7, properties: Some(&properties), ..send_header("shop", topic) };
-    let response = brokers.call(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(text)).await;
+    let message = Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(text);
+    let response = brokers.call(signed(ADMIN, message)).await;
     assert!(response.is_success(), "{topic}: {response:?}");
     field(&response.fields, "queueOffset").parse().unwrap()
 }
