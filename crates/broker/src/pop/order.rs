@@ -14,6 +14,8 @@ use super::record::{MESSAGES_MAX, Receipt};
 use crate::metadata::offsets::{GroupQueue, split_key};
 
 const HOUR_MS: i64 = 3_600_000;
+/// Leaves a group time to pop a visible message again, even with `fileReservedTime=0`.
+const VISIBLE_KEEP_MS_MIN: i64 = 600_000;
 
 impl Pops {
     /// The number of messages in a part of the log that block an ordered group. Waits for the disk.
@@ -24,7 +26,8 @@ impl Pops {
         let core = &*self.core;
         let now_ms = core.now_ms();
         let stay_ms = super::worker::stay_ms(&core.settings().broker);
-        let expired_ms = now_ms - i64::from(core.settings().store.file_reserved_time) * HOUR_MS;
+        let reserved_ms = i64::from(core.settings().store.file_reserved_time) * HOUR_MS;
+        let expired_ms = now_ms - reserved_ms.max(VISIBLE_KEEP_MS_MIN);
         let mut blocked = Vec::new();
         self.for_each_order(&mut |queue, info, from| {
             let is_late = !info.counts.is_empty() || now_ms.saturating_sub(info.pop_time_ms) >= stay_ms;

@@ -102,16 +102,20 @@ async fn a_checkpoint_keeps_the_file_of_its_message() {
 
 #[tokio::test]
 async fn an_ordered_pop_keeps_the_file_of_its_message_as_long_as_a_retry_would_be_kept() {
-    let popper = with_three_files().await;
-    let ordered = PopMessageRequestHeader { order: true, ..wanted(1) };
-    pop(&popper.peer, ordered.clone()).await;
-    popper.clock.advance(INVISIBLE_MS + 3 * DAY_MS - 1);
-    age_files(&popper);
-    until_deleted(&popper, 0).await;
-    popper.rig.settle().await;
-    assert_eq!(names(&pop(&popper.peer, ordered).await), "fails");
-    popper.clock.advance(INVISIBLE_MS + 3 * DAY_MS);
-    until_deleted(&popper, 1).await;
+    for (reserved_hours, kept_ms) in [(72, 3 * DAY_MS), (0, 600_000)] {
+        let popper = with_three_files().await;
+        let ordered = PopMessageRequestHeader { order: true, ..wanted(1) };
+        pop(&popper.peer, ordered.clone()).await;
+        popper.clock.advance(INVISIBLE_MS + kept_ms - 1);
+        let update = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(format!("fileReservedTime={reserved_hours}"));
+        assert!(popper.peer.call(update).await.is_success());
+        age_files(&popper);
+        until_deleted(&popper, 0).await;
+        popper.rig.settle().await;
+        assert_eq!(names(&pop(&popper.peer, ordered).await), "fails");
+        popper.clock.advance(INVISIBLE_MS + kept_ms);
+        until_deleted(&popper, 1).await;
+    }
 }
 
 #[tokio::test]
