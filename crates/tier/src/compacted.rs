@@ -6,12 +6,13 @@
 
 use bytes::{BufMut, Bytes};
 use raptormq_protocol::collections::DynSort;
+use raptormq_protocol::unstable::RESTORE_GAP;
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::Bucket;
 use crate::catalog::Catalog;
 use crate::segment::ObjectId;
-use crate::{Error, ErrorKind, Result, gap};
+use crate::{Error, ErrorKind, Result};
 
 const DIRECTORY: &str = "compacted";
 const INDEX_SUFFIX: &str = ".index";
@@ -106,7 +107,7 @@ impl QueueCopy {
     pub(crate) fn is_deleted(&self, catalog: &Catalog, deleted_at: Option<i64>) -> bool {
         let is_gone = match catalog.queue(&self.topic, self.queue_id) {
             // A restored store wrote it, and the master has taken that store's gap back. It would hide later records.
-            Some(queue) if self.end.saturating_sub(queue.offsets.end) > gap::OFFSETS / 2 => true,
+            Some(queue) if self.end.saturating_sub(queue.offsets.end) > RESTORE_GAP / 2 => true,
             // A restore's gap has no marks, so only a recreated queue has a later one at a copied offset.
             Some(queue) => queue.marks.iter().any(|mark| mark.offset < self.end && mark.log_offset >= self.log_end),
             None => self.is_listed,

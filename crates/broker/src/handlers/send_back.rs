@@ -45,7 +45,7 @@ pub(crate) fn send_back(
     header: ConsumerSendMsgBackRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     let group = broker.core.group_or_create(header.group).ok_or_else(|| Failure::no_group_to_retry(header.group))?;
-    // A group without retry queues still keeps its dead letters: a consumer that pops acknowledges the original next.
+    // A group without retry queues still keeps its dead letters: a pop consumer acknowledges the message next.
     if group.retry_queue_nums <= 0 && header.delay_level >= 0 {
         call.responder().write_response(responses::write_success);
         return Ok(Reply::Done);

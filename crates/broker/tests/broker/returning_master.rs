@@ -119,6 +119,7 @@ async fn it_copies_nothing_from_a_slave_with_another_secret_and_accepts_no_chang
     slave.settings.store.ha_shared_secret = "the secret of another group".into();
     slave.restart().await;
     master.start();
+    metrics::probe(&master, "/readyz", 503, "is copying").await;
     metrics::probe(&master, "/readyz", 503, "haSharedSecret is missing or different").await;
     let peer = master.peer();
     assert!(peer.rejected(request("3003 username=a")).await.1.starts_with("nothing was changed"));

@@ -119,6 +119,7 @@ impl SendReceipt {
     ) -> Result<SendReceipt> {
         let Some(status) = SendStatus::of(response.code()) else {
             let error = Error::from_response(response.code().0, response.remark(), address);
+            // This includes `NO_MASTER`: the broker may have forwarded the request and lost the response.
             let may_be_stored = error.remark().is_some_and(|remark| remark.contains(remarks::DLEDGER_GROUP));
             return Err(if may_be_stored { error.with_outcome_unknown() } else { error });
         };

@@ -136,7 +136,11 @@ async fn a_rejected_retry_does_not_hide_that_the_first_attempt_may_be_stored() {
     cluster.state.lock().silent.insert(SEND);
     let client = Client::connect(cluster.namesrv()).await.unwrap();
     let producer = client.producer("p").timeout(Duration::MAX).start().await.unwrap();
-    for (remark, is_unknown) in [("the disk is full", false), ("the DLedger group has no majority", true)] {
+    for (remark, is_unknown) in [
+        ("the disk is full", false),
+        ("the DLedger group has no majority", true),
+        ("this broker reaches no master that its DLedger group has elected", true),
+    ] {
         let ack = producer.enqueue(Message::new("T", "x")).await.unwrap();
         for (code, remark) in
             [(ResponseCode::SERVICE_NOT_AVAILABLE, Some(remark)), (ResponseCode::MESSAGE_ILLEGAL, None)]

@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use raptormq_protocol::message::record::{self, Placement, RECORD_BYTES_MIN, RecordParts, RecordView};
 use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::SELF_TEST_TOPIC;
+use raptormq_protocol::unstable::RESTORE_GAP;
 use raptormq_store::{LogCopy, QueueType, Store};
 
 use super::local::Term;
@@ -19,7 +20,7 @@ use crate::catalog::{Catalog, metadata_name};
 use crate::metadata::Metadata;
 use crate::segment::Fingerprint;
 use crate::state::Checkpoint;
-use crate::{Error, ErrorKind, Result, gap};
+use crate::{Error, ErrorKind, Result};
 
 /// The most bytes that are appended at once, and the usual length of a filler.
 const BATCH_BYTES: usize = 1 << 20;
@@ -81,7 +82,7 @@ pub(super) fn crosses_restore(store: &Store, catalog: &Catalog, end: i64) -> boo
     catalog.queues().filter(|(_, _, queue)| queue.queue_type == QueueType::Simple).any(|(topic, queue_id, queue)| {
         let local_end = store.queue(topic, queue_id).map(|local| local.max_offset());
         let local_end = if log_start == 0 { local_end.or(Some(0)) } else { local_end.filter(|end| *end > 0) };
-        let is_gap = |count: i64| count > end - log_start || count > missed_count_max.max(gap::OFFSETS / 2);
+        let is_gap = |count: i64| count > end - log_start || count > missed_count_max.max(RESTORE_GAP / 2);
         local_end.is_some_and(|local_end| is_gap(queue.offsets.end - local_end))
     })
 }

@@ -7,13 +7,14 @@
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::SELF_TEST_TOPIC;
+use raptormq_protocol::unstable::RESTORE_GAP;
 use raptormq_store::Store;
 
 use super::worker::Session;
 use crate::catalog::{Catalog, Change, Progress};
 use crate::segment::{Fingerprint, Run, Segment};
 use crate::write::is_uploaded;
-use crate::{Error, ErrorKind, Result, gap};
+use crate::{Error, ErrorKind, Result};
 
 /// Whether the log begins with the record of a restore, and the catalog does not continue into it yet.
 pub(super) fn is_new(session: &Session) -> bool {
@@ -74,7 +75,7 @@ pub(super) fn foreign_gaps(store: &Store, catalog: &Catalog, log_offset: i64) ->
         let Some(queue) = store.queue(topic, queue_id) else { continue };
         let unreadable = |error| Error::new(ErrorKind::Local, format!("cannot read the queue {queue:?}: {error}"));
         let end = store.offsets_in_log(&queue, 0, log_offset..i64::MAX).map_err(unreadable)?.start;
-        if archived.offsets.end - end > gap::OFFSETS / 2 {
+        if archived.offsets.end - end > RESTORE_GAP / 2 {
             gaps.push(Run {
                 topic: topic.clone(),
                 queue_id,

@@ -10,6 +10,7 @@ use raptormq_protocol::attributes::{
 use raptormq_protocol::body::{
     ConsumerOffsetSerializeWrapper, SubscriptionGroupWrapper, TopicConfig, TopicConfigSerializeWrapper,
 };
+use raptormq_protocol::unstable::RESTORE_GAP;
 use raptormq_protocol::{json, names};
 use raptormq_store::QueueType;
 use raptormq_store::disk::Disk;
@@ -54,7 +55,7 @@ struct Deletion {
 impl RestoredQueue {
     /// The offset of its next message.
     pub(super) fn start(&self) -> i64 {
-        self.uploaded_end.saturating_add(gap::OFFSETS)
+        self.uploaded_end.saturating_add(RESTORE_GAP)
     }
 }
 

@@ -3,6 +3,7 @@ use std::path::Path;
 use bytes::Bytes;
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, TopicConfigSerializeWrapper};
 use raptormq_protocol::json;
+use raptormq_protocol::unstable::RESTORE_GAP as GAP;
 use raptormq_store::QueueType;
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::memory::{MemoryDisk, Plan};
@@ -12,7 +13,6 @@ use crate::bucket::Bucket;
 use crate::catalog::{Change, Log, Owner, Progress};
 use crate::segment::{Run, Segment};
 
-const GAP: i64 = gap::OFFSETS;
 const COMPLETE_MS: i64 = 1_700_000_000_000;
 const TOPICS: &str = r#"{"topicConfigTable":{"T":{"topicName":"T","readQueueNums":2,"writeQueueNums":2,"attributes":{"reserve.time":"1"}}}}"#;
 const OFFSETS: &str = r#"{"offsetTable":{"T@g":{0:7,1:9},"New@g":{2:999}}}"#;
