@@ -34,10 +34,10 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - if: github.event_name == 'push'
-        run: |
+      - run: |
           : "${REGISTRY:?set this variable of the repository; see docs/internals/releasing.md}"
-          packaging/release/check-tag.sh "$GITHUB_REF_NAME"
+      - if: github.event_name == 'push'
+        run: packaging/release/check-tag.sh "$GITHUB_REF_NAME"
       - run: packaging/release/install-tools.sh
       - run: packaging/release/compile.sh ${{ matrix.target }}
       - run: packaging/release/package.sh ${{ matrix.target }}
