@@ -267,6 +267,10 @@ impl<'a> Pass<'a> {
                 self.add(source, batch, &result);
             } else if from < result.next_offset && result.next_offset < end {
                 self.poll_again(0);
+                // The read has only skipped expired or filtered messages. Those behind them go before lower priorities.
+                if is_pop && self.is_by_priority {
+                    self.remaining.count = 0;
+                }
             }
             break if is_pop { result.next_offset } else { from };
         };

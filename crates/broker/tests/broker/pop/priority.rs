@@ -1,5 +1,6 @@
 //! Priority topics: the order of pops, and the ways to keep low priorities and retries from starving.
 
+use super::waiting::patient;
 use super::*;
 
 /// A broker whose topic T has four priorities.
@@ -59,6 +60,18 @@ async fn a_lower_priority_does_not_fill_a_response_that_a_size_limit_has_cut() {
     let popper = with_priorities(|settings| settings.store.max_transfer_bytes_on_message_in_memory = 1).await;
     popper.send_priorities([0, 3, 3]).await;
     assert_eq!(in_order(&[popper.pop(32).await, popper.pop(32).await].concat()), "330");
+}
+
+#[tokio::test]
+async fn a_lower_priority_waits_while_a_higher_one_skips_messages() {
+    let popper = with_priorities(|settings| settings.store.max_filter_message_size = 20).await;
+    popper.send_priorities([3; 70]).await;
+    for priority in ["0", "3"] {
+        let message = Message::new("T").property("_SYS_MSG_PRIORITY_", priority).property("TAGS", "B");
+        assert!(popper.peer.call(message.request(priority)).await.is_success());
+    }
+    let header = PopMessageRequestHeader { exp: Some("B"), ..patient(32) };
+    assert_eq!(in_order(&pop(&popper.peer, header).await), "30");
 }
 
 #[tokio::test]

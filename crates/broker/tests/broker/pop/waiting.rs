@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-fn patient(count: i32) -> PopMessageRequestHeader<'static> {
+pub(super) fn patient(count: i32) -> PopMessageRequestHeader<'static> {
     PopMessageRequestHeader { poll_time: 80_000, ..wanted(count) }
 }
 
