@@ -22,7 +22,7 @@ from groups import TIMEOUT_S, FixedJavaGroup, Group, call, wait_until
 from lockstep import MAX_OFFSET, QUEUES
 from rivals import KAFKA_CLUSTER_ID, TOPIC, fetch_nats, kafka_java, nats_request
 
-UPDATE_BROKER_CONFIG, GET_ROUTE = 25, 105
+UPDATE_BROKER_CONFIG, RUNTIME_INFO, GET_ROUTE = 25, 28, 105
 LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 2, 3, 19, 20
 # A request with this replica id is served by followers too, up to the end of their logs.
 DEBUGGING_REPLICA, LATEST = -2, -1
@@ -117,10 +117,15 @@ class Brokers:
         wait_until("the topic has a route", lambda: call(self.group.namesrv, GET_ROUTE, topic=self.topic)[0]["code"] == 0)
 
     def delete_logs(self) -> None:
-        logs = [Path(self.group.bench.work, f"store-{port}", "commitlog") for port in self.group.brokers]
+        """If one replica kept an older file than the others, it would become the master, and they would copy its log."""
         self.retain(hours=0)
-        wait_until("only the current and the next log file are left", lambda: all(len(list(log.glob("*"))) <= 2 for log in logs))
+        wait_until("all older log files are deleted", lambda: not any(map(self.has_older_file, self.group.brokers)))
         self.retain(hours=72)
+
+    def has_older_file(self, port: int) -> bool:
+        end = int(json.loads(call(port, RUNTIME_INFO)[1])["table"]["commitLogMaxOffset"])
+        files = Path(self.group.bench.work, f"store-{port}", "commitlog").iterdir()
+        return sum(file.name.isdigit() and int(file.name) < end for file in files) > 1
 
     def retain(self, hours: int) -> None:
         for port in self.group.brokers:
