@@ -16,7 +16,7 @@ from launcher import until
 
 BINARY = os.path.abspath(os.environ.get("RAPTORMQ_BIN", f"{TARGET}/release/raptormq"))
 TOPIC = "Failover"
-GET_BROKER_CLUSTER_INFO, GET_CONTROLLER_METADATA, GET_SYNC_STATE_DATA = 106, 1005, 1006
+GET_RUNTIME_INFO, GET_BROKER_CLUSTER_INFO, GET_CONTROLLER_METADATA, GET_SYNC_STATE_DATA = 28, 106, 1005, 1006
 TIMEOUT_S, POLL_INTERVAL_S = 180, 0.02
 
 
@@ -40,6 +40,10 @@ def call(port: int, code: int, body: bytes = b"", **fields: str) -> tuple[dict[s
         stream.sendall(frame(code, 1, fields, body))
         header, body = read_answer(stream)
     return header, body
+
+
+def log_bytes(port: int) -> int:
+    return int(json.loads(call(port, GET_RUNTIME_INFO)[1])["table"]["commitLogMaxOffset"])
 
 
 class Group:

@@ -18,11 +18,11 @@ from typing import Any, Protocol
 
 from common import Bench, Server, cpu_seconds, run
 from frames import exactly
-from groups import TIMEOUT_S, FixedJavaGroup, Group, call, wait_until
+from groups import TIMEOUT_S, FixedJavaGroup, Group, call, log_bytes, wait_until
 from lockstep import MAX_OFFSET, QUEUES
 from rivals import KAFKA_CLUSTER_ID, TOPIC, fetch_nats, kafka_java, nats_request
 
-UPDATE_BROKER_CONFIG, RUNTIME_INFO, GET_ROUTE = 25, 28, 105
+UPDATE_BROKER_CONFIG, GET_ROUTE = 25, 105
 LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 2, 3, 19, 20
 # A request with this replica id is served by followers too, up to the end of their logs.
 DEBUGGING_REPLICA, LATEST = -2, -1
@@ -123,7 +123,7 @@ class Brokers:
         self.retain(hours=72)
 
     def has_older_file(self, port: int) -> bool:
-        end = int(json.loads(call(port, RUNTIME_INFO)[1])["table"]["commitLogMaxOffset"])
+        end = log_bytes(port)
         files = Path(self.group.bench.work, f"store-{port}", "commitlog").iterdir()
         return sum(file.name.isdigit() and int(file.name) < end for file in files) > 1
 
