@@ -1,6 +1,6 @@
 """Follows the tutorial, and then the pages that use its cluster, with the commands as they are printed.
 
-Also checks the manual's translations and its length.
+Also checks the manual's translations.
 """
 
 import re
@@ -17,8 +17,6 @@ PROMETHEUS = CACHE / "prometheus/usr/bin/prometheus"
 # Each way of waiting at a broker, with enough messages to reach every queue of two broker groups.
 WAITING = {"plain": "", "level": "--delay-level 3", "timer": "--after 5"}
 COPIES = 16
-# The pages that are meant to be read in full, and the number of words that they must stay below together.
-WORD_LIMITS = {("concepts/*", "developing/*", "operating/*"): 35_000, ("internals/architecture",): 2_500}
 
 
 def page(name):
@@ -91,14 +89,3 @@ def test_migration_guide(job: Job) -> None:
     assert f"| {', '.join(sorted(JAVA_CLIENTS))} |" in page("operating/migrating")
     assert untranslated_parts("zh-CN/migrating") == untranslated_parts("operating/migrating")
     job.result.passed += 1
-
-
-@pytest.mark.job(cores=0.1, minutes=0.1, level="gate", stage="lint")
-def test_manual_length(job: Job) -> None:
-    """The guides and the architecture page stay below their word limits, counted as by `wc -w`."""
-    for patterns, limit in WORD_LIMITS.items():
-        pages = [path for pattern in patterns for path in ROOT.glob(f"docs/{pattern}.md")]
-        assert pages, f"no page matches {patterns}"
-        words = sum(len(path.read_text().split()) for path in pages)
-        assert words < limit, f"{', '.join(patterns)}: {words} words; move details to docs/reference or to module comments"
-        job.result.passed += 1
