@@ -1,5 +1,6 @@
 //! For RaptorMQ's own crates. Any release may change this module.
 
+mod broker_status;
 pub mod group_names;
 pub mod inner_batch;
 pub mod pop_space;
@@ -8,6 +9,14 @@ pub mod remarks;
 pub mod retirement;
 pub mod tables;
 pub mod trace;
+
+pub use self::broker_status::{BrokerMode, BrokerStatus, TierStatus};
+
+/// The broker id with which the master of a group registers.
+pub const MASTER_ID: i64 = 0;
+
+/// One hour in milliseconds.
+pub const HOUR_MS: i64 = 3_600_000;
 
 /// The name servers' KV namespace that lists how many queues of a globally ordered topic each broker has.
 /// Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
