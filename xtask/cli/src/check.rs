@@ -10,6 +10,11 @@ use clap::Args;
 use crate::cargo;
 use crate::workspace::Workspace;
 
+/// The package that enables the features of the whole workspace, so that a few crates reuse its build.
+const FEATURES_PACKAGE: &str = "xtask-features";
+/// The script that compiles the workspace's own crates incrementally, relative to the root.
+const INCREMENTAL_WRAPPER: &str = ".cargo/incremental-rustc";
+
 /// Selects the crates to check. By default, those with committed, uncommitted or untracked changes since the base.
 #[derive(Debug, Args)]
 pub struct Options {
@@ -28,6 +33,9 @@ pub struct Options {
     /// Print the selected crates and exit
     #[arg(long)]
     list: bool,
+    /// Only run the tests, and pass these arguments to `cargo test`, as in `-- --test broker slave_reads`
+    #[arg(last = true, value_name = "TEST_ARGS")]
+    test_arguments: Vec<String>,
 }
 
 /// Runs the checks in the workspace of the current directory, and prints a summary.
@@ -51,7 +59,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     }
     println!("check: {}", join(&selected));
     let (mut summary, mut failed) = (String::new(), Vec::new());
-    for (name, mut command) in steps(&selected) {
+    for (name, mut command) in steps(&workspace, &selected, &options.test_arguments) {
         // Most failures of clippy are compile errors, which building the tests would only print again.
         if failed.contains(&"clippy") {
             summary += &format!("  {name:<7} not run\n");
@@ -84,24 +92,46 @@ fn select<'a>(workspace: &'a Workspace, options: &Options) -> anyhow::Result<BTr
     }
 }
 
-fn steps(packages: &BTreeSet<&str>) -> [(&'static str, Command); 3] {
-    let step = |subcommand: &str, options: &[&str]| {
-        let mut command = cargo();
-        command.arg(subcommand).args(packages.iter().flat_map(|name| ["-p", name])).args(options);
-        command
-    };
-    let mut test = step("test", &["--no-fail-fast"]);
+fn steps(workspace: &Workspace, packages: &BTreeSet<&str>, test_arguments: &[String]) -> Vec<(&'static str, Command)> {
+    let mut test = compiling_command(workspace, "test", packages);
     // The controllers are tested in the simulation of broker groups.
     if packages.contains("raptormq-controller-server") && !packages.contains("raptormq-controller") {
         test.args(["-p", "raptormq-controller"]);
     }
+    test.arg("--no-fail-fast").args(test_arguments);
     // With CI=true, which hosted runners set, a test that needs root or a missing tool fails instead of printing SKIPPED.
     test.env_remove("CI");
-    [
-        ("format", step("fmt", &["--check"])),
-        ("clippy", step("clippy", &["--all-targets", "--", "-D", "warnings"])),
-        ("test", test),
-    ]
+    if !test_arguments.is_empty() {
+        return vec![("test", test)];
+    }
+
+    let mut format = command("fmt", packages);
+    format.arg("--check");
+
+    let mut clippy = compiling_command(workspace, "clippy", packages);
+    clippy.args(["--all-targets", "--", "-D", "warnings"]);
+
+    vec![("format", format), ("clippy", clippy), ("test", test)]
+}
+
+fn command(subcommand: &str, packages: &BTreeSet<&str>) -> Command {
+    let mut command = cargo();
+    command.arg(subcommand).args(packages.iter().flat_map(|name| ["-p", name]));
+    command
+}
+
+/// A command that reuses the build of the whole workspace, and compiles the changed crates incrementally.
+fn compiling_command(workspace: &Workspace, subcommand: &str, packages: &BTreeSet<&str>) -> Command {
+    let mut command = command(subcommand, packages);
+    command.args(["-p", FEATURES_PACKAGE]);
+
+    // A developer's own choice, such as sccache or CARGO_INCREMENTAL=0, has priority.
+    let has_own_choice = ["RUSTC_WRAPPER", "CARGO_INCREMENTAL"].iter().any(|key| std::env::var_os(key).is_some());
+    if !has_own_choice {
+        command.env("RUSTC_WRAPPER", workspace.root.join(INCREMENTAL_WRAPPER));
+        command.env("RAPTORMQ_INCREMENTAL_DIR", workspace.target_directory.join("debug/incremental"));
+    }
+    command
 }
 
 fn join(names: &BTreeSet<&str>) -> String {

@@ -16,6 +16,7 @@ const DEFAULT_BASES: [&str; 3] = ["@{upstream}", "origin/main", "main"];
 
 pub(crate) struct Workspace {
     pub(crate) root: PathBuf,
+    pub(crate) target_directory: PathBuf,
     members: Vec<Member>,
 }
 
@@ -44,6 +45,7 @@ impl Workspace {
 
     fn parse(metadata: &Value) -> Option<Workspace> {
         let root = PathBuf::from(metadata["workspace_root"].as_str()?);
+        let target_directory = PathBuf::from(metadata["target_directory"].as_str()?);
         let name = |package: &Value| package["name"].as_str().map(str::to_owned);
         let member = |package: &Value| {
             let directory = Path::new(package["manifest_path"].as_str()?).parent()?.strip_prefix(&root).ok()?;
@@ -51,7 +53,7 @@ impl Workspace {
             Some(Member { name: name(package)?, directory: directory.to_owned(), dependencies })
         };
         let members = metadata["packages"].as_array()?.iter().map(member).collect::<Option<_>>()?;
-        Some(Workspace { root, members })
+        Some(Workspace { root, target_directory, members })
     }
 
     pub(crate) fn names(&self) -> BTreeSet<&str> {
@@ -170,7 +172,7 @@ mod tests {
             member("tool", "tool", "broker"),
             member("tool-cli", "tool/cli", "clap"),
         ];
-        Workspace { root: PathBuf::new(), members }
+        Workspace { root: PathBuf::new(), target_directory: PathBuf::new(), members }
     }
 
     #[test]
