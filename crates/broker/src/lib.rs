@@ -41,7 +41,7 @@
 //! | `compaction` | compacted topics |
 //! | `tiering` | tiered storage, retention per topic |
 //! | `core` | settings, clock, store, metadata, role |
-//! | `takeover` | checks and imports a RocketMQ 5 store |
+//! | `rocketmq_store` | checks and imports a RocketMQ 5 store |
 //! | `options` | converts settings into the options of other crates |
 //! | `error` | [`StartError`] |
 //! | `metadata` | topics, groups, offsets, users, and their files |
@@ -75,10 +75,10 @@ mod pop;
 mod preflight;
 mod reconfiguration;
 mod request;
+mod rocketmq_store;
 mod startup;
 mod stats;
 mod tables;
-mod takeover;
 mod tiering;
 pub mod unstable;
 
@@ -89,7 +89,7 @@ pub use metadata::lite_offsets::rocketmq::export_lite_offsets;
 pub use metadata::persister::KeptError;
 pub use preflight::dry_run::{DryRun, PortCheck, dry_run};
 pub use raptormq_metrics::Health;
+pub use rocketmq_store::bucket::restore_store;
+pub use rocketmq_store::compaction::export_compacted_topics;
+pub use rocketmq_store::import::{ImportError, ImportOptions, ImportReport, import_store};
 pub use startup::{RunningBroker, check, start, start_with};
-pub use takeover::bucket::restore_store;
-pub use takeover::compaction::export_compacted_topics;
-pub use takeover::import::{ImportError, ImportOptions, ImportReport, import_store};

@@ -12,9 +12,9 @@ pub use crate::backup::{Backup, back_up};
 use crate::broker::Broker;
 use crate::core::Core;
 use crate::pop;
+pub use crate::rocketmq_store::dledger::convert_dledger_log;
+pub use crate::rocketmq_store::root::check_finished;
 use crate::startup::{RunningBroker, saved_store};
-pub use crate::takeover::dledger::convert_dledger_log;
-pub use crate::takeover::root::check_finished;
 
 /// How long a thread may take before it counts as hung.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -21,7 +21,7 @@ use raptormq_store::{Finding, Offline, StoreOptions, Summary, unstable};
 
 use self::copier::{Copier, failed_to};
 use self::source::Source;
-use crate::takeover::root::UNFINISHED_BACKUP_FILE;
+use crate::rocketmq_store::root::UNFINISHED_BACKUP_FILE;
 
 const INCOMPLETE: &str = "this replica has not finished copying from its master; back it up again when it is ready";
 const UNINDEXED: &str = "queries by key miss some messages, which is expected if messageIndexEnable has been false";

@@ -15,8 +15,8 @@ use super::copier::{Copier, failed_to};
 use crate::cluster::configured::saved;
 use crate::cluster::elected::controlled;
 use crate::options::store_options;
+use crate::rocketmq_store::root::{check_finished, is_store_entry};
 use crate::startup::saved_store::{BROKER_FILES, LOG, UNFINISHED};
-use crate::takeover::root::{check_finished, is_store_entry};
 
 const EPOCH_FILE: &str = "epochFileCheckpoint";
 /// A DLedger member's votes. As with a broker's identity, a copy that has them could be elected in its place.

@@ -19,7 +19,7 @@ use crate::cluster::elected::{controlled, dledger};
 use crate::error::StartError;
 use crate::metrics;
 use crate::options;
-use crate::takeover;
+use crate::rocketmq_store;
 
 /// A running broker creates and deletes files while they are read, so an error counts only if it repeats.
 const LIVE_STORE_ATTEMPTS: usize = 3;
@@ -82,7 +82,7 @@ fn is_same_directory(one: &Path, other: &Path) -> bool {
 fn check_store(settings: &BrokerSettings, state: &LoadedState, disk: &Arc<dyn Disk>) -> Result<(), StartError> {
     let root = &state.store_options.root;
     let accept = |store: &StorePreflight<'_>| {
-        takeover::check(settings, store, disk, root)?;
+        rocketmq_store::check(settings, store, disk, root)?;
         let fence = settings.elects_master().then_some("raptormq.fence");
         for path in WRITTEN_IN_PLACE.into_iter().chain(fence).map(|name| root.join(name)) {
             ignore_missing(disk.open(&path).map(drop)).map_err(|error| LayoutError::Io { path, error })?;

@@ -40,7 +40,7 @@ use crate::metadata::topics::is_batch;
 use crate::peers::client;
 use crate::peers::ha_tls::HaTls;
 use crate::pop::order::OrderTable;
-use crate::{options, tables, takeover, tiering};
+use crate::{options, rocketmq_store, tables, tiering};
 
 /// The result of all checks that need no lock and no port.
 pub(crate) struct Preflight {
@@ -116,7 +116,7 @@ impl LoadedState {
         disk: &Arc<dyn Disk>,
         now_ms: i64,
     ) -> Result<LoadedState, StartError> {
-        takeover::rehearsal::check(settings)?;
+        rocketmq_store::rehearsal::check(settings)?;
         let identity = Identity::new(settings)?;
         let group = dledger::group(settings)?;
         controlled::check(settings)?;
@@ -127,7 +127,7 @@ impl LoadedState {
         let persister = Persister::new(Arc::clone(disk), root, settings.store.enable_lmq, options::intervals(settings));
         let topics: TopicConfigSerializeWrapper = persister.load_logged(Table::Topics)?;
         let mut store_options = options::store_options(settings)?;
-        takeover::log_location::check(&store_options, &**disk).map_err(OpenError::from)?;
+        rocketmq_store::log_location::check(&store_options, &**disk).map_err(OpenError::from)?;
         let batch_topics = topics.topic_config_table.iter().filter(|(_, config)| is_batch(config));
         store_options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect_tree();
         let filters = persister.load(Table::Filters)?;

@@ -45,9 +45,9 @@ use crate::metadata::topics::Topics;
 use crate::peers::registrar::Registrar;
 use crate::pop::{Pops, revive};
 use crate::preflight::{self, LaunchError, LoadedState};
+use crate::rocketmq_store;
 use crate::stats::Stats;
 use crate::tables::{self, State};
-use crate::takeover;
 use crate::tiering::Tiering;
 
 const HISTORY_THREAD: &str = "broker-history";
@@ -102,7 +102,7 @@ impl Broker {
             let reader = std::thread::Builder::new().name(HISTORY_THREAD.to_owned());
             let reader = reader.spawn_scoped(scope, || history_files::read(&persister));
             let reader = reader.map_err(|source| LaunchError::thread(HISTORY_THREAD, source))?;
-            let store = takeover::open_store(&settings, options.clone(), &topics, &disk, Arc::clone(&clock))?;
+            let store = rocketmq_store::open_store(&settings, options.clone(), &topics, &disk, Arc::clone(&clock))?;
             crate::metadata::file_modes::restrict(&settings, &*disk, &store, &options);
             // Read the progress again: another broker may have held the store and written it since the preflight.
             let offsets = persister.load_offsets()?;

@@ -80,7 +80,7 @@ pub fn start_with(
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
 ) -> Result<RunningBroker, StartError> {
-    crate::takeover::rehearsal::isolate(&mut settings);
+    crate::rocketmq_store::rehearsal::isolate(&mut settings);
     saved_store::finish(&settings)?;
     let preflight = Preflight::run(&settings, &disk, clock.now_ms())?;
     Ok(launch(settings, preflight, disk, clock)?)

@@ -16,7 +16,7 @@ use crate::cluster::configured::saved::DIRECTORY;
 use crate::cluster::elected::controlled;
 use crate::error::StartError;
 use crate::options::store_options;
-use crate::takeover;
+use crate::rocketmq_store;
 
 pub(crate) const UNFINISHED: &str = ".unfinished";
 pub(crate) const LOG: &str = "commitlog";
@@ -76,7 +76,7 @@ impl Move<'_> {
         }
         for entry in RealDisk.list(root)? {
             let name = entry.name.as_str();
-            if takeover::root::is_store_entry(name) && ![LOG, DIRECTORY].contains(&name) {
+            if rocketmq_store::root::is_store_entry(name) && ![LOG, DIRECTORY].contains(&name) {
                 self.move_root_entry(&root.join(name), name)?;
             }
         }

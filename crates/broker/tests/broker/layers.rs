@@ -10,7 +10,7 @@ const LAYERS: &[&str] = &[
     "metadata",
     "error",
     "options",
-    "takeover",
+    "rocketmq_store",
     "core",
     "tiering",
     "compaction",

@@ -30,7 +30,7 @@ use crate::metadata::master_state;
 use crate::peers::client;
 use crate::peers::controllers::{Controlled, LocatedMaster};
 use crate::peers::elected::Elected;
-use crate::takeover;
+use crate::rocketmq_store;
 
 /// The field of the response to EXCHANGE_BROKER_HA_INFO by which a master says that it runs RaptorMQ.
 pub(crate) const STREAM_FIELD: &str = "raptormqStream";
@@ -100,7 +100,7 @@ pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), Sta
     }
     let was_rocketmq = store.enable_controller_epochs(epoch_file(settings)).map_err(OpenError::from)?;
     let root = Path::new(&settings.store.store_path_root_dir);
-    takeover::await_imported_master(store, &*disk, root)
+    rocketmq_store::await_imported_master(store, &*disk, root)
         .map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
     if was_rocketmq {
         // It may have been the master itself since.

@@ -25,8 +25,8 @@ use crate::cluster::missing::REMEDY;
 use crate::consume::pull::validation::pull_flag;
 use crate::core::Core;
 use crate::options::compaction_options;
+use crate::rocketmq_store::compaction::append_detached;
 use crate::tables::peer;
-use crate::takeover::compaction::append_detached;
 
 /// The field of GET_COMPACTED_RECORDS that a pull lacks: whether the responding broker has the whole queue.
 pub(crate) const COMPLETE_FIELD: &str = "complete";

@@ -9,7 +9,7 @@ use raptormq_protocol::message::record::body_crc;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::{Takeover, counted};
+use super::{Inspection, counted};
 use crate::base::import_command::import_command;
 
 const TIERED_FILE: &str = "tieredStoreMetadata.json";
@@ -36,8 +36,8 @@ pub(super) struct TieredStorage {
 
 impl TieredStorage {
     /// Metadata in an unknown format is assumed to list some messages.
-    pub(super) fn find(takeover: &Takeover<'_>) -> io::Result<Option<TieredStorage>> {
-        let metadata = takeover.config_file(TIERED_FILE, TIERED_BYTES_MAX)?;
+    pub(super) fn find(inspection: &Inspection<'_>) -> io::Result<Option<TieredStorage>> {
+        let metadata = inspection.config_file(TIERED_FILE, TIERED_BYTES_MAX)?;
         if metadata.trim_ascii().is_empty() {
             return Ok(None);
         }
@@ -47,10 +47,10 @@ impl TieredStorage {
             Ok(count) => counted(count as u64, "file"),
             Err(_) => "files".to_owned(),
         };
-        let used_ms = takeover.modified_ms(&format!("config/{TIERED_FILE}"))?.unwrap_or(0);
-        let is_given_up = takeover.has_run_last() || takeover.has_run_after(used_ms);
+        let used_ms = inspection.modified_ms(&format!("config/{TIERED_FILE}"))?.unwrap_or(0);
+        let is_given_up = inspection.has_run_last() || inspection.has_run_after(used_ms);
         let tier = TieredStorage { metadata, files, is_given_up };
-        Ok((takeover.ledger.imported_tier != Some(tier.fingerprint())).then_some(tier))
+        Ok((inspection.ledger.imported_tier != Some(tier.fingerprint())).then_some(tier))
     }
 
     /// Changes when RocketMQ uses its tier again.

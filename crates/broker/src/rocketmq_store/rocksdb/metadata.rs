@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::Source;
 use super::database::{Database, number, skip, take_text, text};
-use crate::takeover::Takeover;
+use crate::rocketmq_store::Inspection;
 
 /// `storeType=defaultRocksDB`: a database for each table.
 const SEPARATE: [&str; 3] = ["config/topics", "config/subscriptionGroups", "config/consumerOffsets"];
@@ -31,23 +31,23 @@ const V2_VERSION: u8 = 1;
 const V2_DATA: u8 = 2;
 
 /// The entries of a table by name.
-pub(in crate::takeover) struct Table<T> {
-    pub(in crate::takeover) version: Option<DataVersion>,
-    pub(in crate::takeover) entries: BTreeMap<String, T>,
+pub(in crate::rocketmq_store) struct Table<T> {
+    pub(in crate::rocketmq_store) version: Option<DataVersion>,
+    pub(in crate::rocketmq_store) entries: BTreeMap<String, T>,
 }
 
 #[derive(Default)]
-pub(in crate::takeover) struct Metadata {
+pub(in crate::rocketmq_store) struct Metadata {
     /// The directories that it was read from.
-    pub(in crate::takeover) directories: Vec<&'static str>,
+    pub(in crate::rocketmq_store) directories: Vec<&'static str>,
     /// When RocketMQ last opened one of them.
-    pub(in crate::takeover) opened_ms: i64,
-    pub(in crate::takeover) topics: Table<TopicConfig>,
-    pub(in crate::takeover) groups: Table<SubscriptionGroupConfig>,
+    pub(in crate::rocketmq_store) opened_ms: i64,
+    pub(in crate::rocketmq_store) topics: Table<TopicConfig>,
+    pub(in crate::rocketmq_store) groups: Table<SubscriptionGroupConfig>,
     /// By group and topic.
-    pub(in crate::takeover) forbidden: Table<BTreeMap<String, i32>>,
+    pub(in crate::rocketmq_store) forbidden: Table<BTreeMap<String, i32>>,
     /// By `topic@group` and queue id.
-    pub(in crate::takeover) offsets: Table<BTreeMap<i32, i64>>,
+    pub(in crate::rocketmq_store) offsets: Table<BTreeMap<i32, i64>>,
 }
 
 /// The value of a key `topic@group`.
@@ -66,14 +66,14 @@ impl<T> Default for Table<T> {
 
 impl Metadata {
     /// Reads the layout that RocketMQ used last. It leaves the old databases when the layout is changed.
-    pub(in crate::takeover) fn read(takeover: &Takeover<'_>, source: &Source) -> io::Result<Metadata> {
+    pub(in crate::rocketmq_store) fn read(inspection: &Inspection<'_>, source: &Source) -> io::Result<Metadata> {
         let mut layouts = Vec::new();
         for layout in [&SEPARATE[..], &[SINGLE], &[V2]] {
             let mut metadata = Metadata::default();
             for directory in layout.iter().filter(|directory| source.directories.contains(directory)) {
-                metadata.add(&takeover.open(directory)?, directory)?;
+                metadata.add(&inspection.open(directory)?, directory)?;
                 metadata.directories.push(directory);
-                let opened_ms = takeover.modified_ms(&format!("{directory}/CURRENT"))?;
+                let opened_ms = inspection.modified_ms(&format!("{directory}/CURRENT"))?;
                 metadata.opened_ms = metadata.opened_ms.max(opened_ms.unwrap_or(0));
             }
             layouts.push(metadata);
@@ -87,7 +87,7 @@ impl Metadata {
 
     /// Whether a topic that is missing does not exist. [`V2`] lacks the topics that the broker has created by itself,
     /// such as dead-letter topics. Java: `TopicConfigManagerV2` stores nothing in `putTopicConfig`.
-    pub(in crate::takeover) fn has_all_topics(&self) -> bool {
+    pub(in crate::rocketmq_store) fn has_all_topics(&self) -> bool {
         !self.topics.entries.is_empty() && self.directories != [V2]
     }
 

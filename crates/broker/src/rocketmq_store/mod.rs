@@ -43,7 +43,7 @@ use self::rocksdb::database::Database;
 use crate::metadata::master_state;
 
 /// The store that is checked.
-struct Takeover<'a> {
+struct Inspection<'a> {
     settings: &'a BrokerSettings,
     store: &'a Preflight<'a>,
     disk: &'a Arc<dyn Disk>,
@@ -69,7 +69,7 @@ pub(crate) fn open_store(
     let store = Store::open_if(options, Arc::clone(disk), clock, |store| {
         admit(settings, store, disk, compacted)?;
         // If the queues cannot be listed, all are kept.
-        let listed = Takeover::new(settings, store, disk, &root).and_then(|takeover| takeover.final_inventory());
+        let listed = Inspection::new(settings, store, disk, &root).and_then(|inspection| inspection.final_inventory());
         inventory = listed.ok().flatten();
         Ok(())
     })?;
@@ -144,9 +144,9 @@ pub(crate) fn check(
     }
     let is_ignored = settings.system.ignore_unsupported_store_data;
     let has_run = store.served_until().is_some();
-    let searched = Takeover::new(settings, store, disk, root).and_then(|takeover| {
-        root::warn_of_unknown_entries(&takeover)?;
-        Ok((TieredStorage::find(&takeover)?, unimported::search(&takeover)?))
+    let searched = Inspection::new(settings, store, disk, root).and_then(|inspection| {
+        root::warn_of_unknown_entries(&inspection)?;
+        Ok((TieredStorage::find(&inspection)?, unimported::search(&inspection)?))
     });
     let (tier, unimported) = match searched {
         Ok(found) => found,
@@ -182,14 +182,14 @@ fn rejection(root: &Path, found: String) -> LayoutError {
     }
 }
 
-impl<'a> Takeover<'a> {
+impl<'a> Inspection<'a> {
     fn new(
         settings: &'a BrokerSettings,
         store: &'a Preflight<'a>,
         disk: &'a Arc<dyn Disk>,
         root: &'a Path,
-    ) -> io::Result<Takeover<'a>> {
-        Ok(Takeover {
+    ) -> io::Result<Inspection<'a>> {
+        Ok(Inspection {
             settings,
             store,
             disk,

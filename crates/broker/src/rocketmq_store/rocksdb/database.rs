@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 /// Bytes of a key that an error shows.
 const SHOWN_KEY_BYTES_MAX: usize = 100;
 
-pub(in crate::takeover) struct Database {
+pub(in crate::rocketmq_store) struct Database {
     inner: raptormq_rocksdb::Database,
     directory: PathBuf,
 }
 
 impl Database {
-    pub(in crate::takeover) fn open(root: &Path, directory: &str) -> io::Result<Database> {
+    pub(in crate::rocketmq_store) fn open(root: &Path, directory: &str) -> io::Result<Database> {
         let directory = root.join(directory);
         Ok(Database { inner: raptormq_rocksdb::Database::open(&directory).map_err(unreadable)?, directory })
     }
@@ -51,7 +51,7 @@ impl Database {
     }
 
     /// The log and the manifest, if they end within a write.
-    pub(in crate::takeover) fn torn_logs(&self) -> impl Iterator<Item = PathBuf> {
+    pub(in crate::rocketmq_store) fn torn_logs(&self) -> impl Iterator<Item = PathBuf> {
         let log = self.inner.torn_write().map(|(path, _)| path);
         log.into_iter().chain(self.inner.unfinished_manifest()).map(Path::to_owned)
     }

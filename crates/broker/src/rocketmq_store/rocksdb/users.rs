@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::Source;
 use super::database::text;
-use crate::takeover::Takeover;
+use crate::rocketmq_store::Inspection;
 
 const USERS: &str = "config/users";
 const POLICIES: &str = "config/acls";
@@ -25,23 +25,23 @@ const RESOURCE_TYPES: &[&str] = &["Any", "Cluster", "Namespace", "Topic", "Group
 const PATTERNS: &[&str] = &["Any", "Literal", "Prefixed"];
 
 /// Reads all users. A policy that is not understood is an error, because it may deny access.
-pub(in crate::takeover) fn read(takeover: &Takeover<'_>, source: &Source) -> io::Result<Users> {
+pub(in crate::rocketmq_store) fn read(inspection: &Inspection<'_>, source: &Source) -> io::Result<Users> {
     let (mut users, mut acls) = (Vec::new(), Vec::new());
     if source.directories.contains(&USERS) {
-        takeover.open(USERS)?.read("default", "a user", |key, value| {
+        inspection.open(USERS)?.read("default", "a user", |key, value| {
             users.push(user(text(key)?, &json::parse_value(value).ok()?)?);
             Some(())
         })?;
     }
     if source.directories.contains(&POLICIES) {
-        takeover.open(POLICIES)?.read("default", "the policies of a user", |key, value| {
+        inspection.open(POLICIES)?.read("default", "the policies of a user", |key, value| {
             let value = json::parse_value(value).ok()?;
             acls.push(AclInfo { subject: text(key)?, policies: list(&value["policies"], policy)? });
             Some(())
         })?;
     }
     let rejected = |directory: &str, name: &str, error| {
-        io::Error::other(format!("{}: cannot import {name:?}: {error}", takeover.root.join(directory).display()))
+        io::Error::other(format!("{}: cannot import {name:?}: {error}", inspection.root.join(directory).display()))
     };
     let mut all = Users::default();
     for user in users {

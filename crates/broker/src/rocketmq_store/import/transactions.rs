@@ -10,7 +10,7 @@ use raptormq_protocol::names::TRANS_HALF_TOPIC;
 use raptormq_store::NewMessage;
 
 use super::writer::Writer;
-use crate::takeover::rocksdb::messages::{HALF_TOPIC, Messages, OP_TOPIC};
+use crate::rocketmq_store::rocksdb::messages::{HALF_TOPIC, Messages, OP_TOPIC};
 
 /// Finds the open transactions in a scan of the commit log. The database lags behind the log, so it only tells which
 /// ones RocketMQ has given up.

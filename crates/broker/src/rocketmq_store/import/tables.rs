@@ -18,10 +18,10 @@ use super::ImportReport;
 use super::merge::{FileAge, merge};
 use crate::metadata::persister::{Persister, Table};
 use crate::options;
-use crate::takeover::rocksdb::metadata::Metadata;
-use crate::takeover::rocksdb::pop::{MESSAGES_MAX, Pops};
-use crate::takeover::rocksdb::{Part, Source, users};
-use crate::takeover::{Takeover, ledger};
+use crate::rocketmq_store::rocksdb::metadata::Metadata;
+use crate::rocketmq_store::rocksdb::pop::{MESSAGES_MAX, Pops};
+use crate::rocketmq_store::rocksdb::{Part, Source, users};
+use crate::rocketmq_store::{Inspection, ledger};
 
 const BASE_FILE: &str = "raptormq.import-base";
 const USERS_FILE: &str = "config/auth.json";
@@ -38,7 +38,7 @@ struct Base {
 }
 
 /// The tables as a broker would load them.
-pub(in crate::takeover) struct Files {
+pub(in crate::rocketmq_store) struct Files {
     persister: Persister<()>,
     pub(super) topics: TopicConfigSerializeWrapper,
     groups: SubscriptionGroupWrapper,
@@ -57,8 +57,8 @@ pub(super) struct Tables {
 }
 
 impl Files {
-    pub(in crate::takeover) fn load(takeover: &Takeover<'_>) -> io::Result<Files> {
-        let Takeover { settings, disk, root, .. } = *takeover;
+    pub(in crate::rocketmq_store) fn load(inspection: &Inspection<'_>) -> io::Result<Files> {
+        let Inspection { settings, disk, root, .. } = *inspection;
         let persister = Persister::new(Arc::clone(disk), root, settings.store.enable_lmq, options::intervals(settings));
         Ok(Files {
             topics: persister.load_logged(Table::Topics).map_err(io::Error::other)?,
@@ -69,7 +69,7 @@ impl Files {
     }
 
     /// Whether a table of the databases was changed after its file.
-    pub(in crate::takeover) fn are_behind(&self, metadata: &Metadata) -> bool {
+    pub(in crate::rocketmq_store) fn are_behind(&self, metadata: &Metadata) -> bool {
         let versions = [metadata.topics.version, metadata.groups.version, metadata.offsets.version];
         self.timestamps().into_iter().zip(versions).any(|(ms, version)| version.is_some_and(|of| of.timestamp > ms))
     }
@@ -83,18 +83,18 @@ impl Files {
 impl Tables {
     /// Reads and merges. Changes no file.
     pub(super) fn plan(
-        takeover: &Takeover<'_>,
+        inspection: &Inspection<'_>,
         sources: &[Source],
         now_ms: i64,
         report: &mut ImportReport,
     ) -> io::Result<Tables> {
-        let base = ledger::load(&**takeover.disk, &takeover.root.join(BASE_FILE))?;
+        let base = ledger::load(&**inspection.disk, &inspection.root.join(BASE_FILE))?;
         let mut tables =
-            Tables { files: Files::load(takeover)?, has_all_topics: false, changed: Vec::new(), users: None, base };
+            Tables { files: Files::load(inspection)?, has_all_topics: false, changed: Vec::new(), users: None, base };
         for source in sources {
             match source.part {
-                Part::Metadata => tables.merge_metadata(takeover, source, now_ms, report)?,
-                Part::Users => tables.merge_users(takeover, source, report)?,
+                Part::Metadata => tables.merge_metadata(inspection, source, now_ms, report)?,
+                Part::Users => tables.merge_users(inspection, source, report)?,
                 Part::Queues | Part::Messages | Part::Pop => {}
             }
         }
@@ -102,9 +102,9 @@ impl Tables {
     }
 
     /// Whether the topics are in their file, and were never in RocksDB. A power failure can outdate that file.
-    pub(super) fn has_only_topics_file(&self, takeover: &Takeover<'_>, sources: &[Source]) -> bool {
+    pub(super) fn has_only_topics_file(&self, inspection: &Inspection<'_>, sources: &[Source]) -> bool {
         let has_database = sources.iter().any(|source| source.part == Part::Metadata)
-            || takeover.ledger.imported.contains_key(&Part::Metadata);
+            || inspection.ledger.imported.contains_key(&Part::Metadata);
         !has_database && !self.files.topics.topic_config_table.is_empty()
     }
 
@@ -132,11 +132,11 @@ impl Tables {
     }
 
     /// Writes the files that have changed. Each earlier file is kept as `NAME.before-import`.
-    pub(super) fn write(&self, takeover: &Takeover<'_>, now_ms: i64) -> io::Result<()> {
-        let (disk, Files { persister, topics, groups, offsets }) = (takeover.disk, &self.files);
+    pub(super) fn write(&self, inspection: &Inspection<'_>, now_ms: i64) -> io::Result<()> {
+        let (disk, Files { persister, topics, groups, offsets }) = (inspection.disk, &self.files);
         persister.quarantine_damaged_files(now_ms);
         for table in &self.changed {
-            file_names(*table).iter().try_for_each(|name| back_up(takeover, name))?;
+            file_names(*table).iter().try_for_each(|name| back_up(inspection, name))?;
             let written = match table {
                 Table::Topics => persister.replace_logged(*table, topics).map(drop),
                 Table::Groups => persister.replace_logged(*table, groups).map(drop),
@@ -145,39 +145,39 @@ impl Tables {
             written.map_err(io::Error::other)?;
         }
         if let Some(users) = &self.users {
-            back_up(takeover, USERS_FILE)?;
-            disk.replace_private(&takeover.root.join(USERS_FILE), &serde_json::to_vec_pretty(users)?)?;
+            back_up(inspection, USERS_FILE)?;
+            disk.replace_private(&inspection.root.join(USERS_FILE), &serde_json::to_vec_pretty(users)?)?;
         }
-        disk.replace_private(&takeover.root.join(BASE_FILE), &serde_json::to_vec(&self.base)?)
+        disk.replace_private(&inspection.root.join(BASE_FILE), &serde_json::to_vec(&self.base)?)
     }
 
     fn merge_metadata(
         &mut self,
-        takeover: &Takeover<'_>,
+        inspection: &Inspection<'_>,
         source: &Source,
         now_ms: i64,
         report: &mut ImportReport,
     ) -> io::Result<()> {
-        let database = Metadata::read(takeover, source)?;
+        let database = Metadata::read(inspection, source)?;
         report.add("metadata", format!("from {}", database.directories.join(", ")));
         self.has_all_topics = database.has_all_topics();
         let age = |table: Table, file_ms: i64, version: Option<DataVersion>| -> io::Result<FileAge> {
             let is_newer = match version.filter(|version| version.timestamp != file_ms) {
                 Some(version) => file_ms > version.timestamp,
-                None => last_modified_ms(takeover, file_names(table))? > Some(database.opened_ms),
+                None => last_modified_ms(inspection, file_names(table))? > Some(database.opened_ms),
             };
-            Ok(file_age(takeover, source, is_newer))
+            Ok(file_age(inspection, source, is_newer))
         };
         let [topics_ms, groups_ms, offsets_ms] = self.files.timestamps();
         let (Files { topics, groups, offsets, .. }, base) = (&mut self.files, &mut self.base);
 
         // A file that RocketMQ went back to lacks what was deleted since. Its counter shows that it is not a new one.
-        let is_rocketmqs = takeover.store.served_until().is_none() && !takeover.was_imported(source);
+        let is_rocketmqs = inspection.store.served_until().is_none() && !inspection.was_imported(source);
         let continues = |file: DataVersion, database: Option<DataVersion>| {
             is_rocketmqs && database.is_some_and(|of| file.timestamp > of.timestamp && file.counter > of.counter)
         };
         if is_rocketmqs && database.topics.version.is_some_and(|of| topics_ms > of.timestamp) {
-            check_not_outdated(takeover, topics, &database)?;
+            check_not_outdated(inspection, topics, &database)?;
         }
         let offsets_age = age(Table::Offsets, offsets_ms, database.offsets.version)?;
         if continues(topics.data_version, database.topics.version) {
@@ -198,7 +198,7 @@ impl Tables {
         let forbidden = groups.forbidden_table.get_or_insert_default();
         let of_forbidden = merge(forbidden, &database.forbidden.entries, &base.forbidden, groups_age);
         let mut imported_offsets = database.offsets.entries.clone();
-        if offsets_age == FileAge::Newer && takeover.modified_ms("config/liteOffsets")?.is_some() {
+        if offsets_age == FileAge::Newer && inspection.modified_ms("config/liteOffsets")?.is_some() {
             // The broker would move these from the file over its own.
             imported_offsets.retain(|key, _| !key.starts_with(raptormq_protocol::lite::QUEUE_PREFIX));
         }
@@ -229,11 +229,16 @@ impl Tables {
         Ok(())
     }
 
-    fn merge_users(&mut self, takeover: &Takeover<'_>, source: &Source, report: &mut ImportReport) -> io::Result<()> {
-        let database = by_name(&users::read(takeover, source)?)?;
-        let written_ms = takeover.modified_ms(USERS_FILE)?;
-        let mut file = by_name(&ledger::load(&**takeover.disk, &takeover.root.join(USERS_FILE))?)?;
-        let age = match written_ms.map(|ms| file_age(takeover, source, ms >= source.opened_ms)) {
+    fn merge_users(
+        &mut self,
+        inspection: &Inspection<'_>,
+        source: &Source,
+        report: &mut ImportReport,
+    ) -> io::Result<()> {
+        let database = by_name(&users::read(inspection, source)?)?;
+        let written_ms = inspection.modified_ms(USERS_FILE)?;
+        let mut file = by_name(&ledger::load(&**inspection.disk, &inspection.root.join(USERS_FILE))?)?;
+        let age = match written_ms.map(|ms| file_age(inspection, source, ms >= source.opened_ms)) {
             Some(FileAge::Newer) => FileAge::Newer,
             _ => FileAge::Older,
         };
@@ -254,16 +259,16 @@ impl Tables {
 /// Rejects a later file that lacks a topic of the database although its queues exist. A deletion removes both, so RocketMQ
 /// has been started on a file from before the database.
 fn check_not_outdated(
-    takeover: &Takeover<'_>,
+    inspection: &Inspection<'_>,
     file: &TopicConfigSerializeWrapper,
     database: &Metadata,
 ) -> io::Result<()> {
-    let has_messages = |topic: &str| takeover.store.queues_of(topic).iter().any(|queue| queue.max_offset() > 0);
+    let has_messages = |topic: &str| inspection.store.queues_of(topic).iter().any(|queue| queue.max_offset() > 0);
     let is_missing = |topic: &&String| {
         !file.topic_config_table.contains_key(*topic) && !is_system_topic(topic) && has_messages(topic)
     };
     match database.topics.entries.keys().find(is_missing) {
-        Some(topic) if !takeover.settings.system.ignore_unsupported_store_data => Err(io::Error::other(format!(
+        Some(topic) if !inspection.settings.system.ignore_unsupported_store_data => Err(io::Error::other(format!(
             "config/topics.json is newer than the topics in RocksDB but lacks {topic}, which has messages, so RocketMQ has \
              run on an outdated file; move it and its .bak away to import those topics, or set \
              ignoreUnsupportedStoreData=true to prefer the file"
@@ -273,10 +278,10 @@ fn check_not_outdated(
 }
 
 /// `looks_newer` is what the file's own version or time says. That counts only if the store's history is unknown.
-fn file_age(takeover: &Takeover<'_>, source: &Source, looks_newer: bool) -> FileAge {
-    if takeover.has_run_since(source) || looks_newer && !takeover.was_imported(source) {
+fn file_age(inspection: &Inspection<'_>, source: &Source, looks_newer: bool) -> FileAge {
+    if inspection.has_run_since(source) || looks_newer && !inspection.was_imported(source) {
         FileAge::Newer
-    } else if takeover.store.served_until().is_some() || takeover.was_imported(source) {
+    } else if inspection.store.served_until().is_some() || inspection.was_imported(source) {
         FileAge::Older
     } else {
         FileAge::Obsolete
@@ -300,18 +305,18 @@ fn file_names(table: Table) -> &'static [&'static str] {
     }
 }
 
-fn last_modified_ms(takeover: &Takeover<'_>, names: &[&str]) -> io::Result<Option<i64>> {
-    names.iter().try_fold(None, |last, name| Ok(last.max(takeover.modified_ms(name)?)))
+fn last_modified_ms(inspection: &Inspection<'_>, names: &[&str]) -> io::Result<Option<i64>> {
+    names.iter().try_fold(None, |last, name| Ok(last.max(inspection.modified_ms(name)?)))
 }
 
 /// Copies a file, unless it is missing or an earlier import has copied it.
-fn back_up(takeover: &Takeover<'_>, name: &str) -> io::Result<()> {
+fn back_up(inspection: &Inspection<'_>, name: &str) -> io::Result<()> {
     let backup = format!("{name}.before-import");
-    if takeover.modified_ms(name)?.is_none() || takeover.modified_ms(&backup)?.is_some() {
+    if inspection.modified_ms(name)?.is_none() || inspection.modified_ms(&backup)?.is_some() {
         return Ok(());
     }
-    let content = takeover.disk.read(&takeover.root.join(name), ledger::FILE_BYTES_MAX)?;
-    takeover.disk.replace_private(&takeover.root.join(backup), &content)
+    let content = inspection.disk.read(&inspection.root.join(name), ledger::FILE_BYTES_MAX)?;
+    inspection.disk.replace_private(&inspection.root.join(backup), &content)
 }
 
 /// Each user with its policies, as `config/auth.json` has it.

@@ -12,7 +12,7 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use super::Takeover;
+use super::Inspection;
 
 /// The databases that are imported together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -53,12 +53,12 @@ impl Part {
 }
 
 /// The databases that were never imported, or have changed since.
-pub(super) fn unimported(takeover: &Takeover<'_>) -> io::Result<Vec<Source>> {
+pub(super) fn unimported(inspection: &Inspection<'_>) -> io::Result<Vec<Source>> {
     let mut sources = Vec::new();
     for part in Part::ALL {
         let mut source = Source { part, directories: Vec::new(), fingerprint: String::new(), opened_ms: i64::MIN };
         for directory in part.directories() {
-            let mut files = match takeover.disk.list(&takeover.root.join(directory)) {
+            let mut files = match inspection.disk.list(&inspection.root.join(directory)) {
                 Err(error) if error.kind() == io::ErrorKind::NotADirectory => continue,
                 files => files?,
             };
@@ -68,7 +68,7 @@ pub(super) fn unimported(takeover: &Takeover<'_>) -> io::Result<Vec<Source>> {
                 files.iter().rfind(|file| file.name.starts_with("MANIFEST-") || file.name.ends_with(".sst"))
             });
             let Some(witness) = witness else { continue };
-            let opened_ms = takeover.modified_ms(&format!("{directory}/{}", witness.name))?;
+            let opened_ms = inspection.modified_ms(&format!("{directory}/{}", witness.name))?;
             source.opened_ms = source.opened_ms.max(opened_ms.unwrap_or(0));
             source.directories.push(directory);
             for file in &files {
@@ -78,7 +78,7 @@ pub(super) fn unimported(takeover: &Takeover<'_>) -> io::Result<Vec<Source>> {
                 }
             }
         }
-        if !source.directories.is_empty() && takeover.ledger.imported.get(&part) != Some(&source.fingerprint) {
+        if !source.directories.is_empty() && inspection.ledger.imported.get(&part) != Some(&source.fingerprint) {
             sources.push(source);
         }
     }

@@ -9,32 +9,32 @@ use raptormq_protocol::names::CHECKPOINT_TOPIC;
 
 use super::Source;
 use super::database::{Database, number, skip, take_text};
-use crate::takeover::Takeover;
+use crate::rocketmq_store::Inspection;
 
-pub(in crate::takeover) const DIRECTORIES: [&str; 2] = ["consumequeue", "consumequeue_rocksdb"];
+pub(in crate::rocketmq_store) const DIRECTORIES: [&str; 2] = ["consumequeue", "consumequeue_rocksdb"];
 
 /// The last message of a queue.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::takeover) struct LastMessage {
-    pub(in crate::takeover) log_offset: i64,
-    pub(in crate::takeover) queue_offset: i64,
+pub(in crate::rocketmq_store) struct LastMessage {
+    pub(in crate::rocketmq_store) log_offset: i64,
+    pub(in crate::rocketmq_store) queue_offset: i64,
 }
 
 #[derive(Default)]
-pub(in crate::takeover) struct QueueEnds {
+pub(in crate::rocketmq_store) struct QueueEnds {
     /// By topic and queue id.
-    pub(in crate::takeover) queues: BTreeMap<(String, i32), LastMessage>,
+    pub(in crate::rocketmq_store) queues: BTreeMap<(String, i32), LastMessage>,
     /// The log offset before which every record was dispatched.
-    pub(in crate::takeover) dispatched: i64,
+    pub(in crate::rocketmq_store) dispatched: i64,
 }
 
 impl QueueEnds {
-    pub(in crate::takeover) fn read(takeover: &Takeover<'_>, source: &Source) -> io::Result<QueueEnds> {
-        QueueEnds::of_databases(source.directories.iter().map(|directory| takeover.open(directory)))
+    pub(in crate::rocketmq_store) fn read(inspection: &Inspection<'_>, source: &Source) -> io::Result<QueueEnds> {
+        QueueEnds::of_databases(source.directories.iter().map(|directory| inspection.open(directory)))
     }
 
     /// Reads the database that is further ahead, if there are two.
-    pub(in crate::takeover) fn of_databases(
+    pub(in crate::rocketmq_store) fn of_databases(
         databases: impl Iterator<Item = io::Result<Database>>,
     ) -> io::Result<QueueEnds> {
         let mut newest = QueueEnds::default();

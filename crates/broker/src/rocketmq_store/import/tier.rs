@@ -10,18 +10,18 @@ use raptormq_tier::offline::import::{Import, LocalQueue, Source, Totals};
 
 use super::ImportReport;
 use crate::metadata::topics::is_batch;
-use crate::takeover::files::TieredStorage;
-use crate::takeover::{Takeover, bucket, counted};
+use crate::rocketmq_store::files::TieredStorage;
+use crate::rocketmq_store::{Inspection, bucket, counted};
 
 /// Uploads the messages of `topics`, and records that in the ledger. The rest of the store is only read.
 pub(super) fn import(
-    takeover: &mut Takeover<'_>,
+    inspection: &mut Inspection<'_>,
     tier: &TieredStorage,
     topics: &BTreeMap<String, TopicConfig>,
     is_dry_run: bool,
     report: &mut ImportReport,
 ) -> io::Result<()> {
-    let Takeover { settings, store, disk, root, .. } = *takeover;
+    let Inspection { settings, store, disk, root, .. } = *inspection;
     let mut undispatched: HashMap<(String, i32), i64> = HashMap::new();
     store.read_undispatched(|record| {
         let first = undispatched.entry((record.topic.to_owned(), record.queue_id)).or_insert(i64::MAX);
@@ -52,8 +52,8 @@ pub(super) fn import(
         return Ok(());
     }
     import.run(bucket::segment_bytes(settings))?;
-    takeover.ledger.imported_tier = Some(tier.fingerprint());
-    takeover.ledger.write(&**disk, root)
+    inspection.ledger.imported_tier = Some(tier.fingerprint());
+    inspection.ledger.write(&**disk, root)
 }
 
 fn describe(totals: Totals, url: &str, report: &mut ImportReport) {

@@ -42,7 +42,7 @@ use super::rocksdb::messages::{Messages, Uses};
 use super::rocksdb::pop::{self, Pops};
 use super::rocksdb::queues::QueueEnds;
 use super::rocksdb::{self, Part, Source};
-use super::{Takeover, compaction, counted, lite, log_location};
+use super::{Inspection, compaction, counted, lite, log_location};
 use crate::error::StartError;
 use crate::metadata::topics::is_batch;
 use crate::options;
@@ -115,22 +115,22 @@ pub fn import_store(
     let mut begun = None;
     // The store is locked and inspected, but not opened yet.
     let stopped = Store::open_manual_if(options.clone(), Arc::clone(&disk), Arc::clone(&clock), |store| {
-        begun = Some(Takeover::new(settings, store, &disk, &root).map_err(|error| unchanged(&error)).and_then(
-            |mut takeover| {
+        begun = Some(Inspection::new(settings, store, &disk, &root).map_err(|error| unchanged(&error)).and_then(
+            |mut inspection| {
                 lite::check_exported(settings, store, &root).map_err(|error| unchanged(&error))?;
-                if import.is_master == Some(true) && std::mem::take(&mut takeover.ledger.has_left_transactions) {
-                    takeover.ledger.imported.remove(&Part::Messages);
+                if import.is_master == Some(true) && std::mem::take(&mut inspection.ledger.has_left_transactions) {
+                    inspection.ledger.imported.remove(&Part::Messages);
                 }
-                let tier = find_tier(&takeover).map_err(|error| unchanged(&error))?;
+                let tier = find_tier(&inspection).map_err(|error| unchanged(&error))?;
                 if let Some(tier) = &tier {
-                    import_tier(&mut takeover, tier, import, now_ms, &mut report)
+                    import_tier(&mut inspection, tier, import, now_ms, &mut report)
                         .map_err(|error| ImportError(format!("{error}; no message was imported")))?;
                 }
                 let failed =
                     |error| if tier.is_some() && !import.is_dry_run { unfinished(error) } else { unchanged(&error) };
-                match prepare(&takeover, settings, import, now_ms, &mut report).map_err(failed)? {
+                match prepare(&inspection, settings, import, now_ms, &mut report).map_err(failed)? {
                     Some((plan, tables)) => {
-                        begin(&takeover, plan, tables, options, now_ms).map(Some).map_err(unfinished)
+                        begin(&inspection, plan, tables, options, now_ms).map(Some).map_err(unfinished)
                     }
                     None => Ok(None),
                 }
@@ -171,9 +171,9 @@ fn record_role(
 }
 
 /// The tiered messages to import, if there are any. Rejects data that cannot be imported.
-fn find_tier(takeover: &Takeover<'_>) -> io::Result<Option<TieredStorage>> {
-    let settings = takeover.settings;
-    let mut tier = TieredStorage::find(takeover)?;
+fn find_tier(inspection: &Inspection<'_>) -> io::Result<Option<TieredStorage>> {
+    let settings = inspection.settings;
+    let mut tier = TieredStorage::find(inspection)?;
     let unsupported = tier.take_if(|_| settings.tier_url().is_none());
     // After the import, the broker would take this store for one that it has run on, and only warn.
     if let Some(unsupported) = unsupported
@@ -190,32 +190,32 @@ fn find_tier(takeover: &Takeover<'_>) -> io::Result<Option<TieredStorage>> {
 
 /// This comes first, because until the store has been opened, no broker starts without the tiered messages.
 fn import_tier(
-    takeover: &mut Takeover<'_>,
+    inspection: &mut Inspection<'_>,
     tier: &TieredStorage,
     import: ImportOptions,
     now_ms: i64,
     report: &mut ImportReport,
 ) -> io::Result<()> {
     // The topics may be in RocksDB.
-    let tables = Tables::plan(takeover, &rocksdb::unimported(takeover)?, now_ms, &mut ImportReport::default())?;
-    tier::import(takeover, tier, &tables.files.topics.topic_config_table, import.is_dry_run, report)
+    let tables = Tables::plan(inspection, &rocksdb::unimported(inspection)?, now_ms, &mut ImportReport::default())?;
+    tier::import(inspection, tier, &tables.files.topics.topic_config_table, import.is_dry_run, report)
 }
 
 /// Step 1. `None` if nothing is to be changed.
 fn prepare<'a>(
-    takeover: &Takeover<'_>,
+    inspection: &Inspection<'_>,
     settings: &'a BrokerSettings,
     import: ImportOptions,
     now_ms: i64,
     report: &mut ImportReport,
 ) -> io::Result<Option<(Plan<'a>, Tables)>> {
-    let mut sources = rocksdb::unimported(takeover)?;
+    let mut sources = rocksdb::unimported(inspection)?;
     let is_idle =
-        matches!(&sources[..], [only] if only.part == Part::Messages) && Uses::read(takeover)? == Uses::default();
-    if is_idle && takeover.ledger.unfinished.is_none() {
+        matches!(&sources[..], [only] if only.part == Part::Messages) && Uses::read(inspection)? == Uses::default();
+    if is_idle && inspection.ledger.unfinished.is_none() {
         sources.clear();
     }
-    if sources.is_empty() && takeover.ledger.unfinished.is_none() {
+    if sources.is_empty() && inspection.ledger.unfinished.is_none() {
         let result = match (report.lines.is_empty(), import.is_dry_run) {
             (true, _) => "nothing to import: the store has no RocksDB state or tiered messages, or they are imported",
             (false, true) => "dry run: nothing was changed",
@@ -224,8 +224,8 @@ fn prepare<'a>(
         report.add("result", result.to_owned());
         return Ok(None);
     }
-    let mut tables = Tables::plan(takeover, &sources, now_ms, report)?;
-    let mut plan = Plan::read(takeover, settings, (sources, &tables), import.is_master, report)?;
+    let mut tables = Tables::plan(inspection, &sources, now_ms, report)?;
+    let mut plan = Plan::read(inspection, settings, (sources, &tables), import.is_master, report)?;
     let has_revive_topic = tables.files.topics.topic_config_table.contains_key(&checkpoints::revive_topic(settings));
     if !plan.pops.is_empty() && !has_revive_topic && settings.broker.broker_config_path.is_empty() {
         return Err(io::Error::other(
@@ -233,14 +233,14 @@ fn prepare<'a>(
         ));
     }
     // With `enablePopBufferMerge`, the offset also holds back pops that were only in memory.
-    let is_stale = plan.sources.iter().any(|source| source.part == Part::Pop && takeover.has_run_since(source));
+    let is_stale = plan.sources.iter().any(|source| source.part == Part::Pop && inspection.has_run_since(source));
     if !settings.broker.enable_pop_buffer_merge && !is_stale {
         tables.skip_popped(&mut plan.pops, now_ms);
     }
-    check_torn_logs(takeover, report)?;
-    plan.report_queues(takeover.store.log_min_offset(), report);
+    check_torn_logs(inspection, report)?;
+    plan.report_queues(inspection.store.log_min_offset(), report);
     if import.is_dry_run {
-        let scan = plan.scan(&**takeover.disk, takeover.root, |visit| takeover.store.read_log(visit))?;
+        let scan = plan.scan(&**inspection.disk, inspection.root, |visit| inspection.store.read_log(visit))?;
         plan.report_scan(&scan, report);
         report.add("result", "dry run: the databases are intact, and nothing was changed".to_owned());
         return Ok(None);
@@ -249,10 +249,10 @@ fn prepare<'a>(
 }
 
 /// A kill leaves a write-ahead log or a manifest that ends within a write. After a clean stop, it has been truncated.
-fn check_torn_logs(takeover: &Takeover<'_>, report: &mut ImportReport) -> io::Result<()> {
-    for path in takeover.torn_logs.borrow().iter() {
-        let is_known_clean = takeover.was_clean() && takeover.store.served_until().is_none();
-        if is_known_clean && !takeover.settings.system.ignore_unsupported_store_data {
+fn check_torn_logs(inspection: &Inspection<'_>, report: &mut ImportReport) -> io::Result<()> {
+    for path in inspection.torn_logs.borrow().iter() {
+        let is_known_clean = inspection.was_clean() && inspection.store.served_until().is_none();
+        if is_known_clean && !inspection.settings.system.ignore_unsupported_store_data {
             return Err(io::Error::other(format!(
                 "{} is truncated, although the broker was stopped cleanly; restore the file, or set \
                  ignoreUnsupportedStoreData=true to import it without its end",
@@ -266,25 +266,25 @@ fn check_torn_logs(takeover: &Takeover<'_>, report: &mut ImportReport) -> io::Re
 
 /// Step 2.
 fn begin<'a>(
-    takeover: &Takeover<'_>,
+    inspection: &Inspection<'_>,
     plan: Plan<'a>,
     tables: Tables,
     mut options: StoreOptions,
     now_ms: i64,
 ) -> io::Result<Remainder<'a>> {
-    let (disk, root) = (&**takeover.disk, takeover.root);
+    let (disk, root) = (&**inspection.disk, inspection.root);
     let mut ledger =
-        Ledger { unfinished: Some(plan.outset), inventory: Some(plan.inventory.clone()), ..takeover.ledger.clone() };
+        Ledger { unfinished: Some(plan.outset), inventory: Some(plan.inventory.clone()), ..inspection.ledger.clone() };
     ledger.write(disk, root)?;
-    tables.write(takeover, now_ms)?;
+    tables.write(inspection, now_ms)?;
     // Opening the store destroys the evidence of which broker ran last, so the tables must not be merged again.
     let merged = plan.sources.iter().filter(|source| matches!(source.part, Part::Metadata | Part::Users));
     ledger.imported.extend(merged.map(|source| (source.part, source.fingerprint.clone())));
     ledger.write(disk, root)?;
     // For the same reason, the next start would not look at what RocketMQ has done to the compacted topics.
-    compaction::prepare(takeover.store, disk, root, &compaction::compacted_topics(&tables.files.topics))?;
+    compaction::prepare(inspection.store, disk, root, &compaction::compacted_topics(&tables.files.topics))?;
     if plan.queues.is_some() || plan.rebuilds_index() {
-        takeover.store.outdate_queues()?;
+        inspection.store.outdate_queues()?;
     }
     if plan.rebuilds_index() {
         // The files may lack any range of the log.
@@ -347,18 +347,18 @@ impl Remainder<'_> {
 
 impl<'a> Plan<'a> {
     fn read(
-        takeover: &Takeover<'_>,
+        inspection: &Inspection<'_>,
         settings: &'a BrokerSettings,
         (sources, tables): (Vec<Source>, &Tables),
         is_master: Option<bool>,
         report: &mut ImportReport,
     ) -> io::Result<Plan<'a>> {
         let source = |part: Part| sources.iter().find(|source| source.part == part);
-        let queues = source(Part::Queues).map(|source| read_queue_ends(takeover, source, report)).transpose()?;
-        let messages = source(Part::Messages).map(|_| Messages::read(takeover)).transpose()?;
-        let pops = source(Part::Pop).map(|_| pop::read(takeover)).transpose()?.unwrap_or_default();
+        let queues = source(Part::Queues).map(|source| read_queue_ends(inspection, source, report)).transpose()?;
+        let messages = source(Part::Messages).map(|_| Messages::read(inspection)).transpose()?;
+        let pops = source(Part::Pop).map(|_| pop::read(inspection)).transpose()?.unwrap_or_default();
         let was_elected =
-            settings.broker.broker_config_path.is_empty() && takeover.modified_ms("brokerIdentity")?.is_some();
+            settings.broker.broker_config_path.is_empty() && inspection.modified_ms("brokerIdentity")?.is_some();
         let configured =
             (!settings.elects_master() && !was_elected).then(|| settings.store.broker_role != BrokerRole::Slave);
         let is_master = is_master.or(configured);
@@ -373,31 +373,31 @@ impl<'a> Plan<'a> {
                 "{} has unacknowledged popped messages, for example of group {} in topic {}, which a slave cannot import \
                  and no other broker knows of: pass --role master if this was the last master; otherwise elect it again \
                  under RocketMQ, or move that directory away and reset the offsets of those groups",
-                takeover.root.join(pop::DIRECTORY).display(),
+                inspection.root.join(pop::DIRECTORY).display(),
                 pop.group_id,
                 pop.topic_id
             )));
         }
-        let current = Outset { was_clean: takeover.was_clean(), had_queue_files: takeover.has_queue_files()? };
-        let outset = takeover.ledger.unfinished.unwrap_or(current);
+        let current = Outset { was_clean: inspection.was_clean(), had_queue_files: inspection.has_queue_files()? };
+        let outset = inspection.ledger.unfinished.unwrap_or(current);
         let is_master = is_master.unwrap_or(false);
         // The topics show deletions that the queues do not. A slave may get a topic after its messages.
         let has_all_topics = is_master
             && match outset.was_clean {
-                true => tables.has_only_topics_file(takeover, &sources),
+                true => tables.has_only_topics_file(inspection, &sources),
                 false => settings.store.real_time_persist_rocksdb_config && tables.has_all_topics,
             };
         let all_topics = has_all_topics.then_some(&tables.files.topics.topic_config_table);
-        let may_lack_newer_topics = !outset.was_clean && tables.has_only_topics_file(takeover, &sources);
+        let may_lack_newer_topics = !outset.was_clean && tables.has_only_topics_file(inspection, &sources);
         // Without its configuration, a slave passes for a master.
         let is_proven_master =
-            is_master && !settings.broker.broker_config_path.is_empty() && takeover.was_configured_master()?;
-        let inventory = match &takeover.ledger.inventory {
+            is_master && !settings.broker.broker_config_path.is_empty() && inspection.was_configured_master()?;
+        let inventory = match &inspection.ledger.inventory {
             Some(inventory) => inventory.clone(),
-            None if may_lack_newer_topics && is_proven_master && takeover.store.served_until().is_none() => {
-                Inventory::read(takeover.store, outset, queues.as_ref(), None)?.with_all_topics()
+            None if may_lack_newer_topics && is_proven_master && inspection.store.served_until().is_none() => {
+                Inventory::read(inspection.store, outset, queues.as_ref(), None)?.with_all_topics()
             }
-            None => Inventory::read(takeover.store, outset, queues.as_ref(), all_topics)?,
+            None => Inventory::read(inspection.store, outset, queues.as_ref(), all_topics)?,
         };
         Ok(Plan { settings, sources, outset, is_master, queues, inventory, may_lack_newer_topics, messages, pops })
     }
@@ -462,9 +462,9 @@ impl<'a> Plan<'a> {
 }
 
 /// The commit log has everything but the ends of expired queues, so a damaged database matters only if it has expired.
-fn read_queue_ends(takeover: &Takeover<'_>, source: &Source, report: &mut ImportReport) -> io::Result<QueueEnds> {
-    QueueEnds::read(takeover, source).or_else(|error| {
-        if takeover.store.log_min_offset() > 0 && !takeover.settings.system.ignore_unsupported_store_data {
+fn read_queue_ends(inspection: &Inspection<'_>, source: &Source, report: &mut ImportReport) -> io::Result<QueueEnds> {
+    QueueEnds::read(inspection, source).or_else(|error| {
+        if inspection.store.log_min_offset() > 0 && !inspection.settings.system.ignore_unsupported_store_data {
             let advice = "with ignoreUnsupportedStoreData=true, queues without messages start again at offset 0";
             return Err(io::Error::other(format!("{error}; {advice}")));
         }

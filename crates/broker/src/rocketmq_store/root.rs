@@ -9,7 +9,7 @@ use raptormq_store::LayoutError;
 use raptormq_store::disk::Disk;
 use raptormq_tier::offline::restore;
 
-use super::Takeover;
+use super::Inspection;
 
 /// Exists in a backup until it is verified.
 pub(crate) const UNFINISHED_BACKUP_FILE: &str = "raptormq.copying";
@@ -61,8 +61,8 @@ pub(crate) fn is_store_entry(name: &str) -> bool {
     KNOWN.contains(&name.split('.').next().unwrap_or_default()) || name.starts_with("dledger-")
 }
 
-pub(super) fn warn_of_unknown_entries(takeover: &Takeover<'_>) -> io::Result<()> {
-    let config = &takeover.settings.store;
+pub(super) fn warn_of_unknown_entries(inspection: &Inspection<'_>) -> io::Result<()> {
+    let config = &inspection.settings.store;
     let paths = [
         &config.store_path_commit_log,
         &config.read_only_commit_log_store_paths,
@@ -76,16 +76,16 @@ pub(super) fn warn_of_unknown_entries(takeover: &Takeover<'_>) -> io::Result<()>
         // Hidden files and `lost+found` belong to the volume. A DLedger log has its own check.
         matches!(stem, "" | "lost+found")
             || is_store_entry(name)
-            || configured.iter().any(|path| path.starts_with(takeover.root.join(stem)))
+            || configured.iter().any(|path| path.starts_with(inspection.root.join(stem)))
     };
-    let entries = takeover.disk.list(takeover.root)?;
+    let entries = inspection.disk.list(inspection.root)?;
     let unknown: Vec<&str> = entries.iter().map(|entry| &*entry.name).filter(|name| !is_known(name)).collect();
     if !unknown.is_empty() {
         let more = if unknown.len() > NAMED_MAX { ", …" } else { "" };
         tracing::warn!(
             target: TERMINAL,
             "{} has entries that RaptorMQ does not know and does not read: {}{more}; if RocketMQ keeps data there, it is not served",
-            takeover.root.display(),
+            inspection.root.display(),
             unknown[..unknown.len().min(NAMED_MAX)].join(", ").escape_debug()
         );
     }

@@ -9,8 +9,8 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::is_lmq;
 use raptormq_store::{Queue, Store};
 
-use crate::takeover::inventory::{Inventory, Topics};
-use crate::takeover::rocksdb::queues::{LastMessage, QueueEnds};
+use crate::rocketmq_store::inventory::{Inventory, Topics};
+use crate::rocketmq_store::rocksdb::queues::{LastMessage, QueueEnds};
 
 /// The queues whose messages have all expired. A lite topic ends with its last message.
 pub(super) fn expired(ends: &QueueEnds, log_min: i64) -> impl Iterator<Item = (&str, i32, LastMessage)> {
@@ -44,7 +44,7 @@ pub(super) fn restore_ends(store: &Store, ends: &QueueEnds) -> io::Result<()> {
 }
 
 /// The table's topics, and those that it may lack only because it is older than their last message.
-pub(in crate::takeover) fn possible_topics(store: &Store, table: &TopicConfigSerializeWrapper) -> Topics {
+pub(in crate::rocketmq_store) fn possible_topics(store: &Store, table: &TopicConfigSerializeWrapper) -> Topics {
     let stored_ms = |queue: &Queue| {
         let record = store.local_record(store.last_log_offset_of(queue).ok()??).ok()?;
         RecordView::parse(&record).ok().map(|view| view.store_timestamp_ms)
@@ -60,7 +60,7 @@ pub(in crate::takeover) fn possible_topics(store: &Store, table: &TopicConfigSer
 }
 
 /// Deletes again the queues that had been deleted, and that the rebuild has brought back.
-pub(in crate::takeover) fn drop_deleted(store: &Store, inventory: &Inventory, topics: &Topics) -> io::Result<()> {
+pub(in crate::rocketmq_store) fn drop_deleted(store: &Store, inventory: &Inventory, topics: &Topics) -> io::Result<()> {
     let was_deleted = |queue: &Queue| -> io::Result<bool> {
         let last = store.last_log_offset_of(queue)?;
         Ok(last.is_some_and(|last| inventory.was_deleted(topics, &queue.topic, queue.queue_id, last)))

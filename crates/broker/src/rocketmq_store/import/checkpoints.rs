@@ -13,7 +13,7 @@ use raptormq_store::NewMessage;
 use raptormq_store::timer::REFERENCE_PROPERTY;
 
 use super::writer::Writer;
-use crate::takeover::rocksdb::pop::{MESSAGES_MAX, Pop, Pops};
+use crate::rocketmq_store::rocksdb::pop::{MESSAGES_MAX, Pop, Pops};
 
 /// RocketMQ reads the distance of a message from the first one as a byte.
 const DISTANCE_MAX: i64 = i8::MAX as i64;
