@@ -9,6 +9,7 @@ use raptormq_config::host_port;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::route::{KEY_OUTAGE_ADVICE, TopicRouteData, queue_counts_text};
+pub(crate) use raptormq_protocol::unstable::MASTER_ID;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::names;
@@ -19,8 +20,6 @@ const PERM_READ: i32 = 4;
 const PERM_WRITE: i32 = 2;
 /// Caps the queue count per broker, so that an invalid response cannot exhaust memory.
 const QUEUES_MAX: i32 = 65_536;
-/// Id of a group's master.
-pub(crate) const MASTER_ID: i64 = 0;
 
 /// A queue to send to.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,13 +6,11 @@ use raptormq_client::{ErrorKind, KeyQueue, Message, SendReceipt};
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::{BrokerData, TopicRouteData};
+pub(crate) use raptormq_protocol::unstable::MASTER_ID;
 
 use crate::failure::{Failure, Result};
 use crate::output::text;
 use crate::session::{Session, print};
-
-/// Id of a broker group's master.
-pub(crate) const MASTER_ID: i64 = 0;
 
 /// RocketMQ's output for an unknown cluster, printed without a newline. Java: `CommandUtil.ERROR_MESSAGE`.
 const NO_CLUSTER: &str =

@@ -10,6 +10,7 @@ use raptormq_protocol::header::ConsumeMessageDirectlyResultRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::names::TOOLS_GROUP;
+use raptormq_protocol::unstable::HOUR_MS;
 
 use crate::cluster::consumers;
 use crate::cluster::messages::{self, Query, UNIQUE_MESSAGES_MAX};
@@ -25,7 +26,6 @@ use crate::session::{Session, line, print, record};
 const BODY_DIRECTORY: &str = "/tmp/rocketmq/msgbodys";
 /// Consume queue entries per request. The user may request millions.
 const ENTRIES_MAX: i32 = 1024;
-const HOUR_MS: i64 = 3_600_000;
 
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
 const CLUSTER: Opt = Opt::value("c", "cluster", "The cluster, or an LMQ's parent");

@@ -6,12 +6,10 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::body::BrokerMemberGroup;
+pub(crate) use raptormq_protocol::unstable::MASTER_ID;
 use tokio::sync::watch;
 
 use super::copy_requests::CopyRequests;
-
-/// Broker id of a master.
-pub(crate) const MASTER_ID: i64 = 0;
 
 /// The state of the brokers with this broker's name.
 pub(crate) struct Members {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use raptormq_protocol::unstable::HOUR_MS;
 use serde::{Deserialize, Serialize};
 
 use super::Pops;
@@ -13,7 +14,6 @@ use super::inspect::{Popped, Unacked};
 use super::record::{MESSAGES_MAX, Receipt};
 use crate::metadata::offsets::{GroupQueue, split_key};
 
-const HOUR_MS: i64 = 3_600_000;
 /// Leaves a group time to pop a visible message again, even with `fileReservedTime=0`.
 const VISIBLE_KEEP_MS_MIN: i64 = 600_000;
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use raptormq_config::{BrokerSettings, Origin, TierConfig};
+use raptormq_protocol::unstable::HOUR_MS;
 use raptormq_store::disk::Disk;
 use raptormq_store::{LayoutError, OpenError};
 use raptormq_tier::bucket::Bucket;
@@ -12,7 +13,6 @@ use raptormq_tier::{Error, TierOptions, state};
 
 use crate::error::StartError;
 
-pub(super) const HOUR_MS: i64 = 3_600_000;
 /// What a negative retention in the file is read as.
 const UNLIMITED_HOURS: u64 = i32::MAX as u64;
 /// The key of the default retention.

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::unstable::HOUR_MS;
 use raptormq_tier::Tier;
 
-use super::options::HOUR_MS;
 use crate::core::Core;
 use crate::metadata::attributes::RESERVE_TIME;
 use crate::metadata::change_feed::{Revision, Tracked};

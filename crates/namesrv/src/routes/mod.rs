@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use raptormq_protocol::body::DataVersion;
 use raptormq_protocol::route::{BrokerData, QueueData, TopicQueueMappingInfo};
+pub(crate) use raptormq_protocol::unstable::MASTER_ID;
 
 use self::by_topic::ByTopic;
 pub(crate) use self::drains::Drains;
@@ -27,9 +28,6 @@ pub(crate) use self::query::filter_by_zone;
 pub(crate) use self::registration::{RegisterError, Registration};
 pub(crate) use self::removal::Departure;
 use crate::networks::Endpoints;
-
-/// Broker id of a master.
-pub(crate) const MASTER_ID: i64 = 0;
 
 /// The ID that remoting assigned to a connection.
 pub(crate) type ConnectionId = u64;

@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use raptormq_protocol::attributes::{self, RESERVE_TIME};
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::names::TRACE_TOPIC;
+use raptormq_protocol::unstable::HOUR_MS;
 use serde::Serialize;
 
 use super::Broker;
 use crate::{Admin, Result, TopicStorage};
 
-const HOUR_MS: u64 = 3_600_000;
 /// This many hours mean forever in a broker's configuration.
 pub const UNLIMITED_HOURS: i64 = i32::MAX as i64;
 const BUCKET_KEY: &str = "tieredStoreFileReservedTime";
-const BUCKET_DEFAULT_MS: u64 = 72 * HOUR_MS;
+const BUCKET_DEFAULT_MS: u64 = 72 * HOUR_MS.unsigned_abs();
 /// The default of `minLiteTTl`, which brokers list only if it is set.
 const LITE_MIN_MS: u64 = 900_000;
 
@@ -85,7 +85,7 @@ pub struct Rules {
 }
 
 fn hours_ms(hours: i64) -> u64 {
-    if (0..UNLIMITED_HOURS).contains(&hours) { hours.unsigned_abs() * HOUR_MS } else { u64::MAX }
+    if (0..UNLIMITED_HOURS).contains(&hours) { hours.unsigned_abs() * HOUR_MS.unsigned_abs() } else { u64::MAX }
 }
 
 fn limited(ms: u64) -> Option<u64> {
@@ -243,7 +243,7 @@ mod tests {
             let topic = TopicConfig { attributes: [(RESERVE_TIME.into(), hours.into())].into(), ..Default::default() };
             let rules = Rules::new(topic, &settings, &TopicStorage::default(), None);
             let Retention { ms, source } = rules.current();
-            format!("{} {} {}", ms.unwrap() / HOUR_MS, json!(source), json!(rules.obstacle(None)))
+            format!("{} {} {}", ms.unwrap() / HOUR_MS.unsigned_abs(), json!(source), json!(rules.obstacle(None)))
         };
         let plugin = "org.apache.rocketmq.tieredstore.TieredMessageStore";
         assert_eq!(retention("", "5"), r#"48 "commitLog" "needsTier""#);

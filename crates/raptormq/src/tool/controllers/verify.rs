@@ -8,11 +8,9 @@ use futures_util::{StreamExt as _, stream};
 use raptormq_client::{Admin, ErrorKind};
 use raptormq_protocol::body::{BrokerGroupStatus, EpochEntryCache, ReplicaStatus};
 use raptormq_protocol::route::BrokerData;
+use raptormq_protocol::unstable::MASTER_ID;
 
 const BROKERS_AT_ONCE: usize = 32;
-
-/// The id that a master reports.
-const MASTER_ID: i64 = 0;
 
 /// Returns the contradictions, one sentence each, and warns about each server that cannot be asked.
 pub(super) async fn conflicts(admin: &Admin, groups: &[BrokerGroupStatus]) -> Vec<String> {

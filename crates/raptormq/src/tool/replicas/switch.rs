@@ -7,11 +7,10 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use raptormq_client::{Admin, unstable};
 use raptormq_config::host_port;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::unstable::MASTER_ID;
 use raptormq_remoting::{Request, Response};
 
 use super::until;
-
-const MASTER_ID: i64 = 0;
 
 /// A running broker, and its settings before the switch.
 struct Broker<'a> {

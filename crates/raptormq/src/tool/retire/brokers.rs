@@ -9,6 +9,7 @@ use raptormq_client::{Admin, unstable};
 use raptormq_protocol::body::{PERM_WRITE, TopicConfig, TopicConfigAndMappingSerializeWrapper as Topics};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::names;
+use raptormq_protocol::unstable::MASTER_ID;
 use raptormq_protocol::unstable::retirement::{Findings, REMAINING_FIELD, Remaining};
 use raptormq_remoting::Request;
 use tokio::net::TcpStream;
@@ -16,7 +17,6 @@ use tokio::time::timeout;
 
 use super::name_servers::{self, Groups, Record};
 
-const MASTER_ID: i64 = 0;
 /// The machine of a stopped broker may be gone, and then does not even reject a connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -10,6 +10,7 @@ use raptormq_protocol::attributes::{
 use raptormq_protocol::body::{
     ConsumerOffsetSerializeWrapper, SubscriptionGroupWrapper, TopicConfig, TopicConfigSerializeWrapper,
 };
+use raptormq_protocol::unstable::HOUR_MS;
 use raptormq_protocol::unstable::RESTORE_GAP;
 use raptormq_protocol::{json, names};
 use raptormq_store::QueueType;
@@ -30,7 +31,6 @@ const OFFSETS: &str = "consumerOffset.json";
 const DELETIONS: &str = "topicDeletions.json";
 /// The most queues that are created for a topic because of its settings alone.
 const QUEUES_MAX: i32 = 1 << 16;
-const HOUR_MS: u64 = 3_600_000;
 
 /// The files for the directory `config`.
 pub(super) struct Tables(Metadata);
@@ -134,7 +134,7 @@ fn complete_topics(
     }
     for (topic, reserved_ms) in catalog.reserved() {
         if let Some((config, reserved_ms)) = table.get_mut(topic.as_str()).zip(u64::try_from(reserved_ms).ok()) {
-            config.attributes.insert(RESERVE_TIME.to_owned(), reserved_ms.div_ceil(HOUR_MS).to_string());
+            config.attributes.insert(RESERVE_TIME.to_owned(), reserved_ms.div_ceil(HOUR_MS.unsigned_abs()).to_string());
         }
     }
     restored.topic_count = table.len();

@@ -2,13 +2,12 @@
 
 use std::fmt;
 
+use raptormq_protocol::unstable::HOUR_MS;
 use smol_str::SmolStr;
 
 use crate::catalog::{Catalog, DEFAULT_SCOPE, FOREVER_MS, QueueState};
 use crate::service::Host;
 use crate::service::shared::Shared;
-
-const HOUR_MS: i64 = 3_600_000;
 
 /// What a shorter retention removes from the bucket, and when. It is displayed as a sentence for an operator.
 #[derive(Clone, Debug)]
