@@ -1,4 +1,4 @@
-//! The console's diagnosis for `raptormq doctor` and `raptormq find`. Not part of the released API.
+//! The console's diagnosis for `raptormq doctor` and `raptormq find`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
