@@ -1,7 +1,8 @@
-//! Decides whether a slave serves pulls. Unless `slaveReadEnable` is set, it does so while its master is unreachable.
+//! Decides whether a slave serves pulls. If `slaveReadEnable` is unset, a slave serves them while its master is
+//! unreachable.
 //!
-//! Its responses then suggest the master, so consumers return as soon as their route has one. With elections, the store
-//! ends every read at the confirm offset. A log that may have diverged is not read at all.
+//! The slave's responses then suggest the master, so consumers return as soon as their route lists a master. With
+//! elections, the store ends every read at the confirm offset. A log that may have diverged is not read at all.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,8 +24,11 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// Checks that this slave serves pulls now.
 #[inline(never)]
 pub(crate) fn check(core: &Core) -> Result<(), Failure> {
+    if core.role.has_diverged() {
+        return Err(Failure::slave_has_diverged());
+    }
+
     match setting(core) {
-        _ if core.role.has_diverged() => Err(Failure::slave_has_diverged()),
         Some(true) => Ok(()),
         Some(false) => Err(Failure::slave_not_readable()),
         None if core.role.is_fallback() => Ok(()),
@@ -40,7 +44,10 @@ pub(crate) fn check(core: &Core) -> Result<(), Failure> {
 fn setting(core: &Core) -> Option<bool> {
     let settings = core.settings();
     let is_enabled = settings.broker.slave_read_enable;
-    (is_enabled || settings.origin("slaveReadEnable").is_some()).then_some(is_enabled)
+    if !is_enabled && settings.origin("slaveReadEnable").is_none() {
+        return None;
+    }
+    Some(is_enabled)
 }
 
 /// Watches the master, and rejects the suspended pulls that a slave may no longer serve, until the future is dropped.
@@ -51,16 +58,20 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
         let is_candidate = core.is_slave() && setting(core).is_none();
         let lacks_master = is_candidate && !is_master_reachable(&cluster, &client).await;
         divergence.update(&cluster);
+
         let is_fallback = lacks_master && !divergence.is_set && !was_last_master(core);
         if is_fallback && !core.role.is_fallback() {
             tracing::info!("serving pulls at this slave until its master is reachable");
         }
         core.role.set_fallback(is_fallback);
+
         if core.is_slave()
             && let Err(failure) = check(core)
         {
             cluster.consumers.suspended_pulls.reject_all(&failure);
         }
+
+        // A master has nothing to decide until it is demoted.
         let is_settled_master = core.role.master.get().is_some() && !divergence.is_set && !is_fallback;
         if is_settled_master {
             core.role.demoted().await;
@@ -69,18 +80,24 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
     }
 }
 
-/// A master from which the log cannot be copied may still serve consumers, so its main port is tried too.
+/// Whether the master responds as a master. A master whose log cannot be copied may still serve consumers, so its main
+/// port is tried too.
 async fn is_master_reachable(cluster: &Cluster, client: &Client) -> bool {
-    let is_copying = || cluster.following.status().is_connected;
     // A demoted master still sends its log, but not its tables.
-    if is_copying() && cluster.table_copies.tables.failure().is_none() {
+    if is_copying(cluster) && cluster.table_copies.tables.failure().is_none() {
         return true;
     }
-    let Some(address) = master_address(cluster).await else { return is_copying() };
+
+    let Some(address) = master_address(cluster).await else { return is_copying(cluster) };
     let response = client.call(&address, Request::new(RequestCode::GET_BROKER_HA_STATUS), peer::TIMEOUT).await;
-    let Ok(response) = response else { return is_copying() };
+    let Ok(response) = response else { return is_copying(cluster) };
     let is_demoted = peer::body_of::<HARuntimeInfo>(&response).is_ok_and(|status| !status.master);
     !is_demoted
+}
+
+/// Whether this slave has a replication connection to a master.
+fn is_copying(cluster: &Cluster) -> bool {
+    cluster.following.status().is_connected
 }
 
 async fn master_address(cluster: &Cluster) -> Option<String> {
@@ -94,19 +111,21 @@ async fn master_address(cluster: &Cluster) -> Option<String> {
     }
 }
 
-/// Whether this is a former master that has not followed another since. Its successor may lack the end of its log.
+/// Whether this broker was the master, and has followed no other master since. The successor may lack the end of this
+/// broker's log.
 fn was_last_master(core: &Core) -> bool {
     let record = core.lineage.snapshot(&core.store);
     !record.is_follower && !record.history.terms.is_empty()
 }
 
-/// Whether only an empty store can follow the elected master.
+/// Whether this broker's log contradicts the elected master's, so that the broker can follow only with an empty store.
 fn contradicts_elected_master(cluster: &Cluster) -> bool {
     let Some(elected) = &cluster.elected else { return false };
     cluster.configured.wait().is_some() || elected.member.as_ref().is_some_and(dledger::is_foreign_to_master)
 }
 
-/// The file `raptormq.diverged`. A slave that restarts while its master is down cannot compare their logs again.
+/// The file `raptormq.diverged`, which records a divergence across restarts. A slave that restarts while its master is
+/// down cannot compare the two logs again.
 struct DivergenceMark {
     path: PathBuf,
     is_set: bool,
@@ -119,15 +138,17 @@ impl DivergenceMark {
         DivergenceMark { path, is_set }
     }
 
-    /// Keeps the mark until the broker copies a master's log again, or is the master.
+    /// Sets the mark at a divergence, and keeps it until the broker copies a master's log again, or is the master.
     fn update(&mut self, cluster: &Cluster) {
         let core = &*cluster.core;
-        let is_resolved = || core.role.master.get().is_some() || cluster.following.status().is_connected;
         let is_known = self.is_set || contradicts_elected_master(cluster);
-        let is_set = core.role.has_diverged() || (is_known && !is_resolved());
-        if std::mem::replace(&mut self.is_set, is_set) == is_set {
+        let is_resolved = core.role.master.get().is_some() || is_copying(cluster);
+        let is_set = core.role.has_diverged() || (is_known && !is_resolved);
+        if is_set == self.is_set {
             return;
         }
+        self.is_set = is_set;
+
         let disk = core.persister.disk();
         let written = if is_set { disk.replace(&self.path, &[]) } else { disk.remove(&self.path) };
         if let Err(error) = written {
