@@ -12,6 +12,7 @@ from runner.result import Failure, is_rpc_timeout
 
 GUIDES = ["remoting", "spring", "filtering", "secure-clients", "ordered", "delayed", "transactions", "retries"]
 PAGES = [*(f"developing/{name}" for name in GUIDES), "concepts/from-kafka"]
+SETUP = ROOT / "docs/developing/setup.md"
 EXAMPLE_LINK = re.compile(r"\]\(\.\./\.\./(examples/[^)]+)\)")
 # Jobs have no network, so the kits stand in for what Maven and pip would download. The job `examples` compares the versions.
 PRELUDE = """set -eu
@@ -44,8 +45,13 @@ def is_excerpt(excerpt: str, program: Path) -> bool:
 def test_guide(job, page):
     """The commands, output and excerpts of each application guide are true."""
     markdown = page.read_text()
-    first, *steps = BLOCK.finditer(markdown)
-    script, outputs = [PRELUDE], {}
+    first, second_terminal = BLOCK.finditer(SETUP.read_text())
+    steps = [block for block in BLOCK.finditer(markdown) if block[1] != "mermaid"]
+    assert "setup.md)" in markdown, f"{page.name} does not link to the setup steps"
+    # A guide that needs a special server starts it in its first block.
+    if "raptormq standalone" in steps[0][3]:
+        first = steps.pop(0)
+    script, outputs = [PRELUDE, second_terminal[3]], {}
     for number, block in enumerate(steps):
         language, _, text = block.groups()
         if language in ["java", "python", "properties"]:
