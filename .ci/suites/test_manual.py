@@ -85,7 +85,8 @@ def untranslated_parts(name: str) -> list[list[str]]:
 @pytest.mark.job(cores=0.1, minutes=0.1, level="gate", stage="lint")
 def test_migration_guide(job: Job) -> None:
     """The migration guide names the tested releases, and its translation has the same commands, keys, numbers and links."""
-    assert f"| {', '.join(sorted(OLDER_JARS))} |" in page("operating/migrating")
-    assert f"| {', '.join(sorted(JAVA_CLIENTS))} |" in page("operating/migrating")
+    assert f"| {', '.join(sorted(OLDER_JARS))} |" in page("reference/migration")
+    assert f"| {', '.join(sorted(JAVA_CLIENTS))} |" in page("reference/migration")
+    assert all(release in page("operating/migrating") for release in OLDER_JARS)
     assert untranslated_parts("zh-CN/migrating") == untranslated_parts("operating/migrating")
     job.result.passed += 1
