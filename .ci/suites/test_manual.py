@@ -77,6 +77,9 @@ def untranslated_parts(name: str) -> list[list[str]]:
     """For each paragraph after the choice of language: its code, its numbers and the pages that it links to."""
     parts = []
     for paragraph in page(name).split("\n\n")[2:]:
+        # The labels of a diagram are translated.
+        if paragraph.startswith("```mermaid"):
+            continue
         links = [Path(target).name for target in re.findall(r"\]\(([^#)][^)]*)\)", paragraph)]
         parts.append(sorted(links + re.findall(r"`[^`]+`|\d+(?:\.\d+)*", paragraph)))
     return parts
