@@ -49,7 +49,7 @@ def steps(markdown: str) -> list[Step]:
 
 
 class Shell:
-    """A bash in an empty directory, with `raptormq` and the programs in `tools` on its PATH."""
+    """A bash in an empty directory, with `raptormq`, `mqadmin` and the programs in `tools` on its PATH."""
 
     def __init__(self, job: Job, tools: tuple[Path, ...] = ()) -> None:
         self._job, self._count = job, 0
@@ -59,12 +59,15 @@ class Shell:
         self.directory.mkdir()
         programs.mkdir()
         (programs / "raptormq").symlink_to(RAPTORMQ)
+        (programs / "mqadmin").symlink_to(RAPTORMQ)
         for tool in tools:
             (programs / tool.name).symlink_to(tool)
         os.mkfifo(keyboard)
         self._keyboard = os.open(keyboard, os.O_RDWR)
         path = f"{programs}:{job.env['PATH']}"
-        self._bash = job.start("bash", "env", "-C", self.directory, "bash", stdin=keyboard, PATH=path, no_proxy="*")
+        # By default, mqadmin exits with 0 even if it fails.
+        bash = ["MQADMIN_STRICT_EXIT=1", "bash"]
+        self._bash = job.start("bash", "env", "-C", self.directory, *bash, stdin=keyboard, PATH=path, no_proxy="*")
 
     def type(self, command: str) -> tuple[int, str]:
         """Returns the status of the last command that failed, or else 0, and the output."""

@@ -32,20 +32,20 @@ def back_up_and_restore(shell):
     backing_up, restoring = split("operating/backup", "Restoring")
     shell.follow(backing_up)
     assert not (shell.directory / "broker-a.backup/brokerIdentity").exists()
-    shell.output("mq admin deleteTopic -c DefaultCluster -t Orders; mq admin deleteUser -c DefaultCluster -u shop")
+    shell.output("mqadmin deleteTopic -c DefaultCluster -t Orders; mqadmin deleteUser -c DefaultCluster -u shop")
     shell.follow(restoring)
-    assert "shop" in shell.output("mq admin listUser -c DefaultCluster")
-    assert "Consume Diff Total: 0" in shell.output("mq admin consumerProgress -g billing"), "the offsets were not restored"
+    assert "shop" in shell.output("mqadmin listUser -c DefaultCluster")
+    assert "Consume Diff Total: 0" in shell.output("mqadmin consumerProgress -g billing"), "the offsets were not restored"
 
 
 def replace_broker_group(shell):
     adding, retiring = split("operating/brokers", "Retiring")
     shell.follow(adding)
-    send = "RAPTORMQ_SECRET_KEY=$APP_PASSWORD mq send --access-key shop Orders"
+    send = "RAPTORMQ_SECRET_KEY=$APP_PASSWORD raptormq send --access-key shop Orders"
     for kind, options in WAITING.items():
         sent = shell.output(f"seq -f '{kind} %g' {COPIES} | {send} {options}")
         assert "brokerName=broker-a" in sent and "brokerName=broker-b" in sent, sent
-    shell.output("mq recv Orders --group billing --from first > received &")
+    shell.output("raptormq recv Orders --group billing --from first > received &")
     shell.follow(retiring)
     bodies = {f"{kind} {number + 1}" for kind in WAITING for number in range(COPIES)}
     until_delivered("all have arrived", lambda: bodies <= set((shell.directory / "received").read_text().splitlines()))
@@ -66,11 +66,22 @@ def test_tutorial(job):
     shell.follow(stopping)
 
 
+def code_blocks(path: Path) -> list[str]:
+    """The code of a page, without the diagrams and comments, which may be translated."""
+    unindented = re.sub(r"(?m)^ +```", "```", path.read_text())
+    blocks = [code for language, _, code in BLOCK.findall(unindented) if language not in ("mermaid", "text")]
+    return [re.sub(r"(?m)(^ *| +)(#|//) .*", "", code) for code in blocks]
+
+
 @pytest.mark.job(cores=0.1, minutes=0.1, level="gate", stage="lint")
-def test_tutorial_in_chinese(job):
-    """The translated tutorial has the same commands."""
-    assert BLOCK.findall(page("zh-CN/tutorial")) == BLOCK.findall(page("operating/tutorial"))
-    job.result.passed += 1
+def test_translations(job: Job) -> None:
+    """Each translated page has the commands of its original."""
+    for translation in [ROOT / "README.zh-CN.md", *sorted(ROOT.glob("docs/zh-CN/*.md"))]:
+        link = re.search(r"\[English\]\(([^)]+)\)", translation.read_text())
+        assert link, f"{translation} has no link [English](...) to its original"
+        original = translation.parent / link[1]
+        assert code_blocks(translation) == code_blocks(original), f"{translation} has other commands than {link[1]}"
+        job.result.passed += 1
 
 
 def untranslated_parts(name: str) -> list[list[str]]:
