@@ -52,8 +52,8 @@ fn no(reason: &str) -> String {
 #[test]
 fn the_manual_has_the_current_matrix() {
     let matrix = format!("{HEADER}{}\n", String::from_iter(TABLES.iter().map(row)));
-    let manual = include_str!("../../../../docs/internals/formats.md");
-    assert!(manual.contains(&matrix), "replace the matrix in docs/internals/formats.md with:\n\n{matrix}");
+    let manual = include_str!("../../../../docs/internals/formats/metadata.md");
+    assert!(manual.contains(&matrix), "replace the matrix in docs/internals/formats/metadata.md with:\n\n{matrix}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! It has three parts, in each of which exactly one row matches any state. [`STARTS`] decides where the log
 //! scan starts and how far the queues are trusted, [`ENDS`] what an invalid position in the log means, and [`INDEXES`]
-//! how the index is repaired. `docs/internals/formats.md` lists the same rows.
+//! how the index is repaired. `docs/internals/formats/recovery.md` lists the same rows.
 
 /// How the store was stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -383,10 +383,10 @@ mod tests {
 
     #[test]
     fn the_format_pages_table_names_every_row() {
-        let page = include_str!("../../../../docs/internals/formats.md");
+        let page = include_str!("../../../../docs/internals/formats/recovery.md");
         let starts = STARTS.iter().map(|row| row.name);
         for name in starts.chain(ENDS.iter().map(|row| row.name)).chain(INDEXES.iter().map(|row| row.name)) {
-            assert!(page.contains(&format!("| {name} |")), "docs/internals/formats.md has no row {name:?}");
+            assert!(page.contains(&format!("| {name} |")), "docs/internals/formats/recovery.md has no row {name:?}");
         }
     }
 }

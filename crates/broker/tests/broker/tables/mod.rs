@@ -1,4 +1,4 @@
-//! Fills every table, and compares what is left after each event with the matrix in `docs/internals/formats.md`. A unit
+//! Fills every table, and compares what is left after each event with the matrix in `docs/internals/formats/metadata.md`. A unit
 //! test keeps that matrix equal to the declarations, so a new table fails here until it has its [`probes`].
 
 pub(crate) mod probes;
@@ -15,7 +15,7 @@ use self::probes::{has_row, request};
 use crate::group::{Group, Mode};
 use crate::support::*;
 
-const MANUAL: &str = include_str!("../../../../../docs/internals/formats.md");
+const MANUAL: &str = include_str!("../../../../../docs/internals/formats/metadata.md");
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Column {
