@@ -4,7 +4,7 @@ use raptormq_config::host_port;
 
 use crate::Error;
 
-/// Each controller gets a connection and heartbeats. Groups have three or five.
+/// The maximum number of controllers, each of which gets a connection and heartbeats. Real groups have three or five.
 pub(super) const CONTROLLERS_MAX: usize = 32;
 
 /// Checks the syntax of `controllerAddr`.
@@ -16,17 +16,23 @@ pub(super) fn parse(controller_addr: &str) -> Result<Vec<String>, Error> {
     let invalid = |reason: String| Error::Key { key: "controllerAddr", value: controller_addr.to_owned(), reason };
     let expected = "expected the controllers' host:port, separated by semicolons, such as 127.0.0.1:9878";
     let addresses: Vec<_> = controller_addr.split([';', ',']).map(str::trim).filter(|it| !it.is_empty()).collect();
-    match addresses.iter().find(|address| !is_address(address)) {
-        Some(address) => Err(invalid(format!("{address:?} is not an address; {expected}"))),
-        None if addresses.is_empty() => Err(invalid(format!("enableControllerMode=true needs this key; {expected}"))),
-        None if addresses.len() > CONTROLLERS_MAX => Err(invalid(format!("more than {CONTROLLERS_MAX} addresses"))),
-        None => Ok(addresses.into_iter().map(str::to_owned).collect()),
+
+    if let Some(address) = addresses.iter().find(|address| !is_address(address)) {
+        return Err(invalid(format!("{address:?} is not an address; {expected}")));
     }
+    if addresses.is_empty() {
+        return Err(invalid(format!("enableControllerMode=true needs this key; {expected}")));
+    }
+    if addresses.len() > CONTROLLERS_MAX {
+        return Err(invalid(format!("more than {CONTROLLERS_MAX} addresses")));
+    }
+    Ok(addresses.into_iter().map(str::to_owned).collect())
 }
 
 pub(super) fn is_address(text: &str) -> bool {
-    let is_host = |host: &str| !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || ".-_:[]%".contains(c));
-    host_port::split(text).is_some_and(|(host, port)| is_host(host) && port > 0)
+    let Some((host, port)) = host_port::split(text) else { return false };
+    let is_host = !host.is_empty() && host.chars().all(|c| c.is_alphanumeric() || ".-_:[]%".contains(c));
+    is_host && port > 0
 }
 
 #[cfg(test)]

@@ -29,12 +29,12 @@ impl IdentityFile {
     }
 }
 
-/// The content of the files; empty for one that does not exist.
+/// The content of the two files. A file that does not exist is empty.
 #[derive(Clone, Debug, Default)]
 pub struct IdentityFiles {
-    /// Of [`IdentityFile::Assigned`].
+    /// The content of [`IdentityFile::Assigned`].
     pub assigned: String,
-    /// Of [`IdentityFile::Application`].
+    /// The content of [`IdentityFile::Application`].
     pub application: String,
 }
 
@@ -48,13 +48,13 @@ pub(super) struct Identity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Application {
     pub id: MemberId,
-    /// By this the controller recognizes a repeated request.
+    /// The controller recognizes a repeated request by this code.
     pub check_code: String,
 }
 
 impl Identity {
-    /// An empty identity, which RocketMQ may leave after a power failure, counts as none. So does an invalid
-    /// application, which costs at most an unused id.
+    /// An empty identity file, which RocketMQ may leave after a power failure, is ignored. An invalid application is
+    /// ignored too, which costs at most an unused id.
     pub(super) fn parse(files: &IdentityFiles, path: &Path, cluster: &str, name: &str) -> Result<Identity, Error> {
         for (key, value) in [("brokerClusterName", cluster), ("brokerName", name)] {
             if value.contains(SEPARATOR) {
@@ -62,35 +62,13 @@ impl Identity {
                 return Err(Error::Key { key, value: value.to_owned(), reason });
             }
         }
-        let unusable = |reason| Error::File { path: path.to_owned(), reason };
-        let corrupt = || {
-            unusable(
-                "the file is corrupt: expected cluster#brokerName#id; restore it with the id that `mqadmin \
-                 getSyncStateSet` shows for this broker, or delete it to join as a new replica"
-                    .to_owned(),
-            )
-        };
-        let id = match fields(&files.assigned)[..] {
-            [""] => None,
-            [its_cluster, its_name, id] if (its_cluster, its_name) == (cluster, name) => {
-                Some(parse_id(id).ok_or_else(corrupt)?)
-            }
-            [its_cluster, its_name, _] => {
-                return Err(unusable(format!(
-                    "the store belongs to brokerName={its_name} of brokerClusterName={its_cluster}, not to {name} of \
-                     {cluster}; correct these keys or storePathRootDir. To join {name} as a new replica, move the whole \
-                     store away, and this file with it: the messages in it belong to {its_name}"
-                )));
-            }
-            _ => return Err(corrupt()),
-        };
-        let application = match fields(&files.application)[..] {
-            [its_cluster, its_name, id, check_code] if (its_cluster, its_name) == (cluster, name) => {
-                parse_id(id).map(|id| Application { id, check_code: check_code.to_owned() })
-            }
+
+        let id = parse_assigned(&files.assigned, path, cluster, name)?;
+        let application = match parse_application(&files.application, cluster, name) {
+            Some(application) if id.is_none_or(|id| id == application.id) => Some(application),
             _ => None,
         };
-        Ok(Identity { id, application: application.filter(|it| id.is_none_or(|id| id == it.id)) })
+        Ok(Identity { id, application })
     }
 }
 
@@ -102,6 +80,39 @@ impl Application {
             IdentityFile::Application => format!("{cluster}#{name}#{}#{}", self.id, self.check_code),
         }
     }
+}
+
+fn parse_assigned(content: &str, path: &Path, cluster: &str, name: &str) -> Result<Option<MemberId>, Error> {
+    match fields(content)[..] {
+        [""] => Ok(None),
+        [its_cluster, its_name, id] if its_cluster == cluster && its_name == name => {
+            let id = parse_id(id).ok_or_else(|| corrupt_file(path))?;
+            Ok(Some(id))
+        }
+        [its_cluster, its_name, _] => {
+            let reason = format!(
+                "the store belongs to brokerName={its_name} of brokerClusterName={its_cluster}, not to {name} of \
+                 {cluster}; correct these keys or storePathRootDir. To join {name} as a new replica, move the whole \
+                 store away, and this file with it: the messages in it belong to {its_name}"
+            );
+            Err(Error::File { path: path.to_owned(), reason })
+        }
+        _ => Err(corrupt_file(path)),
+    }
+}
+
+fn corrupt_file(path: &Path) -> Error {
+    let reason = "the file is corrupt: expected cluster#brokerName#id; restore it with the id that `mqadmin \
+                  getSyncStateSet` shows for this broker, or delete it to join as a new replica";
+    Error::File { path: path.to_owned(), reason: reason.to_owned() }
+}
+
+fn parse_application(content: &str, cluster: &str, name: &str) -> Option<Application> {
+    let [its_cluster, its_name, id, check_code] = fields(content)[..] else { return None };
+    if its_cluster != cluster || its_name != name {
+        return None;
+    }
+    Some(Application { id: parse_id(id)?, check_code: check_code.to_owned() })
 }
 
 fn fields(content: &str) -> Vec<&str> {
@@ -124,8 +135,8 @@ mod tests {
     #[test]
     fn the_files_have_rocketmqs_format() {
         let application = Application { id: 2, check_code: "10.1.0.2:10911;1767225600000".to_owned() };
-        let [assigned, temporary] =
-            [IdentityFile::Assigned, IdentityFile::Application].map(|it| application.content(it, "East", "broker-a"));
+        let assigned = application.content(IdentityFile::Assigned, "East", "broker-a");
+        let temporary = application.content(IdentityFile::Application, "East", "broker-a");
         assert_eq!(assigned, "East#broker-a#2");
         assert_eq!(temporary, "East#broker-a#2#10.1.0.2:10911;1767225600000");
         assert_eq!(parse("", &temporary), Ok(Identity { id: None, application: Some(application.clone()) }));

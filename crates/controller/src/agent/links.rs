@@ -1,5 +1,5 @@
-//! The connection to each controller, on which the agent looks for the leader and sends heartbeats. Each has its own
-//! loops, so that a dead or silent controller delays no other.
+//! The connection to each controller, on which the agent looks for the leader and sends heartbeats. Each connection has
+//! its own loops, so that a dead or silent controller does not delay the others.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -19,8 +19,8 @@ use super::{Node, RETRY_DELAY_MIN, retry_delay};
 
 /// The interval at which `controllerAddr` is read, and each controller is asked whether it is the leader.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The time for the configured addresses to yield a leader. The address that a follower names may be an alias of one of
-/// them, which would get a needless second connection.
+/// How long the agent looks for the leader among the configured addresses only. The address that a follower names may
+/// be an alias of a configured address, and that controller would get a needless second connection.
 const NAMED_LEADER_DELAY: Duration = Duration::from_millis(200);
 /// How long a request waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,15 +34,12 @@ pub(super) async fn run(node: &Node) {
 impl Node {
     /// Waits briefly for a leader.
     pub(super) async fn leader(&self) -> Result<Leader<'_>, Problem> {
-        let is_decided = |links: &Links| {
-            let is_configured = !links.by_address.is_empty() || links.address_error.is_some();
-            links.leader().is_some() || is_configured && !links.may_find_leader()
-        };
         if self.links.read(|links| links.leader().is_none()) {
             self.search_leader();
             // The outcome is read below.
-            let _ = timeout(LEADER_TIMEOUT, self.links.until(is_decided)).await;
+            let _ = timeout(LEADER_TIMEOUT, self.links.until(Links::is_search_over)).await;
         }
+
         self.links.read(|links| {
             let (address, vendor) = links.leader().ok_or_else(|| links.problem())?;
             Ok(Leader { node: self, address: address.to_owned(), vendor })
@@ -68,8 +65,12 @@ impl Node {
 async fn read_addresses(node: &Node) {
     loop {
         let addresses = node.platform.controllers().await;
-        node.links.change(|links| {
-            links.address_error = addresses.map(|it| links.configure(it.into_iter().collect_tree())).err();
+        node.links.change(|links| match addresses {
+            Ok(addresses) => {
+                links.configure(addresses.into_iter().collect_tree());
+                links.address_error = None;
+            }
+            Err(error) => links.address_error = Some(error),
         });
         if let Some(error) = node.links.read(|links| links.address_error.clone()) {
             node.warn(&Problem::Addresses(error));
@@ -89,7 +90,8 @@ async fn add_named_leaders(node: &Node) {
 }
 
 async fn run_links(node: &Node) {
-    let (mut addresses, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut addresses = BTreeSet::new();
+    let mut running = FuturesUnordered::new();
     loop {
         let find_new = |links: &Links| links.by_address.keys().find(|it| !addresses.contains(*it)).cloned();
         tokio::select! {
@@ -103,18 +105,20 @@ async fn run_links(node: &Node) {
     }
 }
 
-/// Returns when the address is no longer used. Its connection is left to expire: if another address leads to the same
-/// controller, closing it would look like the broker's death.
+/// Returns the address when it is no longer used. The connection is left to expire: if another address leads to the
+/// same controller, that controller would take a closed connection for the broker's death.
 async fn run_link(node: &Node, address: String) -> String {
     let loops = async { tokio::join!(biased; probe(node, &address), send_heartbeats(node, &address)) };
     node.links.run_while(|links| links.by_address.contains_key(&address), loops).await;
     address
 }
 
+/// Keeps the status of the controller at `address` current.
 async fn probe(node: &Node, address: &str) {
     let mut leader_seen_at = Instant::now();
     loop {
-        let (began, search_count) = (Instant::now(), node.links.read(|links| links.search_count));
+        let began = Instant::now();
+        let search_count = node.links.read(|links| links.search_count);
         let mut request = pin!(requests::metadata(node, address));
         let response = match timeout(requests::TIMEOUT, &mut request).await {
             Ok(response) => response,
@@ -124,6 +128,7 @@ async fn probe(node: &Node, address: &str) {
                 request.await
             }
         };
+
         let status = match response {
             Ok(metadata) => Status::Up(metadata),
             Err(Failure::Rejected { code: ResponseCode::REQUEST_CODE_NOT_SUPPORTED, .. }) => {
@@ -136,6 +141,7 @@ async fn probe(node: &Node, address: &str) {
             node.warn(problem);
         }
         node.set_status(address, status);
+
         let delay = if node.links.read(|links| links.leader().is_some()) {
             leader_seen_at = Instant::now();
             CHECK_INTERVAL
@@ -169,18 +175,18 @@ async fn send_heartbeats_to(node: &Node, address: &str, vendor: Vendor) {
 async fn beat(node: &Node, address: &str) {
     let options = node.options();
     let interval = options.heartbeat_interval.min(options.heartbeat_timeout / 3).max(RETRY_DELAY_MIN / 5);
-    let is_up =
-        |links: &Links| links.by_address.get(address).is_some_and(|it| matches!(it.status, Some(Status::Up(_))));
     let mut in_flight = FuturesUnordered::new();
+
     loop {
         let due = Instant::now() + interval;
         let (request, report) = requests::heartbeat(node);
         if in_flight.len() < HEARTBEATS_IN_FLIGHT_MAX {
             in_flight.push(node.platform.call(address, request));
         }
+
         let come_back = async {
-            node.links.until(|links| !is_up(links)).await;
-            node.links.until(is_up).await;
+            node.links.until(|links| !links.is_up(address)).await;
+            node.links.until(|links| links.is_up(address)).await;
         };
         let responses = async {
             while let Some(response) = in_flight.next().await {
@@ -201,7 +207,7 @@ async fn beat(node: &Node, address: &str) {
 
 fn handle_rejection(node: &Node, failure: Failure) {
     if failure.is_unknown_broker() {
-        // The next round registers with every newly found leader.
+        // Count the leader as newly found, so that the next round registers again.
         node.links.change(|links| links.leader_count += 1);
         node.shared.refresh.notify_one();
     } else if failure.is_final() && !matches!(failure, Failure::NotSent(_)) {

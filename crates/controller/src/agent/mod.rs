@@ -1,11 +1,16 @@
 //! Controller mode: a broker's client of the controllers, which may be RaptorMQ's or RocketMQ's.
 //!
-//! Read `view` first: it is pure, and derives the role from what the controllers report. A few loops, all in one
-//! future, keep it current. `links` finds the leader and sends heartbeats, `registration` obtains and registers the id
-//! that `identity` stores, `polling` follows the group's state and asks for elections, `handover` passes the master role
-//! on, and `refill` completes a slave's log. `requests` is the wire, and `problem` has every message for the operator.
-//! The loops reach the network, the disk and the wall clock through a [`Platform`], which `system` implements for a
-//! broker.
+//! Read `view` first: it does no I/O, and derives the broker's role from what the controllers report. A few loops,
+//! which all run in one future, keep the view current:
+//!
+//! - `links` finds the leader of the controllers and sends heartbeats.
+//! - `registration` obtains and registers the broker's id, which `identity` stores.
+//! - `polling` follows the group's state and requests elections.
+//! - `handover` passes the master role to another broker.
+//! - `refill` completes a slave's log.
+//!
+//! `requests` encodes the requests, and `problem` has every message for the operator. The loops reach the network, the
+//! disk and the wall clock through a [`Platform`], which `system` implements for a broker.
 
 mod addresses;
 mod handover;
@@ -75,14 +80,14 @@ pub struct AgentOptions {
     pub is_learner: bool,
 }
 
-/// What an agent runs on. [`BoundAgent`] supplies the real one.
+/// An agent's access to the network, the disk and the wall clock. [`BoundAgent`] supplies the real implementation.
 #[doc(hidden)]
 pub trait Platform: Send + Sync + 'static {
     /// The addresses of the controllers, or why there are none.
     fn controllers(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;
 
-    /// Sends a request on the one connection to `address`, which it opens if necessary. Dropping the future leaves the
-    /// connection open; it is closed when it has been silent for the heartbeat timeout.
+    /// Sends a request on the single connection to `address`, and connects first if necessary. Dropping the future
+    /// leaves the connection open. The connection is closed when it has been silent for the heartbeat timeout.
     fn call<'a>(&'a self, address: &'a str, request: Request) -> BoxFuture<'a, Result<Response, CallError>>;
 
     /// Closes the connection to `address`.
@@ -100,7 +105,8 @@ pub trait Platform: Send + Sync + 'static {
 pub struct Agent(Arc<Shared>);
 
 impl Agent {
-    /// `boot` is a number that differs at each start. Fails if the identity is corrupt or another broker's.
+    /// Creates an agent. `boot` is a number that differs at each start. Fails if the identity is corrupt or belongs to
+    /// another broker.
     #[doc(hidden)]
     pub fn new(options: AgentOptions, files: &IdentityFiles, boot: u64) -> Result<Agent, Error> {
         let identity = Identity::parse(files, &options.identity_path, &options.cluster_name, &options.broker_name)?;
@@ -130,9 +136,11 @@ impl Agent {
     ) -> BoxFuture<'static, ()> {
         let inbox = self.0.inbox.lock().take().expect("an agent runs only once");
         self.0.change(|view| view.start(host.replica(), defers_first_election));
+
         let links = Observed::new(Links::default());
         let node = Node { shared: self.0.clone(), platform, host, links, warned: Mutex::default() };
         node.read_replica();
+
         Box::pin(async move {
             tokio::join!(
                 biased;
@@ -150,10 +158,14 @@ impl Agent {
 
     /// Why the broker has no role; `None` if it has one.
     pub fn problem(&self) -> Option<String> {
-        self.0.view.read(|view| match (view.role(), &view.problem) {
-            (Role::None, Some(problem)) => Some(problem.to_string()),
-            (Role::None, None) => Some("waiting for the controllers to assign a role".to_owned()),
-            _ => None,
+        self.0.view.read(|view| {
+            if view.role() != Role::None {
+                return None;
+            }
+            match &view.problem {
+                Some(problem) => Some(problem.to_string()),
+                None => Some("waiting for the controllers to assign a role".to_owned()),
+            }
         })
     }
 
@@ -163,7 +175,7 @@ impl Agent {
         self.0.view.read(|view| view.missing().favors_another())
     }
 
-    /// Whether its last request to the controllers has failed.
+    /// Whether the agent's last round of requests to the controllers has failed.
     #[doc(hidden)]
     pub fn is_out_of_contact(&self) -> bool {
         self.0.view.read(|view| view.problem.is_some())
@@ -186,7 +198,7 @@ impl Elector for Agent {
         self.0.view.read(|view| view.id).map(i64::from)
     }
 
-    /// The controllers do not track this. A master that is leaving asks its successor instead.
+    /// The controllers do not track whether a master is ready. A master that is leaving asks its successor instead.
     fn ready(&self, _epoch: Epoch) {}
 
     fn resign(&self, epoch: Epoch) {
@@ -244,7 +256,7 @@ struct Alteration {
 /// The state that handles and loops share. It does not hold the host, which may hold a handle.
 struct Shared {
     options: AgentOptions,
-    /// As it was found at the start.
+    /// The identity that was on disk at startup.
     identity: Identity,
     /// Changed only by [`Shared::change`].
     view: Observed<View>,
@@ -258,14 +270,16 @@ struct Shared {
 }
 
 impl Shared {
-    /// Changes the view, and publishes what follows from it.
+    /// Changes the view, and publishes the resulting sync state set and role.
     fn change<T>(&self, change: impl FnOnce(&mut View) -> T) -> T {
         self.view.change(|view| {
             let result = change(view);
-            // Under the lock, so that two threads cannot publish in the wrong order.
+
+            // Publish under the view's lock, so that two threads cannot publish in the wrong order.
             if *self.sync_state.borrow() != view.group.sync_state {
                 self.sync_state.send_replace(view.group.sync_state.clone());
             }
+
             let role = view.role();
             if *self.role.borrow() != role {
                 self.role.send_replace(role);
@@ -302,8 +316,11 @@ impl Node {
 
     fn read_replica(&self) {
         // The end of the log is read last: a log that was dropped, or has not caught up, must not look complete.
-        let (condition, coverage) = (self.host.condition(), self.host.coverage());
-        let reading = Reading { condition, coverage, replica: self.host.replica() };
+        let condition = self.host.condition();
+        let coverage = self.host.coverage();
+        let replica = self.host.replica();
+
+        let reading = Reading { condition, coverage, replica };
         if !self.view().read(|view| view.has_read(&reading)) {
             self.shared.change(|view| view.set_reading(reading));
         }
@@ -311,7 +328,7 @@ impl Node {
 
     async fn apply_fences(&self) {
         loop {
-            let epoch = self.view().find(|view| Some(view.group.epoch()).filter(|epoch| *epoch > view.fenced)).await;
+            let epoch = self.view().find(View::unfenced_epoch).await;
             match self.host.fence(epoch).await {
                 Ok(()) => {
                     // After the fence, the log can no longer be dropped for an earlier master.
@@ -335,6 +352,7 @@ impl Node {
             if result.is_err() {
                 self.shared.refresh.notify_one();
             }
+
             // The caller may have been cancelled.
             let _ = done.send(result);
         }
@@ -343,13 +361,18 @@ impl Node {
     async fn alter_sync_state(&self, change: &SetChange) -> Result<(), AlterError> {
         let rejected = |reason: &str| AlterError::Rejected(reason.to_owned());
         let leader = self.leader().await.map_err(|problem| rejected(&problem.to_string()))?;
+
         self.read_replica();
-        // A failed disk also ends the slaves' connections. Removing them would leave no healthy broker to elect.
-        if !change.members.is_superset(&change.current.members) && !self.view().read(View::is_writable) {
+        // A failed disk also ends the slaves' connections. Removing those slaves from the set would leave no healthy
+        // broker to elect.
+        let removes_members = !change.members.is_superset(&change.current.members);
+        if removes_members && !self.view().read(View::is_writable) {
             return Err(rejected("this broker cannot write, so the other members stay as its successors"));
         }
+
         let proposal = self.shared.change(|view| view.propose(change, leader.vendor));
         let (id, added) = proposal.ok_or_else(|| rejected("the master or the sync state set has changed"))?;
+
         match leader.alter_sync_state(id, change).await {
             Ok(epoch) => {
                 self.shared.change(|view| view.succeed(change, epoch));
@@ -370,7 +393,7 @@ impl Node {
     }
 }
 
-/// The delay before the next attempt, for something that has been awaited for `waited`.
+/// The delay before the next attempt, which grows with the time that the caller has already `waited`.
 fn retry_delay(waited: Duration, max: Duration) -> Duration {
     (waited / 4).min(max).max(RETRY_DELAY_MIN)
 }

@@ -23,9 +23,9 @@ use super::view::{GroupState, Master, SetChange, Vendor};
 use crate::missing::Missing;
 use crate::{Condition, Epoch, Guidance, MemberId, ReplicaReport, SyncState};
 
-/// As in RocketMQ.
+/// The timeout of a request, as in RocketMQ.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
-/// While the leader takes longer than this to respond, the others are asked at this interval whether it was replaced.
+/// While the leader takes longer than this to respond, the agent searches for a new leader at this interval.
 const SLOW_RESPONSE: Duration = Duration::from_millis(100);
 /// The broker id in an election that no broker has asked for.
 const NOBODY: i64 = -1;
@@ -52,8 +52,8 @@ impl Failure {
         if let Failure::Rejected { code, .. } = self { Some(*code) } else { None }
     }
 
-    /// Whether the request will never take effect. "Not the leader" is no such promise, because a controller also says
-    /// so when it has lost that role after proposing the change.
+    /// Whether the request will never take effect. `CONTROLLER_NOT_LEADER` does not guarantee that, because a
+    /// controller also sends that code when it has lost the leadership after proposing the change.
     pub(super) fn is_final(&self) -> bool {
         match self {
             Failure::NotSent(_) | Failure::Denied { .. } => true,
@@ -64,6 +64,12 @@ impl Failure {
                 verdicts.contains(&code.0) && *code != ResponseCode::CONTROLLER_NOT_LEADER
             }
         }
+    }
+
+    /// Whether the controller is unreachable or no longer the leader.
+    fn suggests_new_leader(&self) -> bool {
+        matches!(self, Failure::NotSent(_) | Failure::NoResponse(_))
+            || self.code() == Some(ResponseCode::CONTROLLER_NOT_LEADER)
     }
 
     /// Whether the controller does not know this broker or its group.
@@ -94,14 +100,19 @@ impl Leader<'_> {
         self.id(header.next_broker_id.unwrap_or(NOBODY))
     }
 
-    /// Returns false if the id is another broker's.
+    /// Returns false if the id belongs to another broker.
     pub(super) async fn apply_for_id(&self, application: &Application) -> Result<bool, Failure> {
         let (cluster_name, broker_name) = self.names();
-        let (applied_broker_id, register_check_code) = (Some(application.id.into()), application.check_code.as_str());
-        let header = ApplyBrokerIdRequestHeader { cluster_name, broker_name, applied_broker_id, register_check_code };
+        let header = ApplyBrokerIdRequestHeader {
+            cluster_name,
+            broker_name,
+            applied_broker_id: Some(application.id.into()),
+            register_check_code: &application.check_code,
+        };
         match self.call(self.with_report(RequestCode::CONTROLLER_APPLY_BROKER_ID).header(&header)).await {
+            Ok(_) => Ok(true),
             Err(failure) if failure.code() == Some(ResponseCode::CONTROLLER_BROKER_ID_INVALID) => Ok(false),
-            result => result.map(|_| true),
+            Err(failure) => Err(failure),
         }
     }
 
@@ -118,10 +129,11 @@ impl Leader<'_> {
     }
 
     pub(super) async fn group_state(&self) -> Result<GroupState, Failure> {
-        let header = GetReplicaInfoRequestHeader { broker_name: self.names().1 };
+        let header = GetReplicaInfoRequestHeader { broker_name: &self.node.options().broker_name };
         let response = self.call(Request::new(RequestCode::CONTROLLER_GET_REPLICA_INFO).header(&header)).await?;
         let header: ElectedMasterHeader = response.header().map_err(|error| self.invalid(error))?;
         let set: SyncStateSet = json::from_slice(&response.body).map_err(|error| self.invalid(error))?;
+
         let master_epoch = header.master_epoch.filter(|it| *it >= 0).ok_or_else(|| self.invalid("no masterEpoch"))?;
         let members = set.sync_state_set.iter().map(|id| self.id(*id)).collect::<Result<_, _>>()?;
         let master = match header.master_broker_id {
@@ -133,21 +145,19 @@ impl Leader<'_> {
             }
             _ => None,
         };
+
+        let guidance = response.fields.get(Guidance::FIELD).and_then(|json| serde_json::from_str(json).ok());
         Ok(GroupState {
             master,
             sync_state: SyncState { master_epoch, epoch: set.sync_state_set_epoch, members },
             hand_over_to: header.hand_over_to.map(|id| self.id(id)).transpose()?,
-            guidance: response
-                .fields
-                .get(Guidance::FIELD)
-                .and_then(|it| serde_json::from_str(it).ok())
-                .unwrap_or_default(),
+            guidance: guidance.unwrap_or_default(),
         })
     }
 
     /// All registered replicas of the group.
     pub(super) async fn replicas(&self) -> Result<Vec<ReplicaIdentity>, Failure> {
-        let name = self.names().1;
+        let name = self.node.options().broker_name.as_str();
         let response = self.call(Request::new(RequestCode::CONTROLLER_GET_SYNC_STATE_DATA).body(body(&[name]))).await?;
         let mut groups: BrokerReplicasInfo = json::from_slice(&response.body).map_err(|error| self.invalid(error))?;
         let group = groups.replicas_info_table.remove(name).unwrap_or_default();
@@ -158,7 +168,7 @@ impl Leader<'_> {
     pub(super) async fn alter_sync_state(&self, id: MemberId, change: &SetChange) -> Result<i32, Failure> {
         let SetChange { current, members, eligible } = change;
         let header = AlterSyncStateSetRequestHeader {
-            broker_name: self.names().1,
+            broker_name: &self.node.options().broker_name,
             master_broker_id: Some(id.into()),
             master_epoch: Some(current.master_epoch),
             invoke_time: self.node.platform.now_ms(),
@@ -169,11 +179,13 @@ impl Leader<'_> {
         if let Some(eligible) = eligible {
             request = request.field(Condition::ELIGIBLE_FIELD, &String::from_utf8_lossy(&body(eligible)));
         }
+
         let response = self.call(request).await?;
         let header: AlterSyncStateSetResponseHeader = response.header().map_err(|error| self.invalid(error))?;
-        Some(header.new_sync_state_set_epoch)
-            .filter(|epoch| *epoch > current.epoch)
-            .ok_or_else(|| self.invalid("newSyncStateSetEpoch has not risen"))
+        if header.new_sync_state_set_epoch <= current.epoch {
+            return Err(self.invalid("newSyncStateSetEpoch has not risen"));
+        }
+        Ok(header.new_sync_state_set_epoch)
     }
 
     /// Succeeds if the group has a master afterwards.
@@ -182,7 +194,7 @@ impl Leader<'_> {
         self.elect(&header, ResponseCode::CONTROLLER_MASTER_STILL_EXIST).await
     }
 
-    /// Only RaptorMQ's controller can choose the successor itself.
+    /// Requests the election of `successor`. With `None` the controller chooses, which only RaptorMQ's can do.
     pub(super) async fn hand_over(&self, epoch: Epoch, successor: Option<MemberId>) -> Result<(), Failure> {
         let header = ElectMasterRequestHeader {
             broker_id: successor.map_or(NOBODY, i64::from),
@@ -217,7 +229,7 @@ impl Leader<'_> {
         }
     }
 
-    /// Gives up as soon as another controller is the leader.
+    /// Sends a request to the leader. Fails as soon as another controller is the leader.
     async fn call(&self, request: Request) -> Result<Response, Failure> {
         let Leader { node, address, .. } = self;
         let is_leader = |links: &Links| links.leader().is_some_and(|(leader, _)| leader == address);
@@ -225,6 +237,7 @@ impl Leader<'_> {
         if !node.links.read(is_leader) {
             return Err(Failure::NotSent(replaced()));
         }
+
         let search = async {
             loop {
                 sleep(SLOW_RESPONSE).await;
@@ -236,9 +249,9 @@ impl Leader<'_> {
             result = call(node, address, request) => result,
             _ = node.links.run_while(is_leader, search) => return Err(Failure::NoResponse(replaced())),
         };
+
         if let Err(failure) = &result
-            && (matches!(failure, Failure::NotSent(_) | Failure::NoResponse(_))
-                || failure.code() == Some(ResponseCode::CONTROLLER_NOT_LEADER))
+            && failure.suggests_new_leader()
         {
             node.set_status(address, Status::Down(failure.to_string()));
             node.search_leader();
@@ -247,15 +260,20 @@ impl Leader<'_> {
     }
 
     fn with_report(&self, code: RequestCode) -> Request {
-        Request::new(code).body(body(&self.node.view().read(|view| view.report())))
+        let report = self.node.view().read(|view| view.report());
+        Request::new(code).body(body(&report))
     }
 
+    /// The cluster name and the broker name.
     fn names(&self) -> (&str, &str) {
         (&self.node.options().cluster_name, &self.node.options().broker_name)
     }
 
     fn id(&self, id: i64) -> Result<MemberId, Failure> {
-        MemberId::try_from(id).ok().filter(|id| *id > 0).ok_or_else(|| self.invalid(format!("broker id {id}")))
+        match MemberId::try_from(id) {
+            Ok(id) if id > 0 => Ok(id),
+            _ => Err(self.invalid(format!("broker id {id}"))),
+        }
     }
 
     fn invalid(&self, reason: impl Display) -> Failure {
@@ -263,7 +281,7 @@ impl Leader<'_> {
     }
 }
 
-/// Has no timeout but the connection's.
+/// Asks a controller which controller is the leader. Only the connection's timeout applies.
 pub(super) async fn metadata(node: &Node, address: &str) -> Result<Metadata, Failure> {
     let request = Request::new(RequestCode::CONTROLLER_GET_METADATA_INFO);
     let response = check(address, node.platform.call(address, request).await)?;
@@ -285,13 +303,14 @@ struct Reports {
     condition: Condition,
 }
 
-/// A heartbeat, and the view's report and condition in it.
+/// Builds a heartbeat. Also returns the view's report and condition, so that the caller can tell when they change.
 pub(super) fn heartbeat(node: &Node) -> (Request, (ReplicaReport, Condition)) {
-    // Read before the log's state, because the offset must not exceed its end.
+    // The confirm offset is read first, because it must not exceed the reported end of the log.
     let confirm_offset = node.host.confirm_offset();
     node.read_replica();
     let (id, log, coverage) = node.view().read(|view| (view.id, view.replica.log, view.coverage));
     let (report, condition) = node.view().read(|view| (view.report(), view.condition));
+
     let options = node.options();
     let header = BrokerHeartbeatRequestHeader {
         cluster_name: &options.cluster_name,
@@ -305,40 +324,50 @@ pub(super) fn heartbeat(node: &Node) -> (Request, (ReplicaReport, Condition)) {
         heartbeat_timeout_mills: options.heartbeat_timeout.as_millis().try_into().ok(),
         election_priority: Some(options.election_priority),
     };
+
     let body = body(&Reports { report: ReplicaReport { coverage, ..report.clone() }, condition });
     let request = Request::new(RequestCode::BROKER_HEARTBEAT).header(&header).body(body);
     let missing = Missing::of_host(&*node.host, &condition);
     (missing.write_header(request), (report, condition))
 }
 
-/// Whether the broker at `address` has taken the master role: only a master tells its replication address.
+/// Whether the broker at `address` has taken the master role. Only a master reports its replication address.
 pub(super) async fn is_master(node: &Node, address: &str) -> Result<bool, Failure> {
     let response = call(node, address, Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO)).await?;
     Ok(response.fields.get("masterHaAddress").is_some_and(|it| !it.is_empty()))
 }
 
 async fn call(node: &Node, address: &str, request: Request) -> Result<Response, Failure> {
-    check(address, timeout(TIMEOUT, node.platform.call(address, request)).await.map_err(|_| timed_out(address))?)
+    let result = timeout(TIMEOUT, node.platform.call(address, request)).await.map_err(|_| timed_out(address))?;
+    check(address, result)
 }
 
 pub(super) fn timed_out(address: &str) -> Failure {
     Failure::NoResponse(format!("{address} has not responded within {TIMEOUT:?}"))
 }
 
+/// Converts a failed call or an error response into a [`Failure`].
 pub(super) fn check(address: &str, result: Result<Response, CallError>) -> Result<Response, Failure> {
-    let response = result.map_err(|error| match error.outcome_unknown() {
-        true => Failure::NoResponse(error.to_string()),
-        false => Failure::NotSent(error.to_string()),
-    })?;
+    let response = match result {
+        Ok(response) => response,
+        Err(error) if error.outcome_unknown() => return Err(Failure::NoResponse(error.to_string())),
+        Err(error) => return Err(Failure::NotSent(error.to_string())),
+    };
     if response.is_success() {
         return Ok(response);
     }
-    let remark = response.remark.as_deref().unwrap_or_default().trim().chars().take(REMARK_CHARS_MAX);
-    let (address, remark) = (address.to_owned(), remark.map(|c| if c.is_control() { ' ' } else { c }).collect());
+
+    let address = address.to_owned();
+    let remark = printable(response.remark.as_deref().unwrap_or_default());
     Err(match response.code {
         ResponseCode::NO_PERMISSION => Failure::Denied { address, remark },
         code => Failure::Rejected { address, code, remark },
     })
+}
+
+/// Shortens a remark and replaces its control characters, so that it fits into a log line.
+fn printable(remark: &str) -> String {
+    remark.trim().chars().take(REMARK_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 fn invalid(address: &str, reason: impl Display) -> Failure {

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -19,9 +20,9 @@ use crate::{BoxFuture, Error, Host, Running};
 
 /// An identity file has three names and a number.
 const FILE_BYTES_MAX: u64 = 64 << 10;
-/// A connection is given up after this much silence at the earliest, because closing it starts an election.
+/// The shortest silence after which a connection is closed. It is long because closing starts an election.
 const SILENCE_MIN: Duration = Duration::from_secs(4);
-/// The time for a DNS lookup of `controllerAddr`.
+/// The timeout for a DNS lookup of `controllerAddr`.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An agent that has read its identity, and does not run yet.
@@ -36,9 +37,11 @@ pub fn check_identity(path: &Path, cluster_name: &str, broker_name: &str) -> Res
 }
 
 impl BoundAgent {
-    /// `client` signs and has the TLS settings; it must be used by nothing else, so that its connections run on the
-    /// agent's thread. `addresses` returns the current `controllerAddr`. With `by_dns_lookup`, each name in it stands
-    /// for all the IP addresses that it has.
+    /// Reads the identity files and creates the agent.
+    ///
+    /// `client` signs requests and has the TLS settings. Nothing else may use that client, so that its connections run
+    /// on the agent's thread. `addresses` returns the current `controllerAddr`. With `by_dns_lookup`, each host name in
+    /// that value stands for all of its IP addresses.
     pub fn new(
         options: AgentOptions,
         client: Client,
@@ -46,8 +49,12 @@ impl BoundAgent {
         by_dns_lookup: bool,
     ) -> Result<BoundAgent, Error> {
         addresses::parse(&addresses())?;
-        let (identity_path, silence_max) = (options.identity_path.clone(), options.heartbeat_timeout.max(SILENCE_MIN));
-        let agent = Agent::new(options, &read_files(&identity_path)?, u64::from_be_bytes(random()?))?;
+
+        let identity_path = options.identity_path.clone();
+        let silence_max = options.heartbeat_timeout.max(SILENCE_MIN);
+        let files = read_files(&identity_path)?;
+        let boot = u64::from_be_bytes(random()?);
+        let agent = Agent::new(options, &files, boot)?;
         Ok(BoundAgent { agent, system: System { client, addresses, by_dns_lookup, identity_path, silence_max } })
     }
 
@@ -56,8 +63,8 @@ impl BoundAgent {
         self.agent.clone()
     }
 
-    /// Runs it on a thread of its own, so that neither load nor a slow disk delays a heartbeat. A broker
-    /// `defers_first_election` if its group has a master that does not use these controllers yet.
+    /// Runs the agent on a thread of its own, so that neither load nor a slow disk delays a heartbeat. Set
+    /// `defers_first_election` if the group has a master that does not use these controllers yet.
     pub fn start(self, host: Arc<dyn Host>, defers_first_election: bool) -> Result<Running, Error> {
         let mut running = Running::new();
         running.spawn("broker-agent", self.agent.run(Arc::new(self.system), host, defers_first_election))?;
@@ -95,9 +102,11 @@ impl Platform for System {
         let path = file.path(&self.identity_path);
         Box::pin(async {
             let (done, written) = oneshot::channel();
-            // The agent may have stopped meanwhile.
-            let work = move || drop(done.send(write(&path, content.as_deref())));
-            thread::Builder::new().name("broker-identity".to_owned()).spawn(work)?;
+            thread::Builder::new().name("broker-identity".to_owned()).spawn(move || {
+                let result = write(&path, content.as_deref());
+                // The agent may have stopped meanwhile.
+                let _ = done.send(result);
+            })?;
             written.await.map_err(io::Error::other)?
         })
     }
@@ -107,42 +116,52 @@ impl Platform for System {
     }
 }
 
-/// Fails only if no name can be resolved.
+/// Resolves the names concurrently. Fails only if no name can be resolved.
 async fn look_up(names: &[String]) -> Result<Vec<String>, String> {
-    let resolve = async |name: &String| {
-        let resolved = tokio::time::timeout(LOOKUP_TIMEOUT, raptormq_remoting::resolve(name)).await;
-        resolved.map_err(io::Error::from).flatten().map_err(|error| format!("cannot resolve {name}: {error}"))
-    };
     let mut lookups = Vec::new();
     for name in names {
         lookups.push(resolve(name));
     }
     let results = futures_util::future::join_all(lookups).await;
-    let found: Vec<_> = results.iter().flatten().flatten().take(CONTROLLERS_MAX).map(ToString::to_string).collect();
+
+    let addresses = results.iter().flatten().flatten();
+    let found: Vec<_> = addresses.take(CONTROLLERS_MAX).map(ToString::to_string).collect();
     match results.into_iter().find_map(Result::err) {
         Some(error) if found.is_empty() => Err(format!("{error}; start the controllers, or correct controllerAddr")),
         _ => Ok(found),
     }
 }
 
+async fn resolve(name: &str) -> Result<Vec<SocketAddr>, String> {
+    let resolved = tokio::time::timeout(LOOKUP_TIMEOUT, raptormq_remoting::resolve(name)).await;
+    resolved.map_err(io::Error::from).flatten().map_err(|error| format!("cannot resolve {name}: {error}"))
+}
+
 fn read_files(identity_path: &Path) -> Result<IdentityFiles, Error> {
-    let read = |file: IdentityFile| {
-        let (path, mut content) = (file.path(identity_path), Vec::new());
-        match File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(Error::File { path, reason: format!("{error}; check storePathBrokerIdentity and its permissions") })
-            }
-            _ => Ok(String::from_utf8_lossy(&content).into_owned()),
+    let assigned = read_file(IdentityFile::Assigned.path(identity_path))?;
+    let application = read_file(IdentityFile::Application.path(identity_path))?;
+    Ok(IdentityFiles { assigned, application })
+}
+
+/// A file that does not exist is read as empty.
+fn read_file(path: PathBuf) -> Result<String, Error> {
+    let mut content = Vec::new();
+    match File::open(&path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut content)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(Error::File { path, reason: format!("{error}; check storePathBrokerIdentity and its permissions") })
         }
-    };
-    Ok(IdentityFiles { assigned: read(IdentityFile::Assigned)?, application: read(IdentityFile::Application)? })
+        _ => Ok(String::from_utf8_lossy(&content).into_owned()),
+    }
 }
 
 fn write(path: &Path, content: Option<&str>) -> io::Result<()> {
     if let Some(content) = content {
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
+        if let Some(directory) = path.parent() {
+            fs::create_dir_all(directory)?;
+        }
         return replacement::replace(path, content.as_bytes());
     }
+
     if path.try_exists()? {
         fs::remove_file(path)?;
     }

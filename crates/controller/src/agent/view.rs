@@ -1,4 +1,5 @@
-//! What an agent knows of its broker and its group, and the rules that follow from it. No I/O and no time.
+//! What an agent knows about its broker and its group, and the rules that derive its role and its next step. This
+//! module does no I/O and reads no clock.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +9,8 @@ use super::problem::Problem;
 use crate::missing::Missing;
 use crate::{Condition, Coverage, Epoch, Guidance, Mastership, MemberId, Replica, ReplicaReport, Role, SyncState};
 
-/// Whose controllers a broker runs under. RocketMQ's do not read the [`ReplicaReport`], so the broker itself must keep
-/// them from electing it when it is unfit.
+/// The implementation of the controllers. RocketMQ's controllers do not read the [`ReplicaReport`], so an unfit broker
+/// must itself prevent its election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Vendor {
     RaptorMq,
@@ -34,7 +35,7 @@ pub(super) struct SetChange {
     pub eligible: Option<BTreeSet<MemberId>>,
 }
 
-/// What the host says of itself.
+/// The state of the host's log and disk, as the host reports it.
 pub(super) struct Reading {
     pub replica: Replica,
     pub condition: Condition,
@@ -45,7 +46,7 @@ pub(super) struct Reading {
 pub(super) struct Master {
     pub id: MemberId,
     pub address: String,
-    /// The process that was elected, which only RaptorMQ's controller tells.
+    /// The process that was elected. Only RaptorMQ's controller reports this.
     pub boot: Option<u64>,
 }
 
@@ -65,7 +66,7 @@ impl GroupState {
 pub(super) enum Step {
     Nothing,
     AskForElection,
-    /// Has RocketMQ's controller end the epoch, of which this broker is the master but cannot be.
+    /// Make RocketMQ's controller end the epoch, because this broker was elected but cannot be its master.
     EndEpoch,
 }
 
@@ -73,14 +74,14 @@ pub(super) enum Step {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Handover {
     None,
-    /// It has stopped accepting sends in this epoch, and waits for its successor.
+    /// The master has stopped accepting sends in this epoch, and waits for its successor.
     Running(Epoch),
-    /// It is stopping, and has written its last records in this epoch.
+    /// The master is stopping, and has written its last records in this epoch.
     Closed(Epoch),
 }
 
 pub(super) struct View {
-    /// `None` until the controllers have assigned one.
+    /// `None` until the controllers have assigned an id.
     pub id: Option<MemberId>,
     pub replica: Replica,
     pub condition: Condition,
@@ -89,11 +90,12 @@ pub(super) struct View {
     pub promised_size_min: usize,
     /// Whether the controllers may have heard a `minInSyncReplicas` above one from this process.
     has_reported_minimum: bool,
-    /// Whether it looked healthy when the epoch began. Otherwise the controllers have chosen it as a last resort.
+    /// Whether the broker may decline its election, because it looked healthy when the epoch began. Otherwise the
+    /// controllers have chosen it as a last resort.
     may_decline: bool,
-    /// Whether the controllers undo this epoch's election if its winner resigns without having begun it.
+    /// Whether the controllers undo this epoch's election if the winner resigns without having begun the epoch.
     is_undoable: bool,
-    /// Whether it was allowed to drop its log, and the controllers may still take it for a complete member.
+    /// Whether the broker was allowed to drop its log, and the controllers may still consider it a complete member.
     pub may_have_dropped_log: bool,
     /// The newest state of the group. Its epochs only rise.
     pub group: GroupState,
@@ -107,7 +109,7 @@ pub(super) struct View {
     pub defers_first_election: bool,
     pub is_leaving: bool,
     pub handover: Handover,
-    /// An epoch that RocketMQ's controller did not end on request. It will when the heartbeats stop.
+    /// An epoch that RocketMQ's controller did not end on request. The controller ends it when the heartbeats stop.
     pub unended: Option<Epoch>,
     /// An epoch that has had no master for a while, so that no better candidate is to be expected.
     pub long_vacant: Option<Epoch>,
@@ -122,7 +124,8 @@ pub(super) struct View {
     is_founder: bool,
     /// The highest epoch whose master this broker cannot be.
     resigned: Epoch,
-    /// The broker's epoch when it last found its group without any. The controllers may assign lower ones again.
+    /// The broker's highest epoch when the controllers last appeared to have lost the group. They may assign the epochs
+    /// up to this one again.
     forgotten: Epoch,
     /// The replicas that may have been added to the current sync state set.
     pending: BTreeSet<MemberId>,
@@ -165,26 +168,36 @@ impl View {
     }
 
     pub(super) fn start(&mut self, replica: Replica, defers_first_election: bool) {
-        (self.replica, self.defers_first_election) = (replica, defers_first_election);
+        self.replica = replica;
+        self.defers_first_election = defers_first_election;
         self.resign(replica.fence);
     }
 
+    /// Whether the view already reflects `reading`.
     pub(super) fn has_read(&self, reading: &Reading) -> bool {
-        (self.replica, self.coverage) == (reading.replica, reading.coverage)
+        self.replica == reading.replica
+            && self.coverage == reading.coverage
             && self.condition == self.with_own_fields(reading.condition)
     }
 
     pub(super) fn set_reading(&mut self, Reading { replica, condition, coverage }: Reading) {
-        (self.replica, self.condition, self.coverage) = (replica, self.with_own_fields(condition), coverage);
+        self.replica = replica;
+        self.condition = self.with_own_fields(condition);
+        self.coverage = coverage;
         self.has_reported_minimum |= condition.sync_state_size_min > 1;
-        // While it has not begun its epoch, the controllers can undo the election.
-        if condition.is_stalled && self.may_decline && self.is_elected(&self.group) && self.fenced < self.group.epoch()
-        {
+
+        // The controllers can undo an election as long as the winner has not begun its epoch.
+        let has_begun_epoch = self.fenced >= self.group.epoch();
+        if condition.is_stalled && self.may_decline && self.is_elected(&self.group) && !has_begun_epoch {
             self.resign(self.group.epoch());
         }
-        // Only a new response makes it incomplete, because the master may have deleted the same files since the last.
-        let lacks = |(own, source): (Coverage, Coverage)| own.lacks_records_of(&source);
-        if !coverage.zip(self.group.guidance.source).is_none_or(lacks) {
+
+        // A reading can only mark the log as complete. Marking it as incomplete needs a new response, because the
+        // master may have deleted the same files since the last response.
+        if let Some(own) = coverage
+            && let Some(source) = self.group.guidance.source
+            && !own.lacks_records_of(&source)
+        {
             self.set_lacks_older(false);
         }
     }
@@ -197,18 +210,21 @@ impl View {
         self.missing().with(Missing::OLDER_MESSAGES, lacks_older).write_condition(&mut self.condition);
     }
 
+    /// Adds what only the agent knows to the condition that the host reports.
     fn with_own_fields(&self, mut condition: Condition) -> Condition {
         let missing = Missing::of_condition(&condition).with(Missing::OLDER_MESSAGES, self.missing().favors_another());
         missing.write_condition(&mut condition);
-        // Without a fence it can take no role, and so must not be elected.
+        // A broker whose fence has failed can take no role, and so must not be elected.
         let is_stalled = condition.is_stalled || self.fence_error.is_some();
         Condition { is_stalled, wants_refill: self.condition.wants_refill, ..condition }
     }
 
-    /// The master's log, if this slave lacks records of it.
+    /// The coverage of the master's log, if this broker is a slave and lacks some of those records.
     pub(super) fn better_log(&self) -> Option<Coverage> {
-        let source = self.group.guidance.source.filter(|_| matches!(self.role(), Role::Slave { .. }))?;
-        self.coverage?.lacks_records_of(&source).then_some(source)
+        let source = self.group.guidance.source?;
+        let own = self.coverage?;
+        let is_slave = matches!(self.role(), Role::Slave { .. });
+        if is_slave && own.lacks_records_of(&source) { Some(source) } else { None }
     }
 
     /// Whether this response lets the slave drop its log.
@@ -218,7 +234,11 @@ impl View {
 
     pub(super) fn role(&self) -> Role {
         let epoch = self.group.epoch();
-        match self.group.master.as_ref().filter(|_| self.is_registered && self.fenced >= epoch) {
+        if !self.is_registered || self.fenced < epoch {
+            return Role::None;
+        }
+
+        match &self.group.master {
             Some(master) if Some(master.id) != self.id => {
                 Role::Slave { epoch, master: master.id, master_address: master.address.clone() }
             }
@@ -234,7 +254,14 @@ impl View {
     /// The epoch of which this broker is the master.
     pub(super) fn master_epoch(&self) -> Option<Epoch> {
         let epoch = self.group.epoch();
-        (self.is_elected(&self.group) && self.fenced >= epoch && epoch > self.resigned).then_some(epoch)
+        let is_master = self.is_elected(&self.group) && self.fenced >= epoch && epoch > self.resigned;
+        is_master.then_some(epoch)
+    }
+
+    /// The group's epoch, if the host has not been fenced for it yet.
+    pub(super) fn unfenced_epoch(&self) -> Option<Epoch> {
+        let epoch = self.group.epoch();
+        if epoch > self.fenced { Some(epoch) } else { None }
     }
 
     pub(super) fn report(&self) -> ReplicaReport {
@@ -258,34 +285,45 @@ impl View {
         }
     }
 
-    /// RocketMQ's controller elects any live member of the set, and then forgets the others. An unfit member therefore
-    /// has to appear dead.
     pub(super) fn sends_heartbeats(&self, vendor: Vendor) -> bool {
-        let is_hiding = |state: &GroupState| {
-            self.is_unfit() && self.is_member(state)
-                || self.gives_way(state)
-                || self.is_elected(state) && self.unended == Some(state.epoch())
-        };
         match vendor {
-            // A leader that the broker cannot reach steps down only if the other controllers hear it.
+            // A leader that the broker cannot reach steps down only if the other controllers hear from the broker.
             Vendor::RaptorMq => {
-                self.is_registered || self.id.is_some() && matches!(self.problem, Some(Problem::NoLeader(_)))
+                self.is_registered || (self.id.is_some() && matches!(self.problem, Some(Problem::NoLeader(_))))
             }
-            Vendor::RocketMq => self.is_registered && self.reported.as_ref().is_some_and(|it| !is_hiding(it)),
+            Vendor::RocketMq => {
+                self.is_registered && self.reported.as_ref().is_some_and(|state| !self.must_appear_dead(state))
+            }
         }
+    }
+
+    /// RocketMQ's controller elects any live member of the set, and then forgets the other members. A member that must
+    /// not be the master therefore has to appear dead.
+    fn must_appear_dead(&self, state: &GroupState) -> bool {
+        let is_unfit_member = self.is_unfit() && self.is_member(state);
+        let must_end_epoch = self.is_elected(state) && self.unended == Some(state.epoch());
+        is_unfit_member || self.gives_way(state) || must_end_epoch
     }
 
     /// Records a response without acting on it.
     pub(super) fn note(&mut self, state: &GroupState) {
         if state.epoch() == 0 {
-            (self.is_founder, self.forgotten) = (true, self.highest_epoch());
+            self.is_founder = true;
+            self.forgotten = self.highest_epoch();
         } else if state.sync_state.members.iter().any(|member| Some(*member) != self.id) {
             self.is_founder = false;
         }
-        let is_first = self.reported.replace(state.clone()).is_none();
-        let is_previous = |master: &Master| master.boot.map_or(is_first && self.lacks_records(), |it| it != self.boot);
-        if state.master.as_ref().is_some_and(|master| self.is_me(master) && is_previous(master)) {
-            // The controller has elected an earlier process, whose log this one may no longer have.
+
+        let is_first_response = self.reported.is_none();
+        self.reported = Some(state.clone());
+
+        let Some(master) = &state.master else { return };
+        let is_earlier_process = match master.boot {
+            Some(boot) => boot != self.boot,
+            None => is_first_response && self.lacks_records(),
+        };
+        if self.is_me(master) && is_earlier_process {
+            // The controller has elected an earlier process of this broker, whose log may have been lost since.
             self.resign(state.epoch());
         }
     }
@@ -295,26 +333,36 @@ impl View {
         if self.is_behind(state) {
             return;
         }
+
         if state.epoch() > self.group.epoch() {
-            if self.is_elected(state) && vendor == Vendor::RocketMq && self.is_unfit() {
-                self.resign(state.epoch());
-            }
-            (self.group, self.defers_first_election) = (state.clone(), false);
-            self.is_undoable = vendor == Vendor::RaptorMq;
-            self.may_decline = self.is_undoable && self.replica.is_writable;
-            self.promised_size_min = if self.has_reported_minimum { usize::MAX } else { 0 };
-            self.pending.clear();
+            self.adopt_new_epoch(state, vendor);
         } else {
             self.adopt_in_epoch(state);
         }
         if vendor == Vendor::RocketMq {
             self.promised_size_min = 0;
         }
+
         if self.is_elected(state) {
             self.set_lacks_older(false);
-        } else if let Some((own, source)) = self.coverage.zip(state.guidance.source) {
+        } else if let Some(own) = self.coverage
+            && let Some(source) = state.guidance.source
+        {
             self.set_lacks_older(own.lacks_records_of(&source));
         }
+    }
+
+    fn adopt_new_epoch(&mut self, state: &GroupState, vendor: Vendor) {
+        if self.is_elected(state) && vendor == Vendor::RocketMq && self.is_unfit() {
+            self.resign(state.epoch());
+        }
+
+        self.group = state.clone();
+        self.defers_first_election = false;
+        self.is_undoable = vendor == Vendor::RaptorMq;
+        self.may_decline = self.is_undoable && self.replica.is_writable;
+        self.promised_size_min = if self.has_reported_minimum { usize::MAX } else { 0 };
+        self.pending.clear();
     }
 
     fn adopt_in_epoch(&mut self, state: &GroupState) {
@@ -325,14 +373,16 @@ impl View {
             }
             self.group.master.clone_from(&state.master);
         }
-        (self.group.hand_over_to, self.group.guidance) = (state.hand_over_to, state.guidance);
+
+        self.group.hand_over_to = state.hand_over_to;
+        self.group.guidance = state.guidance;
         self.commit(state.sync_state.clone());
     }
 
     /// Whether the controller knows less than this broker.
     pub(super) fn is_behind(&self, state: &GroupState) -> bool {
         state.epoch() < self.highest_epoch()
-            || state.epoch() == self.group.epoch() && state.master_id() != self.group.master_id()
+            || (state.epoch() == self.group.epoch() && state.master_id() != self.group.master_id())
     }
 
     pub(super) fn behind(&self, state: &GroupState, vendor: Vendor) -> Problem {
@@ -341,61 +391,102 @@ impl View {
 
     /// What to do after [`View::adopt`], or what the operator has to do.
     pub(super) fn next_step(&self, state: &GroupState, vendor: Vendor) -> Result<Step, Problem> {
-        let is_rocketmq = vendor == Vendor::RocketMq;
-        let behind = || self.behind(state, vendor);
         if let Some(error) = &self.fence_error {
             return Err(Problem::Fence(error.clone()));
         }
-        match &state.master {
-            Some(master) if Some(master.id) != self.id && self.is_behind(state) => Err(behind()),
-            Some(master) if Some(master.id) != self.id => Ok(Step::Nothing),
-            Some(master) if !self.is_me(master) => {
-                Err(Problem::IdInUse { id: master.id, address: master.address.clone() })
+
+        if let Some(master) = &state.master {
+            if Some(master.id) != self.id {
+                return self.nothing_unless_behind(state, vendor);
             }
-            Some(_) if self.master_epoch() == Some(state.epoch()) && state.epoch() > self.forgotten => {
-                Ok(Step::Nothing)
+            if !self.is_me(master) {
+                return Err(Problem::IdInUse { id: master.id, address: master.address.clone() });
             }
-            _ if is_rocketmq && self.is_unfit() && self.is_member(state) => Err(self.unfitness()),
-            _ if is_rocketmq && self.gives_way(state) => Err(Problem::Unwritable),
-            Some(_) if is_rocketmq && state.epoch() <= self.resigned.max(self.forgotten) => Ok(Step::EndEpoch),
-            Some(_) if self.is_behind(state) => Err(behind()),
-            Some(_) => Ok(Step::Nothing),
-            // Ending and electing in turn raises the epoch of RocketMQ's controller, which ignores the fence.
-            None if is_rocketmq && self.is_only_member(state) && !self.is_leaving => Ok(Step::AskForElection),
-            None if state.epoch() < self.group.epoch() => Err(behind()),
-            None if self.is_learner || self.is_leaving => Err(Problem::NoMaster),
-            None if state.epoch() == 0 && self.is_new && self.defers_first_election => Err(Problem::Deferring),
-            None if state.epoch() == 0 && is_rocketmq && !self.is_new => Err(behind()),
-            None if state.epoch() > 0 && is_rocketmq && self.lacks_records() => Err(Problem::NoMaster),
-            None => Ok(Step::AskForElection),
+            if self.master_epoch() == Some(state.epoch()) && state.epoch() > self.forgotten {
+                return Ok(Step::Nothing);
+            }
         }
+
+        // From here on, the group either has no master, or has elected this broker.
+        let is_rocketmq = vendor == Vendor::RocketMq;
+        if is_rocketmq && self.is_unfit() && self.is_member(state) {
+            return Err(self.unfitness());
+        }
+        if is_rocketmq && self.gives_way(state) {
+            return Err(Problem::Unwritable);
+        }
+
+        if state.master.is_none() {
+            return self.step_without_master(state, vendor);
+        }
+        if is_rocketmq && state.epoch() <= self.resigned.max(self.forgotten) {
+            return Ok(Step::EndEpoch);
+        }
+        self.nothing_unless_behind(state, vendor)
+    }
+
+    fn nothing_unless_behind(&self, state: &GroupState, vendor: Vendor) -> Result<Step, Problem> {
+        if self.is_behind(state) {
+            return Err(self.behind(state, vendor));
+        }
+        Ok(Step::Nothing)
+    }
+
+    fn step_without_master(&self, state: &GroupState, vendor: Vendor) -> Result<Step, Problem> {
+        let is_rocketmq = vendor == Vendor::RocketMq;
+        // RocketMQ's controller ignores the fence. The broker raises that controller's epoch by alternately ending an
+        // epoch and requesting an election.
+        if is_rocketmq && self.is_only_member(state) && !self.is_leaving {
+            return Ok(Step::AskForElection);
+        }
+
+        if state.epoch() < self.group.epoch() {
+            return Err(self.behind(state, vendor));
+        }
+        if self.is_learner || self.is_leaving {
+            return Err(Problem::NoMaster);
+        }
+
+        if state.epoch() == 0 && self.is_new && self.defers_first_election {
+            return Err(Problem::Deferring);
+        }
+        if state.epoch() == 0 && is_rocketmq && !self.is_new {
+            return Err(self.behind(state, vendor));
+        }
+        if state.epoch() > 0 && is_rocketmq && self.lacks_records() {
+            return Err(Problem::NoMaster);
+        }
+        Ok(Step::AskForElection)
     }
 
     pub(super) fn resign(&mut self, epoch: Epoch) {
         self.resigned = self.resigned.max(epoch);
     }
 
-    /// Before it ends an epoch at RocketMQ's controller, which may have lost its data. It then goes on until that has
-    /// passed the epochs that the brokers know.
+    /// Called before the broker ends an epoch at RocketMQ's controller, which may have lost its data. The broker then
+    /// keeps ending epochs until the controller has passed all epochs that the brokers know.
     pub(super) fn note_ending(&mut self) {
         self.forgotten = self.highest_epoch();
     }
 
-    /// Another broker has this one's id, so this one has no role and sends no heartbeats.
+    /// Called when another broker has this broker's id. Afterwards this broker has no role and sends no heartbeats.
     pub(super) fn give_up_id(&mut self) {
         self.is_registered = false;
         self.resign(self.group.epoch());
     }
 
     pub(super) fn fence_succeeded(&mut self, epoch: Epoch) {
-        (self.fenced, self.fence_error) = (epoch, None);
+        self.fenced = epoch;
+        self.fence_error = None;
         if !self.may_have_dropped_log || epoch != self.group.epoch() {
             return;
         }
-        // The controllers may have elected it by a heartbeat from before it dropped its log.
+
+        // The controllers may have elected this broker because of a heartbeat that it sent before dropping its log.
         if self.replica.is_filling && self.is_elected(&self.group) {
             self.resign(epoch);
         }
+
         let is_slave = self.group.master.is_some() && !self.is_elected(&self.group);
         self.may_have_dropped_log = self.replica.is_filling && is_slave && self.is_member(&self.group);
     }
@@ -407,11 +498,15 @@ impl View {
         }
     }
 
-    /// Before a request to replace the set: returns this master's id and the members that have become pending. `None`
-    /// if `current` is outdated.
+    /// Records that a request to replace the set is about to be sent. Returns this master's id and the members that
+    /// have become pending, or `None` if this broker is not the master or `change.current` is outdated.
     pub(super) fn propose(&mut self, change: &SetChange, vendor: Vendor) -> Option<(MemberId, BTreeSet<MemberId>)> {
         let SetChange { current, members, eligible } = change;
-        let id = self.id.filter(|_| self.master_epoch().is_some() && self.group.sync_state == *current)?;
+        let id = self.id?;
+        if self.master_epoch().is_none() || self.group.sync_state != *current {
+            return None;
+        }
+
         let added = &(members - &current.members) - &self.pending;
         self.pending.extend(&added);
         if eligible.is_some() && vendor == Vendor::RaptorMq {
@@ -420,7 +515,7 @@ impl View {
         Some((id, added))
     }
 
-    /// The controllers have made this change, and given the new set this epoch.
+    /// Records that the controllers have made `change`. `epoch` is the epoch of the new set.
     pub(super) fn succeed(&mut self, change: &SetChange, epoch: i32) {
         let master_epoch = change.current.master_epoch;
         if change.eligible.is_none() && master_epoch == self.group.epoch() {
@@ -429,17 +524,18 @@ impl View {
         self.commit(SyncState { master_epoch, epoch, members: change.members.clone() });
     }
 
-    /// The request that made these members pending was rejected.
+    /// Records that the controllers have rejected the request that made the members `added` pending.
     pub(super) fn withdraw(&mut self, added: &BTreeSet<MemberId>) {
         self.pending = &self.pending - added;
     }
 
-    /// The controllers have committed this set.
+    /// Records a set that the controllers have committed.
     fn commit(&mut self, state: SyncState) {
         let known = &mut self.group.sync_state;
         if state.master_epoch != known.master_epoch {
             return;
         }
+
         if state.epoch > known.epoch {
             *known = state;
             self.pending.clear();
@@ -466,7 +562,7 @@ impl View {
         self.replica.fence.max(self.group.epoch())
     }
 
-    /// A store that has not caught up with a master is complete all the same if its broker founded the group.
+    /// A store that has not caught up with a master lacks records, unless its broker founded the group.
     fn lacks_records(&self) -> bool {
         let has_founded = self.is_founder && self.reported.as_ref().is_some_and(|state| self.is_only_member(state));
         self.replica.is_filling && !has_founded
@@ -476,7 +572,8 @@ impl View {
         self.is_learner || self.lacks_records()
     }
 
-    /// A member that cannot write leaves the next election to the others. It can still serve reads if none of them comes.
+    /// Whether this member leaves the next election to the others because it cannot write. If no other member takes
+    /// over, this member is the last resort, because it can still serve reads.
     fn gives_way(&self, state: &GroupState) -> bool {
         let is_serving = self.is_elected(state) && state.epoch() > self.resigned;
         let is_last_resort = self.long_vacant == Some(state.epoch()) && self.fence_error.is_none();
