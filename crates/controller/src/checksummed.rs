@@ -1,9 +1,11 @@
 //! One copy of an elector's state on disk: its length, its CRC-32 and the content. DLedger members and controllers each
-//! store two.
+//! store two copies.
 
-/// The copy of `content`, which must not be empty.
+/// Encodes one copy of `content`, which must not be empty.
 pub fn encode(content: &[u8]) -> Vec<u8> {
-    [&(content.len() as u32).to_be_bytes(), &crc32fast::hash(content).to_be_bytes(), content].concat()
+    let len = (content.len() as u32).to_be_bytes();
+    let crc = crc32fast::hash(content).to_be_bytes();
+    [&len, &crc, content].concat()
 }
 
 /// The content of the copy at the start of `bytes`, if it is intact.
@@ -11,8 +13,12 @@ pub fn decode(bytes: &[u8]) -> Option<&[u8]> {
     let (len, rest) = bytes.split_first_chunk()?;
     let (crc, rest) = rest.split_first_chunk()?;
     let content = rest.get(..u32::from_be_bytes(*len) as usize)?;
-    // Zeros would otherwise pass as an empty copy.
-    (!content.is_empty() && crc32fast::hash(content) == u32::from_be_bytes(*crc)).then_some(content)
+
+    // Empty content is rejected, because a run of zeros would pass the checksum.
+    if content.is_empty() || crc32fast::hash(content) != u32::from_be_bytes(*crc) {
+        return None;
+    }
+    Some(content)
 }
 
 #[cfg(test)]

@@ -11,17 +11,17 @@ pub enum Error {
     Key {
         /// The key.
         key: &'static str,
-        /// Its value.
+        /// The invalid value.
         value: String,
         /// A description of the valid values.
         reason: String,
     },
-    /// A file cannot be read, or is another broker's.
+    /// A file cannot be read, or belongs to another broker.
     #[error("{}: {reason}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the file.
         reason: String,
     },
     /// The peer port cannot be bound.

@@ -12,15 +12,15 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {
     /// The remote address.
     fn address(&self) -> io::Result<std::net::SocketAddr>;
 
-    /// Moves it to the caller's runtime, so that its traffic wakes no other thread.
+    /// Moves the connection to the caller's runtime, so that its traffic wakes no other thread.
     fn adopt(self: Box<Self>) -> io::Result<Box<dyn Connection>>;
 
-    /// Whether it uses TLS.
+    /// Whether the connection uses TLS.
     fn is_encrypted(&self) -> bool {
         false
     }
 
-    /// Its TCP socket, without the TLS session if it has one.
+    /// Returns the TCP socket, and discards the TLS session if there is one.
     fn into_socket(self: Box<Self>) -> io::Result<TcpStream> {
         Err(io::ErrorKind::Unsupported.into())
     }

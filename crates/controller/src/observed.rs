@@ -24,7 +24,7 @@ impl<T> Observed<T> {
         result
     }
 
-    /// For a change that no waiter needs to see at once.
+    /// Changes the value without waking the waiters. Use this for a change that no waiter needs to see at once.
     pub(crate) fn change_quietly<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         change(&mut self.value.lock())
     }

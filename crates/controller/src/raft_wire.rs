@@ -1,6 +1,6 @@
 //! The Raft messages whose form on the wire is not `openraft`'s, for DLedger groups and controllers alike.
 //!
-//! The library has changed them since RaptorMQ 0.4, and a group has members of two releases during an upgrade.
+//! `openraft` has changed these messages since RaptorMQ 0.4, and a group has members of two releases during an upgrade.
 
 use std::io;
 
@@ -35,7 +35,8 @@ impl<C: RaftTypeConfig> VoteCall<C> {
     /// Raft has stopped.
     pub async fn deliver<S: RaftStateMachine<C>>(self, voter: &Raft<C, S>) -> Result<VoteResponse<C>, RaftError<C>> {
         let mut current = voter.metrics().borrow_watched().vote.clone();
-        // The metrics lag. Each repetition needs another change of the voter's vote.
+        // The metrics may show an outdated vote, so retry with the vote in the response. The loop repeats only if the
+        // voter's vote has changed again.
         loop {
             let request = VoteRequest {
                 vote: self.vote.clone(),
@@ -57,9 +58,9 @@ impl<C: RaftTypeConfig> VoteCall<C> {
 pub enum AppendResponse<C: RaftTypeConfig> {
     /// The follower has saved all entries.
     Success,
-    /// It lacks the entry that precedes them.
+    /// The follower lacks the entry that precedes the new entries.
     Conflict,
-    /// It has voted for a later leader.
+    /// The follower has voted for a later leader.
     HigherVote(VoteOf<C>),
 }
 

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use crate::Error;
 
-/// The threads of a member or an agent. Dropping it ends them and closes their ports and connections.
+/// The threads of a member or an agent. Dropping this value stops them, and closes their ports and connections.
 pub struct Running {
     threads: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
@@ -19,8 +19,10 @@ impl Running {
     pub(crate) fn spawn(&mut self, name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<(), Error> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (stop, stopped) = oneshot::channel();
-        let run = move || drop(runtime.block_on(futures_util::future::select(stopped, Box::pin(work))));
-        self.threads.push((stop, thread::Builder::new().name(name.to_owned()).spawn(run)?));
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            runtime.block_on(futures_util::future::select(stopped, Box::pin(work)));
+        })?;
+        self.threads.push((stop, thread));
         Ok(())
     }
 }

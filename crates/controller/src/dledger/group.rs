@@ -26,9 +26,9 @@ pub struct Group {
 /// An entry of `dLegerPeers`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// The number in its name.
+    /// The number in the member's name.
     pub id: MemberId,
-    /// Such as `n0`.
+    /// The member's name, such as `n0`.
     pub name: String,
     /// `host:port`.
     pub address: String,
@@ -42,10 +42,11 @@ impl Group {
             let reason = format!("expected a name of 1 to {TEXT_BYTES_MAX} bytes, the same on all members");
             return Err(wrong("dLegerGroup", name, reason));
         }
+
         let list = parse_peers(peers).map_err(|reason| wrong("dLegerPeers", peers, reason))?;
-        let id_of = |key, name: &str| {
-            let id = list.iter().find(|peer| peer.name == name).map(|peer| peer.id);
-            id.ok_or_else(|| wrong(key, name, format!("expected one of the ids in dLegerPeers={peers}")))
+        let id_of = |key, name: &str| match list.iter().find(|peer| peer.name == name) {
+            Some(peer) => Ok(peer.id),
+            None => Err(wrong(key, name, format!("expected one of the ids in dLegerPeers={peers}"))),
         };
         let me = id_of("dLegerSelfId", self_id.trim())?;
         let preferred = items(preferred).map(|name| id_of("preferredLeaderId", name)).collect::<Result<_, _>>()?;
@@ -69,7 +70,8 @@ impl Group {
 
     /// A comma-separated list of the selected members' names.
     pub(crate) fn names(&self, is_included: impl Fn(MemberId) -> bool) -> String {
-        self.peers.iter().filter(|peer| is_included(peer.id)).map(|peer| &*peer.name).collect::<Vec<_>>().join(", ")
+        let names: Vec<_> = self.peers.iter().filter(|peer| is_included(peer.id)).map(|peer| &*peer.name).collect();
+        names.join(", ")
     }
 
     pub(crate) fn name_of(&self, id: MemberId) -> String {
@@ -78,20 +80,23 @@ impl Group {
 
     /// `dLegerPeers` in the form in which members compare it.
     pub(crate) fn list(&self) -> String {
-        self.peers.iter().map(|peer| format!("{}-{}", peer.name, peer.address)).collect::<Vec<_>>().join(";")
+        let entries: Vec<_> = self.peers.iter().map(|peer| format!("{}-{}", peer.name, peer.address)).collect();
+        entries.join(";")
     }
 
     /// A warning if the group has an even number of members.
     pub(crate) fn warning(&self) -> Option<String> {
         let count = self.peers.len();
-        count.is_multiple_of(2).then(|| {
-            format!(
-                "dLegerPeers has an even number of members: {} of the {count} must be running, so the group tolerates no more \
-                 failures than one of {}; add a member",
-                self.majority(),
-                count - 1
-            )
-        })
+        if !count.is_multiple_of(2) {
+            return None;
+        }
+
+        Some(format!(
+            "dLegerPeers has an even number of members: {} of the {count} must be running, so the group tolerates no \
+             more failures than one of {}; add a member",
+            self.majority(),
+            count - 1
+        ))
     }
 }
 
@@ -99,7 +104,7 @@ impl Group {
 pub(crate) fn port_of(address: &str) -> Option<u16> {
     let (host, port) = host_port::split(address)?;
     let is_host = !host.is_empty() && !host.contains([',', ' ', '/']);
-    (is_host && port != 0).then_some(port)
+    if is_host && port != 0 { Some(port) } else { None }
 }
 
 fn items(list: &str) -> impl Iterator<Item = &str> {
@@ -111,6 +116,7 @@ fn parse_peers(list: &str) -> Result<Vec<Peer>, String> {
     if !(1..=MEMBERS_MAX).contains(&items(list).count()) {
         return Err(format!("expected 1 to {MEMBERS_MAX} members, as in {EXAMPLE}"));
     }
+
     let mut peers: Vec<Peer> = Vec::new();
     for item in items(list) {
         let peer = parse_peer(item)
@@ -121,12 +127,17 @@ fn parse_peers(list: &str) -> Result<Vec<Peer>, String> {
         }
         peers.push(peer);
     }
+
     peers.dyn_sort_by_key(|peer| peer.id);
     Ok(peers)
 }
 
 fn parse_peer(item: &str) -> Option<Peer> {
-    let (name, address) = item.split_once('-').filter(|_| item.len() <= TEXT_BYTES_MAX)?;
+    if item.len() > TEXT_BYTES_MAX {
+        return None;
+    }
+
+    let (name, address) = item.split_once('-')?;
     let number: i32 = name.strip_prefix(char::is_alphabetic)?.parse().ok()?;
     port_of(address)?;
     Some(Peer { id: number.try_into().ok()?, name: name.to_owned(), address: address.to_owned() })

@@ -30,16 +30,21 @@ pub(crate) enum RaftCall {
 }
 
 pub(super) async fn respond(raft: &Raft<Types, Storage>, call: RaftCall) -> io::Result<Vec<u8>> {
-    Ok(match call {
-        RaftCall::Append(request) => serde_json::to_vec(
-            &raft.append_entries(request).await.map(AppendResponse::<Types>::of).map_err(io::Error::other)?,
-        ),
-        RaftCall::Vote(request) => serde_json::to_vec(&request.deliver(raft).await.map_err(io::Error::other)?),
-        RaftCall::Snapshot(vote, applied) => {
-            let installed = raft.install_full_snapshot(vote, applied.into_snapshot()).await;
-            serde_json::to_vec(&installed.map_err(io::Error::other)?)
+    let encoded = match call {
+        RaftCall::Append(request) => {
+            let result = raft.append_entries(request).await.map_err(io::Error::other)?;
+            serde_json::to_vec(&AppendResponse::<Types>::of(result))?
         }
-    }?)
+        RaftCall::Vote(request) => {
+            let response = request.deliver(raft).await.map_err(io::Error::other)?;
+            serde_json::to_vec(&response)?
+        }
+        RaftCall::Snapshot(vote, applied) => {
+            let response = raft.install_full_snapshot(vote, applied.into_snapshot()).await.map_err(io::Error::other)?;
+            serde_json::to_vec(&response)?
+        }
+    };
+    Ok(encoded)
 }
 
 pub(super) struct Peers(pub Arc<dyn Transport>);
@@ -59,10 +64,12 @@ pub(super) struct Client {
 
 impl Client {
     async fn call<T: DeserializeOwned>(&self, call: RaftCall) -> Result<T, Unreachable<Types>> {
-        let response = tokio::time::timeout(CALL_TIMEOUT, self.transport.send(self.to, call)).await;
-        let response =
-            response.map_err(io::Error::from).flatten().and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        response.map_err(|error| Unreachable::new(&error))
+        self.exchange(call).await.map_err(|error| Unreachable::new(&error))
+    }
+
+    async fn exchange<T: DeserializeOwned>(&self, call: RaftCall) -> io::Result<T> {
+        let response = tokio::time::timeout(CALL_TIMEOUT, self.transport.send(self.to, call)).await??;
+        Ok(serde_json::from_slice(&response)?)
     }
 }
 

@@ -14,13 +14,13 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use super::{read_frame, write_frame};
 use crate::{MemberId, Options};
 
-/// A Java broker starts with a frame length, whose first byte is 0, so it cannot match. The digit is the version.
+/// A Java broker starts with a frame length, whose first byte is 0, so it never sends this. The digit is the version.
 const MAGIC: [u8; 8] = *b"RaptorG1";
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Purpose {
-    /// The accepting side sends its status when that changes, and empty frames in between.
+    /// The accepting side sends its status after each change, and empty frames in between.
     Heartbeats,
     /// The connecting side sends requests, one at a time, and gets a response to each.
     Calls,
@@ -34,9 +34,9 @@ pub(crate) struct Hello {
     pub broker_name: String,
     peers: String,
     pub id: MemberId,
-    /// The member that it dialled, and the purpose. `None` from the accepting side.
+    /// The member that the sender has dialled, and the purpose. `None` from the accepting side.
     pub wants: Option<(MemberId, Purpose)>,
-    /// Present if it has a secret.
+    /// Present if the sender has a secret.
     nonce: Option<[u8; 16]>,
     /// `mappedFileSizeCommitLog`; `None` from an earlier release.
     log_file_bytes: Option<u64>,
@@ -70,7 +70,7 @@ pub(crate) enum Rejection {
 }
 
 impl Rejection {
-    /// From an error of [`crate::Tls`].
+    /// Classifies an error of [`crate::Tls`].
     pub(crate) fn from_tls_error(error: io::Error) -> Rejection {
         match error.kind() {
             io::ErrorKind::InvalidData => Rejection::Tls(error),
@@ -89,51 +89,92 @@ pub(crate) async fn exchange(
     wants: Option<(MemberId, Purpose)>,
 ) -> Result<Hello, Rejection> {
     let Options { group, broker_name, secret, .. } = options;
-    let nonce = (!secret.is_empty()).then(random).transpose()?;
-    let (broker_name, peers) = (broker_name.clone(), group.list());
-    let ours = Hello { group: group.name.clone(), broker_name, peers, id: group.me, wants, nonce, log_file_bytes };
+    let nonce = if secret.is_empty() { None } else { Some(random()?) };
+    let ours = Hello {
+        group: group.name.clone(),
+        broker_name: broker_name.clone(),
+        peers: group.list(),
+        id: group.me,
+        wants,
+        nonce,
+        log_file_bytes,
+    };
+
     let sent = serde_json::to_vec(&ours).map_err(io::Error::from)?;
     let mut greeting = MAGIC.to_vec();
     write_frame(&mut greeting, &sent).await?;
     connection.write_all(&greeting).await?;
     let (theirs, received) = read(connection).await?;
+
     // Exactly one side has dialled, so neither a hello nor its signature can be replayed to its sender.
-    let ((dialled, _), found) = match (ours.wants, theirs.wants) {
-        (Some(wants), None) => (wants, theirs.id),
-        (None, Some(wants)) => (wants, ours.id),
+    let (dialled, found) = match (ours.wants, theirs.wants) {
+        (Some((dialled, _)), None) => (dialled, theirs.id),
+        (None, Some((dialled, _))) => (dialled, ours.id),
         _ => return Err(Rejection::Foreign),
     };
+
     if nonce.is_some() != theirs.nonce.is_some() {
         return Err(Rejection::Secret);
     }
     if nonce.is_some() {
-        let key = Key::new(HMAC_SHA256, secret.as_bytes());
-        write_frame(connection, hmac::sign(&key, &[&*sent, &*received].concat()).as_ref()).await?;
-        let tag = read_frame(connection).await?;
-        hmac::verify(&key, &[received, sent].concat(), &tag).map_err(|_| Rejection::Secret)?;
+        authenticate(connection, secret, &sent, &received).await?;
     }
-    if theirs.group != ours.group {
-        Err(Rejection::OtherGroup { theirs: escaped(&theirs.group), ours: ours.group })
-    } else if theirs.peers != ours.peers {
-        Err(Rejection::Differs { key: "dLegerPeers", theirs: escaped(&theirs.peers), ours: ours.peers })
-    } else if let Some((theirs, ours)) = theirs.log_file_bytes.zip(log_file_bytes).filter(|(one, other)| one != other) {
-        Err(Rejection::Differs { key: "mappedFileSizeCommitLog", theirs: theirs.to_string(), ours: ours.to_string() })
-    } else if dialled != found {
-        Err(Rejection::Misplaced { dialled: group.name_of(dialled), found: group.name_of(found) })
-    } else if group.others().all(|peer| peer.id != theirs.id) {
-        Err(Rejection::Foreign)
-    } else {
-        Ok(theirs)
+
+    compare_settings(ours, &theirs)?;
+    if dialled != found {
+        return Err(Rejection::Misplaced { dialled: group.name_of(dialled), found: group.name_of(found) });
     }
+    if group.others().all(|peer| peer.id != theirs.id) {
+        return Err(Rejection::Foreign);
+    }
+    Ok(theirs)
 }
 
-/// The other side's hello, and its bytes.
+/// Exchanges signatures of the two hellos, which proves that both sides have the same secret.
+async fn authenticate(
+    connection: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    secret: &str,
+    sent: &[u8],
+    received: &[u8],
+) -> Result<(), Rejection> {
+    let key = Key::new(HMAC_SHA256, secret.as_bytes());
+    let our_tag = hmac::sign(&key, &[sent, received].concat());
+    write_frame(connection, our_tag.as_ref()).await?;
+
+    let their_tag = read_frame(connection).await?;
+    hmac::verify(&key, &[received, sent].concat(), &their_tag).map_err(|_| Rejection::Secret)
+}
+
+/// Checks the settings that must be the same on all members.
+fn compare_settings(ours: Hello, theirs: &Hello) -> Result<(), Rejection> {
+    if theirs.group != ours.group {
+        return Err(Rejection::OtherGroup { theirs: escaped(&theirs.group), ours: ours.group });
+    }
+    if theirs.peers != ours.peers {
+        return Err(Rejection::Differs { key: "dLegerPeers", theirs: escaped(&theirs.peers), ours: ours.peers });
+    }
+    if let Some(theirs) = theirs.log_file_bytes
+        && let Some(ours) = ours.log_file_bytes
+        && theirs != ours
+    {
+        return Err(Rejection::Differs {
+            key: "mappedFileSizeCommitLog",
+            theirs: theirs.to_string(),
+            ours: ours.to_string(),
+        });
+    }
+    Ok(())
+}
+
+/// Reads the other side's hello. Also returns its bytes, which the signatures cover.
 pub(crate) async fn read(connection: &mut (impl AsyncRead + Unpin)) -> Result<(Hello, Vec<u8>), Rejection> {
     if !connection.read_u64().await.is_ok_and(|magic| magic.to_be_bytes() == MAGIC) {
         return Err(Rejection::Foreign);
     }
+
     let bytes = read_frame(connection).await?;
-    Ok((serde_json::from_slice(&bytes).map_err(|_| Rejection::Foreign)?, bytes))
+    let hello = serde_json::from_slice(&bytes).map_err(|_| Rejection::Foreign)?;
+    Ok((hello, bytes))
 }
 
 pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {

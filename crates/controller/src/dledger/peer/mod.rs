@@ -13,7 +13,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 const FRAME_BYTES_MAX: u32 = 128 << 10;
 
 pub(crate) async fn write_frame(to: &mut (impl AsyncWrite + Unpin), content: &[u8]) -> io::Result<()> {
-    to.write_all(&[&(content.len() as u32).to_be_bytes(), content].concat()).await
+    let len = (content.len() as u32).to_be_bytes();
+    to.write_all(&[&len, content].concat()).await
 }
 
 pub(crate) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
@@ -21,6 +22,7 @@ pub(crate) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Resul
     if len > FRAME_BYTES_MAX {
         return Err(io::Error::new(io::ErrorKind::InvalidData, format!("frame too large: {len} bytes")));
     }
+
     let mut content = vec![0; len as usize];
     from.read_exact(&mut content).await?;
     Ok(content)

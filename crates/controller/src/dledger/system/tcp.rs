@@ -13,7 +13,7 @@ use crate::dledger::group::port_of;
 use crate::dledger::peer::hello;
 use crate::{BoxFuture, Connection, Error, Group, Listener, Network, Resolve};
 
-/// How long to wait for a port that an outgoing connection uses. Linux keeps a closed one in TIME_WAIT for 60 s.
+/// How long to wait for a port that an outgoing connection uses. Linux keeps a closed connection in TIME_WAIT for 60 s.
 pub(super) const BIND_TIMEOUT: Duration = Duration::from_secs(65);
 /// How long to wait for a port that has a listener, and then for that program to identify itself.
 const LISTENER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -30,21 +30,27 @@ impl Network for Tcp {
             if addresses.is_empty() {
                 return Err(io::ErrorKind::NotFound.into());
             }
-            Ok(select_ok(addresses.into_iter().map(|address| Box::pin(connect(address)))).await?.0)
+
+            let attempts = addresses.into_iter().map(|address| Box::pin(connect(address)));
+            let (connection, _) = select_ok(attempts).await?;
+            Ok(connection)
         })
     }
 }
 
 async fn connect(address: SocketAddr) -> io::Result<Box<dyn Connection>> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // This socket may be given the peer port of a member that is down, which must be able to bind it all the same.
+    // The kernel may give this socket the peer port of a member that is down. That member must still be able to bind
+    // its port.
     socket.set_reuseaddr(true)?;
     let stream = socket.connect(address).await?;
-    // If it is the very port that is dialled, TCP connects the socket to itself.
+
+    // If the socket was given the port that it dials, TCP has connected the socket to itself.
     if stream.local_addr()? == stream.peer_addr()? {
         SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
+
     stream.set_nodelay(true)?;
     Ok(Box::new(stream))
 }
@@ -53,9 +59,8 @@ impl Listener for TcpListener {
     fn accept(&mut self) -> BoxFuture<'_, Box<dyn Connection>> {
         Box::pin(async move {
             loop {
-                match TcpListener::accept(self).await.and_then(|(stream, _)| stream.set_nodelay(true).map(|()| stream))
-                {
-                    Ok(stream) => return Box::new(stream) as Box<dyn Connection>,
+                match accept(self).await {
+                    Ok(connection) => return connection,
                     Err(error) => tracing::debug!(%error, "cannot accept a connection on the peer port"),
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -64,11 +69,19 @@ impl Listener for TcpListener {
     }
 }
 
-/// Listens on this member's address; on all interfaces if that is a name, or not this machine's own (behind NAT).
+async fn accept(listener: &TcpListener) -> io::Result<Box<dyn Connection>> {
+    let (stream, _) = TcpListener::accept(listener).await?;
+    stream.set_nodelay(true)?;
+    Ok(Box::new(stream))
+}
+
+/// Listens on this member's address. Listens on all interfaces instead if the address is a host name, or does not
+/// belong to this machine (behind NAT).
 pub(super) fn bind(group: &Group, timeout: Duration) -> Result<std::net::TcpListener, Error> {
     let address = group.peer(group.me).map_or("", |peer| &peer.address);
     let failed = |reason| Error::Port { address: address.to_owned(), reason };
     let port = port_of(address).ok_or_else(|| failed("expected host:port".to_owned()))?;
+
     let mut reason = String::new();
     for local in local_addresses(address, port) {
         let mut bound = listen_within(local, timeout.min(LISTENER_TIMEOUT));
@@ -82,6 +95,7 @@ pub(super) fn bind(group: &Group, timeout: Duration) -> Result<std::net::TcpList
             );
             bound = listen_within(local, timeout);
         }
+
         if is_in_use(&bound) {
             return Err(failed(format!(
                 "address already in use by another program's socket for {timeout:?}; keep outgoing connections off it with sysctl \
@@ -99,7 +113,13 @@ pub(super) fn bind(group: &Group, timeout: Duration) -> Result<std::net::TcpList
 /// Like [`bind`], but does not wait.
 pub(super) fn try_bind(group: &Group) -> Option<std::net::TcpListener> {
     let address = &group.peer(group.me)?.address;
-    local_addresses(address, port_of(address)?).map(listen).find(|bound| bound.is_ok() || is_in_use(bound))?.ok()
+    for local in local_addresses(address, port_of(address)?) {
+        let bound = listen(local);
+        if bound.is_ok() || is_in_use(&bound) {
+            return bound.ok();
+        }
+    }
+    None
 }
 
 /// Where to listen, best first.
@@ -135,27 +155,32 @@ fn listen(local: SocketAddr) -> io::Result<std::net::TcpListener> {
     Ok(socket.into())
 }
 
-/// Describes the port's listener, and what to do. Nothing is sent to it, since a member without `haTlsMode` sends its
-/// hello first.
+/// Describes the program that listens on the port, and what the operator should do. Nothing is sent to that program,
+/// since a member without `haTlsMode` sends its hello first.
 fn describe_listener(group: &Group, mut local: SocketAddr) -> Option<String> {
     if local.ip().is_unspecified() {
         local.set_ip(Ipv4Addr::LOCALHOST.into());
     }
+
     let mut stream = std::net::TcpStream::connect_timeout(&local, LISTENER_TIMEOUT).ok()?;
     stream.set_read_timeout(Some(LISTENER_TIMEOUT)).ok()?;
     let mut bytes = [0; 4096];
     let len = stream.read(&mut bytes).unwrap_or(0);
-    Some(match hello::read(&mut &bytes[..len]).now_or_never() {
-        Some(Ok((hello, _))) if hello.group == group.name && hello.id == group.me => {
-            format!("another broker runs there with dLegerSelfId={}; give each its own id", group.name_of(group.me))
-        }
-        _ if len == 0 => format!(
-            "address already in use by another program, or by a broker with haTlsMode and dLegerSelfId={}; give each broker its own id, \
-             stop the program, or choose another port on all members",
-            group.name_of(group.me)
-        ),
-        _ => "address already in use by another program; stop it, or choose another port on all members".to_owned(),
-    })
+
+    let self_id = group.name_of(group.me);
+    if let Some(Ok((hello, _))) = hello::read(&mut &bytes[..len]).now_or_never()
+        && hello.group == group.name
+        && hello.id == group.me
+    {
+        return Some(format!("another broker runs there with dLegerSelfId={self_id}; give each its own id"));
+    }
+    if len == 0 {
+        return Some(format!(
+            "address already in use by another program, or by a broker with haTlsMode and dLegerSelfId={self_id}; give \
+             each broker its own id, stop the program, or choose another port on all members"
+        ));
+    }
+    Some("address already in use by another program; stop it, or choose another port on all members".to_owned())
 }
 
 #[cfg(test)]
