@@ -30,7 +30,7 @@ use crate::slaves::ConnectedSlave;
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
 /// A longer time between two reviews means that this thread was stalled.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// After a probe of the disk that has taken this long, the slaves are judged again.
+/// If a probe of the master's own disk takes this long, the removal is abandoned and the slaves are reviewed again.
 const PROBE_MAX: Duration = Duration::from_secs(3);
 /// Parts of RocketMQ's remarks for a rejected change, whose response code is not specific.
 const UNCHANGED_REMARK: &str = "is equal with oldSyncStateSet";
@@ -51,7 +51,7 @@ pub(super) struct SetMaster<H> {
 /// A slave after its handshake.
 pub(super) struct Attachment {
     pub(super) applicant: Applicant,
-    /// Its first report.
+    /// The slave's first report.
     pub(super) acked: i64,
     /// Where the stream begins.
     pub(super) from: i64,
@@ -61,33 +61,50 @@ pub(super) struct Attachment {
 
 impl<H: ControlledHost> SetMaster<H> {
     pub(super) fn new(mode: &Controlled<H>, term: Arc<Term>, id: MemberId, committed: SyncState) -> Self {
-        let (host, lag_max) = (mode.host.clone(), mode.options.lag_max);
+        let host = mode.host.clone();
+        let lag_max = mode.options.lag_max;
         assert_eq!(committed.master_epoch, term.epoch, "a master would confirm with the set of another epoch");
         host.slaves().reset();
-        // Sends wait for a member that has not connected, so it gets no more time than one that is silent.
+
+        // Sends wait for a member that has not connected, so that member gets no more time than a silent member.
         let limits = Limits { lag_max, connect_max: lag_max.min(INTERVALS.timeout) };
         let set = Mutex::new(SyncSet::new(id, committed, term.start, limits, Instant::now()));
-        // A master that was elected with a minimum above one may replace its successor, which confirms all that it has
-        // copied. So it must not send what it can lose, even after the minimum is lowered.
+
+        // A master that was elected with a minimum above one may later replace its successor, and that successor
+        // confirms everything that it has copied. So this master must not send records that it can still lose, even
+        // after the minimum is lowered.
         let sends_unflushed = mode.controllers.promised_size_min() <= 1;
-        let (connections, needs_review) = Default::default();
-        SetMaster { fetcher: Fetcher::new(host), term, sends_unflushed, set, connections, needs_review }
+        SetMaster {
+            fetcher: Fetcher::new(host),
+            term,
+            sends_unflushed,
+            set,
+            connections: Mutex::default(),
+            needs_review: Notify::new(),
+        }
     }
 
     pub(super) fn host(&self) -> &Arc<H> {
         &self.fetcher.host
     }
 
-    /// Proposes changes of the set. Returns when the term has ended, or can only be continued by another election.
+    /// Proposes changes of the set. Returns when the term has ended, or when the group needs another election.
     pub(super) async fn run(&self, controllers: &dyn Controllers) {
         let mut sync_states = controllers.sync_state();
-        let (mut in_flight, mut last_error, mut reviewed_at) = (None, None, Instant::now());
+        let mut in_flight = None;
+        let mut last_error = None;
+        let mut reviewed_at = Instant::now();
+
         loop {
             self.commit(&sync_states.borrow_and_update());
             self.set.lock().set_minimums(self.host().sync_state_size_min(), controllers.promised_size_min());
-            if std::mem::replace(&mut reviewed_at, Instant::now()).elapsed() >= PAUSE_MIN {
+
+            let previous_review = reviewed_at;
+            reviewed_at = Instant::now();
+            if previous_review.elapsed() >= PAUSE_MIN {
                 self.set.lock().note_pause(reviewed_at);
             }
+
             let is_alone = self.review();
             if let Some(change) = self.propose() {
                 assert!(
@@ -96,6 +113,7 @@ impl<H: ControlledHost> SetMaster<H> {
                 );
                 in_flight = Some(Box::pin(self.request(controllers, change)));
             }
+
             let confirming = async {
                 if is_alone && self.host().slaves().options.is_sync_flush {
                     confirm_alone(self.host(), &self.term).await;
@@ -112,16 +130,20 @@ impl<H: ControlledHost> SetMaster<H> {
                 () = self.needs_review.notified() => continue,
                 () = sleep(REVIEW_INTERVAL) => continue,
             };
+
             in_flight = None;
             self.commit(&sync_states.borrow_and_update());
-            if let Some(error) = altered.as_ref().err().filter(|error| last_error.as_ref() != Some(*error)) {
+            if let Err(error) = &altered
+                && last_error.as_ref() != Some(error)
+            {
                 tracing::warn!(%error, "cannot change the sync state set; retrying");
             }
             if self.set.lock().finish(outcome_of(&altered), Instant::now()).is_err() {
-                return tracing::warn!(
+                tracing::warn!(
                     "a slave that may have joined the sync state set is gone, and a RocketMQ controller cannot rule that \
                      out; this broker gives up the master role, so that another election does"
                 );
+                return;
             }
             last_error = altered.err();
         }
@@ -131,12 +153,14 @@ impl<H: ControlledHost> SetMaster<H> {
         let SetChange { current, members, eligible } = change;
         // A master whose disk has only just begun to hang must not remove the last replica that could replace it.
         if members.len() == 1 && current.members.len() > 1 && eligible.is_none() {
-            let (host, began) = (self.host(), Instant::now());
+            let host = self.host();
+            let began = Instant::now();
             host.probe_disk(host.slaves().options.is_sync_flush).await;
             if began.elapsed() >= PROBE_MAX {
                 return Err(AlterError::Rejected("this broker's own disk is slow".to_owned()));
             }
         }
+
         match eligible {
             Some(leaving) => controllers.shrink_below_minimum(current, members, leaving).await,
             None => controllers.alter_sync_state(current, members).await,
@@ -152,11 +176,13 @@ impl<H: ControlledHost> SetMaster<H> {
         (encoder, intervals): (impl Encoder, Intervals),
     ) -> Result<Infallible, Disconnect> {
         let Attachment { applicant: Applicant { id, is_learner, .. }, acked, from, filled_at } = attachment;
-        let (host, connection) = (self.host(), slot.number);
+        let host = self.host();
+        let connection = slot.number;
         let connected = Connected { id, connection, is_learner, acked, filled_at };
         if !self.set.lock().connect(connected, master::stored(host).value(), Instant::now()) {
             return Err(Disconnect::Replaced);
         }
+
         let _attached = Attached { master: self, id, connection };
         let registration = host.slaves().add(slot.address, acked);
         if let Some(replaced) = self.connections.lock().insert(id, registration.slave.clone()) {
@@ -164,6 +190,7 @@ impl<H: ControlledHost> SetMaster<H> {
         }
         self.needs_review.notify_one();
         tracing::info!(slave = %slot.address, id, epoch = self.term.epoch, from, "slave connected");
+
         let acknowledge = |log_offset| {
             let progress = self.set.lock().acknowledge(id, connection, log_offset).ok_or(Disconnect::Replaced)?;
             host.slaves().acknowledge(&registration.slave, log_offset);
@@ -176,6 +203,7 @@ impl<H: ControlledHost> SetMaster<H> {
             Ok(())
         };
         acknowledge(acked)?;
+
         let end = tokio::select! {
             biased;
             end = master::read(host, &mut reports, intervals.timeout, acknowledge) => end,
@@ -192,12 +220,15 @@ impl<H: ControlledHost> SetMaster<H> {
         }
     }
 
-    /// Updates who counts, and confirms what they have. Returns whether the master confirms its log by itself.
+    /// Updates which slaves count, and confirms the records that all of them have. Returns whether the master confirms
+    /// its log by itself.
     fn review(&self) -> bool {
-        let (store, slaves) = (self.host().store(), self.host().slaves());
+        let store = self.host().store();
+        let slaves = self.host().slaves();
         let (is_alone, confirmed) = {
-            let (connections, mut set) = (self.connections.lock(), self.set.lock());
-            // A slave does not lag behind what the master's own disk holds back.
+            let connections = self.connections.lock();
+            let mut set = self.set.lock();
+            // Lag is measured against what the master has stored, so a slow disk here is not blamed on a slave.
             set.review(master::stored(self.host()).value(), Instant::now());
             slaves.is_below_minimum.store(set.size() < set.size_min(), Ordering::Release);
             slaves.sync_state_size.store(set.size(), Ordering::Release);
@@ -206,6 +237,7 @@ impl<H: ControlledHost> SetMaster<H> {
             }
             (set.is_alone() && !set.is_below_minimum(), set.confirm())
         };
+
         // Under SYNC_FLUSH an append cannot confirm itself, because it is not on the disk yet.
         store.confirm_appends(&self.term, is_alone && !slaves.options.is_sync_flush);
         if let Some(confirmed) = confirmed {
@@ -214,13 +246,15 @@ impl<H: ControlledHost> SetMaster<H> {
         is_alone
     }
 
-    /// Must follow [`SetMaster::review`], after which the confirm offset includes what the master has confirmed alone.
+    /// Call [`SetMaster::review`] first, so that the confirm offset includes what the master has confirmed alone.
     fn propose(&self) -> Option<SetChange> {
         let store = self.host().store();
-        // A master whose disk has failed closes the connections itself, and needs one of those slaves as its successor.
+        // A master whose disk has failed closes the connections itself. It must not remove the disconnected slaves,
+        // because one of them has to be its successor.
         if store.failure().is_some() {
             return None;
         }
+
         let confirmed = store.confirmed()?.value();
         let is_writable = store.is_writeable();
         let mut set = self.set.lock();

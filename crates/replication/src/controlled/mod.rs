@@ -30,12 +30,13 @@ use crate::port::{self, Port};
 use crate::slave::{CONNECT_TIMEOUT, Disconnect};
 use crate::transport::Transport;
 
-/// Between RaptorMQ brokers. An idle slave learns the confirm offset with the next heartbeat, and sends wait for a
-/// silent member until the timeout.
+/// The timing of connections between RaptorMQ brokers. Both values are short: an idle slave learns the confirm offset
+/// with the next heartbeat, and sends wait for a silent member until the timeout.
 const INTERVALS: Intervals = Intervals { heartbeat: Duration::from_millis(100), timeout: Duration::from_secs(3) };
-/// A slave reports that it misses its master after this many intervals without data. That is sooner than the master
-/// removes the last of several slaves.
+/// How often a slave checks whether its master has sent anything.
 const SILENCE_INTERVAL: Duration = Duration::from_millis(200);
+/// After this many intervals without data, a slave reports to the controllers that its master is silent. The report
+/// comes before the master removes the last of several slaves from the sync state set.
 const SILENT_INTERVALS: u32 = 4;
 
 /// A broker in controller mode.
@@ -81,9 +82,9 @@ pub trait ControlledHost: MemberHost {
 /// Where and how a master serves slaves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterEndpoint {
-    /// The `host:port` of its `haListenPort`.
+    /// The `host:port` of the master's `haListenPort`.
     pub ha_address: String,
-    /// Whether it is a RaptorMQ broker. Otherwise the slave uses RocketMQ's wire format.
+    /// Whether the master is a RaptorMQ broker. Otherwise the slave uses RocketMQ's wire format.
     pub is_raptormq: bool,
 }
 
@@ -110,8 +111,7 @@ pub fn replicate_controlled<H: ControlledHost>(
     options: ControlledOptions,
     listeners: Vec<std::net::TcpListener>,
 ) -> (Arc<dyn raptormq_controller::Host>, impl Future<Output = ()> + Send) {
-    let unusable = |error: &io::Error| tracing::error!(%error, "cannot accept slaves on haListenPort");
-    let ports = listeners.into_iter().filter_map(move |listener| Port::tcp(listener).inspect_err(unusable).ok());
+    let ports = listeners.into_iter().filter_map(open_port);
     run(Controlled::new(host, controllers, options, None), ports)
 }
 
@@ -126,18 +126,31 @@ pub fn replicate_controlled_over<H: ControlledHost>(
     run(Controlled::new(host, controllers, options, Some(network)), std::iter::once(Port::Simulated(listener)))
 }
 
+fn open_port(listener: std::net::TcpListener) -> Option<Port> {
+    match Port::tcp(listener) {
+        Ok(port) => Some(port),
+        Err(error) => {
+            tracing::error!(%error, "cannot accept slaves on haListenPort");
+            None
+        }
+    }
+}
+
 /// `ports` is consumed inside the future, because a socket belongs to a runtime.
 fn run<H: ControlledHost>(
     mode: Controlled<H>,
     ports: impl Iterator<Item = Port> + Send,
 ) -> (Arc<dyn raptormq_controller::Host>, impl Future<Output = ()> + Send) {
-    let (host, mode) = (mode.host.clone(), Arc::new(mode));
+    let host = mode.host.clone();
+    let mode = Arc::new(mode);
     let (log, roles) = member::replicate(host.clone(), mode.clone());
-    (log, async move {
+
+    let work = async move {
         let serve = move |slot, transport| serve::serve_connection(mode.clone(), slot, transport);
         let serving = port::serve(host, ports.collect(), serve);
         tokio::join!(biased; roles, serving);
-    })
+    };
+    (log, work)
 }
 
 /// The state that the roles and the connections share.
@@ -170,22 +183,24 @@ impl<H: ControlledHost> Controlled<H> {
         }
     }
 
-    /// The master has responded. The handshake that follows may block this thread.
+    /// Records that the master has responded. This must precede the handshake, which may block this thread.
     fn note_reached(&self) {
         self.host.following().has_read.store(true, Ordering::Relaxed);
         *self.missed_epoch.lock() = None;
     }
 
-    /// A broker that has a role has an id.
+    /// This broker's id, which is always set while the broker has a role.
     fn id(&self) -> Option<MemberId> {
         self.controllers.slave_id()?.try_into().ok()
     }
 
     async fn dial(&self, ha_address: &str) -> Result<Transport, Disconnect> {
         let Some(network) = &self.network else { return crate::slave::connect(&*self.host, ha_address).await };
+
         let connected = timeout(CONNECT_TIMEOUT, network.connect(ha_address)).await;
-        let connection = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        crate::slave::authenticate(&*self.host, Transport::Boxed(connection.map_err(Disconnect::Connect)?)).await
+        let connection =
+            connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(Disconnect::Connect)?;
+        crate::slave::authenticate(&*self.host, Transport::Boxed(connection)).await
     }
 }
 
@@ -219,10 +234,12 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
 
     /// Counts intervals, not time, so that a pause of this thread is not taken for the master's silence.
     async fn watch(&self, master: &Upstream) {
-        let (host, mut silent_count) = (&self.host, 0);
+        let host = &self.host;
+        let mut silent_count = 0;
         loop {
-            *self.missed_epoch.lock() = (silent_count >= SILENT_INTERVALS).then_some(master.epoch);
+            *self.missed_epoch.lock() = if silent_count >= SILENT_INTERVALS { Some(master.epoch) } else { None };
             sleep(SILENCE_INTERVAL).await;
+
             // Under SYNC_FLUSH a slave reads nothing while it waits for its own disk.
             let is_flushing = crate::master::stored(host).value() < host.store().log_max_offset();
             let has_read = host.following().has_read.swap(false, Ordering::Relaxed);
@@ -232,8 +249,12 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
 
     async fn lead(&self, _host: &Arc<H>, term: &Arc<Term>) {
         let committed = self.controllers.sync_state().borrow().clone();
-        // If the set is that of a later epoch, the role is about to change.
-        let Some(id) = self.id().filter(|_| committed.master_epoch == term.epoch) else { return term.over().await };
+        let Some(id) = self.id() else { return term.over().await };
+        if committed.master_epoch != term.epoch {
+            // The set belongs to a later epoch, so the role is about to change.
+            return term.over().await;
+        }
+
         let master = Arc::new(SetMaster::new(self, term.clone(), id, committed));
         let _published = Published::new(&self.master, master.clone());
         master.run(&*self.controllers).await;
@@ -250,6 +271,7 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
             let reason = "it is a RocketMQ broker, which cannot prove haSharedSecret; remove that key from the group";
             return Err(Disconnect::Rejected(reason.to_owned()).into());
         }
+
         let transport = self.dial(&endpoint.ha_address).await?;
         Ok((endpoint, transport))
     }
@@ -258,10 +280,11 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
         let (MasterEndpoint { ha_address, is_raptormq }, transport) = connection;
         let Some(id) = self.id() else { return Disconnect::MasterChanged.into() };
         let session = slave::Session { mode: self, id, epoch: master.epoch, ha_address: &ha_address, start };
-        let Err(end) = match (transport, is_raptormq) {
-            (Transport::Plain(stream), true) => slave::follow(&session, stream).await,
-            (Transport::Boxed(stream), true) => slave::follow(&session, stream).await,
-            (mut transport, false) => rocketmq_master::follow(&session, transport.stream()).await,
+
+        let Err(end) = match transport {
+            Transport::Plain(stream) if is_raptormq => slave::follow(&session, stream).await,
+            Transport::Boxed(stream) if is_raptormq => slave::follow(&session, stream).await,
+            mut transport => rocketmq_master::follow(&session, transport.stream()).await,
         };
         StreamEnd::of_slave(&**host, end)
     }
@@ -271,7 +294,7 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
     }
 }
 
-/// Offers a master to the slaves that connect, until it is dropped.
+/// Makes a master available to the slaves that connect, until this guard is dropped.
 struct Published<'a, T>(&'a watch::Sender<Option<T>>);
 
 impl<T> Published<'_, T> {

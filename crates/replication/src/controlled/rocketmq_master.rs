@@ -19,9 +19,9 @@ use crate::slave::{Disconnect, InEpoch};
 use crate::transport::Transport;
 use crate::wire::Decoder as _;
 
-/// The id on a second connection.
+/// The broker id that the slave sends on a second connection.
 const NO_ID: i64 = -1;
-/// The most that is read on a second connection to get to a record.
+/// The maximum number of bytes that are skipped on a second connection to reach a record.
 const SKIPPED_BYTES_MAX: i64 = 64 << 20;
 
 /// Replicates until the connection fails or the store is fenced for a later epoch.
@@ -41,24 +41,28 @@ async fn shake_hands<H: ControlledHost>(
     session: &Session<'_, H>,
     stream: &mut dyn Connection,
 ) -> Result<(InEpoch, AutoSwitchDecoder), Disconnect> {
-    let (store, applicant) = (session.mode.host.store(), session.applicant());
+    let store = session.mode.host.store();
+    let applicant = session.applicant();
     stream.write_all(&auto_switch::encode_hello(applicant.id.into(), applicant.is_learner, false)).await?;
     let MasterEpochs { log_end, last_epoch, entries, labelled_from } = MasterEpochs::read(stream).await?;
-    // A lower epoch proves nothing, because RocketMQ does not list an epoch that follows one without records.
+    // A lower epoch proves nothing, because RocketMQ does not list an epoch that follows an epoch without records.
     if last_epoch > session.epoch {
         return Err(Disconnect::MasterChanged);
     }
+
     let min = if log_end > 0 { first_offset(session, applicant.starts_at_last_file).await? } else { 0 };
     let log = MasterLog { entries, min, end: log_end };
+    let sendable_from = min.max(labelled_from);
     // The master cannot start to send at an offset that has no label, except at 0.
     let can_send_from = |log_offset| log_offset == 0 || log_offset >= labelled_from;
-    let mut comparison = store.compare_with(session.epoch, &log, min.max(labelled_from))?;
+
+    let mut comparison = store.compare_with(session.epoch, &log, sendable_from)?;
     let from = loop {
         match comparison.propose()? {
             Resumption::Refill => break min,
             Resumption::At { log_offset, last_record } => {
                 let is_comparable = last_record >= min.max(store.log_min_offset()) && can_send_from(last_record);
-                if !is_comparable || has_same_record(session, last_record, min.max(labelled_from)).await? {
+                if !is_comparable || has_same_record(session, last_record, sendable_from).await? {
                     break log_offset;
                 }
             }
@@ -70,6 +74,7 @@ async fn shake_hands<H: ControlledHost>(
              this broker and copy the master's store, or use syncFromLastFile=true with an empty store"
         )));
     }
+
     let in_epoch = InEpoch { term: comparison.follow(&[])?, filled_at: Some(log_end) };
     Ok((in_epoch, AutoSwitchDecoder::new(last_epoch)))
 }
@@ -80,7 +85,8 @@ async fn first_offset<H: ControlledHost>(session: &Session<'_, H>, is_last_file:
     Ok(Header::read(transport.stream()).await?.log_offset)
 }
 
-/// Whether the master, which can send from `sendable_from` on, has this slave's record at a log offset.
+/// Whether the master has the same record at `log_offset` as this slave. The master cannot send anything before
+/// `sendable_from`.
 async fn has_same_record<H: ControlledHost>(
     session: &Session<'_, H>,
     log_offset: i64,
@@ -88,18 +94,26 @@ async fn has_same_record<H: ControlledHost>(
 ) -> Result<bool, Disconnect> {
     let store = session.mode.host.store();
     let own = store.local_record(log_offset).map_err(io::Error::other)?;
-    // With `inSyncReplicas` the master counts any report, so this one should not claim records that may differ.
+
+    // With `inSyncReplicas`, the master counts every report as an acknowledgement. The report on the second connection
+    // should therefore not claim records that may differ.
     let confirmed = store.confirmed().map_or(0, |confirmed| confirmed.value());
     let mut next = confirmed.max(sendable_from).max(log_offset - SKIPPED_BYTES_MAX).min(log_offset);
     let mut transport = read_from(session, next, false).await?;
-    let (stream, mut theirs) = (transport.stream(), Vec::new());
+
+    let stream = transport.stream();
+    let mut theirs = Vec::new();
     while theirs.len() < own.len() {
         let header = Header::read(stream).await?;
-        let len = u64::try_from(header.len).ok().filter(|_| header.log_offset == next);
-        let len = len.ok_or_else(|| io::Error::other(format!("the master cannot send its log from offset {next}")))?;
+        if header.len < 0 || header.log_offset != next {
+            return Err(io::Error::other(format!("the master cannot send its log from offset {next}")).into());
+        }
+
+        let len = header.len as u64;
         let skipped = len.min((log_offset - next).max(0) as u64);
         tokio::io::copy(&mut stream.take(skipped), &mut tokio::io::sink()).await?;
-        stream.take((len - skipped).min((own.len() - theirs.len()) as u64)).read_to_end(&mut theirs).await?;
+        let wanted = (len - skipped).min((own.len() - theirs.len()) as u64);
+        stream.take(wanted).read_to_end(&mut theirs).await?;
         next += len as i64;
     }
     Ok(theirs == own)

@@ -1,6 +1,7 @@
 //! The master's side of a connection, up to the slave's first report.
 
 use std::convert::Infallible;
+use std::fmt::Debug;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,13 +36,7 @@ struct Admitted<H> {
 /// Serves a connection until it fails or the term ends.
 pub(super) async fn serve_connection<H: ControlledHost>(mode: Arc<Controlled<H>>, slot: Slot, transport: Transport) {
     let rejections = &mode.host.slaves().rejections;
-    let admitted = async {
-        let mut transport = port::admit(&*mode.host, transport).await?;
-        let admitted =
-            within(mode.host.slaves().options.housekeeping_interval, greet(&mode, &slot, transport.stream()));
-        Ok((admitted.await?, transport))
-    };
-    let (admitted, mut transport) = match admitted.await {
+    let (admitted, mut transport) = match admit(&mode, &slot, transport).await {
         Ok(admitted) => admitted,
         Err(Disconnect::Rejected(mut rejection)) => {
             if matches!(rejection, Rejection::Unauthenticated) {
@@ -51,9 +46,11 @@ pub(super) async fn serve_connection<H: ControlledHost>(mode: Arc<Controlled<H>>
             return;
         }
         Err(end) => {
-            return tracing::debug!(peer = %slot.address, reason = %end, "connection closed before its handshake");
+            tracing::debug!(peer = %slot.address, reason = %end, "connection closed before its handshake");
+            return;
         }
     };
+
     let serving = async {
         match &mut transport {
             Transport::Plain(stream) => serve(&admitted, &slot, stream.split()).await,
@@ -66,12 +63,25 @@ pub(super) async fn serve_connection<H: ControlledHost>(mode: Arc<Controlled<H>>
         () = admitted.master.term.over() => Err(Disconnect::EpochEnded),
         ended = serving => ended,
     };
+
     if let Disconnect::Rejected(rejection) = end {
         if matches!(rejection, Rejection::WriteTimeout(_)) {
             transport.reset();
         }
         rejections.log(slot.address, &rejection);
     }
+}
+
+/// Negotiates TLS, checks `haSharedSecret`, and reads the slave's hello.
+async fn admit<H: ControlledHost>(
+    mode: &Controlled<H>,
+    slot: &Slot,
+    transport: Transport,
+) -> Result<(Admitted<H>, Transport), Disconnect> {
+    let mut transport = port::admit(&*mode.host, transport).await?;
+    let limit = mode.host.slaves().options.housekeeping_interval;
+    let admitted = within(limit, greet(mode, slot, transport.stream())).await?;
+    Ok((admitted, transport))
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, Disconnect>>) -> Result<T, Disconnect> {
@@ -87,7 +97,10 @@ async fn greet<H: ControlledHost>(
     let head = stream.read_i64().await?;
     if secret::is_greeting(head) {
         return Err(Rejection::ExpectsSecret.into());
-    } else if head != GREETING {
+    }
+
+    if head != GREETING {
+        // The peer is not a RaptorMQ slave in controller mode, so try RocketMQ's wire format.
         let applicant = auto_switch::read_hello(head, stream).await?.ok_or(Rejection::NotControlled)?;
         if mode.id() == Some(applicant.id) {
             return Err(Rejection::Mismatch(same_id(applicant)).into());
@@ -96,49 +109,64 @@ async fn greet<H: ControlledHost>(
         let master = master_of(mode, 0).await.ok_or(Disconnect::EpochEnded)?;
         return Ok(Admitted { master, applicant, is_raptormq: false });
     }
+
     stream.write_i64(GREETING).await?;
     let hello = Hello::read(stream).await?;
     if let Some(reason) = mismatch(mode, &hello) {
         stream.write_all(&Verdict::Rejected(reason.clone()).encode()).await?;
         return Err(Rejection::Mismatch(reason).into());
     }
+
     slot.mark_active();
-    let master = master_of(mode, hello.epoch).await;
-    stream.write_all(&if master.is_some() { Verdict::Accepted } else { Verdict::NotMaster }.encode()).await?;
-    Ok(Admitted { master: master.ok_or(Disconnect::EpochEnded)?, applicant: hello.applicant, is_raptormq: true })
+    let Some(master) = master_of(mode, hello.epoch).await else {
+        stream.write_all(&Verdict::NotMaster.encode()).await?;
+        return Err(Disconnect::EpochEnded);
+    };
+    stream.write_all(&Verdict::Accepted.encode()).await?;
+    Ok(Admitted { master, applicant: hello.applicant, is_raptormq: true })
 }
 
 /// Why a slave does not belong to this group, in words that suit both brokers' logs.
 fn mismatch<H: ControlledHost>(mode: &Controlled<H>, hello: &Hello) -> Option<String> {
     let file_bytes = mode.host.store().log_file_bytes();
-    let differs = |key: &str, slave: &dyn std::fmt::Debug, master: &dyn std::fmt::Debug| {
-        Some(format!("{key} is {slave:?} on the slave and {master:?} on the master, but must be the same in a group"))
-    };
     if hello.cluster_name != mode.options.cluster_name {
-        differs("brokerClusterName", &hello.cluster_name, &mode.options.cluster_name)
-    } else if hello.broker_name != mode.options.broker_name {
-        differs("brokerName", &hello.broker_name, &mode.options.broker_name)
-    } else if hello.log_file_bytes != file_bytes {
-        differs("mappedFileSizeCommitLog", &hello.log_file_bytes, &file_bytes)
-    } else {
-        (mode.id() == Some(hello.applicant.id)).then(|| same_id(hello.applicant))
+        return Some(differs("brokerClusterName", &hello.cluster_name, &mode.options.cluster_name));
     }
+    if hello.broker_name != mode.options.broker_name {
+        return Some(differs("brokerName", &hello.broker_name, &mode.options.broker_name));
+    }
+    if hello.log_file_bytes != file_bytes {
+        return Some(differs("mappedFileSizeCommitLog", &hello.log_file_bytes, &file_bytes));
+    }
+    if mode.id() == Some(hello.applicant.id) {
+        return Some(same_id(hello.applicant));
+    }
+    None
+}
+
+fn differs(key: &str, slave: &dyn Debug, master: &dyn Debug) -> String {
+    format!("{key} is {slave:?} on the slave and {master:?} on the master, but must be the same in a group")
 }
 
 fn same_id(applicant: Applicant) -> String {
     format!("the slave and the master both have the id {}; remove the copied file brokerIdentity", applicant.id)
 }
 
-/// This broker as the master of `epoch` or a later one. A slave may learn of an election before the winner does.
+/// Waits briefly until this broker is the master of `epoch` or of a later epoch. A slave may learn of an election
+/// before the winner does.
 async fn master_of<H: ControlledHost>(mode: &Controlled<H>, epoch: Epoch) -> Option<Arc<SetMaster<H>>> {
     let is_current = |master: &Option<Arc<SetMaster<H>>>| {
         master.as_ref().is_some_and(|master| master.term.epoch >= epoch && !master.term.is_over())
     };
+
     let mut masters = mode.master.subscribe();
     if !is_current(&masters.borrow()) {
         mode.controllers.refresh();
     }
-    timeout(ELECTION_WAIT, masters.wait_for(is_current)).await.ok()?.ok()?.clone()
+    match timeout(ELECTION_WAIT, masters.wait_for(is_current)).await {
+        Ok(Ok(master)) => master.clone(),
+        _ => None,
+    }
 }
 
 async fn serve<H: ControlledHost>(
@@ -146,13 +174,19 @@ async fn serve<H: ControlledHost>(
     slot: &Slot,
     (mut reader, mut writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
 ) -> Result<Infallible, Disconnect> {
-    let (master, applicant) = (&*admitted.master, admitted.applicant);
-    let (store, intervals) = (master.host().store(), master.host().slaves().options.intervals());
+    let master = &*admitted.master;
+    let applicant = admitted.applicant;
+    let store = master.host().store();
+    let intervals = master.host().slaves().options.intervals();
+
     let mut log = MasterLog { entries: store.epochs(), min: store.log_min_offset(), end: store.log_max_offset() };
     if applicant.starts_at_last_file {
-        log.min = log.min.max(log.end - log.end % store.log_file_bytes() as i64);
+        let last_file_start = log.end - log.end % store.log_file_bytes() as i64;
+        log.min = log.min.max(last_file_start);
     }
-    // The slave may have much to truncate before its first report. RocketMQ sends that only as a heartbeat.
+
+    // Both handshakes use the longer, configured timeout. A slave may have much to truncate before its first report,
+    // and a RocketMQ slave sends that report only with its next heartbeat.
     if admitted.is_raptormq {
         let from = within(intervals.timeout, shake_hands(master, &log, &mut reader, &mut writer)).await?;
         let attachment = Attachment { applicant, acked: from, from, filled_at: log.end };
@@ -172,7 +206,7 @@ async fn serve<H: ControlledHost>(
     }
 }
 
-/// Returns the slave's first report.
+/// Compares records with a RaptorMQ slave until one matches. Returns the slave's first report.
 async fn shake_hands<H: ControlledHost>(
     master: &SetMaster<H>,
     log: &MasterLog,
@@ -181,15 +215,20 @@ async fn shake_hands<H: ControlledHost>(
 ) -> Result<i64, Disconnect> {
     let store = master.host().store();
     writer.write_all(&handshake::encode_log(log)).await?;
+
     for _ in 0..Comparison::PROPOSALS_MAX {
-        let response = Response::new(store, log, &Request::read(reader).await?)?;
+        let request = Request::read(reader).await?;
+        let response = Response::new(store, log, &request)?;
         writer.write_all(&response.encode()).await?;
         if response.is_same_record {
             let from = reader.read_i64().await?;
-            let is_in_log = (store.log_min_offset()..=store.log_max_offset()).contains(&from);
-            return if is_in_log { Ok(from) } else { Err(Rejection::Beyond(from).into()) };
+            if !(store.log_min_offset()..=store.log_max_offset()).contains(&from) {
+                return Err(Rejection::Beyond(from).into());
+            }
+            return Ok(from);
         }
     }
+
     // The slave logs the details.
     Err(io::Error::other("its commit log has diverged").into())
 }

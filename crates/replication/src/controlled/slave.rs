@@ -26,7 +26,8 @@ pub(super) struct Session<'a, H> {
 
 impl<H: ControlledHost> Session<'_, H> {
     pub(super) fn applicant(&self) -> Applicant {
-        let (store, options) = (self.mode.host.store(), &self.mode.options);
+        let store = self.mode.host.store();
+        let options = &self.mode.options;
         let is_empty = store.log_min_offset() == store.log_max_offset();
         Applicant {
             id: self.id,
@@ -41,12 +42,14 @@ pub(super) async fn follow<H: ControlledHost>(
     session: &Session<'_, H>,
     stream: impl AsyncRead + AsyncWrite + Unpin,
 ) -> Result<Infallible, Disconnect> {
-    let (host, mut stream) = (&session.mode.host, BufReader::new(stream));
+    let host = &session.mode.host;
+    let mut stream = BufReader::new(stream);
     timeout(INTERVALS.timeout, introduce(session, &mut stream))
         .await
         .map_err(|_| Disconnect::TimedOut(INTERVALS.timeout))??;
     session.mode.note_reached();
-    // The master may have to read many queues from the disk.
+
+    // The handshake has a longer timeout, because the master may have to read many queues from the disk.
     let limit = host.slaves().options.housekeeping_interval;
     let in_epoch =
         timeout(limit, shake_hands(session, &mut stream)).await.map_err(|_| Disconnect::TimedOut(limit))??;
@@ -66,6 +69,7 @@ async fn introduce<H: ControlledHost>(
             return Err(io::Error::other(format!("no response to the greeting ({error}); {hint}")).into());
         }
     }
+
     let Controlled { host, options, .. } = session.mode;
     let hello = Hello {
         epoch: session.epoch,
@@ -75,6 +79,7 @@ async fn introduce<H: ControlledHost>(
         broker_name: options.broker_name.clone(),
     };
     stream.write_all(&hello.encode()).await?;
+
     match Verdict::read(stream).await? {
         Verdict::Accepted => Ok(()),
         Verdict::NotMaster => Err(Disconnect::MasterChanged),
@@ -91,18 +96,22 @@ async fn shake_hands<H: ControlledHost>(
     if log.epoch() != Some(session.epoch) {
         return Err(Disconnect::MasterChanged);
     }
+
     let mut comparison = store.compare_with(session.epoch, &log, log.min)?;
     loop {
         let resumption = comparison.propose()?;
         let is_refill = resumption == Resumption::Refill || session.start.drops_log(store, &log);
-        stream.write_all(&Request::new(store, resumption, is_refill)?.encode()).await?;
+        let request = Request::new(store, resumption, is_refill)?;
+        stream.write_all(&request.encode()).await?;
+
         let response = Response::read(stream).await?;
         if response.is_same_record {
             session.start.check_deadline()?;
             let queues = &response.empty_queues;
-            let term = if is_refill { comparison.refill(queues) } else { comparison.follow(queues) };
-            return Ok(InEpoch { term: term?, filled_at: Some(log.end) });
-        } else if store.log_min_offset() == store.log_max_offset() {
+            let term = if is_refill { comparison.refill(queues)? } else { comparison.follow(queues)? };
+            return Ok(InEpoch { term, filled_at: Some(log.end) });
+        }
+        if store.log_min_offset() == store.log_max_offset() {
             return Err(io::Error::other("invalid handshake: the master rejected an empty log").into());
         }
     }

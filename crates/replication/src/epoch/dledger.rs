@@ -14,7 +14,8 @@ use super::slave::{Start, follow_from};
 use super::{Master, StreamEnd};
 use crate::Host;
 
-/// The limit for slave connections that wait for this member to become master, and separately for those that it serves.
+/// The maximum number of slave connections that wait for this member to become the master. The same limit applies
+/// separately to the connections that a master serves.
 const CONNECTIONS_MAX: usize = 64;
 
 /// Returns the member's host, and a future that does the work on the log. The future blocks on the disk, so it must run
@@ -98,9 +99,10 @@ async fn serve<H: Host>(member: &Member, master: &Master<H>, slaves: &mut mpsc::
 
 async fn serve_one<H: Host>(member: &Member, master: &Master<H>, id: MemberId, connection: Box<dyn Connection>) {
     let _admission = admit(member, master.term().epoch, id).await;
-    if let (Ok(address), Ok(connection)) = (connection.address(), connection.adopt()) {
-        let end = master.serve(connection, id.into(), address).await;
-        // The slave logs the reason, once.
-        tracing::debug!(slave = %address, reason = %end, "slave disconnected");
-    }
+    let Ok(address) = connection.address() else { return };
+    let Ok(connection) = connection.adopt() else { return };
+
+    let end = master.serve(connection, id.into(), address).await;
+    // The debug level is enough here, because the slave logs the reason once.
+    tracing::debug!(slave = %address, reason = %end, "slave disconnected");
 }

@@ -7,7 +7,7 @@
 //!         for each empty queue: length (1), topic, id (4), next offset (8)
 //! ```
 //!
-//! In controller mode a slave whose record differs may ask again, about an earlier one.
+//! In controller mode, a slave whose record differs may send another request for an earlier record.
 
 use std::io;
 
@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 /// Maximum number of epochs or queues in a list.
 const COUNT_MAX: u32 = 4 << 20;
 
-/// The slave's part.
+/// The slave's request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) is_refill: bool,
@@ -53,11 +53,16 @@ pub(crate) fn encode_log(log: &MasterLog) -> Vec<u8> {
 }
 
 pub(crate) async fn read_log(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<MasterLog> {
-    let mut log = MasterLog { min: reader.read_i64().await?, end: reader.read_i64().await?, entries: Vec::new() };
+    let min = reader.read_i64().await?;
+    let end = reader.read_i64().await?;
+
+    let mut entries = Vec::new();
     for _ in 0..read_count(reader).await? {
-        log.entries.push(EpochEntry { epoch: reader.read_i32().await?, start: reader.read_i64().await? });
+        let epoch = reader.read_i32().await?;
+        let start = reader.read_i64().await?;
+        entries.push(EpochEntry { epoch, start });
     }
-    Ok(log)
+    Ok(MasterLog { min, end, entries })
 }
 
 impl Request {
@@ -78,7 +83,8 @@ impl Request {
     }
 
     pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Request> {
-        let (is_refill, last_record) = (reader.read_u8().await? != 0, reader.read_i64().await?);
+        let is_refill = reader.read_u8().await? != 0;
+        let last_record = reader.read_i64().await?;
         let mut digest = [0; SHA256_OUTPUT_LEN];
         reader.read_exact(&mut digest).await?;
         Ok(Request { is_refill, last_record, digest })
@@ -91,6 +97,7 @@ impl Response {
         let is_same_record = match store.local_record(request.last_record) {
             Ok(record) => digest(&record) == request.digest,
             Err(ReadError::Io(error)) => return Err(error),
+            // A record from before the master's log cannot be compared, and counts as the same.
             Err(_) => request.last_record < store.log_min_offset(),
         };
         let empty_queues = if request.is_refill { store.empty_queues(log.min)? } else { Vec::new() };
@@ -111,25 +118,28 @@ impl Response {
     }
 
     pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Response> {
-        let mut response = Response { is_same_record: reader.read_u8().await? != 0, empty_queues: Vec::new() };
+        let is_same_record = reader.read_u8().await? != 0;
+
+        let mut empty_queues = Vec::new();
         for _ in 0..read_count(reader).await? {
             let mut topic = vec![0; usize::from(reader.read_u8().await?)];
             reader.read_exact(&mut topic).await?;
             let topic = String::from_utf8(topic).map_err(io::Error::other)?;
-            let (queue_id, next_offset) = (reader.read_i32().await?, reader.read_i64().await?);
-            response.empty_queues.push(EmptyQueue { topic, queue_id, next_offset });
+            let queue_id = reader.read_i32().await?;
+            let next_offset = reader.read_i64().await?;
+            empty_queues.push(EmptyQueue { topic, queue_id, next_offset });
         }
-        Ok(response)
+        Ok(Response { is_same_record, empty_queues })
     }
 }
 
 async fn read_count(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<u32> {
-    match reader.read_u32().await? {
-        count @ ..=COUNT_MAX => Ok(count),
-        count => Err(io::Error::other(format!(
-            "invalid handshake: a list has {count} entries, and the limit is {COUNT_MAX}"
-        ))),
+    let count = reader.read_u32().await?;
+    if count > COUNT_MAX {
+        let reason = format!("invalid handshake: a list has {count} entries, and the limit is {COUNT_MAX}");
+        return Err(io::Error::other(reason));
     }
+    Ok(count)
 }
 
 #[cfg(test)]
@@ -141,10 +151,12 @@ mod tests {
         async fn read(mut bytes: &[u8]) -> io::Result<(MasterLog, Request, Response)> {
             Ok((read_log(&mut bytes).await?, Request::read(&mut bytes).await?, Response::read(&mut bytes).await?))
         }
+
         let log = MasterLog { entries: vec![EpochEntry { epoch: 3, start: 7 }], min: 1, end: 9 };
         let request = Request { is_refill: true, last_record: -1, digest: digest(b"record") };
         let empty_queues = vec![EmptyQueue { topic: "T".to_owned(), queue_id: 2, next_offset: 5 }];
         let response = Response { is_same_record: true, empty_queues };
+
         let bytes = [encode_log(&log), request.encode(), response.encode()].concat();
         assert_eq!(read(&bytes).await.unwrap(), (log, request, response));
         for len in 0..bytes.len() {

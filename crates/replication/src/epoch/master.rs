@@ -93,19 +93,34 @@ impl<H: Host> Master<H> {
         self.term.end();
     }
 
-    /// The offset that a slave has acknowledged, if it has reached this epoch. Copies of older records alone confirm
-    /// nothing, because a member with a later epoch than those records could still be elected.
+    /// The offset that a slave has acknowledged, if the slave has reached this epoch. Copies of older records alone
+    /// confirm nothing, because a member with a later epoch than those records could still be elected.
     fn acked_by(&self, slave: &Weak<ConnectedSlave>) -> Option<i64> {
-        Some(slave.upgrade()?.acked.load(Ordering::Acquire)).filter(|acked| *acked >= self.term.start)
+        let acked = slave.upgrade()?.acked.load(Ordering::Acquire);
+        if acked >= self.term.start { Some(acked) } else { None }
     }
 
     /// Confirms what a majority has. The store waits for the master's own flush.
     fn confirm(&self) {
         let mut acked: Vec<i64> = self.members.lock().values().filter_map(|slave| self.acked_by(slave)).collect();
         acked.sort_unstable();
-        if let Some(log_offset) = acked.len().checked_sub(self.slaves_needed).and_then(|at| acked.get(at)) {
+        if let Some(at) = acked.len().checked_sub(self.slaves_needed)
+            && let Some(log_offset) = acked.get(at)
+        {
             self.fetcher.host.store().confirm(&self.term, *log_offset);
         }
+    }
+
+    /// Records a slave's report, and confirms what a majority now has.
+    #[inline]
+    fn acknowledge(&self, slave: &ConnectedSlave, log_offset: i64) {
+        let previous = slave.acked.swap(log_offset, Ordering::AcqRel);
+        if previous < log_offset {
+            // The surplus flag only paces the stream. The slaves that form the majority are the first to report an
+            // offset, so they are not paced. If one of them stalls, a paced slave replaces it with the next report.
+            slave.set_surplus(log_offset <= self.term.replicated().value());
+        }
+        self.confirm();
     }
 
     async fn serve_member<S>(&self, mut stream: S, member: u64, address: SocketAddr) -> Result<Infallible, Disconnect>
@@ -118,24 +133,21 @@ impl<H: Host> Master<H> {
         timeout(read_timeout, self.shake_hands(&mut stream))
             .await
             .map_err(|_| Disconnect::TimedOut(read_timeout))??;
+
         let (reader, mut writer) = tokio::io::split(stream);
         let mut reports = Reports::new(reader);
         let from = reports.next(read_timeout).await?;
         if !(host.store().log_min_offset()..=host.store().log_max_offset()).contains(&from) {
             return Err(Rejection::Beyond(from).into());
         }
+
         tracing::info!(slave = %address, epoch = self.term.epoch, from, "slave connected");
         let registration = host.slaves().add(address, from);
         self.members.lock().insert(member, Arc::downgrade(&registration.slave));
         self.confirm();
+
         let acknowledge = |has| {
-            let slave = &registration.slave;
-            if slave.acked.swap(has, Ordering::AcqRel) < has {
-                // This only paces the stream. The slaves that form the majority are the first to report an offset, so
-                // they are not paced; if one of them stalls, a paced slave takes its place with its next report.
-                slave.set_surplus(has <= self.term.replicated().value());
-            }
-            self.confirm();
+            self.acknowledge(&registration.slave, has);
             Ok(())
         };
         let encoder = Elected { term: &self.term, sends_unflushed: true };
@@ -150,10 +162,14 @@ impl<H: Host> Master<H> {
         let store = self.fetcher.host.store();
         let log = MasterLog { entries: store.epochs(), min: store.log_min_offset(), end: store.log_max_offset() };
         stream.write_all(&handshake::encode_log(&log)).await?;
+
         let request = Request::read(stream).await?;
         let response = Response::new(store, &log, &request)?;
         stream.write_all(&response.encode()).await?;
-        if response.is_same_record { Ok(()) } else { Err(Rejection::Diverged(request.last_record).into()) }
+        if !response.is_same_record {
+            return Err(Rejection::Diverged(request.last_record).into());
+        }
+        Ok(())
     }
 }
 

@@ -26,12 +26,12 @@ use crate::missing::missing_at;
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(4), max: Duration::from_millis(500) };
 /// The delay after a rejection that needs an operator.
 const BACKOFF_REJECTED: Duration = Duration::from_secs(5);
-/// The time from the decision to copy the log again until it must have been dropped. Another slave waits longer than
-/// this before it decides the same.
+/// A slave that has decided to copy the log again must drop its log within this time. Another slave waits longer than
+/// this before it makes the same decision.
 const REFILL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between probes of the disk after a stall.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
-/// A slave that has failed to replicate for this long says so on the terminal.
+/// A slave that has failed to replicate for this long prints a warning on the terminal.
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 
 /// A broker that is a member of a group.
@@ -102,7 +102,7 @@ pub(crate) trait Mode<H>: Send + Sync + 'static {
         master: &Upstream,
     ) -> impl Future<Output = Result<Self::Connection, StreamEnd>> + Send;
 
-    /// Copies the master's log until that fails.
+    /// Copies the master's log until the connection ends.
     fn follow(
         &self,
         host: &Arc<H>,
@@ -111,7 +111,7 @@ pub(crate) trait Mode<H>: Send + Sync + 'static {
         start: Start,
     ) -> impl Future<Output = StreamEnd> + Send;
 
-    /// A connection to the master has failed or ended.
+    /// Called when a connection to the master has failed or ended.
     fn note_disconnected(&self) {}
 }
 
@@ -131,25 +131,26 @@ pub(crate) fn replicate<H: MemberHost, M: Mode<H>>(
     let (fence, fences) = mpsc::channel(1);
     let (drain, drains) = mpsc::channel(1);
     let refill = Arc::new(Notify::new());
-    let accepting = Arc::downgrade(&mode);
-    let (stalls, probe) = (Mutex::default(), Arc::new(Notify::new()));
+    let probe = Arc::new(Notify::new());
     let log = Arc::new(Log {
         host: host.clone(),
-        mode: accepting,
+        mode: Arc::downgrade(&mode),
         fence,
         drain,
         refill: refill.clone(),
-        stalls,
+        stalls: Mutex::default(),
         probe: probe.clone(),
     });
-    (log, async move {
+
+    let work = async move {
         tokio::select! {
             biased;
             () = apply_fences(&*host, fences) => {}
             () = probe_disk(&*host, &probe) => {}
             () = run_roles(&host, &*mode, Inbox { drains, refill }) => {}
         }
-    })
+    };
+    (log, work)
 }
 
 /// A durable change of the fence.
@@ -163,7 +164,7 @@ type Fence = (FenceChange, oneshot::Sender<io::Result<()>>);
 /// The handle through which the elector's thread reaches the log.
 struct Log<H, M> {
     host: Arc<H>,
-    /// Weak, because it holds the elector, which holds this.
+    /// A strong reference would form a cycle: the mode holds the elector, which holds this handle.
     mode: Weak<M>,
     fence: mpsc::Sender<Fence>,
     drain: mpsc::Sender<oneshot::Sender<()>>,
@@ -184,7 +185,7 @@ impl<H: MemberHost, M: Mode<H>> Log<H, M> {
 
     async fn change_fence(&self, change: FenceChange) -> io::Result<()> {
         let (done, changed) = oneshot::channel();
-        // There is no response during shutdown, which must not count as a disk failure.
+        // During shutdown there is no response. Wait forever then, because an error would count as a disk failure.
         let _ = self.fence.send((change, done)).await;
         let Ok(changed) = changed.await else { return pending().await };
         changed
@@ -259,11 +260,14 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
 
     fn coverage(&self) -> Option<Coverage> {
         let own = self.host.store().coverage()?;
-        let space = match own.deletes_unexpired {
-            true => Space::Exhausted,
-            false if own.spare_bytes > 0 => Space::Enough,
-            false => Space::Low,
+        let space = if own.deletes_unexpired {
+            Space::Exhausted
+        } else if own.spare_bytes > 0 {
+            Space::Enough
+        } else {
+            Space::Low
         };
+
         // The bucket serves the deleted files, so a member that still has them is no better.
         let is_archived = self.copies_whole_log() && (own.start..i64::MAX).contains(&self.host.store().archived_to());
         let intact_from = if is_archived && own.intact_from == own.start { 0 } else { own.intact_from };
@@ -275,8 +279,13 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
     }
 
     fn can_refill(&self, from: i64) -> bool {
-        let coverage = self.host.store().coverage().filter(|_| self.copies_whole_log());
-        coverage.is_some_and(|own| !own.lacks_only_expired && own.start.saturating_sub(from).max(0) < own.spare_bytes)
+        let Some(own) = self.host.store().coverage() else { return false };
+        if !self.copies_whole_log() || own.lacks_only_expired {
+            return false;
+        }
+
+        let missing_bytes = own.start.saturating_sub(from).max(0);
+        missing_bytes < own.spare_bytes
     }
 
     fn refill(&self) {
@@ -307,12 +316,14 @@ async fn apply_fences(host: &impl Host, mut fences: mpsc::Receiver<Fence>) {
             FenceChange::Raise(epoch) => host.store().fence(epoch).map(drop),
             FenceChange::MarkFilling => host.store().mark_filling(),
         };
-        // The caller may have been cancelled.
-        let _ = done.send(match changed {
+        let result = match changed {
             Ok(()) | Err(EpochError::Fenced { .. }) => Ok(()),
             Err(EpochError::Io(error)) => Err(error),
             Err(error) => Err(io::Error::other(error)),
-        });
+        };
+
+        // The caller may have been cancelled.
+        let _ = done.send(result);
     }
 }
 
@@ -325,10 +336,6 @@ async fn probe_disk(host: &impl MemberHost, wanted: &Notify) {
 }
 
 async fn run_roles<H: MemberHost>(host: &Arc<H>, mode: &impl Mode<H>, mut inbox: Inbox) {
-    let is_same = |one: &Role, other: &Role| match (one, other) {
-        (Role::Master { epoch, .. }, Role::Master { epoch: other, .. }) => epoch == other,
-        _ => one == other,
-    };
     let mut roles = mode.elector().role();
     loop {
         let role = roles.borrow_and_update().clone();
@@ -346,11 +353,20 @@ async fn run_roles<H: MemberHost>(host: &Arc<H>, mode: &impl Mode<H>, mut inbox:
             }
             pending().await
         };
+
         tokio::select! {
             biased;
-            _ = roles.wait_for(|next| !is_same(next, &role)) => {}
+            _ = roles.wait_for(|next| !is_same_role(next, &role)) => {}
             () = running => {}
         }
+    }
+}
+
+/// A master keeps its role for the whole epoch, whether or not it accepts sends.
+fn is_same_role(one: &Role, other: &Role) -> bool {
+    match (one, other) {
+        (Role::Master { epoch, .. }, Role::Master { epoch: other, .. }) => epoch == other,
+        _ => one == other,
     }
 }
 
@@ -368,7 +384,7 @@ async fn lead<H: MemberHost>(host: &Arc<H>, mode: &impl Mode<H>, epoch: Epoch, i
         }
         Err(EpochError::Io(error)) => {
             tracing::warn!(epoch, %error, "this broker was elected, but cannot start the epoch");
-            // It may be elected again, if it alone has the end of the log.
+            // This broker may be elected again at once, if no other member has the end of the log.
             sleep(BACKOFF.max).await;
         }
         Err(error) => tracing::info!(%error, "another election is needed"),
@@ -384,45 +400,55 @@ impl Drop for EndOnDrop {
     }
 }
 
-/// Rejects appends while the master has no lease, and once a handover has drained it.
+/// Rejects appends while the master has no lease, and once the master has been drained for a handover.
 async fn admit_appends<H: MemberHost, M: Mode<H>>(
     host: &H,
     mode: &M,
     term: &Term,
     drains: &mut mpsc::Receiver<oneshot::Sender<()>>,
 ) {
-    let drain = || async {
-        host.drain().await;
-        let log_end = host.store().pause(term);
-        if M::DRAIN_CONFIRMS {
-            // If the term has ended, there is nothing left to wait for.
-            let _ = term.confirmed().reached(log_end).await;
-        }
-    };
     let mut roles = mode.elector().role();
     loop {
         let role = roles.borrow_and_update().clone();
         match role {
             Role::Master { is_accepting: true, .. } => term.resume(),
             Role::Master { is_handing_over: true, .. } => {}
-            _ => _ = host.store().pause(term),
+            _ => {
+                host.store().pause(term);
+            }
         }
+
         tokio::select! {
             biased;
             _ = roles.changed() => {}
             Some(mut done) = drains.recv() => tokio::select! {
                 biased;
                 () = done.closed() => {}
-                () = drain() => {}
+                () = drain::<H, M>(host, term) => {}
             },
         }
     }
 }
 
+/// Appends the master's last records before a handover, and rejects further appends.
+async fn drain<H: MemberHost, M: Mode<H>>(host: &H, term: &Term) {
+    host.drain().await;
+    let log_end = host.store().pause(term);
+    if M::DRAIN_CONFIRMS {
+        // If the term has ended, there is nothing left to wait for.
+        let _ = term.confirmed().reached(log_end).await;
+    }
+}
+
+/// Replicates from `master` for as long as this is polled, and reconnects whenever needed.
 async fn follow<H: Host>(host: &Arc<H>, mode: &impl Mode<H>, master: &Upstream, refill: &Notify) {
     let name = mode.name_of(master);
-    let (mut backoff, mut last_logged, mut next_start) = (BACKOFF.min, None, Start::Resume);
+    let mut backoff = BACKOFF.min;
+    let mut next_start = Start::Resume;
+    // The `needs_operator` of the last logged disconnect. Repeated disconnects of the same kind are logged once.
+    let mut last_logged = None;
     let mut warn_at = Some(Instant::now() + WARNING_DELAY);
+
     loop {
         let began = Instant::now();
         host.following().has_streamed.store(false, Ordering::Relaxed);
@@ -439,25 +465,34 @@ async fn follow<H: Host>(host: &Arc<H>, mode: &impl Mode<H>, master: &Upstream, 
             Err(end) => end,
         };
         mode.note_disconnected();
+
         if began.elapsed() > BACKOFF.max {
-            (backoff, last_logged) = (BACKOFF.min, None);
+            backoff = BACKOFF.min;
+            last_logged = None;
         }
+
         if host.following().has_streamed.load(Ordering::Relaxed) {
             warn_at = Some(Instant::now() + WARNING_DELAY);
-        } else if warn_at.take_if(|at| *at <= Instant::now()).is_some() && !end.needs_operator {
-            tracing::warn!(
-                target: TERMINAL,
-                "this slave has not reached the master {name} for {WARNING_DELAY:?}: {end}; check the master's brokerIP2 \
-                 and the network between the brokers"
-            );
-        }
-        match (last_logged.replace(end.needs_operator) == Some(end.needs_operator), end.needs_operator) {
-            (true, _) => {}
-            (false, true) => tracing::error!(target: TERMINAL, "cannot replicate from the master {name}: {end}"),
-            (false, false) => {
-                tracing::info!(master = name, reason = %end, "disconnected from the master")
+        } else if warn_at.is_some_and(|at| at <= Instant::now()) {
+            warn_at = None;
+            if !end.needs_operator {
+                tracing::warn!(
+                    target: TERMINAL,
+                    "this slave has not reached the master {name} for {WARNING_DELAY:?}: {end}; check the master's \
+                     brokerIP2 and the network between the brokers"
+                );
             }
         }
+
+        if last_logged != Some(end.needs_operator) {
+            last_logged = Some(end.needs_operator);
+            if end.needs_operator {
+                tracing::error!(target: TERMINAL, "cannot replicate from the master {name}: {end}");
+            } else {
+                tracing::info!(master = name, reason = %end, "disconnected from the master");
+            }
+        }
+
         sleep(if end.needs_operator { BACKOFF_REJECTED } else { backoff }).await;
         backoff = BACKOFF.after(backoff);
     }

@@ -1,9 +1,10 @@
 //! Replication in a group that elects its master.
 //!
-//! A connection belongs to one epoch. It starts with a [handshake], after which the slave's log is a prefix of
-//! the master's. Then it carries the usual frames and reports, and the confirm offset. [`member`] applies the roles in both
-//! modes. In DLedger mode ([`dledger`]) the `controller` crate opens and authenticates the connections; for controller
-//! mode see [`controlled`](crate::controlled).
+//! A connection belongs to one epoch. It starts with a [handshake], after which the slave's log is a prefix of the
+//! master's. Then the connection carries the usual frames and reports, and the confirm offset.
+//!
+//! [`member`] applies the roles in both modes. In DLedger mode ([`dledger`]) the `controller` crate opens and
+//! authenticates the connections. For controller mode, see [`controlled`](crate::controlled).
 
 mod dledger;
 pub(crate) mod handshake;
@@ -33,7 +34,7 @@ pub struct StreamEnd {
 }
 
 impl StreamEnd {
-    /// Also tells the host if the logs have diverged.
+    /// Converts the end of a slave's connection, and tells the host if the logs have diverged.
     pub(crate) fn of_slave(host: &impl Host, end: Disconnect) -> StreamEnd {
         if matches!(end, Disconnect::Diverged(_) | Disconnect::Epoch(EpochError::Diverged { .. })) {
             host.note_divergence(&end.to_string());

@@ -16,7 +16,8 @@ use crate::slave::{Disconnect, InEpoch, Link};
 use crate::wire::{Decoder, FrameReader};
 
 /// Replicates from the master of an epoch, until the connection fails or the store is fenced for a later epoch. Records
-/// that the master lacks are truncated first, which blocks on the disk. `master` is its name in logs and in the status.
+/// that the master lacks are truncated first, which blocks on the disk. `master` names the master in logs and in the
+/// status.
 pub async fn follow_epoch<H: Host, S>(host: &Arc<H>, stream: S, epoch: i32, master: &str) -> StreamEnd
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -29,8 +30,8 @@ where
 pub(crate) enum Start {
     /// Where the two logs diverge.
     Resume,
-    /// At the master's first file, if that has records that the slave lacks. After the deadline it may no longer be
-    /// safe to drop the log, because another slave may have dropped its own.
+    /// At the master's first file, if that file has records that the slave lacks. After the deadline it may no longer
+    /// be safe to drop the log, because another slave may have dropped its log too.
     Refill { deadline: Instant },
 }
 
@@ -41,12 +42,12 @@ impl Start {
     }
 
     pub(crate) fn check_deadline(self) -> io::Result<()> {
-        match self {
-            Start::Refill { deadline } if Instant::now() > deadline => {
-                Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake took too long to copy the log again"))
-            }
-            _ => Ok(()),
+        if let Start::Refill { deadline } = self
+            && Instant::now() > deadline
+        {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake took too long to copy the log again"));
         }
+        Ok(())
     }
 }
 
@@ -110,10 +111,12 @@ async fn shake_hands(
     if log.epoch() != Some(epoch) {
         return Err(Disconnect::MasterChanged);
     }
+
     let resumption = store.resumption(&log)?;
     let is_refill = resumption == Resumption::Refill || start.drops_log(store, &log);
     let request = Request::new(store, resumption, is_refill)?;
     stream.write_all(&request.encode()).await?;
+
     let response = Response::read(stream).await?;
     if !response.is_same_record {
         return Err(Disconnect::Diverged(format!(
@@ -122,8 +125,9 @@ async fn shake_hands(
             request.last_record
         )));
     }
+
     start.check_deadline()?;
-    let term =
-        if is_refill { store.refill(&log, &response.empty_queues) } else { store.follow(&log, &response.empty_queues) };
-    Ok(InEpoch { term: term?, filled_at: Some(log.end) })
+    let queues = &response.empty_queues;
+    let term = if is_refill { store.refill(&log, queues)? } else { store.follow(&log, queues)? };
+    Ok(InEpoch { term, filled_at: Some(log.end) })
 }

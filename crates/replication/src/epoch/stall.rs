@@ -1,8 +1,9 @@
-//! When a stall costs a broker its role, in both modes.
+//! Decides when a stalled broker loses its role, in DLedger mode and in controller mode.
 //!
 //! A stalled master hands over to a member that can write. If all disks are slow, each member would look healthy
-//! between two of its syncs, or while it has nothing to write, and the role would go round. So after a stall a slave
-//! counts as unable to write until it has probed its disk for a while without another.
+//! between two of its syncs, or while it has nothing to write. The master role would then move from member to member
+//! forever. So after a stall, a slave counts as unable to write until it has probed its disk for a while without
+//! stalling again.
 
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use tokio::time::Instant;
 
 /// Work that has waited this long is a stall. By default, sends time out then, and a silent master is replaced.
 const STALL_MIN: Duration = Duration::from_secs(3);
-/// Longer than it takes to notice the next stall.
+/// How long a broker is recovering after a stall. This is longer than it takes to notice the next stall.
 const RECOVERY: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
     Healthy,
-    /// It keeps the master role, but receives it only if no healthy member can.
+    /// A recovering master keeps its role. A recovering slave is elected only if no healthy member can be.
     Recovering,
     Stalled,
 }
