@@ -7,6 +7,8 @@
 //! report  slave   2 (4), log end (8)
 //! frame   master  2 (4), length (4), log offset (8), epoch (4), its start (8), confirm offset (8), bytes of the log
 //! ```
+//!
+//! The epoch and its start in a frame's header are called the frame's label.
 
 use std::io;
 
@@ -35,7 +37,7 @@ const BEFORE_EPOCHS: EpochEntry = EpochEntry { epoch: 0, start: 0 };
 /// The label that a RocketMQ slave assumes at first, and so does not record.
 const NO_EPOCH: EpochEntry = EpochEntry { epoch: -1, start: 0 };
 
-/// A slave's first message. RocketMQ misreads it unless it arrives in one piece.
+/// Encodes a slave's first message. RocketMQ misreads the message unless it arrives in one piece.
 pub(crate) fn encode_hello(id: i64, is_learner: bool, starts_at_last_file: bool) -> Vec<u8> {
     let mut bytes = Vec::new();
     bytes.put_i32(HANDSHAKE);
@@ -45,23 +47,23 @@ pub(crate) fn encode_hello(id: i64, is_learner: bool, starts_at_last_file: bool)
     bytes
 }
 
-/// Reads the rest of a hello that began with `head`; `None` if it is something else, such as classic reports.
+/// Reads the rest of a hello that began with `head`. Returns `None` for other data, such as classic reports.
 pub(crate) async fn read_hello(
     head: i64,
     reader: &mut (impl AsyncRead + Unpin + ?Sized),
 ) -> io::Result<Option<Applicant>> {
     let [0, 0, 0, 1, 0, last_file @ (0 | 1), 0, learner @ (0 | 1)] = head.to_be_bytes() else { return Ok(None) };
-    let id = reader.read_i64().await?.try_into().ok();
-    Ok(id.map(|id| Applicant { id, is_learner: learner == 1, starts_at_last_file: last_file == 1 }))
+    let Ok(id) = reader.read_i64().await?.try_into() else { return Ok(None) };
+    Ok(Some(Applicant { id, is_learner: learner == 1, starts_at_last_file: last_file == 1 }))
 }
 
 /// A RocketMQ master's response to a hello.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MasterEpochs {
     pub(crate) log_end: i64,
-    /// The last epoch in the master's list, which may be before its own; -1 if the list is empty.
+    /// The last epoch in the master's list, which may precede the master's own epoch; -1 if the list is empty.
     pub(crate) last_epoch: i32,
-    /// The epochs that its log has reached.
+    /// The epochs that the master's log has reached.
     pub(crate) entries: Vec<EpochEntry>,
     /// The first log offset that has a label.
     pub(crate) labelled_from: i64,
@@ -69,15 +71,19 @@ pub(crate) struct MasterEpochs {
 
 impl MasterEpochs {
     pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin + ?Sized)) -> io::Result<MasterEpochs> {
-        let (kind, len) = (reader.read_i32().await?, reader.read_u32().await? as usize);
+        let kind = reader.read_i32().await?;
+        let len = reader.read_u32().await? as usize;
         if kind != HANDSHAKE || len > ENTRIES_BYTES_MAX || !len.is_multiple_of(ENTRY_BYTES) {
             return Err(io::Error::other(format!(
                 "invalid handshake of type {kind} with {len} bytes: the master must have enableControllerMode=true"
             )));
         }
-        let (log_end, last_epoch) = (reader.read_i64().await?, reader.read_i32().await?);
+
+        let log_end = reader.read_i64().await?;
+        let last_epoch = reader.read_i32().await?;
         let mut bytes = vec![0; len];
         reader.read_exact(&mut bytes).await?;
+
         let decode = |mut entry: &[u8]| EpochEntry { epoch: entry.get_i32(), start: entry.get_i64() };
         let mut entries: Vec<EpochEntry> = bytes.chunks(ENTRY_BYTES).map(decode).collect();
         let labelled_from = entries.first().map_or(i64::MAX, |first| first.start);
@@ -101,7 +107,8 @@ pub(crate) async fn read_first_report(reader: &mut (impl AsyncRead + Unpin + ?Si
 pub(crate) fn last_report(bytes: &[u8]) -> Option<(i64, usize)> {
     let used = bytes.len() - bytes.len() % REPORT_BYTES;
     let mut last = &bytes[..used].last_chunk::<REPORT_BYTES>()?[..];
-    Some((if last.get_i32() == TRANSFER { last.get_i64() } else { -1 }, used))
+    let log_offset = if last.get_i32() == TRANSFER { last.get_i64() } else { -1 };
+    Some((log_offset, used))
 }
 
 /// Encodes for a RocketMQ slave, which learns the epochs from the labels of the frames.
@@ -137,8 +144,9 @@ impl AutoSwitchEncoder<'_> {
     /// The epoch of the byte at a log offset, and where that epoch ends.
     fn label_at(&self, log_offset: i64) -> (EpochEntry, i64) {
         let count = self.labels.partition_point(|entry| entry.start <= log_offset);
-        let label = count.checked_sub(1).map_or(NO_EPOCH, |at| self.labels[at]);
-        (label, self.labels.get(count).map_or(i64::MAX, |next| next.start))
+        let label = if count == 0 { NO_EPOCH } else { self.labels[count - 1] };
+        let epoch_end = self.labels.get(count).map_or(i64::MAX, |next| next.start);
+        (label, epoch_end)
     }
 
     fn header(&self, log_offset: i64, len: usize, label: EpochEntry) -> Bytes {
@@ -160,17 +168,20 @@ impl Encoder for AutoSwitchEncoder<'_> {
         while at < part.len() {
             let frame_offset = log_offset + at as i64;
             let (label, epoch_end) = self.label_at(frame_offset);
-            let len = (epoch_end - frame_offset).min(frame_bytes.min(part.len() - at) as i64) as usize;
+            // A frame has one label, so it must not cross the end of an epoch.
+            let len_max = frame_bytes.min(part.len() - at);
+            let len = (epoch_end - frame_offset).min(len_max as i64) as usize;
             frames.push(self.header(frame_offset, len, label));
             frames.push(part.slice(at..at + len));
             at += len;
         }
     }
 
-    /// Has the label of the last byte sent. A slave that recorded an epoch without records could not record its own,
-    /// were it elected next.
+    /// A heartbeat has the label of the last byte sent. Otherwise a RocketMQ slave could record an epoch without
+    /// records, and would then fail to record its own epoch if it were elected next.
     fn heartbeat(&self, frames: &mut Frames, log_offset: i64) {
-        frames.push(self.header(log_offset, 0, self.label_at(log_offset - 1).0));
+        let (label, _) = self.label_at(log_offset - 1);
+        frames.push(self.header(log_offset, 0, label));
     }
 
     fn finish(&self, _frames: &mut Frames) -> bool {
@@ -180,15 +191,16 @@ impl Encoder for AutoSwitchEncoder<'_> {
 
 /// Decodes a RocketMQ master's frames incrementally.
 ///
-/// The epochs come from the handshake, because a label may be that of the next epoch. A label only shows that the master
-/// has begun another epoch since.
+/// The slave takes the epochs from the handshake, because a frame may carry the label of the next epoch. Labels are
+/// only used to notice that the master has begun another epoch since the handshake.
 #[derive(Debug)]
 pub(crate) struct AutoSwitchDecoder {
     last_epoch: i32,
     header: [u8; HEADER_BYTES],
     header_len: usize,
-    /// Log offset of the frame's next byte, and how many are left.
+    /// The log offset of the frame's next byte.
     next: i64,
+    /// The bytes of the frame's payload that have not been read yet.
     left: usize,
     confirmed: i64,
 }
@@ -204,24 +216,29 @@ impl Decoder for AutoSwitchDecoder {
         let wanted = if self.left > 0 { self.left } else { HEADER_BYTES - self.header_len };
         let (piece, rest) = bytes.split_at(wanted.min(bytes.len()));
         *bytes = rest;
+
         if self.left > 0 && !piece.is_empty() {
             let log_offset = self.next;
             self.next = self.next.saturating_add(piece.len() as i64);
             self.left -= piece.len();
             return Ok(Some(Piece::Bytes(log_offset, piece)));
         }
+
         self.header[self.header_len..][..piece.len()].copy_from_slice(piece);
         self.header_len += piece.len();
         if self.header_len < HEADER_BYTES {
             return Ok(None);
         }
         self.header_len = 0;
+
         let header = Header::decode(&self.header)?;
         if header.epoch > self.last_epoch {
             return Err(FrameError::NewEpoch(header.epoch));
         }
+
         self.left = usize::try_from(header.len).map_err(|_| FrameError::Length(header.len))?;
         self.confirmed = header.confirmed;
+
         // The heartbeats of a master with an empty log have no offset.
         if header.log_offset == -1 && header.len == 0 {
             return Ok(Some(Piece::Bytes(self.next, &[])));
@@ -242,7 +259,7 @@ impl Decoder for AutoSwitchDecoder {
     }
 }
 
-/// What a slave needs of a frame's header.
+/// The fields of a frame's header that a slave needs.
 pub(crate) struct Header {
     pub(crate) len: i32,
     pub(crate) log_offset: i64,
@@ -259,9 +276,17 @@ impl Header {
 
     fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<Header, FrameError> {
         let mut bytes = &bytes[..];
-        let (kind, len, log_offset, epoch) = (bytes.get_i32(), bytes.get_i32(), bytes.get_i64(), bytes.get_i32());
-        let (_epoch_start, confirmed) = (bytes.get_i64(), bytes.get_i64());
-        if kind == TRANSFER { Ok(Header { len, log_offset, epoch, confirmed }) } else { Err(FrameError::Type(kind)) }
+        let kind = bytes.get_i32();
+        if kind != TRANSFER {
+            return Err(FrameError::Type(kind));
+        }
+
+        let len = bytes.get_i32();
+        let log_offset = bytes.get_i64();
+        let epoch = bytes.get_i32();
+        let _epoch_start = bytes.get_i64();
+        let confirmed = bytes.get_i64();
+        Ok(Header { len, log_offset, epoch, confirmed })
     }
 }
 
@@ -277,9 +302,10 @@ mod tests {
         (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
     }
 
-    /// The log and the frame starts in a stream that arrives in chunks.
+    /// Decodes a stream in chunks of `size` bytes. Returns the offsets at which frames start, and the log.
     fn decode(decoder: &mut AutoSwitchDecoder, bytes: &[u8], size: usize) -> Result<(Vec<i64>, Vec<u8>), FrameError> {
-        let (mut begins, mut log) = (Vec::new(), Vec::new());
+        let mut begins = Vec::new();
+        let mut log = Vec::new();
         for mut chunk in bytes.chunks(size) {
             while let Some(piece) = decoder.decode(&mut chunk)? {
                 match piece {
@@ -348,7 +374,8 @@ mod tests {
             size in 1..50_usize,
         ) {
             let encode = |(len, fields, payload): &(i32, [u8; 28], usize)| {
-                [&TRANSFER.to_be_bytes()[..], &len.to_be_bytes(), fields, &vec![0; (*payload).min(len.unsigned_abs() as usize)]].concat()
+                let payload = vec![0; (*payload).min(len.unsigned_abs() as usize)];
+                [&TRANSFER.to_be_bytes()[..], &len.to_be_bytes(), fields, &payload].concat()
             };
             let bytes: Vec<u8> = frames.iter().flat_map(encode).collect();
             let decoded = |size| decode(&mut AutoSwitchDecoder::new(i32::MAX), &bytes, size);

@@ -1,4 +1,4 @@
-//! The thread that reads old parts of the log from the disk, so that no other slave waits for it.
+//! The thread that reads old parts of the log for a lagging slave, so that the other slaves do not wait for the disk.
 
 use std::io;
 use std::sync::{Arc, mpsc};

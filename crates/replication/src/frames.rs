@@ -10,8 +10,8 @@ use crate::wire::{CONFIRM, FrameHeader};
 
 /// The master's side of a wire format.
 pub(crate) trait Encoder {
-    /// Whether the slave gets records that the master has not flushed yet. It must then be sure to truncate those that
-    /// the master loses in a power failure.
+    /// Whether the slave gets records that the master has not flushed yet. This is only safe if the slave will truncate
+    /// the records that the master loses in a power failure.
     fn sends_unflushed(&self) -> bool {
         false
     }
@@ -26,7 +26,7 @@ pub(crate) trait Encoder {
         frames.heartbeat(log_offset);
     }
 
-    /// Completes a write. Returns `false` if the term has ended, because the frames may have records of a later one.
+    /// Completes a write. Returns `false` if the term has ended, because the frames may have records of a later term.
     fn finish(&self, _frames: &mut Frames) -> bool {
         true
     }
@@ -126,8 +126,10 @@ impl Buf for Frames {
     }
 
     fn chunks_vectored<'a>(&'a self, into: &mut [IoSlice<'a>]) -> usize {
-        let pairs = into.iter_mut().zip(&self.pieces);
-        pairs.map(|(slice, piece)| *slice = IoSlice::new(piece)).count()
+        for (slice, piece) in into.iter_mut().zip(&self.pieces) {
+            *slice = IoSlice::new(piece);
+        }
+        into.len().min(self.pieces.len())
     }
 }
 
@@ -140,6 +142,7 @@ mod tests {
         let mut frames = Frames::default();
         frames.part(100, &Bytes::from_static(b"abcde"), 2);
         frames.heartbeat(105);
+
         let mut written = Vec::new();
         // Simulates a socket that accepts only a few bytes per write.
         while frames.has_remaining() {
@@ -150,6 +153,7 @@ mod tests {
             written.extend_from_slice(&first);
             frames.advance(first.len());
         }
+
         let header = |log_offset, len| FrameHeader { log_offset, len }.encode().to_vec();
         let wanted = [header(100, 2), b"ab".to_vec(), header(102, 2), b"cd".to_vec(), header(104, 1), b"e".to_vec()];
         assert_eq!(written, [wanted.concat(), header(105, 0)].concat());

@@ -26,7 +26,7 @@ const STARTS_AT_LAST_FILE: u8 = 2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Applicant {
     pub(crate) id: MemberId,
-    /// It never joins the sync state set (`asyncLearner`).
+    /// The slave never joins the sync state set (`asyncLearner`).
     pub(crate) is_learner: bool,
     /// An empty log begins at the master's last file (`syncFromLastFile`).
     pub(crate) starts_at_last_file: bool,
@@ -35,7 +35,7 @@ pub(crate) struct Applicant {
 /// A slave's introduction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
-    /// The epoch whose master it expects.
+    /// The epoch whose master the slave expects.
     pub(crate) epoch: Epoch,
     pub(crate) applicant: Applicant,
     pub(crate) log_file_bytes: u64,
@@ -54,10 +54,18 @@ pub(crate) enum Verdict {
 impl Hello {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let Applicant { id, is_learner, starts_at_last_file } = self.applicant;
+        let mut flags = 0;
+        if is_learner {
+            flags |= IS_LEARNER;
+        }
+        if starts_at_last_file {
+            flags |= STARTS_AT_LAST_FILE;
+        }
+
         let mut bytes = Vec::new();
         bytes.put_i32(self.epoch);
         bytes.put_u32(id);
-        bytes.put_u8((u8::from(is_learner) * IS_LEARNER) | (u8::from(starts_at_last_file) * STARTS_AT_LAST_FILE));
+        bytes.put_u8(flags);
         bytes.put_u64(self.log_file_bytes);
         put_text(&mut bytes, &self.cluster_name);
         put_text(&mut bytes, &self.broker_name);
@@ -65,7 +73,9 @@ impl Hello {
     }
 
     pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin + ?Sized)) -> io::Result<Hello> {
-        let (epoch, id, flags) = (reader.read_i32().await?, reader.read_u32().await?, reader.read_u8().await?);
+        let epoch = reader.read_i32().await?;
+        let id = reader.read_u32().await?;
+        let flags = reader.read_u8().await?;
         Ok(Hello {
             epoch,
             applicant: Applicant {
@@ -110,7 +120,8 @@ fn put_text(bytes: &mut Vec<u8>, text: &str) {
 }
 
 async fn read_text(reader: &mut (impl AsyncRead + Unpin + ?Sized)) -> io::Result<String> {
-    let mut text = vec![0; reader.read_u16().await?.into()];
+    let len = reader.read_u16().await?;
+    let mut text = vec![0; len.into()];
     reader.read_exact(&mut text).await?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
@@ -124,10 +135,12 @@ mod tests {
         async fn read(mut bytes: &[u8]) -> io::Result<(Hello, Verdict)> {
             Ok((Hello::read(&mut bytes).await?, Verdict::read(&mut bytes).await?))
         }
+
         let verdicts = [Verdict::Accepted, Verdict::NotMaster, Verdict::Rejected("no".to_owned())];
         for (flags, verdict) in verdicts.into_iter().enumerate() {
             let applicant = Applicant { id: 2, is_learner: flags == 1, starts_at_last_file: flags == 2 };
-            let (cluster_name, broker_name) = ("集群".to_owned(), "a".to_owned());
+            let cluster_name = "集群".to_owned();
+            let broker_name = "a".to_owned();
             let hello = Hello { epoch: 3, applicant, log_file_bytes: 1 << 30, cluster_name, broker_name };
             let bytes = [hello.encode(), verdict.encode()].concat();
             assert_eq!(read(&bytes).await.unwrap(), (hello, verdict));

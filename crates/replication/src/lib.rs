@@ -10,8 +10,9 @@
 //! slave's log is rejected and logged.
 //!
 //! In a group with elections ([`Master`], [`follow_epoch`]) the same stream starts with a comparison of epochs, after
-//! which a slave does truncate records that were never confirmed. [`replicate`] applies the roles of DLedger mode, where
-//! a majority confirms; [`replicate_controlled`] those of controller mode, where the sync state set does.
+//! which a slave truncates records that were never confirmed. [`replicate`] applies the roles of DLedger mode, where a
+//! majority confirms records. [`replicate_controlled`] applies the roles of controller mode, where the sync state set
+//! confirms them.
 //!
 //! Everything runs on one broker thread, except for reads that must wait for the disk. Java: `store/ha/`.
 #![forbid(unsafe_code)]
@@ -79,7 +80,7 @@ pub trait Host: Send + Sync + 'static {
         async move { Ok(tokio::net::lookup_host(ha_address).await?.collect()) }
     }
 
-    /// `haAlternateSharedSecret`, with which a slave also accepts a master.
+    /// `haAlternateSharedSecret`: a second secret that a slave accepts from its master.
     #[doc(hidden)]
     fn alternate_secret(&self) -> String {
         String::new()

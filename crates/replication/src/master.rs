@@ -1,9 +1,11 @@
 //! The master's side of a connection.
 //!
-//! The appended watermark drives the stream, and an append wakes it only after releasing the log's lock. A slow slave
-//! is served from the log later, by a thread that may wait for the disk. A wake-up per append can cost more than the
-//! bytes, so a busy asynchronous slave (`STREAM_BYTES_PER_SECOND`) and one that the majority does not need
-//! (`SURPLUS_INTERVAL`) are served at intervals.
+//! The appended watermark drives the stream. An append wakes the stream only after releasing the log's lock. A slow
+//! slave is served from the log later, by a thread that may wait for the disk.
+//!
+//! A wake-up for each append can cost more than sending the bytes. Two kinds of slaves are therefore served at
+//! intervals: a busy asynchronous slave (`STREAM_BYTES_PER_SECOND`), and a slave that the majority does not need
+//! (`SURPLUS_INTERVAL`).
 
 use std::io;
 use std::ops::Range;
@@ -31,8 +33,8 @@ const WRITE_BYTES: usize = 512 << 10;
 /// Above this rate, an asynchronous slave gets the log once per millisecond instead of after each append.
 /// Otherwise wake-ups would dominate the cost on both sides, and take CPU time from producers.
 const STREAM_BYTES_PER_SECOND: u64 = 8 << 20;
-/// How often a slave that the majority does not need gets the log, which saves it most wake-ups and syncs. If another
-/// slave stalls, sends wait this long once.
+/// The interval between writes to a slave that the majority does not need. It saves that slave most wake-ups and syncs.
+/// If another slave stalls, sends wait this long once.
 const SURPLUS_INTERVAL: Duration = Duration::from_millis(10);
 /// A sleep of this length lasts until the next tick of the runtime's clock, which counts whole milliseconds.
 const TICK: Duration = Duration::from_nanos(1);
@@ -78,6 +80,7 @@ async fn serve_connection<H: Host>(fetcher: Arc<Fetcher<H>>, slot: Slot, transpo
         }
         Err(_) => return,
     };
+
     let end = match &mut transport {
         Transport::Plain(stream) => {
             let (reader, writer) = stream.split();
@@ -88,6 +91,7 @@ async fn serve_connection<H: Host>(fetcher: Arc<Fetcher<H>>, slot: Slot, transpo
             serve_slave(&fetcher, &slot, reader, writer, true).await
         }
     };
+
     if let Disconnect::Rejected(rejection) = end {
         if matches!(rejection, Rejection::WriteTimeout(_)) {
             transport.reset();
@@ -103,9 +107,11 @@ async fn serve_slave<H: Host>(
     mut writer: impl AsyncWrite + Unpin,
     is_encrypted: bool,
 ) -> Disconnect {
-    let (host, address) = (&fetcher.host, slot.address);
+    let host = &fetcher.host;
+    let address = slot.address;
     let slaves = host.slaves();
     let intervals = slaves.options.intervals();
+
     let mut reports = Reports::new(reader);
     let first = match reports.next(intervals.timeout).await {
         Ok(first) => first,
@@ -115,6 +121,7 @@ async fn serve_slave<H: Host>(
         }
     };
     slot.mark_active();
+
     let store = host.store();
     let from = match start_offset(store, first) {
         // Any file may have a backlog, because a broker does not know all of its consumers.
@@ -122,9 +129,11 @@ async fn serve_slave<H: Host>(
         Ok(from) => from,
         Err(rejection) => return rejection.into(),
     };
+
     tracing::info!(slave = %address, has = first, from, tls = is_encrypted, "slave connected");
     let registration = slaves.add(address, first.min(from));
     slaves.acknowledge(&registration.slave, first);
+
     let acknowledge = |has| {
         slaves.acknowledge(&registration.slave, has);
         Ok(())
@@ -139,13 +148,17 @@ async fn serve_slave<H: Host>(
 
 /// The offset from which to serve a slave whose log ends at `has`.
 pub(crate) fn start_offset(store: &raptormq_store::Store, has: i64) -> Result<i64, Rejection> {
-    let (min, max) = (store.log_min_offset(), store.log_max_offset());
+    let min = store.log_min_offset();
+    let max = store.log_max_offset();
     match has {
-        // Any file may have pending messages, which no bucket has.
+        // Any file may have pending messages, and those are not in the bucket.
         0 if store.keeps_pending() => Ok(min),
-        // An empty slave starts at the last file, as in RocketMQ. It also gets the waiting timer messages, and what
-        // an archive is still waiting for.
-        0 => Ok(file_start(store, store.log_last_file_start().min(store.archived_to()).min(store.retained_from()))),
+        // An empty slave starts at the last file, as in RocketMQ. It starts earlier if older files have waiting timer
+        // messages, or records that are not archived yet.
+        0 => {
+            let needed_from = store.log_last_file_start().min(store.archived_to()).min(store.retained_from());
+            Ok(file_start(store, needed_from))
+        }
         has if secret::is_greeting(has) => Err(Rejection::ExpectsSecret),
         hello::GREETING => Err(Rejection::ExpectsControllerMode),
         has if has < 0 => Err(Rejection::Negative(has)),
@@ -180,7 +193,7 @@ impl<R: AsyncRead + Unpin> Reports<R> {
         Reports { reader, buffer: [0; 4096], filled: 0, decode }
     }
 
-    /// The newest report.
+    /// Waits for at least one complete report, and returns the newest.
     pub(crate) async fn next(&mut self, read_timeout: Duration) -> Result<i64, Disconnect> {
         loop {
             let read = timeout(read_timeout, self.reader.read(&mut self.buffer[self.filled..]));
@@ -188,6 +201,7 @@ impl<R: AsyncRead + Unpin> Reports<R> {
                 0 => return Err(Disconnect::Closed),
                 count => self.filled += count,
             }
+
             if let Some((log_offset, used)) = (self.decode)(&self.buffer[..self.filled]) {
                 self.buffer.copy_within(used..self.filled, 0);
                 self.filled -= used;
@@ -217,7 +231,7 @@ pub(crate) async fn read<H: Host>(
     }
 }
 
-/// Sends the log.
+/// Streams the log to a slave, starting at `from`, until the connection ends.
 pub(crate) async fn write<H: Host>(
     fetcher: &Fetcher<H>,
     writer: &mut (impl AsyncWrite + Unpin),
@@ -226,19 +240,23 @@ pub(crate) async fn write<H: Host>(
     (encoder, intervals): (impl Encoder, Intervals),
 ) -> Disconnect {
     let host = &fetcher.host;
-    let (mut next, mut is_catching_up, mut written_at) = (from, true, Instant::now());
+    let mut next = from;
+    let mut is_catching_up = true;
+    let mut written_at = Instant::now();
+
     loop {
         let flow = host.slaves().flow();
         if let Some(pause) = flow.bytes_per_second_max.and_then(|max| slave.rate.pause(max)) {
             sleep(pause).await;
         }
+
         // After a failed sync, the page cache may lose what was not flushed.
         let sends_unflushed = encoder.sends_unflushed() && host.store().failure().is_none();
         let source = if sends_unflushed { host.store().watermarks().appended } else { stored(host) };
         if slave.is_surplus() && !is_catching_up && written_at.elapsed() < SURPLUS_INTERVAL {
             tokio::select! {
                 biased;
-                // The last write has turned out to complete a majority.
+                // The slave's last acknowledgement completed a majority, so sends now wait for this slave.
                 () = slave.became_needed.notified() => {}
                 _ = source.reached(next + WRITE_BYTES as i64) => {}
                 () = sleep_until(written_at + SURPLUS_INTERVAL) => {}
@@ -246,6 +264,7 @@ pub(crate) async fn write<H: Host>(
         } else if !flow.sends_wait && !is_catching_up && slave.rate.per_second() >= STREAM_BYTES_PER_SECOND {
             sleep(TICK).await;
         }
+
         let mut frames = Frames::default();
         match read_part(fetcher, next..source.value()).await {
             Ok(None) => {}
@@ -266,6 +285,7 @@ pub(crate) async fn write<H: Host>(
         if !encoder.finish(&mut frames) {
             return Disconnect::EpochEnded;
         }
+
         let len = frames.len();
         slave.rate.add(len as u64);
         // Without a timeout, a slave that reports but never reads would pin a part of the log forever.
@@ -276,8 +296,10 @@ pub(crate) async fn write<H: Host>(
                 Err(_) => return Rejection::WriteTimeout(intervals.timeout).into(),
             }
         }
+
         slave.sent.store(next, Ordering::Release);
-        (is_catching_up, written_at) = (len >= WRITE_BYTES, Instant::now());
+        is_catching_up = len >= WRITE_BYTES;
+        written_at = Instant::now();
     }
 }
 
@@ -287,16 +309,19 @@ pub(crate) fn stored<H: Host>(host: &Arc<H>) -> &Watermark {
     if host.slaves().options.is_sync_flush { watermarks.flushed } else { watermarks.appended }
 }
 
-/// The first part of a range of the log, in memory; `None` if there is nothing to send.
+/// Returns the first part of `unsent`, once that part is in memory. Returns `None` if there is nothing to send.
 async fn read_part<H: Host>(fetcher: &Fetcher<H>, unsent: Range<i64>) -> Result<Option<Bytes>, ReadError> {
-    let (store, from) = (fetcher.host.store(), unsent.start);
+    let store = fetcher.host.store();
+    let from = unsent.start;
     let len_max = usize::try_from(unsent.end - from).unwrap_or(0).min(WRITE_BYTES);
     if len_max == 0 {
         return Ok(None);
     }
+
     let Some(part) = store.log_part(from, len_max)? else { return Ok(None) };
     let len = part.len();
     assert!(len <= len_max, "a slave would get a part of the log that the master may still lose");
+
     if !store.is_log_cached(from, len)? {
         fetcher.fetch(from, len).await?;
     }

@@ -10,13 +10,16 @@ pub fn missing_in(store: &Store) -> Missing {
     if !store.awaits_topics() {
         return Missing::NOTHING;
     }
+
     let awaited = store.awaited_topics();
     let missing = Missing::NOTHING
         .with(Missing::COMPACTED_TOPICS, !awaited.topics.is_empty())
         .with(Missing::QUEUE_ENDS, awaited.is_open)
         .with(Missing::LMQ_ENDS, awaited.lacks_lmq_ends)
         .with(Missing::LITE_BACKLOG, awaited.lacks_lite_backlog);
-    // That is the only other reason for which a store waits, unless its copy has ended just now.
+
+    // Disabled LMQs are the only other reason for a store to wait. Ask the store again, because its copy may have ended
+    // just now.
     missing.with(Missing::DISABLED_LMQS, missing == Missing::NOTHING && store.awaits_topics())
 }
 
@@ -25,7 +28,7 @@ pub(crate) fn missing_at(host: &impl Host) -> Missing {
     missing_in(host.store()).with(Missing::UNREADABLE, host.lacks_archive())
 }
 
-/// The further parts that only controllers consider.
+/// What a broker lacks in addition to [`missing_at`]. Only controllers consider these parts.
 pub(crate) fn missing_for_controllers(host: &impl ControlledHost, options: &ControlledOptions) -> Missing {
     let lacks_only_expired = host.store().coverage().is_some_and(|own| own.lacks_only_expired);
     let are_unneeded = options.starts_at_last_file || lacks_only_expired || host.has_deleted_only_consumed();

@@ -1,4 +1,4 @@
-//! The port that slaves connect to: accepts connections up to a limit, and admits those that pass TLS and the secret.
+//! The port that slaves connect to. It accepts connections up to a limit, negotiates TLS, and checks `haSharedSecret`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -87,6 +87,7 @@ async fn accept<H: Host, F: Future<Output = ()> + Send + 'static>(
 ) {
     let mut tasks = JoinSet::new();
     loop {
+        // Free the tasks of connections that have ended.
         while tasks.try_join_next().is_some() {}
         match port.accept().await {
             Ok((transport, address)) => {
@@ -135,10 +136,12 @@ async fn make_room(slaves: &Slaves, connections: &Mutex<Connections>, address: S
         }
         connections.pending.pop_front()
     };
+
     let Some(displaced) = displaced else {
         slaves.rejections.log(address, &Rejection::Full(max));
         return false;
     };
+
     slaves.rejections.log(displaced.address, &Rejection::Displaced(max));
     displaced.abort.abort();
     // Lets the aborted task release its slot first.
@@ -162,7 +165,7 @@ impl Slot {
         Slot { connections: Arc::clone(shared), number: connections.next_number, address }
     }
 
-    /// The peer has shown that it is a slave, so it can no longer be displaced.
+    /// Records that the peer is a slave, so that a new connection can no longer displace this connection.
     pub(crate) fn mark_active(&self) {
         self.connections.lock().pending.retain(|pending| pending.number != self.number);
     }
@@ -182,6 +185,7 @@ pub(crate) async fn admit(host: &impl Host, transport: Transport) -> Result<Tran
     if let Transport::Plain(stream) = &transport {
         stream.set_nodelay(true)?;
     }
+
     let mut transport = match (transport, host.tls()) {
         (Transport::Plain(stream), Some(tls)) => {
             match timeout(options.housekeeping_interval, tls.accept(stream)).await.map_err(timed_out)? {
@@ -192,11 +196,10 @@ pub(crate) async fn admit(host: &impl Host, transport: Transport) -> Result<Tran
         }
         (transport, _) => transport,
     };
+
     if let Some(secret) = Secret::new(&options.shared_secret) {
-        match timeout(options.housekeeping_interval, secret.authenticate_slave(transport.stream()))
-            .await
-            .map_err(timed_out)?
-        {
+        let proof = timeout(options.housekeeping_interval, secret.authenticate_slave(transport.stream())).await;
+        match proof.map_err(timed_out)? {
             Ok(()) => {}
             Err(AuthError::Wrong) => return Err(Rejection::Unauthenticated.into()),
             Err(AuthError::Io(error)) => return Err(error.into()),

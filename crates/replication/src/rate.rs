@@ -38,8 +38,12 @@ impl Rate {
         let mut windows = self.0.lock();
         let now = Instant::now();
         windows.advance(now);
-        let started_at = windows.started_at.filter(|_| windows.bytes >= max)?;
-        Some((started_at + WINDOW).saturating_duration_since(now))
+        if windows.bytes < max {
+            return None;
+        }
+
+        let window_end = windows.started_at? + WINDOW;
+        Some(window_end.saturating_duration_since(now))
     }
 }
 

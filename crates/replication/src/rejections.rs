@@ -68,6 +68,7 @@ impl RejectionLog {
         if logged.contains(&entry) {
             return false;
         }
+
         tracing::error!(slave = %address, reason = %rejection, "rejected a slave");
         if logged.len() >= LOGGED_MAX {
             logged.remove(0);
@@ -92,12 +93,13 @@ mod tests {
         let logged = |address: &str, rejection| rejections.log(address.parse().unwrap(), &rejection);
         assert!(logged("10.0.0.1:1000", Rejection::Negative(-1)));
         assert!((0..10_000).all(|number| !logged("10.0.0.1:2000", Rejection::Negative(-2 - number))));
-        assert!(
-            logged("10.0.0.1:1000", Rejection::Ahead { has: 9, max: 8 })
-                && logged("10.0.0.2:1", Rejection::Negative(-1))
-        );
+        assert!(logged("10.0.0.1:1000", Rejection::Ahead { has: 9, max: 8 }));
+        assert!(logged("10.0.0.2:1", Rejection::Negative(-1)));
+
         rejections.forget("10.0.0.1".parse().unwrap());
-        assert!(logged("10.0.0.1:1000", Rejection::Negative(-1)) && !logged("10.0.0.2:1", Rejection::Negative(-1)));
+        assert!(logged("10.0.0.1:1000", Rejection::Negative(-1)));
+        assert!(!logged("10.0.0.2:1", Rejection::Negative(-1)));
+
         for host in 0..5000_u32 {
             assert!(logged(&format!("10.1.{}.{}:1", host / 250, host % 250), Rejection::Full(1)));
         }

@@ -48,7 +48,10 @@ pub(crate) fn is_greeting(report: i64) -> bool {
 impl Secret {
     /// Returns `None` for an empty secret.
     pub(crate) fn new(text: &str) -> Option<Secret> {
-        (!text.is_empty()).then(|| Secret(Key::new(HMAC_SHA256, text.as_bytes())))
+        if text.is_empty() {
+            return None;
+        }
+        Some(Secret(Key::new(HMAC_SHA256, text.as_bytes())))
     }
 
     fn signed_content(role: &str, slave_nonce: &[u8], master_nonce: &[u8]) -> Vec<u8> {
@@ -62,16 +65,19 @@ impl Secret {
         }
         let mut slave_nonce = [0; RANDOM_BYTES];
         stream.read_exact(&mut slave_nonce).await?;
+
         let master_nonce = random()?;
         let tag = hmac::sign(&self.0, &Secret::signed_content("master", &slave_nonce, &master_nonce));
         stream.write_all(&[&master_nonce, tag.as_ref()].concat()).await?;
+
         let mut response = [0; TAG_BYTES];
         stream.read_exact(&mut response).await?;
-        hmac::verify(&self.0, &Secret::signed_content("slave", &slave_nonce, &master_nonce), &response)
-            .map_err(|_| AuthError::Wrong)
+        let content = Secret::signed_content("slave", &slave_nonce, &master_nonce);
+        hmac::verify(&self.0, &content, &response).map_err(|_| AuthError::Wrong)
     }
 
-    /// The slave's side of the exchange. It responds with the secret that the master has proved.
+    /// The slave's side of the exchange. The master may prove this secret or `alternate`, and the slave then proves the
+    /// same secret.
     pub(crate) async fn authenticate_master(
         &self,
         alternate: Option<Secret>,
@@ -79,12 +85,24 @@ impl Secret {
     ) -> Result<(), AuthError> {
         let slave_nonce = random()?;
         stream.write_all(&[&GREETING.to_be_bytes()[..], &slave_nonce].concat()).await?;
-        let (mut master_nonce, mut response) = ([0; RANDOM_BYTES], [0; TAG_BYTES]);
+
+        let mut master_nonce = [0; RANDOM_BYTES];
+        let mut response = [0; TAG_BYTES];
         stream.read_exact(&mut master_nonce).await?;
         stream.read_exact(&mut response).await?;
+
         let content = Secret::signed_content("master", &slave_nonce, &master_nonce);
-        let mut secrets = [Some(self), alternate.as_ref()].into_iter().flatten();
-        let proved = secrets.find(|it| hmac::verify(&it.0, &content, &response).is_ok()).ok_or(AuthError::Wrong)?;
+        let is_proved = |secret: &Secret| hmac::verify(&secret.0, &content, &response).is_ok();
+        let proved = if is_proved(self) {
+            self
+        } else if let Some(alternate) = &alternate
+            && is_proved(alternate)
+        {
+            alternate
+        } else {
+            return Err(AuthError::Wrong);
+        };
+
         let tag = hmac::sign(&proved.0, &Secret::signed_content("slave", &slave_nonce, &master_nonce));
         Ok(stream.write_all(tag.as_ref()).await?)
     }

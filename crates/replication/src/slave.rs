@@ -28,15 +28,16 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF: Backoff = Backoff { min: Duration::from_millis(250), max: Duration::from_secs(5) };
 /// Longest delay while the master is unreachable. It is short, because a restarted SYNC_MASTER needs its slave.
 const BACKOFF_UNREACHABLE_MAX: Duration = Duration::from_secs(1);
-/// Size of the read buffer: initially, and after a read has filled it.
+/// The initial size of the read buffer.
 const READ_BYTES_FIRST: usize = 16 << 10;
+/// The size of the read buffer once a read has filled it.
 const READ_BYTES: usize = 1 << 20;
 
-/// A slave's master and the state of the connection to it. On a master, it has no address.
+/// A slave's master and the state of the connection to it. On a master, no address is set.
 pub struct Following {
     master: watch::Sender<Option<String>>,
     is_connected: AtomicBool,
-    /// Set when a connection on which the master has sent something ends.
+    /// Whether the master sent anything on the connection that ended last.
     pub(crate) has_streamed: AtomicBool,
     /// Set whenever the master has sent something.
     pub(crate) has_read: AtomicBool,
@@ -51,7 +52,7 @@ pub struct Following {
 pub struct FollowingStatus {
     /// The master's address, as host:port of its `haListenPort`.
     pub master: Option<String>,
-    /// Whether a connection to it is open.
+    /// Whether a connection to the master is open.
     pub is_connected: bool,
     /// The time of the last read, in milliseconds since the Unix epoch; 0 for never.
     pub last_read_ms: i64,
@@ -76,7 +77,7 @@ pub(crate) enum Disconnect {
     MasterChanged,
     #[error(transparent)]
     Frame(#[from] FrameError),
-    /// The master, or a setting of this broker, rules the connection out.
+    /// The master has rejected this slave, or a setting of this broker does not allow the connection.
     #[error("{0}")]
     Rejected(String),
     #[error("the commit log has diverged from the master's: {0}")]
@@ -111,28 +112,25 @@ impl Following {
     /// Sets the master's address, as host:port of its `haListenPort`. A connection to another master is closed.
     pub fn set_master(&self, address: &str) {
         self.master.send_if_modified(|master| {
-            let is_new = master.as_deref() != Some(address);
-            if is_new {
-                tracing::info!(from = master.as_deref().unwrap_or("none"), to = address, "master address changed");
-                *master = Some(address.to_owned());
+            if master.as_deref() == Some(address) {
+                return false;
             }
-            is_new
+            tracing::info!(from = master.as_deref().unwrap_or("none"), to = address, "master address changed");
+            *master = Some(address.to_owned());
+            true
         });
     }
 
     /// Clears the master's address.
     pub fn forget_master(&self) {
         self.master.send_if_modified(|master| {
-            let is_new = master.is_some();
-            if is_new {
-                tracing::info!(from = master.as_deref().unwrap_or_default(), "no master to replicate from");
-                *master = None;
-            }
-            is_new
+            let Some(previous) = master.take() else { return false };
+            tracing::info!(from = previous.as_str(), "no master to replicate from");
+            true
         });
     }
 
-    /// With elections: whether the broker is stalled or was recently, so that it is a last resort as a master.
+    /// With elections: whether the broker is stalled or was recently, which makes it a last resort as a master.
     #[doc(hidden)]
     pub fn is_unsteady(&self) -> bool {
         self.is_unsteady.load(Ordering::Relaxed)
@@ -161,35 +159,44 @@ pub async fn follow<H: Host>(host: Arc<H>) {
             let _ = masters.changed().await;
             continue;
         };
+
         let before = host.store().log_max_offset();
-        // With a clone, a master that has returned meanwhile still ends the delay below.
+        // The receiver is cloned so that `masters` does not mark changes as seen. A master that has returned meanwhile
+        // then still ends the delay below.
         let end = follow_one(&host, &master, &mut masters.clone()).await;
         let has_grown = host.store().log_max_offset() > before;
+
         let text = end.to_string();
         // Repeated failures without progress are logged once for each reason.
         if has_grown || text != last_logged {
-            match end {
-                Disconnect::Diverged(_)
-                | Disconnect::Copy(_)
-                | Disconnect::Frame(_)
-                | Disconnect::Auth(_)
-                | Disconnect::Tls(_) => {
-                    tracing::error!(master, reason = text, "cannot replicate from the master; retrying");
-                }
-                _ => tracing::warn!(master, reason = text, "cannot replicate from the master; retrying"),
-            }
+            log_disconnect(&master, &end, &text);
         }
+        last_logged = text;
+
         if has_grown {
             backoff = BACKOFF.min;
         } else if matches!(end, Disconnect::Connect(_) | Disconnect::TimedOut(_)) {
             backoff = backoff.min(BACKOFF_UNREACHABLE_MAX);
         }
-        last_logged = text;
+
         if !matches!(end, Disconnect::MasterChanged) {
             // A new master ends the delay early.
             let _ = timeout(backoff, masters.changed()).await;
         }
         backoff = BACKOFF.after(backoff);
+    }
+}
+
+fn log_disconnect(master: &str, end: &Disconnect, reason: &str) {
+    match end {
+        Disconnect::Diverged(_)
+        | Disconnect::Copy(_)
+        | Disconnect::Frame(_)
+        | Disconnect::Auth(_)
+        | Disconnect::Tls(_) => {
+            tracing::error!(master, reason, "cannot replicate from the master; retrying");
+        }
+        _ => tracing::warn!(master, reason, "cannot replicate from the master; retrying"),
     }
 }
 
@@ -202,8 +209,9 @@ async fn follow_one<H: Host>(host: &Arc<H>, master: &str, masters: &mut watch::R
     if let Err(reason) = compared {
         return Disconnect::Diverged(reason);
     }
-    // A stopping master unregisters before it appends its last records, so the connection outlasts its address. A name
-    // server's late response may also bring that address back.
+
+    // Only a different address ends the connection, not a missing address: a stopping master unregisters before it
+    // appends its last records. A name server's late response may also bring the same address back.
     tokio::select! {
         end = replicate(host, master) => end,
         _ = masters.wait_for(|known| known.as_deref().is_some_and(|known| known != master)) => Disconnect::MasterChanged,
@@ -211,7 +219,8 @@ async fn follow_one<H: Host>(host: &Arc<H>, master: &str, masters: &mut watch::R
 }
 
 async fn replicate<H: Host>(host: &Arc<H>, master: &str) -> Disconnect {
-    let (frames, intervals) = (FrameReader::default(), host.slaves().options.intervals());
+    let frames = FrameReader::default();
+    let intervals = host.slaves().options.intervals();
     let Err(end) = match connect(&**host, master).await {
         Ok(Transport::Plain(stream)) => Link::new(host, stream, frames, None).run(master, intervals).await,
         Ok(Transport::Boxed(stream)) => Link::new(host, stream, frames, None).run(master, intervals).await,
@@ -226,6 +235,7 @@ pub(crate) async fn connect(host: &impl Host, master: &str) -> Result<Transport,
     let connected = timeout(CONNECT_TIMEOUT, connecting).await;
     let stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(Disconnect::Connect)?;
     stream.set_nodelay(true)?;
+
     let timed_out = |_| Disconnect::TimedOut(CONNECT_TIMEOUT);
     let transport = match host.tls() {
         None => Transport::Plain(stream),
@@ -272,7 +282,8 @@ pub(crate) struct InEpoch {
 impl<H: Host, S, D> Drop for Link<'_, H, S, D> {
     fn drop(&mut self) {
         let following = self.host.following();
-        following.has_streamed.store(following.is_connected.swap(false, Ordering::AcqRel), Ordering::Relaxed);
+        let was_connected = following.is_connected.swap(false, Ordering::AcqRel);
+        following.has_streamed.store(was_connected, Ordering::Relaxed);
     }
 }
 
@@ -294,35 +305,39 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
         let following = self.host.following();
         let from = self.host.store().log_max_offset();
         self.report_progress().await?;
+
         let mut buffer = Vec::with_capacity(READ_BYTES_FIRST);
         let mut last_read_at = Instant::now();
         loop {
-            match timeout_at(self.reported_at + heartbeat, self.stream.read_buf(&mut buffer)).await {
+            let count = match timeout_at(self.reported_at + heartbeat, self.stream.read_buf(&mut buffer)).await {
+                Ok(read) => read?,
                 Err(_) if last_read_at.elapsed() >= read_timeout => return Err(Disconnect::TimedOut(read_timeout)),
                 Err(_) => {
-                    let log_offset = self.reported;
-                    self.report(log_offset).await?;
+                    // Repeat the last report as a heartbeat.
+                    self.report(self.reported).await?;
+                    continue;
                 }
-                Ok(read) => {
-                    let count = read?;
-                    if count == 0 {
-                        return Err(Disconnect::Closed);
-                    }
-                    following.is_connected.store(true, Ordering::Release);
-                    following.has_read.store(true, Ordering::Relaxed);
-                    last_read_at = Instant::now();
-                    following.last_read_ms.store(self.host.now_ms(), Ordering::Release);
-                    following.rate.add(count as u64);
-                    self.append_frames(&mut buffer)?;
-                    buffer.clear();
-                    if count == buffer.capacity() {
-                        buffer.reserve_exact(READ_BYTES);
-                    }
-                    if self.report_progress().await? && !self.has_appended {
-                        self.has_appended = true;
-                        tracing::info!(master, from, "replicating from the master");
-                    }
-                }
+            };
+            if count == 0 {
+                return Err(Disconnect::Closed);
+            }
+
+            following.is_connected.store(true, Ordering::Release);
+            following.has_read.store(true, Ordering::Relaxed);
+            last_read_at = Instant::now();
+            following.last_read_ms.store(self.host.now_ms(), Ordering::Release);
+            following.rate.add(count as u64);
+
+            self.append_frames(&mut buffer)?;
+            buffer.clear();
+            if count == buffer.capacity() {
+                buffer.reserve_exact(READ_BYTES);
+            }
+
+            let has_advanced = self.report_progress().await?;
+            if has_advanced && !self.has_appended {
+                self.has_appended = true;
+                tracing::info!(master, from, "replicating from the master");
             }
         }
     }
@@ -331,9 +346,11 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
     /// append is a system call.
     fn append_frames(&mut self, bytes: &mut [u8]) -> Result<(), Disconnect> {
         // The range of `bytes` to append next, and its log offset.
-        let (mut joined, mut start) = (0..0, 0);
+        let mut joined = 0..0;
+        let mut start = 0;
+
         let mut at = 0;
-        let end = loop {
+        let result = loop {
             let mut rest = &bytes[at..];
             let piece = self.frames.decode(&mut rest);
             at = bytes.len() - rest.len();
@@ -341,7 +358,8 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
                 Ok(Some(Piece::Bytes(log_offset, piece))) => {
                     let range = at - piece.len()..at;
                     if joined.is_empty() {
-                        (joined, start) = (range, log_offset);
+                        joined = range;
+                        start = log_offset;
                     } else {
                         let end = joined.end + range.len();
                         bytes.copy_within(range, joined.end);
@@ -359,11 +377,14 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
                 Err(error) => break Err(error.into()),
             }
         };
+
         self.append(start, &bytes[joined])?;
-        if let (Some(InEpoch { term, .. }), Some(confirmed)) = (&self.in_epoch, self.frames.confirmed()) {
+        if let Some(InEpoch { term, .. }) = &self.in_epoch
+            && let Some(confirmed) = self.frames.confirmed()
+        {
             self.host.store().confirm(term, confirmed);
         }
-        end
+        result
     }
 
     fn append(&mut self, log_offset: i64, bytes: &[u8]) -> Result<(), Disconnect> {
@@ -384,13 +405,14 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
         Ok(())
     }
 
-    /// Reports the end of this log if it has advanced since the last report. Returns whether it has.
+    /// Reports the end of this log if it has advanced since the last report. Returns whether a report was sent.
     async fn report_progress(&mut self) -> Result<bool, Disconnect> {
         let store = self.host.store();
         let end = store.log_max_offset();
         if end <= self.reported {
             return Ok(false);
         }
+
         if self.host.slaves().options.is_sync_flush {
             store.flush_soon();
             store.watermarks().flushed.reached(end).await.map_err(|_| Disconnect::Stopped)?;
@@ -400,6 +422,7 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
             let syncing = tokio::task::spawn_blocking(move || host.store().sync_log());
             syncing.await.map_err(|_| Disconnect::Stopped)??;
         }
+
         self.report(end).await?;
         Ok(true)
     }
@@ -410,10 +433,12 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
                 // The offset may be that of another master's records.
                 return Err(Disconnect::MasterChanged);
             }
-            if filled_at.take_if(|filled_at| log_offset >= *filled_at).is_some() {
+            if filled_at.is_some_and(|filled_at| log_offset >= filled_at) {
+                *filled_at = None;
                 self.host.store().note_filled(term)?;
             }
         }
+
         self.stream.write_all(D::report(log_offset).as_ref()).await?;
         self.reported = log_offset;
         self.reported_at = Instant::now();

@@ -14,7 +14,7 @@ use crate::rejections::RejectionLog;
 
 /// The slaves that are connected.
 pub struct Slaves {
-    /// The values at startup. `flow` and `gap_max` have the current values of those that can change.
+    /// The options at startup. `flow` and `gap_max` have the current values of the options that can change.
     pub(crate) options: Options,
     flow: Mutex<Flow>,
     gap_max: AtomicI64,
@@ -30,13 +30,14 @@ pub struct Slaves {
 /// A slave that is connected.
 pub(crate) struct ConnectedSlave {
     pub(crate) address: SocketAddr,
-    /// The log offset that it has acknowledged.
+    /// The log offset that the slave has acknowledged.
     pub(crate) acked: AtomicI64,
-    /// The log offset up to which data has been sent to it.
+    /// The log offset up to which data has been sent to the slave.
     pub(crate) sent: AtomicI64,
-    /// In controller mode, whether it is in the committed sync state set.
+    /// In controller mode, whether the slave is in the committed sync state set.
     pub(crate) is_member: AtomicBool,
-    /// In DLedger mode, whether a majority already had what it acknowledged last, so that no send waited for it.
+    /// In DLedger mode, whether a majority already had the offset that the slave acknowledged last. If so, no send
+    /// waited for this slave.
     is_surplus: AtomicBool,
     /// Notified when `is_surplus` is cleared.
     pub(crate) became_needed: Notify,
@@ -49,7 +50,8 @@ impl ConnectedSlave {
     }
 
     pub(crate) fn set_surplus(&self, is_surplus: bool) {
-        if self.is_surplus.swap(is_surplus, Ordering::Relaxed) && !is_surplus {
+        let was_surplus = self.is_surplus.swap(is_surplus, Ordering::Relaxed);
+        if was_surplus && !is_surplus {
             self.became_needed.notify_waiters();
         }
     }
@@ -58,15 +60,16 @@ impl ConnectedSlave {
 /// A slave's replication progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlaveStatus {
-    /// Its remote address.
+    /// The slave's remote address.
     pub address: SocketAddr,
-    /// The log offset that it has acknowledged.
+    /// The log offset that the slave has acknowledged.
     pub acked: i64,
-    /// The log offset up to which data has been sent to it.
+    /// The log offset up to which data has been sent to the slave.
     pub sent: i64,
-    /// Its lag in bytes.
+    /// The slave's lag in bytes.
     pub behind: i64,
-    /// Whether that is less than `haMaxGapNotInSync`; in controller mode, whether it is in the sync state set.
+    /// Whether the lag is less than `haMaxGapNotInSync`. In controller mode, whether the slave is in the sync state
+    /// set.
     pub is_in_sync: bool,
     /// Bytes sent in the last whole second.
     pub bytes_per_second: u64,
@@ -77,7 +80,8 @@ impl Slaves {
     pub fn new(options: Options) -> Slaves {
         let options = options.checked();
         let replicated = (0..options.connections_max.max(1)).map(|_| Watermark::default()).collect();
-        let (flow, gap_max) = (Mutex::new(options.flow()), AtomicI64::new(options.gap_max));
+        let flow = Mutex::new(options.flow());
+        let gap_max = AtomicI64::new(options.gap_max);
         Slaves {
             options,
             flow,
@@ -128,17 +132,18 @@ impl Slaves {
     }
 
     fn is_in_sync(&self, slave: &ConnectedSlave, log_end: i64) -> bool {
-        match self.sync_state_size() {
-            0 => log_end - slave.acked.load(Ordering::Acquire) < self.gap_max.load(Ordering::Relaxed),
-            _ => slave.is_member.load(Ordering::Acquire),
+        let is_controller_mode = self.sync_state_size() > 0;
+        if is_controller_mode {
+            return slave.is_member.load(Ordering::Acquire);
         }
+        log_end - slave.acked.load(Ordering::Acquire) < self.gap_max.load(Ordering::Relaxed)
     }
 
     /// Waits until every slave that is connected has everything before `log_offset`.
     pub async fn caught_up(&self, log_offset: i64) {
         let count = self.connected.lock().len();
         if let Some(replicated) = self.replicated(count) {
-            // The watermarks live as long as this does.
+            // The wait cannot fail, because the watermarks live as long as `self`.
             let _ = replicated.reached(log_offset).await;
         }
     }
@@ -146,22 +151,23 @@ impl Slaves {
     /// The progress of each slave, given where the master's log ends.
     pub fn status(&self, log_end: i64) -> Vec<SlaveStatus> {
         let connected = self.connected.lock().clone();
-        let status = |slave: Arc<ConnectedSlave>| {
-            let acked = slave.acked.load(Ordering::Acquire);
-            SlaveStatus {
-                address: slave.address,
-                acked,
-                sent: slave.sent.load(Ordering::Acquire),
-                behind: log_end - acked,
-                is_in_sync: self.is_in_sync(&slave, log_end),
-                bytes_per_second: slave.rate.per_second(),
-            }
-        };
-        connected.into_iter().map(status).collect()
+        connected.iter().map(|slave| self.status_of(slave, log_end)).collect()
+    }
+
+    fn status_of(&self, slave: &ConnectedSlave, log_end: i64) -> SlaveStatus {
+        let acked = slave.acked.load(Ordering::Acquire);
+        SlaveStatus {
+            address: slave.address,
+            acked,
+            sent: slave.sent.load(Ordering::Acquire),
+            behind: log_end - acked,
+            is_in_sync: self.is_in_sync(slave, log_end),
+            bytes_per_second: slave.rate.per_second(),
+        }
     }
 
     /// Registers a slave whose log ends at `acked`, until the result is dropped.
-    pub(crate) fn add(self: &Slaves, address: SocketAddr, acked: i64) -> Registration<'_> {
+    pub(crate) fn add(&self, address: SocketAddr, acked: i64) -> Registration<'_> {
         let slave = Arc::new(ConnectedSlave {
             address,
             acked: AtomicI64::new(acked),
@@ -171,6 +177,7 @@ impl Slaves {
             became_needed: Notify::new(),
             rate: Rate::default(),
         });
+
         self.connected.lock().push(slave.clone());
         self.rejections.forget(address.ip());
         Registration { slaves: self, slave }
@@ -179,10 +186,15 @@ impl Slaves {
     /// Records a slave's acknowledgement, and wakes the sends that waited for it.
     pub(crate) fn acknowledge(&self, slave: &ConnectedSlave, log_offset: i64) {
         slave.acked.store(log_offset, Ordering::Release);
-        // From the highest acknowledgement down. There are few slaves, so this is cheaper than sorting them.
-        let (mut below, mut advanced) = (i64::MAX, 0);
+
+        // Each pass finds the next highest acknowledged offset, and advances one watermark for each slave that is at
+        // this offset. There are few slaves, so this is cheaper than sorting them.
+        let mut below = i64::MAX;
+        let mut advanced = 0;
         loop {
-            let (mut highest, mut count, mut total) = (i64::MIN, 0, 0);
+            let mut highest = i64::MIN;
+            let mut count = 0;
+            let mut total = 0;
             for slave in &*self.connected.lock() {
                 let acked = slave.acked.load(Ordering::Acquire);
                 total += 1;
@@ -191,8 +203,12 @@ impl Slaves {
                     highest = acked;
                 }
             }
-            self.replicated.iter().skip(advanced).take(count).for_each(|watermark| watermark.advance(highest));
-            (below, advanced) = (highest, advanced + count);
+
+            for watermark in self.replicated.iter().skip(advanced).take(count) {
+                watermark.advance(highest);
+            }
+            below = highest;
+            advanced += count;
             if count == 0 || advanced >= total {
                 return;
             }
@@ -207,7 +223,9 @@ impl Slaves {
     /// Forgets the slaves of an earlier term, whose records may have been truncated since.
     pub(crate) fn reset(&self) {
         self.connected.lock().clear();
-        self.replicated.iter().for_each(|watermark| watermark.reset(0));
+        for watermark in &self.replicated {
+            watermark.reset(0);
+        }
     }
 }
 
@@ -247,7 +265,9 @@ mod tests {
     fn the_nth_watermark_is_the_nth_highest_ack() {
         let slaves = slaves();
         assert!(!slaves.is_slave_ok(0));
-        let (one, two) = (slaves.add("10.0.0.1:1".parse().unwrap(), 10), slaves.add("10.0.0.2:1".parse().unwrap(), 0));
+        let one = slaves.add("10.0.0.1:1".parse().unwrap(), 10);
+        let two = slaves.add("10.0.0.2:1".parse().unwrap(), 0);
+
         slaves.acknowledge(&one.slave, 50);
         let values = || [1, 2, 3].map(|count| slaves.replicated(count).unwrap().value());
         assert_eq!(values(), [50, 0, 0]);
@@ -255,8 +275,10 @@ mod tests {
         assert_eq!(values(), [50, 40, 0]);
         slaves.acknowledge(&two.slave, 60);
         assert_eq!(values(), [60, 50, 0]);
+
         assert!(slaves.replicated(0).is_none() && slaves.replicated(5).is_none());
         assert!(slaves.is_slave_ok(159) && !slaves.is_slave_ok(160));
+
         drop(two);
         assert_eq!(values(), [60, 50, 0], "an acknowledgement outlives the connection");
         assert_eq!(slaves.status(149).len(), 1);

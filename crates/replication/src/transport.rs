@@ -7,7 +7,7 @@ use raptormq_controller::Connection;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
-/// Matched once for each connection, so that a plain one is read and written without any indirection.
+/// Callers match on this once for each connection, so that a plain connection needs no dynamic dispatch.
 pub(crate) enum Transport {
     Plain(TcpStream),
     /// With TLS, or on a simulated network.
@@ -15,7 +15,7 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
-    /// From the result of a TLS negotiation.
+    /// Wraps the result of a TLS negotiation, which may be a plain connection.
     pub(crate) fn of(connection: Box<dyn Connection>) -> io::Result<Transport> {
         if connection.is_encrypted() {
             Ok(Transport::Boxed(connection))
@@ -37,7 +37,7 @@ impl Transport {
             Transport::Plain(stream) => Ok(stream),
             Transport::Boxed(connection) => connection.into_socket(),
         };
-        // If this fails, the kernel frees them after a timeout.
+        // If this fails, the kernel frees the buffers after a timeout.
         let _ = socket.and_then(|socket| SockRef::from(&socket).set_linger(Some(Duration::ZERO)));
     }
 }

@@ -32,7 +32,10 @@ impl FrameHeader {
 
     /// Returns `None` if the header is incomplete.
     pub(crate) fn decode(mut bytes: &[u8]) -> Option<FrameHeader> {
-        (bytes.len() >= HEADER_BYTES).then(|| FrameHeader { log_offset: bytes.get_i64(), len: bytes.get_i32() })
+        if bytes.len() < HEADER_BYTES {
+            return None;
+        }
+        Some(FrameHeader { log_offset: bytes.get_i64(), len: bytes.get_i32() })
     }
 }
 
@@ -65,8 +68,9 @@ pub struct FrameReader {
     /// The header that is being read.
     header: [u8; HEADER_BYTES],
     header_len: usize,
-    /// Log offset of the frame's next byte, and how many are left.
+    /// The log offset of the frame's next byte.
     next: i64,
+    /// The bytes of the frame's payload that have not been read yet.
     left: usize,
     /// The last confirm offset received. `None` outside an epoch, where a master must not send one.
     confirmed: Option<i64>,
@@ -77,7 +81,7 @@ pub struct FrameReader {
 pub enum Piece<'b> {
     /// The start of a frame, which may be empty, with the log offset of the next byte that the master sends.
     Begin(i64),
-    /// Bytes of its log, and the log offset of the first of them.
+    /// A log offset, and the bytes of the master's log that start there.
     Bytes(i64, &'b [u8]),
 }
 
@@ -100,6 +104,7 @@ impl FrameReader {
             *bytes = rest;
             return Ok(Some(Piece::Bytes(log_offset, piece)));
         }
+
         let len = bytes.len().min(HEADER_BYTES - self.header_len);
         let (piece, rest) = bytes.split_at(len);
         self.header[self.header_len..self.header_len + len].copy_from_slice(piece);
@@ -107,7 +112,10 @@ impl FrameReader {
         *bytes = rest;
         let Some(header) = FrameHeader::decode(&self.header[..self.header_len]) else { return Ok(None) };
         self.header_len = 0;
-        if let (CONFIRM, Some(confirmed)) = (header.len, &mut self.confirmed) {
+
+        if header.len == CONFIRM
+            && let Some(confirmed) = &mut self.confirmed
+        {
             *confirmed = header.log_offset;
             return Ok(Some(Piece::Bytes(self.next, &[])));
         }
@@ -160,7 +168,8 @@ mod tests {
         let bytes = [header(100, 3), b"abc".to_vec(), header(103, 0), header(103, 2), b"de".to_vec()].concat();
         for size in 1..=bytes.len() {
             let mut reader = FrameReader::default();
-            let (mut begins, mut log) = (Vec::new(), Vec::new());
+            let mut begins = Vec::new();
+            let mut log = Vec::new();
             for mut chunk in bytes.chunks(size) {
                 while let Some(piece) = reader.next(&mut chunk).unwrap() {
                     match piece {
@@ -174,6 +183,7 @@ mod tests {
             }
             assert_eq!((begins, log), (vec![100, 103, 103], b"abcde".to_vec()), "{size}");
         }
+
         let negative = header(7, -1);
         assert_eq!(FrameReader::default().next(&mut &negative[..]), Err(-1));
     }
