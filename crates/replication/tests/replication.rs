@@ -69,12 +69,15 @@ async fn a_slave_keeps_its_connection_until_it_knows_another_master() {
     tokio::spawn(follow(slave.clone()));
     let (mut stream, _) = listener.accept().await.unwrap();
     assert_eq!(stream.read_i64().await.unwrap(), 0);
+
     for is_listed in [false, true, false] {
-        match is_listed {
-            true => slave.following.set_master(&address.to_string()),
-            false => slave.following.forget_master(),
+        if is_listed {
+            slave.following.set_master(&address.to_string());
+        } else {
+            slave.following.forget_master();
         }
         tokio::task::yield_now().await;
+
         let from = master.store.log_max_offset();
         put(&master.store, 1, 100);
         let record = master.store.log_part(from, 4096).unwrap().unwrap();
@@ -83,6 +86,7 @@ async fn a_slave_keeps_its_connection_until_it_knows_another_master() {
         stream.write_all(&record).await.unwrap();
         while stream.read_i64().await.unwrap() < master.store.log_max_offset() {}
     }
+
     let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     slave.following.set_master(&other.local_addr().unwrap().to_string());
     tokio::time::timeout(TIMEOUT, other.accept()).await.unwrap().unwrap();
@@ -99,7 +103,9 @@ async fn slaves_follow_each_at_its_own_pace() {
     put(&master.store, 200, 1000);
     let end = master.store.log_max_offset();
     tokio::time::timeout(TIMEOUT, master.slaves.replicated(2).unwrap().reached(end)).await.unwrap().unwrap();
-    slaves.iter().for_each(|slave| assert_same(&master.store, &slave.store));
+    for slave in &slaves {
+        assert_same(&master.store, &slave.store);
+    }
     assert_eq!(slaves[0].store.queue("T", 0).unwrap().max_offset(), 205);
     assert!(master.slaves.status(end).iter().all(|slave| slave.is_in_sync && slave.acked == end));
 
@@ -119,6 +125,7 @@ async fn a_slave_that_is_ahead_or_has_diverged_keeps_its_log() {
     let master = Arc::new(node(None, |_| ()));
     put(&master.store, 3, 500);
     let address = start_serving(&master);
+
     let ahead = Arc::new(node(Some(address), |_| ()));
     put(&ahead.store, 9, 500);
     let before = ahead.store.log_max_offset();
@@ -128,6 +135,7 @@ async fn a_slave_that_is_ahead_or_has_diverged_keeps_its_log() {
     let other_before = other.store.log_max_offset();
     let diverged =
         Arc::new(Node { divergence: Some("the last records differ".to_owned()), ..node(Some(address), |_| ()) });
+
     for slave in [&ahead, &other, &diverged] {
         tokio::spawn(follow(slave.clone()));
     }
@@ -135,6 +143,7 @@ async fn a_slave_that_is_ahead_or_has_diverged_keeps_its_log() {
         ahead.following.status().last_write_ms > 0 && other.following.status().last_read_ms > 0
     })
     .await;
+
     put(&master.store, 20, 500);
     until("both are disconnected", async || master.slaves.status(0).is_empty()).await;
     assert_eq!((ahead.store.log_max_offset(), other.store.log_max_offset()), (before, other_before));
@@ -191,6 +200,7 @@ async fn an_invalid_offset_closes_the_connection_and_acknowledges_nothing() {
     put(&master.store, 10, 500);
     let address = start_serving(&master);
     let end = master.store.log_max_offset();
+
     for absurd in [i64::MIN, i64::MIN + 1, -1, end + 1, i64::MAX] {
         let mut stream = report_twice(&master, address, end, absurd).await;
         until("it is closed", async || {
@@ -203,6 +213,7 @@ async fn an_invalid_offset_closes_the_connection_and_acknowledges_nothing() {
         let _ = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest)).await.unwrap();
         assert_eq!(master.slaves.replicated(1).unwrap().value(), end);
     }
+
     // A peer that repeats its report still counts as one slave.
     let _one = report_twice(&master, address, end, end).await;
     assert_eq!(master.slaves.replicated(2).unwrap().value(), 0);
@@ -217,10 +228,12 @@ async fn a_slave_that_reports_but_never_reads_is_closed() {
     put(&master.store, 200, 60_000);
     let address = start_serving(&master);
     let slave = Arc::new(node(Some(address), |_| ()));
+
     let mut stalled = TcpStream::connect(address).await.unwrap();
     let begun = std::time::Instant::now();
     stalled.write_all(&from.to_be_bytes()).await.unwrap();
     until("it is served", async || master.slaves.status(0).len() == 1).await;
+
     tokio::spawn(follow(slave.clone()));
     let mut reports = 0;
     while stalled.write_all(&from.to_be_bytes()).await.is_ok() {
@@ -228,6 +241,7 @@ async fn a_slave_that_reports_but_never_reads_is_closed() {
         assert!(begun.elapsed() < TIMEOUT, "still connected after {reports} reports");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+
     let end = master.store.log_max_offset();
     until("the slave has everything", async || slave.store.log_max_offset() == end).await;
     until("only the slave is left", async || master.slaves.status(end).len() == 1).await;
@@ -238,21 +252,25 @@ async fn idle_connections_do_not_lock_out_slaves() {
     let master = Arc::new(node(None, |options| options.connections_max = 3));
     put(&master.store, 10, 500);
     let address = start_serving(&master);
+
     let mut silent = Vec::new();
     for _ in 0..20 {
         silent.push(TcpStream::connect(address).await.unwrap());
     }
+
     let slaves = [(); 3].map(|()| Arc::new(node(Some(address), |_| ())));
     for slave in &slaves {
         tokio::spawn(follow(slave.clone()));
         until("it follows", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
     }
+
     // The slaves now use all connections.
     for stream in &mut silent {
         let mut rest = Vec::new();
         let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut rest)).await.unwrap();
         assert!(read.is_err() || rest.is_empty());
     }
+
     let mut late = TcpStream::connect(address).await.unwrap();
     let mut rest = Vec::new();
     let _ = tokio::time::timeout(TIMEOUT, late.read_to_end(&mut rest)).await.unwrap();
@@ -316,6 +334,7 @@ async fn hundreds_of_connections_do_not_disturb_a_slave() {
     let slave = Arc::new(node(Some(address), |_| ()));
     tokio::spawn(follow(slave.clone()));
     until("it follows", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
+
     let mut streams = Vec::new();
     for number in 0..raptormq_wait::usual_or_full(250, 1000) {
         // Some send nothing; the others request the log and never read it.
@@ -326,9 +345,11 @@ async fn hundreds_of_connections_do_not_disturb_a_slave() {
         streams.push(stream);
         assert!(master.slaves.status(0).len() <= 8);
     }
+
     put(&master.store, 100, 1000);
     until("the slave catches up", async || slave.store.log_max_offset() == master.store.log_max_offset()).await;
     assert!(master.slaves.status(0).len() <= 8);
+
     drop(streams);
     until("only the slave is left", async || master.slaves.status(0).len() == 1).await;
     put(&master.store, 10, 1000);
@@ -352,15 +373,18 @@ async fn a_slave_appends_nothing_from_invalid_frames() {
         frame(0, 208, &record_of_2_gib),
         frame(65_536, 100, &[0; 100]),
     ];
+
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     for (case, count) in cases.iter().flat_map(|case| [(case, 0), (case, 3)]) {
         let slave = Arc::new(node(Some(listener.local_addr().unwrap()), |_| ()));
         put(&slave.store, count, 100);
         let end = slave.store.log_max_offset();
+
         let following = tokio::spawn(follow(slave.clone()));
         let (mut stream, _) = tokio::time::timeout(TIMEOUT, listener.accept()).await.unwrap().unwrap();
         let mut report = [0; 8];
         stream.read_exact(&mut report).await.unwrap();
+
         // The slave may close during this write, or keep waiting for the rest of an incomplete record.
         let _ = stream.write_all(case).await;
         let mut rest = Vec::new();

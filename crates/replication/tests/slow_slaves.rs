@@ -28,6 +28,7 @@ async fn slow_slaves_cost_no_memory() {
     }));
     put(&master.store, 1, 100);
     let address = start_serving(&master);
+
     let mut slow = Vec::new();
     for _ in 0..count {
         let mut stream = TcpStream::connect(address).await.unwrap();
@@ -35,6 +36,7 @@ async fn slow_slaves_cost_no_memory() {
         slow.push(stream);
     }
     until("all are served", async || master.slaves.status(0).len() == count).await;
+
     let before = anonymous_memory_kib();
     put(&master.store, 320, 50_000);
     let end = master.store.log_max_offset();
@@ -44,6 +46,7 @@ async fn slow_slaves_cost_no_memory() {
     let after = anonymous_memory_kib();
     // Buffering the log would take 16 MiB per slave, 256 MiB in all.
     assert!(after < before + (32 << 10), "{before} KiB before, {after} after");
+
     // A slave that starts reading late still gets everything.
     let mut stream = slow.swap_remove(0);
     let mut buffer = vec![0; 1 << 20];

@@ -34,6 +34,7 @@ fn a_bare_majority_resumes_after_each_crash_of_its_master() {
             for machine in 0..count / 2 {
                 world.kill(machine).await;
             }
+
             for _ in 0..3 {
                 sleep(ms(1000)).await;
                 let master = world.served().await;
@@ -41,6 +42,7 @@ fn a_bare_majority_resumes_after_each_crash_of_its_master() {
                 world.start(master);
                 world.verify().await;
             }
+
             world.start_all();
             world.verify().await;
         });
@@ -65,6 +67,7 @@ fn a_member_that_has_returned_is_awaited_again() {
         check(3, async |world| {
             let [master, slave, absent] = in_maintenance(world).await;
             let recorded = world.machines[master].hardware.lock().json()["departures"].clone();
+
             world.kill(slave).await;
             if is_in_later_epoch {
                 world.kill(master).await;
@@ -72,12 +75,14 @@ fn a_member_that_has_returned_is_awaited_again() {
             }
             world.start(absent);
             world.verify().await;
+
             crash(world, master, Fate::Lost).await;
             world.kill(absent).await;
             if is_in_later_epoch {
                 // As if it had not written its departures since.
                 world.machines[master].hardware.lock().set_field("departures", recorded);
             }
+
             world.start(master);
             world.start(slave);
             assert_waits(world).await;
@@ -105,18 +110,22 @@ fn a_slave_that_lacks_what_the_absent_member_had_is_not_elected() {
     check(3, async |world| {
         let master = running(world).await;
         let [slave, absent] = [1, 2].map(|step| (master + step) % 3);
+
         world.machines[slave].hardware.lock().stalled_until = Some(Instant::now() + ms(2000));
         sleep(ms(100)).await;
         let flushed = world.machines[master].disk.after_crash(|_, _| Fate::Lost);
         world.served().await;
+
         world.kill(absent).await;
         let is_recorded = |world: &World| {
             world.machines[master].hardware.lock().json()["departures"].get(absent.to_string()).is_some()
         };
         world.until("the departure is recorded", is_recorded).await;
+
         world.kill(slave).await;
         world.kill(master).await;
         world.machines[master].disk = flushed;
+
         world.start(master);
         world.start(slave);
         assert_waits(world).await;
@@ -133,10 +142,12 @@ fn a_moved_store_joins_without_the_absent_member_only_at_an_operators_request() 
             world.restore_copy(moved).await;
             world.start(moved);
             sleep(ms(15_000)).await;
+
             let member = world.broker(moved).member.clone().unwrap();
             assert!(awaits_absent_member(&member));
             force_election(&member);
             world.verify().await;
+
             world.start_all();
             world.verify().await;
         });
@@ -152,9 +163,11 @@ fn an_outdated_copy_that_is_forced_to_join_reuses_no_epoch() {
         world.start(restored);
         world.verify().await;
         let used = world.broker(witness).store.position().epoch;
+
         world.kill(witness).await;
         world.restore_copy(restored).await;
         world.ledger.lock().messages.clear();
+
         world.start(restored);
         world.start(behind);
         force_election(world.broker(restored).member.as_ref().unwrap());

@@ -26,15 +26,20 @@ fn a_misconfigured_member_is_rejected_and_the_group_continues() {
         ),
         (|it| it.group.me = 2, "the broker at the address of n0 has dLegerSelfId=n2"),
     ];
+
     for (mistake, fragment) in mistakes {
         check(3, async |world| {
             world.send_period = ms(300);
-            world.machines.iter_mut().for_each(|machine| machine.options.secret = "secret".into());
+            for machine in &mut world.machines {
+                machine.options.secret = "secret".into();
+            }
             running(world).await;
+
             world.wipe(0).await;
             mistake(&mut world.machines[0].options);
             world.start(0);
             sleep(ms(3000)).await;
+
             assert_warned_once(world, 1, &format!("n0 at host0:1 was rejected as a member: {fragment}"));
             assert_eq!(world.broker(0).role(), Role::None);
             assert_ne!(world.served().await, 0);
@@ -108,10 +113,12 @@ fn a_store_of_an_earlier_group_with_the_same_name_is_rejected_and_unchanged() {
         world.kill(0).await;
         world.wipe(1).await;
         world.wipe(2).await;
+
         let earlier = std::mem::take(&mut world.ledger);
         world.start(1);
         world.start(2);
         world.served().await;
+
         world.ledger = earlier;
         world.start(0);
         let before = world.broker(0).store.position();

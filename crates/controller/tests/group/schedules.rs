@@ -153,7 +153,8 @@ fn position_of(name: &str) -> usize {
 }
 
 fn play_seed(seed: u64, defect: Option<Defect>) -> Transcript {
-    let (round, at) = (seed as usize / SCHEDULES.len(), seed as usize % SCHEDULES.len());
+    let round = seed as usize / SCHEDULES.len();
+    let at = seed as usize % SCHEDULES.len();
     play_schedule(seed, [3, 5, 3, 2, 3, 3, 5, 3, 4, 3][round % 10], SCHEDULES[at], ANYTHING, defect)
 }
 
@@ -165,7 +166,8 @@ fn play_schedule(
     defect: Option<Defect>,
 ) -> Transcript {
     play(seed, count, async |world| {
-        (world.defect, world.is_sync_flush) = (defect, world.random.bool());
+        world.defect = defect;
+        world.is_sync_flush = world.random.bool();
         note(format!("{name}, SYNC_FLUSH: {}", world.is_sync_flush));
         found(world).await;
         follow(world, steps, anything).await;
@@ -176,10 +178,12 @@ fn play_schedule(
 
 /// Starts a group, sometimes from classic stores of unequal length, with a preferred member, or with a kill in the middle.
 async fn found(world: &mut World) {
-    let preferred = (world.random.u8(..5) == 0).then(|| world.all()[0] as u32);
+    let preferred = if world.random.u8(..5) == 0 { Some(world.all()[0] as u32) } else { None };
     let is_migration = world.random.u8(..4) == 0;
     for machine in world.all() {
-        world.machines[machine].options.group.preferred.extend(preferred);
+        if let Some(preferred) = preferred {
+            world.machines[machine].options.group.preferred.push(preferred);
+        }
         if is_migration && world.random.bool() {
             let count = world.random.i32(1..40);
             world.give_store(machine, count);
@@ -187,11 +191,13 @@ async fn found(world: &mut World) {
         world.start(machine);
         sleep(ms(world.random.u64(..30))).await;
     }
+
     if world.random.u8(..4) == 0 {
         sleep(ms(world.random.u64(520..680))).await;
         take(world, &[], PowerOff(Any)).await;
         world.start_all();
     }
+
     world.verify().await;
     sleep(ms(world.random.u64(..400))).await;
 }

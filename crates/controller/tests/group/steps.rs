@@ -154,6 +154,7 @@ pub(crate) fn check_defect(
     let round =
         (first_round..20).chain(0..first_round).find(shows).unwrap_or_else(|| panic!("{defect:?} is not found"));
     println!("{defect:?} is found in round {round} of {name:?}");
+
     // Each schedule is also played without a defect, so this adds only a seed.
     if usual_or_full(false, true) {
         assert_eq!(failure(round, None), None);
@@ -174,7 +175,8 @@ pub(crate) async fn follow(world: &mut World, steps: &[Step], anything: &[Step])
     let mut steps = steps.to_vec();
     let more = if steps.is_empty() { 20 } else { world.random.usize(..16).saturating_sub(10) };
     steps.extend((0..more).flat_map(|_| [anything[world.random.usize(..anything.len())], Wait(400)]));
-    let (master, mut cast) = (world.served().await, world.all());
+    let master = world.served().await;
+    let mut cast = world.all();
     cast.sort_by_key(|machine| *machine != master);
     for step in steps {
         take(world, &cast, step).await;
@@ -195,12 +197,16 @@ pub(crate) async fn repair(world: &mut World) {
         }
         world.set_free_bytes(machine, 1 << 40);
         let mut hardware = world.machines[machine].hardware.lock();
-        (hardware.refuses_votes, hardware.sync_ms) = (false, 0);
+        hardware.refuses_votes = false;
+        hardware.sync_ms = 0;
     }
+
     for machine in &world.controllers {
         let mut hardware = machine.hardware.lock();
-        (hardware.refuses_votes, hardware.sync_ms) = (false, 0);
+        hardware.refuses_votes = false;
+        hardware.sync_ms = 0;
     }
+
     world.start_all();
     world.check_liveness().await;
 }
@@ -234,7 +240,8 @@ pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
             for machine in world.all_controllers() {
                 strike_controller(world, machine, Move(Controllers)).await;
                 Box::pin(take(world, cast, Move(First))).await;
-                let (began, count) = (Instant::now(), world.ledger.lock().acks.len());
+                let began = Instant::now();
+                let count = world.ledger.lock().acks.len();
                 world.until("the controller is ready", |world| world.is_ready(machine)).await;
                 let has_paused = began.elapsed() > ms(5000) && world.ledger.lock().acks.len() < count + 10;
                 assert!(!has_paused || world.controllers.len() == 1, "the rollout has taken the majority away");
@@ -290,7 +297,9 @@ pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
         }
         Cut(from, to) => {
             for from in targets(world, cast, from) {
-                targets(world, cast, to).into_iter().for_each(|to| world.net.cut((from, to)));
+                for to in targets(world, cast, to) {
+                    world.net.cut((from, to));
+                }
             }
         }
         Start(who)
@@ -336,8 +345,11 @@ pub(crate) async fn take(world: &mut World, cast: &[usize], step: Step) {
 }
 
 async fn strike(world: &mut World, machine: usize, step: Step) {
-    let (mut random, at) = (world.random.fork(), &world.machines[machine]);
-    let (hardware, disk) = (at.hardware.clone(), at.disk.clone());
+    let mut random = world.random.fork();
+    let at = &world.machines[machine];
+    let hardware = at.hardware.clone();
+    let disk = at.disk.clone();
+
     match (step, at.process.as_ref().map(|process| process.broker.clone())) {
         (Start(_), _) => world.start(machine),
         (StartDoomed(_), None) => world.start_doomed(machine, random.usize(..40)),
@@ -366,14 +378,20 @@ async fn strike(world: &mut World, machine: usize, step: Step) {
             world.kill(machine).await;
         }
         (Stop(_, most) | StallLog(_, most), _) => {
-            let (until, hardware) = (Instant::now() + ms(random.u64(..most)), &mut *hardware.lock());
-            *if let Stop(..) = step { &mut hardware.stopped_until } else { &mut hardware.stalled_until } = Some(until);
+            let until = Instant::now() + ms(random.u64(..most));
+            let mut hardware = hardware.lock();
+            if let Stop(..) = step {
+                hardware.stopped_until = Some(until);
+            } else {
+                hardware.stalled_until = Some(until);
+            }
             if !world.controllers.is_empty() {
                 world.net.hold_replication(machine, until);
             }
         }
         (HangSyncs(_) | HangWrites(_), _) => {
-            let (until, hardware) = (Instant::now() + HANG, &mut *hardware.lock());
+            let until = Instant::now() + HANG;
+            let mut hardware = hardware.lock();
             hardware.hang = Some(Instant::now()..until);
             if let HangWrites(_) = step {
                 hardware.stalled_until = Some(until);
@@ -399,7 +417,9 @@ async fn strike(world: &mut World, machine: usize, step: Step) {
         }
         (ExpireFiles(_), Some(broker)) => {
             world.has_expired_files = true;
-            disk.files().keys().for_each(|path| disk.set_modified(path, 0));
+            for path in disk.files().keys() {
+                disk.set_modified(path, 0);
+            }
             broker.store.delete_expired_files();
         }
         // The step needs a running process.
@@ -408,7 +428,8 @@ async fn strike(world: &mut World, machine: usize, step: Step) {
 }
 
 async fn strike_controller(world: &mut World, machine: usize, step: Step) {
-    let (mut random, hardware) = (world.random.fork(), world.controller(machine).hardware.clone());
+    let mut random = world.random.fork();
+    let hardware = world.controller(machine).hardware.clone();
     match step {
         Start(_) => world.start(machine),
         Kill(_) => world.kill(machine).await,

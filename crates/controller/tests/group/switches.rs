@@ -77,15 +77,22 @@ fn a_master_that_reaches_a_majority_stays() {
         for ways in
             [&[(master, first)][..], &[(first, master)], &[(first, second)], &[(master, first), (first, master)]]
         {
-            ways.iter().for_each(|route| world.net.cut(*route));
+            for route in ways {
+                world.net.cut(*route);
+            }
             sleep(ms(2000)).await;
             world.net.heal();
             world.verify().await;
         }
+
         world.net.reset(master);
         world.verify().await;
-        world.machines.iter().for_each(|it| it.hardware.lock().stopped_until = Some(Instant::now() + ms(30_000)));
+
+        for machine in &world.machines {
+            machine.hardware.lock().stopped_until = Some(Instant::now() + ms(30_000));
+        }
         world.verify().await;
+
         world.kill(first).await;
         world.kill(second).await;
         running(world).await;
@@ -98,8 +105,11 @@ fn a_group_on_overloaded_machines_settles() {
     check(3, async |world| {
         world.send_period = ms(300);
         *world.net.quality.lock() = Quality { delay_ms: 50, ..Quality::default() };
-        world.machines.iter().for_each(|machine| machine.hardware.lock().sync_ms = 300);
+        for machine in &world.machines {
+            machine.hardware.lock().sync_ms = 300;
+        }
         world.start_all();
+
         let mut counts = Vec::new();
         for _ in 0..40 {
             for machine in &world.machines {
@@ -108,6 +118,7 @@ fn a_group_on_overloaded_machines_settles() {
             sleep(ms(1500)).await;
             counts.push(epoch_count(world));
         }
+
         assert!(counts[19] > 0 && counts[39] <= counts[19] + 1, "{counts:?}");
         world.verify().await;
     });
@@ -116,7 +127,9 @@ fn a_group_on_overloaded_machines_settles() {
 #[test]
 fn the_preferred_member_takes_over_once_it_has_caught_up() {
     check(3, async |world| {
-        world.machines.iter_mut().for_each(|machine| machine.options.group.preferred = vec![2]);
+        for machine in &mut world.machines {
+            machine.options.group.preferred = vec![2];
+        }
         assert_eq!(running(world).await, 2);
         world.kill(2).await;
         world.served().await;
@@ -171,7 +184,9 @@ fn two_empty_members_of_three_begin_and_the_third_joins_later() {
 #[test]
 fn a_migration_waits_for_all_and_the_fullest_store_wins() {
     check(3, async |world| {
-        world.machines.iter_mut().for_each(|machine| machine.options.group.preferred = vec![0]);
+        for machine in &mut world.machines {
+            machine.options.group.preferred = vec![0];
+        }
         world.give_store(1, 20);
         world.give_store(2, 30);
         world.start(0);
@@ -230,6 +245,7 @@ fn members_without_their_group_files_wait_for_the_one_that_has_the_last_messages
         for machine in 2..5 {
             world.kill(machine).await;
         }
+
         let before = epoch_count(world);
         world.machines[2].hardware.lock().refuses_votes = true;
         for machine in 0..3 {
@@ -239,6 +255,7 @@ fn members_without_their_group_files_wait_for_the_one_that_has_the_last_messages
         }
         sleep(ms(3000)).await;
         assert_eq!(epoch_count(world), before);
+
         world.machines[2].hardware.lock().refuses_votes = false;
         world.verify().await;
     });
@@ -253,16 +270,19 @@ fn a_longer_log_of_another_group_with_the_same_epoch_is_never_elected() {
         world.kill(0).await;
         world.machines[0].hardware.lock().saved = None;
         world.machines[0].options = options(0, 3);
+
         let first = std::mem::take(&mut world.ledger);
         world.start(1);
         world.start(2);
         let master = world.served().await;
+
         let second = std::mem::replace(&mut world.ledger, first.clone());
         world.start(0);
         world.ledger = second;
         sleep(ms(300)).await;
         let [own, masters] = [0, master].map(|machine| world.broker(machine).store.position());
         assert!(own.epoch == masters.epoch && own.end > masters.end, "{own:?} {masters:?}");
+
         world.kill(master).await;
         world.start(master);
         world.served().await;
@@ -281,23 +301,27 @@ fn a_longer_log_of_another_group_is_not_elected_when_all_members_start_together(
         world.kill(0).await;
         world.machines[0].hardware.lock().saved = None;
         world.machines[0].options = options(0, 3);
+
         let first = std::mem::take(&mut world.ledger);
         world.start(1);
         world.start(2);
         world.served().await;
         world.kill(1).await;
         world.kill(2).await;
+
         let second = std::mem::replace(&mut world.ledger, first);
         world.start(0);
         world.ledger = second;
         let log_end = world.broker(0).store.log_max_offset();
         world.start(1);
         world.start(2);
+
         // n0 joins before the others can elect one of them.
         world.net.cut((1, 2));
         world.net.cut((2, 1));
         sleep(ms(1000)).await;
         world.net.heal();
+
         assert_ne!(world.served().await, 0);
         assert_eq!(world.broker(0).store.log_max_offset(), log_end);
     });
@@ -310,18 +334,22 @@ fn old_members_elect_no_master_beside_a_longer_log_of_a_single_broker() {
         for machine in 0..3 {
             world.kill(machine).await;
         }
+
         world.wipe(0).await;
         world.ledger = Default::default();
         world.give_store(0, 500);
+
         // Their consumers read other messages than n0's.
         let single = std::mem::take(&mut world.ledger);
         world.start(1);
         world.start(2);
         let old = std::mem::replace(&mut world.ledger, single);
         world.start(0);
+
         let is_explained = |(_, line): &(usize, String)| line.contains("n0 has a longer log from outside the group");
         world.until("the members report it", |_| old.lock().warnings.iter().any(is_explained)).await;
         assert!(world.brokers().all(|(_, broker)| broker.role() == Role::None));
+
         world.wipe(1).await;
         world.wipe(2).await;
         assert_eq!(running(world).await, 0);

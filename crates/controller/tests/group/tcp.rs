@@ -86,7 +86,8 @@ fn a_group_replaces_its_master_and_a_file_serves_only_its_member() {
 
 #[test]
 fn a_port_that_is_opened_before_recovery_accepts_connections_and_becomes_the_members() {
-    let (peers, root) = (list(&[&port(9)]), tempfile::tempdir().unwrap());
+    let peers = list(&[&port(9)]);
+    let root = tempfile::tempdir().unwrap();
     let group = Group::parse("g", &peers, "n0", "").unwrap();
     let early = PeerPort::try_open(&group);
     assert!(early.is_some() && PeerPort::try_open(&group).is_none());
@@ -100,7 +101,9 @@ fn a_port_that_is_opened_before_recovery_accepts_connections_and_becomes_the_mem
 
 #[test]
 fn a_peer_that_closes_each_connection_is_named_as_another_program() {
-    let (other, root, host) = (port(8), tempfile::tempdir().unwrap(), Arc::new(Empty::default()));
+    let other = port(8);
+    let root = tempfile::tempdir().unwrap();
+    let host = Arc::new(Empty::default());
     let peers = list(&[&port(7), &other]);
     let _running = bind("g", &peers, 0, root.path()).unwrap().start(host.clone()).unwrap();
     until_blocking("the warning", || {

@@ -147,7 +147,8 @@ impl Broker {
 
     pub(crate) fn on_loopback(id: MemberId, node: Arc<Node>) -> Broker {
         let listener = raptormq_replication::listen("127.0.0.1:0".parse().unwrap()).unwrap();
-        let (agent, address) = (Broker::agent(id), listener.local_addr().unwrap().to_string());
+        let agent = Broker::agent(id);
+        let address = listener.local_addr().unwrap().to_string();
         let (log, running) = replicate_controlled(node.clone(), agent.clone(), options(), vec![listener]);
         Broker { node, agent, log, address, task: tokio::spawn(running) }
     }
@@ -199,8 +200,10 @@ impl Net {
     }
 
     pub(crate) fn start_with(&self, id: MemberId, node: Arc<Node>, options: ControlledOptions) -> Broker {
-        let (agent, address) = (Broker::agent(id), format!("broker-{id}"));
-        let (network, port) = (Arc::new(self.clone()), Box::new(Port(self.listen(&address))));
+        let agent = Broker::agent(id);
+        let address = format!("broker-{id}");
+        let network = Arc::new(self.clone());
+        let port = Box::new(Port(self.listen(&address)));
         let (log, running) = replicate_controlled_over(node.clone(), agent.clone(), options, network, port);
         Broker { node, agent, log, address, task: tokio::spawn(running) }
     }

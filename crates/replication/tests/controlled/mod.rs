@@ -22,7 +22,8 @@ const SETTLED: Duration = Duration::from_secs(20);
 
 /// A master of epoch 1, and a slave in its set.
 async fn pair(net: &Net) -> (Broker, Broker) {
-    let (a, b) = (net.start(1, store(0)), net.start(2, store(0)));
+    let a = net.start(1, store(0));
+    let b = net.start(2, store(0));
     a.lead(1, &[1]).await;
     b.follow(1, &a.address).await;
     a.until_set_is(&[1, 2]).await;
@@ -36,7 +37,8 @@ async fn a_slave_with_the_shared_secret_joins_over_tcp() {
         node.store.enable_controller_epochs(None).unwrap();
         Broker::on_loopback(id, Arc::new(node))
     };
-    let (a, b) = (start(1, true), start(2, false));
+    let a = start(1, true);
+    let b = start(2, false);
     a.lead(1, &[1]).await;
     a.put(100);
     a.node.store.flush_soon();
@@ -50,10 +52,12 @@ async fn a_slave_with_the_shared_secret_joins_over_tcp() {
 #[tokio::test(start_paused = true)]
 async fn a_slave_joins_once_under_load_and_has_everything_that_is_confirmed_from_then_on() {
     let net = Net::default();
-    let (a, b) = (net.start(1, store(300)), net.start(2, store(0)));
+    let a = net.start(1, store(300));
+    let b = net.start(2, store(0));
     a.lead(1, &[1]).await;
     a.put(1);
     assert_eq!(a.visible(), 301, "an append of a master that is alone confirms itself");
+
     b.follow(1, &a.address).await;
     for round in 0..600 {
         a.put(1);
@@ -62,6 +66,7 @@ async fn a_slave_joins_once_under_load_and_has_everything_that_is_confirmed_from
         }
         if round % 2 == 0 { tokio::task::yield_now().await } else { sleep(Duration::from_millis(60)).await }
     }
+
     until("both show it", async || [a.visible(), b.visible()] == [901, 901]).await;
     assert_eq!(*a.agent.proposals.lock(), [[1, 2]]);
     assert!(a.node.slaves.status(i64::MAX)[0].is_in_sync);
@@ -83,19 +88,23 @@ async fn a_lost_member_holds_up_confirmations_until_its_removal_is_committed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_whose_disk_has_failed_keeps_its_successor_in_the_set() {
-    let (net, disk) = (Net::default(), MemoryDisk::default());
+    let net = Net::default();
+    let disk = MemoryDisk::default();
     let node = node_on(Arc::new(disk.clone()), None, |options| options.is_sync_flush = true);
     node.store.enable_controller_epochs(None).unwrap();
-    let (a, b) = (net.start(1, Arc::new(node)), net.start(2, store(0)));
+    let a = net.start(1, Arc::new(node));
+    let b = net.start(2, store(0));
     a.lead(1, &[1, 2]).await;
     b.follow(1, &a.address).await;
     until("the slave is connected", async || !a.node.slaves.status(0).is_empty()).await;
+
     // The store's threads run in real time, and not every sync that fails is fatal.
     while a.node.store.watermarks().flushed.reached(i64::MAX).now_or_never().is_none() {
         disk.fail_next(Fault::Sync);
         a.put(1);
         std::thread::sleep(Duration::from_millis(1));
     }
+
     sleep(SETTLED).await;
     assert!(*b.agent.refresh_count.lock() > 0, "the master has closed the connection");
     assert!(a.agent.proposals.lock().is_empty());
@@ -104,7 +113,8 @@ async fn a_master_whose_disk_has_failed_keeps_its_successor_in_the_set() {
 #[tokio::test(start_paused = true)]
 async fn a_master_resigns_if_rocketmqs_controller_cannot_rule_out_a_lost_newcomer() {
     let net = Net::default();
-    let (a, b) = (net.start(1, store(0)), net.start(2, store(0)));
+    let a = net.start(1, store(0));
+    let b = net.start(2, store(0));
     *a.agent.error.lock() = Some(AlterError::Unconfirmed("timed out".to_owned()));
     a.lead(1, &[1]).await;
     b.follow(1, &a.address).await;
@@ -122,7 +132,8 @@ async fn a_master_resigns_if_rocketmqs_controller_cannot_rule_out_a_lost_newcome
 async fn a_new_master_confirms_at_once_whoever_learns_of_it_first_and_the_old_one_truncates() {
     for is_slave_first in [true, false] {
         let net = Net::default();
-        let ((a, b), c) = (pair(&net).await, net.start(3, store(0)));
+        let (a, b) = pair(&net).await;
+        let c = net.start(3, store(0));
         c.follow(1, &a.address).await;
         a.until_set_is(&[1, 2, 3]).await;
         a.put(5);
@@ -154,7 +165,8 @@ async fn a_new_master_confirms_at_once_whoever_learns_of_it_first_and_the_old_on
 #[tokio::test(start_paused = true)]
 async fn a_drain_ends_when_the_whole_set_has_the_end_of_the_log() {
     let net = Net::default();
-    let (a, b) = (net.start(1, store(0)), net.start(2, store(0)));
+    let a = net.start(1, store(0));
+    let b = net.start(2, store(0));
     a.lead(1, &[1, 2]).await;
     a.put(50);
     let mut drain = a.log.drain();
@@ -167,7 +179,8 @@ async fn a_drain_ends_when_the_whole_set_has_the_end_of_the_log() {
 #[tokio::test(start_paused = true)]
 async fn nothing_confirmed_is_truncated_after_an_unclean_election() {
     let net = Net::default();
-    let ((a, b), c) = (pair(&net).await, net.start(3, store(0)));
+    let (a, b) = pair(&net).await;
+    let c = net.start(3, store(0));
     a.put(5);
     until("the slave shows it", async || b.visible() == 5).await;
     c.lead(2, &[3]).await;
@@ -193,8 +206,10 @@ async fn a_learner_copies_from_the_last_file_and_never_joins() {
 #[tokio::test(start_paused = true)]
 async fn a_former_slave_keeps_its_log() {
     let net = Net::default();
-    let (a, former) = (net.start(1, store(200)), node(None, |_| ()));
-    let (from, mut copy) = (a.node.store.log_last_file_start(), former.store.log_copy());
+    let a = net.start(1, store(200));
+    let former = node(None, |_| ());
+    let from = a.node.store.log_last_file_start();
+    let mut copy = former.store.log_copy();
     let part = a.node.store.log_part(from, 5000).unwrap().unwrap();
     former.store.append_copy(&mut copy, from, &part, &mut |_| ()).unwrap();
     former.store.enable_controller_epochs(None).unwrap();
@@ -214,15 +229,19 @@ async fn a_slave_drops_the_padding_of_a_file_in_which_the_new_master_has_written
     a.put(1);
     let record_end = a.end();
     put(&a.node.store, 1, 65_000);
+
     let slave_until = |id, end: i64| {
-        let (node, master) = (store(0), &a.node.store);
+        let node = store(0);
+        let master = &a.node.store;
         let log = raptormq_store::MasterLog { entries: master.epochs(), min: 0, end: a.end() };
         let mut copy = node.store.log_copy_in(node.store.follow(&log, &[]).unwrap());
         node.store.append_copy(&mut copy, 0, &master.log_part(0, end as usize).unwrap().unwrap(), &mut |_| ()).unwrap();
         assert_eq!(node.store.log_max_offset(), end);
         net.start(id, node)
     };
-    let (b, c) = (slave_until(2, record_end), slave_until(3, FILE_END));
+    let b = slave_until(2, record_end);
+    let c = slave_until(3, FILE_END);
+
     b.lead(2, &[2]).await;
     b.put(100);
     c.follow(2, &b.address).await;
@@ -236,6 +255,7 @@ async fn brokers_of_other_groups_and_classic_slaves_are_rejected() {
     let net = Net::default();
     let a = net.start(1, store(1));
     a.lead(1, &[1]).await;
+
     let greeting = b"\xD2aptorC1";
     let hello = |id: u32, file_bytes: u64, names: &[u8]| {
         [&greeting[..], &1_i32.to_be_bytes(), &id.to_be_bytes(), &[0], &file_bytes.to_be_bytes(), names].concat()
@@ -248,8 +268,10 @@ async fn brokers_of_other_groups_and_classic_slaves_are_rejected() {
         (vec![0; 8], ""),
         ([(1_i64 << 32).to_be_bytes(); 2].concat(), ""),
     ];
+
     for (request, reason) in cases {
-        let (mut stream, mut response) = (net.open(&a.address).unwrap(), Vec::new());
+        let mut stream = net.open(&a.address).unwrap();
+        let mut response = Vec::new();
         stream.write_all(&request).await.unwrap();
         timeout(Duration::from_secs(1), stream.read_to_end(&mut response)).await.unwrap().unwrap();
         let text = String::from_utf8_lossy(&response);
@@ -260,18 +282,23 @@ async fn brokers_of_other_groups_and_classic_slaves_are_rejected() {
 #[tokio::test(start_paused = true)]
 async fn a_master_that_may_replace_its_successor_sends_only_what_it_has_flushed() {
     for (promised_size_min, sends_unflushed) in [(0, true), (usize::MAX, false)] {
-        let (net, node) = (Net::default(), unflushed_node(&MemoryDisk::default()));
+        let net = Net::default();
+        let node = unflushed_node(&MemoryDisk::default());
         node.store.enable_controller_epochs(None).unwrap();
-        let (a, b) = (net.start(1, Arc::new(node)), net.start(2, store(0)));
+        let a = net.start(1, Arc::new(node));
+        let b = net.start(2, store(0));
         *a.agent.promised_size_min.lock() = promised_size_min;
         a.lead(1, &[1]).await;
+
         // The first change of the set ends that promise, and the slave connects later.
         *a.agent.promised_size_min.lock() = 0;
         b.follow(1, &a.address).await;
         a.until_set_is(&[1, 2]).await;
+
         a.put(1);
         sleep(SETTLED).await;
         assert_eq!((b.end() == a.end(), a.visible(), b.visible()), (sends_unflushed, 0, 0));
+
         a.node.store.sync_log().unwrap();
         until("both show it", async || [a.visible(), b.visible()] == [1, 1]).await;
     }

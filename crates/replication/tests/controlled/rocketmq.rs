@@ -31,7 +31,10 @@ impl Slave {
         let mut header = [0; 20];
         stream.read_exact(&mut header).await.unwrap();
         let mut header = &header[..];
-        let (kind, len, log_end, last_epoch) = (header.get_i32(), header.get_i32(), header.get_i64(), header.get_i32());
+        let kind = header.get_i32();
+        let len = header.get_i32();
+        let log_end = header.get_i64();
+        let last_epoch = header.get_i32();
         let mut entries = Vec::new();
         for _ in 0..len / 12 {
             entries.push((stream.read_i32().await.unwrap(), stream.read_i64().await.unwrap()));
@@ -54,11 +57,13 @@ impl Slave {
             self.0.read_exact(&mut header).await.unwrap();
             let mut header = &header[..];
             assert_eq!(header.get_i32(), 2);
-            let (len, log_offset) = (header.get_i32() as usize, header.get_i64());
+            let len = header.get_i32() as usize;
+            let log_offset = header.get_i64();
             frames.push((log_offset, len as i64, (header.get_i32(), header.get_i64())));
             if len == 0 {
                 return frames;
             }
+
             let mut bytes = vec![0; len];
             self.0.read_exact(&mut bytes).await.unwrap();
             assert_eq!(bytes, master.node.store.log_slice(log_offset, len).unwrap());
@@ -112,7 +117,8 @@ async fn a_blank_rocketmq_slave_gets_every_byte_with_the_label_of_its_epoch() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rocketmq_slave_gets_only_what_the_master_has_flushed() {
-    let (net, node) = (Net::default(), unflushed_node(&MemoryDisk::default()));
+    let net = Net::default();
+    let node = unflushed_node(&MemoryDisk::default());
     node.store.enable_controller_epochs(None).unwrap();
     let a = net.start(1, Arc::new(node));
     a.lead(1, &[1]).await;
@@ -127,7 +133,8 @@ async fn a_rocketmq_slave_gets_only_what_the_master_has_flushed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rocketmq_slave_gets_the_newest_epochs_and_none_as_a_label_of_an_empty_log() {
-    let (net, node) = (Net::default(), store(0));
+    let net = Net::default();
+    let node = store(0);
     let entries = (1..=1200).map(|epoch| raptormq_store::EpochEntry { epoch, start: 0 }).collect();
     node.store.follow(&raptormq_store::MasterLog { entries, min: 0, end: 0 }, &[]).unwrap();
     let a = net.start(1, node);
@@ -159,9 +166,11 @@ impl Master {
             let part = other.node.store.log_part(at, (end - at) as usize).unwrap().unwrap();
             node.store.append_copy(&mut copy, at, &part, &mut |_| ()).unwrap();
         }
+
         let master =
             Arc::new(Master { node, entries: entries.to_vec().into(), min: 0.into(), reports: Mutex::default() });
-        let (serving, mut port) = (master.clone(), net.listen(ROCKETMQ));
+        let serving = master.clone();
+        let mut port = net.listen(ROCKETMQ);
         tokio::spawn(async move {
             while let Some(stream) = port.recv().await {
                 tokio::spawn(serving.clone().serve(stream));
@@ -171,9 +180,13 @@ impl Master {
     }
 
     async fn serve(self: Arc<Master>, stream: DuplexStream) -> io::Result<()> {
-        let (store, (mut reader, mut writer)) = (&self.node.store, tokio::io::split(stream));
-        let (flags, id) = (reader.read_i64().await?, reader.read_i64().await?);
-        let (entries, mut bytes) = (self.entries.lock().clone(), Vec::new());
+        let store = &self.node.store;
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        let flags = reader.read_i64().await?;
+        let id = reader.read_i64().await?;
+
+        let entries = self.entries.lock().clone();
+        let mut bytes = Vec::new();
         bytes.put_i32(1);
         bytes.put_i32(12 * entries.len() as i32);
         bytes.put_i64(store.log_max_offset());
@@ -183,6 +196,7 @@ impl Master {
             bytes.put_i64(start);
         }
         writer.write_all(&bytes).await?;
+
         let mut next_report = async || {
             assert_eq!(reader.read_i32().await?, 2);
             let log_offset = reader.read_i64().await?;
@@ -194,6 +208,7 @@ impl Master {
             0 => *self.min.lock(),
             from => from,
         };
+
         let reading = async { while next_report().await.is_ok() {} };
         tokio::select! {
             () = reading => Ok(()),
@@ -207,6 +222,7 @@ impl Master {
             let end = next + part.len() as i64;
             // A frame that reaches the next epoch already has its label.
             let label = *self.entries.lock().iter().rfind(|(_, start)| *start <= end).unwrap();
+
             let mut bytes = Vec::new();
             bytes.put_i32(2);
             bytes.put_i32(part.len() as i32);
@@ -215,6 +231,7 @@ impl Master {
             bytes.put_i64(label.1);
             bytes.put_i64(self.node.store.log_max_offset());
             writer.write_all(&[&bytes, &part[..]].concat()).await?;
+
             next = end;
             if part.is_empty() {
                 sleep(Duration::from_millis(100)).await;
@@ -285,7 +302,9 @@ async fn records_that_rocketmq_labels_with_an_earlier_masters_epoch_are_found_to
     a.put(2);
     // The successor could not record its epoch 2, which starts where epoch 1 does.
     let master = Master::start(&net, &a, start, &[(0, 0), (1, start)]);
-    (0..4).for_each(|_| put(&master.node.store, 1, 1000));
+    for _ in 0..4 {
+        put(&master.node.store, 1, 1000);
+    }
     a.follow(2, ROCKETMQ).await;
     until("the slave shows the new records", async || a.visible() == 7).await;
     assert_same(&master.node.store, &a.node.store);

@@ -26,13 +26,16 @@ fn lead(node: &Arc<Node>, epoch: i32, member_count: usize) -> Arc<Master<Node>> 
 }
 
 fn serve(master: &Arc<Master<Node>>, id: u64) -> tokio::io::DuplexStream {
-    let (master, (near, far)) = (master.clone(), duplex(1000));
+    let master = master.clone();
+    let (near, far) = duplex(1000);
     tokio::spawn(async move { master.serve(near, id, "127.0.0.1:1".parse().unwrap()).await });
     far
 }
 
 fn connect(master: &Arc<Master<Node>>, slave: &Arc<Node>, id: u64) -> JoinHandle<StreamEnd> {
-    let (stream, slave, epoch) = (serve(master, id), slave.clone(), master.term().epoch);
+    let stream = serve(master, id);
+    let slave = slave.clone();
+    let epoch = master.term().epoch;
     tokio::spawn(async move { timeout(TIMEOUT, follow_epoch(&slave, stream, epoch, "master")).await.unwrap() })
 }
 
@@ -42,7 +45,8 @@ fn visible(node: &Node) -> i64 {
 
 #[tokio::test]
 async fn a_send_of_a_deposed_master_is_not_acknowledged_by_the_records_that_replace_it() {
-    let (a, b) = (member(100, 1000), member(0, 0));
+    let a = member(100, 1000);
+    let b = member(0, 0);
     let first = lead(&a, 1, 3);
     let link = connect(&first, &b, 1);
     put(&a.store, 5, 100);
@@ -70,7 +74,8 @@ async fn what_only_the_slave_has_flushed_is_not_confirmed_and_is_truncated_if_th
         Arc::new(node)
     };
     let disk = MemoryDisk::default();
-    let (a, b) = (start(&disk), member(0, 0));
+    let a = start(&disk);
+    let b = member(0, 0);
     let first = lead(&a, 1, 3);
     let link = connect(&first, &b, 1);
     let replicate = async |count| {
@@ -102,7 +107,8 @@ async fn copies_of_older_records_confirm_nothing_before_the_epoch_is_reached() {
     let a = member(0, 0);
     let _first = lead(&a, 1, 3);
     put(&a.store, 2, 100);
-    let (master, end) = (lead(&a, 3, 3), a.store.log_max_offset());
+    let master = lead(&a, 3, 3);
+    let end = a.store.log_max_offset();
     let mut slave = serve(&master, 1);
     slave.write_all(&[0xFF; 41]).await.unwrap();
     slave.write_i64(end / 2).await.unwrap();
@@ -134,7 +140,8 @@ async fn a_majority_is_counted_by_members_and_not_by_connections() {
 async fn a_master_paces_only_the_slave_that_the_majority_does_not_need() {
     let a = Arc::new(node(None, |options| options.sends_wait = true));
     a.store.enable_epochs().unwrap();
-    let (master, slaves) = (lead(&a, 1, 3), [member(0, 0), member(0, 0)]);
+    let master = lead(&a, 1, 3);
+    let slaves = [member(0, 0), member(0, 0)];
     let links = [0, 1].map(|number| connect(&master, &slaves[number], number as u64));
     master.established().await.unwrap();
     let has_all = |slave: &Arc<Node>| slave.store.log_max_offset() == a.store.log_max_offset();

@@ -101,11 +101,15 @@ fn a_broker_that_is_killed_at_any_step_of_its_first_start_takes_one_id_and_becom
     for vendor in [Vendor::RaptorMq(1), Vendor::RocketMq] {
         for delay_ms in (0..60).step_by(4) {
             check(vendor, 1, async |world| {
-                world.all_controllers().into_iter().for_each(|controller| world.start(controller));
+                for controller in world.all_controllers() {
+                    world.start(controller);
+                }
                 sleep(ms(3000)).await;
+
                 world.start(0);
                 sleep(ms(delay_ms)).await;
                 world.cut_power(0).await;
+
                 let began = Instant::now();
                 world.start(0);
                 world.served().await;

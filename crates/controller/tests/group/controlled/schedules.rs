@@ -242,14 +242,16 @@ fn play_seed(seed: u64, defect: Option<Defect>) -> Transcript {
 
 /// Plays a seed's schedule, followed by more steps.
 fn play_seed_and(seed: u64, more: &[Step], defect: Option<Defect>) -> Transcript {
-    let (round, at) = (seed as usize / SCHEDULES.len(), seed as usize % SCHEDULES.len());
+    let round = seed as usize / SCHEDULES.len();
+    let at = seed as usize % SCHEDULES.len();
     let (vendor, count) = TOPOLOGIES[(round + at) % TOPOLOGIES.len()];
     let (name, steps) = SCHEDULES[at];
     play_schedule(seed, (name, &[steps, more].concat()), (vendor, count, 1), ANYTHING, defect)
 }
 
 fn play_own_seed(seed: u64, defect: Option<Defect>) -> Transcript {
-    let (round, at) = (seed as usize / OWN_SCHEDULES.len(), seed as usize % OWN_SCHEDULES.len());
+    let round = seed as usize / OWN_SCHEDULES.len();
+    let at = seed as usize % OWN_SCHEDULES.len();
     let (controller_count, count, size_min) = OWN_TOPOLOGIES[(round + at) % OWN_TOPOLOGIES.len()];
     let topology = (Vendor::RaptorMq(controller_count), count, size_min);
     play_schedule(seed, OWN_SCHEDULES[at], topology, &[ANYTHING, OWN_ANYTHING].concat(), defect)
@@ -263,12 +265,16 @@ fn play_schedule(
     defect: Option<Defect>,
 ) -> Transcript {
     play(seed, count, async |world| {
-        (world.defect, world.is_sync_flush, world.send_period) = (defect, world.random.bool(), ms(73));
+        world.defect = defect;
+        world.is_sync_flush = world.random.bool();
+        world.send_period = ms(73);
         world.size_min = size_min;
         note(format!("{name}, under {vendor:?}, SYNC_FLUSH: {}, minimum: {size_min}", world.is_sync_flush));
+
         world.add_controllers(vendor);
         found(world).await;
         follow(world, steps, anything).await;
+
         repair(world).await;
         replace_learners_after_loss(world).await;
         world.verify().await;
@@ -295,14 +301,18 @@ async fn found(world: &mut World) {
     if world.random.u8(..4) == 0 {
         let count = world.random.i32(1..40);
         world.give_store(machines[0], count);
-        machines[1..].iter().for_each(|slave| world.settings(*slave).defers_first_election = true);
+        for slave in &machines[1..] {
+            world.settings(*slave).defers_first_election = true;
+        }
     }
+
     machines.extend(world.all_controllers());
     world.random.shuffle(&mut machines);
     for machine in machines {
         world.start(machine);
         sleep(ms(world.random.u64(..30))).await;
     }
+
     if world.random.u8(..3) == 0 {
         let has_applied =
             |world: &World| world.machines.iter().any(|it| !it.hardware.lock().identity.application.is_empty());
@@ -311,8 +321,11 @@ async fn found(world: &mut World) {
         take(world, &[], PowerOff(Any)).await;
         world.start_all();
     }
+
     world.synced().await;
     // As they would at their next start, when the name servers list a master.
-    world.all().into_iter().for_each(|machine| world.settings(machine).defers_first_election = true);
+    for machine in world.all() {
+        world.settings(machine).defers_first_election = true;
+    }
     sleep(ms(world.random.u64(..400))).await;
 }

@@ -25,11 +25,13 @@ fn a_killed_master_is_replaced_without_waiting_for_a_timeout_or_a_silent_control
             if let Some(follower) = world.all_controllers().into_iter().find(|it| Some(*it) != world.leader()) {
                 world.isolate(follower);
             }
+
             for _ in 0..4 {
                 let master = running(world).await;
                 world.kill(master).await;
                 assert_ne!(world.served().await, master);
             }
+
             assert!(longest_pause(world) < ms(150), "{:?}", longest_pause(world));
             assert_eq!((epoch_count(world), &*world.ledger.lock().warnings), (5, &[][..]));
         });
@@ -52,6 +54,7 @@ fn a_planned_stop_or_an_operators_election_leaves_no_send_unacknowledged() {
                 }
                 world.until("the other serves", |world| world.ledger.lock().newest.1 != master).await;
             }
+
             let appended_count = world.ledger.lock().appended_count;
             world.set_free_bytes(0, 0);
             world.set_free_bytes(1, 0);
@@ -84,6 +87,7 @@ fn a_full_master_does_not_hand_over_to_a_full_slave() {
         check(vendor, 2, async |world| {
             let master = running(world).await;
             let epoch = epoch_of(world, master);
+
             for machine in [1 - master, master] {
                 world.set_free_bytes(machine, 0);
                 world.until("the disk is full", |world| !world.broker(machine).store.is_writeable()).await;
@@ -91,6 +95,7 @@ fn a_full_master_does_not_hand_over_to_a_full_slave() {
             }
             sleep(ms(5000)).await;
             assert_eq!(epoch_of(world, master), epoch);
+
             world.set_free_bytes(1 - master, 1 << 40);
             world.until("the slave takes over", |world| world.ledger.lock().newest.1 != master).await;
         });
@@ -164,10 +169,12 @@ fn after_rocketmqs_controller_has_lost_its_data_an_operator_names_the_master() {
         }
         let master = running(world).await;
         let epoch = epoch_of(world, master);
+
         world.wipe(FIRST_CONTROLLER).await;
         world.start_all();
         warned(world, master, "run `mqadmin electMaster` for the broker that was the master last").await;
         assert_eq!((world.served().await, epoch_of(world, master)), (master, epoch));
+
         world.elect_master(master).await;
         world.until("the epoch is raised", |world| epoch_of(world, master) > epoch).await;
         world.verify().await;
@@ -179,17 +186,21 @@ fn under_rocketmqs_controller_an_emptied_master_waits_for_the_operator() {
     check(Vendor::RocketMq, 1, async |world| {
         running(world).await;
         sleep(ms(200)).await;
+
         world.kill(0).await;
-        (world.machines[0].disk, *world.ledger.lock()) = Default::default();
+        world.machines[0].disk = Default::default();
+        *world.ledger.lock() = Default::default();
         world.start(0);
         warned(world, 0, "lacks messages that it may have acknowledged").await;
         assert_eq!(world.broker(0).role(), Role::None);
+
         let clean =
             Request::new(RequestCode::CLEAN_BROKER_DATA).field("clusterName", CLUSTER).field("brokerName", BROKER_NAME);
         *world.roster.lock() = Default::default();
         world.ask_leader(clean).await.unwrap();
         sleep(ms(3000)).await;
         assert_eq!(world.broker(0).role(), Role::None);
+
         world.elect_master(0).await;
         world.verify().await;
     });
@@ -199,14 +210,17 @@ fn under_rocketmqs_controller_an_emptied_master_waits_for_the_operator() {
 fn a_dledger_group_is_converted_with_its_master_last_and_continues_its_epochs() {
     for vendor in VENDORS {
         check(vendor, 3, async |world| {
-            let (controllers, settings) = (std::mem::take(&mut world.controllers), world.machines.iter_mut());
+            let controllers = std::mem::take(&mut world.controllers);
+            let settings = world.machines.iter_mut();
             let settings: Vec<_> = settings.map(|machine| machine.agent.take()).collect();
+
             for _ in 0..2 {
                 let master = crate::switches::running(world).await;
                 world.kill(master).await;
             }
             let master = crate::switches::running(world).await;
             let epoch = epoch_of(world, master);
+
             world.controllers = controllers;
             for machine in [(master + 1) % 3, (master + 2) % 3, master] {
                 world.kill(machine).await;
@@ -218,6 +232,7 @@ fn a_dledger_group_is_converted_with_its_master_last_and_continues_its_epochs() 
                     world.until("it defers", |world| world.broker(machine).agent().problem().is_some_and(defers)).await;
                 }
             }
+
             assert_eq!(running(world).await, master);
             assert!(epoch_of(world, master) > epoch);
             world.verify().await;
@@ -246,13 +261,17 @@ fn an_incomplete_slave_that_has_to_take_over_hands_back_and_refills() {
         let master = running(world).await;
         world.crowd_disk(1 - master);
         warned(world, 1 - master, "it copies them when its disk has space").await;
+
         world.kill(master).await;
         sleep(ms(60_000)).await;
         assert_eq!(world.broker(1 - master).role(), Role::None);
+
         world.elect_master(1 - master).await;
         assert_eq!(world.served().await, 1 - master);
+
         world.start(master);
         world.until("the complete broker is the master", |world| world.ledger.lock().newest.1 == master).await;
+
         world.set_free_bytes(1 - master, 1 << 40);
         world.verify().await;
         assert_eq!(world.log_starts(), [0, 0]);
@@ -365,8 +384,10 @@ fn a_slave_that_has_just_dropped_its_log_does_not_take_over() {
         world.crowd_disk(slave);
         world.until("the slave warns", |world| !world.ledger.lock().warnings.is_empty()).await;
         world.set_free_bytes(slave, 1 << 40);
+
         // A refill begins after a round of 3 s. The master's request to remove the slave must not arrive.
-        let (began, has_begun) = (Instant::now(), |world: &World| world.ledger.lock().warnings.len() > 1);
+        let began = Instant::now();
+        let has_begun = |world: &World| world.ledger.lock().warnings.len() > 1;
         for round in 1.. {
             assert!(round < 5 && !has_begun(world), "the refill was missed in round {round}");
             world.net.heal();
@@ -379,20 +400,24 @@ fn a_slave_that_has_just_dropped_its_log_does_not_take_over() {
                 break;
             }
         }
+
         world.net.cut((slave, FIRST_CONTROLLER));
         world.until("the log is dropped", |world| world.broker(slave).store.position().is_filling).await;
         world.kill(master).await;
         world.net.heal();
         world.net.cut((slave, FIRST_CONTROLLER));
         sleep(ms(100)).await;
+
         // The controller itself would first wait for the master, because the slave was incomplete.
         world.elect_master(slave).await;
         let id = world.broker(slave).elector.slave_id().unwrap() as u32;
         let set = world.roster.lock().sync_state().clone();
         assert!(set.members == [id].into(), "the case no longer occurs: {set:?}");
+
         world.net.heal();
         sleep(ms(3000)).await;
         assert_eq!(world.broker(slave).role(), Role::None);
+
         world.start(master);
         assert_eq!(world.served().await, master);
         world.verify().await;

@@ -34,6 +34,7 @@ fn start_agent(identity_path: &Path, controller: &RunningController, host: Arc<E
         election_priority: 0,
         is_learner: false,
     };
+
     let address = format!("localhost:{}", controller.local_addr().port());
     let client = Client::new(ClientOptions::default(), Arc::new(()));
     let bound = BoundAgent::new(options, client, Box::new(move || address.clone()), true).unwrap();
@@ -43,8 +44,11 @@ fn start_agent(identity_path: &Path, controller: &RunningController, host: Arc<E
 #[test]
 fn a_broker_keeps_its_id_at_a_new_address_and_its_file_serves_no_other_group() {
     let root = tempfile::tempdir().unwrap();
-    let (controller, path) = (start_controller(root.path(), ""), root.path().join("store/brokerIdentity"));
-    let (host, mut last_epoch) = (Arc::new(Empty::default()), 0);
+    let controller = start_controller(root.path(), "");
+    let path = root.path().join("store/brokerIdentity");
+    let host = Arc::new(Empty::default());
+    let mut last_epoch = 0;
+
     for _ in 0..2 {
         let (agent, _running) = start_agent(&path, &controller, host.clone());
         let epoch = until_blocking("the role of master", || {
@@ -53,6 +57,7 @@ fn a_broker_keeps_its_id_at_a_new_address_and_its_file_serves_no_other_group() {
         assert!(epoch > std::mem::replace(&mut last_epoch, epoch));
         assert_eq!((agent.slave_id(), &*fs::read_to_string(&path).unwrap()), (Some(1), "East#b#1"));
     }
+
     assert!(check_identity(&path, "East", "b").is_ok());
     let rejection = |name| check_identity(&path, "East", name).unwrap_err().to_string();
     assert!(rejection("c").contains("brokerIdentity: the store belongs to brokerName=b"));
@@ -61,7 +66,8 @@ fn a_broker_keeps_its_id_at_a_new_address_and_its_file_serves_no_other_group() {
 
 #[test]
 fn a_broker_without_credentials_is_told_the_key() {
-    let (root, host) = (tempfile::tempdir().unwrap(), Arc::new(Empty::default()));
+    let root = tempfile::tempdir().unwrap();
+    let host = Arc::new(Empty::default());
     let controller = start_controller(root.path(), r#"{"accessKey":"brokers","secretKey":"a-long-secret"}"#);
     let (agent, _running) = start_agent(&root.path().join("brokerIdentity"), &controller, host.clone());
     until_blocking("the warning", || host.warnings.lock().contains("controllerWriteCredentials"));

@@ -21,7 +21,8 @@ async fn lose_data(world: &mut World) {
 /// The code, then the fields, the remark and the body.
 fn text(response: &Response) -> String {
     let fields: Vec<String> = response.fields.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let (remark, body) = (response.remark.clone().unwrap_or_default(), String::from_utf8_lossy(&response.body));
+    let remark = response.remark.clone().unwrap_or_default();
+    let body = String::from_utf8_lossy(&response.body);
     [response.code.0.to_string(), fields.join(" "), remark, body.into_owned()].join("|")
 }
 
@@ -39,7 +40,9 @@ fn running_master() -> Broker {
 
 #[tokio::test(start_paused = true)]
 async fn a_java_pair_gets_rocketmqs_responses() {
-    let (world, first, second) = (one().await, Broker::java(1), Broker::java(2));
+    let world = one().await;
+    let first = Broker::java(1);
+    let second = Broker::java(2);
     let info = first.request(Code::CONTROLLER_GET_REPLICA_INFO);
     let expect = async |request: Request, expected: &str| assert_eq!(text(&world.call(request).await), expected);
     let names = "clusterName=East brokerName=broker-a";
@@ -100,7 +103,8 @@ async fn a_follower_names_the_leader_and_decides_nothing() {
     let leader = world.elected_leader().await;
     let follower = world.node(ALL.into_iter().find(|host| *host != leader).unwrap());
     let metadata = text(&follower.handle(0, Request::new(Code::CONTROLLER_GET_METADATA_INFO)).await);
-    let (id, address) = (id_of(leader), address_of(leader));
+    let id = id_of(leader);
+    let address = address_of(leader);
     let expected = format!("0|group=group1 controllerLeaderId={id} controllerLeaderAddress={address} isLeader=false");
     let peers = "n0:host8:2;n1:host9:2;n2:host10:2;";
     assert!(metadata.starts_with(&format!("{expected} peers={peers} raptormqVersion=")), "{metadata}");
@@ -258,11 +262,15 @@ async fn after_a_crash_the_operator_is_led_to_the_fullest_running_log() {
         world.ok(Broker::ours(3).apply()).await;
         start_broker(&world, &Broker::ours(3)).await;
         world.ok(Broker::ours(1).alter(1, set, 2)).await;
-        (1..=3).for_each(|id| world.kill_broker(id));
+
+        for id in 1..=3 {
+            world.kill_broker(id);
+        }
         world.master_becomes(None).await;
         for (id, max_offset) in [(1, 70), (3, 80)] {
             start_broker(&world, &Broker { has_crashed: true, ..restarted(id, max_offset) }).await;
         }
+
         let advice = text(&world.call(Broker::ours(1).elect()).await);
         assert!(advice.contains("has crashed") && advice.contains("-bn broker-a -b 3"), "{advice}");
         assert!(designate(&world, 1).await.contains("broker 3 has a fuller log"));
@@ -272,7 +280,8 @@ async fn after_a_crash_the_operator_is_led_to_the_fullest_running_log() {
 
 #[tokio::test(start_paused = true)]
 async fn an_empty_broker_does_not_become_the_first_master_of_a_group_with_a_log() {
-    let (mut world, empty) = (one().await, Broker::ours(2));
+    let mut world = one().await;
+    let empty = Broker::ours(2);
     let report = Broker::ours(1).report.map(|report| ReplicaReport { defers_first_election: true, ..report });
     for broker in [&Broker { max_offset: 100, report, ..Broker::ours(1) }, &empty] {
         world.ok(broker.apply()).await;
@@ -300,7 +309,9 @@ async fn an_older_copy_is_not_elected_after_the_controllers_have_failed_with_the
         world.run_broker(&Broker { max_offset: 100, ..running_master() });
         sleep(Duration::from_secs(15)).await;
         world.kill(N0).await;
-        (1..=2).for_each(|id| world.kill_broker(id));
+        for id in 1..=2 {
+            world.kill_broker(id);
+        }
         world.boot(N0, ONE).await;
         start_broker(&world, &restarted(1, max_offset)).await;
         sleep(Duration::from_secs(15)).await;
@@ -310,7 +321,8 @@ async fn an_older_copy_is_not_elected_after_the_controllers_have_failed_with_the
 
 #[tokio::test(start_paused = true)]
 async fn an_empty_broker_that_has_seen_the_earlier_master_does_not_win_after_a_restart() {
-    let (world, empty) = (one().await, Broker::ours(1));
+    let world = one().await;
+    let empty = Broker::ours(1);
     let report = empty.report.clone().map(|it| ReplicaReport { boot: 2, defers_first_election: true, ..it });
     sleep(Duration::from_secs(5)).await;
     world.ok(empty.apply()).await;
@@ -331,10 +343,13 @@ async fn an_empty_broker_that_has_seen_the_earlier_master_does_not_win_after_a_r
 #[tokio::test(start_paused = true)]
 async fn a_copy_that_is_newer_than_the_saved_confirm_offset_loses_to_the_other_member() {
     for (copy, other_returns) in [(1, true), (2, true), (1, false)] {
-        let (mut world, other) = (one().await, 3 - copy);
+        let mut world = one().await;
+        let other = 3 - copy;
         world.pair(Broker::ours).await;
         world.kill(N0).await;
-        (1..=2).for_each(|id| world.kill_broker(id));
+        for id in 1..=2 {
+            world.kill_broker(id);
+        }
         world.boot(N0, ONE).await;
         start_broker(&world, &restarted(copy, 99)).await;
         sleep(Duration::from_secs(2)).await;
@@ -379,6 +394,7 @@ async fn an_incomplete_member_still_waits_after_all_have_restarted_unless_it_has
         let coverage = Some(Coverage { start, intact_from: start, unexpired_from: Some(start), space: Space::Enough });
         Broker { report: broker.report.clone().map(|report| ReplicaReport { coverage, ..report }), ..broker }
     };
+
     for (start, master) in [(50, None), (0, Some(2))] {
         let mut world = one().await;
         world.pair(Broker::ours).await;
@@ -389,8 +405,11 @@ async fn an_incomplete_member_still_waits_after_all_have_restarted_unless_it_has
             world.run_broker(&starting_at(0, Broker::ours(2)));
             sleep(Duration::from_secs(1)).await;
         }
+
         world.kill(N0).await;
-        (1..=2).for_each(|id| world.kill_broker(id));
+        for id in 1..=2 {
+            world.kill_broker(id);
+        }
         world.boot(N0, ONE).await;
         start_broker(&world, &starting_at(start, restarted(2, 100))).await;
         sleep(Duration::from_secs(60)).await;
@@ -420,6 +439,7 @@ async fn an_incomplete_member_succeeds_only_a_master_that_is_short_of_space_too(
         world.run_broker(&Broker { report, ..Broker::ours(1) });
         world.run_broker(&Broker { flags: &["isIncomplete"], ..Broker::ours(2) });
         sleep(Duration::from_secs(1)).await;
+
         if is_planned {
             let handover = world.call(Broker::ours(1).elect().field("drainedEpoch", "1")).await;
             assert_eq!(handover.is_success(), space == Space::Low);
@@ -474,7 +494,8 @@ async fn an_imported_member_with_less_than_the_restarted_master_is_not_elected()
 
 #[tokio::test(start_paused = true)]
 async fn an_imported_member_stays_in_the_set_while_it_runs_under_the_earlier_controllers() {
-    let (world, master) = (imported_pair().await, running_master());
+    let world = imported_pair().await;
+    let master = running_master();
     start_broker(&world, &master).await;
     let other = Stub::start(&world.net, 2, Response::new(ResponseCode::SUCCESS));
     for (broker_name, expected) in [("broker-a", "2013||the broker at host2:2 is running"), ("broker-b", "0|")] {
@@ -493,8 +514,10 @@ async fn an_imported_member_stays_in_the_set_while_it_runs_under_the_earlier_con
 async fn bad_requests_are_rejected_and_change_nothing() {
     let world = one().await;
     world.pair(Broker::ours).await;
-    let (before, broker) = (until("the group", async || world.group()).await, Broker::ours(1));
+    let before = until("the group", async || world.group()).await;
+    let broker = Broker::ours(1);
     let clean = Broker::java(1).request(Code::CLEAN_BROKER_DATA);
+
     for (request, expected) in [
         (broker.register().field("clusterName", "West"), "2005||brokerName=broker-a belongs to the cluster East"),
         (broker.apply().field("clusterName", "West"), "2005||brokerName=broker-a belongs to the cluster East"),
@@ -514,6 +537,7 @@ async fn bad_requests_are_rejected_and_change_nothing() {
         let response = text(&world.call(request).await);
         assert!(response.starts_with(expected), "{response}");
     }
+
     assert_eq!(world.group(), Some(before));
 }
 
@@ -521,15 +545,18 @@ async fn bad_requests_are_rejected_and_change_nothing() {
 async fn a_group_has_a_limited_number_of_replicas() {
     let world = one().await;
     let replica = |broker_id| ReplicaStatus { broker_id, broker_address: address_of(7), ..Default::default() };
-    let (broker_name, cluster_name) = ("broker-a".to_owned(), "East".to_owned());
+    let broker_name = "broker-a".to_owned();
+    let cluster_name = "East".to_owned();
     let group = BrokerGroupStatus {
         broker_name,
         cluster_name,
         replicas: (1..=127).map(replica).collect(),
         ..Default::default()
     };
+
     world.ok(Request::new(Code::IMPORT_CONTROLLER_STATE).body(serde_json::to_vec(&[group]).unwrap())).await;
     world.ok(Broker::java(128).apply()).await;
+
     for request in [Broker::java(129).apply(), Broker::java(129).register()] {
         let response = text(&world.call(request).await);
         assert!(response.starts_with("2005||the controllers manage at most 128 brokers with one name"), "{response}");

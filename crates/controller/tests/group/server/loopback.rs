@@ -59,7 +59,8 @@ async fn call_until(
     request: Request,
     is_done: impl Fn(&Response) -> bool,
 ) -> Response {
-    let (client, mut controllers) = (client(), controllers.iter().cycle());
+    let client = client();
+    let mut controllers = controllers.iter().cycle();
     until("the expected response", async || {
         let response = call(&client, controllers.next().unwrap(), request.clone()).await;
         if is_done(&response) { Ok(response) } else { Err(format!("{response:?}")) }
@@ -94,23 +95,29 @@ async fn three_fail_over(settings: [ControllerSettings; 3]) {
     }));
     until("readiness", async || controllers.iter().all(|controller| controller.health().is_ready()).then_some(()))
         .await;
+
     assert_eq!(call(&client(), &controllers[0], import()).await.code, ResponseCode::NO_PERMISSION);
     call_until(&controllers, signed(import()), Response::is_success).await;
-    let (master, slave) = (client(), client());
+
+    let master = client();
+    let slave = client();
     for controller in &controllers {
         for (client, id) in [(&master, 1), (&slave, 2)] {
             let heartbeat = broker(id).heartbeat().field("heartbeatTimeoutMills", "600000");
             assert!(call(client, controller, signed(heartbeat)).await.is_success());
         }
     }
+
     let metadata = Request::new(Code::CONTROLLER_GET_METADATA_INFO);
     let leader = call_until(&controllers, metadata, |response| response.fields.get("isLeader") == Some("true")).await;
     let leader = leader.fields.get("controllerLeaderAddress").unwrap();
     drop(controllers.remove(controllers.iter().position(|one| one.local_addr().to_string() == leader).unwrap()));
     master.close();
+
     let info = broker(2).request(Code::CONTROLLER_GET_REPLICA_INFO);
     let elected = call_until(&controllers, info, |response| response.fields.get("masterBrokerId") == Some("2")).await;
     assert_eq!(elected.fields.get("masterEpoch"), Some("6"));
+
     for controller in controllers {
         controller.shutdown().await;
     }
@@ -118,7 +125,8 @@ async fn three_fail_over(settings: [ControllerSettings; 3]) {
 
 #[tokio::test]
 async fn three_dledger_controllers_with_credentials_fail_over() {
-    let (directory, (host, [a, b, c])) = (tempfile::tempdir().unwrap(), free_addresses());
+    let directory = tempfile::tempdir().unwrap();
+    let (host, [a, b, c]) = free_addresses();
     three_fail_over(["n0", "n1", "n2"].map(|id| {
         let mut settings = stored(directory.path(), settings(id, &format!("n0-{a};n1-{b};n2-{c}")));
         settings.server.bind_address.clone_from(&host);
@@ -129,7 +137,8 @@ async fn three_dledger_controllers_with_credentials_fail_over() {
 
 #[tokio::test]
 async fn three_jraft_controllers_with_credentials_fail_over() {
-    let (directory, (host, addresses)) = (tempfile::tempdir().unwrap(), free_addresses::<6>());
+    let directory = tempfile::tempdir().unwrap();
+    let (host, addresses) = free_addresses::<6>();
     three_fail_over([0, 1, 2].map(|index| {
         let mut settings = stored(directory.path(), settings("", ""));
         settings.server.bind_address.clone_from(&host);
@@ -172,7 +181,8 @@ async fn the_data_is_locked_and_survives_one_damaged_copy() {
 
 #[tokio::test]
 async fn settings_change_at_runtime_and_metrics_are_served() {
-    let (directory, (host, [metrics])) = (tempfile::tempdir().unwrap(), free_addresses());
+    let directory = tempfile::tempdir().unwrap();
+    let (host, [metrics]) = free_addresses();
     let file = directory.path().join("controller.conf");
     std::fs::write(&file, "# mine\n").unwrap();
     let mut settings = stored(directory.path(), settings("n0", "n0-127.0.0.1:0"));
@@ -180,7 +190,8 @@ async fn settings_change_at_runtime_and_metrics_are_served() {
     settings.controller.metrics_exporter_type = "PROM".to_owned();
     settings.controller.metrics_prom_exporter_host = host;
     settings.controller.metrics_prom_exporter_port = metrics.rsplit_once(':').unwrap().1.parse().unwrap();
-    let (controller, client) = ([start(settings).unwrap()], client());
+    let controller = [start(settings).unwrap()];
+    let client = client();
     let update =
         |text: &'static str| call(&client, &controller[0], Request::new(Code::UPDATE_CONTROLLER_CONFIG).body(text));
 
@@ -197,7 +208,8 @@ async fn settings_change_at_runtime_and_metrics_are_served() {
     }
 
     call_until(&controller, import(), Response::is_success).await;
-    let (mut stream, mut page) = (TcpStream::connect(metrics).unwrap(), String::new());
+    let mut stream = TcpStream::connect(metrics).unwrap();
+    let mut page = String::new();
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
     stream.read_to_string(&mut page).unwrap();
     for (name, label, value) in [
@@ -226,15 +238,18 @@ fn invalid_settings_name_their_key() {
     ] {
         assert!(error(settings(id, peers)).starts_with(expected), "{}", error(settings(id, peers)));
     }
+
     let mut settings = settings("n0", "n0-mq-controller-0.mq.svc:9878; n1-[::1]:9878;");
     check_settings(&settings).unwrap();
     settings.controller.controller_write_credentials = "swordfish".to_owned();
     assert!(error(settings.clone()).starts_with("controllerWriteCredentials=******: expected"));
+
     settings.controller.controller_type = "jRaft".to_owned();
     settings.controller.jraft_controller_rpc_addr = "a:1".to_owned();
     assert!(
         error(settings.clone()).starts_with("jRaftControllerRPCAddr=a:1: expected one host:port for each of the 3")
     );
+
     settings.controller.controller_type = "Paxos".to_owned();
     assert_eq!(error(settings), "controllerType=Paxos: expected DLedger or jRaft");
 }

@@ -26,7 +26,9 @@ fn change_peers(action: &str, host: usize) -> Request {
 /// Adds to the time that each message and each write takes. A write has two syncs.
 fn slow_down(world: &World, delay_ms: u64) {
     world.net.quality.lock().process_delay_ms = delay_ms;
-    world.controllers.iter().for_each(|it| it.hardware.lock().sync_ms = delay_ms / 2);
+    for it in &world.controllers {
+        it.hardware.lock().sync_ms = delay_ms / 2;
+    }
 }
 
 fn assert_reports(world: &World, host: usize, problem: &str) {
@@ -62,7 +64,8 @@ async fn the_master_is_replaced_at_once_when_it_dies_together_with_the_leader() 
 async fn an_isolated_leader_is_replaced_commits_nothing_and_returns_as_a_follower() {
     let world = three().await;
     world.pair(Broker::ours).await;
-    let (old, since) = (world.elected_leader().await, Instant::now());
+    let old = world.elected_leader().await;
+    let since = Instant::now();
     world.isolate(old);
     let stale = tokio::spawn(world.node(old).handle(0, Broker::ours(1).alter(1, &[1], 2)));
     let new = world.elected_leader().await;
@@ -108,7 +111,8 @@ async fn assert_leader_lasts(world: &World, settling_s: u64) {
 async fn a_stopping_leader_has_a_successor_and_deposes_nobody() {
     let mut world = three().await;
     world.pair(Broker::ours).await;
-    let (old, since) = (world.elected_leader().await, Instant::now());
+    let old = world.elected_leader().await;
+    let since = Instant::now();
     world.kill(others(old)[0]).await;
     world.node(old).leave().await;
     world.node(old).closed(connection_of(1));
@@ -123,18 +127,21 @@ async fn the_state_survives_a_restart_of_all_controllers_and_the_log_stays_short
     world.pair(Broker::ours).await;
     let absent = others(world.elected_leader().await)[0];
     world.kill(absent).await;
+
     for set_epoch in 2..60 {
         world.ok(Broker::ours(1).alter(1, &[1, 2], set_epoch)).await;
     }
     // Entries are kept while a call that carries them is in flight.
     sleep(Duration::from_secs(10)).await;
     world.ok(Broker::ours(1).alter(1, &[1, 2], 60)).await;
+
     for host in ALL {
         let content = world.controller(host).hardware.lock().saved.clone().unwrap();
         let entry_count =
             serde_json::from_slice::<serde_json::Value>(&content).unwrap()["log"].as_object().unwrap().len();
         assert!(entry_count <= 24, "host{host} has {entry_count} entries");
     }
+
     world.kill_controllers().await;
     world.boot_three().await;
     sleep(A_WHILE).await;
@@ -147,7 +154,8 @@ async fn a_wiped_controller_does_not_vote_until_it_has_caught_up() {
     let mut world = three().await;
     world.pair(Broker::ours).await;
     let leader = world.elected_leader().await;
-    let (wiped, behind) = (others(leader)[0], others(leader)[1]);
+    let wiped = others(leader)[0];
+    let behind = others(leader)[1];
     world.kill(behind).await;
     world.ok(Broker::ours(1).alter(1, &[1], 2)).await;
     world.kill(leader).await;
@@ -266,16 +274,19 @@ async fn a_controller_makes_way_for_a_group_that_was_founded_in_its_absence() {
         let mut world = one().await;
         world.ready(&[N0]).await;
         sleep(A_WHILE).await;
+
         world.kill(N0).await;
         world.boot(N1, THREE).await;
         world.boot(N2, THREE).await;
         world.ready(&[N1, N2]).await;
+
         world.boot(N0, list).await;
         for _ in 0..15 {
             sleep(Duration::from_secs(1)).await;
             assert!(!world.node(N0).is_leader() && world.reachable_leader().is_some());
         }
         assert_reports(&world, N0, "leads a new group");
+
         world.wipe(N0).await;
         world.boot(N0, THREE).await;
         world.ready(&ALL).await;
@@ -367,9 +378,11 @@ async fn a_leader_with_a_full_disk_makes_way() {
 async fn random_faults_lose_no_commit() {
     for seed in 0..number("SEEDS").unwrap_or(raptormq_wait::usual_or_full(1, 2)) {
         println!("seed {seed}");
-        let (mut random, mut world) = (fastrand::Rng::with_seed(seed), stopped());
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut world = stopped();
         let pause =
             |random: &mut fastrand::Rng| sleep(Duration::from_millis(random.u64(..1 << random.clone().u32(..12))));
+
         // Isolation during the founding makes rival founders.
         for host in ALL {
             world.net.heal();
@@ -380,11 +393,14 @@ async fn random_faults_lose_no_commit() {
         world.net.heal();
         world.ready(&ALL).await;
         world.pair(Broker::ours).await;
+
         let mut acknowledged = 2;
         for _ in 0..12 {
-            let (host, alter) = (ALL[random.usize(..3)], Broker::ours(1).alter(1, &[1, 2], acknowledged));
+            let host = ALL[random.usize(..3)];
+            let alter = Broker::ours(1).alter(1, &[1, 2], acknowledged);
             let pending = tokio::spawn(world.node(world.elected_leader().await).handle(0, alter));
             sleep(Duration::from_millis(random.u64(..8))).await;
+
             let fault = random.u8(..4);
             match fault {
                 0 => world.kill(host).await,
@@ -393,10 +409,12 @@ async fn random_faults_lose_no_commit() {
                 _ => world.kill_controllers().await,
             }
             pause(&mut random).await;
+
             world.net.heal();
             for stopped in ALL.into_iter().filter(|other| fault == 3 || (fault < 2 && *other == host)) {
                 world.boot(stopped, THREE).await;
             }
+
             acknowledged += i32::from(pending.await.unwrap().is_success());
             sleep(Duration::from_secs(2)).await;
             world.ready(&ALL).await;

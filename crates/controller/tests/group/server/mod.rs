@@ -95,7 +95,9 @@ impl World {
 
     /// Lets a broker send heartbeats, the first one now.
     fn run_broker(&self, broker: &Broker) {
-        let (roster, connection, heartbeat) = (self.roster.clone(), connection_of(broker.id), broker.heartbeat());
+        let roster = self.roster.clone();
+        let connection = connection_of(broker.id);
+        let heartbeat = broker.heartbeat();
         let send = move || roster.lock().nodes().for_each(|node| drop(node.handle(connection, heartbeat.clone())));
         send();
         let mut task = JoinSet::new();
@@ -114,7 +116,9 @@ impl World {
 
     fn kill_broker(&self, id: i64) {
         self.silence_broker(id);
-        self.roster.lock().nodes().for_each(|node| node.closed(connection_of(id)));
+        for node in self.roster.lock().nodes() {
+            node.closed(connection_of(id));
+        }
     }
 
     /// Makes broker 1 the master of epoch 1, and broker 2 its slave in the set of epoch 2.

@@ -40,7 +40,9 @@ impl Broker {
         let Some(report) = &self.report else { return request };
         let mut body = serde_json::to_value(report).unwrap();
         body["hasCrashed"] = self.has_crashed.into();
-        self.flags.iter().for_each(|flag| body[*flag] = true.into());
+        for flag in self.flags {
+            body[*flag] = true.into();
+        }
         request.body(serde_json::to_vec(&body).unwrap())
     }
 

@@ -146,9 +146,11 @@ fn a_newcomer_without_a_response_counts_until_the_epoch_rises() {
         assert_eq!((master.proposal_after(0), master.confirmed), (Some(vec![1]), 0));
         master
     };
+
     let mut master = gone();
     master.commit(2, &[1]);
     assert_eq!((master.proposal_after(0), master.confirmed), (None, 10));
+
     let mut master = gone();
     assert_eq!(master.set.finish(Outcome::RejectedAsUnchanged, master.now), Err(NeedsElection));
 }
@@ -272,7 +274,9 @@ impl Model {
 
     fn apply(&mut self, event: Event) {
         let id = |slave: usize| slave as MemberId + 2;
-        let (master, current) = (&mut self.master, self.history.last().unwrap().clone());
+        let master = &mut self.master;
+        let current = self.history.last().unwrap().clone();
+
         match event {
             Event::Append => master.append(10),
             Event::Review => {
@@ -317,7 +321,7 @@ impl Model {
                 self.history.push(SyncState { epoch: current.epoch + 1, members, ..current });
             }
             Event::Learn(age) => {
-                _ = master.set.commit(self.history.iter().rev().nth(age).unwrap_or(&current), master.now)
+                master.set.commit(self.history.iter().rev().nth(age).unwrap_or(&current), master.now);
             }
             Event::Finish(outcome) => {
                 let Some(is_committed) = self.is_committed.take() else { return };
@@ -329,6 +333,7 @@ impl Model {
             }
             Event::Copy(..) | Event::Shrink(_) => {}
         }
+
         for member in self.committed().members.iter().filter(|member| **member != ME) {
             assert!(self.replicas[*member as usize - 2].promised >= self.master.confirmed, "{member} lacks records");
         }
@@ -343,9 +348,12 @@ proptest! {
         members in prop::sample::select(vec![vec![1], vec![1, 2], vec![1, 2, 3]]),
         events in prop::collection::vec(event(), 0..150),
     ) {
-        let (master, history) = (Master::new(&members), vec![state(1, &members)]);
+        let master = Master::new(&members);
+        let history = vec![state(1, &members)];
         let mut model = Model { master, replicas: Default::default(), history, requests: Vec::new(), is_committed: None };
-        events.into_iter().for_each(|event| model.apply(event));
+        for event in events {
+            model.apply(event);
+        }
 
         let copies = [0, 1, 2].map(|slave| Event::Copy(slave, i64::MAX, false));
         let calm = [Event::Wait(400), Event::Review, Event::Deliver(0), Event::Learn(0), Event::Finish(Outcome::Rejected)];
