@@ -10,13 +10,24 @@ from runner.machine import until
 from runner.page import BLOCK
 from runner.result import Failure, is_rpc_timeout
 
-GUIDES = ["remoting", "spring", "filtering", "secure-clients", "ordered", "delayed", "transactions", "retries"]
+GUIDES = [
+    "remoting",
+    "spring",
+    "filtering",
+    "secure-clients",
+    "ordered",
+    "delayed",
+    "transactions",
+    "retries",
+    "gray-release",
+    "missing-messages",
+]
 PAGES = [*(f"developing/{name}" for name in GUIDES), "concepts/from-kafka"]
 SETUP = ROOT / "docs/developing/setup.md"
 EXAMPLE_LINK = re.compile(r"\]\(\.\./\.\./(examples/[^)]+)\)")
 # Jobs have no network, so the kits stand in for what Maven and pip would download. The job `examples` compares the versions.
 PRELUDE = """set -eu
-export PIP_NO_INDEX=1
+export PIP_NO_INDEX=1 MQADMIN_STRICT_EXIT=1
 raptormq() { "$RAPTORMQ_BIN" "$@"; }
 python3() { [ "$1 $2" = "-m venv" ] && ln -s "$CACHE/python-grpc" "$3"; }
 jvm() { java -Duser.home="$HOME/clients" ${MAVEN_OPTS-} -cp "$CACHE/$1/classes:$CACHE/$2/lib/*" "${@:3}"; }
@@ -24,6 +35,7 @@ mvn() {
   case "$(grep -o 'rocketmq-[a-z-]*' pom.xml) ${*%=*}" in
     "rocketmq-client-java -q compile exec:java -Dexec.mainClass") jvm examples java-grpc "${4#*=}" ;;
     "rocketmq-client -q compile exec:java -Dexec.mainClass") jvm java-remoting java-remoting "${4#*=}" ;;
+    "rocketmq-client -q compile exec:java -Dexec.mainClass -Dexec.args") jvm java-remoting java-remoting "${4#*=}" ${5#*=} ;;
     # The first send loads much of the client, which counts towards its timeout.
     "rocketmq-spring-boot-starter -q spring-boot:run")
       jvm spring-boot spring-boot example.HelloApplication --rocketmq.producer.send-message-timeout=60000 ;;
@@ -37,6 +49,12 @@ def is_excerpt(excerpt: str, program: Path) -> bool:
     """Whether the program has these lines, apart from their common indentation."""
     lines, count = program.read_text().splitlines(keepends=True), len(excerpt.splitlines())
     return any(textwrap.dedent("".join(lines[start : start + count])) == excerpt for start in range(len(lines)))
+
+
+def is_shown(printed: str, shown: str) -> bool:
+    """Whether the output is exactly what the page shows. A `…` stands for text within one line, such as an id or a time."""
+    pattern = ".+".join(re.escape(part) for part in shown.split("…"))
+    return re.fullmatch(pattern, printed) is not None
 
 
 @pytest.mark.interop
@@ -82,7 +100,7 @@ def test_guide(job, page):
     is_final = not is_rpc_timeout(shell.output)
     job.check(shell.status == 0, Failure(shell.ending(), is_final=is_final))
     for path, expected in outputs.items():
-        printed = path.read_text() if path.exists() else None
-        job.check(printed == expected, Failure(f"{page.name} shows {expected!r}, but got {printed!r}", is_final=is_final))
+        printed = path.read_text() if path.exists() else ""
+        job.check(is_shown(printed, expected), Failure(f"{page.name} shows {expected!r}, but got {printed!r}", is_final=is_final))
     server.stop()
     job.check(server.status == 0, Failure(server.ending()))
