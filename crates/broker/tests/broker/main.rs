@@ -62,3 +62,4 @@ mod tiered;
 mod timer;
 mod transactions;
 mod users;
+mod waits;

@@ -10,7 +10,7 @@ use crate::tables::probes::{body, request};
 use crate::{metrics, tables};
 
 /// A master with one message and the users `a`, `b` and `c`, and its slave, which is stopped.
-async fn pair() -> (Cluster, Rig, Rig) {
+pub(crate) async fn pair() -> (Cluster, Rig, Rig) {
     let names = name_server().await;
     let [master, mut slave] = [(0, BrokerRole::AsyncMaster), (1, BrokerRole::Slave)].map(|role| {
         Rig::with(|settings| {
@@ -36,7 +36,7 @@ async fn pair() -> (Cluster, Rig, Rig) {
 }
 
 /// Starts the slave, and has it make changes and store a message as master. Its next start is as a slave again.
-async fn lead(slave: &mut Rig, changes: &[&str]) {
+pub(crate) async fn lead(slave: &mut Rig, changes: &[&str]) {
     slave.start();
     let peer = promote(slave).await;
     for change in changes {
