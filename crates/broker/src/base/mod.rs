@@ -8,6 +8,7 @@ pub(crate) mod budget;
 pub(crate) mod failure;
 pub(crate) mod import_command;
 pub(crate) mod io_thread;
+pub(crate) mod last_warning;
 pub(crate) mod limits;
 pub(crate) mod location;
 pub(crate) mod parallel;

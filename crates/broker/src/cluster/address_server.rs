@@ -10,6 +10,7 @@ use raptormq_remoting::query_address_server;
 use tokio::sync::watch;
 
 use super::Cluster;
+use crate::base::last_warning::LastWarning;
 use crate::peers::name_servers::{NameServers, Source};
 
 /// Keeps the list of name servers up to date until the future is dropped.
@@ -46,25 +47,23 @@ async fn replaced(known: &mut watch::Receiver<NameServers>, source: &Source) {
 
 /// Polls the address server. `take` returns whether the list changed. On errors, the last list stays in use.
 async fn fetch(cluster: &Cluster, url: &str, interval: Duration, take: impl Fn(Vec<String>) -> bool) {
-    let mut is_failing = false;
+    let mut warning = LastWarning::default();
     loop {
         match query_address_server(url).await {
             Ok(names) => {
+                let was_failing = warning.clear();
                 let list = names.join(";");
                 if take(names) {
                     tracing::info!(url, list, "name server list updated from the address server");
-                } else if is_failing {
+                } else if was_failing {
                     tracing::info!(url, "the address server is reachable again");
                 }
-                is_failing = false;
             }
             Err(error) => {
-                // Log once per outage.
-                if !is_failing {
+                if warning.is_first() {
                     let known = cluster.registrar.names().join(";");
                     tracing::warn!(%error, known, "cannot query the address server; keeping the current name servers and retrying");
                 }
-                is_failing = true;
             }
         }
         tokio::time::sleep(interval).await;

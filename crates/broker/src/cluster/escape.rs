@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::{Cluster, routes};
+use crate::base::last_warning::LastWarning;
 use crate::core::Core;
 use crate::deferred::schedule::Due;
 use crate::metadata::names;
@@ -71,7 +72,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
         }
     };
     let mut route_cache = RouteCache::default();
-    let mut last_logged = String::new();
+    let mut warning = LastWarning::default();
     loop {
         if !cluster.core.members.is_acting_master() || cluster.core.role.has_diverged() {
             route_cache.known.clear();
@@ -82,10 +83,8 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
             Ok(0) => POLL_INTERVAL,
             Ok(_) => Duration::ZERO,
             Err(reason) => {
-                // Log only when the reason changes.
-                if reason != last_logged {
+                if warning.is_new(&reason) {
                     tracing::warn!(reason, "cannot send a delayed message to another broker; retrying");
-                    last_logged = reason;
                 }
                 RETRY
             }

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::configured::follow;
 use super::{Cluster, log_comparison, rocksdb_master};
+use crate::base::last_warning::LastWarning;
 use crate::metadata::names;
 use crate::tables::State;
 use crate::tables::peer::{INTERVAL_SHORT, Link, TIMEOUT};
@@ -210,7 +211,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client, interval: Duratio
 
 async fn copy_periodically(slave: &Slave, interval: Duration) {
     let Slave { cluster, client, .. } = slave;
-    let mut last_logged = String::new();
+    let mut warning = LastWarning::default();
     let (state, session) = (cluster.tables(), Session::new(cluster.tables()));
     let mut last = LastCopy { state, session, log_end: None, topics_changed_ms: 0, version: None, served: None };
     let mut examined = None;
@@ -237,7 +238,7 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
         cluster.table_copies.tables.record(&copied);
         match copied {
             Ok(()) => {
-                last_logged.clear();
+                warning.clear();
                 last.version = version.map(|version| version.tables);
                 last.note_copy(log_end, version.map(|version| version.request));
                 if closes_within(&mut last, slave, &master, interval, begin.elapsed() * REST_FACTOR).await {
@@ -245,10 +246,8 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
                 }
             }
             Err(reason) => {
-                // Log only when the reason changes.
-                if reason != last_logged {
+                if warning.is_new(&reason) {
                     tracing::warn!(master, reason, "cannot copy topics, groups and offsets from the master; retrying");
-                    last_logged = reason;
                 }
                 last.session.master_is_away();
                 last.served = None;

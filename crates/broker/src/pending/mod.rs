@@ -18,6 +18,7 @@ use raptormq_store::Inquiry;
 use raptormq_tier::Tier;
 
 use self::census::{Census, IdleWheel};
+use crate::base::last_warning::LastWarning;
 use crate::core::Core;
 use crate::deferred::alarm::Alarm;
 use crate::lite::backlog::Backlog;
@@ -41,7 +42,9 @@ pub(crate) fn run(pops: &Pops, tier: Option<&Tier>, alarm: &Arc<Alarm>) {
     let store = &deferred.core.store;
     let woken = Arc::clone(alarm);
     store.on_inquiry(move || woken.ring(i64::MIN));
-    let (mut last, mut pause, mut last_error) = (None, BACKOFF.min, None);
+    let mut last = None;
+    let mut pause = BACKOFF.min;
+    let mut warning = LastWarning::default();
     let mut lite_entries = LiteEntries { log_min: 0, at: Instant::now(), rest: Duration::ZERO };
     let mut idle_wheel = IdleWheel::default();
     while alarm.begin() {
@@ -54,11 +57,14 @@ pub(crate) fn run(pops: &Pops, tier: Option<&Tier>, alarm: &Arc<Alarm>) {
         let rest = pause.max(began.elapsed() * REST_FACTOR);
         let released = tier.map_or(Ok(()), |tier| lite_entries.release(&deferred.core, tier));
         let error = answered.and(released).err().filter(|error| error.kind() != io::ErrorKind::WouldBlock);
-        let error = error.map(|error| error.to_string());
-        if error.is_some() && error != last_error {
-            tracing::warn!(error, "cannot find the pending messages of a commit log file; will retry");
+        if let Some(error) = error {
+            if warning.is_new(&error) {
+                let error = error.to_string();
+                tracing::warn!(error, "cannot find the pending messages of a commit log file; will retry");
+            }
+        } else {
+            warning.clear();
         }
-        last_error = error;
         let idle = if tier.is_some() { BACKOFF.max } else { PAUSE_IDLE };
         alarm.wait(0, if store.inquiry().is_some() { rest } else { idle });
     }

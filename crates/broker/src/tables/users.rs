@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::declaration::{Bucket, Declaration, File, Journal, OnDeletion, Polling};
 use super::peer::{INTERVAL, INTERVAL_SHORT, Link, TIMEOUT};
 use super::rows::{RowAccess, Rows, decode, encode, rules};
+use crate::base::last_warning::LastWarning;
 use crate::core::Core;
 use crate::core::access_control::Access;
 
@@ -72,25 +73,26 @@ fn apply(access: &Access, row: Row) -> serde_json::Result<()> {
 
 /// Copies periodically until the future is dropped.
 async fn run(link: &dyn Link) {
-    let (access, mut last_logged) = (&link.state().core.access, None);
+    let access = &link.state().core.access;
+    let mut warning = LastWarning::default();
     while access.control.users().is_some() {
         let Some(master) = link.master_address() else {
             tokio::time::sleep(INTERVAL_SHORT).await;
             continue;
         };
         let copied = try_copy(link, &master).await;
-        if let Some(reason) = copied.as_ref().err().filter(|reason| last_logged.as_ref() != Some(*reason)) {
-            tracing::warn!(
-                master,
-                reason = reason.to_string(),
-                "cannot copy users and policies from the master; retrying"
-            );
+        if let Err(error) = &copied {
+            if warning.is_new(error) {
+                let reason = error.to_string();
+                tracing::warn!(master, reason, "cannot copy users and policies from the master; retrying");
+            }
+        } else {
+            warning.clear();
         }
         // A master without users is not a failed copy: a rolling restart that enables authentication at the slaves
         // first must be able to proceed to the master.
         let missed = copied.as_ref().err().filter(|reason| **reason != CopyError::NoUsers);
         link.users_copied(missed.map_or(Ok(()), |reason| Err(reason.to_string())));
-        last_logged = copied.err();
         tokio::time::sleep(INTERVAL).await;
     }
 }

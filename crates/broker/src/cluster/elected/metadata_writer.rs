@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 use super::context::Context;
+use crate::base::last_warning::LastWarning;
 use crate::core::Core;
 use crate::core::quorum::{Quorum, append_marker};
 use crate::metadata::names::SYNC_QUEUE_ID;
@@ -21,7 +22,8 @@ const DELETION_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// Writes the metadata periodically and on request, until the future is dropped.
 pub(super) async fn run(quorum: &Quorum, context: &Context) {
-    let (mut was_written, mut needs_sync) = (true, false);
+    let mut warning = LastWarning::default();
+    let mut needs_sync = false;
     loop {
         let request_count = quorum.metadata_request_count.load(Ordering::Acquire);
         needs_sync |= quorum.is_sync_requested.swap(false, Ordering::AcqRel);
@@ -29,14 +31,14 @@ pub(super) async fn run(quorum: &Quorum, context: &Context) {
         if written.is_ok() {
             quorum.metadata_confirmed.advance(request_count);
             needs_sync = false;
+            warning.clear();
         }
         if let Err(error) = &written
-            && was_written
+            && warning.is_first()
             && !context.cluster.core.is_fenced()
         {
             tracing::warn!(%error, "cannot replicate topics, groups and offsets to the slaves; retrying");
         }
-        was_written = written.is_ok();
         // Wait for a request or for the interval, whichever comes first.
         let _ = timeout(WRITE_INTERVAL, quorum.metadata_requested.notified()).await;
     }

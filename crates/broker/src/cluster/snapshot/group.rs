@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use raptormq_remoting::Client;
 
+use crate::base::last_warning::LastWarning;
 use crate::cluster::{Cluster, group_clients, membership};
 
 pub(super) struct Group {
@@ -14,14 +15,14 @@ pub(super) struct Group {
     pub(super) client: Client,
     name_server_client: Client,
     /// The last warning of each part, which is not repeated.
-    logged: BTreeMap<&'static str, String>,
+    warnings: BTreeMap<&'static str, LastWarning>,
 }
 
 impl Group {
     /// The group as a master sees it.
     pub(super) fn new(cluster: Arc<Cluster>, name_server_client: Client) -> Group {
         let client = group_clients::group_client(&cluster, &name_server_client, false);
-        Group { cluster, master: None, client, name_server_client, logged: BTreeMap::new() }
+        Group { cluster, master: None, client, name_server_client, warnings: BTreeMap::new() }
     }
 
     /// Returns whether the master has changed.
@@ -45,9 +46,8 @@ impl Group {
     }
 
     pub(super) fn warn(&mut self, part: &'static str, reason: String) {
-        if self.logged.get(part) != Some(&reason) {
+        if self.warnings.entry(part).or_default().is_new(&reason) {
             tracing::warn!(reason, master = self.master, "cannot copy {part}; retrying");
-            self.logged.insert(part, reason);
         }
     }
 }
