@@ -6,79 +6,95 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raptormq_protocol::body::KVTable;
-use raptormq_protocol::code::RequestCode;
 use raptormq_tier::{Standing, Tier};
 use tokio::time::{Instant, timeout_at};
 
 use super::replica::Replica;
 use super::role_change::{NextRole, transition};
 use super::{Cluster, configured, group_clients};
+use crate::core::obstacle::Obstacle;
 use crate::core::role::Admission;
 use crate::journal::handover;
 use crate::tables::peer;
-use crate::tiering::{CATALOG_ID_FIELD, UPLOADER_FIELD};
 
 /// How long sends are held. Clients time out after 3 s.
 const HOLD_MAX: Duration = Duration::from_millis(2500);
-/// Why sends are rejected after that.
-const CHECK_OVERDUE: &str = "this master is still reading the catalog of its bucket; try again";
 
 /// Runs the terms of a master with a configured role, until the future is dropped.
 pub(super) async fn lead(replica: Arc<Replica>) {
-    let (cluster, core) = (&*replica.cluster, &*replica.cluster.core);
-    // The slaves come before the bucket, which lacks the newest and the waiting messages. Only one of them may extend the
-    // log at a time, and neither extends that of a new store.
+    let cluster = &*replica.cluster;
+    let core = &*cluster.core;
+
+    // The slaves come before the bucket, which lacks the newest and the waiting messages. Only one of these sources may
+    // extend the log at a time, and neither extends the log of a new store.
     let is_empty = core.store.log_max_offset() == 0;
     let compares_logs = core.role.master.get().is_none() && (is_empty || !cluster.tiering.is_started());
     if is_empty && core.lineage.latest().is_none() {
         start_tier(cluster);
     }
-    if compares_logs {
-        look_for_original(&replica).await;
-        let is_follower = || core.lineage.snapshot(&core.store).is_follower;
-        let was_follower = is_follower();
-        if !configured::lead::prepare(&replica).await {
-            return;
-        }
-        // It has adopted the terms of its successor, and takes the bucket back as a promoted slave would.
-        if is_follower() && !was_follower && configured::lead::running_master(&replica.cluster).await.is_none() {
-            cluster.tiering.demote();
-            cluster.tiering.promote();
-        }
+    if compares_logs && !catch_up_with_group(&replica).await {
+        return;
     }
     start_tier(cluster);
+
     loop {
         if core.role.master.get().is_none() {
             until_permitted(cluster).await;
             transition(cluster, NextRole::Master(None));
         }
         handover::end(core);
+
         tokio::select! {
             () = until_behind(cluster) => {}
             () = configured::watch_pauses(&replica) => return,
         }
+
         cluster.terms.end();
-        cluster.tiering.tier().inspect(|tier| tier.end_appending());
+        if let Some(tier) = cluster.tiering.tier() {
+            tier.end_appending();
+        }
     }
 }
 
-/// At a store that was just restored: asks the catalog's writer whether it runs. The tier asks through the bucket, where
-/// neither a release before 0.5.0 responds, nor a master that has lost its access.
+/// Copies what only a slave has. Returns `false` if another master has replaced this one.
+async fn catch_up_with_group(replica: &Arc<Replica>) -> bool {
+    let cluster = &replica.cluster;
+    let core = &*cluster.core;
+    look_for_original(replica).await;
+
+    let was_follower = core.lineage.snapshot(&core.store).is_follower;
+    if !configured::lead::prepare(replica).await {
+        return false;
+    }
+
+    // A master that has adopted the terms of its successor takes the bucket back, as a promoted slave would.
+    let has_adopted_terms = !was_follower && core.lineage.snapshot(&core.store).is_follower;
+    if has_adopted_terms && configured::lead::running_master(cluster).await.is_none() {
+        cluster.tiering.demote();
+        cluster.tiering.promote();
+    }
+    true
+}
+
+/// At a store that was just restored: queries whether the catalog's writer still runs. The tier queries that through the
+/// bucket, but a release before 0.5.0 does not respond there, and neither does a master that has lost its access.
 async fn look_for_original(replica: &Replica) {
     let cluster = &replica.cluster;
     let store = &cluster.core.store;
+
     // A restore begins the log after the bucket's, with one record.
     let is_restored = store.last_record_offset().is_some_and(|last| last > 0 && last == store.log_min_offset());
-    let may_take_over = is_restored && !cluster.core.settings().tier.read_only;
-    let Some(tier) = cluster.tiering.tier().filter(|_| may_take_over) else { return };
+    if !is_restored || cluster.core.settings().tier.read_only {
+        return;
+    }
+
+    let Some(tier) = cluster.tiering.tier() else { return };
     let Some(uploader) = tier.uploader_address() else { return };
+    let catalog_id = tier.catalog_id();
     let client = group_clients::group_client(cluster, &replica.client, false);
-    let catalog_id = tier.catalog_id().map(|id| id.to_string());
-    let is_uploading = |KVTable { table }| {
-        table.get(UPLOADER_FIELD).is_some_and(|it| it == "true") && table.get(CATALOG_ID_FIELD) == catalog_id.as_ref()
-    };
-    if peer::fetch(&client, &uploader, RequestCode::GET_BROKER_RUNTIME_INFO).await.is_ok_and(is_uploading) {
+    let Ok(status) = peer::status(&client, &uploader).await else { return };
+
+    if status.tier.is_uploader == Some(true) && status.tier.catalog_id == catalog_id {
         raptormq_tier::unstable::note_running_original(tier);
         leave_listing_to_original(cluster, tier);
     }
@@ -109,7 +125,10 @@ pub(super) async fn elect(cluster: &Cluster) -> Option<Elect<'_>> {
             () = until_outranked(cluster) => return None,
         }
     }
-    cluster.tiering.tier().inspect(|tier| admit(cluster, tier.standing().as_ref()));
+
+    if let Some(tier) = cluster.tiering.tier() {
+        admit(cluster, tier.standing().as_ref());
+    }
     Some(elect)
 }
 
@@ -118,7 +137,9 @@ pub(super) struct Elect<'a>(&'a Cluster);
 
 impl Drop for Elect<'_> {
     fn drop(&mut self) {
-        if let Some(tier) = self.0.tiering.tier().filter(|_| self.0.core.is_slave()) {
+        if self.0.core.is_slave()
+            && let Some(tier) = self.0.tiering.tier()
+        {
             tier.demote();
             self.0.core.role.set_admission(Admission::Open);
         }
@@ -148,11 +169,14 @@ async fn until_outranked(cluster: &Cluster) {
     }
 }
 
+/// Waits until the tier lets the broker append.
 async fn until_permitted(cluster: &Cluster) {
     let Some(tier) = cluster.tiering.tier() else { return };
     if cluster.core.role.admission() == Admission::Checking && hold(cluster, tier).await {
-        return leave_listing_to_original(cluster, tier);
+        leave_listing_to_original(cluster, tier);
+        return;
     }
+
     loop {
         let standing = tier.standing();
         let may_append = tier.begin_appending();
@@ -165,7 +189,7 @@ async fn until_permitted(cluster: &Cluster) {
     }
 }
 
-/// A copy must not replace its running original at the name servers either, not even while that restarts.
+/// A copy must not replace its running original at the name servers either, not even while the original restarts.
 fn leave_listing_to_original(cluster: &Cluster, tier: &Tier) {
     let is_copy = cluster.elected.is_none() && raptormq_tier::unstable::has_running_original(tier);
     if cluster.registrar.is_replaced.swap(is_copy, Ordering::AcqRel) != is_copy {
@@ -180,24 +204,30 @@ async fn hold(cluster: &Cluster, tier: &Tier) -> bool {
         let standing = tier.standing();
         if tier.begin_appending() {
             return true;
-        } else if timeout_at(deadline, tier.standing_change(standing.as_ref())).await.is_err() {
+        }
+
+        if timeout_at(deadline, tier.standing_change(standing.as_ref())).await.is_err() {
             admit(cluster, standing.as_ref());
             return false;
         }
     }
 }
 
+/// Accepts or rejects sends according to the standing, and logs a change.
 fn admit(cluster: &Cluster, standing: Option<&Standing>) {
     let role = &cluster.core.role;
     let admission = match standing {
         None | Some(Standing::Agreed) => Admission::Open,
-        Some(Standing::Behind(reason) | Standing::Diverged(reason)) => Admission::Closed(reason.clone()),
-        Some(_) => Admission::Closed(CHECK_OVERDUE.to_owned()),
+        Some(Standing::Behind(reason) | Standing::Diverged(reason)) => {
+            Admission::Closed(Obstacle::Bucket { reason: reason.clone(), loss: None })
+        }
+        Some(_) => Admission::Closed(Obstacle::ReadingCatalog),
     };
+
     match (role.admission(), &admission) {
         (Admission::Closed(_), Admission::Open) => tracing::info!("the log agrees with the bucket; accepting sends"),
-        (Admission::Open | Admission::Checking, Admission::Closed(reason)) => {
-            tracing::warn!(target: raptormq_config::TERMINAL, "rejecting sends: {reason}");
+        (Admission::Open | Admission::Checking, Admission::Closed(obstacle)) => {
+            tracing::warn!(target: raptormq_config::TERMINAL, "rejecting sends: {obstacle}");
         }
         _ => {}
     }

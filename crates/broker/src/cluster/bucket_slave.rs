@@ -1,24 +1,22 @@
 //! With tiered storage, a slave checks that it shares its master's bucket, and skips what the master has only there.
 
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_config::TERMINAL;
-use raptormq_protocol::body::KVTable;
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::unstable::BrokerStatus;
 use raptormq_remoting::Client;
-use raptormq_store::PendingCounts;
+use raptormq_store::{Inquiry, PendingCounts};
 use raptormq_tier::Tier;
 use tokio::time::{Instant, sleep};
 
 use super::{Cluster, group_clients};
+use crate::core::Core;
 use crate::tables::peer;
-use crate::tiering::{CATALOG_ID_FIELD, UPLOADED_OFFSET_FIELD, UPLOADER_FIELD};
 
 /// How often a slave looks for a new connection to its master.
 const TICK: Duration = Duration::from_millis(250);
-/// How often it asks a master that has no catalog yet, and one that has.
+/// How often a slave queries a master that has no catalog yet, and a master that has one.
 const UNKNOWN_INTERVAL: Duration = Duration::from_secs(5);
 const KNOWN_INTERVAL: Duration = Duration::from_secs(60);
 /// How often a full slave asks a master that still has the file which it waits for.
@@ -30,121 +28,167 @@ const COMPARISON_INTERVAL: Duration = Duration::from_millis(10);
 /// Learns whether the master has a bucket, and which catalog it uses, until the future is dropped.
 pub(super) async fn compare_catalogs(cluster: Arc<Cluster>, client: Client) {
     let client = group_clients::group_client(&cluster, &client, true);
-    let mut asked: Option<(String, Instant)> = None;
+    // The master that was last queried, and when the next query is due.
+    let mut queried: Option<(String, Instant)> = None;
+
     loop {
         sleep(TICK).await;
-        let is_following = cluster.core.is_slave() && cluster.following.status().is_connected;
-        let Some(master) = cluster.registrar.log_master_addr().filter(|_| is_following) else {
-            asked = None;
+        let Some(master) = connected_master(&cluster) else {
+            queried = None;
             continue;
         };
-        if asked.as_ref().is_some_and(|(address, until)| *address == master && Instant::now() < *until) {
+        if queried.as_ref().is_some_and(|(address, due)| *address == master && Instant::now() < *due) {
             continue;
         }
-        let info = runtime_info(&client, &master).await;
-        let Some(tier) = cluster.tiering.tier() else {
-            if !info.table.is_empty() {
-                cluster.tiering.note_master(info.table.contains_key(UPLOADED_OFFSET_FIELD));
-            }
-            asked = Some((master, Instant::now() + KNOWN_INTERVAL));
-            continue;
-        };
-        let id = field(&info, CATALOG_ID_FIELD);
-        // Release 0.3.0 reports no id.
-        let has_catalog = id.is_some() || field::<i64>(&info, UPLOADED_OFFSET_FIELD) > Some(0);
-        if has_catalog {
-            tier.expect_catalog(id);
-        }
-        asked = Some((master, Instant::now() + if has_catalog { KNOWN_INTERVAL } else { UNKNOWN_INTERVAL }));
+
+        let interval = learn_catalog(&cluster, &client, &master).await;
+        queried = Some((master, Instant::now() + interval));
     }
+}
+
+fn connected_master(cluster: &Cluster) -> Option<String> {
+    if !cluster.core.is_slave() || !cluster.following.status().is_connected {
+        return None;
+    }
+    cluster.registrar.log_master_addr()
+}
+
+/// Queries the master once, and returns the time until the next query.
+async fn learn_catalog(cluster: &Cluster, client: &Client, master: &str) -> Duration {
+    let status = peer::status(client, master).await;
+    let Some(tier) = cluster.tiering.tier() else {
+        if let Ok(status) = status {
+            cluster.tiering.note_master(status.tier.uploaded_offset.is_some());
+        }
+        return KNOWN_INTERVAL;
+    };
+    let Ok(status) = status else { return UNKNOWN_INTERVAL };
+
+    // Release 0.3.0 reports no id.
+    let has_catalog = status.tier.catalog_id.is_some() || status.tier.uploaded_offset > Some(0);
+    if !has_catalog {
+        return UNKNOWN_INTERVAL;
+    }
+
+    tier.expect_catalog(status.tier.catalog_id);
+    KNOWN_INTERVAL
 }
 
 /// Lets a slave with a full disk delete the files that its master has emptied and deleted, until the future is dropped.
 ///
 /// A slave learns that their messages are no longer pending from later records, for which it may have no space.
 pub(super) async fn release_emptied_files(cluster: Arc<Cluster>, client: Client) {
-    let (Some(tier), core) = (cluster.tiering.tier(), &cluster.core) else { return };
+    let Some(tier) = cluster.tiering.tier() else { return };
+    let core = &*cluster.core;
     let client = group_clients::group_client(&cluster, &client, true);
-    let blocked = || {
-        let is_stuck = core.is_slave() && !core.store.is_writeable();
-        let inquiry = is_stuck.then(|| core.store.inquiry()).flatten().filter(|inquiry| inquiry.is_archived)?;
-        Some((inquiry, core.store.pending_statistics().blocking)).filter(|(_, pending)| !pending.is_empty())
-    };
+
     loop {
         sleep(TICK).await;
-        let master = || cluster.registrar.log_master_addr().or_else(|| tier.uploader_address());
-        let Some(master) = blocked().and_then(|_| master()) else { continue };
-        let info = runtime_info(&client, &master).await;
-        // A broker that reports this catalog has the same log, and keeps a file until it is emptied.
-        let has_same_catalog = tier.catalog_id().is_some_and(|id| field::<u64>(&info, CATALOG_ID_FIELD) == Some(id));
-        let start = field::<i64>(&info, "commitLogMinOffset").filter(|_| has_same_catalog);
-        match blocked().filter(|(inquiry, _)| start.is_some_and(|start| inquiry.file_end <= start)) {
-            Some((inquiry, pending)) => {
-                tracing::warn!(
-                    inquiry.file_end,
-                    %pending,
-                    "the disk is full, so this slave releases a commit log file that its master has deleted; until it \
-                     has caught up, it may lack that file's pending messages"
-                );
-                core.store.answer_inquiry(inquiry, PendingCounts::default());
-            }
-            None => sleep(FULL_INTERVAL).await,
+        if blocking_file(core).is_none() {
+            continue;
+        }
+
+        let Some(master) = cluster.registrar.log_master_addr().or_else(|| tier.uploader_address()) else { continue };
+        let status = status_or_unknown(&client, &master).await;
+
+        // A broker that reports this catalog has the same log, and keeps a file until the file is emptied.
+        let has_same_catalog = status.tier.catalog_id.is_some() && status.tier.catalog_id == tier.catalog_id();
+        if has_same_catalog
+            && let Some((inquiry, pending)) = blocking_file(core)
+            && status.log_start >= Some(inquiry.file_end)
+        {
+            tracing::warn!(
+                inquiry.file_end,
+                %pending,
+                "the disk is full, so this slave releases a commit log file that its master has deleted; until it has \
+                 caught up, it may lack that file's pending messages"
+            );
+            core.store.answer_inquiry(inquiry, PendingCounts::default());
+        } else {
+            sleep(FULL_INTERVAL).await;
         }
     }
+}
+
+/// The uploaded file that a slave with a full disk cannot delete, and the pending messages that keep the file.
+fn blocking_file(core: &Core) -> Option<(Inquiry, PendingCounts)> {
+    if !core.is_slave() || core.store.is_writeable() {
+        return None;
+    }
+
+    let inquiry = core.store.inquiry().filter(|inquiry| inquiry.is_archived)?;
+    let pending = core.store.pending_statistics().blocking;
+    if pending.is_empty() {
+        return None;
+    }
+    Some((inquiry, pending))
 }
 
 /// At a slave with a configured role whose master has deleted the rest of its log: drops the log, if the bucket has all
 /// of its messages, and begins again where the master's does.
 pub(super) async fn skip_deleted(cluster: &Cluster, client: &Client) {
-    let (Some(tier), store) = (cluster.tiering.tier(), &cluster.core.store) else { return };
-    let (registered, end) = (cluster.registrar.log_master_addr(), store.log_max_offset());
+    let Some(tier) = cluster.tiering.tier() else { return };
+    let store = &cluster.core.store;
+    let log_end = store.log_max_offset();
+    if log_end == 0 {
+        return;
+    }
+
     // Without a name server, the catalog names the master.
-    let Some(master) = registered.clone().or_else(|| tier.uploader_address()).filter(|_| end > 0) else { return };
-    let info = runtime_info(client, &master).await;
-    let is_master = registered.is_some() || field(&info, UPLOADER_FIELD) == Some(true);
-    let Some(start) = field::<i64>(&info, "commitLogMinOffset").filter(|start| is_master && *start > end) else {
+    let registered = cluster.registrar.log_master_addr();
+    let Some(master) = registered.clone().or_else(|| tier.uploader_address()) else { return };
+
+    let status = status_or_unknown(client, &master).await;
+    let is_master = registered.is_some() || status.tier.is_uploader == Some(true);
+    let Some(start) = status.log_start else { return };
+    if !is_master || start <= log_end {
+        return;
+    }
+
+    let has_same_catalog = match status.tier.catalog_id {
+        Some(id) => tier.catalog_id() == Some(id),
+        None => status.tier.uploaded_offset >= Some(log_end),
+    };
+    let Some(is_uploaded) = has_uploaded_log(tier).await else {
+        cluster.note_gap(start, "it continues there when it can read the bucket");
         return;
     };
-    let has_same_catalog = match field(&info, CATALOG_ID_FIELD) {
-        Some(id) => tier.catalog_id() == Some(id),
-        None => field::<i64>(&info, UPLOADED_OFFSET_FIELD) >= Some(end),
-    };
-    let deadline = Instant::now() + COMPARISON_MAX;
-    let is_uploaded = loop {
-        match tier.has_uploaded_log() {
-            None if Instant::now() < deadline => sleep(COMPARISON_INTERVAL).await,
-            answer => break answer,
-        }
-    };
-    match is_uploaded {
-        Some(true) if has_same_catalog => match store.restart_log_at(start) {
-            Ok(()) => tracing::warn!(
-                target: TERMINAL,
-                "this slave's commit log ended at offset {end}, but the master has deleted its own up to {start}; \
-                 continuing there, with the older messages in the bucket"
-            ),
-            Err(error) => cluster.report_gap(start, &format!("the log cannot be dropped: {error}")),
-        },
-        None => cluster.report_gap(start, "it continues there when it can read the bucket"),
-        Some(_) => cluster.report_gap(
-            start,
-            "the master's bucket is not known to have this slave's messages. Check tieredStoreUrl, or run `raptormq \
-             replicas resume`",
+    if !is_uploaded || !has_same_catalog {
+        let advice = "the master's bucket is not known to have this slave's messages. Check tieredStoreUrl, or run \
+                      `raptormq replicas resume`";
+        cluster.note_gap(start, advice);
+        return;
+    }
+
+    match store.restart_log_at(start) {
+        Ok(()) => tracing::warn!(
+            target: TERMINAL,
+            "this slave's commit log ended at offset {log_end}, but the master has deleted its own up to {start}; \
+             continuing there, with the older messages in the bucket"
         ),
+        Err(error) => cluster.note_gap(start, &format!("the log cannot be dropped: {error}")),
     }
 }
 
-/// Whether the master has found this slave's catalog to have its own log, up to this offset at least.
+/// Whether the bucket has all messages of this log; `None` if the tier has not compared them in time.
+async fn has_uploaded_log(tier: &Tier) -> Option<bool> {
+    let deadline = Instant::now() + COMPARISON_MAX;
+    loop {
+        let is_uploaded = tier.has_uploaded_log();
+        if is_uploaded.is_some() || Instant::now() >= deadline {
+            return is_uploaded;
+        }
+        sleep(COMPARISON_INTERVAL).await;
+    }
+}
+
+/// Whether the master has verified that this slave's catalog has the master's log, at least up to this offset.
 pub(super) async fn has_master_verified(tier: &Tier, client: &Client, master: &str, log_offset: i64) -> bool {
-    let info = runtime_info(client, master).await;
-    field(&info, CATALOG_ID_FIELD) == tier.catalog_id() && field(&info, UPLOADED_OFFSET_FIELD) >= Some(log_offset)
+    let status = status_or_unknown(client, master).await;
+    status.tier.catalog_id == tier.catalog_id() && status.tier.uploaded_offset >= Some(log_offset)
 }
 
-/// Empty if the master does not respond.
-async fn runtime_info(client: &Client, master: &str) -> KVTable {
-    peer::fetch(client, master, RequestCode::GET_BROKER_RUNTIME_INFO).await.unwrap_or_default()
-}
-
-fn field<T: FromStr>(info: &KVTable, key: &str) -> Option<T> {
-    info.table.get(key)?.parse().ok()
+/// Every field is unknown if the master does not respond.
+async fn status_or_unknown(client: &Client, master: &str) -> BrokerStatus {
+    peer::status(client, master).await.unwrap_or_default()
 }

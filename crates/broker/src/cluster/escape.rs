@@ -13,9 +13,9 @@ use raptormq_protocol::body::PERM_WRITE;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_protocol::message::properties::{self, Properties, name};
-use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::message::record::{RecordError, RecordView};
 use raptormq_protocol::route::TopicRouteData;
-use raptormq_remoting::{Client, Request};
+use raptormq_remoting::{CallError, Client, Request};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -38,6 +38,29 @@ const BATCH: usize = 64;
 const ROUTE_AGE_MAX: Duration = Duration::from_secs(30);
 /// The maximum number of cached routes. The cache is cleared when it is full.
 const ROUTES_MAX: usize = 4096;
+
+/// Why a due message was not sent to another broker.
+#[derive(Debug, thiserror::Error)]
+enum EscapeError {
+    /// The reader thread had ended before the request.
+    #[error(transparent)]
+    ReaderGone(#[from] mpsc::SendError<oneshot::Sender<Vec<Due>>>),
+    /// The reader thread ended without responding.
+    #[error(transparent)]
+    ReadAborted(#[from] oneshot::error::RecvError),
+    #[error(transparent)]
+    InvalidRecord(#[from] RecordError),
+    #[error("the message has no REAL_TOPIC property")]
+    NoRealTopic,
+    #[error("no name server responded")]
+    NoNameServer,
+    #[error("no other broker has a writable queue for topic {topic}")]
+    NoWritableQueue { topic: String },
+    #[error(transparent)]
+    Unreachable(#[from] CallError),
+    #[error("{address}: {code}: {remark}")]
+    Rejected { address: String, code: ResponseCode, remark: String },
+}
 
 /// A queue of another broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +105,8 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
         let pause = match send_due(&cluster, &client, &reader, &mut route_cache).await {
             Ok(0) => POLL_INTERVAL,
             Ok(_) => Duration::ZERO,
-            Err(reason) => {
+            Err(error) => {
+                let reason = error.to_string();
                 if warning.is_new(&reason) {
                     tracing::warn!(reason, "cannot send a delayed message to another broker; retrying");
                 }
@@ -116,13 +140,13 @@ async fn send_due(
     client: &Client,
     reader: &Reader,
     route_cache: &mut RouteCache,
-) -> Result<usize, String> {
+) -> Result<usize, EscapeError> {
     let (response, due) = oneshot::channel();
-    reader.send(response).map_err(|error| error.to_string())?;
-    let due = due.await.map_err(|error| error.to_string())?;
+    reader.send(response)?;
+    let due = due.await?;
     for batch in due.chunks(BATCH) {
         let mut sending = JoinSet::new();
-        let mut outcomes: Vec<Result<(), String>> = vec![Ok(()); batch.len()];
+        let mut outcomes: Vec<Result<(), EscapeError>> = batch.iter().map(|_| Ok(())).collect();
         for (position, one) in batch.iter().enumerate() {
             let Some(record) = one.record.clone() else { continue };
             match route_cache.to(cluster, client, &record).await {
@@ -143,8 +167,8 @@ async fn send_due(
 }
 
 /// Advances each level up to its first failed message. Messages after that one will be sent again.
-fn note(cluster: &Cluster, batch: &[Due], outcomes: Vec<Result<(), String>>) -> Result<(), String> {
-    let mut failed: Vec<(i32, String)> = Vec::new();
+fn note(cluster: &Cluster, batch: &[Due], outcomes: Vec<Result<(), EscapeError>>) -> Result<(), EscapeError> {
+    let mut failed: Vec<(i32, EscapeError)> = Vec::new();
     for (one, outcome) in batch.iter().zip(outcomes) {
         match outcome {
             _ if failed.iter().any(|(level, _)| *level == one.level) => {}
@@ -157,7 +181,7 @@ fn note(cluster: &Cluster, batch: &[Due], outcomes: Vec<Result<(), String>>) -> 
 
 impl RouteCache {
     /// Chooses the message's destination. Returns `None` if it must not be delivered.
-    async fn to(&mut self, cluster: &Cluster, client: &Client, record: &Bytes) -> Result<Option<Target>, String> {
+    async fn to(&mut self, cluster: &Cluster, client: &Client, record: &Bytes) -> Result<Option<Target>, EscapeError> {
         let Ok(view) = RecordView::parse(record) else { return Ok(None) };
         let text = view.properties();
         let Some(topic) = Properties(&text).get(name::REAL_TOPIC) else { return Ok(None) };
@@ -169,10 +193,10 @@ impl RouteCache {
             Some((_, targets)) => Arc::clone(targets),
             None => {
                 let route = routes::route_of(cluster, client, topic).await;
-                let route = route.ok_or("no name server responded")?.unwrap_or_default();
+                let route = route.ok_or(EscapeError::NoNameServer)?.unwrap_or_default();
                 let targets = targets_of(&route, &cluster.core.settings().broker.broker_name);
                 if targets.is_empty() {
-                    return Err(format!("no other broker has a writable queue for topic {topic}"));
+                    return Err(EscapeError::NoWritableQueue { topic: topic.to_owned() });
                 }
                 if self.known.len() >= ROUTES_MAX {
                     self.known.clear();
@@ -202,11 +226,11 @@ fn targets_of(route: &TopicRouteData, own_name: &str) -> Targets {
 pub(crate) const ESCAPED_FIELD: &str = "escaped";
 
 /// Sends a message as its producer would have sent it without a delay.
-async fn send(core: &Core, client: &Client, record: &Bytes, target: &Target) -> Result<(), String> {
-    let view = RecordView::parse(record).map_err(|error| error.to_string())?;
+async fn send(core: &Core, client: &Client, record: &Bytes, target: &Target) -> Result<(), EscapeError> {
+    let view = RecordView::parse(record)?;
     let text = view.properties();
     let view_properties = Properties(&text);
-    let topic = view_properties.get(name::REAL_TOPIC).ok_or("the message has no REAL_TOPIC property")?;
+    let topic = view_properties.get(name::REAL_TOPIC).ok_or(EscapeError::NoRealTopic)?;
     let own_group = {
         let identity = &core.settings().broker;
         format!("InnerProducerGroup_{}_{}", identity.broker_name, identity.broker_id)
@@ -235,14 +259,18 @@ async fn send(core: &Core, client: &Client, record: &Bytes, target: &Target) -> 
         .field(ESCAPED_FIELD, "true")
         .field("bname", &target.broker_name)
         .body(body);
-    let response = client.call(&target.address, request, SEND_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let response = client.call(&target.address, request, SEND_TIMEOUT).await?;
     match response.code {
         // The message is stored in all of these cases.
         ResponseCode::SUCCESS
         | ResponseCode::FLUSH_DISK_TIMEOUT
         | ResponseCode::FLUSH_SLAVE_TIMEOUT
         | ResponseCode::SLAVE_NOT_AVAILABLE => Ok(()),
-        code => Err(format!("{}: {code}: {}", target.address, response.remark.unwrap_or_default())),
+        code => Err(EscapeError::Rejected {
+            address: target.address.clone(),
+            code,
+            remark: response.remark.unwrap_or_default(),
+        }),
     }
 }
 

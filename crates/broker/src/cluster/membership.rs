@@ -7,6 +7,7 @@
 //!
 //! Java: `BrokerController.java` (`syncBrokerMemberGroup`, `updateMinBroker`), `BrokerPreOnlineService.java`.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -25,7 +26,8 @@ use super::Cluster;
 use crate::core::Core;
 use crate::core::members::MASTER_ID;
 use crate::core::role::Admission;
-use crate::tables::{offset_sync, peer};
+use crate::tables::peer::{self, Malformed, PeerError};
+use crate::tables::{CopyError, offset_sync};
 
 /// The timeout for requests to name servers and other brokers. Java: `BrokerOuterAPI.java`.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,12 +35,44 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master waits for a slave to connect. Java: `HAConnectionStateNotificationService`.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
-/// How often to check whether it has connected.
+/// How often to check whether the slave has connected.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause between attempts to go online. Java: `BrokerPreOnlineService.run`.
 const RETRY: Duration = Duration::from_secs(1);
 /// The minimum period of heartbeats and membership queries.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
+
+/// Why the group's members are unknown, or why a returning broker has not caught up with them.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MembershipError {
+    #[error("no name server is configured")]
+    NoNameServer,
+    #[error("no name server list from the address server or DNS yet")]
+    NoNameServerList,
+    #[error("the name server lists no broker of this name")]
+    NotListed,
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error("the response has no masterHaAddress")]
+    NoReplicationAddress,
+    #[error("{remark}")]
+    SlaveDeclines { remark: String },
+    #[error(transparent)]
+    Resolve(io::Error),
+    #[error("replication did not connect within {CONNECT_MAX:?}")]
+    NotConnected,
+    #[error(transparent)]
+    Offsets(#[from] CopyError),
+    #[error("{address}: {error}")]
+    At { address: String, error: Box<MembershipError> },
+}
+
+impl MembershipError {
+    /// Adds the address of the server that has caused the error.
+    fn at(self, address: &str) -> MembershipError {
+        MembershipError::At { address: address.to_owned(), error: Box::new(self) }
+    }
+}
 
 /// Applies a name server's notification that the smallest broker id changed (905).
 pub(crate) fn notified(cluster: &Cluster, id: i64, addr: &str, gone: Option<&str>, ha_address: Option<&str>) {
@@ -57,6 +91,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
     if !members.is_used {
         return;
     }
+
     while !members.is_online() {
         match prepare(&cluster, &client).await {
             Ok(smallest) => {
@@ -64,12 +99,13 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
                 *members.smallest.lock() = smallest;
                 members.online.send_replace(true);
             }
-            Err(reason) => {
-                tracing::warn!(reason, "the broker is not online yet; retrying");
+            Err(error) => {
+                tracing::warn!(reason = error.to_string(), "the broker is not online yet; retrying");
                 tokio::time::sleep(RETRY).await;
             }
         }
     }
+
     tokio::join!(send_heartbeats(&cluster, &client), poll_members(&cluster, &client));
 }
 
@@ -78,6 +114,7 @@ async fn send_heartbeats(cluster: &Cluster, client: &Client) {
     let period = Duration::from_millis(cluster.core.settings().broker.broker_heartbeat_interval).max(PERIOD_MIN);
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         let request = {
@@ -89,10 +126,12 @@ async fn send_heartbeats(cluster: &Cluster, client: &Client) {
                 ..BrokerHeartbeatRequestHeader::default()
             })
         };
+
         let names = cluster.registrar.names();
         let mut tasks = tokio::task::JoinSet::new();
         for name in names {
-            let (client, request) = (client.clone(), request.clone());
+            let client = client.clone();
+            let request = request.clone();
             // Errors are ignored: the next heartbeat follows soon, and registration logs unreachable name servers.
             tasks.spawn(async move { drop(tokio::time::timeout(period, client.oneway(&name, &request)).await) });
         }
@@ -105,12 +144,14 @@ async fn poll_members(cluster: &Arc<Cluster>, client: &Client) {
     let period = Duration::from_millis(cluster.core.settings().broker.sync_broker_member_group_period).max(PERIOD_MIN);
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         ticks.tick().await;
         // Change nothing if the name servers are unreachable or no longer know the group.
         let Ok(group) = members_of(cluster, client).await else { continue };
         let Some((id, addr)) = group.broker_addrs.first_key_value() else { continue };
         cluster.core.members.count(&group);
+
         let Some(change) = cluster.core.members.update_smallest_id(*id, addr) else { continue };
         if let Some(gone) = change.gone {
             cluster.registrar.forget_master(&cluster.following, &gone);
@@ -118,35 +159,42 @@ async fn poll_members(cluster: &Arc<Cluster>, client: &Client) {
         if let Some(master) = change.master {
             match ha_address_of(client, &master).await {
                 Ok(ha_address) => cluster.registrar.set_master(&cluster.following, &master, &ha_address),
-                Err(reason) => tracing::warn!(master, reason, "cannot get the master's replication address"),
+                Err(error) => {
+                    tracing::warn!(master, reason = error.to_string(), "cannot get the master's replication address");
+                }
             }
         }
     }
 }
 
-/// The group's members, from the name server that responded last, or else from another. One that lists none may have just
-/// started, so the others are queried too.
-pub(super) async fn members_of(cluster: &Cluster, client: &Client) -> Result<BrokerMemberGroup, String> {
+/// The group's members, from the name server that responded last, or else from another. A name server that lists no
+/// member may have just started, so the others are queried too.
+pub(super) async fn members_of(cluster: &Cluster, client: &Client) -> Result<BrokerMemberGroup, MembershipError> {
     let has_responded = &AtomicBool::new(false);
-    let attempt = |name| async move {
-        let group = members_at(&cluster.core, client, name, TIMEOUT).await;
-        let group = group.map_err(|reason| format!("{name}: {reason}"))?;
-        has_responded.store(true, Ordering::Relaxed);
-        if group.broker_addrs.is_empty() { Err(String::new()) } else { Ok(group) }
-    };
     let names = cluster.registrar.names();
-    match cluster.registrar.failover.call(&names, attempt).await {
+
+    let result = cluster.registrar.failover.call(&names, |name| async move {
+        let group = members_at(&cluster.core, client, name, TIMEOUT).await;
+        let group = group.map_err(|error| MembershipError::Peer(error).at(name))?;
+        has_responded.store(true, Ordering::Relaxed);
+        if group.broker_addrs.is_empty() { Err(MembershipError::NotListed) } else { Ok(group) }
+    });
+
+    match result.await {
+        None => Err(MembershipError::NoNameServer),
         Some(Err(_)) if has_responded.load(Ordering::Relaxed) => Ok(BrokerMemberGroup::default()),
-        group => group.unwrap_or_else(|| Err("no name server is configured".to_owned())),
+        Some(result) => result,
     }
 }
 
 /// The ids and addresses of the group's other brokers, from the first name server that lists any. All are queried at once.
 /// `None` if none responds.
 pub(super) async fn others_at_any(cluster: &Cluster, client: &Client) -> Option<Vec<(i64, String)>> {
-    let (own, mut queries) = (cluster.registrar.broker_addr(), tokio::task::JoinSet::new());
+    let own = cluster.registrar.broker_addr();
+    let mut queries = tokio::task::JoinSet::new();
     for name in cluster.registrar.names() {
-        let (core, client) = (Arc::clone(&cluster.core), client.clone());
+        let core = Arc::clone(&cluster.core);
+        let client = client.clone();
         queries.spawn(async move { members_at(&core, &client, &name, LISTING_TIMEOUT).await });
     }
     let mut has_responded = false;
@@ -168,20 +216,20 @@ pub(super) async fn members_at(
     client: &Client,
     name_server: &str,
     timeout: Duration,
-) -> Result<BrokerMemberGroup, String> {
+) -> Result<BrokerMemberGroup, PeerError> {
     let identity = &core.settings().broker;
-    let request = match identity.compatible_with_old_name_srv {
-        true => Request::new(RequestCode::GET_BROKER_CLUSTER_INFO),
-        false => Request::new(RequestCode::GET_BROKER_MEMBER_GROUP).header(&GetBrokerMemberGroupRequestHeader {
+
+    if !identity.compatible_with_old_name_srv {
+        let request = Request::new(RequestCode::GET_BROKER_MEMBER_GROUP).header(&GetBrokerMemberGroupRequestHeader {
             cluster_name: &identity.broker_cluster_name,
             broker_name: &identity.broker_name,
-        }),
-    };
-    let response = client.call(name_server, request, timeout).await.map_err(|error| error.to_string())?;
-    if !identity.compatible_with_old_name_srv {
+        });
+        let response = client.call(name_server, request, timeout).await?;
         let body: GetBrokerMemberGroupResponseBody = peer::body_of(&response)?;
         return Ok(body.broker_member_group.unwrap_or_default());
     }
+
+    let response = client.call(name_server, Request::new(RequestCode::GET_BROKER_CLUSTER_INFO), timeout).await?;
     let mut all: ClusterInfo = peer::body_of(&response)?;
     let group = all.broker_addr_table.remove(&identity.broker_name).unwrap_or_default();
     Ok(BrokerMemberGroup { broker_addrs: group.broker_addrs, broker_name: group.broker_name, cluster: group.cluster })
@@ -193,89 +241,104 @@ pub(super) async fn is_alive(client: &Client, addr: &str) -> bool {
 }
 
 /// Queries a master's replication address (906).
-async fn ha_address_of(client: &Client, master: &str) -> Result<String, String> {
+async fn ha_address_of(client: &Client, master: &str) -> Result<String, MembershipError> {
     let request = Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO).header(&ExchangeHAInfoRequestHeader::default());
-    let response = client.call(master, request, TIMEOUT).await.map_err(|error| error.to_string())?;
-    let header = response.header::<ExchangeHAInfoResponseHeader<'_>>().map_err(|error| error.to_string())?;
-    let ha_address = header.master_ha_address.filter(|_| response.is_success());
-    ha_address.map(str::to_owned).ok_or_else(|| "the response has no masterHaAddress".to_owned())
+    let response = client.call(master, request, TIMEOUT).await.map_err(PeerError::from)?;
+
+    let header = response.header::<ExchangeHAInfoResponseHeader<'_>>();
+    let header = header.map_err(|error| PeerError::from(Malformed::Header(error)))?;
+    match header.master_ha_address {
+        Some(ha_address) if response.is_success() => Ok(ha_address.to_owned()),
+        _ => Err(MembershipError::NoReplicationAddress),
+    }
 }
 
 /// Catches up with the other members. Returns the group's smallest broker id and its address.
-async fn prepare(cluster: &Arc<Cluster>, client: &Client) -> Result<(i64, String), String> {
+async fn prepare(cluster: &Arc<Cluster>, client: &Client) -> Result<(i64, String), MembershipError> {
     let own_id = cluster.core.members.own_id();
     if cluster.registrar.waits_for_names() {
-        return Err("no name server list from the address server or DNS yet".to_owned());
+        return Err(MembershipError::NoNameServerList);
     }
-    let mut group = match cluster.registrar.names().is_empty() {
-        true => BrokerMemberGroup::default(),
-        false => members_of(cluster, client).await?,
-    };
+
+    let mut group = BrokerMemberGroup::default();
+    if !cluster.registrar.names().is_empty() {
+        group = members_of(cluster, client).await?;
+    }
     cluster.core.members.count(&group);
-    // Ignore this broker's registration from an earlier run.
+
+    // The entry with this broker's id is usually its own, from an earlier run.
     let registered = group.broker_addrs.remove(&own_id);
-    let has_other_master =
-        match registered.filter(|addr| own_id == MASTER_ID && *addr != cluster.registrar.broker_addr()) {
-            Some(other) => is_alive(client, &other).await,
-            None => false,
-        };
     let others = group.broker_addrs;
-    match (own_id, others.first_key_value()) {
-        // The slaves stay with the live master. Registration reports the conflict.
-        (MASTER_ID, _) if has_other_master => Ok((MASTER_ID, cluster.registrar.broker_addr())),
-        (MASTER_ID, _) => {
-            for addr in others.values() {
-                merge_from_slave(cluster, client, addr).await.map_err(|reason| format!("{addr}: {reason}"))?;
+
+    if own_id == MASTER_ID {
+        let has_other_master = match registered {
+            Some(other) if other != cluster.registrar.broker_addr() => is_alive(client, &other).await,
+            _ => false,
+        };
+        // The slaves stay with a master that is alive. Registration reports that conflict.
+        if !has_other_master {
+            for slave in others.values() {
+                merge_from_slave(cluster, client, slave).await.map_err(|error| error.at(slave))?;
             }
-            Ok((MASTER_ID, cluster.registrar.broker_addr()))
         }
-        (_, Some((&MASTER_ID, master))) => {
-            let ha_address = ha_address_of(client, master).await.map_err(|reason| format!("{master}: {reason}"))?;
-            cluster.registrar.set_master(&cluster.following, master, &ha_address);
-            // A master finds a slave that has more only at the name servers.
-            connected(|| cluster.following.status().is_connected || cluster.configured.wait().is_some()).await?;
+        return Ok((MASTER_ID, cluster.registrar.broker_addr()));
+    }
+
+    match others.first_key_value() {
+        Some((&MASTER_ID, master)) => {
+            connect_to_master(cluster, client, master).await?;
             Ok((MASTER_ID, master.clone()))
         }
-        (_, Some((id, addr))) if *id < own_id => Ok((*id, addr.clone())),
-        (_, _) => Ok((own_id, cluster.registrar.broker_addr())),
+        Some((id, address)) if *id < own_id => Ok((*id, address.clone())),
+        _ => Ok((own_id, cluster.registrar.broker_addr())),
     }
+}
+
+async fn connect_to_master(cluster: &Cluster, client: &Client, master: &str) -> Result<(), MembershipError> {
+    let ha_address = ha_address_of(client, master).await.map_err(|error| error.at(master))?;
+    cluster.registrar.set_master(&cluster.following, master, &ha_address);
+
+    // A slave that waits goes online too, because a master finds a slave that has more only at the name servers.
+    until_connected(|| cluster.following.status().is_connected || cluster.configured.wait().is_some()).await
 }
 
 /// At a returning master: makes a slave replicate from this broker again, then merges the slave's offsets.
-async fn merge_from_slave(cluster: &Arc<Cluster>, client: &Client, slave: &str) -> Result<(), String> {
-    cluster.core.role.checked().await;
-    let has_whole_log = cluster.core.role.admission() == Admission::Open;
+async fn merge_from_slave(cluster: &Arc<Cluster>, client: &Client, slave: &str) -> Result<(), MembershipError> {
+    let core = &*cluster.core;
+    core.role.checked().await;
+    let has_whole_log = core.role.admission() == Admission::Open;
+
     let request = Request::new(RequestCode::EXCHANGE_BROKER_HA_INFO).header(&ExchangeHAInfoRequestHeader {
         master_ha_address: Some(&cluster.registrar.ha_server_addr()),
-        master_flush_offset: Some(cluster.core.store.log_max_offset()),
+        master_flush_offset: Some(core.store.log_max_offset()),
         master_address: Some(&cluster.registrar.broker_addr()),
     });
-    let response = client.call(slave, request, TIMEOUT).await.map_err(|error| error.to_string())?;
+    let response = client.call(slave, request, TIMEOUT).await.map_err(PeerError::from)?;
     if !response.is_success() {
-        return Err(response.remark.unwrap_or_default());
+        return Err(MembershipError::SlaveDeclines { remark: response.remark.unwrap_or_default() });
     }
-    let addresses = raptormq_remoting::resolve(slave).await.map_err(|error| error.to_string())?;
+
+    let addresses = raptormq_remoting::resolve(slave).await.map_err(MembershipError::Resolve)?;
     let ips: Vec<_> = addresses.iter().map(|address| address.ip()).collect();
-    match connected(|| cluster.core.slaves.status(0).iter().any(|connected| ips.contains(&connected.address.ip())))
-        .await
-    {
-        Ok(()) => offset_sync::merge_from_slave(cluster.tables(), client, slave).await,
+    let connected = until_connected(|| core.slaves.status(0).iter().any(|status| ips.contains(&status.address.ip())));
+
+    match connected.await {
+        Ok(()) => Ok(offset_sync::merge_from_slave(cluster.tables(), client, slave).await?),
         // A slave that has diverged, or is too far behind, never connects.
-        Err(reason) if has_whole_log => {
+        Err(error) if has_whole_log => {
+            let reason = error.to_string();
             tracing::warn!(slave, reason, "going online without this slave's offsets; messages may be repeated");
             Ok(())
         }
-        Err(reason) => Err(reason),
+        Err(error) => Err(error),
     }
 }
 
-async fn connected(mut is_so: impl FnMut() -> bool) -> Result<(), String> {
-    let looking = async {
-        while !is_so() {
+async fn until_connected(mut is_connected: impl FnMut() -> bool) -> Result<(), MembershipError> {
+    let polling = async {
+        while !is_connected() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    tokio::time::timeout(CONNECT_MAX, looking)
-        .await
-        .map_err(|_| format!("replication did not connect within {CONNECT_MAX:?}"))
+    tokio::time::timeout(CONNECT_MAX, polling).await.map_err(|_| MembershipError::NotConnected)
 }

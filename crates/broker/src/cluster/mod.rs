@@ -16,6 +16,7 @@ pub(crate) mod ha;
 pub(crate) mod log_comparison;
 pub(crate) mod membership;
 pub(crate) mod missing;
+pub(crate) mod obstacles;
 pub(crate) mod registration;
 mod replica;
 mod rocksdb_master;
@@ -28,7 +29,6 @@ pub(crate) mod snapshot;
 pub(crate) mod static_topics;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_replication::Following;
@@ -73,8 +73,6 @@ pub(crate) struct Cluster {
     pub(crate) ha_tls: Option<Arc<HaTls>>,
     pub(crate) following: Following,
     pub(crate) slave_lag: Mutex<SlaveLag>,
-    /// The end of the log at which a slave has last reported that its master has deleted the rest.
-    gap_reported_at: AtomicI64,
     pub(crate) table_copies: TableCopies,
     queue_ends: Mutex<QueueEndsCopy>,
 }
@@ -106,7 +104,6 @@ impl Cluster {
             elected,
             ha_tls,
             slave_lag: Mutex::default(),
-            gap_reported_at: AtomicI64::new(-1),
             table_copies: TableCopies::default(),
             queue_ends: Mutex::default(),
         })
@@ -117,13 +114,13 @@ impl Cluster {
         State::new(&self.lite)
     }
 
-    /// Logs once why a slave cannot continue at a master whose log begins at `start`.
-    fn report_gap(&self, start: i64, remedy: &str) {
+    /// Records that this slave cannot continue at a master whose log begins at `start`, and logs a new gap.
+    fn note_gap(&self, start: i64, advice: &str) {
         let end = self.core.store.log_max_offset();
-        if self.gap_reported_at.swap(end, Ordering::Relaxed) != end {
+        if self.configured.note_gap_after(end) {
             tracing::error!(
                 "this slave cannot catch up: its commit log ends at offset {end}, but the master has deleted its own \
-                 up to {start}; {remedy}"
+                 up to {start}; {advice}"
             );
         }
     }

@@ -10,9 +10,10 @@ use raptormq_remoting::Client;
 use raptormq_replication::{Following, Host, Slaves};
 use raptormq_store::{Arrival, Store};
 
+use super::Cluster;
 use super::configured::{follow, saved};
-use super::{Cluster, missing};
 use crate::consume::long_polling;
+use crate::core::obstacle::Obstacle;
 use crate::metadata::names::{METADATA_TOPIC, SYNC_QUEUE_ID};
 
 pub(super) struct Replica {
@@ -44,9 +45,8 @@ impl Host for Replica {
     fn arrived(&self, arrivals: &[Arrival<'_>]) {
         let log_end = arrivals.last().map_or(0, |last| last.log_offset + last.record.len() as i64);
         long_polling::wake_for(&self.cluster.consumers, arrivals.iter().copied(), log_end);
-        let core = &*self.cluster.core;
-        let is_marker = |it: &Arrival<'_>| it.queue.queue_id == SYNC_QUEUE_ID && it.queue.topic == METADATA_TOPIC;
-        if core.role.is_elected() && arrivals.iter().any(is_marker) {
+
+        if self.cluster.core.role.is_elected() && arrivals.iter().any(is_sync_request) {
             self.needs_sync.store(true, Ordering::Relaxed);
         }
     }
@@ -56,11 +56,11 @@ impl Host for Replica {
     }
 
     async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
-        follow::prepare_log(&self.cluster, &self.master_client).await
+        follow::prepare_log(&self.cluster, &self.master_client).await.map_err(|error| error.to_string())
     }
 
     fn note_divergence(&self, reason: &str) {
-        saved::offer_store(&self.cluster, reason);
+        saved::offer_store(&self.cluster, Obstacle::EpochsDiverged { reason: reason.to_owned() });
     }
 
     async fn resolve(&self, ha_address: &str) -> io::Result<Vec<SocketAddr>> {
@@ -72,7 +72,7 @@ impl Host for Replica {
     }
 
     fn lacks_archive(&self) -> bool {
-        self.cluster.tiering.cannot_use_bucket() || missing::users(&self.cluster).is_some()
+        self.cluster.tiering.cannot_use_bucket() || self.cluster.table_copies.has_unreadable_users()
     }
 
     fn sends_whole_log(&self) -> bool {
@@ -82,4 +82,8 @@ impl Host for Replica {
     fn tls(&self) -> Option<&dyn Tls> {
         self.cluster.ha_tls.as_deref().map(|tls| tls as _)
     }
+}
+
+fn is_sync_request(arrival: &Arrival<'_>) -> bool {
+    arrival.queue.queue_id == SYNC_QUEUE_ID && arrival.queue.topic == METADATA_TOPIC
 }

@@ -4,9 +4,7 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use raptormq_config::{Properties, TERMINAL};
-use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::release;
 use raptormq_remoting::{CallError, Client, Request};
 
 use super::Cluster;
@@ -23,9 +21,8 @@ pub(super) async fn examine(core: &Core, client: &Client, master: &str) -> bool 
     let Some(mut uses_rocksdb) = selected else { return true };
     if uses_rocksdb {
         // RaptorMQ reports these keys too, but ignores them.
-        let info: Result<KVTable, String> = peer::fetch(client, master, RequestCode::GET_BROKER_RUNTIME_INFO).await;
-        let Ok(info) = info else { return false };
-        uses_rocksdb = !info.table.contains_key(release::VERSION_KEY);
+        let Ok(status) = peer::status(client, master).await else { return false };
+        uses_rocksdb = !status.is_raptormq();
     }
     if uses_rocksdb {
         tracing::warn!(target: TERMINAL, "this slave cannot be promoted: {FINDING}; to replace that master, {REMEDY}");

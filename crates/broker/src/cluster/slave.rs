@@ -19,12 +19,15 @@ use raptormq_remoting::{Client, Connection, Request};
 use tokio::time::Instant;
 
 use super::configured::follow;
-use super::{Cluster, log_comparison, rocksdb_master};
+use super::log_comparison::{LogComparison, compare_logs};
+use super::{Cluster, rocksdb_master};
 use crate::base::last_warning::LastWarning;
 use crate::metadata::names;
+use crate::peers::copy_status::CopyFailure;
 use crate::tables::State;
-use crate::tables::peer::{INTERVAL_SHORT, Link, TIMEOUT};
+use crate::tables::peer::{self, INTERVAL_SHORT, Link, PeerError, TIMEOUT};
 use crate::tables::polling::{self, Session, Version};
+use crate::tables::users::UsersError;
 
 /// The pause before an early copy is at least this many times as long as the last copy took, so that large tables that
 /// keep changing are not copied continuously.
@@ -42,33 +45,57 @@ struct Slave {
 impl Slave {
     /// Fails if the master has lost its store or has another log. Its tables would then make this slave's messages
     /// unreadable, or skip them.
-    async fn check_log(&self, master: &str) -> Result<(), String> {
-        let Slave { cluster, client, compared, .. } = self;
-        if cluster.core.role.is_elected() {
+    async fn check_log(&self, master: &str) -> Result<(), CopyFailure> {
+        if self.cluster.core.role.is_elected() {
             return Ok(());
         }
+
+        match self.compare_with(master).await {
+            Ok(connection) => *self.compared.lock() = connection,
+            Err(failure) => {
+                *self.compared.lock() = None;
+                return Err(failure);
+            }
+        }
+
+        if self.master_address().is_none() {
+            return Err(CopyFailure::ConnectionClosed);
+        }
+        Ok(())
+    }
+
+    /// Compares this slave's log and history with the master's. Returns the connection over which they were compared.
+    async fn compare_with(&self, master: &str) -> Result<Option<Connection>, CopyFailure> {
+        let Slave { cluster, client, .. } = self;
         let is_following = cluster.following.status().is_connected && self.master_address().is_some();
-        let comparison = async {
-            if client.connection(master).is_none_or(|connection| connection.is_closed()) {
-                let request = Request::new(RequestCode::GET_BROKER_HA_STATUS);
-                client.call(master, request, TIMEOUT).await.map_err(|error| error.to_string())?;
+
+        if client.connection(master).is_none_or(|connection| connection.is_closed()) {
+            // This request only opens the connection.
+            let request = Request::new(RequestCode::GET_BROKER_HA_STATUS);
+            client.call(master, request, TIMEOUT).await.map_err(PeerError::Unreachable)?;
+        }
+        let connection = client.connection(master);
+
+        let has_same_log = if is_following {
+            cluster.core.role.set_diverged(false);
+            true
+        } else {
+            match compare_logs(cluster, client).await {
+                LogComparison::Same => true,
+                LogComparison::Unknown => false,
+                LogComparison::Differs(difference) => return Err(CopyFailure::Log(difference.into())),
             }
-            let connection = client.connection(master);
-            if is_following {
-                cluster.core.role.set_diverged(false);
-            }
-            let has_same_log = is_following || log_comparison::compare_logs(cluster, client).await?;
-            // RocketMQ logs each request that it does not know.
-            if !(is_following && self.is_master_older.load(Ordering::Relaxed)) {
-                let is_current = follow::prepare_tables(cluster, client, master, has_same_log).await?;
-                self.is_master_older.store(!is_current, Ordering::Relaxed);
-            }
-            Ok::<_, String>(connection)
         };
-        let result = comparison.await;
-        *compared.lock() = result.clone().ok().flatten();
-        result?;
-        self.master_address().map(drop).ok_or_else(|| "the connection to the master has closed".to_owned())
+
+        // An older master is not asked for its history again, because RocketMQ logs each request that it does not know.
+        if is_following && self.is_master_older.load(Ordering::Relaxed) {
+            return Ok(connection);
+        }
+
+        let prepared = follow::prepare_tables(cluster, client, master, has_same_log).await;
+        let sends_reports = prepared.map_err(|error| CopyFailure::Log(error.into()))?;
+        self.is_master_older.store(!sends_reports, Ordering::Relaxed);
+        Ok(connection)
     }
 }
 
@@ -90,11 +117,16 @@ impl Link for Slave {
     }
 
     fn has_same_log(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { log_comparison::compare_logs(&self.cluster, &self.client).await == Ok(true) })
+        Box::pin(async { compare_logs(&self.cluster, &self.client).await == LogComparison::Same })
     }
 
-    fn users_copied(&self, result: Result<(), String>) {
-        self.cluster.table_copies.users.record(&result);
+    fn users_copied(&self, result: Result<(), UsersError>) {
+        let status = &self.cluster.table_copies.users;
+        if let Err(error) = result {
+            status.record_failure(CopyFailure::Users(error));
+        } else {
+            status.record_success();
+        }
     }
 }
 
@@ -210,34 +242,19 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client, interval: Duratio
 }
 
 async fn copy_periodically(slave: &Slave, interval: Duration) {
-    let Slave { cluster, client, .. } = slave;
+    let cluster = &slave.cluster;
     let mut warning = LastWarning::default();
     let (state, session) = (cluster.tables(), Session::new(cluster.tables()));
     let mut last = LastCopy { state, session, log_end: None, topics_changed_ms: 0, version: None, served: None };
     let mut examined = None;
     loop {
         let master = cluster.registrar.master_addr().unwrap_or_default();
-        let (log_end, begin, mut version) = (cluster.core.store.log_max_offset(), Instant::now(), None);
-        let copied = match master.is_empty() {
-            true => Err("no name server has reported a master yet".to_owned()),
-            false if has_lost_store(slave, &master).await => {
-                Err("the master's store is empty, but this slave has messages; promote this slave".to_owned())
-            }
-            false => match slave.check_log(&master).await {
-                Ok(()) => {
-                    let connection = client.connection(&master);
-                    if examined != connection && rocksdb_master::examine(&cluster.core, client, &master).await {
-                        examined = connection;
-                    }
-                    version = last.master_version(slave, &master).await;
-                    last.session.copy(slave, &master, version).await
-                }
-                Err(reason) => Err(reason),
-            },
-        };
-        cluster.table_copies.tables.record(&copied);
-        match copied {
-            Ok(()) => {
+        let log_end = cluster.core.store.log_max_offset();
+        let begin = Instant::now();
+
+        match copy_all(slave, &mut last, &master, &mut examined).await {
+            Ok(version) => {
+                cluster.table_copies.tables.record_success();
                 warning.clear();
                 last.version = version.map(|version| version.tables);
                 last.note_copy(log_end, version.map(|version| version.request));
@@ -245,7 +262,8 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
                     last.session.master_is_away();
                 }
             }
-            Err(reason) => {
+            Err(failure) => {
+                let reason = cluster.table_copies.tables.record_failure(failure).to_string();
                 if warning.is_new(&reason) {
                     tracing::warn!(master, reason, "cannot copy topics, groups and offsets from the master; retrying");
                 }
@@ -257,11 +275,37 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
     }
 }
 
+/// Copies all tables once, and returns the version that the master reported before the copy. `examined` is the
+/// connection over which the master's use of RocksDB was last checked.
+async fn copy_all(
+    slave: &Slave,
+    last: &mut LastCopy<'_>,
+    master: &str,
+    examined: &mut Option<Connection>,
+) -> Result<Option<Version>, CopyFailure> {
+    if master.is_empty() {
+        return Err(CopyFailure::NoMaster);
+    }
+    if has_lost_store(slave, master).await {
+        return Err(CopyFailure::MasterIsEmpty);
+    }
+    slave.check_log(master).await?;
+
+    let connection = slave.client.connection(master);
+    if *examined != connection && rocksdb_master::examine(&slave.cluster.core, &slave.client, master).await {
+        *examined = connection;
+    }
+
+    let version = last.master_version(slave, master).await;
+    last.session.copy(slave, master, version).await?;
+    Ok(version)
+}
+
 /// With tiered storage, an empty master rejects sends until a slave is promoted, and that slave needs its own tables.
 async fn has_lost_store(Slave { cluster, client, .. }: &Slave, master: &str) -> bool {
     cluster.tiering.tier().is_some()
         && cluster.core.store.log_max_offset() > 0
-        && crate::tables::peer::log_end_of(&cluster.core, client, master).await == Ok(0)
+        && matches!(peer::log_end_of(&cluster.core, client, master).await, Ok(0))
 }
 
 /// Waits until the next copy is due or the connection closes. Returns whether it closed. A change at the master ends the

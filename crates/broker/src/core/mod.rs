@@ -10,6 +10,7 @@ pub(crate) mod copy_requests;
 pub(crate) mod durability;
 pub(crate) mod identity;
 pub(crate) mod members;
+pub(crate) mod obstacle;
 pub(crate) mod quorum;
 pub(crate) mod replicas;
 pub(crate) mod role;

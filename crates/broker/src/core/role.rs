@@ -14,15 +14,16 @@ use tokio::sync::{Notify, watch};
 
 use self::lease::Lease;
 use super::members::MASTER_ID;
+use super::obstacle::Obstacle;
 use super::term::{MasterTerm, TermSlot};
 use super::{Core, replicas};
 
 /// How long a settings change waits for the new role.
 const CHANGE_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// A bit of [`Role::obstacles`]: the broker is not the master, lacks a quorum that it needs, or is handing over its role.
+/// A bit of [`Role::barriers`]: the broker is not the master, lacks a quorum that it needs, or is handing over its role.
 const UNWRITABLE: u8 = 1;
-/// A bit of [`Role::obstacles`]: the admission is not open.
+/// A bit of [`Role::barriers`]: the admission is not open.
 const UNADMITTED: u8 = 2;
 
 /// Whether its bucket, or else the logs of its group, let a master accept sends.
@@ -32,7 +33,7 @@ pub(crate) enum Admission {
     /// Sends are held until the log has been compared with them.
     Checking,
     /// Sends are rejected for this reason.
-    Closed(String),
+    Closed(Obstacle),
 }
 
 /// The current role.
@@ -42,7 +43,7 @@ pub(crate) struct Role {
     sends_await_quorum: bool,
     is_slave: AtomicBool,
     /// What keeps sends from being accepted, in one word so that they check it at once.
-    obstacles: AtomicU8,
+    barriers: AtomicU8,
     admission: watch::Sender<Admission>,
     pub(crate) lease: Lease,
     /// Sends may have to wait for slaves.
@@ -66,7 +67,7 @@ impl Role {
             is_elected: settings.elects_master(),
             sends_await_quorum: replicas::sends_await_quorum(settings),
             is_slave: is_slave.into(),
-            obstacles: UNWRITABLE.into(),
+            barriers: UNWRITABLE.into(),
             admission: watch::Sender::new(Admission::Open),
             lease: Lease::default(),
             is_sync: is_sync(settings).into(),
@@ -121,12 +122,12 @@ impl Role {
 
     /// Whether the broker currently accepts writes.
     pub(crate) fn is_writable(&self) -> bool {
-        self.obstacles.load(Ordering::Acquire) & UNWRITABLE == 0
+        self.barriers.load(Ordering::Acquire) & UNWRITABLE == 0
     }
 
     /// Whether it is writable, and its admission is open.
     pub(crate) fn takes_sends(&self) -> bool {
-        self.obstacles.load(Ordering::Acquire) == 0
+        self.barriers.load(Ordering::Acquire) == 0
     }
 
     pub(crate) fn admission(&self) -> Admission {
@@ -134,20 +135,20 @@ impl Role {
     }
 
     pub(crate) fn set_admission(&self, admission: Admission) {
-        // In this order, a send that meets the obstacle finds its reason, and one that is released meets none.
+        // In this order, a send that meets the barrier finds its reason, and one that is released meets none.
         let is_open = admission == Admission::Open;
         if is_open {
-            self.set_obstacle(UNADMITTED, false);
+            self.set_barrier(UNADMITTED, false);
         }
         self.admission.send_if_modified(|old| std::mem::replace(old, admission) != *old);
-        self.set_obstacle(UNADMITTED, !is_open);
+        self.set_barrier(UNADMITTED, !is_open);
     }
 
     /// Closes the admission, and tells the operator if the reason is new.
-    pub(crate) fn reject_sends(&self, reason: String) {
-        if !matches!(self.admission(), Admission::Closed(known) if known == reason) {
-            tracing::warn!(target: raptormq_config::TERMINAL, "rejecting sends: {reason}");
-            self.set_admission(Admission::Closed(reason));
+    pub(crate) fn reject_sends(&self, obstacle: Obstacle) {
+        if !matches!(self.admission(), Admission::Closed(known) if known == obstacle) {
+            tracing::warn!(target: raptormq_config::TERMINAL, "rejecting sends: {}", obstacle.rejection());
+            self.set_admission(Admission::Closed(obstacle));
         }
     }
 
@@ -159,8 +160,8 @@ impl Role {
 
     /// Whether the broker is to be the master, but must not append until its log has caught up with the bucket, or
     /// with its group.
-    pub(crate) fn awaits_bucket(&self) -> bool {
-        self.obstacles.load(Ordering::Acquire) & UNADMITTED != 0 && self.master.get().is_none()
+    pub(crate) fn awaits_term(&self) -> bool {
+        self.barriers.load(Ordering::Acquire) & UNADMITTED != 0 && self.master.get().is_none()
     }
 
     pub(crate) fn broker_id(&self) -> i64 {
@@ -179,14 +180,15 @@ impl Role {
 
     /// Sets the flag that sends check in place of the term.
     pub(crate) fn set_writable(&self, is_writable: bool) {
-        self.set_obstacle(UNWRITABLE, !is_writable);
+        self.set_barrier(UNWRITABLE, !is_writable);
     }
 
-    fn set_obstacle(&self, bit: u8, is_set: bool) {
-        match is_set {
-            true => self.obstacles.fetch_or(bit, Ordering::AcqRel),
-            false => self.obstacles.fetch_and(!bit, Ordering::AcqRel),
-        };
+    fn set_barrier(&self, bit: u8, is_set: bool) {
+        if is_set {
+            self.barriers.fetch_or(bit, Ordering::AcqRel);
+        } else {
+            self.barriers.fetch_and(!bit, Ordering::AcqRel);
+        }
     }
 
     /// Switches to the role of `broker_id`, between two terms.

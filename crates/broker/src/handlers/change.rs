@@ -183,9 +183,9 @@ impl Gate {
             core.require_master(name)?;
         }
         // The tables that it is about to copy would undo the change.
-        let may_copy = !core.role.is_elected() && core.role.awaits_bucket();
+        let may_copy = !core.role.is_elected() && core.role.awaits_term();
         match may_copy.then(|| broker.cluster.configured.wait()).flatten() {
-            Some(wait) => Err(unchanged(&wait.reason)),
+            Some(obstacle) => Err(unchanged(&obstacle.to_string())),
             None => Ok(()),
         }
     }

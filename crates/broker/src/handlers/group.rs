@@ -161,7 +161,7 @@ pub(crate) fn get(
     header: GetSubscriptionGroupConfigRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     // Proxies and clients keep the response, and would pop an ordered group's messages from the next master unordered.
-    if broker.core.role.awaits_bucket() || is_blank_slave(broker) {
+    if broker.core.role.awaits_term() || is_blank_slave(broker) {
         return Err(Failure::tables_not_copied());
     }
     let group = broker

@@ -41,7 +41,7 @@ pub(super) fn consumer_offset(broker: &Broker, header: &QueryConsumerOffsetReque
         }
     }
     // Only for an unknown topic, whose end is 0: 4.x clients treat any error as "no offset", and go to the end.
-    if core.role.awaits_bucket() && core.topics.get(header.topic).is_none() {
+    if core.role.awaits_term() && core.topics.get(header.topic).is_none() {
         return Err(Failure::tables_not_copied());
     }
     let not_found = |remark| Err(Failure::new(ResponseCode::QUERY_NOT_FOUND, remark));

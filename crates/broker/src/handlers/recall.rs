@@ -94,7 +94,7 @@ fn admit(core: &Core, topic: &str, now_ms: i64) -> Result<(), Failure> {
         config.broker_permission & PERM_WRITE as u32 != 0 || config.allow_recall_when_broker_not_writeable;
     if !config.recall_message_enable {
         Err(failed(ResponseCode::NO_PERMISSION, "operation is forbidden"))
-    } else if core.is_slave() || core.role.awaits_bucket() {
+    } else if core.is_slave() || core.role.awaits_term() {
         Err(failed(ResponseCode::SLAVE_NOT_AVAILABLE, NOT_AVAILABLE))
     } else if now_ms < config.start_accept_send_request_time_stamp || !is_writable {
         Err(failed(ResponseCode::SERVICE_NOT_AVAILABLE, NOT_AVAILABLE))

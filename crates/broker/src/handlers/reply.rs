@@ -69,7 +69,7 @@ fn accept(broker: &Broker, call: &mut Call<'_, '_>, send: Send<'_>) -> Result<Re
             .ok_or_else(|| format!("push reply message fail, channel of <{id}> not found.")),
     };
     // A slave does not store the reply, but still pushes it.
-    let is_wanted = core.settings().broker.store_reply_message_enable && !core.is_slave() && !core.role.awaits_bucket();
+    let is_wanted = core.settings().broker.store_reply_message_enable && !core.is_slave() && !core.role.awaits_term();
     let is_stored = is_wanted && !call.request.body.is_empty();
     call.turn.begin();
     let slot = match is_stored {

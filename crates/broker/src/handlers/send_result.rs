@@ -71,7 +71,7 @@ pub(crate) fn put_result(core: &Core, status: PutStatus) -> Result<(), Failure> 
 #[cold]
 fn not_appended(core: &Core) -> Failure {
     match core.role.admission() {
-        Admission::Closed(reason) => Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, reason),
+        Admission::Closed(obstacle) => Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, obstacle.rejection()),
         Admission::Open | Admission::Checking => Failure::system("UNKNOWN_ERROR"),
     }
 }

@@ -34,9 +34,6 @@ use crate::tables::{self, State, offsets};
 const OFFSETS: &str = offsets::OFFSETS.name;
 const HISTORY: &str = offsets::HISTORY.name;
 
-/// The kind of the error if all tables but the users were applied.
-pub(crate) const UNREADABLE_USERS: io::ErrorKind = io::ErrorKind::PermissionDenied;
-
 /// The number of entries between two snapshots, which bounds what a start has to read. Between these bounds, a snapshot
 /// is due once the entries have as many rows as the tables, so that large tables do not multiply the cost of a change.
 const CHANGES_MIN: usize = 512;
@@ -271,6 +268,8 @@ impl Journal {
         }
     }
 
+    /// Applies the tables that were read. If only the users fail, the error's cause is an
+    /// [`UnreadableUsers`](tables::users::UnreadableUsers).
     fn take(&mut self, state: State<'_>) -> io::Result<()> {
         let core = state.core;
         assert!(self.untaken.is_empty() || self.snapshot.is_some(), "only tables built from a snapshot are applied");
@@ -289,12 +288,12 @@ impl Journal {
                     self.revisions.insert(name, revision);
                 }
                 // Users that cannot be decrypted must not hold up the other tables.
-                None if name == USERS.name => users_applied = (table.apply)(state, rows),
+                None if name == USERS.name => users_applied = tables::users::apply(&core.access, rows),
                 None => (table.apply)(state, rows)?,
             }
         }
         self.untaken.retain(|name, _| name == USERS.name && users_applied.is_err());
-        users_applied.map_err(|error| io::Error::new(UNREADABLE_USERS, error))
+        users_applied.map_err(io::Error::other)
     }
 }
 

@@ -8,7 +8,6 @@ use raptormq_protocol::collections::CollectTree;
 use raptormq_store::Lack;
 
 use crate::broker::Broker;
-use crate::cluster::missing;
 use crate::cluster::snapshot::unknown_queues;
 
 const SIZE: Metric = Metric::gauge("raptormq_compaction_size", "Size of a topic's compacted logs.").unit("bytes");
@@ -87,9 +86,6 @@ pub(super) fn collect(broker: &Broker, out: &mut Snapshot) {
 }
 
 pub(super) fn check(broker: &Broker, health: &mut Health) {
-    for (check, reason) in missing::reasons(&broker.cluster) {
-        health.note(check, Status::NotReady, reason);
-    }
     // The operator may be disabling them at one broker after the other, so this must not stop a rolling restart.
     if broker.core.store.has_disabled_lmqs() {
         let detail = "the store has messages of LMQs; to serve them, set enableLmq=true and enableMultiDispatch=true";

@@ -9,8 +9,9 @@ use raptormq_metrics::Health;
 use raptormq_metrics::Status::{self, Failed, NotReady};
 
 use crate::broker::Broker;
-use crate::cluster::{configured, missing};
-use crate::core::role::Admission;
+use crate::cluster::configured;
+use crate::cluster::obstacles::{self, Impact};
+use crate::core::obstacle::Obstacle;
 use crate::metadata::attributes;
 use crate::peers::copy_status::{CopyStatus, SlaveLag};
 use crate::stats::stalls::StallSample;
@@ -19,11 +20,13 @@ type Finding = (Status, String);
 
 pub(super) fn check(broker: &Broker, health: &mut Health) {
     let sample = &*broker.watchdog_sample.load_full();
+    let obstacles = obstacles::ranked(&broker.cluster);
+
     for (name, (status, detail)) in [
         ("store", store(broker)),
         ("disk", disk(broker, sample)),
-        ("role", role(broker)),
-        ("replication", if broker.core.is_slave() { following(broker) } else { slaves(broker) }),
+        ("role", role(broker, &obstacles)),
+        ("replication", replication(broker, &obstacles)),
         ("namesrv", registration(broker)),
         ("io", io_threads(sample)),
         ("tables", tables(broker, sample)),
@@ -39,6 +42,11 @@ pub(super) fn check(broker: &Broker, health: &mut Health) {
             Status::Ok,
             format!("{} has messages or tables that the group lacks", directory.display()),
         );
+    }
+    for (obstacle, impact) in &obstacles {
+        if let Impact::Data { check } = impact {
+            health.note(check, NotReady, obstacle.to_string());
+        }
     }
     super::compaction::check(broker, health);
     super::tier::check(broker, health);
@@ -78,71 +86,48 @@ fn io_threads(sample: &StallSample) -> Finding {
     (NotReady, format!("{count} of {all} I/O threads have not responded for {seconds} s; check the disk"))
 }
 
-fn role(broker: &Broker) -> Finding {
+fn role(broker: &Broker, obstacles: &[(Obstacle, Impact)]) -> Finding {
+    if let Some(obstacle) = first_with(obstacles, Impact::Sends) {
+        return (NotReady, format!("master, rejecting sends: {}", obstacle.rejection()));
+    }
+    if let Some(obstacle) = first_with(obstacles, Impact::Role) {
+        return (NotReady, obstacle.to_string());
+    }
+
+    let role = if broker.core.members.is_acting_master() {
+        "slave, acting as master"
+    } else if broker.core.is_slave() {
+        "slave"
+    } else {
+        "master"
+    };
+    (Status::Ok, role.into())
+}
+
+fn replication(broker: &Broker, obstacles: &[(Obstacle, Impact)]) -> Finding {
     let core = &*broker.core;
-    if let Admission::Closed(reason) = core.role.admission() {
-        return (NotReady, format!("master, rejecting sends: {reason}"));
+
+    if let Some(obstacle) = first_with(obstacles, Impact::Replication) {
+        let serves_without_master = core.members.is_acting_master() && !broker.cluster.following.status().is_connected;
+        let status = if serves_without_master { Status::Ok } else { NotReady };
+        return match obstacle {
+            Obstacle::NoConnection | Obstacle::NoConnectionToElected => (status, "not connected to a master".into()),
+            _ => (status, obstacle.to_string()),
+        };
     }
-    // A slave keeps the address of a master that is gone until another is elected.
-    let is_cut_off = core.is_slave() && !broker.cluster.following.status().is_connected;
-    match &broker.cluster.elected {
-        Some(_) if let Some(reason) = missing::users(&broker.cluster) => (NotReady, reason),
-        Some(elected) if elected.master_addr().is_none() => (NotReady, elected.why_no_master()),
-        Some(elected) if let Some(problem) = elected.member_problem().filter(|_| is_cut_off) => (NotReady, problem),
-        _ if !core.members.is_online() => (NotReady, "waiting for the other brokers of this name".into()),
-        _ if core.members.is_acting_master() => (Status::Ok, "slave, acting as master".into()),
-        _ if core.is_slave() => (Status::Ok, "slave".into()),
-        _ if core.role.is_writable() => (Status::Ok, "master".into()),
-        _ => (NotReady, "master, paused".into()),
+
+    if !core.is_slave() {
+        let count = core.slaves.in_sync_count(core.store.log_max_offset());
+        return (Status::Ok, format!("slaves in sync: {count}"));
+    }
+    match *broker.cluster.slave_lag.lock() {
+        SlaveLag::Bytes(bytes) => (Status::Ok, format!("{bytes} bytes behind the master")),
+        SlaveLag::Unknown | SlaveLag::NotQueried => (Status::Ok, "connected to the master".into()),
     }
 }
 
-/// A master is ready without slaves, because they are often started only once it is ready.
-fn slaves(broker: &Broker) -> Finding {
-    let slaves = &broker.core.slaves;
-    let count = slaves.in_sync_count(broker.core.store.log_max_offset());
-    let is_cut_off = broker.cluster.controlled().is_some_and(|controlled| controlled.agent.is_out_of_contact());
-    if is_cut_off && count + 1 < slaves.sync_state_size() {
-        return (
-            NotReady,
-            "reaches neither the controllers nor its whole sync state set, and may have been replaced".into(),
-        );
-    }
-    (Status::Ok, format!("slaves in sync: {count}"))
-}
-
-fn following(broker: &Broker) -> Finding {
-    if !broker.cluster.following.status().is_connected {
-        return (
-            if broker.core.members.is_acting_master() { Status::Ok } else { NotReady },
-            broker.cluster.configured.wait().map_or_else(|| "not connected to a master".into(), |wait| wait.reason),
-        );
-    }
-    // A rolling restart must not go on to the master before this slave can replace it.
-    if let Some(controlled) = broker.cluster.controlled()
-        && !controlled.is_in_sync()
-        && !broker.core.settings().store.async_learner
-    {
-        controlled.refresh();
-        return (NotReady, "not in the sync state set".into());
-    }
-    if broker.cluster.following.is_unsteady() {
-        return (NotReady, "stalled, or was a moment ago; check the disk".into());
-    }
-    // A slave whose own settings exclude the older files is as complete as it will be.
-    let is_by_choice = broker.core.settings().store.sync_from_last_file
-        || broker.core.store.coverage().is_some_and(|coverage| coverage.lacks_only_expired);
-    if broker.cluster.controlled().is_some_and(|controlled| controlled.agent.is_incomplete()) && !is_by_choice {
-        return (NotReady, "lacks unexpired log files that the master has; see the broker's log".into());
-    }
-    let max = broker.core.settings().store.ha_max_gap_not_in_sync;
-    let behind = *broker.cluster.slave_lag.lock();
-    match behind {
-        SlaveLag::NotQueried => (NotReady, "querying the master's commit log offset".into()),
-        SlaveLag::Unknown => (Status::Ok, "connected to the master".into()),
-        SlaveLag::Bytes(bytes) if bytes <= max => (Status::Ok, format!("{bytes} bytes behind the master")),
-        SlaveLag::Bytes(bytes) => (NotReady, format!("{bytes} bytes behind the master; haMaxGapNotInSync is {max}")),
-    }
+fn first_with(obstacles: &[(Obstacle, Impact)], wanted: Impact) -> Option<&Obstacle> {
+    obstacles.iter().find(|(_, impact)| *impact == wanted).map(|(obstacle, _)| obstacle)
 }
 
 /// Checks the tables copied from the master. Passes without a master, which the `replication` check reports.

@@ -5,12 +5,16 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::core::obstacle::{Loss, Obstacle};
+
 #[derive(Default)]
 pub(crate) struct Configured {
     wait: Mutex<Option<Wait>>,
-    /// A slave has told this master that it has more.
+    /// The end of this slave's log when it last found a gap before its master's log that it could not skip.
+    gap_start: Mutex<Option<i64>>,
+    /// A slave has told this master that the slave has more.
     pub(crate) is_outdone: AtomicBool,
-    /// An operator has told this master to do without that.
+    /// An operator has told this master to do without what only a slave has.
     pub(crate) has_given_up_copying: AtomicBool,
     /// The directory of saved tails and tables is not empty.
     pub(crate) has_saved_data: AtomicBool,
@@ -18,35 +22,46 @@ pub(crate) struct Configured {
     pub(crate) start_over: Notify,
 }
 
-/// Why a master does not lead, or a slave does not follow.
-#[derive(Clone)]
-pub(crate) struct Wait {
-    pub(crate) reason: String,
-    /// What is given up if an operator ends the wait; `None` if nobody can.
-    pub(crate) loss: Option<&'static str>,
+/// An obstacle at which a task waits.
+struct Wait {
+    obstacle: Obstacle,
+    /// An operator has accepted the obstacle's loss.
     is_forced: bool,
 }
 
 impl Configured {
-    pub(crate) fn wait(&self) -> Option<Wait> {
-        self.wait.lock().clone()
+    /// Why this master does not lead, or this slave does not follow.
+    pub(crate) fn wait(&self) -> Option<Obstacle> {
+        self.wait.lock().as_ref().map(|wait| wait.obstacle.clone())
     }
 
     /// Records a wait. Returns `false` if an operator has accepted its loss.
-    pub(crate) fn must_wait(&self, reason: &str, loss: Option<&'static str>) -> bool {
+    pub(crate) fn must_wait(&self, obstacle: Obstacle) -> bool {
         let mut wait = self.wait.lock();
-        let is_forced = wait.as_ref().is_some_and(|wait| wait.is_forced && wait.loss == loss);
-        *wait = Some(Wait { reason: reason.to_owned(), loss, is_forced });
+        let is_forced = wait.as_ref().is_some_and(|wait| wait.is_forced && wait.obstacle.remedy() == obstacle.remedy());
+
+        *wait = Some(Wait { obstacle, is_forced });
         !is_forced
     }
 
-    /// Accepts the loss of the present wait.
-    pub(crate) fn force(&self) {
-        self.wait.lock().iter_mut().for_each(|wait| wait.is_forced = wait.loss.is_some());
+    /// Accepts the loss of the present wait, if that is still the loss which the operator was shown.
+    pub(crate) fn accept(&self, loss: &Loss) {
+        if let Some(wait) = &mut *self.wait.lock() {
+            wait.is_forced = wait.obstacle.remedy().loss().as_ref() == Some(loss);
+        }
     }
 
-    /// Returns whether an operator has ended it.
+    /// Ends the wait, and returns whether an operator had accepted its loss.
     pub(crate) fn end_wait(&self) -> bool {
         self.wait.lock().take().is_some_and(|wait| wait.is_forced)
+    }
+
+    /// Records that the slave cannot continue after `log_end`. Returns whether this gap is new.
+    pub(crate) fn note_gap_after(&self, log_end: i64) -> bool {
+        self.gap_start.lock().replace(log_end) != Some(log_end)
+    }
+
+    pub(crate) fn has_gap_after(&self, log_end: i64) -> bool {
+        *self.gap_start.lock() == Some(log_end)
     }
 }

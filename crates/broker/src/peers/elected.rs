@@ -79,7 +79,7 @@ impl Elected {
     }
 
     /// In DLedger mode: why the group elects nobody, or this member does not join it.
-    pub(crate) fn member_problem(&self) -> Option<String> {
+    fn member_problem(&self) -> Option<String> {
         raptormq_controller::unstable::problem(self.member.as_ref()?)
     }
 

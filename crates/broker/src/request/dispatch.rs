@@ -263,7 +263,9 @@ impl From<Failure> for Obstacle {
 fn reject_write(broker: &Broker, request: &Command<'_>) -> Result<(), Obstacle> {
     match broker.core.role.admission() {
         Admission::Checking => Err(Obstacle::Held(Awaited::Bucket)),
-        Admission::Closed(reason) => Err(Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, reason).into()),
+        Admission::Closed(obstacle) => {
+            Err(Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, obstacle.rejection()).into())
+        }
         Admission::Open if broker.core.role.takes_sends() => Ok(()),
         Admission::Open => Err(slave_failure(broker, request).into()),
     }

@@ -62,7 +62,7 @@ impl Broker {
         let state = LoadedState::load(&settings, &disk, clock.now_ms())?;
         let (broker, _) = Broker::open(settings, state, disk, clock)?;
         // No thread will read the bucket or query the group.
-        if broker.core.role.awaits_bucket() {
+        if broker.core.role.awaits_term() {
             transition(&broker.cluster, NextRole::Master(None));
             broker.core.role.set_admission(Admission::Open);
         }

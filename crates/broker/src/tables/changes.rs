@@ -8,7 +8,7 @@ use raptormq_protocol::command::Command;
 use raptormq_protocol::header::FieldValue;
 use raptormq_remoting::{Request, Response};
 
-use super::peer::TIMEOUT;
+use super::peer::{Malformed, TIMEOUT};
 use crate::base::failure::Failure;
 use crate::core::Core;
 use crate::metadata::change_feed::{Revision, Tracked};
@@ -32,9 +32,13 @@ impl Cursor {
     }
 
     /// Continues after a response. Returns the removed names if it has only the changes.
-    pub(super) fn advance(&mut self, response: &Response, version: DataVersion) -> Result<Option<Vec<String>>, String> {
+    pub(super) fn advance(
+        &mut self,
+        response: &Response,
+        version: DataVersion,
+    ) -> Result<Option<Vec<String>>, Malformed> {
         let removed = response.fields.get(REMOVED_FIELD).map(serde_json::from_str).transpose();
-        let removed = removed.map_err(|error| format!("cannot parse {REMOVED_FIELD}: {error}"))?;
+        let removed = removed.map_err(|error| Malformed::JsonField { field: REMOVED_FIELD, error })?;
         self.0 = response.fields.get(CURSOR_FIELD).map(|cursor| (cursor.to_owned(), version));
         Ok(removed)
     }

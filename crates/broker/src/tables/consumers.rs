@@ -5,8 +5,9 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
 
+use super::CopyError;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Periodic, Polling};
-use super::peer::{Master, TIMEOUT, body_of};
+use super::peer::{Master, PeerError, TIMEOUT, body_of};
 use super::rows::{RowAccess, decode, encode};
 use crate::core::Core;
 use crate::metadata::persister::Table;
@@ -112,13 +113,14 @@ pub(super) const FILTERS: Declaration = Declaration {
 };
 
 /// Copies the request modes (pull or pop), unless the master's version does not support them.
-async fn copy_modes(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
+async fn copy_modes(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), CopyError> {
     let request = Request::new(RequestCode::GET_ALL_MESSAGE_REQUEST_MODE);
-    let response = client.call(master, request, TIMEOUT).await.map_err(|error| error.to_string())?;
+    let response = client.call(master, request, TIMEOUT).await.map_err(PeerError::Unreachable)?;
     if response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
         return Ok(());
     }
-    body_of(&response).map(|modes| replace_modes(state.core, modes))
+    replace_modes(state.core, body_of(&response)?);
+    Ok(())
 }
 
 fn replace_modes(core: &Core, modes: MessageRequestModeSerializeWrapper) {

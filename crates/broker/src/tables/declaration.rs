@@ -7,10 +7,10 @@ use raptormq_controller::BoxFuture;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json::JsonError;
 
-use super::State;
 use super::peer::{Link, Master};
 use super::polling::Session;
 use super::rows::RowAccess;
+use super::{CopyError, State};
 use crate::metadata::persister::{Intervals, Table};
 
 /// One table. A variant `With` names the table that takes this one along, and a variant `No` gives the reason.
@@ -63,7 +63,7 @@ pub(crate) enum Journal {
 }
 
 /// Copies a table once.
-pub(crate) type Copier = for<'a> fn(Master<'a>, &'a mut Session) -> BoxFuture<'a, Result<(), String>>;
+pub(crate) type Copier = for<'a> fn(Master<'a>, &'a mut Session) -> BoxFuture<'a, Result<(), CopyError>>;
 
 /// How a slave copies a table from a master that writes no journal.
 pub(crate) enum Polling {

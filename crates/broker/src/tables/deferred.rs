@@ -11,6 +11,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use raptormq_store::timer::{Progress, TimerCheckpoint};
 
+use super::CopyError;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Periodic, Polling};
 use super::peer::{LOG_END_FIELD, Link, Master, TIMEOUT, fetch, log_end_of, wait_for_log};
 use super::rows::{RowAccess, decode, encode};
@@ -108,7 +109,7 @@ async fn fetch_timer(link: &dyn Link) -> Option<(Progress, i64)> {
 }
 
 /// Adopts the master's delay offsets, or earlier ones if the commit log here lags.
-async fn copy_delays(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), String> {
+async fn copy_delays(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), CopyError> {
     let delays: DelayOffsetSerializeWrapper = fetch(client, master, RequestCode::GET_ALL_DELAY_OFFSET).await?;
     let is_known = |(level, offset): (&i32, &i64)| state.deferred.schedule.progress().any(|of| of == (*level, *offset));
     let log_end =

@@ -9,6 +9,7 @@ use raptormq_remoting::{Client, Request, Response};
 
 use super::changes::Cursor;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
+use super::error::{CopyError, TooManyPages};
 use super::peer::{Master, PAGE, PAGES_MAX, call, text_of, total_of};
 use super::rows::{Feed, RowAccess, decode, decode_keys, encode, rules};
 use crate::metadata::change_feed::Tracked;
@@ -76,7 +77,7 @@ pub(super) const FORBIDDEN: Declaration = Declaration {
     group_deleted: OnDeletion::With(GROUPS.name),
 };
 
-async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), String> {
+async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), CopyError> {
     let core = state.core;
     let (known, forbidden) = (core.groups.revision().version, core.groups.forbidden());
     // RocketMQ, as a slave on this store, has stored its master's version without the forbidden topics.
@@ -105,7 +106,7 @@ pub(crate) async fn fetch(
     address: &str,
     request: Request,
     is_wanted: impl Fn(&SubscriptionGroupWrapper) -> bool,
-) -> Result<Option<(SubscriptionGroupWrapper, Response)>, String> {
+) -> Result<Option<(SubscriptionGroupWrapper, Response)>, CopyError> {
     let mut all = SubscriptionGroupWrapper::default();
     let mut version: Option<DataVersion> = None;
     for _ in 0..PAGES_MAX {
@@ -133,5 +134,5 @@ pub(crate) async fn fetch(
             return Ok(Some((all, response)));
         }
     }
-    Err("the group table has too many pages".to_owned())
+    Err(TooManyPages::Groups.into())
 }

@@ -13,8 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::State;
 use super::declaration::{Bucket, Declaration, File, Journal, OnDeletion, Polling};
+use super::error::{CopyError, TooManyPages};
 use super::offsets::OFFSETS;
-use super::peer::{Master, TIMEOUT, check_success, wait_for_log};
+use super::peer::{Malformed, Master, PeerError, TIMEOUT, check_success, wait_for_log};
 use crate::core::Core;
 use crate::group_state::lite_group;
 use crate::metadata::lite_offsets::encoding;
@@ -104,7 +105,7 @@ pub(super) struct MasterOffsets {
 }
 
 /// Merges all offsets of another broker of the group.
-pub(crate) async fn merge_from(core: &Core, client: &Client, address: &str) -> Result<(), String> {
+pub(crate) async fn merge_from(core: &Core, client: &Client, address: &str) -> Result<(), CopyError> {
     LiteSync::default().copy_pages(core, client, address).await
 }
 
@@ -112,7 +113,7 @@ impl LiteSync {
     async fn copy_from_master(
         &mut self,
         Master { link, state, client, address: master }: Master<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let MasterOffsets { response, rows, log_end } = self.listed.take().expect("the offsets are copied first");
         let Core { lite_offsets, store, .. } = state.core;
         let is_rocketmq = response.fields.get(SEPARATE_FIELD).is_none();
@@ -130,24 +131,25 @@ impl LiteSync {
     }
 
     /// Merges what has changed at the other broker since the last call.
-    async fn copy_pages(&mut self, core: &Core, client: &Client, address: &str) -> Result<(), String> {
+    async fn copy_pages(&mut self, core: &Core, client: &Client, address: &str) -> Result<(), CopyError> {
         let mut has_log = true;
         for _ in 0..PAGES_MAX {
-            let cursor = serde_json::to_string(&self.cursor).map_err(|error| error.to_string())?;
+            let cursor = serde_json::to_string(&self.cursor).map_err(CopyError::EncodeRequest)?;
             let request = Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET).field(CURSOR_FIELD, &cursor);
-            let response = client.call(address, request, TIMEOUT).await.map_err(|error| error.to_string())?;
+            let response = client.call(address, request, TIMEOUT).await.map_err(PeerError::Unreachable)?;
             check_success(&response)?;
-            let unreadable = |error: std::io::Error| format!("cannot parse the offsets of lite topics: {error}");
             let mut frames = &response.body[..];
-            let header = encoding::take_frame(&mut frames).map_err(unreadable)?;
-            let header: PageHeader = serde_json::from_slice(header).map_err(|error| unreadable(error.into()))?;
+            let header = encoding::take_frame(&mut frames).map_err(Malformed::LiteOffsets)?;
+            let header: PageHeader =
+                serde_json::from_slice(header).map_err(|error| Malformed::LiteOffsets(error.into()))?;
             if has_log && core.is_slave() {
                 wait_for_log(core, header.log_end).await;
             }
             has_log &= core.settled_log_end() >= header.log_end;
             while !frames.is_empty() {
-                let chunk = encoding::take_frame(&mut frames).map_err(unreadable)?;
-                self.is_incomplete |= !core.lite_offsets.merge_foreign(&core.store, chunk).map_err(unreadable)?;
+                let chunk = encoding::take_frame(&mut frames).map_err(Malformed::LiteOffsets)?;
+                self.is_incomplete |=
+                    !core.lite_offsets.merge_foreign(&core.store, chunk).map_err(Malformed::LiteOffsets)?;
                 // This thread also copies the log.
                 tokio::task::yield_now().await;
             }
@@ -159,6 +161,6 @@ impl LiteSync {
                 return Ok(());
             }
         }
-        Err("the offsets of lite topics have too many pages".to_owned())
+        Err(TooManyPages::LiteOffsets.into())
     }
 }

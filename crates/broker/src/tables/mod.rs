@@ -9,6 +9,7 @@
 pub(crate) mod bucket;
 pub(crate) mod changes;
 pub(crate) mod declaration;
+mod error;
 pub(crate) mod files;
 #[cfg(test)]
 mod matrix;
@@ -37,6 +38,7 @@ use std::io;
 use raptormq_protocol::attributes::LiteGroup;
 
 use self::declaration::{Declaration, DeletedGroup, Journal};
+pub(crate) use self::error::CopyError;
 use self::rows::RowAccess;
 pub(crate) use self::state::State;
 use crate::group_state::deletion;

@@ -6,7 +6,7 @@ use raptormq_protocol::json::{self, JsonError};
 use raptormq_remoting::{Request, Response};
 use serde::{Deserialize, Serialize};
 
-use super::peer::body_of;
+use super::peer::{PeerError, body_of};
 use crate::metadata::change_feed::Revision;
 use crate::metadata::history::{Histories, HistoryTable, VERSION_FIELD};
 use crate::metadata::offsets::{OffsetTable, Offsets, Selection};
@@ -88,7 +88,7 @@ impl LastCopy {
     }
 
     /// Decodes a response. An unreadable history is dropped, so that it does not hold up the offsets.
-    pub(super) fn decode(&mut self, response: &Response) -> Result<Update, String> {
+    pub(super) fn decode(&mut self, response: &Response) -> Result<Update, PeerError> {
         body_of(response).or_else(|reason| {
             let may_lack_offsets = std::mem::take(self).revisions.offsets.is_some();
             if may_lack_offsets { Err(reason) } else { Ok(Update::default()) }

@@ -14,13 +14,13 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{GetSubscriptionGroupConfigRequestHeader, UpdateConsumerOffsetRequestHeader};
 use raptormq_remoting::{Client, Request, Response};
 
-use super::State;
 use super::deletions;
 use super::deletions::follower::Follower;
 use super::lite_offsets::{self, MasterOffsets};
 use super::offset_changes::LastCopy;
-use super::peer::{self, Master, SCAN_TIMEOUT, TIMEOUT, body_of, log_end_of, wait_for_log};
+use super::peer::{self, Malformed, Master, PeerError, SCAN_TIMEOUT, TIMEOUT, body_of, log_end_of, wait_for_log};
 use super::polling::Session;
+use super::{CopyError, State};
 use crate::core::Core;
 use crate::deferred::transaction;
 use crate::group_state::deletion;
@@ -38,7 +38,7 @@ pub(crate) const SESSION_PART_FIELD: &str = "sessionPart";
 const SESSION_PARTS_MAX: u32 = 1024;
 
 /// Copies the offsets and their history once.
-pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), String> {
+pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), CopyError> {
     let core = master.state.core;
     let (request, log_end) = (lite_offsets::ordinary_offsets_request(), core.settled_log_end());
     let request = session.offsets.last_copy.add_to(request);
@@ -59,17 +59,24 @@ fn take_sessions(table: &mut OffsetTable) -> OffsetTable {
 }
 
 /// In how many parts the sessions must be requested; 0 if the response has them.
-fn session_part_count(response: &Response) -> Result<u32, String> {
+fn session_part_count(response: &Response) -> Result<u32, Malformed> {
     let count = response.fields.get(SESSION_PART_COUNT_FIELD).unwrap_or("0");
-    (count.parse().ok().filter(|count| *count <= SESSION_PARTS_MAX))
-        .ok_or_else(|| format!("{SESSION_PART_COUNT_FIELD} is {count}; expected at most {SESSION_PARTS_MAX}"))
+    match count.parse::<u32>() {
+        Ok(count) if count <= SESSION_PARTS_MAX => Ok(count),
+        _ => Err(Malformed::Count { field: SESSION_PART_COUNT_FIELD, value: count.to_owned(), max: SESSION_PARTS_MAX }),
+    }
 }
 
 /// Requests one part of the sessions.
-pub(super) async fn session_part(client: &Client, address: &str, part: u32, count: u32) -> Result<OffsetTable, String> {
+pub(super) async fn session_part(
+    client: &Client,
+    address: &str,
+    part: u32,
+    count: u32,
+) -> Result<OffsetTable, PeerError> {
     let request = Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET);
     let request = request.field(SESSION_PART_FIELD, &format!("{part}/{count}"));
-    let response = client.call(address, request, SCAN_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let response = client.call(address, request, SCAN_TIMEOUT).await?;
     body_of::<ConsumerOffsetSerializeWrapper>(&response).map(|offsets| offsets.offset_table)
 }
 
@@ -78,8 +85,8 @@ async fn offsets_of(
     client: &Client,
     address: &str,
     request: Request,
-) -> Result<(ConsumerOffsetSerializeWrapper, Response), String> {
-    let response = client.call(address, request, SCAN_TIMEOUT).await.map_err(|error| error.to_string())?;
+) -> Result<(ConsumerOffsetSerializeWrapper, Response), PeerError> {
+    let response = client.call(address, request, SCAN_TIMEOUT).await?;
     let offsets: LmqConsumerOffsetSerializeWrapper = body_of(&response)?;
     Ok((offsets.into(), response))
 }
@@ -88,7 +95,7 @@ async fn offsets_of(
 async fn ordinary_offsets(
     client: &Client,
     address: &str,
-) -> Result<(ConsumerOffsetSerializeWrapper, Response), String> {
+) -> Result<(ConsumerOffsetSerializeWrapper, Response), PeerError> {
     let (mut offsets, response) = offsets_of(client, address, lite_offsets::ordinary_offsets_request()).await?;
     rocketmq::take_rows(&mut offsets.offset_table);
     Ok((offsets, response))
@@ -96,7 +103,7 @@ async fn ordinary_offsets(
 
 /// At a returning master: adopts a slave's consumer offsets and delay offsets where they are newer. Java:
 /// `BrokerPreOnlineService.syncMetadataReverse`.
-pub(crate) async fn merge_from_slave(state: State<'_>, client: &Client, slave: &str) -> Result<(), String> {
+pub(crate) async fn merge_from_slave(state: State<'_>, client: &Client, slave: &str) -> Result<(), CopyError> {
     let (mut offsets, response) = ordinary_offsets(client, slave).await?;
     let part_count = session_part_count(&response)?;
     for part in 0..part_count {
@@ -142,7 +149,7 @@ impl OffsetSync {
         Master { link, state, client, address: master }: Master<'_>,
         follower: &mut Follower,
         mut theirs: ConsumerOffsetSerializeWrapper,
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let core = state.core;
         let mut own = core.offsets.snapshot_of(Selection::WithoutSessions).offset_table;
         let end_of = |topic: &str, id| core.store.queue(topic, id).map_or(0, |queue| queue.max_offset());
@@ -266,8 +273,12 @@ impl OffsetSync {
 }
 
 /// Commits at the master. Returns an error if a retry may help; a final rejection is only logged.
-async fn commit(client: &Client, master: &str, header: &UpdateConsumerOffsetRequestHeader<'_>) -> Result<(), String> {
-    let call = |request| async move { client.call(master, request, TIMEOUT).await.map_err(|error| error.to_string()) };
+async fn commit(
+    client: &Client,
+    master: &str,
+    header: &UpdateConsumerOffsetRequestHeader<'_>,
+) -> Result<(), CopyError> {
+    let call = |request| async move { client.call(master, request, TIMEOUT).await.map_err(PeerError::Unreachable) };
     let (group, topic) = (header.consumer_group, header.topic);
     let update = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(header).field(LOGICAL_FIELD, "false");
     let mut response = call(update.clone()).await?;
@@ -279,7 +290,7 @@ async fn commit(client: &Client, master: &str, header: &UpdateConsumerOffsetRequ
     }
     match response.code {
         ResponseCode::SUCCESS => {}
-        ResponseCode::SYSTEM_BUSY => return Err("the master is too busy to accept offsets".to_owned()),
+        ResponseCode::SYSTEM_BUSY => return Err(CopyError::MasterIsBusy),
         code => {
             let remark = response.remark.unwrap_or_default();
             tracing::warn!(master, group, topic, %code, remark, "the master rejected a locally committed offset");

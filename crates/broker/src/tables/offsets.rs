@@ -11,7 +11,7 @@ use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDelet
 use super::peer::Master;
 use super::polling::{Fetched, Session};
 use super::rows::{Feed, RowAccess, Rows, decode, decode_keys, encode};
-use super::{State, offset_sync};
+use super::{CopyError, State, offset_sync};
 use crate::consume::start_log;
 use crate::metadata::history_files;
 use crate::metadata::offsets::{Offsets, row_keys, split_key};
@@ -128,10 +128,9 @@ pub(super) const RESETS: Declaration = Declaration {
 };
 
 /// Applies the master's rows only when they change. A consumer that reads here would otherwise go back after each copy.
-async fn copy_resets(master: Master<'_>, session: &mut Session) -> Result<(), String> {
+async fn copy_resets(master: Master<'_>, session: &mut Session) -> Result<(), CopyError> {
     let offsets = &master.state.core.offsets;
-    let invalid = |error| format!("cannot copy the pending resets: {error}");
-    let known = session.resets.clone().map_or_else(|| encode(offsets.resets()), Ok).map_err(invalid)?;
+    let known = session.resets.clone().map_or_else(|| encode(offsets.resets()), Ok).map_err(CopyError::Resets)?;
     let rows = match session.fetch_rows(master, RESETS_NAME, &known).await? {
         Fetched::Rows(rows) => rows,
         // Such a master would never clear them.
@@ -141,7 +140,7 @@ async fn copy_resets(master: Master<'_>, session: &mut Session) -> Result<(), St
             return Ok(());
         }
     };
-    session.resets = Some(adopt_resets(offsets, &known, &rows).map_err(invalid)?);
+    session.resets = Some(adopt_resets(offsets, &known, &rows).map_err(CopyError::Resets)?);
     master.state.core.persister.changed(Table::RESETS);
     Ok(())
 }

@@ -1,16 +1,20 @@
 //! Requests for the tables of another broker of the group, usually the master.
 
+use std::io;
 use std::time::Duration;
 
 use raptormq_controller::BoxFuture;
 use raptormq_protocol::body::{DataVersion, EpochEntryCache, KVTable};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::header::{GetMaxOffsetRequestHeader, OffsetResponseHeader};
-use raptormq_protocol::json;
-use raptormq_remoting::{Client, Request, Response};
+use raptormq_protocol::header::{GetMaxOffsetRequestHeader, HeaderError, OffsetResponseHeader};
+use raptormq_protocol::json::{self, JsonError};
+use raptormq_protocol::message::record::RecordError;
+use raptormq_protocol::unstable::BrokerStatus;
+use raptormq_remoting::{CallError, Client, Request, Response};
 use serde::de::DeserializeOwned;
 
-use super::State;
+use super::users::UsersError;
+use super::{CopyError, State};
 use crate::core::Core;
 use crate::metadata::queue_mappings::LOGICAL_FIELD;
 
@@ -40,6 +44,50 @@ pub(crate) const QUEUE_END_TIMEOUT: Duration = Duration::from_secs(8);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Why a request to another server has no usable response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerError {
+    /// No response arrived.
+    #[error(transparent)]
+    Unreachable(#[from] CallError),
+    #[error("the request was rejected with {code}: {remark}")]
+    Rejected { code: ResponseCode, remark: String },
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+}
+
+/// The part of a response that is missing or invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Malformed {
+    #[error("cannot parse the response: {0}")]
+    Body(JsonError),
+    #[error("cannot parse the response: {0}")]
+    ReplicaState(serde_json::Error),
+    #[error(transparent)]
+    Header(HeaderError),
+    #[error("the response has no valid {field}")]
+    Number { field: &'static str },
+    #[error("{field} is {value}; expected at most {max}")]
+    Count { field: &'static str, value: String, max: u32 },
+    #[error("cannot parse {field}: {error}")]
+    JsonField { field: &'static str, error: serde_json::Error },
+    #[error("cannot parse the table {table}: {error}")]
+    Page { table: String, error: serde_json::Error },
+    #[error("cannot parse the offsets of lite topics: {0}")]
+    LiteOffsets(io::Error),
+    #[error("the response has an invalid record: {0}")]
+    Record(RecordError),
+    #[error("the master's runtime information has no commitLogMaxOffset")]
+    NoLogEnd,
+    #[error("its status lacks the end of its log")]
+    StatusWithoutLogEnd,
+    #[error(
+        "the master's runtime information lacks one of \
+         [\"commitLogMinOffset\", \"commitLogMaxOffset\", \"dispatchBehindBytes\"]"
+    )]
+    NoDispatchedRange,
+}
+
 /// A slave's link to its master, whichever broker that is.
 pub(crate) trait Link: Sync {
     fn state(&self) -> State<'_>;
@@ -53,7 +101,7 @@ pub(crate) trait Link: Sync {
     fn has_same_log(&self) -> BoxFuture<'_, bool>;
 
     /// Reports an attempt to copy the users to the health check.
-    fn users_copied(&self, result: Result<(), String>);
+    fn users_copied(&self, result: Result<(), UsersError>);
 }
 
 /// The master during one round of copies.
@@ -67,16 +115,33 @@ pub(crate) struct Master<'a> {
 }
 
 /// Formats a version for a request header.
-pub(super) fn text_of(version: DataVersion) -> Result<String, String> {
-    let text = json::to_vec(&version).map_err(|error| error.to_string())?;
-    String::from_utf8(text).map_err(|error| error.to_string())
+pub(super) fn text_of(version: DataVersion) -> Result<String, CopyError> {
+    let text = json::to_vec(&version).map_err(CopyError::EncodeVersion)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
 pub(super) fn total_of(response: &Response, field: &str) -> Option<usize> {
     response.fields.get(field).and_then(|total| total.parse().ok())
 }
 
-pub(crate) async fn fetch<T: DeserializeOwned>(client: &Client, master: &str, code: RequestCode) -> Result<T, String> {
+/// Queries another broker's runtime statistics.
+pub(crate) async fn status(client: &Client, address: &str) -> Result<BrokerStatus, PeerError> {
+    let info: KVTable = fetch(client, address, RequestCode::GET_BROKER_RUNTIME_INFO).await?;
+    Ok(BrokerStatus::parse(&info.table))
+}
+
+/// Like [`status`], and also requests the log offset of the broker's last record.
+pub(crate) async fn status_with_last_record(client: &Client, address: &str) -> Result<BrokerStatus, PeerError> {
+    let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO).field(LAST_RECORD_FIELD, "true");
+    let (info, _) = call::<KVTable>(client, address, request).await?;
+    Ok(BrokerStatus::parse(&info.table))
+}
+
+pub(crate) async fn fetch<T: DeserializeOwned>(
+    client: &Client,
+    master: &str,
+    code: RequestCode,
+) -> Result<T, PeerError> {
     call(client, master, Request::new(code)).await.map(|(body, _)| body)
 }
 
@@ -84,23 +149,23 @@ pub(crate) async fn call<T: DeserializeOwned>(
     client: &Client,
     master: &str,
     request: Request,
-) -> Result<(T, Response), String> {
-    let response = client.call(master, request, TIMEOUT).await.map_err(|error| error.to_string())?;
+) -> Result<(T, Response), PeerError> {
+    let response = client.call(master, request, TIMEOUT).await?;
     Ok((body_of(&response)?, response))
 }
 
-pub(crate) fn check_success(response: &Response) -> Result<(), String> {
+pub(crate) fn check_success(response: &Response) -> Result<(), PeerError> {
     if response.is_success() {
         return Ok(());
     }
-    Err(format!("the request was rejected with {}: {}", response.code, response.remark.as_deref().unwrap_or_default()))
+    Err(PeerError::Rejected { code: response.code, remark: response.remark.clone().unwrap_or_default() })
 }
 
-pub(crate) fn body_of<T: DeserializeOwned>(response: &Response) -> Result<T, String> {
+pub(crate) fn body_of<T: DeserializeOwned>(response: &Response) -> Result<T, PeerError> {
     check_success(response)?;
     // An empty body means an empty table, for example from a broker that never had a delayed message.
     let body = if response.body.is_empty() { b"{}" as &[u8] } else { &response.body };
-    json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))
+    Ok(json::from_slice(body).map_err(Malformed::Body)?)
 }
 
 /// Addresses a request to the physical queues of the topic that has this name here.
@@ -114,15 +179,15 @@ pub(crate) async fn queue_end(
     client: &Client,
     address: &str,
     (topic, queue_id): (&str, i32),
-) -> Result<Option<i64>, String> {
+) -> Result<Option<i64>, PeerError> {
     let header = GetMaxOffsetRequestHeader { topic, queue_id, committed: true };
     let request = for_own_topic(core, topic, Request::new(RequestCode::GET_MAX_OFFSET).header(&header));
-    let response = client.call(address, request, QUEUE_END_TIMEOUT).await.map_err(|error| error.to_string())?;
+    let response = client.call(address, request, QUEUE_END_TIMEOUT).await?;
     if response.code == ResponseCode::SYSTEM_ERROR {
         return Ok(None);
     }
     check_success(&response)?;
-    Ok(Some(response.header::<OffsetResponseHeader>().map_err(|error| error.to_string())?.offset))
+    Ok(Some(response.header::<OffsetResponseHeader>().map_err(Malformed::Header)?.offset))
 }
 
 /// Whether the local commit log reaches the master's current end offset within [`CATCH_UP_TIMEOUT`].
@@ -140,13 +205,11 @@ pub(super) async fn wait_for_log(core: &Core, log_end: i64) {
 }
 
 /// Queries the end offset of the master's commit log. All deliveries that the master has reported precede it.
-pub(crate) async fn log_end_of(core: &Core, client: &Client, master: &str) -> Result<i64, String> {
+pub(crate) async fn log_end_of(core: &Core, client: &Client, master: &str) -> Result<i64, PeerError> {
     // RocketMQ reads its whole timer wheel for the runtime information, but outside controller mode it has no epochs.
     if core.role.is_elected() {
         let epochs: EpochEntryCache = fetch(client, master, RequestCode::GET_BROKER_EPOCH_CACHE).await?;
         return Ok(epochs.max_offset);
     }
-    let info: KVTable = fetch(client, master, RequestCode::GET_BROKER_RUNTIME_INFO).await?;
-    let log_end = info.table.get(LOG_END_FIELD).and_then(|text| text.parse().ok());
-    log_end.ok_or_else(|| format!("the master's runtime information has no {LOG_END_FIELD}"))
+    status(client, master).await?.log_end.ok_or(PeerError::Malformed(Malformed::NoLogEnd))
 }

@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::changes::Cursor;
 use super::declaration::{Declaration, Polling};
 use super::deletions::follower::Follower;
+use super::error::{CopyError, TooManyPages};
 use super::lite_offsets::{LiteSync, backlog};
 use super::offset_sync::OffsetSync;
-use super::peer::{self, Link, Master, PAGES_MAX, TIMEOUT};
+use super::peer::{self, Link, Malformed, Master, PAGES_MAX, PeerError, TIMEOUT};
 use super::queue_ends::{self, QueueEnds};
 use super::rows::{self, Rows};
 use super::session_sync::{SessionChanges, SessionSync};
@@ -84,7 +85,7 @@ impl Session {
         link: &dyn Link,
         address: &str,
         version: Option<Version>,
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         self.copy_tables(link, address, version, TABLES).await
     }
 
@@ -94,7 +95,7 @@ impl Session {
         link: &dyn Link,
         address: &str,
         version: Version,
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let tables = if version.offsets == self.copied_offsets { definitions() } else { TABLES };
         self.copy_tables(link, address, Some(version), tables).await
     }
@@ -105,7 +106,7 @@ impl Session {
         address: &str,
         version: Option<Version>,
         tables: &[Declaration],
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let master = Master { link, state: link.state(), client: link.client(), address };
         let wanted_users = version.and_then(|version| version.users);
         // Their own task reports a failure.
@@ -151,8 +152,9 @@ impl Session {
         }
     }
 
-    async fn copy_rows(&mut self, master: Master<'_>, table: &Declaration) -> Result<(), String> {
-        let (access, invalid) = (table.rows(), |error| format!("cannot copy the table {}: {error}", table.name));
+    async fn copy_rows(&mut self, master: Master<'_>, table: &Declaration) -> Result<(), CopyError> {
+        let access = table.rows();
+        let invalid = |error| CopyError::Rows { table: table.name, error };
         let own = (access.read)(master.state).map_err(invalid)?;
         match self.fetch_rows(master, table.name, &own).await? {
             Fetched::Unknown | Fetched::Unchanged => Ok(()),
@@ -160,7 +162,12 @@ impl Session {
         }
     }
 
-    pub(super) async fn fetch_rows(&mut self, master: Master<'_>, name: &str, own: &Rows) -> Result<Fetched, String> {
+    pub(super) async fn fetch_rows(
+        &mut self,
+        master: Master<'_>,
+        name: &'static str,
+        own: &Rows,
+    ) -> Result<Fetched, CopyError> {
         let mut query = Query { fingerprint: Some(rows::fingerprint(own)), ..Query::of(name) };
         let mut all = Rows::new();
         for _ in 0..PAGES_MAX {
@@ -175,10 +182,10 @@ impl Session {
             }
             (query.fingerprint, query.after) = (None, all.keys().next_back().cloned());
         }
-        Err(format!("the master's table {name} has too many pages"))
+        Err(TooManyPages::Rows { table: name }.into())
     }
 
-    async fn fetch(&mut self, master: Master<'_>, query: &Query) -> Result<Page, String> {
+    async fn fetch(&mut self, master: Master<'_>, query: &Query) -> Result<Page, CopyError> {
         if self.master_without_rows.as_deref() == Some(master.address) {
             return Ok(Page::Unknown);
         }
@@ -299,10 +306,15 @@ impl Query {
     }
 
     /// Returns `None` if the other broker does not support the request.
-    pub(crate) async fn send(&self, client: &Client, address: &str, timeout: Duration) -> Result<Option<Page>, String> {
-        let body = serde_json::to_vec(self).map_err(|error| error.to_string())?;
+    pub(crate) async fn send(
+        &self,
+        client: &Client,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<Option<Page>, CopyError> {
+        let body = serde_json::to_vec(self).map_err(CopyError::EncodeRequest)?;
         let response = client.call(address, Request::new(RequestCode::GET_TABLE_ROWS).body(body), timeout);
-        let response = response.await.map_err(|error| error.to_string())?;
+        let response = response.await.map_err(PeerError::Unreachable)?;
         // A master may require more permissions for a code that it does not know. If this broker lacks those for the
         // rows themselves, its request for the offsets fails too, and is reported.
         if [ResponseCode::REQUEST_CODE_NOT_SUPPORTED, ResponseCode::NO_PERMISSION].contains(&response.code) {
@@ -310,32 +322,41 @@ impl Query {
         }
         peer::check_success(&response)?;
         match serde_json::from_slice(&response.body) {
-            Ok(Page::Unavailable(reason)) => Err(reason),
+            Ok(Page::Unavailable(remark)) => Err(CopyError::Postponed { remark }),
             Ok(page) => Ok(Some(page)),
-            Err(error) => Err(format!("cannot parse the table {}: {error}", self.table)),
+            Err(error) => Err(Malformed::Page { table: self.table.clone(), error }.into()),
         }
     }
 
     pub(crate) fn respond(&self, state: State<'_>) -> serde_json::Result<Vec<u8>> {
-        if self.table == SESSIONS {
-            return serde_json::to_vec(&Page::Sessions(SessionChanges::since(state.core, self.since)));
+        let core = state.core;
+        let page = if self.table == SESSIONS {
+            Ok(Page::Sessions(SessionChanges::since(core, self.since)))
         } else if self.table == VERSION {
-            return serde_json::to_vec(&Page::Version(version(state.core)?));
+            Ok(Page::Version(version(core)?))
         } else if let Some(question) = &self.lite_backlog {
-            return serde_json::to_vec(&question.answer(state.core).map_or_else(Page::Unavailable, Page::LiteBacklog));
+            question.answer(core).map(Page::LiteBacklog)
         } else if let Some((log_start, from)) = self.lmqs_from {
-            let page = queue_ends::lmq_page(state.core, log_start, from);
-            return serde_json::to_vec(&page.map_or_else(Page::Unavailable, Page::LmqEnds));
+            queue_ends::lmq_page(core, log_start, from).map(Page::LmqEnds)
         } else if let Some(log_start) = self.log_start {
-            let page = queue_ends::page(state.core, log_start, self.after.as_deref().unwrap_or_default());
-            return serde_json::to_vec(&page.map_or_else(Page::Unavailable, Page::QueueEnds));
+            queue_ends::page(core, log_start, self.after.as_deref().unwrap_or_default()).map(Page::QueueEnds)
+        } else {
+            Ok(self.page_of_table(state)?)
+        };
+
+        let page = page.unwrap_or_else(|reason| Page::Unavailable(reason.to_string()));
+        serde_json::to_vec(&page)
+    }
+
+    /// The requested page of a declared table. Only the tables that slaves copy with this request are served.
+    fn page_of_table(&self, state: State<'_>) -> serde_json::Result<Page> {
+        let Some(table) = TABLES.iter().find(|table| table.name == self.table) else { return Ok(Page::Unknown) };
+        if !matches!(table.polling, Polling::Rows | Polling::Request(RequestCode::GET_TABLE_ROWS, _)) {
+            return Ok(Page::Unknown);
         }
-        let table = TABLES.iter().find(|table| {
-            table.name == self.table
-                && matches!(table.polling, Polling::Rows | Polling::Request(RequestCode::GET_TABLE_ROWS, _))
-        });
-        let rows = table.map(|table| (table.rows().read)(state)).transpose()?;
-        serde_json::to_vec(&rows.map_or(Page::Unknown, |rows| self.page_of(&rows)))
+
+        let rows = (table.rows().read)(state)?;
+        Ok(self.page_of(&rows))
     }
 
     fn page_of(&self, rows: &Rows) -> Page {

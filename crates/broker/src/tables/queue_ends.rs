@@ -8,6 +8,7 @@ use raptormq_protocol::names::is_lmq;
 use raptormq_store::{Lack, QueueType};
 use serde::{Deserialize, Serialize};
 
+use super::error::Unavailable;
 use crate::core::Core;
 use crate::metadata::topics::is_compacted;
 
@@ -15,8 +16,6 @@ use crate::metadata::topics::is_compacted;
 const PAGE_QUEUES: usize = 16_384;
 /// The number of LMQ ends in a page, each of which takes up to 44 bytes.
 const PAGE_LMQS: usize = 50_000;
-
-const UNKNOWN: &str = "that broker does not know them either";
 
 pub(crate) type QueueEnds = BTreeMap<String, TopicEnds>;
 
@@ -32,11 +31,11 @@ pub(crate) struct TopicEnds {
 }
 
 /// The next topics after a name that have queues or are awaited. The last page is empty. May wait for the disk.
-pub(super) fn page(core: &Core, log_offset: i64, after: &str) -> Result<QueueEnds, String> {
+pub(super) fn page(core: &Core, log_offset: i64, after: &str) -> Result<QueueEnds, Unavailable> {
     let store = &core.store;
     let awaited = store.awaited_topics();
     if awaited.is_open || store.log_max_offset() < log_offset {
-        return Err(UNKNOWN.to_owned());
+        return Err(Unavailable::UnknownEnds);
     }
     let queues = store.queues();
     let stored = queues.iter().map(|queue| queue.topic.as_str());
@@ -56,7 +55,7 @@ pub(super) fn page(core: &Core, log_offset: i64, after: &str) -> Result<QueueEnd
         };
         for queue in store.queues_of(topic) {
             let later = store.offsets_in_log(&queue, 0, log_offset..log_offset.saturating_add(1));
-            row.ends.insert(queue.queue_id, later.map_err(|error| error.to_string())?.start);
+            row.ends.insert(queue.queue_id, later?.start);
             row.is_batch = queue.queue_type == QueueType::Batch;
         }
         queue_count += row.ends.len();
@@ -69,9 +68,9 @@ pub(super) fn page(core: &Core, log_offset: i64, after: &str) -> Result<QueueEnd
 }
 
 /// See [`Store::lmq_ends`](raptormq_store::Store::lmq_ends). The last page is empty.
-pub(super) fn lmq_page(core: &Core, log_offset: i64, from: u64) -> Result<Vec<(u64, i64)>, String> {
+pub(super) fn lmq_page(core: &Core, log_offset: i64, from: u64) -> Result<Vec<(u64, i64)>, Unavailable> {
     if core.store.awaited_topics().lacks_lmq_ends || core.store.log_max_offset() < log_offset {
-        return Err(UNKNOWN.to_owned());
+        return Err(Unavailable::UnknownEnds);
     }
-    core.store.lmq_ends(log_offset, from, PAGE_LMQS).map_err(|error| error.to_string())
+    core.store.lmq_ends(log_offset, from, PAGE_LMQS).map_err(Unavailable::Store)
 }

@@ -7,6 +7,7 @@ use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
 use raptormq_protocol::change_log::Delta;
 use serde::{Deserialize, Serialize};
 
+use super::CopyError;
 use super::offset_sync::session_part;
 use super::peer::{Master, SCAN_TIMEOUT};
 use super::polling::{Page, Query};
@@ -46,7 +47,7 @@ impl SessionSync {
         master: Master<'_>,
         included: OffsetTable,
         part_count: u32,
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let (core, revisions) = (master.state.core, self.revisions.take());
         if part_count == 0 {
             adopt(master, Some(Selection::SESSIONS), included).await;

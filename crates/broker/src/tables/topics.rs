@@ -12,6 +12,7 @@ use raptormq_remoting::{Client, Request, Response};
 use super::changes::Cursor;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
 use super::deletions::follower;
+use super::error::{CopyError, TooManyPages};
 use super::peer::{Master, PAGE, PAGES_MAX, call, text_of, total_of};
 use super::rows::{Feed, RowAccess, decode, decode_keys, encode, rules};
 use crate::core::Core;
@@ -83,7 +84,7 @@ pub(crate) const TOPICS: Declaration = Declaration {
     group_deleted: OnDeletion::Primary("its pop retry topics are removed with `cleanOffset`"),
 };
 
-async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), String> {
+async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), CopyError> {
     let core = state.core;
     let known = core.topics.version();
     let is_changed = |first: &mut TopicConfigAndMappingSerializeWrapper| {
@@ -113,7 +114,7 @@ pub(crate) async fn fetch(
     client: &Client,
     address: &str,
     is_wanted: impl Fn(&mut TopicConfigAndMappingSerializeWrapper) -> bool,
-) -> Result<Option<(BTreeMap<String, TopicConfig>, DataVersion)>, String> {
+) -> Result<Option<(BTreeMap<String, TopicConfig>, DataVersion)>, CopyError> {
     let fetched = fetch_with(client, address, Request::new(RequestCode::GET_ALL_TOPIC_CONFIG), is_wanted).await?;
     Ok(fetched.map(|(all, version, _)| (all, version)))
 }
@@ -124,7 +125,7 @@ async fn fetch_with(
     address: &str,
     request: Request,
     is_wanted: impl Fn(&mut TopicConfigAndMappingSerializeWrapper) -> bool,
-) -> Result<Option<(BTreeMap<String, TopicConfig>, DataVersion, Response)>, String> {
+) -> Result<Option<(BTreeMap<String, TopicConfig>, DataVersion, Response)>, CopyError> {
     let mut all = BTreeMap::new();
     let mut version: Option<DataVersion> = None;
     for _ in 0..PAGES_MAX {
@@ -152,5 +153,5 @@ async fn fetch_with(
             return Ok(Some((all, page.data_version, response)));
         }
     }
-    Err("the topic table has too many pages".to_owned())
+    Err(TooManyPages::Topics.into())
 }

@@ -1,10 +1,12 @@
 //! The users and policies of access control 2.0. A slave copies those of its master, which RocketMQ leaves to
 //! `mqadmin copyUser`.
 
+use std::io;
+
 use raptormq_auth::unstable::{SealedUsers, UserTable};
 use raptormq_auth::{UserError, Users};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_remoting::{Client, Request};
+use raptormq_remoting::{CallError, Client, Request, Response};
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -15,6 +17,7 @@ use super::rows::{RowAccess, Rows, decode, encode, rules};
 use crate::base::last_warning::LastWarning;
 use crate::core::Core;
 use crate::core::access_control::Access;
+use crate::core::obstacle::CANNOT_DECRYPT;
 
 /// A single row, so that a master without user management does not delete the other members' users.
 pub(crate) const USERS: Declaration = Declaration {
@@ -25,7 +28,7 @@ pub(crate) const USERS: Declaration = Declaration {
             let access = &state.core.access;
             encode(access.file.table(&access.control).map(|table| (ROW_KEY.to_owned(), Row::Plain(table))))
         },
-        apply: |state, rows| decode(rows)?.into_values().try_for_each(|row| apply(&state.core.access, row)),
+        apply: |state, rows| apply(&state.core.access, rows).map_err(serde_json::Error::custom),
         version: Some(rules),
         feed: None,
         is_handed_over: false,
@@ -39,9 +42,6 @@ pub(crate) const USERS: Declaration = Declaration {
 
 pub(crate) const ROW_KEY: &str = "all";
 
-pub(crate) const CANNOT_DECRYPT: &str = "cannot decrypt the group's users, so this member keeps its own and cannot be \
-     the master; restart it with any Super user of the group and its password in innerClientAuthenticationCredentials";
-
 /// The row in memory. The journal gives it another form in the log.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Row {
@@ -50,22 +50,58 @@ pub(crate) enum Row {
 }
 
 /// Why the master's users were not copied.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum CopyError {
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UsersError {
     #[error("the master does not manage users, so this slave uses its own; set authenticationEnabled=true there too")]
     NoUsers,
-    #[error("{0}")]
-    Failed(String),
+    #[error(transparent)]
+    Unreachable(#[from] CallError),
+    #[error(
+        "the request was rejected with {code}: {remark}; innerClientAuthenticationCredentials must name a Super user \
+         of the master"
+    )]
+    Rejected { code: ResponseCode, remark: String },
+    #[error(transparent)]
+    Malformed(#[from] UserError),
+    #[error(
+        "the master did not prove that it belongs to this cluster; innerClientAuthenticationCredentials must name a \
+         Super user of the master, with the same password"
+    )]
+    UnprovenMaster,
 }
 
-fn apply(access: &Access, row: Row) -> serde_json::Result<()> {
+/// Why the users in the journal were not applied. The journal applies all other tables regardless.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UnreadableUsers {
+    #[error("{}", CANNOT_DECRYPT)]
+    CannotDecrypt,
+    #[error(transparent)]
+    Malformed(#[from] serde_json::Error),
+}
+
+impl UnreadableUsers {
+    /// The cause of a failed read of the journal, if only the users were not applied.
+    pub(crate) fn cause_of(error: &io::Error) -> Option<&UnreadableUsers> {
+        error.get_ref()?.downcast_ref()
+    }
+}
+
+/// Replaces this member's users with the group's.
+pub(crate) fn apply(access: &Access, rows: &Rows) -> Result<(), UnreadableUsers> {
+    for row in decode(rows)?.into_values() {
+        apply_row(access, row)?;
+    }
+    Ok(())
+}
+
+fn apply_row(access: &Access, row: Row) -> Result<(), UnreadableUsers> {
     access.note_group_users();
     let Some(known) = access.control.users() else { return Ok(()) };
     let of_group = match row {
         Row::Plain(table) => Some(table),
         Row::Sealed(sealed) => sealed.open(access.control.inner.as_ref(), &known),
     };
-    let of_group = of_group.ok_or_else(|| serde_json::Error::custom(CANNOT_DECRYPT))?;
+    let of_group = of_group.ok_or(UnreadableUsers::CannotDecrypt)?;
     access.file.follow(&access.control, |table| *table = of_group);
     access.file.note_initial(&access.control);
     Ok(())
@@ -91,8 +127,10 @@ async fn run(link: &dyn Link) {
         }
         // A master without users is not a failed copy: a rolling restart that enables authentication at the slaves
         // first must be able to proceed to the master.
-        let missed = copied.as_ref().err().filter(|reason| **reason != CopyError::NoUsers);
-        link.users_copied(missed.map_or(Ok(()), |reason| Err(reason.to_string())));
+        match copied {
+            Ok(_) | Err(UsersError::NoUsers) => link.users_copied(Ok(())),
+            Err(error) => link.users_copied(Err(error)),
+        }
         tokio::time::sleep(INTERVAL).await;
     }
 }
@@ -100,14 +138,14 @@ async fn run(link: &dyn Link) {
 /// Copies now, and returns whether this slave has any users that the master has.
 pub(super) async fn copy(link: &dyn Link, master: &str) -> bool {
     match try_copy(link, master).await {
-        Ok(false) => try_copy(link, master).await == Ok(true),
-        Ok(true) | Err(CopyError::NoUsers) => true,
-        Err(CopyError::Failed(_)) => false,
+        Ok(false) => matches!(try_copy(link, master).await, Ok(true)),
+        Ok(true) | Err(UsersError::NoUsers) => true,
+        Err(_) => false,
     }
 }
 
 /// Returns `false` if the users have changed here since the master responded. `mqadmin -c` changes slaves too.
-async fn try_copy(link: &dyn Link, master: &str) -> Result<bool, CopyError> {
+async fn try_copy(link: &dyn Link, master: &str) -> Result<bool, UsersError> {
     let access = &link.state().core.access;
     let Some(before) = access.control.users() else { return Ok(true) };
     let (of_master, mut is_copied) = (fetch(access, link.client(), master).await?, false);
@@ -121,13 +159,13 @@ async fn try_copy(link: &dyn Link, master: &str) -> Result<bool, CopyError> {
 }
 
 /// The users of another broker of the group; `None` unless both manage users.
-pub(crate) async fn of_peer(core: &Core, client: &Client, address: &str) -> Result<Option<UserTable>, String> {
+pub(crate) async fn of_peer(core: &Core, client: &Client, address: &str) -> Result<Option<UserTable>, UsersError> {
     if core.access.control.users().is_none() {
         return Ok(None);
     }
     match fetch(&core.access, client, address).await {
-        Err(CopyError::NoUsers) => Ok(None),
-        fetched => fetched.map(Some).map_err(|error| error.to_string()),
+        Err(UsersError::NoUsers) => Ok(None),
+        fetched => fetched.map(Some),
     }
 }
 
@@ -151,25 +189,14 @@ pub(crate) fn add_revisions(core: &Core, theirs: &UserTable) {
 }
 
 /// The master's users. Its address comes from a name server, so it must prove that it knows this broker's password.
-async fn fetch(access: &Access, client: &Client, master: &str) -> Result<UserTable, CopyError> {
-    let list = |request| async move {
-        match client.call(master, request, TIMEOUT).await.map_err(|error| CopyError::Failed(error.to_string()))? {
-            response if response.is_success() => Ok(response),
-            response if response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Err(CopyError::NoUsers),
-            rejection => Err(CopyError::Failed(format!(
-                "the request was rejected with {}: {}; innerClientAuthenticationCredentials must name a Super user of the master",
-                rejection.code,
-                rejection.remark.unwrap_or_default()
-            ))),
-        }
-    };
-    let invalid = |error: UserError| CopyError::Failed(error.to_string());
-    let users = list(Request::new(RequestCode::AUTH_LIST_USER).field(UserTable::REQUEST_FIELD, "true")).await?;
-    let (table, are_acls_sealed) = match UserTable::from_response(&users.body).map_err(invalid)? {
+async fn fetch(access: &Access, client: &Client, master: &str) -> Result<UserTable, UsersError> {
+    let users =
+        list(client, master, Request::new(RequestCode::AUTH_LIST_USER).field(UserTable::REQUEST_FIELD, "true")).await?;
+    let (table, are_acls_sealed) = match UserTable::from_response(&users.body)? {
         Some(table) => (table, users.was_sealed()),
         None => {
-            let acls = list(Request::new(RequestCode::AUTH_LIST_ACL)).await?;
-            let all = Users::from_responses(&users.body, &acls.body).map_err(invalid)?;
+            let acls = list(client, master, Request::new(RequestCode::AUTH_LIST_ACL)).await?;
+            let all = Users::from_responses(&users.body, &acls.body)?;
             (UserTable::unrecorded(all), acls.was_sealed())
         }
     };
@@ -179,8 +206,18 @@ async fn fetch(access: &Access, client: &Client, master: &str) -> Result<UserTab
         Some(inner) => inner.is_user_of(&table.users),
         None => !access.is_on,
     };
-    is_proven.then_some(table).ok_or_else(|| {
-        CopyError::Failed("the master did not prove that it belongs to this cluster; innerClientAuthenticationCredentials must name a Super user of \
-         the master, with the same password".to_owned())
-    })
+    if !is_proven {
+        return Err(UsersError::UnprovenMaster);
+    }
+    Ok(table)
+}
+
+/// Sends a request for the users or the policies, and returns the response if it is a success.
+async fn list(client: &Client, master: &str, request: Request) -> Result<Response, UsersError> {
+    let response = client.call(master, request, TIMEOUT).await?;
+    match response.code {
+        ResponseCode::SUCCESS => Ok(response),
+        ResponseCode::REQUEST_CODE_NOT_SUPPORTED => Err(UsersError::NoUsers),
+        code => Err(UsersError::Rejected { code, remark: response.remark.unwrap_or_default() }),
+    }
 }

@@ -135,7 +135,7 @@ impl Tiering {
         let Some(tier) = self.tier() else { return self.lacks_bucket() };
         let (is_unusable, role) = (raptormq_tier::unstable::is_unusable(tier), &self.host.core.role);
         let mut failure = self.failure_as_master.lock();
-        if !role.is_slave() || role.awaits_bucket() {
+        if !role.is_slave() || role.awaits_term() {
             *failure = is_unusable.then(|| (Instant::now(), tier.status().uploaded_to));
         }
         failure.take_if(|(at, uploaded_to)| at.elapsed() > FAILURE_MEMORY && tier.status().uploaded_to > *uploaded_to);

@@ -13,13 +13,14 @@ use tokio::time::{Instant, sleep};
 
 use super::legacy::ChangeTimes;
 use super::report::Role;
-use super::rules::{self, Verdict};
+use super::rules::{self, Peer, Verdict};
 use super::survey::Survey;
 use super::{catch_up, successor};
 use crate::cluster::replica::Replica;
 use crate::cluster::role_change::{NextRole, transition};
 use crate::cluster::{Cluster, group_clients, membership};
 use crate::core::members::MASTER_ID;
+use crate::core::obstacle::{Awaited, Loss, Obstacle};
 use crate::core::replicas::{self, SyncRule};
 use crate::core::role::Admission;
 use crate::journal::handover;
@@ -29,13 +30,11 @@ use crate::tables::peer::{self, INTERVAL_SHORT};
 const LISTING_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-const UNHEARD_LOSS: &str =
-    "the last messages before the crash, if only a slave has them. It saves them when it returns";
-const SLAVE_LOSS: &str = "the messages and changes that only that slave has. It keeps or saves them";
-
 /// Runs the terms of a master without tiered storage, until the future is dropped or another master replaces it.
 pub(in crate::cluster) async fn run(replica: Arc<Replica>) {
-    let (cluster, core) = (&replica.cluster, &*replica.cluster.core);
+    let cluster = &replica.cluster;
+    let core = &*cluster.core;
+
     loop {
         if core.role.master.get().is_none() {
             if !prepare(&replica).await {
@@ -45,6 +44,7 @@ pub(in crate::cluster) async fn run(replica: Arc<Replica>) {
             core.role.set_admission(Admission::Open);
         }
         handover::end(core);
+
         tokio::select! {
             () = successor::watch_pauses(&replica) => return,
             () = successor::watch_listing(&replica) => return,
@@ -53,89 +53,104 @@ pub(in crate::cluster) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Returns when the master may lead, or `false` if another has replaced it.
+/// Waits until the master may lead. Returns `false` if another master has replaced it.
 pub(in crate::cluster) async fn prepare(replica: &Arc<Replica>) -> bool {
-    let (cluster, core) = (&replica.cluster, &*replica.cluster.core);
-    let (times, began) = (ChangeTimes::of(core), Instant::now());
+    let cluster = &replica.cluster;
+    let core = &*cluster.core;
+    let times = ChangeTimes::of(core);
+
+    let began = Instant::now();
     while cluster.registrar.waits_for_names() && began.elapsed() < LISTING_WAIT {
         sleep(POLL_INTERVAL).await;
     }
+
     while cluster.registrar.has_name_servers() {
         let survey = Survey::of_group(cluster, &replica.client).await;
         let verdict = rules::decide(&survey.own, &survey.peers, awaits_slave(cluster, &survey));
-        let Some(mut reason) = obstacle(&verdict, &survey) else { break };
-        match verdict {
-            Verdict::StepAside(master) => {
-                successor::step_aside(cluster, &master.address);
-                return false;
-            }
-            Verdict::CopyFrom(slave) => {
-                if !matches!(core.role.admission(), Admission::Closed(known) if known.starts_with(&reason)) {
-                    core.role.reject_sends(reason.clone());
-                }
-                if cluster.configured.wait().is_none() {
-                    cluster.configured.must_wait(&reason, None);
-                }
-                match catch_up::copy(replica, slave, times).await {
-                    // The rest is a part of a record.
-                    Ok(()) if core.store.log_max_offset() < slave.report.log_end() => break,
-                    Ok(()) => continue,
-                    Err(error) => reason = format!("{reason}, which has failed: {error}"),
-                }
-            }
-            _ => {}
+        let Some(mut obstacle) = obstacle_of(&verdict, &survey) else { break };
+
+        if let Verdict::StepAside(master) = verdict {
+            successor::step_aside(cluster, &master.address);
+            return false;
         }
-        let loss = if matches!(verdict, Verdict::AwaitSlave) { UNHEARD_LOSS } else { SLAVE_LOSS };
-        if !cluster.configured.must_wait(&reason, Some(loss)) {
-            cluster.configured.has_given_up_copying.store(loss == SLAVE_LOSS, Ordering::Relaxed);
+
+        if let Verdict::CopyFrom(slave) = verdict {
+            announce_copy(cluster, slave);
+            match catch_up::copy(replica, slave, times).await {
+                // The rest of the slave's log is only a part of a record.
+                Ok(()) if core.store.log_max_offset() < slave.report.log_end() => break,
+                Ok(()) => continue,
+                Err(error) => {
+                    obstacle = Obstacle::CopyFailed { slave: slave.address.clone(), error: error.to_string() }
+                }
+            }
+        }
+
+        if !cluster.configured.must_wait(obstacle.clone()) {
+            let gives_up_copying = obstacle.remedy().loss() == Some(Loss::SlavesData);
+            cluster.configured.has_given_up_copying.store(gives_up_copying, Ordering::Relaxed);
             return true;
         }
-        core.role.reject_sends(format!("{reason}. To continue without them, run `raptormq replicas resume`"));
+
+        core.role.reject_sends(obstacle);
         sleep(INTERVAL_SHORT).await;
     }
+
     cluster.configured.end_wait();
     true
 }
 
-/// Whether this master has crashed, and a slave that it has not heard may have more.
+/// Rejects sends during a copy. The failure of an earlier attempt stays visible meanwhile, and so does its remedy.
+fn announce_copy(cluster: &Cluster, source: &Peer) {
+    let role = &cluster.core.role;
+    let copying = Obstacle::Copying { slave: source.address.clone() };
+
+    match role.admission() {
+        Admission::Closed(Obstacle::CopyFailed { slave, .. }) if slave == source.address => {}
+        _ => role.reject_sends(copying.clone()),
+    }
+
+    if cluster.configured.wait().is_none() {
+        cluster.configured.must_wait(copying);
+    }
+}
+
+/// Whether this master has crashed, and a slave from which it has not heard may have more.
 fn awaits_slave(cluster: &Cluster, survey: &Survey) -> bool {
     let core = &*cluster.core;
+    let Some(needed_count) = replicas::slaves_needed(&core.settings()) else { return false };
+
     let record = core.lineage.snapshot(&core.store);
-    let Some(needed) = replicas::slaves_needed(&core.settings()) else { return false };
-    let slaves = survey.peers.iter().filter(|peer| peer.report.role == Role::Slave && survey.silent.is_none());
-    // A slave that has more is not served, so a connected one has nothing that this log lacks.
-    let heard_count = slaves.count().max(core.slaves.status(0).len());
-    // Each acknowledged message is at `needed` slaves.
-    record.has_crashed && record.slave_count > 0 && heard_count <= record.slave_count.saturating_sub(needed)
+    if !record.has_crashed || record.slave_count == 0 {
+        return false;
+    }
+
+    // A slave that has more is not served, so a connected slave has nothing that this log lacks.
+    let mut heard_count = core.slaves.status(0).len();
+    if survey.silent_slave.is_none() {
+        let examined_count = survey.peers.iter().filter(|peer| peer.report.role == Role::Slave).count();
+        heard_count = heard_count.max(examined_count);
+    }
+
+    // Each acknowledged message is at `needed_count` slaves, which may all be among those that were not heard.
+    heard_count <= record.slave_count.saturating_sub(needed_count)
 }
 
 /// Why the master cannot lead yet.
-fn obstacle(verdict: &Verdict<'_>, survey: &Survey) -> Option<String> {
-    Some(match verdict {
+fn obstacle_of(verdict: &Verdict<'_>, survey: &Survey) -> Option<Obstacle> {
+    let obstacle = match verdict {
         Verdict::Lead => return None,
-        Verdict::CopyFrom(slave) => {
-            format!("this master is copying messages or changes that it lacks from the slave at {}", slave.address)
-        }
-        Verdict::AwaitSlave => format!(
-            "this SYNC_MASTER has crashed, and its slaves may have acknowledged messages that it lacks; waiting for {} \
-             to respond",
-            match &survey.silent {
-                Some(slave) => format!("the slave at {slave}"),
-                None if survey.is_listed => "a slave".to_owned(),
-                None => "a name server".to_owned(),
-            }
-        ),
-        Verdict::Empty(slave) => format!(
-            "this master's store is empty, but the slave at {} has messages; stop this broker and promote that slave",
-            slave.address
-        ),
-        Verdict::Outdated(slave) => format!(
-            "the slave at {} has later messages, and its log does not continue this master's; demote this broker and \
-             promote that slave",
-            slave.address
-        ),
-        Verdict::StepAside(master) => successor::conflict(&master.address),
-    })
+        Verdict::CopyFrom(slave) => Obstacle::Copying { slave: slave.address.clone() },
+        Verdict::AwaitSlave => Obstacle::Crashed(match &survey.silent_slave {
+            Some(slave) => Awaited::Slave(slave.clone()),
+            None if survey.has_listing => Awaited::AnySlave,
+            None => Awaited::NameServer,
+        }),
+        Verdict::Empty(slave) => Obstacle::EmptyStore { slave: slave.address.clone() },
+        Verdict::Outdated(slave) => Obstacle::OutdatedLog { slave: slave.address.clone() },
+        Verdict::StepAside(master) => Obstacle::Replaced { master: master.address.clone() },
+    };
+    Some(obstacle)
 }
 
 /// Rejects sends and returns if a slave turns out to have more while this master has appended nothing.
@@ -143,64 +158,84 @@ async fn until_outdone(replica: &Replica) {
     let cluster = &replica.cluster;
     loop {
         sleep(INTERVAL_SHORT).await;
-        if cluster.configured.is_outdone.swap(false, Ordering::Relaxed) {
-            let survey = Survey::of_slaves(cluster, &replica.client).await;
-            let verdict = rules::decide(&survey.own, &survey.peers, false);
-            if let (Role::IdleMaster, Verdict::CopyFrom(_), Some(reason)) =
-                (survey.own.role, &verdict, obstacle(&verdict, &survey))
-            {
-                return cluster.core.role.reject_sends(reason);
-            }
+        if !cluster.configured.is_outdone.swap(false, Ordering::Relaxed) {
+            continue;
+        }
+
+        let survey = Survey::of_slaves(cluster, &replica.client).await;
+        if survey.own.role == Role::IdleMaster
+            && let Verdict::CopyFrom(slave) = rules::decide(&survey.own, &survey.peers, false)
+        {
+            cluster.core.role.reject_sends(Obstacle::Copying { slave: slave.address.clone() });
+            return;
         }
     }
 }
 
-/// Records whether a master has a slave and waits for it, until the future is dropped.
+/// Records how many slaves a master has, and whether its sends wait for them, until the future is dropped.
 pub(in crate::cluster) async fn record_replication(cluster: Arc<Cluster>) {
     let core = &*cluster.core;
-    let mut last_count = 0;
+    let mut previous_count = 0;
+
     loop {
         // A slave that has left counts once more, because it may have messages that are not flushed here yet.
-        let count = core.slaves.status(0).len();
-        let count = count.max(std::mem::replace(&mut last_count, count));
-        if core.role.master.get().is_some()
-            && core.lineage.note_replication(SyncRule::of(&core.settings()).is_some(), count)
-        {
+        let connected_count = core.slaves.status(0).len();
+        let slave_count = connected_count.max(previous_count);
+        previous_count = connected_count;
+
+        let is_sync = SyncRule::of(&core.settings()).is_some();
+        if core.role.master.get().is_some() && core.lineage.note_replication(is_sync, slave_count) {
             core.lineage.save();
         }
-        match core.slaves.replicated(1).filter(|copied| copied.value() == 0) {
-            Some(copied) => drop(tokio::time::timeout(INTERVAL_SHORT, copied.reached(1)).await),
-            None => sleep(INTERVAL_SHORT).await,
+
+        match core.slaves.replicated(1) {
+            // The first slave is recorded at once.
+            Some(copied) if copied.value() == 0 => drop(tokio::time::timeout(INTERVAL_SHORT, copied.reached(1)).await),
+            _ => sleep(INTERVAL_SHORT).await,
         }
     }
 }
 
-/// The address of the group's master, if it responds and has not been demoted. A slave must not be promoted beside it:
-/// it would stop copying, and later replace that master without its messages.
+/// The address of the group's master, if that master responds and has not been demoted. A slave must not be promoted
+/// beside it: the slave would stop copying, and later replace the master without its messages.
 pub(crate) async fn running_master(cluster: &Arc<Cluster>) -> Option<String> {
     let client = &cluster.static_peers.client;
     let members = membership::others_at_any(cluster, client).await?;
-    let (_, master) = members.into_iter().find(|(id, _)| *id == MASTER_ID)?;
-    let (client, request) =
-        (group_clients::group_client(cluster, client, false), Request::new(RequestCode::GET_BROKER_HA_STATUS));
-    let response = client.call(&master, request, INTERVAL_SHORT).await.ok()?;
-    let is_rocketmq_4 = response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED;
-    (is_rocketmq_4 || peer::body_of::<HARuntimeInfo>(&response).ok()?.master).then_some(master)
+
+    let client = group_clients::group_client(cluster, client, false);
+    for (id, address) in members {
+        if id == MASTER_ID && responds_as_master(&client, &address).await {
+            return Some(address);
+        }
+    }
+    None
 }
 
-/// At a slave that is promoted: returns whether it may append at once. If not, sends are rejected from now on.
+async fn responds_as_master(client: &Client, address: &str) -> bool {
+    let request = Request::new(RequestCode::GET_BROKER_HA_STATUS);
+    let Ok(response) = client.call(address, request, INTERVAL_SHORT).await else { return false };
+
+    let is_rocketmq_4 = response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED;
+    is_rocketmq_4 || peer::body_of::<HARuntimeInfo>(&response).is_ok_and(|status| status.master)
+}
+
+/// Returns whether a slave that is promoted may append at once. If not, sends are rejected from now on.
 pub(in crate::cluster) async fn promote(cluster: &Arc<Cluster>, client: &Client) -> bool {
     let survey = Survey::of_slaves(cluster, client).await;
-    let reason = obstacle(&rules::decide(&survey.own, &survey.peers, false), &survey);
-    reason.map(|reason| cluster.core.role.reject_sends(reason)).is_none()
+    let verdict = rules::decide(&survey.own, &survey.peers, false);
+
+    let Some(obstacle) = obstacle_of(&verdict, &survey) else { return true };
+    cluster.core.role.reject_sends(obstacle);
+    false
 }
 
-/// At a slave with a bucket that is promoted: copies what another slave has more, before the tier may extend the log.
+/// At a slave with a bucket that is promoted: copies what only another slave has, before the tier may extend the log.
 pub(in crate::cluster) async fn copy_as_slave(replica: &Arc<Replica>) {
     let survey = Survey::of_slaves(&replica.cluster, &replica.client).await;
-    if let Verdict::CopyFrom(slave) = rules::decide(&survey.own, &survey.peers, false)
-        && let Err(reason) = catch_up::copy(replica, slave, ChangeTimes::of(&replica.cluster.core)).await
-    {
+    let Verdict::CopyFrom(slave) = rules::decide(&survey.own, &survey.peers, false) else { return };
+
+    if let Err(error) = catch_up::copy(replica, slave, ChangeTimes::of(&replica.cluster.core)).await {
+        let reason = error.to_string();
         tracing::warn!(slave = slave.address, reason, "cannot copy the slave's log; continuing after the bucket");
     }
 }

@@ -5,13 +5,17 @@
 //! brokers without a history.
 
 mod catch_up;
+mod error;
 pub(crate) mod follow;
 pub(crate) mod lead;
 mod legacy;
-pub(crate) mod report;
+pub(crate) mod query;
+mod remote;
+mod report;
 mod rules;
 pub(crate) mod saved;
-pub(crate) mod successor;
+pub(super) mod successor;
 mod survey;
+mod tail;
 
 pub(super) use self::successor::watch_pauses;

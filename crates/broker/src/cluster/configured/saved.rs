@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering;
 
 use raptormq_config::TERMINAL;
 
+use super::error::SaveError;
 use super::rules::Tail;
 use crate::cluster::Cluster;
 use crate::core::Core;
+use crate::core::obstacle::Obstacle;
 use crate::tables::{merge, peer};
 
 pub(crate) const DIRECTORY: &str = "raptormq.saved";
-pub(crate) const STORE_LOSS: &str = "all that only this slave has. It restarts, saves its whole store for `raptormq store \
-     dump`, and copies the master's. Its disks need space for both";
 
 pub(crate) fn directory(core: &Core) -> PathBuf {
     Path::new(&core.settings().store.store_path_root_dir).join(DIRECTORY)
@@ -22,30 +22,39 @@ pub(crate) fn directory(core: &Core) -> PathBuf {
 
 /// Notices for the health check whether the directory has anything, until the future is dropped.
 pub(in crate::cluster) async fn watch(cluster: Arc<Cluster>) {
-    let (core, has_data) = (&*cluster.core, &cluster.configured.has_saved_data);
-    let look = || core.persister.disk().list(&directory(core)).is_ok_and(|entries| !entries.is_empty());
-    has_data.store(look(), Ordering::Relaxed);
+    let has_saved_data = &cluster.configured.has_saved_data;
+    has_saved_data.store(has_entries(&cluster.core), Ordering::Relaxed);
+
     loop {
         tokio::time::sleep(peer::INTERVAL).await;
-        has_data.store(has_data.load(Ordering::Relaxed) && look(), Ordering::Relaxed);
+        if has_saved_data.load(Ordering::Relaxed) && !has_entries(&cluster.core) {
+            has_saved_data.store(false, Ordering::Relaxed);
+        }
     }
+}
+
+fn has_entries(core: &Core) -> bool {
+    core.persister.disk().list(&directory(core)).is_ok_and(|entries| !entries.is_empty())
 }
 
 /// Records that only an empty store can follow the master, and has the store saved once an operator has agreed. The
 /// caller has just compared the logs, so no store is given up for a master that is gone.
-pub(in crate::cluster) fn offer_store(cluster: &Cluster, reason: &str) {
-    if !cluster.configured.must_wait(reason, Some(STORE_LOSS)) {
+pub(in crate::cluster) fn offer_store(cluster: &Cluster, obstacle: Obstacle) {
+    if !cluster.configured.must_wait(obstacle) {
         cluster.configured.start_over.notify_one();
     }
 }
 
-/// Moves the end of the log there.
-pub(super) fn save_tail(cluster: &Cluster, &Tail { start, term_id, .. }: &Tail) -> Result<(), String> {
+/// Moves the end of the log to the directory.
+pub(super) fn save_tail(cluster: &Cluster, &Tail { start, term_id, .. }: &Tail) -> Result<(), SaveError> {
     let core = &*cluster.core;
     let path = directory(core).join(format!("tail-{start}-{term_id:x}"));
     let end = core.store.log_max_offset();
-    raptormq_store::unstable::save_tail(&core.store, start, &path)
-        .map_err(|error| format!("cannot save the records from offset {start} on in {}: {error}", path.display()))?;
+
+    if let Err(error) = raptormq_store::unstable::save_tail(&core.store, start, &path) {
+        return Err(SaveError::Tail { start, path, error });
+    }
+
     cluster.configured.has_saved_data.store(true, Ordering::Relaxed);
     tracing::warn!(
         target: TERMINAL,
@@ -56,18 +65,15 @@ pub(super) fn save_tail(cluster: &Cluster, &Tail { start, term_id, .. }: &Tail) 
     Ok(())
 }
 
-/// Copies the tables there, before they are replaced for this reason.
-pub(super) fn save_tables(cluster: &Cluster, reason: &str) -> Result<(), String> {
+/// Copies the tables to the directory, before they are replaced for this reason.
+pub(super) fn save_tables(cluster: &Cluster, reason: &str) -> Result<(), SaveError> {
     let core = &*cluster.core;
-    let disk = core.persister.disk();
-    let directory = directory(core);
-    let path = directory.join(format!("tables-{}.json", core.now_ms()));
-    let write = || -> io::Result<()> {
-        disk.create_folder(&directory)?;
-        disk.replace_private(&path, &serde_json::to_vec_pretty(&merge::administered(cluster.tables())?)?)?;
-        directory.parent().map_or(Ok(()), |root| disk.sync_folder(root))
-    };
-    write().map_err(|error| format!("cannot save this broker's tables in {}: {error}", path.display()))?;
+    let path = directory(core).join(format!("tables-{}.json", core.now_ms()));
+
+    if let Err(error) = write_tables(cluster, &path) {
+        return Err(SaveError::Tables { path, error });
+    }
+
     cluster.configured.has_saved_data.store(true, Ordering::Relaxed);
     tracing::warn!(
         target: TERMINAL,
@@ -75,5 +81,19 @@ pub(super) fn save_tables(cluster: &Cluster, reason: &str) -> Result<(), String>
          the changes that are still needed, and then delete the file",
         path.display()
     );
+    Ok(())
+}
+
+fn write_tables(cluster: &Cluster, path: &Path) -> io::Result<()> {
+    let disk = cluster.core.persister.disk();
+    let directory = directory(&cluster.core);
+    disk.create_folder(&directory)?;
+
+    let tables = merge::administered(cluster.tables())?;
+    disk.replace_private(path, &serde_json::to_vec_pretty(&tables)?)?;
+
+    if let Some(root) = directory.parent() {
+        disk.sync_folder(root)?;
+    }
     Ok(())
 }

@@ -4,19 +4,17 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::sleep;
 
+use super::remote::Remote;
 use super::report::{self, Report};
 use super::rules::{Log, Peer};
 use super::survey::examine;
 use crate::cluster::replica::Replica;
 use crate::cluster::{Cluster, group_clients, membership};
 use crate::core::members::MASTER_ID;
+use crate::core::obstacle::Obstacle;
 use crate::core::role::lease::Renewer;
 use crate::core::role::{Admission, Role};
 use crate::tables::peer::INTERVAL_SHORT;
-
-/// The end of the reason of a master that has stepped aside.
-pub(crate) const CONFLICT: &str = "has the same brokerName and other messages; run `raptormq replicas resume` to make \
-     this broker its slave, or restart it with another brokerName";
 
 /// Returns when this master has been replaced during a pause of its process.
 pub(in crate::cluster) async fn watch_pauses(replica: &Replica) {
@@ -74,7 +72,7 @@ async fn successor(replica: &Replica, was_paused: bool) -> Option<String> {
 
 async fn other_master(replica: &Replica, own: &Report, address: &str) -> Option<Peer> {
     let client = group_clients::group_client(&replica.cluster, &replica.client, false);
-    let peer = examine(&replica.cluster, &client, own, MASTER_ID, address).await;
+    let peer = examine(Remote { cluster: &replica.cluster, client: &client, address }, own, MASTER_ID).await;
     peer.filter(|peer| peer.report.role != report::Role::Slave)
 }
 
@@ -102,10 +100,6 @@ impl Drop for Hold<'_> {
 pub(super) fn step_aside(cluster: &Cluster, master: &str) {
     *cluster.registrar.other_master.lock() = Some(master.to_owned());
     cluster.configured.end_wait();
-    cluster.core.role.reject_sends(conflict(master));
+    cluster.core.role.reject_sends(Obstacle::Replaced { master: master.to_owned() });
     cluster.registrar.is_replaced.store(true, Ordering::Release);
-}
-
-pub(super) fn conflict(master: &str) -> String {
-    format!("the master at {master} {CONFLICT}")
 }

@@ -1,118 +1,110 @@
 //! Collects the reports of the other brokers, and compares their records with this broker's.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::header::ViewMessageRequestHeader;
-use raptormq_remoting::{Client, Request};
+use raptormq_remoting::Client;
 
 use super::legacy;
+use super::remote::Remote;
 use super::report::{Report, Role};
 use super::rules::{Log, Peer};
 use crate::cluster::{Cluster, group_clients, membership};
 use crate::core::members::MASTER_ID;
-use crate::tables::peer;
+use crate::tables::peer::PeerError;
 
+/// What a master has found out about its group.
 pub(super) struct Survey {
     pub(super) own: Report,
     pub(super) peers: Vec<Peer>,
     /// Whether a name server has responded.
-    pub(super) is_listed: bool,
-    /// A listed slave that has not.
-    pub(super) silent: Option<String>,
+    pub(super) has_listing: bool,
+    /// The address of a listed slave that has not responded.
+    pub(super) silent_slave: Option<String>,
 }
 
 impl Survey {
-    /// With tiered storage, the bucket decides between masters, unless the other descends from this one.
+    /// Examines all listed brokers of the group.
     pub(super) async fn of_group(cluster: &Arc<Cluster>, client: &Client) -> Survey {
         let members = membership::others_at_any(cluster, client).await;
         let mut survey = Survey::take(cluster, client, members).await;
-        let is_successor = |peer: &Peer| survey.own.parting(&peer.report).is_some_and(|it| it.is_other_later());
-        survey
-            .peers
-            .retain(|peer| peer.report.role == Role::Slave || is_successor(peer) || cluster.tiering.tier().is_none());
+
+        // With tiered storage, the bucket decides between masters, unless the other master descends from this one.
+        if cluster.tiering.tier().is_some() {
+            survey.peers.retain(|peer| {
+                let parting = survey.own.parting(&peer.report);
+                peer.report.role == Role::Slave || parting.is_some_and(|parting| parting.is_other_later())
+            });
+        }
         survey
     }
 
-    /// For a promotion, which must not wait for a master that hangs.
+    /// Examines only the slaves, because a promotion must not wait for a master that hangs.
     pub(super) async fn of_slaves(cluster: &Arc<Cluster>, client: &Client) -> Survey {
         let mut members = membership::others_at_any(cluster, client).await;
-        members.iter_mut().for_each(|members| members.retain(|(id, _)| *id != MASTER_ID));
+        if let Some(members) = &mut members {
+            members.retain(|(id, _)| *id != MASTER_ID);
+        }
+
         let mut survey = Survey::take(cluster, client, members).await;
         survey.peers.retain(|peer| peer.report.role == Role::Slave);
         survey
     }
 
     async fn take(cluster: &Arc<Cluster>, client: &Client, members: Option<Vec<(i64, String)>>) -> Survey {
-        let client = group_clients::group_client(cluster, client, false);
+        let client = &group_clients::group_client(cluster, client, false);
         let mut survey =
-            Survey { own: Report::of(cluster), peers: Vec::new(), is_listed: members.is_some(), silent: None };
+            Survey { own: Report::of(cluster), peers: Vec::new(), has_listing: members.is_some(), silent_slave: None };
+
         for (id, address) in members.unwrap_or_default() {
-            match examine(cluster, &client, &survey.own, id, &address).await {
+            let remote = Remote { cluster, client, address: &address };
+            match examine(remote, &survey.own, id).await {
                 Some(peer) => survey.peers.push(peer),
                 None if id == MASTER_ID => {}
-                None => survey.silent = Some(address),
+                None => survey.silent_slave = Some(address),
             }
         }
         survey
     }
 }
 
-/// The broker that is listed with this id and address, if it responds.
-pub(super) async fn examine(cluster: &Cluster, client: &Client, own: &Report, id: i64, address: &str) -> Option<Peer> {
-    let examining = async {
-        let report = match Report::fetch(client, address).await? {
-            Some(report) => report,
-            None => legacy::report(client, id, address).await?,
-        };
-        let log = compare(cluster, client, own, &report, address).await?;
-        let seems_later = match own.history.terms.is_empty() || report.history.terms.is_empty() {
-            true => Some(legacy::has_later_record(cluster, client, address, &report).await),
-            false => None,
-        };
-        Ok(Peer { address: address.to_owned(), report, log, seems_later })
-    };
-    let warn = |reason: &String| tracing::warn!(address, reason, "cannot compare this master's log with that broker's");
-    examining.await.inspect_err(warn).ok()
+/// Examines the broker that is listed with this id. Logs a failure, and returns `None` for it.
+pub(super) async fn examine(remote: Remote<'_>, own: &Report, id: i64) -> Option<Peer> {
+    match try_examine(remote, own, id).await {
+        Ok(peer) => Some(peer),
+        Err(error) => {
+            let reason = error.to_string();
+            tracing::warn!(address = remote.address, reason, "cannot compare this master's log with that broker's");
+            None
+        }
+    }
 }
 
-/// A record includes its time and origin, so two logs that agree on one agree on everything before it.
-async fn compare(
-    cluster: &Cluster,
-    client: &Client,
-    own: &Report,
-    other: &Report,
-    address: &str,
-) -> Result<Log, String> {
-    let (shorter, log) = match other.log_end().cmp(&own.log_end()) {
-        std::cmp::Ordering::Less => (other, Log::Shorter),
-        std::cmp::Ordering::Equal => (own, Log::Same),
-        std::cmp::Ordering::Greater => (own, Log::Longer),
+async fn try_examine(remote: Remote<'_>, own: &Report, id: i64) -> Result<Peer, PeerError> {
+    let report = match remote.report().await? {
+        Some(report) => report,
+        None => legacy::report(remote, id).await?,
     };
-    let is_part = match shorter.last_record_offset.filter(|offset| *offset >= own.log_start.max(other.log_start)) {
-        Some(offset) => has_same_record(cluster, client, address, offset).await?,
-        None => own.parting(other).map_or(0, |parting| parting.common.log_end) == shorter.log_end(),
+    let log = compare(remote, own, &report).await?;
+
+    let lacks_history = own.history.terms.is_empty() || report.history.terms.is_empty();
+    let seems_later = if lacks_history { Some(legacy::has_later_record(remote, &report).await) } else { None };
+    Ok(Peer { address: remote.address.to_owned(), report, log, seems_later })
+}
+
+/// A record includes its time and origin, so two logs that agree on a record agree on everything before it.
+async fn compare(remote: Remote<'_>, own: &Report, other: &Report) -> Result<Log, PeerError> {
+    let log = match other.log_end().cmp(&own.log_end()) {
+        Ordering::Less => Log::Shorter,
+        Ordering::Equal => Log::Same,
+        Ordering::Greater => Log::Longer,
+    };
+    let shorter = if log == Log::Shorter { other } else { own };
+
+    let is_part = match shorter.last_record_offset {
+        Some(offset) if offset >= own.log_start.max(other.log_start) => remote.has_same_record(offset).await?,
+        // Without a record that both can have, the histories decide.
+        _ => own.parting(other).map_or(0, |parting| parting.common.log_end) == shorter.log_end(),
     };
     Ok(if is_part { log } else { Log::Other })
-}
-
-pub(super) async fn has_same_record(
-    cluster: &Cluster,
-    client: &Client,
-    address: &str,
-    offset: i64,
-) -> Result<bool, String> {
-    let theirs = record_at(client, address, offset).await?;
-    Ok(theirs.is_some() && theirs == cluster.core.store.local_record(offset).ok())
-}
-
-pub(super) async fn record_at(client: &Client, address: &str, offset: i64) -> Result<Option<Bytes>, String> {
-    let request =
-        Request::new(RequestCode::VIEW_MESSAGE_BY_ID).header(&ViewMessageRequestHeader { topic: None, offset });
-    let response = client.call(address, request, peer::TIMEOUT).await.map_err(|error| error.to_string())?;
-    if response.code == ResponseCode::SYSTEM_BUSY {
-        peer::check_success(&response)?;
-    }
-    Ok(response.is_success().then_some(response.body))
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use raptormq_config::{BrokerSettings, Properties};
 use raptormq_controller::{Bound, Error, Group, Member, Options, PeerPort, Running};
-use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::unstable::BrokerMode;
 use raptormq_remoting::{Client, Request};
 use raptormq_replication::replicate;
 use raptormq_store::OpenError;
@@ -132,13 +132,12 @@ async fn successor(cluster: &Arc<Cluster>, client: &Client, group: &Group) -> Op
     let client = group_clients::group_client(cluster, client, false);
     let response = client.call(&master, Request::new(RequestCode::GET_BROKER_CONFIG), peer::TIMEOUT).await.ok()?;
     let config = Properties::parse(Path::new(&master), &response.body).ok().filter(|_| response.is_success())?;
-    let is_member = config.get("enableDLegerCommitLog")? == "true"
+    let is_member = BrokerMode::from_lookup(|key| config.get(key))? == BrokerMode::DLedger
         && Group::parse(&group.name, config.get("dLegerPeers")?, &group.peer(group.me)?.name, "").is_ok();
     if is_member {
         return None;
     }
-    let info: KVTable = peer::fetch(&client, &master, RequestCode::GET_BROKER_RUNTIME_INFO).await.ok()?;
-    let log_end: i64 = info.table.get(peer::LOG_END_FIELD)?.parse().ok()?;
+    let log_end = peer::status(&client, &master).await.ok()?.log_end?;
     // A broker that lacks confirmed records was started by mistake, and must not keep the group down.
     (log_end >= cluster.core.store.confirmed()?.value()).then_some(master)
 }

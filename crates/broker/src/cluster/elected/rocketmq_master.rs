@@ -10,7 +10,7 @@ use raptormq_remoting::Client;
 
 use super::context::Context;
 use crate::cluster::slave;
-use crate::journal::UNREADABLE_USERS;
+use crate::tables::users::UnreadableUsers;
 
 /// The interval between copies. Changes of this last period are missing when the slave takes over.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -18,8 +18,8 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// Ends the use of the journal, before any record of the master's epoch is copied.
 pub(super) async fn prepare(context: &Context, epoch: Epoch) -> io::Result<()> {
     match context.catch_up().await {
-        // They will be copied from the master.
-        Err(error) if error.kind() == UNREADABLE_USERS => {}
+        // The users will be copied from the master.
+        Err(error) if UnreadableUsers::cause_of(&error).is_some() => {}
         other => other?,
     }
     context

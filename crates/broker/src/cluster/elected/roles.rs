@@ -121,8 +121,7 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
             journal.take_over(context.cluster.tables(), &context.elected.floor, &own_term)
         })
         .await;
-    cluster.table_copies.tables.record(&taken);
-    taken?;
+    cluster.table_copies.record_journal(taken)?;
     // Before anything is appended, so that a log which is behind the bucket can still continue it.
     let Some(_elect) = bucket_master::elect(cluster).await else {
         elected.elector.resign(epoch);
@@ -201,8 +200,7 @@ async fn follow_journal(context: &Context) {
     loop {
         let seen = confirmed.value();
         let taken = context.catch_up().await;
-        context.cluster.table_copies.tables.record(&taken);
-        if let Err(error) = taken {
+        if let Err(error) = context.cluster.table_copies.record_journal(taken) {
             tracing::warn!(%error, "cannot read the master's topics, groups and offsets; retrying");
             sleep(FAILURE_PAUSE).await;
             continue;

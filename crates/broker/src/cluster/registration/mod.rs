@@ -25,11 +25,13 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
         cluster.registrar.last_results.lock().retain(|name, _| known.contains(name));
         cluster.registrar.lost_topics.keep_only(&known);
         cluster.registrar.attempts.send_replace(vec![0; known.len()]);
+
         // A panic in a task is logged by the panic hook and ends only that task.
         let mut tasks = tokio::task::JoinSet::new();
         for (index, name) in known.iter().enumerate() {
             tasks.spawn(task::run(Arc::clone(&cluster), client.clone(), index, name.clone()));
         }
+
         // Wait for the list to change. Dropping the set ends the tasks.
         if name_servers.wait_for(|now| now.names != known).await.is_err() {
             return;

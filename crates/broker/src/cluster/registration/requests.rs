@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raptormq_protocol::body::{
-    DataVersion, KVTable, PERM_READ, PERM_WRITE, RegisterBrokerBody, TopicConfig, TopicConfigAndMappingSerializeWrapper,
+    DataVersion, KVTable, PERM_READ, PERM_WRITE, RegisterBodyError, RegisterBrokerBody, TopicConfig,
+    TopicConfigAndMappingSerializeWrapper,
 };
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::collections::CollectTree;
@@ -14,7 +15,7 @@ use raptormq_protocol::header::{
     QueryDataVersionRequestHeader, QueryDataVersionResponseHeader, RegisterBrokerRequestHeader,
     RegisterBrokerResponseHeader, UnRegisterBrokerRequestHeader,
 };
-use raptormq_protocol::json;
+use raptormq_protocol::json::{self, JsonError};
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
 use raptormq_protocol::unstable::releases::{Feature, ServerKind};
 use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
@@ -23,6 +24,7 @@ use raptormq_remoting::{task, unstable};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
+use crate::tables::peer::PeerError;
 
 /// The timeout for unregistering. Java: `unregisterBrokerAll`.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -36,12 +38,12 @@ const ZONE_NAME: &str = "__ZONE_NAME";
 /// Why the broker is not registered.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NotRegistered {
-    /// The name server did not respond.
-    #[error("{0}")]
-    Unreachable(String),
+    /// The name server did not respond, or did not list the group's members.
+    #[error(transparent)]
+    Unreachable(#[from] PeerError),
     /// Retrying will not help until the configuration changes.
-    #[error("{0}")]
-    Rejected(String),
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
     /// Another master with this name is alive at this address.
     #[error(
         "the master at {0} has the same brokerName; give one of them another brokerName, or brokerRole=SLAVE and a brokerId \
@@ -53,14 +55,42 @@ pub(super) enum NotRegistered {
     Superseded(String),
 }
 
+/// Why a registration was rejected, or was not even sent.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Rejection {
+    #[error("{code}: {remark}{}", advice(*code))]
+    Response { code: ResponseCode, remark: String },
+    #[error(
+        "its topic table is {bytes} bytes, over the frame limit of {max}; set enableSplitRegistration=true, with a \
+         splitRegistrationSize that fits"
+    )]
+    TooLong { bytes: usize, max: usize },
+    #[error(transparent)]
+    EncodeBody(RegisterBodyError),
+    #[error(transparent)]
+    EncodeVersion(JsonError),
+    #[error("another master of this brokerName had other messages; restart this broker if it is to replace that one")]
+    Replaced,
+}
+
+impl Rejection {
+    fn of(response: &Response) -> Rejection {
+        Rejection::Response { code: response.code, remark: response.remark.clone().unwrap_or_default() }
+    }
+}
+
+fn advice(code: ResponseCode) -> &'static str {
+    if code != ResponseCode::NO_PERMISSION {
+        return "";
+    }
+    "; innerClientAuthenticationCredentials of this broker must be listed in namesrvWriteCredentials of the name server"
+}
+
 impl From<CallError> for NotRegistered {
     fn from(error: CallError) -> NotRegistered {
         match error {
-            CallError::TooLong { bytes, max, .. } => NotRegistered::Rejected(format!(
-                "its topic table is {bytes} bytes, over the frame limit of {max}; set enableSplitRegistration=true, with a \
-                 splitRegistrationSize that fits"
-            )),
-            error => NotRegistered::Unreachable(error.to_string()),
+            CallError::TooLong { bytes, max, .. } => Rejection::TooLong { bytes, max }.into(),
+            error => NotRegistered::Unreachable(error.into()),
         }
     }
 }
@@ -74,7 +104,7 @@ pub(super) struct NameServer<'a> {
 }
 
 impl NameServer<'_> {
-    /// The connection to it, if one is open.
+    /// The connection to the name server, if one is open.
     pub(super) fn connection(self) -> Option<Connection> {
         self.client.connection(self.address)
     }
@@ -98,7 +128,7 @@ impl NameServer<'_> {
     pub(super) async fn unregister_id(self, broker_id: i64) -> Result<(), NotRegistered> {
         let request = unregistration(self.cluster, broker_id);
         let response = self.client.call(self.address, request, UNREGISTER_TIMEOUT).await?;
-        if response.is_success() { Ok(()) } else { Err(NotRegistered::Rejected(rejection(&response))) }
+        if response.is_success() { Ok(()) } else { Err(Rejection::of(&response).into()) }
     }
 
     pub(super) async fn has(self, feature: Feature) -> Result<bool, NotRegistered> {
@@ -112,27 +142,34 @@ impl NameServer<'_> {
         if !is_compressed || self.has(Feature::TopicAttributes).await? {
             return Ok(registration(self.cluster, body, is_compressed));
         }
+
         let json = RegisterBrokerBody::decode(&body, Version::CURRENT).and_then(|body| body.encode());
-        let json = json.map_err(|error| NotRegistered::Rejected(error.to_string()))?;
+        let json = json.map_err(Rejection::EncodeBody)?;
         Ok(registration(self.cluster, json.into(), false))
     }
 
-    async fn send(self, request: Request) -> Result<Response, NotRegistered> {
-        let (core, lost) = (&*self.cluster.core, &self.cluster.registrar.lost_topics);
-        let request = if lost.needs_list_of(self.address) { request.field(LOST_TOPICS_FIELD, "true") } else { request };
+    async fn send(self, mut request: Request) -> Result<Response, NotRegistered> {
+        let core = &*self.cluster.core;
+        let lost_topics = &self.cluster.registrar.lost_topics;
+        if lost_topics.needs_list_of(self.address) {
+            request = request.field(LOST_TOPICS_FIELD, "true");
+        }
+
         let response = self.client.call(self.address, request, timeout(core)).await?;
         if response.is_success() {
             let list = response.fields.get(LOST_TOPICS_FIELD).unwrap_or_default();
-            lost.note(self.address, list, |topic| core.topics.get(topic).is_none());
+            lost_topics.note(self.address, list, |topic| core.topics.get(topic).is_none());
             return Ok(response);
         }
-        Err(match response.header::<RegisterBrokerResponseHeader<'_>>().ok().and_then(|header| header.master_addr) {
-            Some(master) => NotRegistered::OtherMaster(master.to_owned()),
-            None => NotRegistered::Rejected(rejection(&response)),
-        })
+
+        let header = response.header::<RegisterBrokerResponseHeader<'_>>().ok();
+        match header.and_then(|header| header.master_addr) {
+            Some(master) => Err(NotRegistered::OtherMaster(master.to_owned())),
+            None => Err(Rejection::of(&response).into()),
+        }
     }
 
-    /// The largest frame that it accepts, if it reports that. Such a name server deletes no topics for a part.
+    /// The largest frame that the name server accepts, if it reports a limit. Only then does a part delete no topics.
     pub(super) async fn frame_limit(self) -> Result<Option<usize>, NotRegistered> {
         let core = &*self.cluster.core;
         let request = self.version_query(core.topics.version())?.field(FRAME_LIMIT_FIELD, "true");
@@ -149,16 +186,17 @@ impl NameServer<'_> {
             cluster_name: &identity.broker_cluster_name,
             broker_id: cluster.core.role.broker_id(),
         };
-        let body = json::to_vec(&version).map_err(|error| NotRegistered::Rejected(error.to_string()))?;
+        let body = json::to_vec(&version).map_err(Rejection::EncodeVersion)?;
         Ok(Request::new(RequestCode::QUERY_DATA_VERSION).header(&header).body(body))
     }
 
-    /// Whether it has a different version of the topics. Returns `true` if the response is inconclusive.
+    /// Whether the name server has a different version of the topics; `true` if the response is inconclusive.
     pub(super) async fn needs_register(self, version: DataVersion) -> Result<bool, NotRegistered> {
         let response =
             self.client.call(self.address, self.version_query(version)?, timeout(&self.cluster.core)).await?;
         let changed = response.header::<QueryDataVersionResponseHeader>().is_ok_and(|header| header.changed);
         let theirs = json::from_slice::<DataVersion>(&response.body).ok();
+
         let has_state = Feature::StateVersion.is_in(response.version);
         let version = if has_state { version } else { DataVersion { state_version: 0, ..version } };
         Ok(!response.is_success() || changed || theirs.is_some_and(|theirs| theirs != version))
@@ -172,37 +210,34 @@ pub(super) fn timeout(core: &Core) -> Duration {
 
 fn registration(cluster: &Cluster, body: Bytes, compressed: bool) -> Request {
     let registrar = &cluster.registrar;
-    let identity = &cluster.core.settings().broker;
+    let settings = cluster.core.settings();
+    let identity = &settings.broker;
+
+    let heartbeat_timeout_ms = if identity.enable_slave_acting_master {
+        i64::try_from(identity.broker_not_active_timeout_millis).unwrap_or(i64::MAX)
+    } else {
+        HEARTBEAT_TIMEOUT_MS
+    };
     let header = RegisterBrokerRequestHeader {
         broker_name: &identity.broker_name,
         broker_addr: &registrar.broker_addr(),
         cluster_name: &identity.broker_cluster_name,
         ha_server_addr: &registrar.ha_server_addr(),
         broker_id: cluster.core.role.broker_id(),
-        heartbeat_timeout_millis: Some(match identity.enable_slave_acting_master {
-            true => i64::try_from(identity.broker_not_active_timeout_millis).unwrap_or(i64::MAX),
-            false => HEARTBEAT_TIMEOUT_MS,
-        }),
+        heartbeat_timeout_millis: Some(heartbeat_timeout_ms),
         enable_acting_master: Some(identity.enable_slave_acting_master),
         compressed,
         body_crc32: raptormq_protocol::message::record::body_crc(&body),
     };
-    let request = Request::new(RequestCode::REGISTER_BROKER).header(&header).body(body);
-    let authenticates = cluster.core.settings().auth.authentication_enabled;
-    let request = if authenticates { request.field(AUTHENTICATES_FIELD, "true") } else { request };
-    let zone = &cluster.core.settings().system.zone;
-    if zone.is_empty() { request } else { request.field(ZONE_NAME, zone) }
-}
 
-/// Describes a name server's rejection, with advice where possible.
-fn rejection(response: &Response) -> String {
-    let advice = match response.code {
-        ResponseCode::NO_PERMISSION => {
-            "; innerClientAuthenticationCredentials of this broker must be listed in namesrvWriteCredentials of the name server"
-        }
-        _ => "",
-    };
-    format!("{}: {}{advice}", response.code, response.remark.as_deref().unwrap_or_default())
+    let mut request = Request::new(RequestCode::REGISTER_BROKER).header(&header).body(body);
+    if settings.auth.authentication_enabled {
+        request = request.field(AUTHENTICATES_FIELD, "true");
+    }
+    if !settings.system.zone.is_empty() {
+        request = request.field(ZONE_NAME, &settings.system.zone);
+    }
+    request
 }
 
 /// Applies the master's addresses and the ordered topics from a response, if it has them.
@@ -210,7 +245,9 @@ pub(super) fn apply_response(cluster: &Cluster, response: &Response) {
     if cluster.core.is_slave()
         && let Ok(header) = response.header::<RegisterBrokerResponseHeader<'_>>()
     {
-        let (address, ha_address) = (header.master_addr.unwrap_or_default(), header.ha_server_addr.unwrap_or_default());
+        let address = header.master_addr.unwrap_or_default();
+        let ha_address = header.ha_server_addr.unwrap_or_default();
+
         // An election names the master earlier, and more reliably.
         if !cluster.core.role.is_elected() {
             cluster.registrar.set_master(&cluster.following, address, ha_address);
@@ -218,6 +255,7 @@ pub(super) fn apply_response(cluster: &Cluster, response: &Response) {
             controlled.private.lock().learn(address, ha_address);
         }
     }
+
     if !response.body.is_empty()
         && let Ok(orders) = json::from_slice::<KVTable>(&response.body)
     {
@@ -233,8 +271,11 @@ pub(super) fn encode(
 ) -> Result<Bytes, NotRegistered> {
     let permission = i32::try_from(core.settings().broker.broker_permission).unwrap_or(PERM_READ | PERM_WRITE);
     if permission != PERM_READ | PERM_WRITE {
-        topic_config_table.values_mut().for_each(|topic| topic.perm &= permission);
+        for topic in topic_config_table.values_mut() {
+            topic.perm &= permission;
+        }
     }
+
     let mappings = core.topics.mappings.all().into_iter().filter(|(name, _)| topic_config_table.contains_key(name));
     let topic_queue_mapping_info_map = mappings.map(|(name, mapping)| (name, mapping.info())).collect_tree();
     let body = RegisterBrokerBody {
@@ -246,11 +287,9 @@ pub(super) fn encode(
             ..Default::default()
         },
     };
-    let encoded = match core.settings().broker.compressed_register {
-        true => body.encode_compressed(),
-        false => body.encode(),
-    };
-    encoded.map(Bytes::from).map_err(|error| NotRegistered::Rejected(error.to_string()))
+
+    let encoded = if core.settings().broker.compressed_register { body.encode_compressed() } else { body.encode() };
+    Ok(encoded.map_err(Rejection::EncodeBody)?.into())
 }
 
 fn unregistration(cluster: &Cluster, broker_id: i64) -> Request {
@@ -267,19 +306,19 @@ fn unregistration(cluster: &Cluster, broker_id: i64) -> Request {
 /// Unregisters from all name servers concurrently.
 pub(crate) async fn unregister(cluster: &Cluster, client: &Client) {
     let request = unregistration(cluster, cluster.core.role.broker_id());
-    let names = cluster.registrar.names();
-    let calls: Vec<_> = names
-        .into_iter()
-        .map(|name| {
-            let (client, request) = (client.clone(), request.clone());
-            task::spawn(async move { (client.call(&name, request, UNREGISTER_TIMEOUT).await, name) })
-        })
-        .collect();
+
+    let mut calls = Vec::new();
+    for name in cluster.registrar.names() {
+        let client = client.clone();
+        let request = request.clone();
+        calls.push(task::spawn(async move { (client.call(&name, request, UNREGISTER_TIMEOUT).await, name) }));
+    }
+
     for call in calls {
         match call.await {
             Ok((Err(error), name_server)) => tracing::warn!(name_server, %error, "cannot unregister"),
             Ok((Ok(response), name_server)) if !response.is_success() => {
-                tracing::warn!(name_server, error = rejection(&response), "cannot unregister");
+                tracing::warn!(name_server, error = Rejection::of(&response).to_string(), "cannot unregister");
             }
             _ => {}
         }

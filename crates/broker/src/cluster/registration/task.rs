@@ -2,6 +2,7 @@
 //! when a slave's master appears.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::mem::discriminant;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,11 +12,12 @@ use raptormq_protocol::unstable::releases::Feature;
 use raptormq_remoting::{Client, Connection};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::requests::{NameServer, NotRegistered, timeout};
+use super::requests::{NameServer, NotRegistered, Rejection, timeout};
 use super::topics::Registered;
 use crate::cluster::{Cluster, membership};
 use crate::core::members::MASTER_ID;
 use crate::peers::registrar::PERIOD_MAX;
+use crate::tables::peer::PeerError;
 
 /// The longest pause after a registration of the whole table.
 const REST_MAX: Duration = Duration::from_secs(1);
@@ -43,7 +45,7 @@ struct Task {
     registered: Registered,
     /// The master that the name server reported at the last check.
     shown_master: Option<String>,
-    /// The master that it last reported while this slave's was connected but silent.
+    /// The master that the name server last reported while this slave's master was connected but silent.
     shown_in_silence: Option<String>,
     /// Since when the name server has not listed the master that caused this broker's rejection.
     other_missing_since: Option<Instant>,
@@ -56,6 +58,7 @@ pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, nam
         // A master first finds out whether another has replaced it.
         cluster.core.role.checked().await;
     }
+
     let mut changes = cluster.registrar.changes.subscribe();
     let mut task = Task {
         cluster: Arc::clone(&cluster),
@@ -66,46 +69,38 @@ pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, nam
         shown_in_silence: None,
         other_missing_since: None,
     };
+
     let mut failure = None;
+    let mut cause = Cause::Outdated;
     let mut check_at = Instant::now() + TICK;
-    let (mut cause, mut period_end) = (Cause::Outdated, Instant::now());
+    let mut period_end = Instant::now();
     loop {
         // Any change from now on triggers another registration.
         let changes_seen = *changes.borrow_and_update();
         let begin = Instant::now();
         let sent = task.register(cause).await;
         let is_whole = !matches!(sent, Ok(false));
-        let outcome = sent.err();
-        let is_first = !cluster.registrar.first_results.lock().contains_key(&task.name_server);
-        if is_first {
-            cluster.registrar.first_results.lock().insert(task.name_server.clone(), outcome.is_none());
-        }
-        cluster.registrar.last_results.lock().insert(task.name_server.clone(), outcome.is_none());
-        // Log each kind of failure once.
-        if let (true, Some(NotRegistered::Unreachable(reason))) = (is_first, &outcome) {
-            task.log(Some(&NotRegistered::Rejected(format!(
-                "{reason}; start mqnamesrv there, or correct namesrvAddr"
-            ))));
-        } else if outcome.as_ref().map(discriminant) != failure.as_ref().map(discriminant) {
-            task.log(outcome.as_ref());
-        }
-        failure = outcome;
+
+        let previous = std::mem::replace(&mut failure, sent.err());
+        task.record(failure.as_ref(), previous.as_ref());
         cluster.registrar.attempts.send_modify(|attempts| {
             // The list may have been replaced.
             if let Some(attempt) = attempts.get_mut(index) {
                 *attempt = changes_seen + 1;
             }
         });
+
         if is_whole || cause == Cause::Period {
             // Pause, so that a large table is not sent continuously while thousands of topics are deleted.
             sleep(begin.elapsed().min(REST_MAX)).await;
-            period_end = Instant::now()
-                + match failure {
-                    None => cluster.registrar.period,
-                    Some(NotRegistered::Rejected(_)) => REJECTED_PAUSE,
-                    Some(_) => TICK,
-                };
+            let period = match failure {
+                None => cluster.registrar.period,
+                Some(NotRegistered::Rejected(_)) => REJECTED_PAUSE,
+                Some(_) => TICK,
+            };
+            period_end = Instant::now() + period;
         }
+
         let next = tokio::select! {
             biased;
             () = sleep_until(period_end) => Cause::Period,
@@ -126,6 +121,7 @@ impl Task {
         self.check_not_replaced().await?;
         self.give_way().await?;
         self.check_not_superseded().await?;
+
         let outcome = self.send_topics(cause).await;
         match &outcome {
             Ok(_) => *self.cluster.registrar.other_master.lock() = None,
@@ -150,6 +146,7 @@ impl Task {
             }
             Cause::Outdated => true,
         };
+
         if is_whole {
             self.registered.register(server).await?;
             if self.remove_previous_ids(server).await? {
@@ -166,10 +163,12 @@ impl Task {
         if server.connection().is_none() || server.has(Feature::BrokerIdChange).await? {
             return Ok(false);
         }
+
         let own = self.cluster.registrar.broker_addr();
         // After an error, the next registration repeats this.
         let mut previous = self.members().await.unwrap_or_default();
         previous.retain(|id, address| *address == own && *id != self.cluster.core.role.broker_id());
+
         for id in previous.keys() {
             server.unregister_id(*id).await?;
         }
@@ -184,15 +183,12 @@ impl Task {
         }
         let other = registrar.other_master.lock().clone();
         if let Some(other) = other
-            && self.members().await.map_err(NotRegistered::Unreachable)?.get(&MASTER_ID) == Some(&other)
+            && self.members().await?.get(&MASTER_ID) == Some(&other)
             && membership::is_alive(&self.client, &other).await
         {
             return Ok(());
         }
-        Err(NotRegistered::Rejected(
-            "another master of this brokerName had other messages; restart this broker if it is to replace that one"
-                .into(),
-        ))
+        Err(Rejection::Replaced.into())
     }
 
     /// Name servers of 4.x do not compare epochs, so an elected master without a quorum must not take id 0 back
@@ -202,7 +198,8 @@ impl Task {
         if !cluster.core.role.is_elected() || cluster.core.is_slave() || cluster.core.role.is_writable() {
             return Ok(());
         }
-        match self.members().await.map_err(NotRegistered::Unreachable)?.remove(&MASTER_ID) {
+
+        match self.members().await?.remove(&MASTER_ID) {
             Some(master) if master != cluster.registrar.broker_addr() => Err(NotRegistered::Superseded(master)),
             _ => Ok(()),
         }
@@ -220,6 +217,7 @@ impl Task {
             if !self.cluster.core.is_slave() {
                 continue;
             }
+
             if self.cluster.following.status().is_connected && self.cluster.registrar.master_addr().is_some() {
                 // After a restart the same address may have another `haListenPort`.
                 self.shown_master = None;
@@ -239,12 +237,14 @@ impl Task {
         if self.cluster.core.role.is_elected() || silence_ms < SILENCE_MS {
             return false;
         }
+
         let Ok(mut members) = self.members().await else { return false };
         let shown = members.remove(&MASTER_ID);
         // Only a change counts, or name servers that disagree would move this slave every second.
         if shown.is_none() || shown == self.shown_in_silence {
             return false;
         }
+
         self.shown_in_silence = shown;
         self.shown_in_silence != self.cluster.registrar.master_addr()
     }
@@ -252,14 +252,18 @@ impl Task {
     /// The master that the name server reports, if it changed since the last check.
     async fn new_master(&mut self) -> Option<String> {
         let master = self.members().await.ok()?.remove(&MASTER_ID);
-        let before = std::mem::replace(&mut self.shown_master, master.clone());
-        master.filter(|_| self.shown_master != before)
+        if master == self.shown_master {
+            return None;
+        }
+
+        self.shown_master.clone_from(&master);
+        master
     }
 
     /// RocketMQ's name servers keep whichever master registered last, so only a broker can detect that there are two.
     async fn warn_if_replaced(&mut self) {
         if let Some(other) = self.new_master().await.filter(|master| *master != self.cluster.registrar.broker_addr()) {
-            self.log(Some(&NotRegistered::OtherMaster(other)));
+            self.warn(&NotRegistered::OtherMaster(other));
         }
     }
 
@@ -268,7 +272,8 @@ impl Task {
     async fn give_way(&mut self) -> Result<(), NotRegistered> {
         let since = self.other_missing_since.take().unwrap_or_else(Instant::now);
         let Some(other) = self.cluster.registrar.other_master.lock().clone() else { return Ok(()) };
-        let members = self.members().await.map_err(NotRegistered::Unreachable)?;
+
+        let members = self.members().await?;
         if members.contains_key(&MASTER_ID)
             || members.values().any(|addr| *addr == other)
             || since.elapsed() > PERIOD_MAX
@@ -278,29 +283,50 @@ impl Task {
         if !membership::is_alive(&self.client, &other).await {
             return Ok(());
         }
+
         self.other_missing_since = Some(since);
         Err(NotRegistered::OtherMaster(other))
     }
 
     /// The addresses of the brokers of this name, by id.
-    async fn members(&self) -> Result<BTreeMap<i64, String>, String> {
-        let group =
-            membership::members_at(&self.cluster.core, &self.client, &self.name_server, timeout(&self.cluster.core))
-                .await?;
+    async fn members(&self) -> Result<BTreeMap<i64, String>, PeerError> {
+        let core = &*self.cluster.core;
+        let group = membership::members_at(core, &self.client, &self.name_server, timeout(core)).await?;
         Ok(group.broker_addrs)
     }
 
-    fn log(&self, failure: Option<&NotRegistered>) {
-        let (name_server, addr) = (self.name_server.as_str(), self.cluster.registrar.broker_addr());
+    /// Records the result of an attempt, and logs each kind of failure once.
+    fn record(&self, failure: Option<&NotRegistered>, previous: Option<&NotRegistered>) {
+        let registrar = &self.cluster.registrar;
+        let name_server = self.name_server.as_str();
+
+        let is_first = !registrar.first_results.lock().contains_key(name_server);
+        if is_first {
+            registrar.first_results.lock().insert(name_server.to_owned(), failure.is_none());
+        }
+        registrar.last_results.lock().insert(name_server.to_owned(), failure.is_none());
+
+        if failure.map(discriminant) == previous.map(discriminant) {
+            return;
+        }
         match failure {
             None => tracing::info!(name_server, "registered again"),
-            Some(NotRegistered::Unreachable(reason)) => {
-                tracing::warn!(name_server, reason, "cannot register; retrying")
+            Some(NotRegistered::Unreachable(error)) if is_first => {
+                self.warn(&format_args!("{error}; start mqnamesrv there, or correct namesrvAddr"));
             }
-            Some(reason) => tracing::warn!(
-                target: raptormq_config::TERMINAL,
-                "the broker at {addr} is not registered with the name server {name_server}, and keeps trying: {reason}"
-            ),
+            Some(NotRegistered::Unreachable(error)) => {
+                tracing::warn!(name_server, reason = error.to_string(), "cannot register; retrying");
+            }
+            Some(reason) => self.warn(reason),
         }
+    }
+
+    fn warn(&self, reason: &dyn Display) {
+        tracing::warn!(
+            target: raptormq_config::TERMINAL,
+            "the broker at {} is not registered with the name server {}, and keeps trying: {reason}",
+            self.cluster.registrar.broker_addr(),
+            self.name_server
+        );
     }
 }

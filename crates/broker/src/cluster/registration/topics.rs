@@ -61,9 +61,10 @@ impl Registered {
         if revision == old {
             return Ok(self.connection.as_ref().is_some_and(|connection| !connection.is_closed()));
         }
+
         // A name server with `deleteTopicWithBrokerRegistration` keeps exactly the topics of the last request. So the
         // whole table follows a deletion, and any change while that is cheap.
-        if core.topics.len() <= part_size(core) || !removed.is_empty() && !self.was_split {
+        if core.topics.len() <= part_size(core) || (!removed.is_empty() && !self.was_split) {
             return Ok(false);
         }
         self.send_changes(server, old, changed.topic_config_table, revision).await
@@ -76,8 +77,11 @@ impl Registered {
         // that is down.
         let is_large = cluster.core.topics.len() > part_size(&cluster.core);
         let frame_limit = if is_large { server.frame_limit().await? } else { None };
-        let (identity, table) = (Identity::of(cluster), TopicTable::current(cluster));
+
+        let identity = Identity::of(cluster);
+        let table = TopicTable::current(cluster);
         let revision = table.listing.revision;
+
         // After the changes, the table has a known version, so it only adds and deletes topics.
         if let Some(old) = self.continuable(cluster).filter(|old| *old != revision)
             && let Some((delta, _)) = cluster.core.topics.changes_since(old)
@@ -86,10 +90,12 @@ impl Registered {
             let changed = names.filter_map(|name| table.find(&name).map(|config| (name, config))).collect();
             self.send_changes(server, old, changed, revision).await?;
         }
+
         if self.is_in_doubt {
             server.register_part(BTreeMap::new(), variant(revision.version, 1)).await?;
             self.accepted = None;
         }
+
         let bytes_max = frame_limit.map_or(usize::MAX, |limit| limit.min(frame_bytes_max(&cluster.core.settings())));
         let whole = table.body(&cluster.core)?.filter(|body| body.len() + HEADER_BYTES_MAX <= bytes_max);
         self.was_split = whole.is_none();
@@ -106,6 +112,7 @@ impl Registered {
                 self.send_parts(server, topics::configs(&table.listing.entries), revision.version, is_changed).await?
             }
         };
+
         self.accepted = Some((revision, identity));
         Ok(())
     }
@@ -119,12 +126,18 @@ impl Registered {
     /// The revision that changes can be sent from.
     fn continuable(&self, cluster: &Cluster) -> Option<Revision> {
         // `enableSingleTopicRegister` is set where RocketMQ name servers delete the topics that a registration omits.
-        let is_allowed = !self.is_in_doubt && !cluster.core.settings().broker.enable_single_topic_register;
+        if self.is_in_doubt || cluster.core.settings().broker.enable_single_topic_register {
+            return None;
+        }
+
         let (revision, identity) = self.accepted.as_ref()?;
-        (is_allowed && *identity == Identity::of(cluster)).then_some(*revision)
+        if *identity != Identity::of(cluster) {
+            return None;
+        }
+        Some(*revision)
     }
 
-    /// Moves the name server from `old` to `new`. Returns whether it had the one and now has the other.
+    /// Moves the name server from `old` to `new`. Returns whether the name server had `old`, and now has `new`.
     async fn send_changes(
         &mut self,
         server: NameServer<'_>,
@@ -136,16 +149,23 @@ impl Registered {
         if server.needs_register(old.version).await? {
             return Ok(false);
         }
+
         let connection = match self.send_parts(server, changed, new.version, true).await {
             Err(error @ NotRegistered::Unreachable(_)) => return Err(error),
             // The whole table's registration reports a rejection.
             sent => sent.ok().flatten().filter(|connection| connection.id() == checked.id()),
         };
+
         self.is_in_doubt = connection.is_none() || self.continuable(server.cluster).is_none();
-        if let Some((revision, _)) = self.accepted.as_mut().filter(|_| !self.is_in_doubt) {
-            (*revision, self.connection) = (new, connection);
+        if self.is_in_doubt {
+            return Ok(false);
         }
-        Ok(!self.is_in_doubt)
+
+        if let Some((revision, _)) = &mut self.accepted {
+            *revision = new;
+            self.connection = connection;
+        }
+        Ok(true)
     }
 
     /// Returns the connection, if one carried all parts.
@@ -158,7 +178,9 @@ impl Registered {
     ) -> Result<Option<Connection>, NotRegistered> {
         let core = &*server.cluster.core;
         let size = part_size(core);
-        let (count, first) = (topics.len().div_ceil(size).max(1), server.connection());
+        let count = topics.len().div_ceil(size).max(1);
+        let first = server.connection();
+
         // The parts can take seconds, and must not restore the route of a topic that is deleted meanwhile.
         let mut topics = topics.into_iter().filter(|(name, _)| core.topics.get(name).is_some());
         self.is_in_doubt = true;
@@ -170,6 +192,7 @@ impl Registered {
                 requests::apply_response(server.cluster, &response);
             }
         }
+
         let connection = server.connection().filter(|last| first.is_some_and(|first| first.id() == last.id()));
         self.is_in_doubt = connection.is_none();
         Ok(connection)
@@ -178,15 +201,19 @@ impl Registered {
 
 impl Identity {
     fn of(cluster: &Cluster) -> Identity {
-        let (broker_id, epoch) = (cluster.core.role.broker_id(), cluster.core.topics.version().state_version);
-        Identity { broker_id, epoch, addresses: cluster.registrar.addresses.lock().clone() }
+        Identity {
+            broker_id: cluster.core.role.broker_id(),
+            epoch: cluster.core.topics.version().state_version,
+            addresses: cluster.registrar.addresses.lock().clone(),
+        }
     }
 }
 
 impl TopicTable {
-    /// All name servers share it.
+    /// The present revision of the topics, which the tasks of all name servers share.
     fn current(cluster: &Cluster) -> Arc<TopicTable> {
-        let (mut cached, topics) = (cluster.registrar.table.lock(), &cluster.core.topics);
+        let topics = &cluster.core.topics;
+        let mut cached = cluster.registrar.table.lock();
         cached.take_if(|table| table.listing.revision != topics.revision());
         Arc::clone(cached.get_or_insert_with(|| Arc::new(TopicTable { listing: topics.list(), body: OnceLock::new() })))
     }
@@ -202,16 +229,27 @@ impl TopicTable {
         if let Some(body) = self.body.get() {
             return Ok(body.clone());
         }
-        let (settings, Listing { revision, entries }) = (core.settings(), &self.listing);
-        let mut body = None;
-        if !settings.broker.enable_split_registration || entries.len() <= part_size(core) {
-            let whole = requests::encode(core, topics::configs(entries), revision.version)?;
-            let needs_check = settings.broker.compressed_register && entries.len() > COMPRESSED_TOPICS_UNCHECKED;
-            let is_readable = !needs_check || RegisterBrokerBody::decode(&whole, Version::CURRENT).is_ok();
-            let fits = is_readable && whole.len() + HEADER_BYTES_MAX <= frame_bytes_max(&settings);
-            body = (fits || settings.broker.enable_single_topic_register).then_some(whole);
-        }
+
+        let body = self.encode(core)?;
         Ok(self.body.get_or_init(|| body).clone())
+    }
+
+    fn encode(&self, core: &Core) -> Result<Option<Bytes>, NotRegistered> {
+        let settings = core.settings();
+        let Listing { revision, entries } = &self.listing;
+        if settings.broker.enable_split_registration && entries.len() > part_size(core) {
+            return Ok(None);
+        }
+
+        let whole = requests::encode(core, topics::configs(entries), revision.version)?;
+        let needs_check = settings.broker.compressed_register && entries.len() > COMPRESSED_TOPICS_UNCHECKED;
+        let is_readable = !needs_check || RegisterBrokerBody::decode(&whole, Version::CURRENT).is_ok();
+        let fits = is_readable && whole.len() + HEADER_BYTES_MAX <= frame_bytes_max(&settings);
+
+        if !fits && !settings.broker.enable_single_topic_register {
+            return Ok(None);
+        }
+        Ok(Some(whole))
     }
 }
 

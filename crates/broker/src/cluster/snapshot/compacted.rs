@@ -21,12 +21,12 @@ use raptormq_remoting::{Request, Response};
 use raptormq_store::{Lack, Queue, Store};
 
 use super::group::Group;
-use crate::cluster::missing::REMEDY;
 use crate::consume::pull::validation::pull_flag;
 use crate::core::Core;
+use crate::core::obstacle::MISSING_ADVICE;
 use crate::options::compaction_options;
 use crate::rocketmq_store::compaction::append_detached;
-use crate::tables::peer;
+use crate::tables::peer::{self, Malformed, PeerError};
 
 /// The field of GET_COMPACTED_RECORDS that a pull lacks: whether the responding broker has the whole queue.
 pub(crate) const COMPLETE_FIELD: &str = "complete";
@@ -46,6 +46,19 @@ const PART: &str = "the compacted topics";
 
 /// A topic and a queue id.
 type QueueKey = (String, i32);
+
+/// Why a compacted queue was not copied from the broker at `address`.
+#[derive(Debug, thiserror::Error)]
+enum QueueError {
+    #[error("{address}: {error}")]
+    Peer { address: String, error: PeerError },
+    #[error("{address}: the queue changed while it was copied")]
+    Changed { address: String },
+    #[error("{address} no longer serves the queue")]
+    NoLongerServed { address: String },
+    #[error("cannot store the messages of {address}: {error}")]
+    Store { address: String, error: std::io::Error },
+}
 
 #[derive(Default)]
 pub(super) struct Copier {
@@ -89,7 +102,7 @@ impl Copier {
             self.copy_due(group).await;
         }
         if let Err(error) = self.release_copied(&group.cluster.core) {
-            group.warn(PART, error.to_string());
+            group.warn(PART, &error);
         }
     }
 
@@ -107,7 +120,7 @@ impl Copier {
         let is_master_waiting = !core.is_slave() && !awaited.topics.is_empty();
         if !std::mem::replace(&mut self.is_master_waiting, is_master_waiting) && is_master_waiting {
             let topics: Vec<_> = awaited.topics.keys().collect();
-            tracing::warn!(target: TERMINAL, "this master has not copied the compacted topics {topics:?} yet; {REMEDY}");
+            tracing::warn!(target: TERMINAL, "this master has not copied the compacted topics {topics:?} yet; {MISSING_ADVICE}");
         }
         store.set_awaited_topics(awaited)
     }
@@ -124,8 +137,8 @@ impl Copier {
                 let next_pause = if is_awaited { BACKOFF.min } else { BACKOFF.after(attempts.pause) };
                 (attempts.next, attempts.pause) = (Instant::now() + attempts.pause, next_pause);
             }
-            if let Err(reason) = copied {
-                tracing::warn_span!("queue", topic = key.0, queue_id = key.1).in_scope(|| group.warn(PART, reason));
+            if let Err(error) = copied {
+                tracing::warn_span!("queue", topic = key.0, queue_id = key.1).in_scope(|| group.warn(PART, &error));
             }
             if start.elapsed() >= STEP_MAX {
                 break;
@@ -147,7 +160,7 @@ impl Copier {
     }
 
     /// Copies a queue from the first source that has all of it, or else the partial copy that begins first.
-    async fn complete(&mut self, group: &Group, key: &QueueKey, sources: &mut [Source]) -> Result<(), String> {
+    async fn complete(&mut self, group: &Group, key: &QueueKey, sources: &mut [Source]) -> Result<(), QueueError> {
         let core = Arc::clone(&group.cluster.core);
         let queue = core.store.queue(&key.0, key.1).filter(|_| core.store.is_compacted(&key.0));
         let Some(queue) = queue.filter(|queue| is_incomplete(&core.store, queue)) else { return Ok(()) };
@@ -169,7 +182,7 @@ impl Copier {
                     partial = Some((index, first, end));
                 }
                 Ok(_) => {}
-                Err(reason) => outcome = outcome.and(Err(format!("{}: {reason}", source.address))),
+                Err(error) => outcome = outcome.and(Err(QueueError::Peer { address: source.address.clone(), error })),
             }
         }
         match partial
@@ -187,19 +200,19 @@ impl Copier {
 
 impl Source {
     /// Replaces the queue's compacted log with the source's messages before `end`.
-    async fn copy(&mut self, group: &Group, queue: &Queue, mut page: Page, end: i64) -> Result<(), String> {
+    async fn copy(&mut self, group: &Group, queue: &Queue, mut page: Page, end: i64) -> Result<(), QueueError> {
         assert!(
             page.is_complete || self.is_master || group.master.is_none(),
             "a slave may copy an incomplete queue only from its master"
         );
         let (core, address) = (&*group.cluster.core, self.address.clone());
-        let failed = |error: std::io::Error| format!("cannot store the messages of {address}: {error}");
+        let failed = |error| QueueError::Store { address: address.clone(), error };
         let options = compaction_options(&core.settings().store);
         let mut import = core.store.import_compacted(&queue.topic, queue.queue_id, &options).map_err(failed)?;
         let (is_complete, mut from, mut bytes) = (page.is_complete, 0, 0);
         while from < end {
             if page.next_offset <= from || page.max_offset < end || page.is_complete != is_complete {
-                return Err(format!("{address}: the queue changed while it was copied"));
+                return Err(QueueError::Changed { address });
             }
             import.append(&page.records).map_err(failed)?;
             (from, bytes) = (page.next_offset, bytes + page.records.len());
@@ -207,8 +220,8 @@ impl Source {
                 let next = self
                     .fetch(group, queue, from, PAGE_COUNT)
                     .await
-                    .map_err(|reason| format!("{address}: {reason}"))?;
-                page = next.ok_or_else(|| format!("{address} no longer serves the queue"))?;
+                    .map_err(|error| QueueError::Peer { address: address.clone(), error })?;
+                page = next.ok_or_else(|| QueueError::NoLongerServed { address: address.clone() })?;
             }
         }
         if is_complete { import.finish(end) } else { import.finish_incomplete(end) }.map_err(failed)?;
@@ -218,7 +231,7 @@ impl Source {
     }
 
     /// `None` if the source is a RocketMQ slave, which does not tell whether it has the whole queue.
-    async fn fetch(&mut self, group: &Group, queue: &Queue, from: i64, count: i32) -> Result<Option<Page>, String> {
+    async fn fetch(&mut self, group: &Group, queue: &Queue, from: i64, count: i32) -> Result<Option<Page>, PeerError> {
         let header = PullMessageRequestHeader {
             consumer_group: PULL_GROUP,
             topic: &queue.topic,
@@ -232,7 +245,7 @@ impl Source {
         let call = async |code| {
             let request = peer::for_own_topic(&group.cluster.core, &queue.topic, Request::new(code).header(&header));
             let response = group.client.call(&self.address, request, TIMEOUT).await;
-            response.map_err(|error| error.to_string())
+            response.map_err(PeerError::Unreachable)
         };
         if !self.is_rocketmq {
             let response = call(RequestCode::GET_COMPACTED_RECORDS).await?;
@@ -259,7 +272,7 @@ impl Attempts {
 }
 
 impl Page {
-    fn of(response: &Response) -> Result<Page, String> {
+    fn of(response: &Response) -> Result<Page, PeerError> {
         Ok(Page {
             records: response.body.clone(),
             next_offset: number(response, "nextBeginOffset")?,
@@ -269,7 +282,7 @@ impl Page {
         })
     }
 
-    fn of_rocketmq(response: &Response) -> Result<Page, String> {
+    fn of_rocketmq(response: &Response) -> Result<Page, PeerError> {
         let without_messages =
             [ResponseCode::PULL_NOT_FOUND, ResponseCode::PULL_RETRY_IMMEDIATELY, ResponseCode::PULL_OFFSET_MOVED];
         if !without_messages.contains(&response.code) {
@@ -277,8 +290,7 @@ impl Page {
         }
         let (mut rest, mut records) = (&response.body[..], Vec::with_capacity(response.body.len()));
         while !rest.is_empty() {
-            let view =
-                RecordView::parse(rest).map_err(|error| format!("the response has an invalid record: {error}"))?;
+            let view = RecordView::parse(rest).map_err(Malformed::Record)?;
             append_detached(&view, &rest[..view.size], &mut records);
             rest = &rest[view.size..];
         }
@@ -290,10 +302,6 @@ fn is_incomplete(store: &Store, queue: &Queue) -> bool {
     queue.lack() == Some(Lack::Messages) || !store.compaction_status(queue).is_complete
 }
 
-fn number(response: &Response, field: &str) -> Result<i64, String> {
-    response
-        .fields
-        .get(field)
-        .and_then(|text| text.parse().ok())
-        .ok_or_else(|| format!("the response has no valid {field}"))
+fn number(response: &Response, field: &'static str) -> Result<i64, Malformed> {
+    response.fields.get(field).and_then(|text| text.parse().ok()).ok_or(Malformed::Number { field })
 }

@@ -15,7 +15,7 @@ use raptormq_store::{AwaitedTopics, Lack, QueueType};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::fetch::{Fetched, Source, max_offset, without_local_messages};
+use super::fetch::{EndsError, Fetched, Source, max_offset, without_local_messages};
 use super::group::Group;
 use crate::cluster::Cluster;
 use crate::core::Core;
@@ -38,7 +38,7 @@ pub(crate) fn unknown_queues(cluster: &Cluster, topic: &str) -> Vec<i32> {
 }
 
 /// Copies the ends if any are missing.
-pub(super) async fn step(group: &Group) -> Result<(), String> {
+pub(super) async fn step(group: &Group) -> Result<(), EndsError> {
     let core = &*group.cluster.core;
     // Before the role, because a master that is demoted may skip more of the log.
     let awaited = core.store.awaited_topics();
@@ -56,12 +56,13 @@ pub(in crate::cluster) async fn before_promotion(cluster: &Arc<Cluster>, client:
     // An elected master of an earlier release has sent the other ends with its log.
     let may_get_more = !cluster.core.role.is_elected() && cluster.queue_ends.lock().may_get_more();
     let is_unchecked = may_get_more || has_unknown_queues(cluster);
-    if let Err(reason) = ask_group(&group, cluster.core.store.awaited_topics(), is_unchecked).await {
+    if let Err(error) = ask_group(&group, cluster.core.store.awaited_topics(), is_unchecked).await {
+        let reason = error.to_string();
         tracing::warn!(reason, "cannot learn the ends of the queues that have no message in the commit log");
     }
 }
 
-async fn follow_master(group: &Group, master: &str) -> Result<(), String> {
+async fn follow_master(group: &Group, master: &str) -> Result<(), EndsError> {
     let cluster = &*group.cluster;
     let core = &*cluster.core;
     let attempt = Attempt::begin(group);
@@ -81,7 +82,7 @@ async fn follow_master(group: &Group, master: &str) -> Result<(), String> {
 
 /// At a master, whose table is the group's. It asks every broker, because one that an earlier release has filled may
 /// report ends that are too low.
-async fn ask_group(group: &Group, awaited: AwaitedTopics, is_unchecked: bool) -> Result<(), String> {
+async fn ask_group(group: &Group, awaited: AwaitedTopics, is_unchecked: bool) -> Result<(), EndsError> {
     let cluster = &*group.cluster;
     if awaited.is_open {
         *cluster.queue_ends.lock() = QueueEndsCopy::Missing;
@@ -99,7 +100,7 @@ async fn ask_group(group: &Group, awaited: AwaitedTopics, is_unchecked: bool) ->
     let requests = JoinSet::from_iter(others.into_iter().map(|address| attempt.fetch(address)));
     let responses = Vec::from_iter(requests.join_all().await.into_iter().flatten());
     if responses.is_empty() {
-        return Err("no other broker of the group has reported them".to_owned());
+        return Err(EndsError::NoSource);
     }
     attempt.install(responses)
 }
@@ -123,7 +124,7 @@ impl Attempt<'_> {
         }
     }
 
-    fn fetch(&self, address: String) -> impl Future<Output = Result<Fetched, String>> + use<> {
+    fn fetch(&self, address: String) -> impl Future<Output = Result<Fetched, EndsError>> + use<> {
         let source = Source {
             core: Arc::clone(&self.group.cluster.core),
             client: self.group.client.clone(),
@@ -135,7 +136,7 @@ impl Attempt<'_> {
     }
 
     /// Installs the highest end that any response has for each queue.
-    fn install(mut self, mut responses: Vec<Fetched>) -> Result<(), String> {
+    fn install(mut self, mut responses: Vec<Fetched>) -> Result<(), EndsError> {
         let cluster = &*self.group.cluster;
         let core = &*cluster.core;
         let mut snapshot = Snapshot::at(self.log_start);
@@ -160,8 +161,8 @@ impl Attempt<'_> {
         }
         let rejection = match snapshot.install(&core.store) {
             Ok(()) => None,
-            Err(error) if error.kind() == ErrorKind::InvalidInput => Some(error.to_string()),
-            Err(error) => return Err(error.to_string()),
+            Err(error) if error.kind() == ErrorKind::InvalidInput => Some(EndsError::Store(error)),
+            Err(error) => return Err(EndsError::Store(error)),
         };
 
         let is_known = |topic: &str| {
@@ -190,7 +191,7 @@ fn record(
     mut awaited: AwaitedTopics,
     of_master: &BTreeSet<String>,
     is_known: impl Fn(&str) -> bool,
-) -> Result<(), String> {
+) -> Result<(), EndsError> {
     let core = &*cluster.core;
     if std::mem::take(&mut awaited.is_open) {
         let topics = compacted_topics(core).into_iter().chain(of_master.iter().cloned());
@@ -202,7 +203,7 @@ fn record(
             *lack = Lack::Messages;
         }
     }
-    core.store.set_awaited_topics(awaited).map_err(|error| error.to_string())
+    core.store.set_awaited_topics(awaited).map_err(EndsError::Store)
 }
 
 /// Whether all ends were copied since the start, and since the log last skipped.

@@ -1,21 +1,41 @@
 //! Requests the ends of the queues from one broker.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use raptormq_protocol::attributes::has_batch_queues;
-use raptormq_protocol::body::KVTable;
-use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Client;
 
 use crate::core::Core;
 use crate::metadata::topics::{QUEUES_MAX, is_compacted};
-use crate::tables::peer::{self, LOG_END_FIELD, PAGES_MAX, SCAN_TIMEOUT};
+use crate::tables::peer::{self, PAGES_MAX, PeerError, SCAN_TIMEOUT};
 use crate::tables::polling::{Page, Query};
 use crate::tables::queue_ends::{QueueEnds, TopicEnds};
-use crate::tables::topics;
+use crate::tables::{CopyError, topics};
 
-const TOO_MANY_PAGES: &str = "they have too many pages";
+/// Why the ends of the queues were not copied. The texts follow a sentence that names the ends.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EndsError {
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error(transparent)]
+    Table(#[from] CopyError),
+    #[error("they have too many pages")]
+    TooManyPages,
+    #[error("its commit log ends before this broker's begins")]
+    SourceIsBehind,
+    #[error("their messages may still arrive with the commit log")]
+    LogIsBehind,
+    #[error("the commit log has not begun yet")]
+    LogIsEmpty,
+    #[error("it does not offer those of the LMQs")]
+    LmqsNotOffered,
+    #[error("no other broker of the group has reported them")]
+    NoSource,
+    #[error(transparent)]
+    Store(io::Error),
+}
 
 /// Another broker of the group.
 pub(super) struct Source {
@@ -32,13 +52,13 @@ pub(super) struct Fetched {
     pub(super) queues: QueueEnds,
     pub(super) is_of_older_broker: bool,
     /// `None` if they were not wanted. A broker may know the other ends without these.
-    pub(super) lmqs: Option<Result<Vec<(u64, i64)>, String>>,
+    pub(super) lmqs: Option<Result<Vec<(u64, i64)>, EndsError>>,
 }
 
 impl Source {
-    pub(super) async fn fetch(self, wants_lmqs: bool) -> Result<Fetched, String> {
+    pub(super) async fn fetch(self, wants_lmqs: bool) -> Result<Fetched, EndsError> {
         if !self.is_master && self.log_end().await? < self.log_start {
-            return Err("its commit log ends before this broker's begins".to_owned());
+            return Err(EndsError::SourceIsBehind);
         }
         let offered = self.queues().await?;
         let is_of_older_broker = offered.is_none();
@@ -50,17 +70,17 @@ impl Source {
         Ok(Fetched { queues, is_of_older_broker, lmqs })
     }
 
-    async fn log_end(&self) -> Result<i64, String> {
-        let info: KVTable = peer::fetch(&self.client, &self.address, RequestCode::GET_BROKER_RUNTIME_INFO).await?;
-        Ok(info.table.get(LOG_END_FIELD).and_then(|text| text.parse().ok()).unwrap_or(0))
+    async fn log_end(&self) -> Result<i64, EndsError> {
+        let status = peer::status(&self.client, &self.address).await?;
+        Ok(status.log_end.unwrap_or(0))
     }
 
-    async fn send(&self, query: Query) -> Result<Option<Page>, String> {
+    async fn send(&self, query: Query) -> Result<Option<Page>, CopyError> {
         query.send(&self.client, &self.address, SCAN_TIMEOUT).await
     }
 
     /// `None` if the source does not offer them.
-    async fn queues(&self) -> Result<Option<QueueEnds>, String> {
+    async fn queues(&self) -> Result<Option<QueueEnds>, EndsError> {
         let mut all = QueueEnds::new();
         for _ in 0..PAGES_MAX {
             match self.send(Query::queue_ends(self.log_start, all.keys().next_back().cloned())).await? {
@@ -69,12 +89,12 @@ impl Source {
                 _ => return Ok(None),
             }
         }
-        Err(TOO_MANY_PAGES.to_owned())
+        Err(EndsError::TooManyPages)
     }
 
     /// RocketMQ and releases before 0.5.0 report only where a queue ends now, with a request for each. So this is limited
     /// to the compacted queues, whose messages outlast the log.
-    async fn queues_of_older_broker(&self) -> Result<QueueEnds, String> {
+    async fn queues_of_older_broker(&self) -> Result<QueueEnds, EndsError> {
         let Source { core, client, address, .. } = self;
         let (mut topics, _) = topics::fetch(client, address, |_| true).await?.unwrap_or_default();
         // Its table may be older than its log.
@@ -95,14 +115,14 @@ impl Source {
             all.insert(topic, row);
         }
         if self.is_master && is_behind && !peer::has_log_of(core, client, address).await {
-            return Err("their messages may still arrive with the commit log".to_owned());
+            return Err(EndsError::LogIsBehind);
         }
         Ok(all)
     }
 
-    async fn lmqs(&self) -> Result<Vec<(u64, i64)>, String> {
+    async fn lmqs(&self) -> Result<Vec<(u64, i64)>, EndsError> {
         if self.core.store.log_max_offset() == 0 {
-            return Err("the commit log has not begun yet".to_owned());
+            return Err(EndsError::LogIsEmpty);
         }
         let mut all = Vec::new();
         let mut from = 0;
@@ -112,14 +132,14 @@ impl Source {
                 // RocketMQ and releases before 0.4.0, which remove no LMQ. A master that rejects this broker's
                 // credentials looks the same, so it must serve a request that needs the same permission.
                 _ if self.is_master => return self.log_end().await.map(|_| all),
-                _ => return Err("it does not offer those of the LMQs".to_owned()),
+                _ => return Err(EndsError::LmqsNotOffered),
             };
             let next = ends.last().and_then(|(hash, _)| hash.checked_add(1)).filter(|next| *next > from);
             all.extend(ends);
             let Some(next) = next else { return Ok(all) };
             from = next;
         }
-        Err(TOO_MANY_PAGES.to_owned())
+        Err(EndsError::TooManyPages)
     }
 }
 

@@ -45,7 +45,8 @@ impl Group {
         self.master.iter().cloned().chain(members.broker_addrs.into_values().filter(is_other)).collect()
     }
 
-    pub(super) fn warn(&mut self, part: &'static str, reason: String) {
+    pub(super) fn warn(&mut self, part: &'static str, error: &dyn std::error::Error) {
+        let reason = error.to_string();
         if self.warnings.entry(part).or_default().is_new(&reason) {
             tracing::warn!(reason, master = self.master, "cannot copy {part}; retrying");
         }

@@ -35,7 +35,7 @@ impl Copier {
             match self.0.entry(source.clone()).or_default().step(&core, &group.client, &source).await {
                 Ok(Some(awaited)) => return release(group, awaited),
                 Ok(None) => return,
-                Err(reason) => group.warn(PART, reason),
+                Err(error) => group.warn(PART, &error),
             }
         }
     }
@@ -48,6 +48,6 @@ fn release(group: &mut Group, awaited: AwaitedTopics) {
     }
     core.groups.for_each_lite(|name, _| lite.rescan(name));
     if let Err(error) = core.store.set_awaited_topics(awaited) {
-        group.warn(PART, error.to_string());
+        group.warn(PART, &error);
     }
 }

@@ -42,8 +42,8 @@ impl Installer {
             // Earlier attempts no longer count.
             self.compacted = compacted::Copier::default();
         }
-        if let Err(reason) = ends::step(group).await {
-            group.warn("the ends of the queues", reason);
+        if let Err(error) = ends::step(group).await {
+            group.warn("the ends of the queues", &error);
         }
         self.lite.step(group).await;
         self.compacted.step(group).await;

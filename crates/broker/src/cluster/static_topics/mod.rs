@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
-    GetMinOffsetRequestHeader, Header, OffsetResponseHeader, QueryConsumerOffsetRequestHeader,
+    GetMinOffsetRequestHeader, Header, HeaderError, OffsetResponseHeader, QueryConsumerOffsetRequestHeader,
     UpdateConsumerOffsetRequestHeader,
 };
 use raptormq_protocol::route::LogicQueueMappingItem as Item;
-use raptormq_remoting::{Request, Response};
+use raptormq_remoting::{CallError, Request, Response};
 
 use super::{Cluster, routes};
 use crate::base::failure::Failure;
@@ -33,6 +33,23 @@ pub(crate) const NO_OFFSET: i64 = -1;
 
 /// How long the address of a master is cached, unless a request to it fails.
 const ADDRESS_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// Why a request to the broker of an item failed.
+#[derive(Debug, thiserror::Error)]
+enum ForwardError {
+    #[error("no name server responded")]
+    NoNameServer,
+    #[error("the topic's route has no master of that name")]
+    NoMaster,
+    #[error(transparent)]
+    Unreachable(#[from] CallError),
+    #[error("no response within forwardTimeout")]
+    Timeout,
+    #[error("{code}: {remark}")]
+    Rejected { code: ResponseCode, remark: String },
+    #[error(transparent)]
+    Malformed(HeaderError),
+}
 
 /// The physical queue of an item, on this broker or another.
 #[derive(Clone, Copy)]
@@ -127,7 +144,7 @@ impl PhysicalQueue<'_> {
     }
 
     pub(crate) fn header_of<'r, H: Header<'r>>(self, response: &'r Response) -> Result<H, Failure> {
-        response.header().map_err(|error| self.failure(ResponseCode::SYSTEM_ERROR, &error.to_string()))
+        response.header().map_err(|error| self.failure(ResponseCode::SYSTEM_ERROR, &ForwardError::Malformed(error)))
     }
 
     /// Forwards a request to the master of the item's broker. A response is an error unless its code is SUCCESS or
@@ -143,35 +160,38 @@ impl PhysicalQueue<'_> {
         let peers = &self.cluster.static_peers;
         let calling = async {
             let address = self.master().await?;
-            peers.client.call(&address, request, timeout).await.map_err(|error| error.to_string())
+            peers.client.call(&address, request, timeout).await.map_err(ForwardError::Unreachable)
         };
-        let response = tokio::time::timeout(timeout, calling).await;
-        let failure = match response.unwrap_or_else(|_| Err("no response within forwardTimeout".to_owned())) {
-            Ok(response) if response.is_success() || is_expected(response.code) => return Ok(response),
-            Ok(Response { code, remark, .. }) => {
-                let reason = format!("{code}: {}", remark.unwrap_or_default());
-                // Clients back off after these two. Any other code would seem to be about this broker.
-                if matches!(code, ResponseCode::FLOW_CONTROL | ResponseCode::SYSTEM_BUSY) {
-                    return Err(self.failure(code, &reason));
-                }
-                self.failure(ResponseCode::SYSTEM_ERROR, &reason)
+        let error = match tokio::time::timeout(timeout, calling).await {
+            Ok(Ok(response)) if response.is_success() || is_expected(response.code) => return Ok(response),
+            Ok(Ok(Response { code, remark, .. })) => {
+                ForwardError::Rejected { code, remark: remark.unwrap_or_default() }
             }
-            Err(reason) => self.failure(ResponseCode::SYSTEM_ERROR, &reason),
+            Ok(Err(error)) => error,
+            Err(_) => ForwardError::Timeout,
         };
+
+        // Clients back off after these two codes. Any other code would seem to be about this broker.
+        if let ForwardError::Rejected { code, .. } = &error
+            && matches!(*code, ResponseCode::FLOW_CONTROL | ResponseCode::SYSTEM_BUSY)
+        {
+            return Err(self.failure(*code, &error));
+        }
+
         peers.masters.lock().remove(self.broker_name());
-        Err(failure)
+        Err(self.failure(ResponseCode::SYSTEM_ERROR, &error))
     }
 
-    async fn master(self) -> Result<String, String> {
+    async fn master(self) -> Result<String, ForwardError> {
         let (peers, name) = (&self.cluster.static_peers, self.broker_name());
         let known = peers.masters.lock().get(name).filter(|(since, _)| since.elapsed() < ADDRESS_AGE_MAX).cloned();
         if let Some((_, address)) = known {
             return Ok(address);
         }
         let route = routes::route_of(self.cluster, &peers.client, self.mapping.topic()).await;
-        let brokers = route.ok_or("no name server responded")?.unwrap_or_default().broker_datas;
+        let brokers = route.ok_or(ForwardError::NoNameServer)?.unwrap_or_default().broker_datas;
         let address = brokers.iter().find(|broker| broker.broker_name == name).and_then(|it| it.broker_addrs.get(&0));
-        let address = address.ok_or("the topic's route has no master of that name")?;
+        let address = address.ok_or(ForwardError::NoMaster)?;
         let mut masters = peers.masters.lock();
         masters.retain(|_, (since, _)| since.elapsed() < ADDRESS_AGE_MAX);
         masters.insert(name.to_owned(), (Instant::now(), address.clone()));
@@ -182,7 +202,7 @@ impl PhysicalQueue<'_> {
         self.item.bname.as_deref().unwrap_or_default()
     }
 
-    fn failure(self, code: ResponseCode, reason: &str) -> Failure {
+    fn failure(self, code: ResponseCode, reason: &ForwardError) -> Failure {
         let (topic, broker) = (self.mapping.topic(), self.broker_name());
         let remark =
             format!("a request to {broker}, which has earlier messages of the topic {topic}, failed: {reason}");

@@ -99,7 +99,7 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         GetStatus::MessageWasRemoving | GetStatus::NoMatchedMessage => ResponseCode::PULL_RETRY_IMMEDIATELY,
         // A waiting master may still copy this offset, and a client that is moved drops its unfinished messages.
         GetStatus::NoMatchedLogicQueue | GetStatus::NoMessageInQueue | GetStatus::OffsetOverflowBadly
-            if pull.queue_offset != 0 && consumers.core.role.awaits_bucket() =>
+            if pull.queue_offset != 0 && consumers.core.role.awaits_term() =>
         {
             ResponseCode::SYSTEM_ERROR
         }

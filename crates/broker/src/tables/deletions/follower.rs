@@ -8,10 +8,10 @@ use super::inference::Inference;
 use super::{NAME, apply};
 use crate::core::Core;
 use crate::metadata::topic_deletions::DeletionTable;
-use crate::tables::State;
 use crate::tables::peer::{INTERVAL, Master};
 use crate::tables::polling::{Fetched, Session};
 use crate::tables::rows::{decode, encode};
+use crate::tables::{CopyError, State};
 
 /// What a slave keeps between two copies.
 pub(crate) struct Follower {
@@ -69,13 +69,13 @@ impl Follower {
 }
 
 /// Copies the deletions.
-pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), String> {
+pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), CopyError> {
     let core = master.state.core;
-    let own = encode(core.deletions.snapshot()).map_err(|error| failed(error.into()))?;
+    let own = encode(core.deletions.snapshot()).map_err(|error| CopyError::Deletion(error.into()))?;
     let (fetched, follower) = (session.fetch_rows(master, NAME, &own).await?, &mut session.deletions);
     follower.unreached.clear();
     if let Fetched::Rows(rows) = &fetched {
-        let table: DeletionTable = decode(rows).map_err(|error| failed(error.into()))?;
+        let table: DeletionTable = decode(rows).map_err(|error| CopyError::Deletion(error.into()))?;
         let has_news = table.iter().any(|(topic, deletion)| deletion.log_offset > core.deletions.identity(topic));
         // The offsets of another log prove nothing. An empty log will be this master's.
         if !has_news || core.store.log_max_offset() == 0 || master.link.has_same_log().await {
@@ -83,15 +83,15 @@ pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<()
         }
     }
     follower.inference = matches!(fetched, Fetched::Unknown).then(|| follower.inference.take().unwrap_or_default());
-    follower.follow_log(master.state).map_err(failed)
+    follower.follow_log(master.state).map_err(CopyError::Deletion)
 }
 
 /// Awaits a copy of the topics, and acts on what it shows of deleted and recreated ones.
 pub(crate) async fn with_topics(
     master: Master<'_>,
     follower: &mut Follower,
-    copy: impl Future<Output = Result<(), String>>,
-) -> Result<(), String> {
+    copy: impl Future<Output = Result<(), CopyError>>,
+) -> Result<(), CopyError> {
     let core = master.state.core;
     let applied_end = *core.deletions.next_entry.lock();
     copy.await?;
@@ -99,12 +99,8 @@ pub(crate) async fn with_topics(
         follower.last_deletion = Some(Instant::now());
     }
     if let Some(inference) = &mut follower.inference {
-        inference.observe(core).map_err(failed)?;
+        inference.observe(core).map_err(CopyError::Deletion)?;
         inference.resolve(master).await?;
     }
-    apply::correct_queue_types(core, true).map_err(failed)
-}
-
-fn failed(error: io::Error) -> String {
-    format!("cannot apply a topic's deletion: {error}")
+    apply::correct_queue_types(core, true).map_err(CopyError::Deletion)
 }

@@ -11,11 +11,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 
-use raptormq_protocol::body::{DataVersion, KVTable};
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::body::DataVersion;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::names::is_lmq;
-use raptormq_protocol::release;
 use raptormq_store::Queue;
 
 use super::apply;
@@ -23,7 +21,8 @@ use crate::core::Core;
 use crate::group_state::deletion;
 use crate::metadata::offsets::QueueOffset;
 use crate::metadata::topic_deletions::Deletion;
-use crate::tables::peer::{self, Master};
+use crate::tables::CopyError;
+use crate::tables::peer::{self, Malformed, Master};
 
 /// What a slave has observed.
 #[derive(Default)]
@@ -81,9 +80,8 @@ impl Inference {
         if std::mem::replace(&mut self.searched, version) == version || self.queues.is_empty() {
             return;
         }
-        let info: Result<KVTable, String> =
-            peer::fetch(master.client, master.address, RequestCode::GET_BROKER_RUNTIME_INFO).await;
-        if !info.is_ok_and(|info| info.table.contains_key(release::VERSION_KEY)) {
+        let status = peer::status(master.client, master.address).await;
+        if !status.is_ok_and(|status| status.is_raptormq()) {
             return;
         }
         let mut topics: BTreeSet<String> = self.queues.iter().map(|seen| seen.queue.topic.to_string()).collect_tree();
@@ -92,28 +90,30 @@ impl Inference {
             match last_removed(master, &topic, None).await {
                 Ok(Some(_)) => self.suspect(&topic),
                 Ok(None) => {}
-                Err(reason) => return tracing::warn!(topic, reason, "cannot check the master for recreated topics"),
+                Err(error) => {
+                    tracing::warn!(topic, reason = error.to_string(), "cannot check the master for recreated topics");
+                    return;
+                }
             }
         }
     }
 
     /// Applies the deletions that the master's log and queues prove.
-    pub(super) async fn resolve(&mut self, master: Master<'_>) -> Result<(), String> {
+    pub(super) async fn resolve(&mut self, master: Master<'_>) -> Result<(), CopyError> {
         self.search(master).await;
         if self.suspects.is_empty() || !master.link.has_same_log().await {
             return Ok(());
         }
-        let info: KVTable = peer::fetch(master.client, master.address, RequestCode::GET_BROKER_RUNTIME_INFO).await?;
-        let fields = ["commitLogMinOffset", peer::LOG_END_FIELD, "dispatchBehindBytes"];
-        let [Some(log_start), Some(log_end), Some(behind)] = fields.map(|key| info.table.get(key)?.parse().ok()) else {
-            return Err(format!("the master's runtime information lacks one of {fields:?}"));
-        };
+        let status = peer::status(master.client, master.address).await?;
+        let log_start = status.log_start.ok_or(Malformed::NoDispatchedRange)?;
+        let log_end = status.log_end.ok_or(Malformed::NoDispatchedRange)?;
+        let behind = status.dispatch_behind_bytes.ok_or(Malformed::NoDispatchedRange)?;
         // RocketMQ adds a message to its queue some time after it has replicated it.
         let dispatched = master.state.core.settled_log_end().min(i64::saturating_sub(log_end, behind));
         for (topic, restarted) in self.suspects.clone() {
             match last_removed(master, &topic, restarted).await? {
                 Some(last) if last >= dispatched => continue,
-                Some(last) if last >= log_start => delete(master, &topic, last).map_err(|error| error.to_string())?,
+                Some(last) if last >= log_start => delete(master, &topic, last).map_err(CopyError::Store)?,
                 _ => tracing::info!(topic, "cannot prove that the master has deleted this topic; keeping its queues"),
             }
             self.suspects.remove(&topic);
@@ -124,11 +124,11 @@ impl Inference {
 
 /// The log offset of the topic's last message that the master has removed from its queue. `None` if there is none, or if
 /// the master seems to have kept an earlier one.
-async fn last_removed(master: Master<'_>, topic: &str, restarted: Option<i64>) -> Result<Option<i64>, String> {
+async fn last_removed(master: Master<'_>, topic: &str, restarted: Option<i64>) -> Result<Option<i64>, CopyError> {
     let store = &master.state.core.store;
     let (mut removed, mut first_kept) = (restarted, i64::MAX);
     for queue in store.queues_of(topic) {
-        let Some(last) = store.last_log_offset_of(&queue).map_err(|error| error.to_string())? else { continue };
+        let Some(last) = store.last_log_offset_of(&queue).map_err(CopyError::Store)? else { continue };
         match peer::queue_end(master.state.core, master.client, master.address, (topic, queue.queue_id)).await? {
             Some(0) => removed = removed.max(Some(last)),
             _ => first_kept = first_kept.min(last),

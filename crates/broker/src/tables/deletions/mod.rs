@@ -53,7 +53,7 @@ pub(super) const DELETIONS: Declaration = Declaration {
 /// Deletes a topic. Queues cannot be restored, so an elected master only announces the deletion, and
 /// [carries it out](carry_out) once a quorum knows of it. A successor can then finish it.
 pub(super) fn request(state: State<'_>, topic: &str) -> io::Result<()> {
-    if state.core.role.awaits_bucket() {
+    if state.core.role.awaits_term() {
         return Err(io::Error::other("this master has not caught up with its bucket or its group; see /readyz"));
     } else if !state.core.role.is_elected() {
         return apply::delete_now(state, topic);

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::LiteSync;
 use crate::core::Core;
 use crate::lite::backlog::Backlog;
+use crate::tables::error::{CopyError, TooManyPages, Unavailable};
 use crate::tables::peer::{PAGES_MAX, TIMEOUT};
 use crate::tables::polling::{Page, Query};
 
@@ -107,7 +108,7 @@ impl BacklogCopy {
         core: &Core,
         client: &Client,
         source: &str,
-    ) -> Result<Option<AwaitedTopics>, String> {
+    ) -> Result<Option<AwaitedTopics>, CopyError> {
         // Read first: it is not stored if the log skips again meanwhile.
         let (store, mut awaited) = (&core.store, core.store.awaited_topics());
         let of = Some((source.to_owned(), awaited.clone()));
@@ -133,7 +134,7 @@ impl BacklogCopy {
         Ok(Some(awaited))
     }
 
-    async fn advance(&mut self, pair: Pair<'_>) -> Result<(), String> {
+    async fn advance(&mut self, pair: Pair<'_>) -> Result<(), CopyError> {
         let store = &pair.core.store;
         if let Stage::Listing(part) = self.stage {
             let Some(Answer::Names { rows, next }) = pair.ask(store.log_min_offset(), Subject::Names(part)).await?
@@ -163,7 +164,7 @@ impl BacklogCopy {
 }
 
 impl Pair<'_> {
-    async fn copy(self, name: &str, mut from: i64) -> Result<(), String> {
+    async fn copy(self, name: &str, mut from: i64) -> Result<(), CopyError> {
         let Core { store, deletions, .. } = self.core;
         let (log_start, mut entries, mut first_generation) = (store.log_min_offset(), Vec::new(), None);
         for _ in 0..PAGES_MAX {
@@ -183,17 +184,17 @@ impl Pair<'_> {
                 return Ok(());
             }
             let copied = store.copy_lite_beginning(name, (generation, last_stored_ms), log_start, &entries);
-            copied.map_err(|error| error.to_string())?;
+            copied.map_err(CopyError::Store)?;
             let has_moved = store.log_min_offset() != log_start;
-            return if has_moved { Err("the start of the commit log has moved meanwhile".to_owned()) } else { Ok(()) };
+            return if has_moved { Err(CopyError::LogStartMoved) } else { Ok(()) };
         }
-        Err(format!("{name} has too many pages"))
+        Err(TooManyPages::LiteTopic { name: name.to_owned() }.into())
     }
 
     /// `None` if the master does not offer the backlog.
-    async fn ask(self, log_start: i64, subject: Subject) -> Result<Option<Answer>, String> {
+    async fn ask(self, log_start: i64, subject: Subject) -> Result<Option<Answer>, CopyError> {
         let store = &self.core.store;
-        let identify = |at| stored_ms(store, at).map(|ms| (at, ms)).ok_or("the last record is unreadable");
+        let identify = |at| stored_ms(store, at).map(|ms| (at, ms)).ok_or(CopyError::UnreadableLastRecord);
         let question = Question { log_start, last_record: self.record.map(identify).transpose()?, subject };
         Ok(match Query::lite_backlog(question).send(self.client, self.source, TIMEOUT).await? {
             Some(Page::LiteBacklog(answer)) => Some(answer),
@@ -204,17 +205,17 @@ impl Pair<'_> {
 
 impl Question {
     /// May wait for the disk.
-    pub(crate) fn answer(&self, core: &Core) -> Result<Answer, String> {
+    pub(in crate::tables) fn answer(&self, core: &Core) -> Result<Answer, Unavailable> {
         if core.store.lacks_lite_backlog() {
-            return Err("that broker has not copied them either".to_owned());
+            return Err(Unavailable::MissingBacklog);
         }
         let is_missing = |(log_offset, ms)| stored_ms(&core.store, log_offset) != Some(ms);
         if core.store.log_max_offset() < self.log_start || self.last_record.is_some_and(is_missing) {
-            return Err("that broker's commit log does not have this broker's last record".to_owned());
+            return Err(Unavailable::DifferentLog);
         }
         match &self.subject {
             Subject::Names(part) => Ok(self.names(core, *part)),
-            Subject::Entries(name, from) => self.entries(&core.store, name, *from).map_err(|error| error.to_string()),
+            Subject::Entries(name, from) => self.entries(&core.store, name, *from).map_err(Unavailable::Store),
         }
     }
 

@@ -8,17 +8,16 @@ use std::time::Duration;
 
 use raptormq_config::{Properties, host_port};
 use raptormq_controller::Tls;
-use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::release;
-use raptormq_remoting::{Client, Request};
+use raptormq_remoting::Request;
 use raptormq_replication::{Following, Host, Slaves};
 use raptormq_store::{Arrival, Store};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::configured::rules::Peer;
+use crate::cluster::configured::error::CatchUpError;
+use crate::cluster::configured::remote::Remote;
 use crate::cluster::replica::Replica;
-use crate::tables::peer;
+use crate::tables::peer::{self, PeerError};
 
 /// How often the progress of a copy is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -28,49 +27,57 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 /// Returns when this log has every whole record of the slave's.
 pub(in crate::cluster::configured) async fn copy_log(
     replica: &Arc<Replica>,
-    client: &Client,
-    slave: &Peer,
-) -> Result<(), String> {
-    if replicate(replica, client, slave).await? {
+    slave: Remote<'_>,
+    slave_log_end: i64,
+) -> Result<(), CatchUpError> {
+    // A slave serves its log like a master.
+    let following = Following::new(Some(ha_address_of(slave).await?));
+    let copier = Arc::new(Copier { replica: Arc::clone(replica), following });
+    let has_reached_end = tokio::select! {
+        () = raptormq_replication::follow(Arc::clone(&copier)) => false,
+        result = watch_progress(&copier, slave_log_end) => result?,
+    };
+    if has_reached_end {
         return Ok(());
     }
+
     // RocketMQ's slaves store parts of records, so the end of their log may be out of reach.
-    let info: KVTable = peer::fetch(client, &slave.address, RequestCode::GET_BROKER_RUNTIME_INFO).await?;
-    if info.table.contains_key(release::VERSION_KEY) { Err("it has stopped sending".to_owned()) } else { Ok(()) }
-}
-
-/// Replicates from a slave, which serves its log like a master. Returns whether this log has reached the end of it.
-async fn replicate(replica: &Arc<Replica>, client: &Client, slave: &Peer) -> Result<bool, String> {
-    let following = Following::new(Some(ha_address_of(client, &slave.address).await?));
-    let (store, host) = (replica.store(), Arc::new(Copier { replica: Arc::clone(replica), following }));
-    let progress = async {
-        let (mut log_end, mut grown_at) = (store.log_max_offset(), Instant::now());
-        while log_end < slave.report.log_end() && grown_at.elapsed() < STALL_MAX {
-            sleep(POLL_INTERVAL).await;
-            if store.log_max_offset() > log_end {
-                (log_end, grown_at) = (store.log_max_offset(), Instant::now());
-            }
-        }
-        match host.following.status().last_read_ms {
-            0 => Err("it has sent nothing; check its brokerIP2 and haListenPort".to_owned()),
-            _ => Ok(log_end >= slave.report.log_end()),
-        }
-    };
-    tokio::select! {
-        () = raptormq_replication::follow(Arc::clone(&host)) => Ok(false),
-        result = progress => result,
+    if peer::status(slave.client, slave.address).await?.is_raptormq() {
+        return Err(CatchUpError::StoppedSending);
     }
+    Ok(())
 }
 
-/// Only a master responds to the request for this address, so it is taken from the slave's settings.
-async fn ha_address_of(client: &Client, slave: &str) -> Result<String, String> {
-    let response = client.call(slave, Request::new(RequestCode::GET_BROKER_CONFIG), peer::TIMEOUT).await;
-    let response = response.map_err(|error| error.to_string())?;
+/// Waits until the log has reached `target`, or has stopped growing. Returns whether it has reached `target`.
+async fn watch_progress(copier: &Copier, target: i64) -> Result<bool, CatchUpError> {
+    let store = copier.store();
+    let mut log_end = store.log_max_offset();
+    let mut grown_at = Instant::now();
+
+    while log_end < target && grown_at.elapsed() < STALL_MAX {
+        sleep(POLL_INTERVAL).await;
+        if store.log_max_offset() > log_end {
+            log_end = store.log_max_offset();
+            grown_at = Instant::now();
+        }
+    }
+
+    if copier.following.status().last_read_ms == 0 {
+        return Err(CatchUpError::NothingSent);
+    }
+    Ok(log_end >= target)
+}
+
+/// Only a master responds to the request for its replication address, so a slave's is taken from its settings.
+async fn ha_address_of(slave: Remote<'_>) -> Result<String, CatchUpError> {
+    let request = Request::new(RequestCode::GET_BROKER_CONFIG);
+    let response = slave.client.call(slave.address, request, peer::TIMEOUT).await.map_err(PeerError::from)?;
     peer::check_success(&response)?;
-    let settings = Properties::parse(Path::new(slave), &response.body).map_err(|error| error.to_string())?;
+
+    let settings = Properties::parse(Path::new(slave.address), &response.body)?;
+    let host = settings.get("brokerIP2").ok_or(CatchUpError::NoReplicationAddress)?;
     let port = settings.get("haListenPort").and_then(|port| port.parse::<u16>().ok());
-    let (host, port) = settings.get("brokerIP2").zip(port).ok_or("its settings lack brokerIP2 or haListenPort")?;
-    Ok(host_port::join(host, port))
+    Ok(host_port::join(host, port.ok_or(CatchUpError::NoReplicationAddress)?))
 }
 
 /// The broker as the host of such a copy. The connection is not the one that it would have to a master.

@@ -4,37 +4,38 @@
 mod log_copy;
 mod tables;
 
-use raptormq_protocol::body::KVTable;
-use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_remoting::{Client, Request};
 
 pub(super) use self::log_copy::copy_log;
 pub(super) use self::tables::ChangeTimes;
+use super::remote::Remote;
 use super::report::{Report, Role};
-use super::survey::record_at;
-use crate::cluster::Cluster;
 use crate::core::members::MASTER_ID;
-use crate::tables::peer;
+use crate::tables::peer::{self, Malformed, PeerError};
 
-/// Builds a report from the broker's status, and the id with which it is listed.
-pub(super) async fn report(client: &Client, id: i64, address: &str) -> Result<Report, String> {
-    let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO).field(peer::LAST_RECORD_FIELD, "true");
-    let (info, _): (KVTable, _) = peer::call(client, address, request).await?;
-    let offset = |key| info.table.get(key).and_then(|text: &String| text.parse().ok());
+/// Builds a report from a broker's status, and from the id with which that broker is listed.
+pub(super) async fn report(remote: Remote<'_>, id: i64) -> Result<Report, PeerError> {
+    let status = peer::status_with_last_record(remote.client, remote.address).await?;
+    let role = if id == MASTER_ID { Role::Master } else { Role::Slave };
+
     // RocketMQ and releases before 0.4.0 do not report their last record.
-    let mut report = Report { last_record_offset: offset(peer::LAST_RECORD_FIELD), ..Report::default() };
-    report.history.position.log_end = offset(peer::LOG_END_FIELD).ok_or("its status lacks the end of its log")?;
-    report.role = if id == MASTER_ID { Role::Master } else { Role::Slave };
+    let mut report = Report { last_record_offset: status.last_record_offset, role, ..Report::default() };
+    report.history.position.log_end = status.log_end.ok_or(Malformed::StatusWithoutLogEnd)?;
     Ok(report)
 }
 
-/// Whether that broker's last record is not in this log, and was stored after this log's last one.
-pub(super) async fn has_later_record(cluster: &Cluster, client: &Client, address: &str, other: &Report) -> bool {
-    let store = &cluster.core.store;
-    let stored_ms = |record: &[u8]| RecordView::parse(record).ok().map(|view| view.store_timestamp_ms);
-    let own_ms = store.last_record_offset().and_then(|offset| stored_ms(&store.local_record(offset).ok()?));
-    let Some((own_ms, offset)) = own_ms.zip(other.last_record_offset) else { return false };
-    let Ok(Some(theirs)) = record_at(client, address, offset).await else { return false };
+/// Whether the other broker's last record is not in this log, and was stored after this log's last record.
+pub(super) async fn has_later_record(remote: Remote<'_>, other: &Report) -> bool {
+    let store = &remote.cluster.core.store;
+    let own = store.last_record_offset().and_then(|offset| store.local_record(offset).ok());
+    let Some(own_ms) = own.as_deref().and_then(stored_ms) else { return false };
+
+    let Some(offset) = other.last_record_offset else { return false };
+    let Ok(Some(theirs)) = remote.record_at(offset).await else { return false };
+
     stored_ms(&theirs) > Some(own_ms) && store.local_record(offset).ok() != Some(theirs)
+}
+
+fn stored_ms(record: &[u8]) -> Option<i64> {
+    RecordView::parse(record).ok().map(|view| view.store_timestamp_ms)
 }

@@ -4,6 +4,7 @@
 mod tests;
 
 use super::report::{Report, Role};
+use crate::core::obstacle::Objection;
 use crate::metadata::lineage::history::{Origin, Parting};
 
 /// The longest tail that a slave saves without an operator: the default of `haMaxGapNotInSync`.
@@ -15,7 +16,7 @@ pub(super) struct Peer {
     pub(super) address: String,
     pub(super) report: Report,
     pub(super) log: Log,
-    /// The [guess](super::legacy) whether its messages are the later ones, if either broker has no history.
+    /// The [guess](super::legacy) whether the peer's messages are the later ones, if either broker has no history.
     pub(super) seems_later: Option<bool>,
 }
 
@@ -23,14 +24,15 @@ pub(super) struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Log {
     Same,
-    /// It is a part of this one.
+    /// The peer's log is a part of this one.
     Shorter,
-    /// It continues this one.
+    /// The peer's log continues this one.
     Longer,
-    /// Neither is shown to be a part of the other.
+    /// Neither log is shown to be a part of the other.
     Other,
 }
 
+/// What a master does before it leads.
 #[derive(Debug)]
 pub(super) enum Verdict<'a> {
     Lead,
@@ -48,9 +50,9 @@ pub(super) enum Verdict<'a> {
 /// Which tables a master has after copying from a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tables {
-    /// Its own. If the peer has other changes, it saves them before it follows.
+    /// The master's own. If the peer has other changes, the peer saves them before it follows.
     Own,
-    /// The peer's, which include all of its changes.
+    /// The peer's, which include all of the master's changes.
     Theirs,
     /// The peer's, with what has changed here since the peer's [base](crate::tables::merge::Base).
     Merged { has_changes: bool },
@@ -58,43 +60,62 @@ pub(super) enum Tables {
 
 /// Decides for a master that has not begun its term, or has appended nothing in it.
 pub(super) fn decide<'a>(own: &Report, peers: &'a [Peer], awaits_slave: bool) -> Verdict<'a> {
-    let is_slave = |peer: &&Peer| peer.report.role == Role::Slave;
-    let leads_log = |peer: &Peer| peer.report.is_leading() && own.parting(&peer.report).is_some();
-    if let Some(master) = peers.iter().find(|peer| !is_slave(peer) && (peer.has_other_messages() || leads_log(peer))) {
+    if let Some(master) = peers.iter().find(|peer| peer.is_master_in_place_of(own)) {
         return Verdict::StepAside(master);
     }
-    let slaves = || peers.iter().filter(is_slave);
-    let sources = slaves().filter(|peer| has_more(own, &peer.report, peer.log));
-    let rank = |Peer { report, .. }: &&Peer| (report.log_end(), report.history.position.revision, report.is_author);
-    match (sources.max_by_key(rank), slaves().find(|peer| peer.is_later_than(own))) {
-        // It would lack the users, and all that is older than the slave's log.
-        (Some(slave), _) if own.log_end() == 0 && slave.log == Log::Longer && own.parting(&slave.report).is_none() => {
-            Verdict::Empty(slave)
-        }
-        (Some(slave), _) if slave.report.log_start <= own.log_end() => Verdict::CopyFrom(slave),
-        (Some(slave), _) | (None, Some(slave)) => Verdict::Outdated(slave),
-        (None, None) if awaits_slave => Verdict::AwaitSlave,
-        (None, None) => Verdict::Lead,
+
+    let mut slaves = peers.iter().filter(|peer| peer.report.role == Role::Slave);
+    let sources = slaves.clone().filter(|peer| has_more(own, &peer.report, peer.log));
+    if let Some(source) = sources.max_by_key(|peer| progress(&peer.report)) {
+        return decide_on_source(own, source);
     }
+
+    if let Some(slave) = slaves.find(|peer| peer.is_later_than(own)) {
+        return Verdict::Outdated(slave);
+    }
+    if awaits_slave { Verdict::AwaitSlave } else { Verdict::Lead }
+}
+
+/// Orders the slaves from which a master could copy.
+fn progress(slave: &Report) -> (i64, u64, bool) {
+    (slave.log_end(), slave.history.position.revision, slave.is_author)
+}
+
+fn decide_on_source<'a>(own: &Report, slave: &'a Peer) -> Verdict<'a> {
+    // After a copy, an empty master would still lack the users, and all that is older than the slave's log.
+    if own.log_end() == 0 && slave.log == Log::Longer && own.parting(&slave.report).is_none() {
+        return Verdict::Empty(slave);
+    }
+    if slave.report.log_start > own.log_end() {
+        return Verdict::Outdated(slave);
+    }
+    Verdict::CopyFrom(slave)
 }
 
 /// Whether a master can get records or later tables from a slave.
 pub(super) fn has_more(master: &Report, slave: &Report, log: Log) -> bool {
-    log == Log::Longer || log != Log::Other && tables(master, slave) != Tables::Own
+    match log {
+        Log::Longer => true,
+        Log::Same | Log::Shorter => tables(master, slave) != Tables::Own,
+        Log::Other => false,
+    }
 }
 
+/// Chooses the tables that a master has after copying from a peer.
 pub(super) fn tables(own: &Report, peer: &Report) -> Tables {
-    let Some(parting) = own.parting(peer) else { return Tables::Own };
-    let Parting { own: mine, other, .. } = parting;
-    let has_base = other.terms.first().is_some_and(|term| Some(term.id) == peer.base_term_id);
-    // Of two terms without a record or a change, the one that is about to continue has the current offsets.
-    let is_later = other.has_changes || other.has_written || mine.terms.is_empty() && !other.terms.is_empty();
-    match mine.has_changes {
-        _ if mine.has_written || !is_later => Tables::Own,
-        has_changes if has_base && own.is_author => Tables::Merged { has_changes },
-        false => Tables::Theirs,
-        true => Tables::Own,
+    let Some(Parting { own: mine, other, .. }) = own.parting(peer) else { return Tables::Own };
+
+    // Of two terms without a record or a change, the term that is about to continue has the current offsets.
+    let is_peer_later = other.has_changes || other.has_written || (mine.terms.is_empty() && !other.terms.is_empty());
+    if mine.has_written || !is_peer_later {
+        return Tables::Own;
     }
+
+    let peer_has_base = other.terms.first().is_some_and(|term| Some(term.id) == peer.base_term_id);
+    if peer_has_base && own.is_author {
+        return Tables::Merged { has_changes: mine.has_changes };
+    }
+    if mine.has_changes { Tables::Own } else { Tables::Theirs }
 }
 
 /// The records of a slave that its master lacks.
@@ -104,62 +125,90 @@ pub(super) struct Tail {
     /// The id of the master's term that began without them.
     pub(super) term_id: u64,
     /// Why only an operator may have the slave give them up.
-    pub(super) objection: Option<&'static str>,
+    pub(super) objection: Option<Objection>,
 }
 
-/// For a slave whose log has diverged. `None` if the histories do not show where.
+/// The tail of a slave whose log has diverged; `None` if the histories do not show where the logs part.
 pub(super) fn tail(own: &Report, master: &Report) -> Option<Tail> {
-    let Parting { common, own: mine, other } = own.parting(master)?;
-    let start = common.log_end;
-    let cutting = other.terms.iter().find(|term| term.start.log_end == start);
-    let shared = &master.history.terms[..master.history.terms.len() - other.terms.len()];
-    let first = shared.iter().rposition(|term| term.start.log_end <= start).unwrap_or(0);
-    let origin = cutting.map(|term| term.origin);
+    let parting = own.parting(master)?;
+    let start = parting.common.log_end;
+    if !(own.log_start..own.log_end()).contains(&start) {
+        return None;
+    }
+
+    // This is the master's term that began without the tail.
+    let cutting_term = parting.other.terms.iter().find(|term| term.start.log_end == start);
+    let term_id = cutting_term.or(master.history.terms.last())?.id;
+    let objection = objection(own, master, parting, cutting_term.map(|term| term.origin));
+    Some(Tail { start, term_id, objection })
+}
+
+/// `origin` is how the master's term began that cut the tail off.
+fn objection(own: &Report, master: &Report, parting: Parting<'_>, origin: Option<Origin>) -> Option<Objection> {
+    let start = parting.common.log_end;
+    if parting.own.has_written {
+        return Some(Objection::Fork);
+    }
+    if matches!(origin, None | Some(Origin::Restart | Origin::Restore)) {
+        return Some(Objection::OlderCopy);
+    }
+    if start == 0 {
+        return Some(Objection::EmptyStart);
+    }
+
+    let shared_terms = &master.history.terms[..master.history.terms.len() - parting.other.terms.len()];
+    let first_of_tail = shared_terms.iter().rposition(|term| term.start.log_end <= start).unwrap_or(0);
+    let was_sync = shared_terms[first_of_tail..].iter().any(|term| term.is_sync);
     // The only slave of a synchronous master has all that was acknowledged.
     let is_unacknowledged = own.is_author && own.slave_count <= 1 && origin == Some(Origin::Promotion);
-    let may_be_promised = shared[first..].iter().any(|term| term.is_sync) && !is_unacknowledged;
-    let objection = match origin {
-        _ if mine.has_written => Some("both have been extended by masters that did not know of each other"),
-        None | Some(Origin::Restart | Origin::Restore) => Some("the master's store seems to be an older copy"),
-        _ if start == 0 => Some("the master began with an empty log"),
-        _ if may_be_promised && origin != Some(Origin::Forced) => Some("a SYNC_MASTER may have acknowledged them"),
-        _ if own.log_end() - start > TAIL_BYTES_MAX => Some("they exceed 256 MiB"),
-        _ => None,
-    };
-    let term_id = cutting.or(master.history.terms.last())?.id;
-    (own.log_start..own.log_end()).contains(&start).then_some(Tail { start, term_id, objection })
-}
-
-/// For a slave whose log ends before its master's begins: whether that master has had all of it, and deleted it.
-pub(super) fn has_expired(own: &Report, master: &Report) -> bool {
-    own.parting(master).is_some_and(|Parting { common, other, .. }| {
-        let is_same_store = other.terms.iter().all(|term| matches!(term.origin, Origin::Restart | Origin::Crash));
-        common.log_end == own.log_end() && is_same_store
-    })
-}
-
-impl Report {
-    pub(super) fn parting<'a>(&'a self, other: &'a Report) -> Option<Parting<'a>> {
-        self.history.parting(&other.history)
+    if was_sync && !is_unacknowledged && origin != Some(Origin::Forced) {
+        return Some(Objection::Acknowledged);
     }
+
+    if own.log_end() - start > TAIL_BYTES_MAX {
+        return Some(Objection::TooLong);
+    }
+    None
+}
+
+/// For a slave whose log ends before its master's begins: whether the master has had the whole log, and deleted it.
+pub(super) fn has_expired(own: &Report, master: &Report) -> bool {
+    let Some(Parting { common, other, .. }) = own.parting(master) else { return false };
+
+    let is_same_store = other.terms.iter().all(|term| matches!(term.origin, Origin::Restart | Origin::Crash));
+    common.log_end == own.log_end() && is_same_store
 }
 
 impl Peer {
-    /// An earlier address of this broker may still be listed, and has the same log.
+    /// Whether the peer is a master that has other messages, or that already leads this broker's log.
+    fn is_master_in_place_of(&self, own: &Report) -> bool {
+        if self.report.role == Role::Slave {
+            return false;
+        }
+        let leads_own_log = self.report.is_leading() && own.parting(&self.report).is_some();
+        leads_own_log || self.has_other_messages()
+    }
+
+    /// A peer with the same log may be this broker itself, at an earlier address that is still listed.
     pub(super) fn has_other_messages(&self) -> bool {
         self.report.log_end() > 0 && self.log != Log::Same
     }
 
-    /// Whether it leads a term that descends from this broker's last one. It may have no record yet, because producers
-    /// keep their routes for a while. Two masters cannot both find this.
+    /// Whether the peer leads a term that descends from this broker's last term. The peer may have no record yet, because
+    /// producers keep their routes for a while. This cannot be true of two masters for each other.
     pub(super) fn has_succeeded(&self, own: &Report) -> bool {
-        let parting = own.parting(&self.report);
-        self.report.is_leading() && parting.is_some_and(|it| it.own.terms.is_empty() && it.is_other_later())
+        let Some(parting) = own.parting(&self.report) else { return false };
+        self.report.is_leading() && parting.own.terms.is_empty() && parting.is_other_later()
     }
 
-    /// Whether it has records that this log lacks, from a later term.
+    /// Whether the peer has records that this log lacks, from a later term.
     pub(super) fn is_later_than(&self, own: &Report) -> bool {
-        let descends = || own.parting(&self.report).is_some_and(|it| it.is_other_later() && it.other.has_written);
-        matches!(self.log, Log::Longer | Log::Other) && self.seems_later.unwrap_or_else(descends)
+        if matches!(self.log, Log::Same | Log::Shorter) {
+            return false;
+        }
+        if let Some(seems_later) = self.seems_later {
+            return seems_later;
+        }
+        own.parting(&self.report).is_some_and(|parting| parting.is_other_later() && parting.other.has_written)
     }
 }

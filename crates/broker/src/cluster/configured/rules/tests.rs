@@ -41,7 +41,8 @@ impl Replica {
             Event::Follow => *self = other.follower(),
         }
         let position = &mut self.report.history.position;
-        (position.log_end, position.revision) = (self.records.len() as i64, self.changes.len() as u64);
+        position.log_end = self.records.len() as i64;
+        position.revision = self.changes.len() as u64;
         if matches!(event, Event::LoseLastRecord) {
             self.begin(number + 100, Origin::Crash);
         }
@@ -72,8 +73,11 @@ fn pair() -> [Replica; 2] {
 fn explore(replicas: &[Replica; 2], depth: u64) {
     for (at, [own, other]) in [[&replicas[0], &replicas[1]], [&replicas[1], &replicas[0]]].into_iter().enumerate() {
         check(own, other);
-        let events = [Event::Append, Event::Change, Event::Restart, Event::LoseLastRecord, Event::Follow];
-        for event in events.into_iter().filter(|_| depth > 0) {
+        if depth == 0 {
+            continue;
+        }
+
+        for event in [Event::Append, Event::Change, Event::Restart, Event::LoseLastRecord, Event::Follow] {
             let mut next = replicas.clone();
             next[at].play(depth, event, other);
             explore(&next, depth - 1);
@@ -89,6 +93,7 @@ fn check(own: &Replica, other: &Replica) {
     if tables(&own.report, &other.report) == Tables::Theirs {
         assert!(other.changes.starts_with(&own.changes), "a change is discarded: {own:?} {other:?}");
     }
+
     let peers = [other.as_peer_of(own)];
     match (decide(&own.report, &peers, false), peers[0].log) {
         (Verdict::Lead, Log::Same | Log::Shorter | Log::Other) => {}
@@ -100,6 +105,7 @@ fn check(own: &Replica, other: &Replica) {
         }
         wrong => panic!("{wrong:?}: {own:?} {other:?}"),
     }
+
     let gives_way = |slave: &Replica, master: &Replica| {
         tail(&slave.report, &master.report).is_some_and(|tail| tail.objection.is_none())
     };
@@ -122,7 +128,7 @@ fn a_successor_is_recognized_before_its_first_record() {
 
     former.report.role = Role::WaitingMaster;
     assert!(matches!(decide(&former.report, &[successor.as_peer_of(&former)], false), Verdict::StepAside(_)));
-    // It may find itself under an earlier address.
+    // A master may find itself under an earlier address.
     assert!(matches!(decide(&former.report, &[former.as_peer_of(&former)], false), Verdict::Lead));
 }
 
@@ -144,7 +150,8 @@ fn a_slave_gives_up_a_tail_by_itself_only_where_the_guarantees_allow_its_loss() 
         let [mut master, mut slave] = pair().map(|replica| replica.report);
         master.history.terms[0].is_sync = is_sync;
         master.history.begin(1, origin, false);
-        (slave.is_author, slave.history.position.log_end) = (is_author, 1 + bytes);
+        slave.is_author = is_author;
+        slave.history.position.log_end = 1 + bytes;
         assert_eq!(tail(&slave, &master).unwrap().objection.is_none(), is_automatic, "{origin:?} {is_sync} {bytes}");
         master.history.terms[0].id = 9;
         assert_eq!(tail(&slave, &master), None, "the master is foreign");
