@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use raptormq_client::{Admin, ErrorKind, ResponseCode};
 use raptormq_config::is_secret;
 use raptormq_config::unstable::{NO_EFFECT, broker_key, is_same_value, plain_value};
+use raptormq_protocol::unstable::BrokerStatus;
 
 use super::settings::masked;
 use crate::failure::{Failure, Result};
@@ -152,7 +153,7 @@ impl ServerKind {
 
 /// Whether a broker's statistics have a key that only RaptorMQ reports, in every release.
 pub(crate) async fn is_raptormq(session: &Session<'_>, address: &str) -> bool {
-    session.admin.runtime_info(address).await.is_ok_and(|statistics| statistics.contains_key("pullRequestsHeld"))
+    session.admin.runtime_info(address).await.is_ok_and(|table| BrokerStatus::parse(&table).pulls_held.is_some())
 }
 
 /// Adds the key to a server's error about a setting that cannot be changed, which does not name it.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use raptormq_client::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::unstable::BrokerMode;
 
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
@@ -373,9 +374,9 @@ async fn members(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSe
     const UNDONE: &str = "a RaptorMQ slave replaces its users and policies with its master's";
     if let Some(address) = arguments.get("b") {
         let config = session.admin.broker_config(address).await.unwrap_or_default();
-        let is_set = |key: &str, value: &str| config.get(key).is_some_and(|known| known == value);
-        let forwards_changes = is_set("enableDLegerCommitLog", "true") || is_set("enableControllerMode", "true");
-        if is_set("brokerRole", "SLAVE") && !forwards_changes {
+        let is_slave = config.get("brokerRole").is_some_and(|role| role == "SLAVE");
+        let forwards_changes = BrokerMode::parse(&config).is_some_and(BrokerMode::is_elected);
+        if is_slave && !forwards_changes {
             session.report(&format!("{address} is a slave, and {UNDONE}; change the master too"));
         }
         return Ok([address.to_owned()].into());

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use raptormq_protocol::collections::DynSort;
+use raptormq_protocol::unstable::BrokerStatus;
 
 use super::Users;
 
@@ -120,5 +121,5 @@ impl<T> UserCopy<T> {
 }
 
 fn start_time_ms(runtime_info: Option<BTreeMap<String, String>>) -> Option<i64> {
-    runtime_info?.get("bootTimestamp")?.parse().ok()
+    BrokerStatus::parse(&runtime_info?).boot_time_ms
 }

@@ -10,7 +10,6 @@ use raptormq_protocol::attributes::{
 };
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::collections::CollectTree;
-use raptormq_protocol::release;
 use raptormq_protocol::route::TopicRouteData;
 use serde::{Deserialize, Serialize};
 
@@ -206,8 +205,7 @@ pub(super) async fn show(call: &Call, request: TopicRequest) -> Result<Json<Topi
         false => None,
     };
     // Other brokers would compute their runtime statistics in vain.
-    let is_raptormq =
-        |server: &Server| snapshot.node(&server.address).is_ok_and(|node| node.text(release::VERSION_KEY).is_some());
+    let is_raptormq = |server: &Server| snapshot.node(&server.address).is_ok_and(|node| node.is_raptormq());
     let reporting: Vec<_> = responding.into_iter().filter(is_raptormq).collect();
     let storages =
         cluster.query_each(&reporting, &mut errors, |address| cluster.admin.topic_storage(address, name)).await;

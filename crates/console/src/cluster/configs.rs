@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
+use raptormq_protocol::unstable::BrokerMode;
+
 use super::node::Node;
 use super::{Cluster, concurrently};
 
@@ -71,16 +73,17 @@ impl Config {
     fn new(node: &Node, settings: &BTreeMap<String, String>, read_at: Instant) -> Config {
         let text = |key: &str| settings.get(key).map_or("", String::as_str);
         let is_on = |key: &str| text(key) == "true";
+        let mode = BrokerMode::parse(settings);
         let peers = text("dLegerPeers").split(';').filter_map(|peer| peer.trim().split_once('-'));
         let controllers = text("controllerAddr").split(';').map(str::trim).filter(|address| !address.is_empty());
         Config {
             read_at,
             boot_time: node.boot_time(),
-            peer: is_on("enableDLegerCommitLog").then(|| text("dLegerSelfId").to_owned()),
+            peer: (mode == Some(BrokerMode::DLedger)).then(|| text("dLegerSelfId").to_owned()),
             peers: peers.take(MEMBERS_MAX).map(|(name, address)| (name.to_owned(), address.to_owned())).collect(),
             total_replicas: text("totalReplicas").parse().unwrap_or(1).min(MEMBERS_MAX),
             may_act_as_master: is_on("enableSlaveActingMaster"),
-            controlled: is_on("enableControllerMode").then(|| ControllerMode {
+            controlled: (mode == Some(BrokerMode::Controller)).then(|| ControllerMode {
                 controllers: controllers.take(MEMBERS_MAX).map(str::to_owned).collect(),
                 is_learner: is_on("asyncLearner"),
                 is_all_ack: is_on("allAckInSyncStateSet"),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_protocol::release;
+use raptormq_protocol::unstable::BrokerStatus;
 use serde::Serialize;
 
 use super::Server;
@@ -20,6 +21,11 @@ impl Node {
     /// Whether it responded, even if with an error.
     pub(crate) fn is_running(&self) -> bool {
         self.runtime.as_ref().err().is_none_or(Failure::is_response)
+    }
+
+    /// Whether the broker has responded, and reports a release of RaptorMQ.
+    pub(crate) fn is_raptormq(&self) -> bool {
+        self.runtime.as_ref().is_ok_and(|table| BrokerStatus::parse(table).is_raptormq())
     }
 
     pub(crate) fn text(&self, key: &str) -> Option<&str> {

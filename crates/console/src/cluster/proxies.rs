@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashMap};
 use raptormq_config::host_port;
 use raptormq_protocol::body::{ClientOrigin, ProxyInfo, ProxyTable};
 use raptormq_protocol::collections::DynSort;
-use raptormq_protocol::release;
 use serde::Serialize;
 
 use super::node::Node;
@@ -63,7 +62,9 @@ pub(crate) struct Via {
 pub(super) async fn query(cluster: &Cluster, leading: &[Node]) -> Proxies {
     let responding: Vec<_> = leading.iter().filter(|node| node.runtime.is_ok()).collect();
     let tables = concurrently(&responding, |node| async {
-        node.text(release::VERSION_KEY)?;
+        if !node.is_raptormq() {
+            return None;
+        }
         cluster.admin.proxies(&node.server.address).await.ok()
     });
     merge(responding.iter().map(|node| &node.server).zip(tables.await))

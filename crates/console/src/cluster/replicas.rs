@@ -5,7 +5,6 @@
 
 use raptormq_config::host_port;
 use raptormq_protocol::body::HARuntimeInfo;
-use raptormq_protocol::release;
 use raptormq_protocol::unstable::releases::{self, Feature};
 use serde::Serialize;
 
@@ -123,7 +122,7 @@ fn reports_slaves(node: &Node, configs: &Configs) -> bool {
     let is_supported = node
         .text("brokerVersionDesc")
         .is_some_and(|name| releases::parse(name).is_none_or(|version| Feature::HaStatus.is_in(version)));
-    node.server.id == 0 && is_supported && (!is_dledger || node.text(release::VERSION_KEY).is_some())
+    node.server.id == 0 && is_supported && (!is_dledger || node.is_raptormq())
 }
 
 impl ReplicaGroup {
@@ -169,7 +168,7 @@ impl ReplicaGroup {
                 configs.controller_mode(master).map(|mode| AckSettings {
                     is_all_ack: mode.is_all_ack,
                     min_in_sync_replicas: mode.min_in_sync_replicas,
-                    is_raptormq: master.text(release::VERSION_KEY).is_some(),
+                    is_raptormq: master.is_raptormq(),
                 })
             }),
         }

@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use raptormq_client::MessageQueue;
 use raptormq_protocol::body::PERM_READ;
 use raptormq_protocol::collections::DynSort;
-use raptormq_protocol::release;
 
 use super::cause::{self, Cause, LAG_SECONDS_MIN, Reason};
 use super::{Subject, Verdict};
@@ -109,7 +108,7 @@ async fn examine(subject: Subject<'_>) {
     let mut inspection = groups::inspect_servers(cluster, &servers, None, &group.name, None).await;
     // In RocketMQ, each member that hangs blocks one of the 16 threads for locks and offsets for ten seconds.
     let mut responding = snapshot.nodes.iter().filter(|node| node.runtime.is_ok() && servers.contains(&node.server));
-    if responding.all(|node| node.text(release::VERSION_KEY).is_some()) {
+    if responding.all(|node| node.is_raptormq()) {
         inspection.add_reports(&cluster.admin.with_timeout(REPORT_TIMEOUT), &group.name).await;
     }
     subject.diagnose(None, &mut inspection).await;

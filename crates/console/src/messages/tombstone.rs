@@ -4,7 +4,7 @@ use raptormq_client::{Message, MessageExt, MessageQueue, SendReceipt};
 use raptormq_protocol::attributes;
 use raptormq_protocol::message::PropertyList;
 use raptormq_protocol::message::properties::{self, name};
-use raptormq_protocol::release;
+use raptormq_protocol::unstable::BrokerStatus;
 
 use super::MessageLocation;
 use super::send::PRODUCER_GROUP;
@@ -29,7 +29,8 @@ pub(crate) async fn send(call: &Call, location: &MessageLocation) -> Result<Send
     if static_topics::is_static(&route) {
         return Err(Code::Unsupported.because(format!("{topic} is static; send the tombstone with a producer")));
     }
-    if !cluster.admin.runtime_info(&server.address).await?.contains_key(release::VERSION_KEY) {
+    let status = BrokerStatus::parse(&cluster.admin.runtime_info(&server.address).await?);
+    if !status.is_raptormq() {
         return Err(Code::Unsupported.because(format!("{broker} is a RocketMQ broker, which cannot delete a key")));
     }
     // With the tag, the tombstone passes the same tag filters as the message.

@@ -6,8 +6,9 @@ use raptormq_protocol::attributes::{
     BATCH_QUEUES, DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY, PRIORITY_FACTOR, QUEUE_TYPE,
 };
 use raptormq_protocol::command::Version;
-use raptormq_protocol::unstable::releases::{self, Feature};
-use raptormq_protocol::{names, release};
+use raptormq_protocol::names;
+use raptormq_protocol::unstable::releases::Feature;
+use raptormq_protocol::unstable::{BrokerMode, BrokerStatus};
 
 use super::{Cause, Difference, Ignored};
 use crate::{Admin, Result};
@@ -36,16 +37,16 @@ impl Broker {
     /// # Errors
     /// It does not respond, or the account may not read its settings.
     pub async fn read(admin: &Admin, address: &str) -> Result<Broker> {
-        let runtime = admin.runtime_info(address).await?;
+        let status = BrokerStatus::parse(&admin.runtime_info(address).await?);
         let config = admin.broker_config(address).await?;
-        let version = runtime.get("brokerVersionDesc").and_then(|name| releases::parse(name));
+        let version = status.rocketmq_version.unwrap_or(Version::CURRENT);
         // Early releases of RaptorMQ report no version, and lack its later features too.
-        let is_rocketmq = !runtime.contains_key(release::VERSION_KEY);
+        let is_rocketmq = !status.is_raptormq();
         Ok(Broker {
-            rocketmq_version: is_rocketmq.then_some(version.unwrap_or(Version::CURRENT)),
+            rocketmq_version: is_rocketmq.then_some(version),
             config,
-            has_bucket: runtime.contains_key("tieredStoreBytes"),
-            bucket_default_ms: runtime.get("tieredStoreReservedMillis").map(|ms| ms.parse().unwrap_or(u64::MAX)),
+            has_bucket: status.tier.bytes.is_some(),
+            bucket_default_ms: status.tier.retention_ms,
             system_topics: admin.system_topics(address).await.unwrap_or_default(),
         })
     }
@@ -74,7 +75,7 @@ impl Broker {
     fn missing_for(&self, name: &str, value: &str) -> Option<&'static str> {
         let lacks = |feature: Feature| self.rocketmq_version.is_some_and(|version| !feature.is_in(version));
         let is_type = |word: &str| name == MESSAGE_TYPE && value == word;
-        let is_elected = self.is_set("enableDLegerCommitLog", "true") || self.is_set("enableControllerMode", "true");
+        let is_elected = BrokerMode::parse(&self.config).is_some_and(BrokerMode::is_elected);
         Some(match name {
             DEDUP_WINDOW if self.rocketmq_version.is_some() => "RaptorMQ",
             _ if (name.starts_with("lite.") || is_type(LITE)) && lacks(Feature::LiteTopics) => {

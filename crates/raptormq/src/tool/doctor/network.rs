@@ -1,6 +1,6 @@
 //! Follows a client's path: connects to each name server, then to each broker's advertised address.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::RangeInclusive;
 
@@ -8,8 +8,9 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use raptormq_client::{Admin, Client, ClientBuilder, ClientTls};
 use raptormq_config::{BrokerRole, BrokerSettings, host_port};
-use raptormq_protocol::release;
+use raptormq_protocol::command::Version;
 use raptormq_protocol::route::ClusterInfo;
+use raptormq_protocol::unstable::BrokerStatus;
 
 use super::host::{CLOCK_SKEW_MAX, SET_CLOCK};
 use super::report::{Finding, Report};
@@ -169,7 +170,7 @@ fn missing_slave<'c>(target: &Target, clusters: impl Iterator<Item = &'c Cluster
 async fn broker(admin: &Admin, address: &str, is_slave: bool) -> (Finding, Option<Finding>) {
     let now_ms = || jiff::Timestamp::now().as_millisecond();
     let request_ms = now_ms();
-    let status = admin.runtime_info(address).await;
+    let status = admin.runtime_info(address).await.map(|table| BrokerStatus::parse(&table));
     let replication = status.as_ref().ok().filter(|_| is_slave).and_then(|status| check_slave(address, status));
     let finding = match status {
         Ok(status) => check_status(address, &status, request_ms..=now_ms()),
@@ -186,8 +187,8 @@ async fn broker(admin: &Admin, address: &str, is_slave: bool) -> (Finding, Optio
 }
 
 /// Warns of the RocketMQ release that stops copying the table of topics at the first one with an attribute.
-fn check_slave(address: &str, status: &BTreeMap<String, String>) -> Option<Finding> {
-    let is_affected = !status.contains_key(release::VERSION_KEY) && status.get("brokerVersionDesc")? == "V5_3_3";
+fn check_slave(address: &str, status: &BrokerStatus) -> Option<Finding> {
+    let is_affected = !status.is_raptormq() && status.rocketmq_version == Some(Version::release(5, 3, 3));
     is_affected.then(|| {
         let text = format!(
             "the slave {address} is RocketMQ 5.3.3, which cannot copy its master's topics if one has an attribute, such \
@@ -199,13 +200,13 @@ fn check_slave(address: &str, status: &BTreeMap<String, String>) -> Option<Findi
 
 /// `request_ms` is the interval in which the request was in flight, so that a slow response is not mistaken for clock
 /// skew.
-fn check_status(address: &str, status: &BTreeMap<String, String>, request_ms: RangeInclusive<i64>) -> Finding {
-    if let Some(failure) = status.get("storeFailure") {
+fn check_status(address: &str, status: &BrokerStatus, request_ms: RangeInclusive<i64>) -> Finding {
+    if let Some(failure) = &status.store_failure {
         let command = "sudo dmesg --level=err,crit  # on that machine: repair the disk, then restart the broker";
         return Finding::Failure(format!("{address}: {failure}"), command.to_owned());
     }
     let skew_s = |ms: i64| ms.saturating_sub(ms.max(*request_ms.start()).min(*request_ms.end())) / 1000;
-    match clock_ms(status).map(skew_s) {
+    match status.clock_ms().map(skew_s) {
         Some(skew_s) if skew_s.unsigned_abs() > CLOCK_SKEW_MAX.as_secs() => Finding::Warning(
             format!("the clock of {address} differs from this machine's by {skew_s:+} s"),
             format!("{SET_CLOCK}  # on both machines"),
@@ -215,24 +216,17 @@ fn check_status(address: &str, status: &BTreeMap<String, String>, request_ms: Ra
     }
 }
 
-/// Derives a broker's current time, which no request returns, from its boot time and its uptime (`[ 0 days, 1 hours, 2
-/// minutes, 3 seconds ]`).
-fn clock_ms(status: &BTreeMap<String, String>) -> Option<i64> {
-    let numbers = status.get("runtime")?.split(' ').filter_map(|word| word.replace(',', "").parse::<u32>().ok());
-    let [days, hours, minutes, seconds]: [i64; 4] = numbers.map(i64::from).collect::<Vec<_>>().try_into().ok()?;
-    let boot_ms: i64 = status.get("bootTimestamp")?.parse().ok()?;
-    boot_ms.checked_add((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000)
-}
-
 #[cfg(test)]
 mod tests {
+    use raptormq_protocol::release;
+
     use super::*;
 
     #[test]
     fn only_a_slave_of_rocketmq_5_3_3_cannot_copy_attributes() {
         let warns = |status: &[(&str, &str)]| {
-            check_slave("a:1", &status.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect())
-                .is_some()
+            let table = status.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+            check_slave("a:1", &BrokerStatus::parse(&table)).is_some()
         };
         assert!(warns(&[("brokerVersionDesc", "V5_3_3")]));
         assert!(!warns(&[("brokerVersionDesc", "V5_5_0")]));
@@ -242,7 +236,7 @@ mod tests {
     #[test]
     fn a_slow_response_is_not_mistaken_for_clock_skew() {
         let status = [("bootTimestamp", "9877000"), ("runtime", "[ 1 days, 1 hours, 2 minutes, 3 seconds ]")];
-        let status = status.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let status = BrokerStatus::parse(&status.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
         for (from_s, to_s, expected) in
             [(99_000, 101_000, "agrees"), (96_399, 96_400, "by +3600 s"), (100_010, 100_011, "by -10 s")]
         {

@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use raptormq_client::{Admin, HealthCheck};
 use raptormq_config::{BrokerSettings, Properties};
+use raptormq_protocol::unstable::BrokerStatus;
 
 use super::network::{self, bound_ip};
 use super::report::{Finding, Report};
@@ -68,7 +69,8 @@ impl Running {
             Err(error) if error.code().is_some() => settings.clone(),
             _ => return None,
         };
-        let tier_outage = admin.runtime_info(address).await.ok().and_then(|mut all| all.remove("tieredStoreOutage"));
+        let tier_outage =
+            admin.runtime_info(address).await.ok().and_then(|table| BrokerStatus::parse(&table).tier.outage);
         Some(Running { settings, health: admin.health_checks(address).await, tier_outage })
     }
 

@@ -7,7 +7,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use raptormq_client::{Admin, unstable};
 use raptormq_config::host_port;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::unstable::{BrokerMode, MASTER_ID};
 use raptormq_remoting::{Request, Response};
 
 use super::until;
@@ -49,15 +49,16 @@ pub(super) async fn run(admin: &Admin, address: &str) -> anyhow::Result<()> {
     let master = Broker::read(admin, master).await?;
     until(&format!("nothing was changed, because {address} is not ready"), async || slave.failed_check(None).await)
         .await?;
-    if slave.get("enableControllerMode") == "true" {
-        elect(&slave).await?;
-    } else if slave.get("enableDLegerCommitLog") == "true" {
-        for broker in [&master, &slave] {
-            broker.require_unset("preferredLeaderId")?;
+    match BrokerMode::parse(&slave.settings) {
+        Some(BrokerMode::Controller) => elect(&slave).await?,
+        Some(BrokerMode::DLedger) => {
+            for broker in [&master, &slave] {
+                broker.require_unset("preferredLeaderId")?;
+            }
+            slave.designate().await?;
         }
-        slave.designate().await?;
-    } else {
-        swap_roles(&master, &slave, free_id(&members)).await?;
+        Some(BrokerMode::Configured) => swap_roles(&master, &slave, free_id(&members)).await?,
+        None => bail!("nothing was changed, because the settings of {address} do not show its replication mode"),
     }
     slave.until_listed(MASTER_ID).await?;
     until(&format!("{address} is the master, but does not serve"), async || slave.failed_check(Some("role")).await)
@@ -69,8 +70,8 @@ pub(super) async fn run(admin: &Admin, address: &str) -> anyhow::Result<()> {
 /// Whether this is a configured master that does not serve, while another of its name does.
 pub(super) async fn is_replaced(admin: &Admin, address: &str) -> anyhow::Result<bool> {
     let broker = Broker::read(admin, address).await?;
-    let is_elected = ["enableControllerMode", "enableDLegerCommitLog"].iter().any(|key| broker.get(key) == "true");
-    if is_elected || broker.get("brokerRole") == "SLAVE" {
+    let is_configured = BrokerMode::parse(&broker.settings) == Some(BrokerMode::Configured);
+    if !is_configured || broker.get("brokerRole") == "SLAVE" {
         return Ok(false);
     }
     let Some(listed) = broker.members().await?.remove(&MASTER_ID) else { return Ok(false) };

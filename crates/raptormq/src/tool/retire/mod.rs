@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raptormq_client::Admin;
+use raptormq_protocol::unstable::BrokerMode;
 use raptormq_protocol::unstable::retirement::Findings;
 
 use self::name_servers::Record;
@@ -112,7 +113,7 @@ async fn begin(admin: &Admin, options: &Options, groups: &name_servers::Groups) 
     let stranded = brokers::stranded(admin, groups, name, remaining.stranded).await?;
     ensure!(accepts(options, &stranded), "nothing was changed; move or delete these, or add --allow-data-loss");
     let mut settings = admin.broker_config(master).await?;
-    let is_controlled = settings.get("enableControllerMode").is_some_and(|value| value.trim() == "true");
+    let is_controlled = BrokerMode::parse(&settings) == Some(BrokerMode::Controller);
     let record = Record {
         cluster: settings.remove("brokerClusterName"),
         controllers: settings.remove("controllerAddr").filter(|_| is_controlled),
