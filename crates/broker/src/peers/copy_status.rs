@@ -112,11 +112,12 @@ pub(crate) enum SlaveLag {
 pub(crate) enum QueueEndsCopy {
     #[default]
     Unchecked,
-    /// It has become the master without them.
+    /// This broker has become the master without the ends.
     Missing,
-    /// When the log had restarted this often.
+    /// The ends were copied when the log had restarted this many times.
     Installed(u64),
-    /// The same, but only for the compacted queues. Once this connection closes, the master may have been upgraded.
+    /// Like `Installed`, but the master offered only the ends of the compacted queues. Once this connection closes,
+    /// the master may have been upgraded.
     FromOlderMaster(u64, Option<Connection>),
 }
 
@@ -125,6 +126,7 @@ impl QueueEndsCopy {
         matches!(self, Self::Installed(count) | Self::FromOlderMaster(count, _) if *count == restart_count)
     }
 
+    /// Whether the master offered only some of the ends, and may have been upgraded since.
     pub(crate) fn may_get_more(&self) -> bool {
         matches!(self, Self::FromOlderMaster(_, connection) if connection.as_ref().is_none_or(Connection::is_closed))
     }

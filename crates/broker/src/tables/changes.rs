@@ -1,6 +1,8 @@
-//! Lets a slave copy only the topics or groups that have changed, because the response to each change waits for that.
+//! Lets a slave copy only the topics or groups that have changed. The master's response to each change waits for the
+//! slave's copy, so that copy must be quick.
 //!
-//! This adds fields to the requests for the whole tables (21, 201), so the same permissions apply. RocketMQ ignores them.
+//! The slave adds fields to the requests for the whole tables (21, 201), so the same permissions apply. RocketMQ ignores
+//! these fields.
 
 use raptormq_protocol::body::DataVersion;
 use raptormq_protocol::change_log::Delta;
@@ -17,7 +19,7 @@ use crate::metadata::change_feed::{Revision, Tracked};
 const CURSOR_FIELD: &str = "changeCursor";
 /// In a response that has only the changes: the names of the removed entries.
 const REMOVED_FIELD: &str = "removedNames";
-/// After more changes the whole table is sent, in pages.
+/// The maximum number of changes in a response. If there are more, the whole table is sent, in pages.
 const COUNT_MAX: u64 = 200;
 
 /// At a slave: the master's cursor and version of the last copy.
@@ -25,13 +27,17 @@ const COUNT_MAX: u64 = 200;
 pub(super) struct Cursor(Option<(String, DataVersion)>);
 
 impl Cursor {
-    /// Makes a request ask for the changes, unless the table has changed here, and so has another `version`.
+    /// Makes a request ask for the changes since the last copy. If the table has changed at this slave, its `version`
+    /// differs from the copied version, and the request asks for the whole table.
     pub(super) fn add_to(&self, request: Request, version: DataVersion) -> Request {
-        let last = self.0.as_ref().filter(|(_, copied)| *copied == version);
-        request.field(CURSOR_FIELD, last.map_or("none", |(cursor, _)| cursor))
+        let cursor = match &self.0 {
+            Some((cursor, copied)) if *copied == version => cursor.as_str(),
+            _ => "none",
+        };
+        request.field(CURSOR_FIELD, cursor)
     }
 
-    /// Continues after a response. Returns the removed names if it has only the changes.
+    /// Stores the cursor of a response. Returns the removed names if the response has only the changes.
     pub(super) fn advance(
         &mut self,
         response: &Response,
@@ -39,6 +45,7 @@ impl Cursor {
     ) -> Result<Option<Vec<String>>, Malformed> {
         let removed = response.fields.get(REMOVED_FIELD).map(serde_json::from_str).transpose();
         let removed = removed.map_err(|error| Malformed::JsonField { field: REMOVED_FIELD, error })?;
+
         self.0 = response.fields.get(CURSOR_FIELD).map(|cursor| (cursor.to_owned(), version));
         Ok(removed)
     }
@@ -50,13 +57,21 @@ pub(crate) fn requested<T: Tracked>(
     request: &Command<'_>,
     table: &T,
 ) -> Option<(Delta<T::Content>, Revision)> {
-    let (process, old): (u64, Revision) = serde_json::from_str(request.fields.get(CURSOR_FIELD)?).ok()?;
-    let is_recent = |(_, new): &(_, Revision)| new.change_count - old.change_count <= COUNT_MAX;
-    (process == core.members.copy_requests.first).then(|| table.changes_since(old))?.filter(is_recent)
+    let cursor = request.fields.get(CURSOR_FIELD)?;
+    let (process, old): (u64, Revision) = serde_json::from_str(cursor).ok()?;
+    if process != core.members.copy_requests.first {
+        return None;
+    }
+
+    let (delta, new) = table.changes_since(old)?;
+    if new.change_count - old.change_count > COUNT_MAX {
+        return None;
+    }
+    Some((delta, new))
 }
 
 /// Makes a slave's request wait for a running deletion, so that the slave lacks no topic whose data is still here. The
-/// thread is freed when the slave has given up.
+/// wait ends with the slave's own timeout, which frees the thread.
 pub(crate) fn settle_topics(core: &Core, request: &Command<'_>) -> Result<(), Failure> {
     let is_from_slave = request.fields.get(CURSOR_FIELD).is_some();
     if is_from_slave && !core.topics.deletion_ends_within(TIMEOUT) {
@@ -65,7 +80,7 @@ pub(crate) fn settle_topics(core: &Core, request: &Command<'_>) -> Result<(), Fa
     Ok(())
 }
 
-/// What a response has of a table.
+/// The part of a table that a response contains.
 pub(crate) enum Extent {
     /// A page, with the name and value of the field for the table's size.
     Page(&'static str, usize),
@@ -85,6 +100,7 @@ impl Extent {
             Extent::Page(name, total) => field(name, FieldValue::Integer(*total as i64)),
             Extent::Changes(removed) => field(REMOVED_FIELD, FieldValue::Text(&serde_json::json!(removed).to_string())),
         }
+
         if request.fields.get(CURSOR_FIELD).is_some() {
             let cursor = serde_json::json!([core.members.copy_requests.first, revision]);
             field(CURSOR_FIELD, FieldValue::Text(&cursor.to_string()));

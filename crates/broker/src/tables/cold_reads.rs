@@ -25,7 +25,10 @@ pub(super) const THRESHOLDS: Declaration = Declaration {
     file: File::Rows(FILE),
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.consumers.flow.cold.edits.lock().clone().unwrap_or_default()),
-        apply: |state, rows| decode(rows).map(|edits| adopt(state, edits)),
+        apply: |state, rows| {
+            adopt(state, decode(rows)?);
+            Ok(())
+        },
         version: None,
         feed: None,
         is_handed_over: true,
@@ -39,34 +42,39 @@ pub(super) const THRESHOLDS: Declaration = Declaration {
 
 /// Records what a request has changed in a master's setting.
 pub(crate) fn record(state: State<'_>, old: &BrokerSettings, new: &BrokerSettings) {
-    let [old, new] = [old, new].map(|settings| &settings.broker.cold_read_group_thresholds.0);
+    let old = &old.broker.cold_read_group_thresholds.0;
+    let new = &new.broker.cold_read_group_thresholds.0;
     if old == new || state.core.is_slave() {
         return;
     }
+
     let changed = old.keys().chain(new.keys()).filter(|group| old.get(*group) != new.get(*group));
     let edits = changed.map(|group| (group.clone(), new.get(group).copied().unwrap_or(REMOVED)));
     state.consumers.flow.cold.edits.lock().get_or_insert_default().extend(edits);
     state.core.persister.changed(FILE);
 }
 
-/// Replaces the table, and makes its new edits in the setting. At the start, that only adds the groups that the setting
-/// lacks, as it does if the configuration file is read-only or the store was restored.
+/// Replaces the table, and applies its new edits to the setting.
+///
+/// At the start, only the groups that the setting lacks are added. The setting can lack groups if the configuration
+/// file is read-only, or if the store was restored.
 fn adopt(state: State<'_>, mut edits: BTreeMap<String, u64>) {
-    let (known, settings) = (state.consumers.flow.cold.edits.lock().replace(edits.clone()), state.core.settings());
+    let known = state.consumers.flow.cold.edits.lock().replace(edits.clone());
+    let settings = state.core.settings();
     edits.retain(|group, bytes| match &known {
         Some(known) => known.get(group) != Some(bytes),
         None => *bytes != REMOVED && !settings.broker.cold_read_group_thresholds.0.contains_key(group),
     });
-    if !edits.is_empty() {
-        let changes = edit_setting(|all| {
-            all.0.extend(edits);
-            all.0.retain(|_, bytes| *bytes != REMOVED);
-        });
-        state
-            .core
-            .persister
-            .configure(SettingsChange { changes, remark: None, responder: None }, SettingsChange::reject);
+    if edits.is_empty() {
+        return;
     }
+
+    let changes = edit_setting(|thresholds| {
+        thresholds.0.extend(edits);
+        thresholds.0.retain(|_, bytes| *bytes != REMOVED);
+    });
+    let change = SettingsChange { changes, remark: None, responder: None };
+    state.core.persister.configure(change, SettingsChange::reject);
 }
 
 /// A change to some entries of `coldReadGroupThresholds`.

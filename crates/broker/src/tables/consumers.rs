@@ -51,7 +51,8 @@ pub(super) const POP_ORDER: Declaration = Declaration {
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.pops.order_table().into_rows()),
         apply: |state, rows| {
-            decode(rows).map(|rows| state.pops.replace_order(&state.core.offsets, OrderTable::from_rows(rows)))
+            state.pops.replace_order(&state.core.offsets, OrderTable::from_rows(decode(rows)?));
+            Ok(())
         },
         version: None,
         feed: None,
@@ -74,7 +75,10 @@ pub(super) const LOCKS: Declaration = Declaration {
     file: File::No("holders renew them every 20 s"),
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.consumers.locks.holders(state.core.now_ms())),
-        apply: |state, rows| decode(rows).map(|table| state.consumers.locks.replace(table, state.core.now_ms())),
+        apply: |state, rows| {
+            state.consumers.locks.replace(decode(rows)?, state.core.now_ms());
+            Ok(())
+        },
         version: Some(|state| state.consumers.locks.version(state.core.now_ms())),
         feed: None,
         is_handed_over: true,
@@ -88,8 +92,8 @@ pub(super) const LOCKS: Declaration = Declaration {
 
 const FROM_HEARTBEATS: &str = "each broker builds them from heartbeats";
 
-/// SQL92 filters. The file says since when each has been evaluated into this broker's own bit maps, so another broker
-/// that trusted it would skip messages.
+/// SQL92 filters. The file records since when this broker has evaluated each filter into its own bit maps. Another
+/// broker that trusted the file would skip messages.
 pub(super) const FILTERS: Declaration = Declaration {
     name: "filters",
     file: File::Custom(CustomFile {
@@ -119,6 +123,7 @@ async fn copy_modes(Master { state, client, address: master, .. }: Master<'_>) -
     if response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
         return Ok(());
     }
+
     replace_modes(state.core, body_of(&response)?);
     Ok(())
 }

@@ -13,9 +13,10 @@ use super::rows::RowAccess;
 use super::{CopyError, State};
 use crate::metadata::persister::{Intervals, Table};
 
-/// One table. A variant `With` names the table that takes this one along, and a variant `No` gives the reason.
+/// The declaration of one table. In each field, a variant `With` names another table that is handled together with
+/// this table, and a variant `No` gives the reason why the mechanism does not apply.
 pub(crate) struct Declaration {
-    /// Its name in the journal and in GET_TABLE_ROWS, which must never change.
+    /// The table's name in the journal and in GET_TABLE_ROWS, which must never change.
     pub(crate) name: &'static str,
     pub(crate) file: File,
     pub(crate) journal: Journal,
@@ -27,8 +28,8 @@ pub(crate) struct Declaration {
 
 /// How a table survives a restart.
 pub(crate) enum File {
-    /// This file has its rows. It is loaded at the start, and written if they have changed: when the persister is told
-    /// so, periodically, and at the stop.
+    /// This file contains the table's rows, and is loaded at the start. Changed rows are written when the persister is
+    /// told of a change, periodically, and at the stop.
     Rows(Table),
     /// A file in a format of its own, from which the table is built at the start.
     Custom(CustomFile),
@@ -44,7 +45,7 @@ pub(crate) struct CustomFile {
     pub(crate) write: fn(State<'_>) -> Result<(), String>,
     /// `None` if the persister is told of each change.
     pub(crate) periodic: Option<Periodic>,
-    /// Whether it is written at the stop even if it has not changed.
+    /// Whether the file is written at the stop even if the table has not changed.
     pub(crate) is_written_at_stop: bool,
 }
 
@@ -79,9 +80,9 @@ pub(crate) enum Polling {
 
 /// How a table reaches a store that is restored from the bucket.
 pub(crate) enum Bucket {
-    /// As its [`File::Rows`].
+    /// As the table's [`File::Rows`].
     Rows,
-    /// As its file, with this content.
+    /// As the table's file, with this content.
     File(fn(State<'_>) -> Result<Vec<u8>, JsonError>),
     With(&'static str),
     No(&'static str),
@@ -92,7 +93,7 @@ pub(crate) enum OnDeletion<T: ?Sized> {
     /// The description of a change, and the idempotent function that makes it.
     Change(&'static str, fn(State<'_>, &T)),
     With(&'static str),
-    /// The deletion itself changes the table, as described, before it visits the others.
+    /// The deletion itself changes the table, as described, before it visits the other tables.
     Primary(&'static str),
     /// The table keeps its rows, for this reason.
     Keep(&'static str),
@@ -104,7 +105,7 @@ pub(crate) struct DeletedGroup {
     pub(crate) name: String,
     /// The request's `cleanOffset`.
     pub(crate) with_offsets: bool,
-    /// Whether it consumed lite topics.
+    /// Whether the group consumed lite topics.
     pub(crate) was_bound: bool,
 }
 

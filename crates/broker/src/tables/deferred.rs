@@ -84,23 +84,33 @@ async fn follow_timer(link: &dyn Link) {
         if timer::queue_end(state.core) == 0 {
             continue;
         }
+
         let newest = fetch_timer(link).await;
         for (progress, log_end) in [ahead.take(), newest].into_iter().flatten() {
             if log_end <= state.core.settled_log_end() && progress.queue_offset <= timer::queue_end(state.core) {
                 timer::take_progress(state.deferred, progress.queue_offset, progress.read_ms);
                 ahead = None;
-            } else {
-                ahead = ahead.or(Some((progress, log_end)));
+            } else if ahead.is_none() {
+                // The older response is kept, so that a slave that always lags still makes progress.
+                ahead = Some((progress, log_end));
             }
         }
     }
 }
 
+/// Queries the master's timer progress, and the log offset from which that progress is valid.
+///
 /// Errors are ignored here, because the task that copies topics logs an unreachable master.
 async fn fetch_timer(link: &dyn Link) -> Option<(Progress, i64)> {
-    let (state, client, master) = (link.state(), link.client(), link.master_address()?);
+    let state = link.state();
+    let client = link.client();
+    let master = link.master_address()?;
     let response = client.call(&master, Request::new(RequestCode::GET_TIMER_CHECK_POINT), TIMEOUT).await.ok()?;
-    let checkpoint = TimerCheckpoint::decode(&response.body).filter(|_| response.is_success())?;
+    if !response.is_success() {
+        return None;
+    }
+
+    let checkpoint = TimerCheckpoint::decode(&response.body)?;
     let log_end = match response.fields.get(LOG_END_FIELD) {
         Some(text) => text.parse().ok()?,
         None => log_end_of(state.core, client, &master).await.ok()?,
@@ -108,14 +118,17 @@ async fn fetch_timer(link: &dyn Link) -> Option<(Progress, i64)> {
     Some((checkpoint.progress, log_end))
 }
 
-/// Adopts the master's delay offsets, or earlier ones if the commit log here lags.
+/// Adopts the master's delay offsets, or those of an earlier copy if this slave's commit log lags.
 async fn copy_delays(Master { state, client, address: master, .. }: Master<'_>) -> Result<(), CopyError> {
     let delays: DelayOffsetSerializeWrapper = fetch(client, master, RequestCode::GET_ALL_DELAY_OFFSET).await?;
-    let is_known = |(level, offset): (&i32, &i64)| state.deferred.schedule.progress().any(|of| of == (*level, *offset));
-    let log_end =
-        if delays.offset_table.iter().all(is_known) { 0 } else { log_end_of(state.core, client, master).await? };
+    let schedule = &state.deferred.schedule;
+
+    let is_unchanged =
+        delays.offset_table.iter().all(|(level, offset)| schedule.progress().any(|own| own == (*level, *offset)));
+    let log_end = if is_unchanged { 0 } else { log_end_of(state.core, client, master).await? };
     wait_for_log(state.core, log_end).await;
-    state.deferred.schedule.add_unconfigured(&state.core.store);
-    state.deferred.schedule.follow_master(delays, log_end, state.core.settled_log_end());
+
+    schedule.add_unconfigured(&state.core.store);
+    schedule.follow_master(delays, log_end, state.core.settled_log_end());
     Ok(())
 }

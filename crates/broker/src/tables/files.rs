@@ -9,22 +9,27 @@ use super::rows::{self, Rows};
 use super::{State, TABLES};
 use crate::metadata::persister::{KeptError, Persister, Schedule, Table};
 
-/// Reads the files of rows without applying them, so that a start can reject one before it has changed anything.
+/// Reads the files of rows without applying them, so that a damaged file stops the start before anything changes.
 pub(crate) fn check<C>(persister: &Persister<C>) -> Result<(), KeptError> {
-    row_files().try_for_each(|(id, _)| read(persister, id).map(drop))
+    for (id, _) in row_files() {
+        read(persister, id)?;
+    }
+    Ok(())
 }
 
 /// Fills the tables that have a file of rows. A missing file has no rows.
 pub(crate) fn load(state: State<'_>) -> Result<(), KeptError> {
     let persister = &state.core.persister;
     for (id, table) in row_files() {
-        (table.rows().apply)(state, &read(persister, id)?).map_err(|error| persister.damaged(id, &error))?;
+        let rows = read(persister, id)?;
+        (table.rows().apply)(state, &rows).map_err(|error| persister.damaged(id, &error))?;
     }
     Ok(())
 }
 
 fn read<C>(persister: &Persister<C>, id: Table) -> Result<Rows, KeptError> {
-    rows::encode(persister.load::<BTreeMap<String, Value>>(id)?).map_err(|error| persister.damaged(id, &error))
+    let values = persister.load::<BTreeMap<String, Value>>(id)?;
+    rows::encode(values).map_err(|error| persister.damaged(id, &error))
 }
 
 fn row_files() -> impl Iterator<Item = (Table, &'static Declaration)> {
@@ -62,13 +67,17 @@ pub(crate) fn take_dirty(state: State<'_>, id: Table) -> bool {
 }
 
 pub(crate) fn write(state: State<'_>, id: Table) -> Result<(), String> {
-    match find(id) {
-        Declaration { file: File::Custom(file), .. } => (file.write)(state),
-        table => state.core.persister.replace_if_changed(id, &text_of_rows(state, table)?),
+    let table = find(id);
+    if let File::Custom(file) = &table.file {
+        return (file.write)(state);
     }
+
+    let text = text_of_rows(state, table).map_err(|error| error.to_string())?;
+    state.core.persister.replace_if_changed(id, &text)
 }
 
 /// The content of a [`File::Rows`].
-pub(super) fn text_of_rows(state: State<'_>, table: &Declaration) -> Result<Vec<u8>, String> {
-    (table.rows().read)(state).and_then(|rows| serde_json::to_vec_pretty(&rows)).map_err(|error| error.to_string())
+pub(super) fn text_of_rows(state: State<'_>, table: &Declaration) -> serde_json::Result<Vec<u8>> {
+    let rows = (table.rows().read)(state)?;
+    serde_json::to_vec_pretty(&rows)
 }

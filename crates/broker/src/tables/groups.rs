@@ -1,4 +1,4 @@
-//! The subscription groups, and the topics that each may not read.
+//! The subscription groups, and the topics that each group may not read.
 
 use raptormq_protocol::body::{DataVersion, SubscriptionGroupWrapper};
 use raptormq_protocol::change_log::Delta;
@@ -79,17 +79,19 @@ pub(super) const FORBIDDEN: Declaration = Declaration {
 
 async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), CopyError> {
     let core = state.core;
-    let (known, forbidden) = (core.groups.revision().version, core.groups.forbidden());
-    // RocketMQ, as a slave on this store, has stored its master's version without the forbidden topics.
-    let is_changed = |first: &SubscriptionGroupWrapper| {
-        first.data_version != known
-            || first
-                .forbidden_table
-                .as_ref()
-                .is_some_and(|table| !table.is_empty() && Some(table) != forbidden.as_ref())
-    };
+    let known = core.groups.revision().version;
+    let forbidden = core.groups.forbidden();
+
     let request = cursor.add_to(Request::new(RequestCode::GET_ALL_SUBSCRIPTIONGROUP_CONFIG), known);
-    let Some((all, response)) = fetch(client, master, request, is_changed).await? else { return Ok(()) };
+    let fetched = fetch(client, master, request, |first_page| {
+        // An equal version is not enough. If RocketMQ was a slave on this store, it has stored its master's version
+        // without the forbidden topics.
+        let of_master = first_page.forbidden_table.as_ref();
+        let is_forbidden_changed = of_master.is_some_and(|table| !table.is_empty()) && of_master != forbidden.as_ref();
+        first_page.data_version != known || is_forbidden_changed
+    });
+    let Some((all, response)) = fetched.await? else { return Ok(()) };
+
     if let Some(removed) = cursor.advance(&response, all.data_version)? {
         core.groups.copy_changes(Delta { changed: all, removed }, known);
     } else {
@@ -109,6 +111,7 @@ pub(crate) async fn fetch(
 ) -> Result<Option<(SubscriptionGroupWrapper, Response)>, CopyError> {
     let mut all = SubscriptionGroupWrapper::default();
     let mut version: Option<DataVersion> = None;
+
     for _ in 0..PAGES_MAX {
         let text = version.map(text_of).transpose()?;
         let header = GetAllSubscriptionGroupRequestHeader {
@@ -118,17 +121,21 @@ pub(crate) async fn fetch(
         };
         let request = request.clone().header(&header);
         let (page, response): (SubscriptionGroupWrapper, _) = call(client, address, request).await?;
+
         if version.is_none() && !is_wanted(&page) {
             return Ok(None);
         }
         if version.is_some_and(|version| version != page.data_version) {
+            // The table changed, so the broker restarted at the first page.
             all.subscription_group_table.clear();
         }
         version = Some(page.data_version);
+
         let is_empty = page.subscription_group_table.is_empty();
         all.subscription_group_table.extend(page.subscription_group_table);
         all.data_version = page.data_version;
         all.forbidden_table = page.forbidden_table;
+
         let total = total_of(&response, "totalGroupNum");
         if is_empty || total.is_none_or(|total| all.subscription_group_table.len() >= total) {
             return Ok(Some((all, response)));

@@ -31,8 +31,9 @@ pub(super) const LITE_OFFSETS: Declaration = Declaration {
     }),
     bucket: Bucket::No("the queues of lite topics are not uploaded"),
     topic_deleted: OnDeletion::Change("removed", |State { core, .. }, topic| {
-        // Offsets belong to one generation of a lite topic, so this only frees them, and tells replicas before 0.4.0.
-        // A horizon set later than the deletion would cover the lite topics of the new topic.
+        // Offsets belong to one generation of a lite topic, so they cannot affect a new topic. Advancing the horizon
+        // only frees them, and informs replicas before 0.4.0. Only the master does so, because a horizon that is set
+        // later than the deletion would cover the lite topics of the new topic.
         if core.role.master.get().is_some() && core.store.lite_topic_count(Some(topic)) > 0 {
             core.lite_offsets.advance_horizon(&core.store, topic, core.now_ms().saturating_add(1));
         }
@@ -65,10 +66,11 @@ struct PageHeader {
 /// The state that a slave keeps between two copies.
 #[derive(Default)]
 pub(super) struct LiteSync {
-    /// From this round's copy of the other offsets.
+    /// What the master reported about lite topics with this round's copy of the other offsets.
     pub(super) listed: Option<MasterOffsets>,
     cursor: Option<Cursor>,
-    /// Some offsets were ahead of the local log and were moved back, so all are copied again once it has caught up.
+    /// Whether some offsets were ahead of the local log, and were moved back. All offsets are then copied again once
+    /// the log has caught up.
     is_incomplete: bool,
 }
 
@@ -89,7 +91,9 @@ pub(crate) fn state(core: &Core) -> &'static str {
 
 /// The body with the next page. An unknown cursor starts a snapshot.
 pub(crate) fn page(core: &Core, cursor: &str) -> serde_json::Result<Vec<u8>> {
-    let mut page = core.lite_offsets.page(&core.store, serde_json::from_str(cursor).ok().as_ref());
+    let cursor: Option<Cursor> = serde_json::from_str(cursor).ok();
+    let mut page = core.lite_offsets.page(&core.store, cursor.as_ref());
+
     let header = PageHeader { cursor: page.cursor, is_last: page.is_last, log_end: core.store.log_max_offset() };
     page.chunks.insert(0, serde_json::to_vec(&header)?.into());
     Ok(encoding::to_frames(&page.chunks))
@@ -98,7 +102,7 @@ pub(crate) fn page(core: &Core, cursor: &str) -> serde_json::Result<Vec<u8>> {
 /// What a master's response to an [`ordinary_offsets_request`] says about lite topics.
 pub(super) struct MasterOffsets {
     pub(super) response: Response,
-    /// The rows of lite topics in its table.
+    /// The rows of lite topics in the master's table of offsets.
     pub(super) rows: OffsetTable,
     /// The end of the local log before the request.
     pub(super) log_end: i64,
@@ -116,16 +120,23 @@ impl LiteSync {
     ) -> Result<(), CopyError> {
         let MasterOffsets { response, rows, log_end } = self.listed.take().expect("the offsets are copied first");
         let Core { lite_offsets, store, .. } = state.core;
+
         let is_rocketmq = response.fields.get(SEPARATE_FIELD).is_none();
         lite_offsets.follows_rocketmq.store(is_rocketmq, Ordering::Relaxed);
         if !is_rocketmq {
-            return if has_pages(&response) { self.copy_pages(state.core, client, master).await } else { Ok(()) };
+            if has_pages(&response) {
+                self.copy_pages(state.core, client, master).await?;
+            }
+            return Ok(());
         }
+
         lite_offsets.copy_from_rocketmq(store, &rows, log_end);
         let deleted = lite_offsets.groups_not_in(&rows);
         // Compare the logs first: a master that has lost its store has not deleted these groups.
         if !deleted.is_empty() && link.has_same_log().await {
-            deleted.iter().for_each(|group| lite_offsets.remove_group(store, group));
+            for group in &deleted {
+                lite_offsets.remove_group(store, group);
+            }
         }
         Ok(())
     }
@@ -138,6 +149,7 @@ impl LiteSync {
             let request = Request::new(RequestCode::GET_ALL_CONSUMER_OFFSET).field(CURSOR_FIELD, &cursor);
             let response = client.call(address, request, TIMEOUT).await.map_err(PeerError::Unreachable)?;
             check_success(&response)?;
+
             let mut frames = &response.body[..];
             let header = encoding::take_frame(&mut frames).map_err(Malformed::LiteOffsets)?;
             let header: PageHeader =
@@ -146,13 +158,16 @@ impl LiteSync {
                 wait_for_log(core, header.log_end).await;
             }
             has_log &= core.settled_log_end() >= header.log_end;
+
             while !frames.is_empty() {
                 let chunk = encoding::take_frame(&mut frames).map_err(Malformed::LiteOffsets)?;
-                self.is_incomplete |=
-                    !core.lite_offsets.merge_foreign(&core.store, chunk).map_err(Malformed::LiteOffsets)?;
+                let is_complete =
+                    core.lite_offsets.merge_foreign(&core.store, chunk).map_err(Malformed::LiteOffsets)?;
+                self.is_incomplete |= !is_complete;
                 // This thread also copies the log.
                 tokio::task::yield_now().await;
             }
+
             self.cursor = Some(header.cursor);
             if header.is_last {
                 if self.is_incomplete && has_log {

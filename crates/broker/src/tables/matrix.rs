@@ -28,7 +28,9 @@ fn row(table: &Declaration) -> String {
         Bucket::With(other) => with(other),
         Bucket::No(reason) => no(reason),
     };
-    let (topic, group) = (deletion(&table.topic_deleted), deletion(&table.group_deleted));
+    let topic = deletion(&table.topic_deleted);
+    let group = deletion(&table.group_deleted);
+
     format!("| `{}` | {file} | {journal} | {polling} | {bucket} | {topic} | {group} |\n", table.name)
 }
 

@@ -37,13 +37,17 @@ impl Base {
     pub(crate) fn save(state: State<'_>) -> io::Result<()> {
         let mut base = Base::default();
         for (table, rows) in administered(state)? {
-            base.digests.extend(rows.iter().map(|(key, value)| (format!("{table}/{key}"), digest(value))));
+            for (key, value) in &rows {
+                base.digests.insert(format!("{table}/{key}"), digest(value));
+            }
         }
+
         state.core.persister.disk().replace_private(&base_path(state.core), &serde_json::to_vec(&base)?)
     }
 
     pub(crate) fn load(core: &Core) -> io::Result<Base> {
-        Ok(serde_json::from_slice(&core.persister.disk().read(&base_path(core), BASE_BYTES_MAX)?)?)
+        let text = core.persister.disk().read(&base_path(core), BASE_BYTES_MAX)?;
+        Ok(serde_json::from_slice(&text)?)
     }
 }
 
@@ -66,25 +70,26 @@ pub(crate) fn administered(state: State<'_>) -> serde_json::Result<Tables> {
 }
 
 fn read(state: State<'_>, table: &Declaration) -> serde_json::Result<Rows> {
-    match table.name == USERS.name {
-        true => users::split(&state.core.access.control.users().unwrap_or_default()),
-        false => (table.rows().read)(state),
+    if table.name == USERS.name {
+        return users::split(&state.core.access.control.users().unwrap_or_default());
     }
+    (table.rows().read)(state)
 }
 
-/// Another broker's tables, and this one's changes.
+/// Another broker's tables, combined with this broker's changes.
 #[derive(Default)]
 pub(crate) struct Merged {
     pub(crate) tables: Tables,
-    /// As `table/key`: this broker's changes that stay, and those that a later change replaces.
+    /// This broker's changes that stay, as `table/key`.
     pub(crate) kept: Vec<String>,
+    /// This broker's changes that a later change replaces, as `table/key`.
     pub(crate) overruled: Vec<String>,
     has_changes: bool,
 }
 
 impl Merged {
-    /// Without a `base`, this broker's tables must be the older ones. `has_changes` is whether it has recorded an
-    /// administrative change that the other lacks.
+    /// Merges this broker's changes into `theirs`. Without a `base`, this broker's tables must be the older tables.
+    /// `has_changes` is whether this broker has recorded an administrative change that the other broker lacks.
     pub(crate) fn new(
         state: State<'_>,
         mut theirs: Tables,
@@ -94,33 +99,48 @@ impl Merged {
         let mut merged = Merged { has_changes, ..Merged::default() };
         for (table, own) in administered(state)? {
             let Some(rows) = theirs.get_mut(table) else { continue };
-            let all = (table == TOPICS.name).then(|| own.clone().into_iter().chain(rows.clone()).collect::<Rows>());
+            let mut all_topics = Rows::new();
+            if table == TOPICS.name {
+                all_topics.extend(own.clone());
+                all_topics.extend(rows.clone());
+            }
+
             if let Some(base) = base {
                 merged.keep_changes(table, base, &own, rows);
             }
-            // Applying a recorded deletion has removed the topic's messages. Any others must stay readable.
-            for (topic, row) in
-                all.into_iter().flatten().filter(|(topic, _)| deletions::has_messages(state.core, topic))
-            {
-                rows.entry(topic).or_insert(row);
+
+            // A topic that still has messages must stay readable. A recorded deletion would have removed its messages.
+            for (topic, row) in all_topics {
+                if deletions::has_messages(state.core, &topic) {
+                    rows.entry(topic).or_insert(row);
+                }
             }
         }
         Ok(Merged { tables: theirs, ..merged })
     }
 
+    /// Applies to `theirs` each change since the base that only this broker has made.
     fn keep_changes(&mut self, table: &str, base: &Base, own: &Rows, theirs: &mut Rows) {
         for key in BTreeSet::from_iter(own.keys().chain(theirs.keys()).cloned()) {
             let name = format!("{table}/{key}");
-            let [mine, other] = [own, &*theirs].map(|rows| rows.get(&key).map(|value| digest(value)));
+            let mine = own.get(&key).map(|value| digest(value));
+            let other = theirs.get(&key).map(|value| digest(value));
             let before = base.digests.get(&name).copied();
-            // A slave creates groups, and receives commits and changes of users, so the base may be the newer one.
-            let may_be_older = table == USERS.name || before.is_some() && (mine.is_none() || table == OFFSETS.name);
-            if mine == other || mine == before || may_be_older && !self.has_changes {
+            if mine == other || mine == before {
                 continue;
-            } else if other != before {
+            }
+
+            // A slave creates groups, and receives commits and changes of users. So this broker's row may differ from
+            // the base only because the base is newer.
+            let may_be_older = table == USERS.name || (before.is_some() && (mine.is_none() || table == OFFSETS.name));
+            if may_be_older && !self.has_changes {
+                continue;
+            }
+            if other != before {
                 self.overruled.push(name);
                 continue;
             }
+
             match own.get(&key) {
                 Some(row) => theirs.insert(key, row.clone()),
                 None => theirs.remove(&key),
@@ -132,10 +152,11 @@ impl Merged {
     /// Replaces this broker's tables.
     pub(crate) fn apply(&self, state: State<'_>) -> serde_json::Result<()> {
         for table in TABLES {
-            match (self.tables.get(table.name), &table.journal) {
-                (Some(rows), _) if table.name == USERS.name => users::replace(state.core, rows)?,
-                (Some(rows), Journal::Rows(access)) => (access.apply)(state, rows)?,
-                _ => {}
+            let Some(rows) = self.tables.get(table.name) else { continue };
+            if table.name == USERS.name {
+                users::replace(state.core, rows)?;
+            } else if let Journal::Rows(access) = &table.journal {
+                (access.apply)(state, rows)?;
             }
         }
         Ok(())
@@ -152,8 +173,10 @@ mod tests {
         let values = [None, Some(1), Some(2), Some(3)];
         for [before, own, other] in (0..64).map(|bits| [0, 2, 4].map(|shift| values[bits >> shift & 3])) {
             let digests = table(before).values().map(|value| ("t/k".to_owned(), digest(value))).collect();
-            let (mut merged, mut result) = (Merged { has_changes: true, ..Merged::default() }, table(other));
+            let mut merged = Merged { has_changes: true, ..Merged::default() };
+            let mut result = table(other);
             merged.keep_changes("t", &Base { digests }, &table(own), &mut result);
+
             let result = rows::decode::<u8>(&result).unwrap().remove("k");
             assert_eq!(result, if other == before { own } else { other });
             assert_eq!(!merged.overruled.is_empty(), own != before && own != result);

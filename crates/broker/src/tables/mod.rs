@@ -45,7 +45,8 @@ use crate::group_state::deletion;
 
 /// All tables, in the order in which they are written, copied and applied.
 pub(crate) static TABLES: &[Declaration] = &[
-    // First, because applying a deletion removes the topic's name from the others, which may have the new topic's rows.
+    // The deletions come first. Applying a deletion removes the topic's name from the other tables, so it must precede
+    // the rows of a new topic with that name.
     deletions::DELETIONS,
     // Before the topics, so that a topic's readers are recorded before it is removed.
     deletions::readers::READERS,
@@ -72,7 +73,8 @@ pub(crate) static TABLES: &[Declaration] = &[
 
 /// The tables before the offsets: topics, groups, users and their settings.
 fn definitions() -> &'static [Declaration] {
-    &TABLES[..TABLES.iter().take_while(|table| table.name != offsets::OFFSETS.name).count()]
+    let count = TABLES.iter().take_while(|table| table.name != offsets::OFFSETS.name).count();
+    &TABLES[..count]
 }
 
 /// The tables that the journal has as rows, with their names.
@@ -82,11 +84,11 @@ pub(crate) fn journaled() -> impl Iterator<Item = (&'static str, &'static RowAcc
 
 /// Deletes a topic with its messages, its rows in all tables and its pop retry topics.
 pub(crate) fn delete_topic(state: State<'_>, name: &str) -> io::Result<()> {
-    // First, because they can only be found through the topic's offsets.
+    // The retry topics are deleted first, because they can only be found through the topic's offsets.
     if state.core.settings().broker.clear_retry_topic_when_delete_topic {
-        deletion::retry_topics_of_topic(state.core, name)
-            .iter()
-            .try_for_each(|topic| deletions::request(state, topic))?;
+        for topic in &deletion::retry_topics_of_topic(state.core, name) {
+            deletions::request(state, topic)?;
+        }
     }
     deletions::request(state, name)
 }
@@ -94,21 +96,31 @@ pub(crate) fn delete_topic(state: State<'_>, name: &str) -> io::Result<()> {
 /// Removes a group from all tables. Returns whether retry topics were deleted with it.
 pub(crate) fn delete_group(state: State<'_>, name: &str, with_offsets: bool) -> io::Result<bool> {
     let was_bound = state.core.groups.get(name).is_some_and(|config| LiteGroup::of(&config).is_some());
-    // First, because they can only be found through the group's offsets.
+
+    // The retry topics are deleted first, because they can only be found through the group's offsets.
     let retries = if with_offsets { deletion::retry_topics_of_group(state.core, name) } else { Vec::new() };
-    retries.iter().try_for_each(|topic| deletions::request(state, topic))?;
+    for topic in &retries {
+        deletions::request(state, topic)?;
+    }
+
     let group = DeletedGroup { name: name.to_owned(), with_offsets, was_bound };
-    TABLES.iter().for_each(|table| table.group_deleted.run(state, &group));
+    for table in TABLES {
+        table.group_deleted.run(state, &group);
+    }
     Ok(!retries.is_empty())
 }
 
 /// Deletes a group's offsets in a topic, with its pops and their retries. Returns whether retry topics were deleted.
 pub(crate) fn delete_offsets(state: State<'_>, group: &str, topic: &str) -> io::Result<bool> {
-    // First, so that no revival creates the retry topics again.
+    // The offsets are removed first, so that no revival creates the retry topics again.
     deletion::remove_offsets(state.pops, group, topic)?;
+
     let retries = deletion::own_retry_topics(state.core, group, topic);
-    retries.iter().try_for_each(|name| deletions::request(state, name))?;
-    // Last, so that a repeated request finds what a failure has left.
+    for name in &retries {
+        deletions::request(state, name)?;
+    }
+
+    // The retry offsets are removed last, so that a repeated request finds what a failure has left.
     deletion::remove_retry_offsets(state.pops, group, topic);
     Ok(!retries.is_empty())
 }

@@ -26,13 +26,13 @@ struct Revisions {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Update {
-    /// A slave reads this and the offsets as from any other master.
+    /// A slave parses this field and the offsets separately, as it does for any other master.
     #[serde(skip_deserializing)]
     data_version: Option<DataVersion>,
     #[serde(skip_deserializing)]
     offset_table: OffsetTable,
     removed_offsets: Option<Vec<String>>,
-    /// A master up to 0.4.0 omits it if the slave's version is current.
+    /// A master up to 0.4.0 omits the history if the slave's version is current.
     history: Option<HistoryTable>,
     removed_history: Option<Vec<String>>,
     /// `None` if the master keeps no history.
@@ -40,31 +40,38 @@ pub(super) struct Update {
     revisions: Revisions,
 }
 
-/// At a master: the response to a slave that has the revisions `known`. Invalid ones count as unknown.
+/// At a master: the response to a slave that has the revisions `known`. Invalid revisions count as unknown.
 pub(crate) fn encode(offsets: &Offsets, selection: Selection, known: &str) -> Result<Vec<u8>, JsonError> {
     let known: Revisions = serde_json::from_str(known).unwrap_or_default();
     let data_version = Some(offsets.version());
-    let of_offsets = (offsets.session_part_count() == 0).then(|| offsets.revision());
-    let offset_changes = of_offsets.and(known.offsets).and_then(|old| offsets.compared_changes_since(old));
+
+    let mut offsets_revision = None;
+    let mut offset_changes = None;
+    if offsets.session_part_count() == 0 {
+        offsets_revision = Some(offsets.revision());
+        offset_changes = known.offsets.and_then(|old| offsets.compared_changes_since(old));
+    }
     let (offset_table, removed_offsets) = match offset_changes {
         Some((Delta { changed, removed }, _)) => (changed, Some(removed)),
         None => (offsets.snapshot_of(selection).offset_table, None),
     };
+
     // The history is read after the offsets, so that it covers them.
     let histories = &offsets.histories;
-    let of_history = histories.revision();
+    let history_revision = histories.revision();
     let (history, removed_history) = match known.history.and_then(|old| histories.changes_since(old)) {
         Some((Delta { changed, removed }, _)) => (changed, Some(removed)),
         None => (histories.snapshot(), None),
     };
+
     json::to_vec(&Update {
         data_version,
         offset_table,
         removed_offsets,
         history: Some(history),
         removed_history,
-        history_version: Some(histories.version_at(of_history)),
-        revisions: Revisions { offsets: of_offsets, history: Some(of_history) },
+        history_version: Some(histories.version_at(history_revision)),
+        revisions: Revisions { offsets: offsets_revision, history: Some(history_revision) },
     })
 }
 
@@ -89,10 +96,18 @@ impl LastCopy {
 
     /// Decodes a response. An unreadable history is dropped, so that it does not hold up the offsets.
     pub(super) fn decode(&mut self, response: &Response) -> Result<Update, PeerError> {
-        body_of(response).or_else(|reason| {
-            let may_lack_offsets = std::mem::take(self).revisions.offsets.is_some();
-            if may_lack_offsets { Err(reason) } else { Ok(Update::default()) }
-        })
+        let decoded = body_of(response);
+        if decoded.is_ok() {
+            return decoded;
+        }
+
+        // If the request named a revision, the response may have only the changed offsets, which are useless alone.
+        let may_lack_offsets = self.revisions.offsets.is_some();
+        *self = LastCopy::default();
+        if may_lack_offsets {
+            return decoded;
+        }
+        Ok(Update::default())
     }
 
     /// Adopts the master's history, and adds the unchanged rows to the offsets of the same response.
@@ -109,12 +124,16 @@ impl LastCopy {
             (None, _) if update.history_version.is_none() => histories.replace(HistoryTable::new()),
             (None, _) => {}
         }
+
         let mut known = std::mem::take(&mut self.offset_table);
         if let Some(removed) = update.removed_offsets {
-            removed.iter().for_each(|key| drop(known.remove(key)));
+            for key in &removed {
+                known.remove(key);
+            }
             known.append(&mut theirs.offset_table);
             theirs.offset_table = known;
         }
+
         if update.revisions.offsets.is_some() {
             self.offset_table = theirs.offset_table.clone();
         }
@@ -135,7 +154,9 @@ mod tests {
 
     fn master(group_count: usize) -> Offsets {
         let master = Offsets::new(ConsumerOffsetSerializeWrapper::default(), 1, 1);
-        (0..group_count).for_each(|number| read(&master, &format!("g{number}"), 1));
+        for number in 0..group_count {
+            read(&master, &format!("g{number}"), 1);
+        }
         master
     }
 

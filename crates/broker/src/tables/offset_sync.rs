@@ -1,5 +1,5 @@
 //! Synchronizes consumer offsets between a slave and its master. The master's offsets win, but commits made at the
-//! slave are first sent to the master. They use the consumers' request, so RocketMQ masters accept them too.
+//! slave are first sent to the master. The slave uses the consumers' request, which RocketMQ masters accept too.
 //!
 //! When in doubt, the master's offset is kept: messages may be duplicated, but none is skipped. This is the case after
 //! a restart of the slave, whose file does not record which offsets were committed locally. Offsets that the master has
@@ -32,7 +32,7 @@ use crate::pop::revive;
 
 /// In a response to GET_ALL_CONSUMER_OFFSET: the offsets of LMQ groups were left out, and have this many parts.
 pub(crate) const SESSION_PART_COUNT_FIELD: &str = "sessionPartCount";
-/// In that request: asks for one of these parts, as `part/count`.
+/// In a GET_ALL_CONSUMER_OFFSET request: asks for one part of the offsets of LMQ groups, as `part/count`.
 pub(crate) const SESSION_PART_FIELD: &str = "sessionPart";
 /// Maximum number of parts, which bounds the requests that another broker's response can cause.
 const SESSION_PARTS_MAX: u32 = 1024;
@@ -40,15 +40,18 @@ const SESSION_PARTS_MAX: u32 = 1024;
 /// Copies the offsets and their history once.
 pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), CopyError> {
     let core = master.state.core;
-    let (request, log_end) = (lite_offsets::ordinary_offsets_request(), core.settled_log_end());
-    let request = session.offsets.last_copy.add_to(request);
+    let log_end = core.settled_log_end();
+    let request = session.offsets.last_copy.add_to(lite_offsets::ordinary_offsets_request());
     let (mut theirs, response) = offsets_of(master.client, master.address, request).await?;
+
     let part_count = session_part_count(&response)?;
     let update = session.offsets.last_copy.decode(&response)?;
     session.offsets.last_copy.advance(&core.offsets.histories, update, &mut theirs);
-    session.lite.listed =
-        Some(MasterOffsets { response, rows: rocketmq::take_rows(&mut theirs.offset_table), log_end });
+
+    let rows = rocketmq::take_rows(&mut theirs.offset_table);
+    session.lite.listed = Some(MasterOffsets { response, rows, log_end });
     let sessions = take_sessions(&mut theirs.offset_table);
+
     session.offsets.exchange(master, &mut session.deletions, theirs).await?;
     session.sessions.copy(master, sessions, part_count).await
 }
@@ -111,21 +114,24 @@ pub(crate) async fn merge_from_slave(state: State<'_>, client: &Client, slave: &
     }
     deletions::remove_outdated(state.core, &mut offsets);
     let delays: DelayOffsetSerializeWrapper = peer::fetch(client, slave, RequestCode::GET_ALL_DELAY_OFFSET).await?;
+
     let count = state.core.offsets.merge_from_slave(offsets);
     state.deferred.schedule.merge_from_slave(&delays);
     if lite_offsets::has_pages(&response) {
         lite_offsets::merge_from(state.core, client, slave).await?;
     }
+
     tracing::info!(slave, count, "merged offsets that were committed at a slave");
     Ok(())
 }
 
 /// The state that a slave keeps between two copies of the master's offsets.
 pub(super) struct OffsetSync {
-    /// The slave's offsets after the last copy, and after the one before.
+    /// The slave's offsets after the last copy.
     last: OffsetTable,
+    /// The slave's offsets after the copy before the last.
     before_last: OffsetTable,
-    /// The master has been unreachable since the last copy.
+    /// Whether the master has been unreachable since the last copy.
     was_away: bool,
     last_copy: LastCopy,
     /// At a lagging slave: the master's offsets, and the log offset from which they are valid here. The oldest such copy
@@ -140,7 +146,8 @@ impl OffsetSync {
     }
 
     pub(super) fn master_is_away(&mut self) {
-        (self.was_away, self.ahead) = (true, None);
+        self.was_away = true;
+        self.ahead = None;
     }
 
     /// Sends local commits to the master, then adopts its offsets. On error, the slave's offsets are unchanged.
@@ -152,10 +159,11 @@ impl OffsetSync {
     ) -> Result<(), CopyError> {
         let core = state.core;
         let mut own = core.offsets.snapshot_of(Selection::WithoutSessions).offset_table;
+
         let end_of = |topic: &str, id| core.store.queue(topic, id).map_or(0, |queue| queue.max_offset());
         let mut commits = self.commits(&own, &theirs.offset_table, end_of);
         commits.retain(|commit| commit.topic != METADATA_TOPIC && !follower.is_outdated(core, commit.topic));
-        // Compare the logs first: a master that has lost messages has different ones at those offsets.
+        // Compare the logs first: a master that has lost messages has different messages at those offsets.
         if !commits.is_empty() && link.has_same_log().await {
             for header in &commits {
                 commit(client, master, header).await?;
@@ -164,6 +172,7 @@ impl OffsetSync {
             theirs = ordinary_offsets(client, master).await?.0;
             take_sessions(&mut theirs.offset_table);
         }
+
         let mut deleted = self.deleted(&theirs.offset_table);
         deleted.retain(|(_, topic, _)| deletion::follows_master(core, topic));
         // Compare the logs first: a master that has lost its store has not deleted these offsets, and this slave may
@@ -176,22 +185,27 @@ impl OffsetSync {
             }
             own.retain(|_, queues| !queues.is_empty());
         }
+
         let whole = theirs.offset_table.clone();
         self.hold_back(core, (client, master), &own, &mut theirs.offset_table).await;
         // Set only what differs, so that a concurrent commit is kept for the next round.
         for (key, queues) in &mut theirs.offset_table {
             let own = own.entry(key.clone()).or_default();
-            queues.retain(|queue_id, offset| own.insert(*queue_id, *offset) != Some(*offset));
+            queues.retain(|queue_id, offset| own.get(queue_id) != Some(&*offset));
+            own.extend(queues.iter());
         }
         core.offsets.copy_from_master(theirs);
         core.offsets.replace_skipped(&whole);
+
         self.before_last = std::mem::replace(&mut self.last, own);
         self.was_away = false;
         Ok(())
     }
 
-    /// Limits the master's offsets to those that are valid with the local log. An offset implies that the checkpoints,
-    /// retries and commits of the messages before it are stored. A lagging slave that is promoted would skip those.
+    /// Limits the master's offsets to those that are valid with the local log.
+    ///
+    /// An offset implies that the checkpoints, retries and commits of the messages before it are stored. A lagging
+    /// slave lacks those records, so after a promotion it would skip their messages.
     async fn hold_back(
         &mut self,
         core: &Core,
@@ -203,6 +217,7 @@ impl OffsetSync {
             self.ahead = None;
             return;
         }
+
         let log_end = log_end_of(core, client, master).await.ok();
         if let Some(log_end) = log_end {
             wait_for_log(core, log_end).await;
@@ -212,18 +227,22 @@ impl OffsetSync {
             self.ahead = None;
             return;
         }
-        let reached = self.ahead.take_if(|(_, log_end)| *log_end <= settled_end).unwrap_or_default().0;
+
+        let (reached, _) = self.ahead.take_if(|(_, log_end)| *log_end <= settled_end).unwrap_or_default();
         if self.ahead.is_none() {
             self.ahead = log_end.map(|log_end| (theirs.clone(), log_end));
         }
+
         theirs.retain(|key, _| {
             split_key(key).is_none_or(|(_, group)| ![transaction::GROUP, revive::GROUP].contains(&group))
         });
-        // A group without an offset would start at the end, so its first one is adopted in any case.
+        // A group without an offset would start at the end, so its first offset is adopted in any case.
         for (key, queues) in theirs {
             for (queue_id, offset) in queues {
-                let [own, reached] = [own, &reached].map(|table| table.get(key)?.get(queue_id).copied());
-                *offset = own.max(reached).map_or(*offset, |valid| valid.min(*offset));
+                let valid = offset_in(own, key, *queue_id).max(offset_in(&reached, key, *queue_id));
+                if let Some(valid) = valid {
+                    *offset = valid.min(*offset);
+                }
             }
         }
     }
@@ -233,8 +252,11 @@ impl OffsetSync {
         let mut deleted = Vec::new();
         for (key, queues) in &self.last {
             let Some((topic, group)) = split_key(key) else { continue };
-            let is_gone = |queue_id: &&i32| theirs.get(key).is_none_or(|theirs| !theirs.contains_key(queue_id));
-            deleted.extend(queues.keys().filter(is_gone).map(|queue_id| (group, topic, *queue_id)));
+            for &queue_id in queues.keys() {
+                if offset_in(theirs, key, queue_id).is_none() {
+                    deleted.push((group, topic, queue_id));
+                }
+            }
         }
         deleted
     }
@@ -250,17 +272,21 @@ impl OffsetSync {
         for (key, queues) in own {
             let Some((topic, consumer_group)) = split_key(key) else { continue };
             for (&queue_id, &offset) in queues {
-                let [theirs, last, before_last] =
-                    [theirs, &self.last, &self.before_last].map(|table| table.get(key)?.get(&queue_id).copied());
-                let is_set_there = match self.was_away {
+                let theirs = offset_in(theirs, key, queue_id);
+                let last = offset_in(&self.last, key, queue_id);
+                let before_last = offset_in(&self.before_last, key, queue_id);
+
+                let was_set_at_master = if self.was_away {
                     // The master advanced until it went down, and a crash loses only a few seconds. Only a reset goes
                     // further back.
-                    true => theirs < last.min(before_last),
-                    false => theirs != last,
+                    theirs < last.min(before_last)
+                } else {
+                    theirs != last
                 };
-                if last == Some(offset) || is_set_there {
+                if last == Some(offset) || was_set_at_master {
                     continue;
                 }
+
                 let commit_offset = Some(offset.min(end_of(topic, queue_id)));
                 if commit_offset > theirs {
                     let queue_id = Some(queue_id);
@@ -272,22 +298,29 @@ impl OffsetSync {
     }
 }
 
+fn offset_in(table: &OffsetTable, key: &str, queue_id: i32) -> Option<i64> {
+    table.get(key)?.get(&queue_id).copied()
+}
+
 /// Commits at the master. Returns an error if a retry may help; a final rejection is only logged.
 async fn commit(
     client: &Client,
     master: &str,
     header: &UpdateConsumerOffsetRequestHeader<'_>,
 ) -> Result<(), CopyError> {
-    let call = |request| async move { client.call(master, request, TIMEOUT).await.map_err(PeerError::Unreachable) };
-    let (group, topic) = (header.consumer_group, header.topic);
+    let group = header.consumer_group;
+    let topic = header.topic;
     let update = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(header).field(LOGICAL_FIELD, "false");
-    let mut response = call(update.clone()).await?;
+    let mut response = client.call(master, update.clone(), TIMEOUT).await.map_err(PeerError::Unreachable)?;
+
     if response.code == ResponseCode::SUBSCRIPTION_GROUP_NOT_EXIST {
         // The group was created at the slave. Querying it creates it at the master, with `autoCreateSubscriptionGroup`.
         let header = GetSubscriptionGroupConfigRequestHeader { group };
-        call(Request::new(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG).header(&header)).await?;
-        response = call(update).await?;
+        let query = Request::new(RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG).header(&header);
+        client.call(master, query, TIMEOUT).await.map_err(PeerError::Unreachable)?;
+        response = client.call(master, update, TIMEOUT).await.map_err(PeerError::Unreachable)?;
     }
+
     match response.code {
         ResponseCode::SUCCESS => {}
         ResponseCode::SYSTEM_BUSY => return Err(CopyError::MasterIsBusy),

@@ -23,7 +23,9 @@ pub(crate) const OFFSETS: Declaration = Declaration {
         id: Table::Offsets,
         write: |state| {
             let core = state.core;
-            history_files::write(&core.persister, &core.offsets).and(core.lite_offsets.persist(&core.store))
+            let offsets_written = history_files::write(&core.persister, &core.offsets);
+            let lite_offsets_written = core.lite_offsets.persist(&core.store);
+            offsets_written.and(lite_offsets_written)
         },
         periodic: Some(Periodic {
             interval: |all| all.offsets,
@@ -36,7 +38,10 @@ pub(crate) const OFFSETS: Declaration = Declaration {
     }),
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.core.offsets.snapshot().offset_table),
-        apply: |state, rows| decode(rows).map(|table| state.core.offsets.replace(table)),
+        apply: |state, rows| {
+            state.core.offsets.replace(decode(rows)?);
+            Ok(())
+        },
         version: None,
         feed: Some(Feed {
             revision: |core| core.offsets.revision(),
@@ -46,7 +51,8 @@ pub(crate) const OFFSETS: Declaration = Declaration {
             },
             apply: |core, rows, keys| {
                 let keys = keys.iter().flat_map(|key| row_keys(key)).collect();
-                decode_keys(rows, &keys).map(|delta| core.offsets.apply(delta))
+                core.offsets.apply(decode_keys(rows, &keys)?);
+                Ok(())
             },
         }),
         is_handed_over: true,
@@ -66,7 +72,8 @@ pub(crate) const OFFSETS: Declaration = Declaration {
     }),
 };
 
-/// Pop checkpoints are not uploaded, so a restored group continues at its oldest unacknowledged message.
+/// The offsets that are uploaded to the bucket. Pop checkpoints are not uploaded, so a restored group continues at its
+/// oldest unacknowledged message.
 fn for_restore(state: State<'_>) -> ConsumerOffsetSerializeWrapper {
     let mut offset_table = state.core.offsets.snapshot().offset_table;
     state.pops.for_each_open(|topic, group, queue_id, oldest| {
@@ -75,7 +82,8 @@ fn for_restore(state: State<'_>) -> ConsumerOffsetSerializeWrapper {
             *offset = oldest.min(*offset);
         }
     });
-    // Idle consumers advance the version by committing the same offsets.
+
+    // The version is left out, because idle consumers advance it by committing the same offsets.
     ConsumerOffsetSerializeWrapper { data_version: None, offset_table }
 }
 
@@ -86,7 +94,8 @@ pub(crate) const HISTORY: Declaration = Declaration {
         read: |state| encode(state.core.offsets.histories.snapshot()),
         apply: |state, rows| {
             let histories = &state.core.offsets.histories;
-            decode_keys(rows, &histories.differing_keys(rows)).map(|delta| histories.apply(delta))
+            histories.apply(decode_keys(rows, &histories.differing_keys(rows))?);
+            Ok(())
         },
         version: None,
         feed: Some(Feed {
@@ -95,7 +104,10 @@ pub(crate) const HISTORY: Declaration = Declaration {
                 let (Delta { changed, removed }, _) = core.offsets.histories.changes_since(old)?;
                 Some(encode(changed).map(|changed| Delta { changed, removed }))
             },
-            apply: |core, rows, keys| decode_keys(rows, keys).map(|delta| core.offsets.histories.apply(delta)),
+            apply: |core, rows, keys| {
+                core.offsets.histories.apply(decode_keys(rows, keys)?);
+                Ok(())
+            },
         }),
         is_handed_over: true,
         is_perishable: false,
@@ -108,14 +120,17 @@ pub(crate) const HISTORY: Declaration = Declaration {
 
 const RESETS_NAME: &str = "resets";
 
-/// The resets that running consumers have not been told of. Without them, their next commit would undo the reset.
-/// An outdated row moves a consumer to its group's committed offset once.
+/// The resets that running consumers have not been told of. Without this table, a consumer's next commit would undo
+/// the reset. An outdated row moves a consumer to its group's committed offset once.
 pub(super) const RESETS: Declaration = Declaration {
     name: RESETS_NAME,
     file: File::Rows(Table::RESETS),
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.core.offsets.resets()),
-        apply: |state, rows| decode(rows).map(|table| state.core.offsets.replace_resets(&table)),
+        apply: |state, rows| {
+            state.core.offsets.replace_resets(&decode(rows)?);
+            Ok(())
+        },
         version: None,
         feed: None,
         is_handed_over: true,
@@ -130,23 +145,28 @@ pub(super) const RESETS: Declaration = Declaration {
 /// Applies the master's rows only when they change. A consumer that reads here would otherwise go back after each copy.
 async fn copy_resets(master: Master<'_>, session: &mut Session) -> Result<(), CopyError> {
     let offsets = &master.state.core.offsets;
-    let known = session.resets.clone().map_or_else(|| encode(offsets.resets()), Ok).map_err(CopyError::Resets)?;
+    let known = match &session.resets {
+        Some(rows) => rows.clone(),
+        None => encode(offsets.resets()).map_err(CopyError::Resets)?,
+    };
+
     let rows = match session.fetch_rows(master, RESETS_NAME, &known).await? {
         Fetched::Rows(rows) => rows,
-        // Such a master would never clear them.
+        // A master that does not offer the table would never clear this slave's resets.
         Fetched::Unknown if !known.is_empty() => Rows::new(),
         Fetched::Unknown | Fetched::Unchanged => {
             session.resets = Some(known);
             return Ok(());
         }
     };
+
     session.resets = Some(adopt_resets(offsets, &known, &rows).map_err(CopyError::Resets)?);
     master.state.core.persister.changed(Table::RESETS);
     Ok(())
 }
 
-/// Returns the rows that are now in effect. They leave out a reset that has overtaken its offset, so that the next copy
-/// fetches it again.
+/// Applies the master's resets, and returns the rows that are now in effect. A reset that has arrived before its offset
+/// is left out, so that the next copy fetches it again.
 fn adopt_resets(offsets: &Offsets, known: &Rows, rows: &Rows) -> serde_json::Result<Rows> {
     let mut resets = decode::<BTreeSet<i32>>(rows)?;
     resets.retain(|key, queue_ids| {
@@ -154,6 +174,7 @@ fn adopt_resets(offsets: &Offsets, known: &Rows, rows: &Rows) -> serde_json::Res
         queue_ids.retain(|queue_id| offsets.get(group, topic, *queue_id).is_some());
         !queue_ids.is_empty()
     });
+
     if resets != decode(known)? {
         offsets.replace_resets(&resets);
     }

@@ -94,7 +94,7 @@ pub(crate) trait Link: Sync {
 
     fn client(&self) -> &Client;
 
-    /// `None` while no master is known, or its log may be another.
+    /// The master's address; `None` while no master is known, or while its log may differ from this slave's.
     fn master_address(&self) -> Option<String>;
 
     /// Whether the local log is proven to be a part of the master's.
@@ -120,6 +120,7 @@ pub(super) fn text_of(version: DataVersion) -> Result<String, CopyError> {
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
+/// The size of a paged table, which a response reports in this field.
 pub(super) fn total_of(response: &Response, field: &str) -> Option<usize> {
     response.fields.get(field).and_then(|total| total.parse().ok())
 }
@@ -137,6 +138,7 @@ pub(crate) async fn status_with_last_record(client: &Client, address: &str) -> R
     Ok(BrokerStatus::parse(&info.table))
 }
 
+/// Sends a request without fields, and parses the JSON body of its response.
 pub(crate) async fn fetch<T: DeserializeOwned>(
     client: &Client,
     master: &str,
@@ -145,6 +147,7 @@ pub(crate) async fn fetch<T: DeserializeOwned>(
     call(client, master, Request::new(code)).await.map(|(body, _)| body)
 }
 
+/// Sends a request. Returns the parsed JSON body, and the response for its fields.
 pub(crate) async fn call<T: DeserializeOwned>(
     client: &Client,
     master: &str,
@@ -161,8 +164,10 @@ pub(crate) fn check_success(response: &Response) -> Result<(), PeerError> {
     Err(PeerError::Rejected { code: response.code, remark: response.remark.clone().unwrap_or_default() })
 }
 
+/// Parses the JSON body of a successful response.
 pub(crate) fn body_of<T: DeserializeOwned>(response: &Response) -> Result<T, PeerError> {
     check_success(response)?;
+
     // An empty body means an empty table, for example from a broker that never had a delayed message.
     let body = if response.body.is_empty() { b"{}" as &[u8] } else { &response.body };
     Ok(json::from_slice(body).map_err(Malformed::Body)?)
@@ -173,7 +178,7 @@ pub(crate) fn for_own_topic(core: &Core, topic: &str, request: Request) -> Reque
     request.field(LOGICAL_FIELD, "false").field(IDENTITY_FIELD, &core.deletions.identity(topic).to_string())
 }
 
-/// Where a queue ends at another broker; `None` if that does not know.
+/// Where a queue ends at another broker; `None` if that broker does not know.
 pub(crate) async fn queue_end(
     core: &Core,
     client: &Client,
@@ -186,8 +191,10 @@ pub(crate) async fn queue_end(
     if response.code == ResponseCode::SYSTEM_ERROR {
         return Ok(None);
     }
+
     check_success(&response)?;
-    Ok(Some(response.header::<OffsetResponseHeader>().map_err(Malformed::Header)?.offset))
+    let header: OffsetResponseHeader = response.header().map_err(Malformed::Header)?;
+    Ok(Some(header.offset))
 }
 
 /// Whether the local commit log reaches the master's current end offset within [`CATCH_UP_TIMEOUT`].
@@ -197,6 +204,7 @@ pub(crate) async fn has_log_of(core: &Core, client: &Client, master: &str) -> bo
     core.settled_log_end() >= log_end
 }
 
+/// Waits until the local commit log reaches `log_end`, for at most [`CATCH_UP_TIMEOUT`].
 pub(super) async fn wait_for_log(core: &Core, log_end: i64) {
     let deadline = tokio::time::Instant::now() + CATCH_UP_TIMEOUT;
     while core.settled_log_end() < log_end && tokio::time::Instant::now() < deadline {
@@ -206,10 +214,12 @@ pub(super) async fn wait_for_log(core: &Core, log_end: i64) {
 
 /// Queries the end offset of the master's commit log. All deliveries that the master has reported precede it.
 pub(crate) async fn log_end_of(core: &Core, client: &Client, master: &str) -> Result<i64, PeerError> {
-    // RocketMQ reads its whole timer wheel for the runtime information, but outside controller mode it has no epochs.
+    // The epochs are cheaper, because RocketMQ reads its whole timer wheel for the runtime information. But RocketMQ has
+    // epochs only in controller mode.
     if core.role.is_elected() {
         let epochs: EpochEntryCache = fetch(client, master, RequestCode::GET_BROKER_EPOCH_CACHE).await?;
         return Ok(epochs.max_offset);
     }
+
     status(client, master).await?.log_end.ok_or(PeerError::Malformed(Malformed::NoLogEnd))
 }

@@ -1,4 +1,4 @@
-//! Copies the tables from a master that writes no journal, and serves GET_TABLE_ROWS (29030) for what
+//! Copies the tables from a master that writes no journal, and serves GET_TABLE_ROWS (29030) for the tables that
 //! RocketMQ has no request for.
 
 use std::sync::atomic::Ordering;
@@ -51,7 +51,7 @@ pub(crate) struct Session {
 
 /// A table of the master.
 pub(super) enum Fetched {
-    /// The master does not offer it.
+    /// The master does not offer the table.
     Unknown,
     Unchanged,
     Rows(Rows),
@@ -59,7 +59,10 @@ pub(super) enum Fetched {
 
 impl Session {
     pub(crate) fn new(state: State<'_>) -> Session {
-        let (deletions, offsets) = (Follower::new(state), OffsetSync::new(state.core));
+        // The follower comes first, because it applies deletions to the offsets.
+        let deletions = Follower::new(state);
+        let offsets = OffsetSync::new(state.core);
+
         Session {
             topics: Cursor::default(),
             groups: Cursor::default(),
@@ -109,10 +112,11 @@ impl Session {
     ) -> Result<(), CopyError> {
         let master = Master { link, state: link.state(), client: link.client(), address };
         let wanted_users = version.and_then(|version| version.users);
-        // Their own task reports a failure.
+        // A failure to copy the users is reported by their own task.
         if wanted_users.is_some() && wanted_users != self.copied_users && users::copy(link, address).await {
             self.copied_users = wanted_users;
         }
+
         for table in tables {
             match table.polling {
                 Polling::Rows => self.copy_rows(master, table).await?,
@@ -120,23 +124,29 @@ impl Session {
                 Polling::Task(..) | Polling::With(_) | Polling::No(_) => {}
             }
         }
-        version.inspect(|version| self.note_copied(master.state.core, version));
+
+        if let Some(version) = &version {
+            self.note_copied(master.state.core, version);
+        }
         Ok(())
     }
 
     fn note_copied(&mut self, core: &Core, version: &Version) {
-        if std::mem::replace(&mut self.copied_offsets, version.offsets) != version.offsets {
+        if self.copied_offsets != version.offsets {
+            self.copied_offsets = version.offsets;
             core.persister.changed(Table::Offsets);
         }
-        if let Some((term_id, revision)) = version.revision.filter(|_| self.copied_users == version.users)
+
+        if self.copied_users == version.users
+            && let Some((term_id, revision)) = version.revision
             && core.lineage.note_copied(term_id, revision)
         {
             core.persister.changed(lineage::FILE);
         }
     }
 
-    /// The master's version, if it reports one. It responds when it has another request than the `served` one, or after
-    /// `wait`.
+    /// Queries the master's version; `None` if the master reports none. The master responds as soon as its latest
+    /// request for a copy differs from `served`, or else after `wait`.
     pub(crate) async fn master_version(
         &mut self,
         link: &dyn Link,
@@ -156,12 +166,14 @@ impl Session {
         let access = table.rows();
         let invalid = |error| CopyError::Rows { table: table.name, error };
         let own = (access.read)(master.state).map_err(invalid)?;
+
         match self.fetch_rows(master, table.name, &own).await? {
             Fetched::Unknown | Fetched::Unchanged => Ok(()),
             Fetched::Rows(rows) => (access.apply)(master.state, &rows).map_err(invalid),
         }
     }
 
+    /// Fetches all pages of a table, unless the master's rows equal this slave's `own`.
     pub(super) async fn fetch_rows(
         &mut self,
         master: Master<'_>,
@@ -170,6 +182,7 @@ impl Session {
     ) -> Result<Fetched, CopyError> {
         let mut query = Query { fingerprint: Some(rows::fingerprint(own)), ..Query::of(name) };
         let mut all = Rows::new();
+
         for _ in 0..PAGES_MAX {
             match self.fetch(master, &query).await? {
                 Page::Unchanged => return Ok(Fetched::Unchanged),
@@ -180,7 +193,8 @@ impl Session {
                 }
                 _ => return Ok(Fetched::Unknown),
             }
-            (query.fingerprint, query.after) = (None, all.keys().next_back().cloned());
+            query.fingerprint = None;
+            query.after = all.keys().next_back().cloned();
         }
         Err(TooManyPages::Rows { table: name }.into())
     }
@@ -189,6 +203,7 @@ impl Session {
         if self.master_without_rows.as_deref() == Some(master.address) {
             return Ok(Page::Unknown);
         }
+
         let page = query.send(master.client, master.address, TIMEOUT).await?;
         if page.is_none() {
             self.master_without_rows = Some(master.address.to_owned());
@@ -204,8 +219,9 @@ pub(crate) struct Version {
     pub(crate) tables: i64,
     /// The number of the master's latest [request for a copy](crate::core::copy_requests).
     pub(crate) request: u64,
-    /// Each of these changes when a request needs that table too. Release 0.4.0 sends neither, and no `revision`.
+    /// Changes when a request needs the users too. Release 0.4.0 sends neither this field nor the next two.
     users: Option<u64>,
+    /// Changes when a request needs the offsets too.
     offsets: Option<u64>,
     /// The id of the master's term, and the [revision](crate::metadata::lineage) of its tables.
     revision: Option<(u64, u64)>,
@@ -213,19 +229,27 @@ pub(crate) struct Version {
 
 fn version(core: &Core) -> serde_json::Result<Version> {
     let requests = &core.members.copy_requests;
-    // In the reverse order of their changes, so that a slave never claims more than it has copied.
-    let (request, revision) = (requests.latest(), core.lineage.latest().map(|(term, revision)| (term.id, revision)));
-    let [users, offsets] = [&requests.users, &requests.offsets].map(|count| Some(count.load(Ordering::Acquire)));
+    // These values are read in the reverse order of their changes, so that a slave never claims more than it has copied.
+    let request = requests.latest();
+    let revision = core.lineage.latest().map(|(term, revision)| (term.id, revision));
+    let users = Some(requests.users.load(Ordering::Acquire));
+    let offsets = Some(requests.offsets.load(Ordering::Acquire));
     let revisions = [("topics".to_owned(), core.topics.revision()), ("groups".to_owned(), core.groups.revision())];
-    let tables =
-        rows::fingerprint(&rows::encode(revisions)?) ^ revision.map_or(0, |(term_id, _)| term_id.cast_signed());
+
+    let term_id = revision.map_or(0, |(term_id, _)| term_id.cast_signed());
+    let tables = rows::fingerprint(&rows::encode(revisions)?) ^ term_id;
     Ok(Version { tables, request, users, offsets, revision })
 }
 
 /// Copies the tables that have their own interval, until the future is dropped.
 pub(crate) async fn run_tasks(link: &dyn Link) {
-    let task = |table: &Declaration| if let Polling::Task(_, run) = table.polling { Some(run(link)) } else { None };
-    let mut tasks = Vec::from_iter(TABLES.iter().filter_map(task));
+    let mut tasks = Vec::new();
+    for table in TABLES {
+        if let Polling::Task(_, run) = table.polling {
+            tasks.push(run(link));
+        }
+    }
+
     std::future::poll_fn(|context| {
         tasks.retain_mut(|task| task.as_mut().poll(context).is_pending());
         if tasks.is_empty() { Poll::Ready(()) } else { Poll::Pending }
@@ -238,7 +262,7 @@ pub(crate) async fn run_tasks(link: &dyn Link) {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Query {
     table: String,
-    /// Of the rows that the slave has.
+    /// The fingerprint of the rows that the slave has.
     fingerprint: Option<i64>,
     /// The last key of the previous page.
     after: Option<String>,
@@ -261,7 +285,7 @@ pub(crate) struct Query {
     lite_backlog: Option<backlog::Question>,
 }
 
-/// The body of its response.
+/// The body of the response to GET_TABLE_ROWS.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Page {
@@ -302,7 +326,10 @@ impl Query {
 
     /// If this queries the [`Version`]: the request that the slave has served, and how long to wait for another.
     pub(crate) fn long_poll(&self) -> Option<(Option<u64>, Duration)> {
-        (self.table == VERSION).then(|| (self.served, Duration::from_millis(self.wait_ms.unwrap_or(0))))
+        if self.table != VERSION {
+            return None;
+        }
+        Some((self.served, Duration::from_millis(self.wait_ms.unwrap_or(0))))
     }
 
     /// Returns `None` if the other broker does not support the request.
@@ -313,14 +340,16 @@ impl Query {
         timeout: Duration,
     ) -> Result<Option<Page>, CopyError> {
         let body = serde_json::to_vec(self).map_err(CopyError::EncodeRequest)?;
-        let response = client.call(address, Request::new(RequestCode::GET_TABLE_ROWS).body(body), timeout);
-        let response = response.await.map_err(PeerError::Unreachable)?;
-        // A master may require more permissions for a code that it does not know. If this broker lacks those for the
-        // rows themselves, its request for the offsets fails too, and is reported.
+        let request = Request::new(RequestCode::GET_TABLE_ROWS).body(body);
+        let response = client.call(address, request, timeout).await.map_err(PeerError::Unreachable)?;
+
+        // A master may require more permissions for a code that it does not know. If this broker really lacks the
+        // permission to read the rows, its request for the offsets fails too, and that failure is reported.
         if [ResponseCode::REQUEST_CODE_NOT_SUPPORTED, ResponseCode::NO_PERMISSION].contains(&response.code) {
             return Ok(None);
         }
         peer::check_success(&response)?;
+
         match serde_json::from_slice(&response.body) {
             Ok(Page::Unavailable(remark)) => Err(CopyError::Postponed { remark }),
             Ok(page) => Ok(Some(page)),
@@ -363,10 +392,9 @@ impl Query {
         if self.fingerprint.is_some_and(|fingerprint| fingerprint == rows::fingerprint(rows)) {
             return Page::Unchanged;
         }
-        match rows::page(rows, self.after.as_deref()) {
-            (page, true) => Page::Last(page),
-            (page, false) => Page::Part(page),
-        }
+
+        let (page, is_last) = rows::page(rows, self.after.as_deref());
+        if is_last { Page::Last(page) } else { Page::Part(page) }
     }
 }
 

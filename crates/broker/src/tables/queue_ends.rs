@@ -12,7 +12,7 @@ use super::error::Unavailable;
 use crate::core::Core;
 use crate::metadata::topics::is_compacted;
 
-/// A page ends with the topic that takes it to this many queues, each of which may take reads from the disk.
+/// A page gets no further topic once it has this many queues. Each queue may take reads from the disk.
 const PAGE_QUEUES: usize = 16_384;
 /// The number of LMQ ends in a page, each of which takes up to 44 bytes.
 const PAGE_LMQS: usize = 50_000;
@@ -24,19 +24,21 @@ pub(crate) type QueueEnds = BTreeMap<String, TopicEnds>;
 pub(crate) struct TopicEnds {
     pub(crate) is_batch: bool,
     pub(crate) is_compacted: bool,
-    /// Whether the broker knows where all of its queues ended.
+    /// Whether the broker knows where all of the topic's queues ended.
     pub(crate) is_complete: bool,
-    /// By queue id.
+    /// The end offset of each queue, by queue id.
     pub(crate) ends: BTreeMap<i32, i64>,
 }
 
-/// The next topics after a name that have queues or are awaited. The last page is empty. May wait for the disk.
+/// The page of topics that follows the name `after`. It lists the topics that have queues or are awaited. The last page
+/// is empty. May wait for the disk.
 pub(super) fn page(core: &Core, log_offset: i64, after: &str) -> Result<QueueEnds, Unavailable> {
     let store = &core.store;
     let awaited = store.awaited_topics();
     if awaited.is_open || store.log_max_offset() < log_offset {
         return Err(Unavailable::UnknownEnds);
     }
+
     let queues = store.queues();
     let stored = queues.iter().map(|queue| queue.topic.as_str());
     let mut topics = Vec::from_iter(stored.chain(awaited.topics.keys().map(String::as_str)));
@@ -54,10 +56,11 @@ pub(super) fn page(core: &Core, log_offset: i64, after: &str) -> Result<QueueEnd
             ends: BTreeMap::new(),
         };
         for queue in store.queues_of(topic) {
-            let later = store.offsets_in_log(&queue, 0, log_offset..log_offset.saturating_add(1));
-            row.ends.insert(queue.queue_id, later?.start);
+            let later = store.offsets_in_log(&queue, 0, log_offset..log_offset.saturating_add(1))?;
+            row.ends.insert(queue.queue_id, later.start);
             row.is_batch = queue.queue_type == QueueType::Batch;
         }
+
         queue_count += row.ends.len();
         page.insert(topic.to_owned(), row);
         if queue_count >= PAGE_QUEUES {

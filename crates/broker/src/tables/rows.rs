@@ -14,12 +14,13 @@ use super::State;
 use crate::core::Core;
 use crate::metadata::change_feed::Revision;
 
-/// A page ends with the row that takes it to this size, which is far below the size of a frame.
+/// A page gets no further row once it has this size, which is far below the size of a frame.
 pub(super) const PAGE_BYTES: usize = 4 << 20;
 
 /// The values of a table as JSON, by key.
 pub(crate) type Rows = BTreeMap<String, Box<RawValue>>;
 
+/// How a table is read and replaced as rows.
 pub(crate) struct RowAccess {
     pub(crate) read: fn(State<'_>) -> Result<Rows>,
     /// Replaces the whole table.
@@ -64,11 +65,13 @@ pub(super) fn decode_keys<T: DeserializeOwned>(
     rows: &Rows,
     keys: &BTreeSet<String>,
 ) -> Result<Delta<BTreeMap<String, T>>> {
-    let (mut changed, mut removed) = (BTreeMap::new(), Vec::new());
+    let mut changed = BTreeMap::new();
+    let mut removed = Vec::new();
     for key in keys {
-        match rows.get(key) {
-            Some(value) => drop(changed.insert(key.clone(), serde_json::from_str(value.get())?)),
-            None => removed.push(key.clone()),
+        if let Some(value) = rows.get(key) {
+            changed.insert(key.clone(), serde_json::from_str(value.get())?);
+        } else {
+            removed.push(key.clone());
         }
     }
     Ok(Delta { changed, removed })
@@ -76,8 +79,11 @@ pub(super) fn decode_keys<T: DeserializeOwned>(
 
 /// The next rows after a key, and whether they are the last.
 pub(crate) fn page(rows: &Rows, after: Option<&str>) -> (Rows, bool) {
-    let (mut page, mut bytes) = (Rows::new(), 0);
-    for (key, value) in rows.range::<str, _>((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)) {
+    let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+    let mut page = Rows::new();
+    let mut bytes = 0;
+
+    for (key, value) in rows.range::<str, _>((start, Bound::Unbounded)) {
         if bytes >= PAGE_BYTES {
             return (page, false);
         }
@@ -87,7 +93,7 @@ pub(crate) fn page(rows: &Rows, after: Option<&str>) -> (Rows, bool) {
     (page, true)
 }
 
-/// Equal for equal rows, in every release.
+/// A hash of the rows, which must be the same in every release.
 pub(super) fn fingerprint(rows: &Rows) -> i64 {
     let texts = rows.iter().flat_map(|(key, value)| [key, "\0", value.get(), "\0"]);
     crate::metadata::history_files::stable_hash(texts.flat_map(str::bytes))

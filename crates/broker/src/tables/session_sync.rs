@@ -1,7 +1,8 @@
 //! Copies the offsets of LMQ groups, or sessions, from the master to a slave.
 //!
-//! A few of them come with the other offsets. Of many, a slave copies one part at a time, and from then on only the
-//! changes. It sends none to the master: the MQTT gateway commits only at the broker with the id 0.
+//! If the master has few sessions, they come with the other offsets. If it has many, a slave copies them one part at a
+//! time, and from then on only the changes. A slave sends no sessions to the master, because the MQTT gateway commits
+//! only at the broker with the id 0.
 
 use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
 use raptormq_protocol::change_log::Delta;
@@ -27,7 +28,7 @@ pub(super) struct SessionSync {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SessionChanges {
     revision: Revision,
-    /// A deleted row is empty. `None` if the changes are not known, or do not fit in a response.
+    /// The changed rows; a deleted row is empty. `None` if the changes are not known, or do not fit in a response.
     rows: Option<OffsetTable>,
 }
 
@@ -41,25 +42,31 @@ impl SessionChanges {
 }
 
 impl SessionSync {
-    /// `included` came with the other offsets, unless the master has divided its sessions into `part_count` parts.
+    /// Copies the sessions once. If `part_count` is 0, they came with the other offsets, and are `included`. Otherwise
+    /// the master has divided them into that many parts.
     pub(super) async fn copy(
         &mut self,
         master: Master<'_>,
         included: OffsetTable,
         part_count: u32,
     ) -> Result<(), CopyError> {
-        let (core, revisions) = (master.state.core, self.revisions.take());
+        let core = master.state.core;
+        let revisions = self.revisions.take();
         if part_count == 0 {
             adopt(master, Some(Selection::SESSIONS), included).await;
             return Ok(());
         }
-        // Only a complete copy undoes what has changed here.
-        let is_unchanged = |own| changed_sessions(core, own).is_some_and(|(rows, _)| rows.is_empty());
-        let since = revisions.filter(|(_, own)| is_unchanged(*own)).map(|(theirs, _)| theirs);
+
+        // If sessions have changed at this slave, only a complete copy undoes those changes.
+        let since = match revisions {
+            Some((theirs, own)) if is_unchanged_since(core, own) => Some(theirs),
+            _ => None,
+        };
         let (revision, rows) = match Query::sessions(since).send(master.client, master.address, SCAN_TIMEOUT).await? {
             Some(Page::Sessions(SessionChanges { revision, rows })) => (Some(revision), rows),
             _ => (None, None),
         };
+
         let mut is_equal = true;
         if let Some(rows) = rows {
             is_equal = adopt(master, None, rows).await;
@@ -69,9 +76,16 @@ impl SessionSync {
                 is_equal &= adopt(master, Some(Selection::Sessions { part, count: part_count }), rows).await;
             }
         }
-        self.revisions = revision.filter(|_| is_equal).map(|theirs| (theirs, core.offsets.revision()));
+
+        if is_equal && let Some(theirs) = revision {
+            self.revisions = Some((theirs, core.offsets.revision()));
+        }
         Ok(())
     }
+}
+
+fn is_unchanged_since(core: &Core, old: Revision) -> bool {
+    changed_sessions(core, old).is_some_and(|(rows, _)| rows.is_empty())
 }
 
 fn changed_sessions(core: &Core, old: Revision) -> Option<(OffsetTable, Revision)> {
@@ -81,8 +95,8 @@ fn changed_sessions(core: &Core, old: Revision) -> Option<(OffsetTable, Revision
     Some((changed, revision))
 }
 
-/// Replaces the selected sessions, or else those in the table, with the master's. Returns `false` if it has kept any: a
-/// master that has lost its store has not deleted them.
+/// Replaces the selected sessions with the master's. Without a selection, only the sessions in `offset_table` are
+/// replaced. Returns `false` if this slave has kept sessions that the master lacks.
 async fn adopt(master: Master<'_>, selection: Option<Selection>, offset_table: OffsetTable) -> bool {
     let offsets = &master.state.core.offsets;
     let mut deleted = offsets.absent_from(selection, &offset_table);
@@ -91,10 +105,13 @@ async fn adopt(master: Master<'_>, selection: Option<Selection>, offset_table: O
     if deleted.is_empty() {
         return true;
     }
-    let is_proven = master.link.has_same_log().await;
-    if is_proven {
-        let deleted = deleted.iter().map(|(group, topic, queue_id)| (&**group, &**topic, *queue_id));
-        deletion::remove_offsets_deleted_at_master(master.state.pops, &Vec::from_iter(deleted));
+
+    // Compare the logs first: a master that has lost its store has not deleted these sessions.
+    if !master.link.has_same_log().await {
+        return false;
     }
-    is_proven
+
+    let deleted = deleted.iter().map(|(group, topic, queue_id)| (&**group, &**topic, *queue_id));
+    deletion::remove_offsets_deleted_at_master(master.state.pops, &Vec::from_iter(deleted));
+    true
 }

@@ -87,17 +87,14 @@ pub(crate) const TOPICS: Declaration = Declaration {
 async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), CopyError> {
     let core = state.core;
     let known = core.topics.version();
-    let is_changed = |first: &mut TopicConfigAndMappingSerializeWrapper| {
-        // The first page has all mappings. RocketMQ also changes them without changing the version of the topics.
-        let is_remapped =
-            core.topics.replace_mappings(std::mem::take(&mut first.topic_queue_mapping_detail_map), core.now_ms());
-        if is_remapped {
-            core.topics_changed();
-        }
-        is_remapped || first.data_version != known
-    };
     let request = cursor.add_to(Request::new(RequestCode::GET_ALL_TOPIC_CONFIG), known);
-    let Some((all, version, response)) = fetch_with(client, master, request, is_changed).await? else { return Ok(()) };
+    let fetched = fetch_with(client, master, request, |first_page| {
+        // RocketMQ also changes the mappings without changing the version of the topics.
+        let is_remapped = adopt_mappings(core, first_page);
+        is_remapped || first_page.data_version != known
+    });
+    let Some((all, version, response)) = fetched.await? else { return Ok(()) };
+
     let count = all.len();
     if let Some(removed) = cursor.advance(&response, version)? {
         core.topics.copy_changes(Delta { changed: all, removed }, known, version);
@@ -107,6 +104,16 @@ async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor:
         core.topics_changed();
     }
     Ok(())
+}
+
+/// Takes the master's queue mappings, which are all in the first page. Returns whether they have changed.
+fn adopt_mappings(core: &Core, first_page: &mut TopicConfigAndMappingSerializeWrapper) -> bool {
+    let mappings = std::mem::take(&mut first_page.topic_queue_mapping_detail_map);
+    let has_changed = core.topics.replace_mappings(mappings, core.now_ms());
+    if has_changed {
+        core.topics_changed();
+    }
+    has_changed
 }
 
 /// All topics of another broker; `None` if `is_wanted` rejects the first page.
@@ -128,6 +135,7 @@ async fn fetch_with(
 ) -> Result<Option<(BTreeMap<String, TopicConfig>, DataVersion, Response)>, CopyError> {
     let mut all = BTreeMap::new();
     let mut version: Option<DataVersion> = None;
+
     for _ in 0..PAGES_MAX {
         let text = version.map(text_of).transpose()?;
         let header = GetAllTopicConfigRequestHeader {
@@ -137,6 +145,7 @@ async fn fetch_with(
         };
         let request = request.clone().header(&header);
         let (mut page, response): (TopicConfigAndMappingSerializeWrapper, _) = call(client, address, request).await?;
+
         if version.is_none() && !is_wanted(&mut page) {
             return Ok(None);
         }
@@ -145,8 +154,10 @@ async fn fetch_with(
             all.clear();
         }
         version = Some(page.data_version);
+
         let is_empty = page.topic_config_table.is_empty();
         all.extend(page.topic_config_table);
+
         // A broker that sends no total does not support paging, so this is the whole table.
         let total = total_of(&response, "totalTopicNum");
         if is_empty || total.is_none_or(|total| all.len() >= total) {

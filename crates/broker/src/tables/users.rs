@@ -19,7 +19,7 @@ use crate::core::Core;
 use crate::core::access_control::Access;
 use crate::core::obstacle::CANNOT_DECRYPT;
 
-/// A single row, so that a master without user management does not delete the other members' users.
+/// All users are one row, so that a master without user management does not delete the other members' users.
 pub(crate) const USERS: Declaration = Declaration {
     name: "users",
     file: File::Own("auth.json"),
@@ -102,6 +102,7 @@ fn apply_row(access: &Access, row: Row) -> Result<(), UnreadableUsers> {
         Row::Sealed(sealed) => sealed.open(access.control.inner.as_ref(), &known),
     };
     let of_group = of_group.ok_or(UnreadableUsers::CannotDecrypt)?;
+
     access.file.follow(&access.control, |table| *table = of_group);
     access.file.note_initial(&access.control);
     Ok(())
@@ -111,11 +112,13 @@ fn apply_row(access: &Access, row: Row) -> Result<(), UnreadableUsers> {
 async fn run(link: &dyn Link) {
     let access = &link.state().core.access;
     let mut warning = LastWarning::default();
+
     while access.control.users().is_some() {
         let Some(master) = link.master_address() else {
             tokio::time::sleep(INTERVAL_SHORT).await;
             continue;
         };
+
         let copied = try_copy(link, &master).await;
         if let Err(error) = &copied {
             if warning.is_new(error) {
@@ -125,6 +128,7 @@ async fn run(link: &dyn Link) {
         } else {
             warning.clear();
         }
+
         // A master without users is not a failed copy: a rolling restart that enables authentication at the slaves
         // first must be able to proceed to the master.
         match copied {
@@ -135,7 +139,7 @@ async fn run(link: &dyn Link) {
     }
 }
 
-/// Copies now, and returns whether this slave has any users that the master has.
+/// Copies the users now. Returns whether this slave then has the master's users, or the master manages none.
 pub(super) async fn copy(link: &dyn Link, master: &str) -> bool {
     match try_copy(link, master).await {
         Ok(false) => matches!(try_copy(link, master).await, Ok(true)),
@@ -144,11 +148,14 @@ pub(super) async fn copy(link: &dyn Link, master: &str) -> bool {
     }
 }
 
-/// Returns `false` if the users have changed here since the master responded. `mqadmin -c` changes slaves too.
+/// Copies the users once. Returns `false`, and copies nothing, if this slave's users changed during the request.
+/// That happens because `mqadmin -c` changes slaves too.
 async fn try_copy(link: &dyn Link, master: &str) -> Result<bool, UsersError> {
     let access = &link.state().core.access;
     let Some(before) = access.control.users() else { return Ok(true) };
-    let (of_master, mut is_copied) = (fetch(access, link.client(), master).await?, false);
+    let of_master = fetch(access, link.client(), master).await?;
+
+    let mut is_copied = false;
     access.file.replace(&access.control, |table| {
         is_copied = table.users == *before;
         if is_copied {
@@ -158,11 +165,12 @@ async fn try_copy(link: &dyn Link, master: &str) -> Result<bool, UsersError> {
     Ok(is_copied)
 }
 
-/// The users of another broker of the group; `None` unless both manage users.
+/// The users of another broker of the group; `None` unless both brokers manage users.
 pub(crate) async fn of_peer(core: &Core, client: &Client, address: &str) -> Result<Option<UserTable>, UsersError> {
     if core.access.control.users().is_none() {
         return Ok(None);
     }
+
     match fetch(&core.access, client, address).await {
         Err(UsersError::NoUsers) => Ok(None),
         fetched => fetched.map(Some),
@@ -177,21 +185,22 @@ pub(crate) fn split(users: &Users) -> serde_json::Result<Rows> {
 
 /// Replaces the users with rows from [`split`].
 pub(super) fn replace(core: &Core, rows: &Rows) -> serde_json::Result<()> {
-    let all =
-        serde_json::from_value(serde_json::json!({ "users": Vec::from_iter(decode::<Value>(rows)?.into_values()) }))?;
+    let users: Vec<Value> = decode::<Value>(rows)?.into_values().collect();
+    let all = serde_json::from_value(serde_json::json!({ "users": users }))?;
     core.access.file.replace(&core.access.control, |table| table.users = all);
     Ok(())
 }
 
-/// Adds the revisions of a broker whose users were merged into this one's.
+/// Adds the revisions of a broker whose users were merged into this broker's users.
 pub(crate) fn add_revisions(core: &Core, theirs: &UserTable) {
     core.access.file.follow(&core.access.control, |table| table.revisions.raise_to(&theirs.revisions));
 }
 
-/// The master's users. Its address comes from a name server, so it must prove that it knows this broker's password.
+/// Fetches the master's users. The master's address comes from a name server, so the master must prove that it knows
+/// this broker's password.
 async fn fetch(access: &Access, client: &Client, master: &str) -> Result<UserTable, UsersError> {
-    let users =
-        list(client, master, Request::new(RequestCode::AUTH_LIST_USER).field(UserTable::REQUEST_FIELD, "true")).await?;
+    let request = Request::new(RequestCode::AUTH_LIST_USER).field(UserTable::REQUEST_FIELD, "true");
+    let users = list(client, master, request).await?;
     let (table, are_acls_sealed) = match UserTable::from_response(&users.body)? {
         Some(table) => (table, users.was_sealed()),
         None => {
@@ -200,6 +209,7 @@ async fn fetch(access: &Access, client: &Client, master: &str) -> Result<UserTab
             (UserTable::unrecorded(all), acls.was_sealed())
         }
     };
+
     let is_proven = match &access.control.inner {
         // A peer in between may have passed one request on to the real master, and responded to the other itself.
         Some(_) if users.was_sealed() => are_acls_sealed,

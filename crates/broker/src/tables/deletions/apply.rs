@@ -12,7 +12,8 @@ use crate::core::Core;
 use crate::metadata::topic_deletions::{Deletion, DeletionTable, FILE, queue_end};
 use crate::tables::{State, TABLES};
 
-/// How often a master records a deletion again because a send that was validated before it was appended after it.
+/// The maximum number of times that a master records one deletion. A send that was validated before the deletion may be
+/// appended after it, and then the deletion must be recorded again.
 const ATTEMPTS_MAX: usize = 16;
 
 /// Removes what belongs to the topic that had this name before the deletion, and gives the name its new identity.
@@ -24,11 +25,14 @@ fn apply(state: State<'_>, topic: &str, deletion: Deletion) -> io::Result<bool> 
     if deletion.log_offset <= core.deletions.identity(topic) {
         return Ok(true);
     }
-    // First, because some tables note where the queues ended. Tables that were copied after the deletion stay.
+
+    // The tables are cleared before the messages, because some tables note where the queues ended. Tables that were
+    // copied after the deletion already reflect it, and are left alone.
     if deletion.queue_end.is_none_or(|end| end > log::reflected_end(core)) {
         clear_tables(state, topic);
     }
     let is_deleted = delete_messages(core, topic, deletion)?;
+
     core.deletions.insert(topic, deletion);
     core.persister.rules_changed();
     core.persister.changed(FILE);
@@ -36,13 +40,16 @@ fn apply(state: State<'_>, topic: &str, deletion: Deletion) -> io::Result<bool> 
 }
 
 fn clear_tables(state: State<'_>, topic: &str) {
-    TABLES.iter().for_each(|table| table.topic_deleted.run(state, topic));
+    for table in TABLES {
+        table.topic_deleted.run(state, topic);
+    }
 }
 
 fn delete_messages(core: &Core, topic: &str, deletion: Deletion) -> io::Result<bool> {
-    let (store, had_batch_queues) = (&core.store, queue_type(core, topic) == Some(QueueType::Batch));
-    let deleted = store.delete_topic_before(topic, deletion.log_offset);
+    let had_batch_queues = queue_type(core, topic) == Some(QueueType::Batch);
+    let deleted = core.store.delete_topic_before(topic, deletion.log_offset);
     core.topics.reopen_queues(topic);
+
     // The old queues have ignored any records of a new topic with simple queues.
     if had_batch_queues && core.role.master.get().is_none() && queue_type(core, topic).is_none() {
         rebuild_queues(core, topic, QueueType::Simple, deletion)?;
@@ -60,16 +67,18 @@ fn rebuild_queues(core: &Core, topic: &str, queue_type: QueueType, deletion: Del
     rebuilt
 }
 
-/// Rebuilds the queues of recreated topics that have got the `queue.type` of the deleted ones. Unless the topics'
-/// settings `are_current`, the records decide the type.
+/// Rebuilds the queues of each recreated topic that has inherited the `queue.type` of the deleted topic. If the topics'
+/// settings `are_current`, they decide the type. Otherwise the records do.
 pub(super) fn correct_queue_types(core: &Core, are_current: bool) -> io::Result<()> {
     for (topic, deletion) in core.deletions.applied() {
-        if let Some((found, known)) = queue_type(core, &topic).zip(core.topics.get(&topic))
-            && (found == QueueType::Batch) != known.is_batch()
-        {
-            let wanted = if are_current && known.is_batch() { QueueType::Batch } else { QueueType::Simple };
-            rebuild_queues(core, &topic, wanted, deletion)?;
+        let Some(stored_type) = queue_type(core, &topic) else { continue };
+        let Some(settings) = core.topics.get(&topic) else { continue };
+        if (stored_type == QueueType::Batch) == settings.is_batch() {
+            continue;
         }
+
+        let wanted = if are_current && settings.is_batch() { QueueType::Batch } else { QueueType::Simple };
+        rebuild_queues(core, &topic, wanted, deletion)?;
     }
     Ok(())
 }
@@ -82,30 +91,42 @@ pub(super) fn delete_now(state: State<'_>, topic: &str) -> io::Result<()> {
         if !core.is_slave() {
             begin_identity(state, topic)?;
         }
-        // For what requests in flight have added, and for a topic that was deleted at this log offset before.
+
+        // Clear the tables again: requests in flight may have added rows, and `apply` skips a topic that was already
+        // deleted at this log offset.
         clear_tables(state, topic);
-        if core.is_slave() || !core.store.queues_of(topic).is_empty() { core.store.delete_topic(topic) } else { Ok(()) }
+        if core.is_slave() || !core.store.queues_of(topic).is_empty() {
+            core.store.delete_topic(topic)?;
+        }
+        Ok(())
     });
+
     core.topics_changed();
     deleted
 }
 
+/// At a master: records and applies a deletion, after which the name belongs to a new topic.
 fn begin_identity(state: State<'_>, topic: &str) -> io::Result<()> {
     for _ in 0..ATTEMPTS_MAX {
-        if apply(state, topic, log::append(state.core, topic)?)? && !log::has_messages(state.core, topic) {
+        let deletion = log::append(state.core, topic)?;
+        let is_deleted = apply(state, topic, deletion)?;
+        if is_deleted && !log::has_messages(state.core, topic) {
             break;
         }
     }
+
     log::set_reflected_end(state.core, queue_end(&state.core.store));
     Ok(())
 }
 
-/// Applies a deletion that was made by another broker, or before the start. It must [fit](Deletion::fits) the log.
+/// Applies a deletion that was made by another broker, or before the start. The deletion must
+/// [fit](Deletion::fits) the log.
 pub(super) fn repeat(state: State<'_>, topic: &str, deletion: Deletion) -> io::Result<()> {
     let log_offset = deletion.log_offset;
     if log_offset > state.core.deletions.identity(topic) {
         tracing::info!(topic, log_offset, "applying the deletion of a topic");
     }
+
     if !apply(state, topic, deletion)? {
         report_contradiction(topic, deletion);
     }
@@ -120,26 +141,28 @@ fn report_contradiction(topic: &str, Deletion { log_offset, .. }: Deletion) {
     );
 }
 
-/// Applies the master's table, as far as the log has reached its deletions. Rows that it lacks stay: a master before
-/// 0.4.0 forgets a deletion with its log.
+/// Applies the deletions in the master's table that the local log has reached. Rows that the master lacks are kept,
+/// because a master before 0.4.0 forgets a deletion when that part of its log expires.
 pub(super) fn adopt(state: State<'_>, of_master: &DeletionTable) -> io::Result<()> {
     let Core { deletions, store, topics, .. } = state.core;
     // A deposed master may have recorded a deletion in a part of the log that was truncated since.
     if of_master.iter().any(|(topic, deletion)| deletion.log_offset < deletions.identity(topic)) {
         verify(state.core);
     }
+
     for (topic, deletion) in of_master {
         if deletion.log_offset > deletions.identity(topic) && deletion.fits(store)? {
             repeat(state, topic, *deletion)?;
         }
     }
+
     let pending = of_master.iter().filter(|(_, deletion)| deletion.is_pending).map(|(topic, _)| topic.clone());
     deletions.change_pending(|own| *own = pending.collect_tree());
     deletions.trim(store.log_min_offset(), |topic| of_master.contains_key(topic) || topics.get(topic).is_some());
     Ok(())
 }
 
-/// Forgets the deletions that belong to another log, before this one grows past them.
+/// Forgets the deletions that belong to another log, before this broker's log grows past them.
 pub(crate) fn verify(core: &Core) {
     if core.deletions.verify(&core.store) {
         core.persister.changed(FILE);
@@ -153,14 +176,17 @@ pub(super) fn follow_log(state: State<'_>) -> io::Result<()> {
 
 /// After a start: completes interrupted deletions, and removes the queues of deleted topics that recovery has rebuilt.
 pub(crate) fn recover(state: State<'_>) -> io::Result<()> {
-    let (core, store) = (state.core, &state.core.store);
+    let core = state.core;
+    let store = &core.store;
     verify(core);
     follow_log(state)?;
+
     core.deletions.copied_end.store(queue_end(store), Ordering::Relaxed);
     if !core.is_slave() {
         // A former slave may never have had the records that its offsets reflect.
         log::set_reflected_end(core, queue_end(store));
     }
+
     for (topic, deletion) in core.deletions.applied() {
         let may_be_rebuilt = deletion.log_offset > store.log_min_offset() && log::has_messages(core, &topic);
         if may_be_rebuilt && !delete_messages(core, &topic, deletion)? {

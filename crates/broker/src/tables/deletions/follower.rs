@@ -33,6 +33,7 @@ impl Follower {
     /// Applies the deletions that the log has reached, without asking the master.
     pub(crate) fn follow_log(&mut self, state: State<'_>) -> io::Result<()> {
         apply::follow_log(state)?;
+
         let log_end = state.core.store.log_max_offset();
         if !self.unreached.is_empty() {
             apply::adopt(state, &self.unreached)?;
@@ -56,13 +57,19 @@ impl Follower {
 
     /// Notes that the master has removed offsets of a topic, perhaps by deleting it.
     pub(crate) fn suspect(&mut self, topic: &str) {
-        self.inference.iter_mut().for_each(|inference| inference.suspect(topic));
+        if let Some(inference) = &mut self.inference {
+            inference.suspect(topic);
+        }
     }
 
     /// Acts on everything that the log shows. This precedes a promotion and a stop.
     pub(crate) fn settle(&mut self, state: State<'_>) {
         let followed = self.follow_log(state);
-        if let Err(error) = followed.and(self.inference.as_mut().map_or(Ok(()), |it| it.observe(state.core))) {
+        let observed = match &mut self.inference {
+            Some(inference) => inference.observe(state.core),
+            None => Ok(()),
+        };
+        if let Err(error) = followed.and(observed) {
             tracing::warn!(%error, "cannot apply the master's topic deletions; deleted messages may be delivered");
         }
     }
@@ -72,21 +79,29 @@ impl Follower {
 pub(super) async fn copy(master: Master<'_>, session: &mut Session) -> Result<(), CopyError> {
     let core = master.state.core;
     let own = encode(core.deletions.snapshot()).map_err(|error| CopyError::Deletion(error.into()))?;
-    let (fetched, follower) = (session.fetch_rows(master, NAME, &own).await?, &mut session.deletions);
+    let fetched = session.fetch_rows(master, NAME, &own).await?;
+
+    let follower = &mut session.deletions;
     follower.unreached.clear();
     if let Fetched::Rows(rows) = &fetched {
         let table: DeletionTable = decode(rows).map_err(|error| CopyError::Deletion(error.into()))?;
-        let has_news = table.iter().any(|(topic, deletion)| deletion.log_offset > core.deletions.identity(topic));
-        // The offsets of another log prove nothing. An empty log will be this master's.
-        if !has_news || core.store.log_max_offset() == 0 || master.link.has_same_log().await {
+        let has_new_deletions =
+            table.iter().any(|(topic, deletion)| deletion.log_offset > core.deletions.identity(topic));
+        // A deletion's log offset is meaningless in a different log. An empty log will become a copy of the master's.
+        if !has_new_deletions || core.store.log_max_offset() == 0 || master.link.has_same_log().await {
             follower.unreached = table;
         }
     }
-    follower.inference = matches!(fetched, Fetched::Unknown).then(|| follower.inference.take().unwrap_or_default());
+
+    if !matches!(fetched, Fetched::Unknown) {
+        follower.inference = None;
+    } else if follower.inference.is_none() {
+        follower.inference = Some(Inference::default());
+    }
     follower.follow_log(master.state).map_err(CopyError::Deletion)
 }
 
-/// Awaits a copy of the topics, and acts on what it shows of deleted and recreated ones.
+/// Awaits a copy of the topics, and then handles the topics that the master has deleted or recreated.
 pub(crate) async fn with_topics(
     master: Master<'_>,
     follower: &mut Follower,
@@ -98,6 +113,7 @@ pub(crate) async fn with_topics(
     if core.deletions.copied_end.swap(applied_end, Ordering::Relaxed) != applied_end {
         follower.last_deletion = Some(Instant::now());
     }
+
     if let Some(inference) = &mut follower.inference {
         inference.observe(core).map_err(CopyError::Deletion)?;
         inference.resolve(master).await?;

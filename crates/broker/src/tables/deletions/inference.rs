@@ -28,13 +28,14 @@ use crate::tables::peer::{self, Malformed, Master};
 #[derive(Default)]
 pub(crate) struct Inference {
     queues: Vec<Observation>,
-    /// By topic: the log offset of the last message that a restarted queue had before, if one has restarted.
+    /// The topics that the master may have deleted. If a queue of the topic has restarted, the value is the log offset
+    /// of that queue's last message before the restart.
     suspects: BTreeMap<String, Option<i64>>,
-    /// The version of the topics at the last search for recreated ones.
+    /// The version of the topics at the last search for recreated topics.
     searched: Option<DataVersion>,
 }
 
-/// A queue that has had a message, when it was last seen.
+/// The state of a queue that has had a message, at the last observation.
 struct Observation {
     queue: Arc<Queue>,
     max_offset: i64,
@@ -47,8 +48,10 @@ impl Inference {
         self.suspects.entry(topic.to_owned()).or_default();
     }
 
-    /// Finds the suspects since the last call. Proof or not, the groups of a restarted queue return to its start, so that
-    /// they skip nothing if this broker is promoted before its next copy of the offsets.
+    /// Finds the topics that have become suspects since the last call.
+    ///
+    /// The groups of a restarted queue return to its start even without proof of a deletion. They then skip nothing if
+    /// this broker is promoted before its next copy of the offsets.
     pub(super) fn observe(&mut self, core: &Core) -> io::Result<()> {
         let mut had_topic = HashMap::new();
         for seen in self.queues.iter().filter(|seen| !seen.queue.is_deleted()) {
@@ -59,6 +62,7 @@ impl Inference {
                 *last = Some(seen.last_log_offset).max(*last);
             }
         }
+
         let mut queues = Vec::new();
         for queue in core.store.queues().into_iter().filter(|queue| !core.topics.system.contains(&queue.topic)) {
             let Some(last_log_offset) = core.store.last_log_offset_of(&queue)? else { continue };
@@ -77,13 +81,19 @@ impl Inference {
     async fn search(&mut self, master: Master<'_>) {
         let core = master.state.core;
         let version = Some(core.topics.version());
-        if std::mem::replace(&mut self.searched, version) == version || self.queues.is_empty() {
+        if self.searched == version {
             return;
         }
+        self.searched = version;
+        if self.queues.is_empty() {
+            return;
+        }
+
         let status = peer::status(master.client, master.address).await;
         if !status.is_ok_and(|status| status.is_raptormq()) {
             return;
         }
+
         let mut topics: BTreeSet<String> = self.queues.iter().map(|seen| seen.queue.topic.to_string()).collect_tree();
         topics.retain(|name| !is_lmq(name) && core.topics.get(name).is_some_and(|topic| topic.mapping.is_none()));
         for topic in topics {
@@ -104,12 +114,14 @@ impl Inference {
         if self.suspects.is_empty() || !master.link.has_same_log().await {
             return Ok(());
         }
+
         let status = peer::status(master.client, master.address).await?;
         let log_start = status.log_start.ok_or(Malformed::NoDispatchedRange)?;
         let log_end = status.log_end.ok_or(Malformed::NoDispatchedRange)?;
         let behind = status.dispatch_behind_bytes.ok_or(Malformed::NoDispatchedRange)?;
         // RocketMQ adds a message to its queue some time after it has replicated it.
         let dispatched = master.state.core.settled_log_end().min(i64::saturating_sub(log_end, behind));
+
         for (topic, restarted) in self.suspects.clone() {
             match last_removed(master, &topic, restarted).await? {
                 Some(last) if last >= dispatched => continue,
@@ -123,10 +135,12 @@ impl Inference {
 }
 
 /// The log offset of the topic's last message that the master has removed from its queue. `None` if there is none, or if
-/// the master seems to have kept an earlier one.
+/// the master seems to have kept an earlier message.
 async fn last_removed(master: Master<'_>, topic: &str, restarted: Option<i64>) -> Result<Option<i64>, CopyError> {
     let store = &master.state.core.store;
-    let (mut removed, mut first_kept) = (restarted, i64::MAX);
+    let mut removed = restarted;
+    let mut first_kept = i64::MAX;
+
     for queue in store.queues_of(topic) {
         let Some(last) = store.last_log_offset_of(&queue).map_err(CopyError::Store)? else { continue };
         match peer::queue_end(master.state.core, master.client, master.address, (topic, queue.queue_id)).await? {
@@ -134,28 +148,41 @@ async fn last_removed(master: Master<'_>, topic: &str, restarted: Option<i64>) -
             _ => first_kept = first_kept.min(last),
         }
     }
+
     Ok(removed.filter(|removed| *removed < first_kept))
 }
 
+/// Applies the deletion that must have followed the record at the log offset `last_record`.
 fn delete(master: Master<'_>, topic: &str, last_record: i64) -> io::Result<()> {
     let core = master.state.core;
     let Some(found) = Deletion::after(&core.store, last_record)? else { return Ok(()) };
-    let (groups, queues) = (core.offsets.groups_of(topic), core.store.queues_of(topic));
-    let offsets = groups.iter().flat_map(|group| queues.iter().map(move |queue| (&**group, topic, queue.queue_id)));
-    deletion::remove_offsets_deleted_at_master(master.state.pops, &Vec::from_iter(offsets));
+
+    let groups = core.offsets.groups_of(topic);
+    let queues = core.store.queues_of(topic);
+    let mut offsets = Vec::new();
+    for group in &groups {
+        for queue in &queues {
+            offsets.push((group.as_str(), topic, queue.queue_id));
+        }
+    }
+    deletion::remove_offsets_deleted_at_master(master.state.pops, &offsets);
+
     apply::repeat(master.state, topic, found)
 }
 
 impl Observation {
-    /// Whether the queue begins with a later message than its last one was, at an offset that it has used before.
+    /// Whether the queue has reused its offsets: it begins at an offset that it had before, but with a message that is
+    /// newer than the last observed message.
     fn has_restarted(&self, core: &Core) -> io::Result<bool> {
-        let (queue, first) = (&self.queue, self.queue.local_min_offset());
+        let queue = &self.queue;
+        let first = queue.local_min_offset();
         if first >= self.max_offset
             || core.store.last_log_offset_of(queue)? == Some(self.last_log_offset)
             || core.deletions.is_of_earlier_topic(&queue.topic, self.last_log_offset)
         {
             return Ok(false);
         }
+
         Ok(core.store.local_log_offset_of(queue, first)? > Some(self.last_log_offset))
     }
 }

@@ -3,8 +3,8 @@
 //! A record's body is the topic's name, and its position is the deletion. So a slave that has a message of the new topic
 //! has the deletion of the old one, and a master that was killed finds the deletion that it had begun.
 //!
-//! The consumer offsets have an entry for this queue. It travels with them, through RocketMQ and earlier releases too, and
-//! shows whether they are those of a deleted topic or of the next one.
+//! The consumer offsets have an entry for the queue of these records. That entry is copied with the other offsets, also
+//! by RocketMQ and earlier releases. It shows whether a topic's offsets belong to the deleted topic or to its successor.
 
 use std::io;
 
@@ -33,50 +33,69 @@ pub(super) fn append(core: &Core, topic: &str) -> io::Result<Deletion> {
     let store = &core.store;
     if core.role.is_elected() {
         return Deletion::now(store);
-    } else if !has_messages(core, topic) {
+    }
+    if !has_messages(core, topic) {
         return Ok(Deletion::now(store)?.with_queue_end(queue_end(store)));
     }
+
     let queue = store.queue_or_create(METADATA_TOPIC, DELETIONS_QUEUE_ID).map_err(io::Error::other)?;
     let mut staging = store.staging().for_stored();
     let slot = staging.put(&queue, &core.system_message(topic.as_bytes(), &[])).map_err(io::Error::other)?;
     store.append_to_reserve(&mut staging);
-    let placed = Some(staging.placed(slot)).filter(|placed| placed.status == PutStatus::PutOk);
-    let recorded = placed.map(|placed| Deletion::after(store, placed.log_offset)).transpose()?.flatten();
-    // A full disk must not prevent the deletion that frees it. Slaves then get it with the table.
-    recorded.map_or_else(|| Deletion::now(store), |deletion| Ok(deletion.with_queue_end(queue.max_offset())))
+
+    let placed = staging.placed(slot);
+    if placed.status == PutStatus::PutOk
+        && let Some(deletion) = Deletion::after(store, placed.log_offset)?
+    {
+        return Ok(deletion.with_queue_end(queue.max_offset()));
+    }
+
+    // A full disk must not prevent the deletion that frees space. Slaves then get the deletion with the table.
+    Deletion::now(store)
 }
 
 /// Visits the last deletion of each topic among the records that were not read yet.
 pub(super) fn read_new(core: &Core, mut visit: impl FnMut(&str, Deletion) -> io::Result<()>) -> io::Result<()> {
     let Some(queue) = core.store.queue(METADATA_TOPIC, DELETIONS_QUEUE_ID) else { return Ok(()) };
-    let (mut next, end, mut found) = (core.deletions.next_entry.lock(), queue.max_offset(), DeletionTable::new());
+    let mut next = core.deletions.next_entry.lock();
+    let end = queue.max_offset();
     // A master that has never had the earlier records restarts the queue.
     if *next > end {
         *next = 0;
     }
+
+    let mut found = DeletionTable::new();
     for from in (queue.min_offset().max(*next)..end).step_by(READ_COUNT) {
         for entry in core.store.entries(&queue, from, READ_COUNT)?.iter().filter(|entry| !entry.is_blank()) {
             let record = records::find(&core.store, entry.log_offset)?.unwrap_or_default();
-            if let Ok(view) = RecordView::parse(&record)
-                && let Ok(topic) = str::from_utf8(view.body)
-                // RocketMQ lets clients send to the metadata topic, and gives their messages properties.
-                && view.properties_bytes.is_empty()
-                && view.crc_matches()
-            {
-                found.insert(
-                    topic.to_owned(),
-                    Deletion::after_record(&view).with_queue_end(view.queue_offset.saturating_add(1)),
-                );
+            if let Some((topic, deletion)) = parse_record(&record) {
+                found.insert(topic.to_owned(), deletion);
             }
         }
     }
-    found.iter().try_for_each(|(topic, deletion)| visit(topic, *deletion))?;
+
+    for (topic, deletion) in found {
+        visit(&topic, deletion)?;
+    }
     *next = end;
     set_reflected_end(core, end.max(reflected_end(core)));
     Ok(())
 }
 
-/// The end of the deletions that the consumer offsets reflect.
+/// The topic that a record deletes, and the deletion; `None` if the record is not a valid deletion.
+fn parse_record(record: &[u8]) -> Option<(&str, Deletion)> {
+    let view = RecordView::parse(record).ok()?;
+    let topic = str::from_utf8(view.body).ok()?;
+    // RocketMQ lets clients send to the metadata topic, and gives their messages properties.
+    if !view.properties_bytes.is_empty() || !view.crc_matches() {
+        return None;
+    }
+
+    let deletion = Deletion::after_record(&view).with_queue_end(view.queue_offset.saturating_add(1));
+    Some((topic, deletion))
+}
+
+/// The offset in the queue of deletions up to which the consumer offsets reflect the deletions.
 pub(super) fn reflected_end(core: &Core) -> i64 {
     core.offsets.get(GROUP, METADATA_TOPIC, DELETIONS_QUEUE_ID).unwrap_or(0)
 }
@@ -87,10 +106,11 @@ pub(super) fn set_reflected_end(core: &Core, end: i64) {
     }
 }
 
-/// Removes from another replica's offsets those of the topics whose deletions it has missed.
+/// Removes a topic's rows from another replica's offsets if that replica has missed the topic's deletion.
 pub(crate) fn remove_outdated(core: &Core, theirs: &mut ConsumerOffsetSerializeWrapper) {
     let marks = theirs.offset_table.get_mut(&format!("{METADATA_TOPIC}@{GROUP}"));
     let reflected_end = marks.and_then(|marks| marks.remove(&DELETIONS_QUEUE_ID)).unwrap_or(0);
+
     let mut missed = core.deletions.applied();
     missed.retain(|_, deletion| deletion.queue_end > Some(reflected_end));
     theirs.offset_table.retain(|key, _| split_key(key).is_none_or(|(topic, _)| !missed.contains_key(topic)));

@@ -55,9 +55,11 @@ pub(super) const DELETIONS: Declaration = Declaration {
 pub(super) fn request(state: State<'_>, topic: &str) -> io::Result<()> {
     if state.core.role.awaits_term() {
         return Err(io::Error::other("this master has not caught up with its bucket or its group; see /readyz"));
-    } else if !state.core.role.is_elected() {
+    }
+    if !state.core.role.is_elected() {
         return apply::delete_now(state, topic);
     }
+
     state.core.deletions.change_pending(|pending| pending.insert(topic.to_owned()));
     state.core.persister.rules_changed();
     Ok(())
@@ -71,19 +73,21 @@ pub(crate) fn carry_out(state: State<'_>, topic: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// A deletion in the file is not applied to the tables again, so it is written after them, and after the log that it
-/// refers to.
+/// Writes the file of the deletions. A deletion in that file is not applied to the tables again. The file is therefore
+/// written after those tables, and after the part of the log that it refers to.
 fn write(state: State<'_>) -> Result<(), String> {
     let core = state.core;
     if !core.is_slave() {
         core.deletions.trim(core.store.log_min_offset(), |topic| core.topics.get(topic).is_some());
     }
     let applied = core.deletions.applied();
+
     core.store.sync_log().map_err(|error| format!("cannot sync the commit log: {error}"))?;
     for table in TABLES.iter().filter(|table| matches!(table.topic_deleted, OnDeletion::Change(..))) {
         if let File::Rows(id) | File::Custom(CustomFile { id, .. }) = table.file {
             super::files::write(state, id)?;
         }
     }
+
     core.persister.replace(FILE, &applied)
 }

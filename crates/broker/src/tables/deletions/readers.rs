@@ -22,7 +22,9 @@ pub(crate) const READERS: Declaration = Declaration {
         read: |state| {
             let mut table = state.core.deleted_topics.snapshot();
             // Without a journal, a slave may miss that a topic was created again.
-            table.values_mut().for_each(|readers| readers.is_certain &= state.core.role.is_elected());
+            for readers in table.values_mut() {
+                readers.is_certain &= state.core.role.is_elected();
+            }
             encode(table)
         },
         apply: |state, rows| {

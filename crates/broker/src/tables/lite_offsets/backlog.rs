@@ -1,8 +1,9 @@
 //! Copies the backlog of lite topics that is older than a slave's commit log from its master.
 //!
-//! With tiered storage, such messages are read from the bucket, through entries that only the brokers have. A slave that
-//! is new, has skipped a part of the log or has rebuilt its lite topics lacks those. So after each start, skip and change
-//! of master, it lists the lite topics with such a backlog, and copies the entries that it lacks and the groups' offsets.
+//! With tiered storage, such messages are read from the bucket, through entries that only the brokers have. A slave
+//! lacks those entries if it is new, has skipped a part of the log, or has rebuilt its lite topics. So after each start,
+//! skip and change of master, the slave lists the lite topics with such a backlog. It then copies the missing entries
+//! and the groups' offsets.
 //!
 //! After a skip, or a rebuild that has lost such entries, the store [awaits](AwaitedTopics::lacks_lite_backlog) the copy.
 //! A master then copies from its slaves, and meanwhile serves no lite pop and creates no lite topic.
@@ -24,7 +25,7 @@ use crate::tables::error::{CopyError, TooManyPages, Unavailable};
 use crate::tables::peer::{PAGES_MAX, TIMEOUT};
 use crate::tables::polling::{Page, Query};
 
-/// A list ends with the part of the table in which it has visited this many lite topics.
+/// A response with names begins no further part of the table once this many lite topics were visited.
 const VISITED_MAX: usize = 16_384;
 /// The number of entries in a response, each of which may take reads from the disk.
 const ENTRIES_MAX: usize = 4096;
@@ -34,20 +35,21 @@ const STEP_MAX: Duration = Duration::from_secs(1);
 /// A slave's progress.
 #[derive(Default)]
 pub(crate) struct BacklogCopy {
-    /// The master, and a value that changes whenever the log skips.
-    of: Option<(String, AwaitedTopics)>,
+    /// The source's address, and a value that changes whenever the log skips. The copy restarts if either changes.
+    basis: Option<(String, AwaitedTopics)>,
     stage: Stage,
     /// The lite topics that lack entries, each with the first offset that a group wants.
     due: VecDeque<(String, i64)>,
-    /// The master has listed a lite topic.
+    /// Whether the source has listed a lite topic.
     has_backlog: bool,
-    /// The log offset of the last record when the previous step began. A slave may not have a master's newest one yet.
+    /// The log offset of the last record when the previous step began. A master identifies its log by this record,
+    /// because its slave may not have the newest record yet.
     last_record: Option<i64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// From this part of the master's table on.
+    /// The lite topics are being listed, and this part of the source's table is next.
     Listing(usize),
     Copying,
     Done,
@@ -58,7 +60,7 @@ enum Stage {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Question {
     log_start: i64,
-    /// The log offset and the store time of the slave's last record, which identify its log; `None` if that is empty.
+    /// The log offset and the store time of the slave's last record, which identify its log; `None` for an empty log.
     last_record: Option<(i64, i64)>,
     subject: Subject,
 }
@@ -72,7 +74,7 @@ enum Subject {
     Entries(String, i64),
 }
 
-/// A master's response. `next` continues it.
+/// A master's response. `next` is where the following request continues, or `None` at the end.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub(crate) enum Answer {
@@ -84,7 +86,7 @@ pub(crate) enum Answer {
     Deleted,
 }
 
-/// The broker that copies, and its source, which is its master unless it is the master itself.
+/// The broker that copies, and its source. A slave copies from its master, and a master from one of its slaves.
 #[derive(Clone, Copy)]
 struct Pair<'a> {
     core: &'a Core,
@@ -109,110 +111,163 @@ impl BacklogCopy {
         client: &Client,
         source: &str,
     ) -> Result<Option<AwaitedTopics>, CopyError> {
-        // Read first: it is not stored if the log skips again meanwhile.
-        let (store, mut awaited) = (&core.store, core.store.awaited_topics());
-        let of = Some((source.to_owned(), awaited.clone()));
-        if self.of != of {
-            *self = BacklogCopy { of, ..BacklogCopy::default() };
+        let store = &core.store;
+        // This is read before the copy. The store ignores the returned value if the log skips again meanwhile.
+        let mut awaited = store.awaited_topics();
+        let basis = Some((source.to_owned(), awaited.clone()));
+        if self.basis != basis {
+            *self = BacklogCopy { basis, ..BacklogCopy::default() };
         }
+
         if store.keeps_pending() && store.log_min_offset() > 0 {
-            let newest = store.last_record_offset();
-            let earlier = std::mem::replace(&mut self.last_record, newest);
-            let record = earlier.filter(|at| !core.is_slave() && *at >= store.log_min_offset()).or(newest);
-            let (pair, began) = (Pair { core, client, source, record }, Instant::now());
+            let pair = Pair { core, client, source, record: self.choose_record(core) };
+            let began = Instant::now();
             while self.stage != Stage::Done {
                 if began.elapsed() >= STEP_MAX {
                     return Ok(None);
                 }
-                if let Err(reason) = self.advance(pair).await {
-                    // Most groups have no such backlog, and a master that is away is reported elsewhere.
-                    return if self.has_backlog || !core.is_slave() { Err(reason) } else { Ok(None) };
+                match self.advance(pair).await {
+                    Ok(()) => {}
+                    // Most groups have no such backlog, and an unreachable master is reported elsewhere.
+                    Err(_) if !self.has_backlog && core.is_slave() => return Ok(None),
+                    Err(error) => return Err(error),
                 }
             }
         }
+
         awaited.lacks_lite_backlog = false;
         Ok(Some(awaited))
     }
 
-    async fn advance(&mut self, pair: Pair<'_>) -> Result<(), CopyError> {
-        let store = &pair.core.store;
-        if let Stage::Listing(part) = self.stage {
-            let Some(Answer::Names { rows, next }) = pair.ask(store.log_min_offset(), Subject::Names(part)).await?
-            else {
-                // RocketMQ and earlier releases keep no such entries.
-                self.stage = Stage::Done;
-                return Ok(());
-            };
-            self.has_backlog |= !rows.is_empty();
-            let lacks = |(name, from): &(String, i64)| {
-                store.queue(name, 0).is_none_or(|queue| queue.max_offset() == 0 || queue.min_offset() > *from)
-            };
-            self.due.extend(rows.into_iter().filter(lacks));
-            self.stage = next.filter(|next| *next > part).map_or(Stage::Copying, Stage::Listing);
-        } else if let Some((name, from)) = self.due.pop_front() {
-            // One that fails must not hold up the others.
-            pair.copy(&name, from).await.inspect_err(|_| self.due.push_back((name.clone(), from)))?;
-        } else {
-            if self.has_backlog {
-                // Offsets in unknown lite topics were dropped, and the journal may no longer have them.
-                LiteSync::default().copy_pages(pair.core, pair.client, pair.source).await?;
-            }
-            (self.stage, self.due) = (Stage::Done, VecDeque::new());
+    /// Returns the log offset of the record that identifies this broker's log during the next step.
+    fn choose_record(&mut self, core: &Core) -> Option<i64> {
+        let newest = core.store.last_record_offset();
+        let previous = std::mem::replace(&mut self.last_record, newest);
+        match previous {
+            Some(log_offset) if !core.is_slave() && log_offset >= core.store.log_min_offset() => previous,
+            _ => newest,
         }
+    }
+
+    /// Lists more lite topics, copies one lite topic, or finishes the copy.
+    async fn advance(&mut self, pair: Pair<'_>) -> Result<(), CopyError> {
+        if let Stage::Listing(part) = self.stage {
+            return self.list(pair, part).await;
+        }
+
+        if let Some((name, from)) = self.due.pop_front() {
+            let copied = pair.copy(&name, from).await;
+            if copied.is_err() {
+                // A lite topic that fails is retried last, so that it does not hold up the others.
+                self.due.push_back((name, from));
+            }
+            return copied;
+        }
+
+        if self.has_backlog {
+            // Offsets in unknown lite topics were dropped, and the journal may no longer have them.
+            LiteSync::default().copy_pages(pair.core, pair.client, pair.source).await?;
+        }
+        self.stage = Stage::Done;
+        self.due = VecDeque::new();
+        Ok(())
+    }
+
+    /// Requests the names from this part of the source's table on, and notes the lite topics that lack entries here.
+    async fn list(&mut self, pair: Pair<'_>, part: usize) -> Result<(), CopyError> {
+        let store = &pair.core.store;
+        let answer = pair.ask(store.log_min_offset(), Subject::Names(part)).await?;
+        let Some(Answer::Names { rows, next }) = answer else {
+            // RocketMQ and earlier releases keep no such entries.
+            self.stage = Stage::Done;
+            return Ok(());
+        };
+
+        self.has_backlog |= !rows.is_empty();
+        for (name, from) in rows {
+            let lacks_entries =
+                store.queue(&name, 0).is_none_or(|queue| queue.max_offset() == 0 || queue.min_offset() > from);
+            if lacks_entries {
+                self.due.push_back((name, from));
+            }
+        }
+
+        self.stage = match next {
+            Some(next) if next > part => Stage::Listing(next),
+            _ => Stage::Copying,
+        };
         Ok(())
     }
 }
 
 impl Pair<'_> {
+    /// Copies the entries of one lite topic from an offset on, unless the lite topic is deleted meanwhile.
     async fn copy(self, name: &str, mut from: i64) -> Result<(), CopyError> {
         let Core { store, deletions, .. } = self.core;
-        let (log_start, mut entries, mut first_generation) = (store.log_min_offset(), Vec::new(), None);
+        let log_start = store.log_min_offset();
+        let mut entries = Vec::new();
+        let mut first_generation = None;
+
         for _ in 0..PAGES_MAX {
             let answer = self.ask(log_start, Subject::Entries(name.to_owned(), from)).await?;
             let Some(Answer::Entries { generation, last_stored_ms, rows, next }) = answer else { return Ok(()) };
             if *first_generation.get_or_insert(generation) != generation {
                 return Ok(());
             }
-            let entry = |(offset, log_offset, size, tags_code)| (offset, QueueEntry { log_offset, size, tags_code });
-            entries.extend(rows.into_iter().map(entry));
+
+            for (offset, log_offset, size, tags_code) in rows {
+                entries.push((offset, QueueEntry { log_offset, size, tags_code }));
+            }
             if let Some(next) = next {
                 from = next;
                 continue;
             }
+
             let parent = split_queue_name(name).map_or("", |(parent, _)| parent);
             if entries.first().is_some_and(|(_, first)| deletions.is_of_earlier_topic(parent, first.log_offset)) {
                 return Ok(());
             }
+
             let copied = store.copy_lite_beginning(name, (generation, last_stored_ms), log_start, &entries);
             copied.map_err(CopyError::Store)?;
-            let has_moved = store.log_min_offset() != log_start;
-            return if has_moved { Err(CopyError::LogStartMoved) } else { Ok(()) };
+            if store.log_min_offset() != log_start {
+                return Err(CopyError::LogStartMoved);
+            }
+            return Ok(());
         }
         Err(TooManyPages::LiteTopic { name: name.to_owned() }.into())
     }
 
-    /// `None` if the master does not offer the backlog.
+    /// Sends one request. Returns `None` if the source does not offer the backlog.
     async fn ask(self, log_start: i64, subject: Subject) -> Result<Option<Answer>, CopyError> {
-        let store = &self.core.store;
-        let identify = |at| stored_ms(store, at).map(|ms| (at, ms)).ok_or(CopyError::UnreadableLastRecord);
-        let question = Question { log_start, last_record: self.record.map(identify).transpose()?, subject };
-        Ok(match Query::lite_backlog(question).send(self.client, self.source, TIMEOUT).await? {
-            Some(Page::LiteBacklog(answer)) => Some(answer),
-            _ => None,
-        })
+        let mut question = Question { log_start, last_record: None, subject };
+        if let Some(log_offset) = self.record {
+            let time_ms = stored_ms(&self.core.store, log_offset).ok_or(CopyError::UnreadableLastRecord)?;
+            question.last_record = Some((log_offset, time_ms));
+        }
+
+        match Query::lite_backlog(question).send(self.client, self.source, TIMEOUT).await? {
+            Some(Page::LiteBacklog(answer)) => Ok(Some(answer)),
+            _ => Ok(None),
+        }
     }
 }
 
 impl Question {
-    /// May wait for the disk.
+    /// Builds the response at the source. May wait for the disk.
     pub(in crate::tables) fn answer(&self, core: &Core) -> Result<Answer, Unavailable> {
         if core.store.lacks_lite_backlog() {
             return Err(Unavailable::MissingBacklog);
         }
-        let is_missing = |(log_offset, ms)| stored_ms(&core.store, log_offset) != Some(ms);
-        if core.store.log_max_offset() < self.log_start || self.last_record.is_some_and(is_missing) {
+        if core.store.log_max_offset() < self.log_start {
             return Err(Unavailable::DifferentLog);
         }
+        if let Some((log_offset, time_ms)) = self.last_record
+            && stored_ms(&core.store, log_offset) != Some(time_ms)
+        {
+            return Err(Unavailable::DifferentLog);
+        }
+
         match &self.subject {
             Subject::Names(part) => Ok(self.names(core, *part)),
             Subject::Entries(name, from) => self.entries(&core.store, name, *from).map_err(Unavailable::Store),
@@ -220,10 +275,15 @@ impl Question {
     }
 
     fn names(&self, core: &Core, mut part: usize) -> Answer {
-        let (backlog, mut rows, mut visited) = (Backlog::new(core), Vec::new(), 0);
+        let backlog = Backlog::new(core);
+        let mut rows = Vec::new();
+        let mut visited = 0;
+
         while visited < VISITED_MAX {
             let Some(queues) = core.store.lite_topics_part(part) else { return Answer::Names { rows, next: None } };
-            (part, visited) = (part + 1, visited + queues.len());
+            part += 1;
+            visited += queues.len();
+
             for queue in queues {
                 if queue.lite_first_log_offset().is_some_and(|first| first < self.log_start)
                     && backlog.is_wanted(&queue)
@@ -243,6 +303,7 @@ impl Question {
         if (entries.len() as i64) < end - offsets.start {
             return Err(io::Error::other(format!("the first messages of {name} have expired meanwhile")));
         }
+
         let rows = (offsets.start..end).zip(entries).filter(|(_, entry)| !entry.is_blank());
         Ok(Answer::Entries {
             generation: queue.lite_generation(),
@@ -254,5 +315,7 @@ impl Question {
 }
 
 fn stored_ms(store: &Store, log_offset: i64) -> Option<i64> {
-    Some(RecordView::parse(&store.local_record(log_offset).ok()?).ok()?.store_timestamp_ms)
+    let record = store.local_record(log_offset).ok()?;
+    let view = RecordView::parse(&record).ok()?;
+    Some(view.store_timestamp_ms)
 }
