@@ -23,6 +23,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
             Err(_) => return,
         };
         let Some(source) = source else { continue };
+
         tokio::select! {
             () = follow(&cluster, &source) => {}
             // The source changed, so its results no longer apply.
@@ -32,10 +33,10 @@ pub(crate) async fn run(cluster: Arc<Cluster>) {
 }
 
 async fn follow(cluster: &Cluster, source: &Source) {
-    let take = |names| cluster.registrar.update_names(source, names);
+    let update = |names| cluster.registrar.update_names(source, names);
     match source {
-        Source::AddressServer { url, interval } => fetch(cluster, url, *interval, take).await,
-        Source::Dns(lookup) => lookup.run(take).await,
+        Source::AddressServer { url, interval } => fetch(cluster, url, *interval, update).await,
+        Source::Dns(lookup) => lookup.run(update).await,
     }
 }
 
@@ -45,15 +46,15 @@ async fn replaced(known: &mut watch::Receiver<NameServers>, source: &Source) {
     let _ = known.wait_for(|known| known.source.as_ref() != Some(source)).await;
 }
 
-/// Polls the address server. `take` returns whether the list changed. On errors, the last list stays in use.
-async fn fetch(cluster: &Cluster, url: &str, interval: Duration, take: impl Fn(Vec<String>) -> bool) {
+/// Polls the address server. `update` returns whether the list changed. On errors, the last list stays in use.
+async fn fetch(cluster: &Cluster, url: &str, interval: Duration, update: impl Fn(Vec<String>) -> bool) {
     let mut warning = LastWarning::default();
     loop {
         match query_address_server(url).await {
             Ok(names) => {
                 let was_failing = warning.clear();
                 let list = names.join(";");
-                if take(names) {
+                if update(names) {
                     tracing::info!(url, list, "name server list updated from the address server");
                 } else if was_failing {
                     tracing::info!(url, "the address server is reachable again");
@@ -66,6 +67,7 @@ async fn fetch(cluster: &Cluster, url: &str, interval: Duration, take: impl Fn(V
                 }
             }
         }
+
         tokio::time::sleep(interval).await;
     }
 }

@@ -1,7 +1,8 @@
-//! Delivery of due delayed messages by an acting master (`enableRemoteEscape`). It cannot append to its commit log,
-//! which is a copy of the master's, so it sends them to brokers with other names and records its progress. The
-//! returning master continues from there. Half messages wait for the master, because they cannot be sent. Java:
-//! `failover/EscapeBridge.java`.
+//! Delivery of due delayed messages by an acting master (`enableRemoteEscape`).
+//!
+//! An acting master cannot append to its commit log, which is a copy of the master's. So it sends the messages to
+//! brokers with other names, and records its progress. The returning master continues from there. Half messages wait for
+//! the master, because they cannot be sent. Java: `failover/EscapeBridge.java`.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,6 +16,7 @@ use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::{RecordError, RecordView};
 use raptormq_protocol::route::TopicRouteData;
+use raptormq_protocol::unstable::MASTER_ID;
 use raptormq_remoting::{CallError, Client, Request};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -82,18 +84,18 @@ struct RouteCache {
 
 /// Sends due messages while this broker acts as master, until the future is dropped.
 pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
-    {
-        let settings = &cluster.core.settings().broker;
-        if !(settings.enable_slave_acting_master && settings.enable_remote_escape) {
-            return;
-        }
+    if !is_enabled(&cluster.core) {
+        return;
     }
+
     let reader = match start_reader(&cluster) {
         Ok(reader) => reader,
         Err(error) => {
-            return tracing::error!(%error, "cannot start the escape thread; delayed messages will not be sent to other brokers");
+            tracing::error!(%error, "cannot start the escape thread; delayed messages will not be sent to other brokers");
+            return;
         }
     };
+
     let mut route_cache = RouteCache::default();
     let mut warning = LastWarning::default();
     loop {
@@ -102,6 +104,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         }
+
         let pause = match send_due(&cluster, &client, &reader, &mut route_cache).await {
             Ok(0) => POLL_INTERVAL,
             Ok(_) => Duration::ZERO,
@@ -117,6 +120,11 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
     }
 }
 
+fn is_enabled(core: &Core) -> bool {
+    let settings = core.settings();
+    settings.broker.enable_slave_acting_master && settings.broker.enable_remote_escape
+}
+
 /// The channel for requesting due messages from the reader thread.
 type Reader = mpsc::Sender<oneshot::Sender<Vec<Due>>>;
 
@@ -124,13 +132,12 @@ type Reader = mpsc::Sender<oneshot::Sender<Vec<Due>>>;
 fn start_reader(cluster: &Arc<Cluster>) -> io::Result<Reader> {
     let (reader, wanted) = mpsc::channel::<oneshot::Sender<Vec<Due>>>();
     let cluster = Arc::clone(cluster);
-    let work = move || {
+    std::thread::Builder::new().name("broker-escape".to_owned()).spawn(move || {
         while let Ok(response) = wanted.recv() {
             // Sending fails if the broker has stopped in the meantime.
             let _ = response.send(cluster.deferred.schedule.due(&cluster.core));
         }
-    };
-    std::thread::Builder::new().name("broker-escape".to_owned()).spawn(work)?;
+    })?;
     Ok(reader)
 }
 
@@ -144,82 +151,112 @@ async fn send_due(
     let (response, due) = oneshot::channel();
     reader.send(response)?;
     let due = due.await?;
+
     for batch in due.chunks(BATCH) {
         let mut sending = JoinSet::new();
         let mut outcomes: Vec<Result<(), EscapeError>> = batch.iter().map(|_| Ok(())).collect();
-        for (position, one) in batch.iter().enumerate() {
-            let Some(record) = one.record.clone() else { continue };
-            match route_cache.to(cluster, client, &record).await {
+        for (position, message) in batch.iter().enumerate() {
+            let Some(record) = message.record.clone() else { continue };
+            match route_cache.choose_target(cluster, client, &record).await {
                 Ok(Some(target)) => {
-                    let (cluster, client) = (Arc::clone(cluster), client.clone());
+                    let cluster = Arc::clone(cluster);
+                    let client = client.clone();
                     sending.spawn(async move { (position, send(&cluster.core, &client, &record, &target).await) });
                 }
                 Ok(None) => {}
-                Err(reason) => outcomes[position] = Err(reason),
+                Err(error) => outcomes[position] = Err(error),
             }
         }
+
         for (position, outcome) in sending.join_all().await {
             outcomes[position] = outcome;
         }
-        note(cluster, batch, outcomes)?;
+        record_progress(cluster, batch, outcomes)?;
     }
     Ok(due.len())
 }
 
-/// Advances each level up to its first failed message. Messages after that one will be sent again.
-fn note(cluster: &Cluster, batch: &[Due], outcomes: Vec<Result<(), EscapeError>>) -> Result<(), EscapeError> {
-    let mut failed: Vec<(i32, EscapeError)> = Vec::new();
-    for (one, outcome) in batch.iter().zip(outcomes) {
-        match outcome {
-            _ if failed.iter().any(|(level, _)| *level == one.level) => {}
-            Ok(()) => cluster.deferred.schedule.sent(one, cluster.core.now_ms()),
-            Err(reason) => failed.push((one.level, reason)),
+/// Advances each level up to its first failed message. Later messages will be sent again. Returns the first error.
+fn record_progress(
+    cluster: &Cluster,
+    batch: &[Due],
+    outcomes: Vec<Result<(), EscapeError>>,
+) -> Result<(), EscapeError> {
+    let mut failed_levels = Vec::new();
+    let mut result = Ok(());
+
+    for (message, outcome) in batch.iter().zip(outcomes) {
+        if failed_levels.contains(&message.level) {
+            continue;
+        }
+        if outcome.is_ok() {
+            cluster.deferred.schedule.sent(message, cluster.core.now_ms());
+        } else {
+            failed_levels.push(message.level);
+            result = result.and(outcome);
         }
     }
-    failed.into_iter().next().map_or(Ok(()), |(_, reason)| Err(reason))
+    result
 }
 
 impl RouteCache {
-    /// Chooses the message's destination. Returns `None` if it must not be delivered.
-    async fn to(&mut self, cluster: &Cluster, client: &Client, record: &Bytes) -> Result<Option<Target>, EscapeError> {
+    /// Chooses the message's destination. Returns `None` if the message must not be delivered.
+    async fn choose_target(
+        &mut self,
+        cluster: &Cluster,
+        client: &Client,
+        record: &Bytes,
+    ) -> Result<Option<Target>, EscapeError> {
         let Ok(view) = RecordView::parse(record) else { return Ok(None) };
         let text = view.properties();
         let Some(topic) = Properties(&text).get(name::REAL_TOPIC) else { return Ok(None) };
         if matches!(topic, names::TRANS_HALF_TOPIC | names::SCHEDULE_TOPIC) {
             return Ok(None);
         }
-        let known = self.known.get(topic).filter(|(fetched_at, _)| fetched_at.elapsed() < ROUTE_AGE_MAX);
-        let targets = match known {
-            Some((_, targets)) => Arc::clone(targets),
-            None => {
-                let route = routes::route_of(cluster, client, topic).await;
-                let route = route.ok_or(EscapeError::NoNameServer)?.unwrap_or_default();
-                let targets = targets_of(&route, &cluster.core.settings().broker.broker_name);
-                if targets.is_empty() {
-                    return Err(EscapeError::NoWritableQueue { topic: topic.to_owned() });
-                }
-                if self.known.len() >= ROUTES_MAX {
-                    self.known.clear();
-                }
-                self.known.insert(topic.to_owned(), (Instant::now(), Arc::clone(&targets)));
-                targets
-            }
-        };
+
+        let targets = self.targets(cluster, client, topic).await?;
         self.turn = self.turn.wrapping_add(1);
         Ok(Some(targets[self.turn % targets.len()].clone()))
+    }
+
+    /// The topic's writable queues at other brokers, from the cache or from a name server. The list is never empty.
+    async fn targets(&mut self, cluster: &Cluster, client: &Client, topic: &str) -> Result<Targets, EscapeError> {
+        if let Some((fetched_at, targets)) = self.known.get(topic)
+            && fetched_at.elapsed() < ROUTE_AGE_MAX
+        {
+            return Ok(Arc::clone(targets));
+        }
+
+        let route = routes::route_of(cluster, client, topic).await;
+        let route = route.ok_or(EscapeError::NoNameServer)?.unwrap_or_default();
+        let targets = targets_of(&route, &cluster.core.settings().broker.broker_name);
+        if targets.is_empty() {
+            return Err(EscapeError::NoWritableQueue { topic: topic.to_owned() });
+        }
+
+        if self.known.len() >= ROUTES_MAX {
+            self.known.clear();
+        }
+        self.known.insert(topic.to_owned(), (Instant::now(), Arc::clone(&targets)));
+        Ok(targets)
     }
 }
 
 /// The writable queues of other brokers.
 fn targets_of(route: &TopicRouteData, own_name: &str) -> Targets {
-    let others = route.queue_datas.iter().filter(|data| data.perm & PERM_WRITE != 0 && data.broker_name != own_name);
-    let of_broker = others.filter_map(|data| {
-        let broker = route.broker_datas.iter().find(|broker| broker.broker_name == data.broker_name)?;
-        let address = broker.broker_addrs.get(&0)?;
-        let target = |queue_id| Target { broker_name: data.broker_name.clone(), address: address.clone(), queue_id };
-        Some((0..data.write_queue_nums.clamp(0, QUEUES_MAX)).map(target))
-    });
-    of_broker.flatten().collect()
+    let mut targets = Vec::new();
+    for queues in &route.queue_datas {
+        if queues.perm & PERM_WRITE == 0 || queues.broker_name == own_name {
+            continue;
+        }
+
+        let broker = route.broker_datas.iter().find(|broker| broker.broker_name == queues.broker_name);
+        let Some(address) = broker.and_then(|broker| broker.broker_addrs.get(&MASTER_ID)) else { continue };
+        for queue_id in 0..queues.write_queue_nums.clamp(0, QUEUES_MAX) {
+            targets.push(Target { broker_name: queues.broker_name.clone(), address: address.clone(), queue_id });
+        }
+    }
+    targets.into()
 }
 
 /// Marks the send of a forwarded message, so that no rate limit rejects it.
@@ -235,6 +272,7 @@ async fn send(core: &Core, client: &Client, record: &Bytes, target: &Target) -> 
         let identity = &core.settings().broker;
         format!("InnerProducerGroup_{}_{}", identity.broker_name, identity.broker_id)
     };
+
     // The message is already due, and no producer waits for its flush.
     let text = properties::changed(&text, &[(name::DELAY, None), (name::WAIT, Some("false"))]);
     let header = SendMessageRequestHeaderV2 {
@@ -252,6 +290,7 @@ async fn send(core: &Core, client: &Client, record: &Bytes, target: &Target) -> 
         batch: Some(false),
         ..SendMessageRequestHeaderV2::default()
     };
+
     let body = Bytes::copy_from_slice(view.body);
     // The signature is bound to the broker that the request names.
     let request = Request::new(RequestCode::SEND_MESSAGE_V2)
@@ -259,6 +298,7 @@ async fn send(core: &Core, client: &Client, record: &Bytes, target: &Target) -> 
         .field(ESCAPED_FIELD, "true")
         .field("bname", &target.broker_name)
         .body(body);
+
     let response = client.call(&target.address, request, SEND_TIMEOUT).await?;
     match response.code {
         // The message is stored in all of these cases.

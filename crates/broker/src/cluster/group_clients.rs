@@ -14,13 +14,19 @@ pub(super) fn master_client(cluster: &Arc<Cluster>, client: &Client) -> Client {
     tls.0.master_client(client, move || cluster.following.status().master)
 }
 
-/// The client with which a broker copies messages through the main ports of its group. `follows_master` is whether it is a
-/// slave that knows its master; no other broker has a `haListenPort` at which to negotiate.
+/// The client with which a broker copies messages through the main ports of its group.
+///
+/// `follows_master` is whether this broker is a slave that knows its master. Only such a broker knows a `haListenPort` at
+/// which it can negotiate TLS.
 pub(super) fn group_client(cluster: &Arc<Cluster>, client: &Client, follows_master: bool) -> Client {
     let settings = cluster.core.settings();
-    match cluster.ha_tls.as_ref().filter(|_| settings.tls.server_mode != TlsMode::Disabled) {
-        None => client.clone(),
-        Some(_) if follows_master && !settings.store.enable_dleger_commit_log => master_client(cluster, client),
-        Some(tls) => tls.0.client(client),
+    let Some(tls) = &cluster.ha_tls else { return client.clone() };
+    if settings.tls.server_mode == TlsMode::Disabled {
+        return client.clone();
     }
+
+    if follows_master && !settings.store.enable_dleger_commit_log {
+        return master_client(cluster, client);
+    }
+    tls.0.client(client)
 }

@@ -28,17 +28,18 @@ use crate::tables::peer;
 /// How long a master that is being demoted waits for its slaves to catch up, before and after its last records.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
-/// In DLedger mode: the heartbeat interval, at which idle slaves learn the confirm offset, and the idle timeout of a
-/// stream.
-const DLEDGER_INTERVALS_MS: (u64, u64) = (100, 3_000);
+/// In DLedger mode: the heartbeat interval, at which idle slaves learn the confirm offset.
+const DLEDGER_HEARTBEAT_MS: u64 = 100;
+/// In DLedger mode: the idle timeout of a stream.
+const DLEDGER_HOUSEKEEPING_MS: u64 = 3_000;
 
 /// The settings of replication.
 pub(crate) fn options(settings: &BrokerSettings) -> Options {
     let store = &settings.store;
-    let (heartbeat_ms, housekeeping_ms) = match store.enable_dleger_commit_log {
-        true => DLEDGER_INTERVALS_MS,
-        false => (store.ha_send_heartbeat_interval, store.ha_housekeeping_interval),
-    };
+    let is_dledger = store.enable_dleger_commit_log;
+    let heartbeat_ms = if is_dledger { DLEDGER_HEARTBEAT_MS } else { store.ha_send_heartbeat_interval };
+    let housekeeping_ms = if is_dledger { DLEDGER_HOUSEKEEPING_MS } else { store.ha_housekeeping_interval };
+
     Options {
         heartbeat_interval: Duration::from_millis(heartbeat_ms),
         housekeeping_interval: Duration::from_millis(housekeeping_ms),
@@ -62,16 +63,25 @@ pub(crate) fn bind_addresses(settings: &BrokerSettings, bind_ip: IpAddr) -> Resu
     if !wanted.is_empty() {
         return Ok(vec![parse_address("haBindAddress", host_port::unbracketed(wanted))?]);
     }
-    let told = host_port::ip(settings.broker.broker_ip2.trim());
-    // Only local addresses can be bound.
-    let is_own = |ip: &IpAddr| TcpListener::bind((*ip, 0)).is_ok();
-    let own = told.filter(|ip: &IpAddr| bind_ip.is_unspecified() && !ip.is_unspecified() && is_own(ip));
-    let Some(own) = own else { return Ok(vec![bind_ip]) };
+
+    let Some(own) = host_port::ip(settings.broker.broker_ip2.trim()) else { return Ok(vec![bind_ip]) };
+    if !bind_ip.is_unspecified() || own.is_unspecified() || !is_local(own) {
+        return Ok(vec![bind_ip]);
+    }
+
     let loopback = match own {
         IpAddr::V4(_) => IpAddr::from(Ipv4Addr::LOCALHOST),
         IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
     };
-    Ok([own, loopback].into_iter().take(if own == loopback || !is_own(&loopback) { 1 } else { 2 }).collect())
+    if own == loopback || !is_local(loopback) {
+        return Ok(vec![own]);
+    }
+    Ok(vec![own, loopback])
+}
+
+/// Whether the address belongs to this machine. Only local addresses can be bound.
+fn is_local(ip: IpAddr) -> bool {
+    TcpListener::bind((ip, 0)).is_ok()
 }
 
 /// The thread's body: serves slaves, and follows the master if this is a slave, until `stop`.
@@ -90,6 +100,7 @@ pub(crate) fn run(
             return;
         }
     };
+
     runtime.block_on(async {
         let master_client = group_clients::master_client(&cluster, &client);
         let replica = Arc::new(Replica { cluster, client, master_client, needs_sync: false.into() });
@@ -97,18 +108,21 @@ pub(crate) fn run(
         tasks.spawn(bucket_slave::compare_catalogs(Arc::clone(&replica.cluster), replica.client.clone()));
         tasks.spawn(bucket_slave::release_emptied_files(Arc::clone(&replica.cluster), replica.client.clone()));
         tasks.spawn(saved::watch(Arc::clone(&replica.cluster)));
+
         if let Some((elected, candidacy)) = replica.cluster.elected.clone().zip(candidacy) {
             tasks.spawn(elected::run(replica, elected, candidacy, listeners));
         } else {
-            // Removes the seal, before anything changes.
+            // Saving the lineage removes its seal, which must happen before the store changes.
             replica.cluster.core.lineage.save();
             task::spawn(replication::serve(Arc::clone(&replica), listeners));
             tasks.spawn(follow_configured_role(replica));
         }
+
         // Dropping the sender is the stop signal.
         let _ = stop.await;
         tasks.shutdown().await;
     });
+
     // Do not wait for a disk read that is still running.
     runtime.shutdown_background();
 }
@@ -134,52 +148,68 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         } else {
             following.spawn(lead::run(Arc::clone(&replica)));
         }
+
         let _done = cluster.core.role.configured().await;
         following.shutdown().await;
         cluster.configured.end_wait();
+
         let settings = cluster.core.settings();
         match settings.store.broker_role {
-            BrokerRole::Slave => {
-                if cluster.core.role.master.get().is_some()
-                    && let Err(error) = leave_to_slaves(cluster).await
-                {
-                    tracing::warn!(%error, "cannot append the last consumer offsets; the next master may repeat messages");
-                }
-                transition(cluster, NextRole::Slave(settings.broker.broker_id));
-            }
-            _ if is_slave => {
-                // An acting master's term ends before the tables are replaced.
-                transition(cluster, NextRole::Slave(cluster.core.role.broker_id()));
-                if cluster.tiering.tier().is_some() {
-                    lead::copy_as_slave(&replica).await;
-                }
-                if let Err(error) = handover::take(cluster.tables()) {
-                    tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
-                }
-                snapshot::before_promotion(cluster, client).await;
-                let may_append = match cluster.tiering.tier() {
-                    Some(_) => bucket_master::promote(cluster).await,
-                    None => lead::promote(cluster, client).await,
-                };
-                transition(cluster, if may_append { NextRole::Master(None) } else { NextRole::WaitingMaster });
-            }
+            BrokerRole::Slave => demote(cluster, settings.broker.broker_id).await,
+            _ if is_slave => promote(&replica).await,
             _ => {}
         }
     }
 }
 
-/// Replicates a master's in-memory state to its slaves before it is demoted. Without slaves nothing is appended: one of
-/// them may already be the master, and this log would diverge from its log.
+/// Makes this broker a slave with this id. A master first leaves its state to its slaves.
+async fn demote(cluster: &Arc<Cluster>, broker_id: i64) {
+    if cluster.core.role.master.get().is_some()
+        && let Err(error) = leave_to_slaves(cluster).await
+    {
+        tracing::warn!(%error, "cannot append the last consumer offsets; the next master may repeat messages");
+    }
+    transition(cluster, NextRole::Slave(broker_id));
+}
+
+/// Makes this slave the master, after it has taken what the last master has left.
+async fn promote(replica: &Arc<Replica>) {
+    let Replica { cluster, client, .. } = &**replica;
+    // An acting master's term ends before the tables are replaced.
+    transition(cluster, NextRole::Slave(cluster.core.role.broker_id()));
+
+    if cluster.tiering.tier().is_some() {
+        lead::copy_as_slave(replica).await;
+    }
+    if let Err(error) = handover::take(cluster.tables()) {
+        tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
+    }
+    snapshot::before_promotion(cluster, client).await;
+
+    let may_append = match cluster.tiering.tier() {
+        Some(_) => bucket_master::promote(cluster).await,
+        None => lead::promote(cluster, client).await,
+    };
+    transition(cluster, if may_append { NextRole::Master(None) } else { NextRole::WaitingMaster });
+}
+
+/// Replicates a master's in-memory state to its slaves before it is demoted. Nothing is appended if no slave is
+/// connected: a former slave may already be the master, and this log would diverge from the new master's.
 async fn leave_to_slaves(cluster: &Cluster) -> std::io::Result<()> {
     let core = &*cluster.core;
-    let caught_up = || timeout(CATCH_UP_MAX, core.slaves.caught_up(core.store.log_max_offset()));
-    let has_slaves = || !core.slaves.status(0).is_empty();
     cluster.terms.pause();
-    if caught_up().await.is_err() || !has_slaves() {
+    if wait_for_slaves(cluster).await.is_err() || core.slaves.status(0).is_empty() {
         return Ok(());
     }
+
     cluster.terms.drain();
     copy_requests::hand_over(core, CATCH_UP_MAX).await;
     handover::write(cluster.tables())?;
-    Ok(caught_up().await?)
+    wait_for_slaves(cluster).await
+}
+
+/// Waits until the slaves have the whole log, for at most [`CATCH_UP_MAX`].
+async fn wait_for_slaves(cluster: &Cluster) -> std::io::Result<()> {
+    let core = &*cluster.core;
+    Ok(timeout(CATCH_UP_MAX, core.slaves.caught_up(core.store.log_max_offset())).await?)
 }

@@ -37,6 +37,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
         if tokio::time::timeout(Duration::from_millis(period_ms), serve_queries(&cluster, &client)).await.is_ok() {
             continue;
         }
+
         let idle_ms = i64::try_from(period_ms).unwrap_or(i64::MAX).saturating_mul(IDLE_PERIODS);
         for topic in cluster.routes.in_use(cluster.core.now_ms().saturating_sub(idle_ms)) {
             let lookup = read(&cluster, &client, &topic).await;
@@ -50,24 +51,29 @@ async fn serve_queries(cluster: &Arc<Cluster>, client: &Client) {
     loop {
         let mut waiting = std::mem::take(&mut *cluster.routes.waiting.lock());
         waiting.dyn_sort_by(|one, other| one.body.topic.cmp(&other.body.topic));
+
         while let Some(topic) = waiting.last().map(|query| query.body.topic.clone()) {
             let first = waiting.partition_point(|query| query.body.topic < topic);
             let queries = waiting.split_off(first);
-            let (cluster, client) = (Arc::clone(cluster), client.clone());
             // A panic is logged by the panic hook, and dropping the responders completes the queries.
-            task::spawn(async move {
-                let lookup = read(&cluster, &client, &topic).await;
-                cluster.routes.note(&topic, &lookup, cluster.core.now_ms());
-                let queues = match lookup {
-                    RouteLookup::Queues(queues) => Some(queues),
-                    RouteLookup::NotFound | RouteLookup::Unreachable => None,
-                };
-                for query in queries {
-                    respond_to_query(&cluster, query, queues.as_deref());
-                }
-            });
+            task::spawn(serve_topic(Arc::clone(cluster), client.clone(), topic, queries));
         }
+
         cluster.routes.wake.notified().await;
+    }
+}
+
+/// Looks up one topic's route, and responds to the queries that wait for it.
+async fn serve_topic(cluster: Arc<Cluster>, client: Client, topic: String, queries: Vec<AssignmentQuery>) {
+    let lookup = read(&cluster, &client, &topic).await;
+    cluster.routes.note(&topic, &lookup, cluster.core.now_ms());
+
+    let queues = match lookup {
+        RouteLookup::Queues(queues) => Some(queues),
+        RouteLookup::NotFound | RouteLookup::Unreachable => None,
+    };
+    for query in queries {
+        respond_to_query(&cluster, query, queues.as_deref());
     }
 }
 
@@ -81,7 +87,7 @@ async fn read(cluster: &Cluster, client: &Client, topic: &str) -> RouteLookup {
 }
 
 /// The route from the name server that responded last, or else from another: `Some(None)` if the topic does not
-/// exist, `None` if none responds.
+/// exist, `None` if no name server responds.
 pub(crate) async fn route_of(cluster: &Cluster, client: &Client, topic: &str) -> Option<Option<TopicRouteData>> {
     let names = cluster.registrar.names();
     cluster.registrar.failover.call(&names, |name_server| route_at(client, name_server, topic)).await?.ok()
@@ -91,6 +97,7 @@ pub(crate) async fn route_of(cluster: &Cluster, client: &Client, topic: &str) ->
 async fn route_at(client: &Client, name_server: &str, topic: &str) -> Result<Option<TopicRouteData>, ()> {
     let header = GetRouteInfoRequestHeader { topic, accept_standard_json_only: Some(true) };
     let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).header(&header);
+
     match client.call(name_server, request, TIMEOUT).await {
         Ok(response) if response.is_success() => match json::from_slice(&response.body) {
             Ok(route) => return Ok(Some(route)),
@@ -105,13 +112,15 @@ async fn route_at(client: &Client, name_server: &str, topic: &str) -> Result<Opt
     Err(())
 }
 
-/// The queues that may be read, and the logical queues of a static topic. Java: `MQClientInstance.topicRouteData2TopicSubscribeInfo`.
+/// The queues that may be read, and the logical queues of a static topic.
+/// Java: `MQClientInstance.topicRouteData2TopicSubscribeInfo`.
 fn readable(topic: &str, route: &TopicRouteData) -> Arc<[MessageQueue]> {
     let brokers = route.queue_datas.iter().filter(|data| data.perm & PERM_READ != 0);
     let queues = brokers.flat_map(|data| {
         let ids = 0..data.read_queue_nums.clamp(0, QUEUES_MAX);
         ids.map(|queue_id| names::message_queue(topic, &data.broker_name, queue_id))
     });
+
     let mut logical_counts = BTreeMap::new();
     for info in route.topic_queue_mapping_by_broker.iter().flat_map(BTreeMap::values) {
         let count = logical_counts.entry(logical_broker_name(&info.scope)).or_insert(0);
@@ -119,8 +128,10 @@ fn readable(topic: &str, route: &TopicRouteData) -> Arc<[MessageQueue]> {
     }
     let logical =
         logical_counts.iter().flat_map(|(name, count)| (0..*count).map(|id| names::message_queue(topic, name, id)));
-    // Sort and remove duplicates.
-    queues.chain(logical).take(QUEUES_OF_TOPIC_MAX).collect_tree::<BTreeSet<_>>().into_iter().collect()
+
+    // The set sorts the queues and removes duplicates.
+    let sorted = queues.chain(logical).take(QUEUES_OF_TOPIC_MAX).collect_tree::<BTreeSet<_>>();
+    sorted.into_iter().collect()
 }
 
 /// Responds to a query once its route lookup has finished.

@@ -36,15 +36,15 @@ const REST_FACTOR: u32 = 3;
 struct Slave {
     cluster: Arc<Cluster>,
     client: Client,
-    /// The connection over which the master's log was compared. At a new one, the master may have another store.
+    /// The connection over which the master's log was compared. After a reconnection, the master may have another store.
     compared: Mutex<Option<Connection>>,
-    /// The master at that connection is RocketMQ or a release before 0.5.0.
+    /// Whether the master at that connection is RocketMQ or a release before 0.5.0.
     is_master_older: AtomicBool,
 }
 
 impl Slave {
-    /// Fails if the master has lost its store or has another log. Its tables would then make this slave's messages
-    /// unreadable, or skip them.
+    /// Fails if the master has lost its store or has another log. The master's tables would then make this slave's
+    /// messages unreadable, or skip them.
     async fn check_log(&self, master: &str) -> Result<(), CopyFailure> {
         if self.cluster.core.role.is_elected() {
             return Ok(());
@@ -109,11 +109,19 @@ impl Link for Slave {
     }
 
     fn master_address(&self) -> Option<String> {
-        let is_compared = |master: &String| {
-            let connection = self.client.connection(master).filter(|connection| !connection.is_closed());
-            self.cluster.core.role.is_elected() || connection.is_some() && connection == *self.compared.lock()
-        };
-        self.cluster.registrar.master_addr().filter(|master| !master.is_empty()).filter(is_compared)
+        let master = self.cluster.registrar.master_addr()?;
+        if master.is_empty() {
+            return None;
+        }
+        if self.cluster.core.role.is_elected() {
+            return Some(master);
+        }
+
+        let connection = self.client.connection(&master)?;
+        if connection.is_closed() || self.compared.lock().as_ref() != Some(&connection) {
+            return None;
+        }
+        Some(master)
     }
 
     fn has_same_log(&self) -> BoxFuture<'_, bool> {
@@ -130,8 +138,10 @@ impl Link for Slave {
     }
 }
 
-/// When copying ends, at a promotion or a stop, applies the deletions and adds the topics and queues that have arrived
-/// since the last copy.
+/// What a slave remembers of its last copy.
+///
+/// This is dropped when copying ends, at a promotion or a stop. The slave then applies the deletions, and adds the
+/// topics and queues, that have arrived with the log since the last copy.
 struct LastCopy<'a> {
     state: State<'a>,
     session: Session,
@@ -139,7 +149,7 @@ struct LastCopy<'a> {
     log_end: Option<i64>,
     /// When the topics of that copy had last changed, by the master's clock.
     topics_changed_ms: i64,
-    /// The [version](Version::tables) of the master's tables when the last copy of all of them began.
+    /// The [version](Version::tables) of the master's tables when the last complete copy began.
     version: Option<i64>,
     /// The last [request](Version::request) that was served; `None` after a failure.
     served: Option<u64>,
@@ -149,29 +159,42 @@ impl LastCopy<'_> {
     /// Waits for [`INTERVAL_SHORT`], and serves the master's requests meanwhile.
     async fn pause(&mut self, slave: &Slave, master: &str) {
         let end = Instant::now() + INTERVAL_SHORT;
-        let is_compared = || slave.master_address().as_deref() == Some(master);
-        while self.served.is_some()
-            && is_compared()
-            && let Some(wait) = end.checked_duration_since(Instant::now())
-            && let Some(version @ Version { request, .. }) =
-                self.session.master_version(slave, master, self.served, wait).await
-            && Some(request) != self.served
-            && is_compared()
-        {
+        while let Some(version) = self.next_request(slave, master, end).await {
             let log_end = self.state.core.store.log_max_offset();
             match self.session.copy_requested(slave, master, version).await {
-                Ok(()) => self.note_copy(log_end, Some(request)),
+                Ok(()) => self.note_copy(log_end, Some(version.request)),
                 // A copy of all tables follows, and reports the error.
-                Err(_) => (self.version, self.served) = (None, None),
+                Err(_) => {
+                    self.version = None;
+                    self.served = None;
+                }
             }
         }
+
         tokio::time::sleep_until(end).await;
         // The next copy repeats this, and reports the error.
         let _ = self.session.deletions.follow_log(self.state);
     }
 
+    /// Waits until `end` for a request that this slave has not served, and returns the master's version with it.
+    async fn next_request(&mut self, slave: &Slave, master: &str, end: Instant) -> Option<Version> {
+        let served = self.served?;
+        if slave.master_address()? != master {
+            return None;
+        }
+
+        let wait = end.checked_duration_since(Instant::now())?;
+        let version = self.session.master_version(slave, master, Some(served), wait).await?;
+        // The master or its connection may have changed during the wait.
+        if version.request == served || slave.master_address()? != master {
+            return None;
+        }
+        Some(version)
+    }
+
     fn note_copy(&mut self, log_end: i64, request: Option<u64>) {
-        (self.log_end, self.served) = (Some(log_end), request);
+        self.log_end = Some(log_end);
+        self.served = request;
         self.topics_changed_ms = self.state.core.topics.version().timestamp;
     }
 
@@ -183,19 +206,28 @@ impl LastCopy<'_> {
         self.session.master_version(slave, master, self.served, Duration::ZERO).await
     }
 
-    /// A message that the master has stored since the last copy proves that its topic has that queue. Without the queue,
-    /// no consumer would receive it.
+    /// Adds the topics and queues that the master has created since the last copy. A message that the master has stored
+    /// since then proves that its topic has that queue. Without the queue, no consumer would receive the message.
     fn add_new_queues(&self) {
         let core = self.state.core;
-        let Some(log_end) = self.log_end.filter(|_| !core.role.is_elected()) else { return };
+        if core.role.is_elected() {
+            return;
+        }
+        let Some(log_end) = self.log_end else { return };
+
         for queue in core.store.queues().into_iter().filter(|queue| !core.topics.system.contains(&queue.topic)) {
-            let (name, count) = (&*queue.topic, queue.queue_id.saturating_add(1));
+            let name = &*queue.topic;
+            let count = queue.queue_id.saturating_add(1);
             let known = core.topics.get(name);
             if known.as_ref().is_some_and(|topic| count <= topic.queue_count() || topic.mapping.is_some()) {
                 continue;
             }
-            let last = core.store.last_log_offset_of(&queue).ok().flatten();
-            let Some(last) = last.filter(|last| *last >= log_end) else { continue };
+
+            let Ok(Some(last)) = core.store.last_log_offset_of(&queue) else { continue };
+            if last < log_end {
+                continue;
+            }
+
             if known.is_some() {
                 core.topics.grow(name, count, core.now_ms());
             } else if self.is_new_topic(name, last) {
@@ -216,15 +248,18 @@ impl LastCopy<'_> {
     /// before it. The parent of lite topics is left out, because it is useless without its type.
     fn is_new_topic(&self, topic: &str, log_offset: i64) -> bool {
         let core = self.state.core;
-        let is_sent = |view: RecordView<'_>| {
-            // A delayed or transactional message is stored again even if its topic was deleted meanwhile.
-            let may_be_left = core.deletions.identity(topic) > 0 && view.properties().contains(name::REAL_TOPIC);
-            view.store_timestamp_ms > self.topics_changed_ms && !may_be_left
-        };
-        !(is_lmq(topic) || is_system_topic(topic) || self.session.deletions.is_outdated(core, topic))
-            && names::check_topic_to_send(topic).is_ok()
-            && core.store.lite_topic_count(Some(topic)) == 0
-            && core.store.local_record(log_offset).is_ok_and(|record| RecordView::parse(&record).is_ok_and(is_sent))
+        if is_lmq(topic) || is_system_topic(topic) || self.session.deletions.is_outdated(core, topic) {
+            return false;
+        }
+        if names::check_topic_to_send(topic).is_err() || core.store.lite_topic_count(Some(topic)) > 0 {
+            return false;
+        }
+
+        let Ok(record) = core.store.local_record(log_offset) else { return false };
+        let Ok(view) = RecordView::parse(&record) else { return false };
+        // A delayed or transactional message is stored again even if its topic was deleted meanwhile.
+        let may_be_leftover = core.deletions.identity(topic) > 0 && view.properties().contains(name::REAL_TOPIC);
+        view.store_timestamp_ms > self.topics_changed_ms && !may_be_leftover
     }
 }
 
@@ -244,9 +279,11 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client, interval: Duratio
 async fn copy_periodically(slave: &Slave, interval: Duration) {
     let cluster = &slave.cluster;
     let mut warning = LastWarning::default();
-    let (state, session) = (cluster.tables(), Session::new(cluster.tables()));
+    let state = cluster.tables();
+    let session = Session::new(state);
     let mut last = LastCopy { state, session, log_end: None, topics_changed_ms: 0, version: None, served: None };
     let mut examined = None;
+
     loop {
         let master = cluster.registrar.master_addr().unwrap_or_default();
         let log_end = cluster.core.store.log_max_offset();
@@ -258,6 +295,7 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
                 warning.clear();
                 last.version = version.map(|version| version.tables);
                 last.note_copy(log_end, version.map(|version| version.request));
+
                 if closes_within(&mut last, slave, &master, interval, begin.elapsed() * REST_FACTOR).await {
                     last.session.master_is_away();
                 }
@@ -267,6 +305,7 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
                 if warning.is_new(&reason) {
                     tracing::warn!(master, reason, "cannot copy topics, groups and offsets from the master; retrying");
                 }
+
                 last.session.master_is_away();
                 last.served = None;
                 last.pause(slave, &master).await;
@@ -301,7 +340,8 @@ async fn copy_all(
     Ok(version)
 }
 
-/// With tiered storage, an empty master rejects sends until a slave is promoted, and that slave needs its own tables.
+/// Whether the master of a group with tiered storage is empty, although this slave is not. Such a master rejects sends
+/// until a slave is promoted, and that slave needs its own tables.
 async fn has_lost_store(Slave { cluster, client, .. }: &Slave, master: &str) -> bool {
     cluster.tiering.tier().is_some()
         && cluster.core.store.log_max_offset() > 0
@@ -317,15 +357,19 @@ async fn closes_within(
     interval: Duration,
     rest: Duration,
 ) -> bool {
-    let (begin, connection) = (Instant::now(), slave.client.connection(master));
+    let begin = Instant::now();
+    let connection = slave.client.connection(master);
     let is_closed = || connection.as_ref().is_none_or(Connection::is_closed);
+
     while begin.elapsed() < interval {
         last.pause(slave, master).await;
         if is_closed() || last.session.deletions.expects_topic(last.state.core) {
             break;
         }
+
         let version = last.master_version(slave, master).await.map(|version| version.tables);
-        if is_closed() || version.is_some() && version != last.version && begin.elapsed() >= rest {
+        let has_changed = version.is_some() && version != last.version;
+        if is_closed() || (has_changed && begin.elapsed() >= rest) {
             break;
         }
     }

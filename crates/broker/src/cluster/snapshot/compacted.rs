@@ -39,7 +39,8 @@ const STEP_MAX: Duration = Duration::from_secs(1);
 const BACKOFF: Backoff = Backoff { min: Duration::from_secs(1), max: Duration::from_secs(30) };
 /// A group that every RocketMQ broker has.
 const PULL_GROUP: &str = "TOOLS_CONSUMER";
-/// The maximum number of messages in a page. The first page has one, because the source may turn out to be useless.
+/// The maximum number of messages in a page. The first page has only one message, because the source may turn out to
+/// be useless.
 const PAGE_COUNT: i32 = 16_384;
 
 const PART: &str = "the compacted topics";
@@ -73,7 +74,7 @@ pub(super) struct Copier {
 struct Attempts {
     next: Instant,
     pause: Duration,
-    /// An incomplete queue was copied. That is done only once, unless the log skips again.
+    /// Whether an incomplete queue was copied. That is done only once, unless the log skips again.
     was_partly_copied: bool,
 }
 
@@ -110,33 +111,44 @@ impl Copier {
     fn release_copied(&mut self, core: &Core) -> std::io::Result<()> {
         let store = &core.store;
         let mut awaited = store.awaited_topics();
-        let is_copied = |queue: &Arc<Queue>| {
-            let attempts = self.attempts.get(&(queue.topic.to_string(), queue.queue_id));
-            queue.lack().is_none() || attempts.is_some_and(|it| it.has_partial_copy(store, queue))
-        };
         if !awaited.is_open {
-            awaited.topics.retain(|topic, lack| *lack == Lack::End || !store.queues_of(topic).iter().all(is_copied));
+            awaited.topics.retain(|topic, lack| *lack == Lack::End || !self.is_copied(store, topic));
         }
+
         let is_master_waiting = !core.is_slave() && !awaited.topics.is_empty();
-        if !std::mem::replace(&mut self.is_master_waiting, is_master_waiting) && is_master_waiting {
+        if is_master_waiting && !self.is_master_waiting {
             let topics: Vec<_> = awaited.topics.keys().collect();
             tracing::warn!(target: TERMINAL, "this master has not copied the compacted topics {topics:?} yet; {MISSING_ADVICE}");
         }
+        self.is_master_waiting = is_master_waiting;
+
         store.set_awaited_topics(awaited)
     }
 
+    /// Whether each queue of the topic is complete, or has the best partial copy that the group offers.
+    fn is_copied(&self, store: &Store, topic: &str) -> bool {
+        store.queues_of(topic).iter().all(|queue| {
+            let attempts = self.attempts.get(&(queue.topic.to_string(), queue.queue_id));
+            queue.lack().is_none() || attempts.is_some_and(|attempts| attempts.has_partial_copy(store, queue))
+        })
+    }
+
     async fn copy_due(&mut self, group: &mut Group) {
-        let source =
-            |address| Source { is_master: group.master.as_ref() == Some(&address), address, is_rocketmq: false };
-        let mut sources = Vec::from_iter(group.others().await.into_iter().map(source));
+        let mut sources = Vec::new();
+        for address in group.others().await {
+            let is_master = group.master.as_ref() == Some(&address);
+            sources.push(Source { address, is_master, is_rocketmq: false });
+        }
+
         let start = Instant::now();
         while let Some(key) = self.due.pop_front() {
             let copied = self.complete(group, &key, &mut sources).await;
             if let Some(attempts) = self.attempts.get_mut(&key) {
                 let is_awaited = group.cluster.core.store.lack_of(&key.0, key.1).is_some();
-                let next_pause = if is_awaited { BACKOFF.min } else { BACKOFF.after(attempts.pause) };
-                (attempts.next, attempts.pause) = (Instant::now() + attempts.pause, next_pause);
+                attempts.next = Instant::now() + attempts.pause;
+                attempts.pause = if is_awaited { BACKOFF.min } else { BACKOFF.after(attempts.pause) };
             }
+
             if let Err(error) = copied {
                 tracing::warn_span!("queue", topic = key.0, queue_id = key.1).in_scope(|| group.warn(PART, &error));
             }
@@ -162,39 +174,49 @@ impl Copier {
     /// Copies a queue from the first source that has all of it, or else the partial copy that begins first.
     async fn complete(&mut self, group: &Group, key: &QueueKey, sources: &mut [Source]) -> Result<(), QueueError> {
         let core = Arc::clone(&group.cluster.core);
-        let queue = core.store.queue(&key.0, key.1).filter(|_| core.store.is_compacted(&key.0));
-        let Some(queue) = queue.filter(|queue| is_incomplete(&core.store, queue)) else { return Ok(()) };
-        let (mut outcome, mut partial) = (Ok(()), None::<(usize, Page, i64)>);
-        // A member that awaits the queue rejects the request.
+        let Some(queue) = core.store.queue(&key.0, key.1) else { return Ok(()) };
+        if !core.store.is_compacted(&key.0) || !is_incomplete(&core.store, &queue) {
+            return Ok(());
+        }
+
+        // A master may take a partial copy from any member, because a member that awaits the queue rejects the request.
         let accepts_any = group.master.is_none() && !core.is_slave() && queue.lack().is_some();
+        let mut outcome = Ok(());
+        let mut best_partial: Option<(usize, Page, i64)> = None;
+
         for (index, source) in sources.iter_mut().enumerate() {
             let end = queue.local_min_offset();
-            match source.fetch(group, &queue, 0, 1).await {
-                Ok(Some(first)) if first.max_offset >= end && first.is_complete => {
-                    return source.copy(group, &queue, first, end).await;
+            let first = match source.fetch(group, &queue, 0, 1).await {
+                Ok(Some(first)) if first.max_offset >= end => first,
+                Ok(_) => continue,
+                Err(error) => {
+                    if outcome.is_ok() {
+                        outcome = Err(QueueError::Peer { address: source.address.clone(), error });
+                    }
+                    continue;
                 }
-                Ok(Some(first))
-                    if first.max_offset >= end
-                        && (source.is_master || accepts_any)
-                        && partial.as_ref().is_none_or(|(_, best, _)| first.min_offset < best.min_offset)
-                        && (queue.lack().is_some() || first.min_offset < queue.min_offset()) =>
-                {
-                    partial = Some((index, first, end));
-                }
-                Ok(_) => {}
-                Err(error) => outcome = outcome.and(Err(QueueError::Peer { address: source.address.clone(), error })),
+            };
+            if first.is_complete {
+                return source.copy(group, &queue, first, end).await;
+            }
+
+            let is_allowed = source.is_master || accepts_any;
+            let is_best = best_partial.as_ref().is_none_or(|(_, best, _)| first.min_offset < best.min_offset);
+            let is_useful = queue.lack().is_some() || first.min_offset < queue.min_offset();
+            if is_allowed && is_best && is_useful {
+                best_partial = Some((index, first, end));
             }
         }
-        match partial
-            .filter(|_| self.attempts.get(key).is_some_and(|attempts| !attempts.has_partial_copy(&core.store, &queue)))
-        {
-            Some((index, first, end)) => {
-                sources[index].copy(group, &queue, first, end).await?;
-                self.attempts.entry(key.clone()).and_modify(|attempts| attempts.was_partly_copied = true);
-                Ok(())
-            }
-            None => outcome,
+
+        let Some((index, first, end)) = best_partial else { return outcome };
+        let Some(attempts) = self.attempts.get_mut(key) else { return outcome };
+        if attempts.has_partial_copy(&core.store, &queue) {
+            return outcome;
         }
+
+        sources[index].copy(group, &queue, first, end).await?;
+        attempts.was_partly_copied = true;
+        Ok(())
     }
 }
 
@@ -205,32 +227,44 @@ impl Source {
             page.is_complete || self.is_master || group.master.is_none(),
             "a slave may copy an incomplete queue only from its master"
         );
-        let (core, address) = (&*group.cluster.core, self.address.clone());
+
+        let core = &*group.cluster.core;
+        let address = self.address.clone();
         let failed = |error| QueueError::Store { address: address.clone(), error };
         let options = compaction_options(&core.settings().store);
         let mut import = core.store.import_compacted(&queue.topic, queue.queue_id, &options).map_err(failed)?;
-        let (is_complete, mut from, mut bytes) = (page.is_complete, 0, 0);
+
+        let is_complete = page.is_complete;
+        let mut from = 0;
+        let mut bytes = 0;
         while from < end {
             if page.next_offset <= from || page.max_offset < end || page.is_complete != is_complete {
                 return Err(QueueError::Changed { address });
             }
             import.append(&page.records).map_err(failed)?;
-            (from, bytes) = (page.next_offset, bytes + page.records.len());
+            from = page.next_offset;
+            bytes += page.records.len();
+
             if from < end {
-                let next = self
-                    .fetch(group, queue, from, PAGE_COUNT)
-                    .await
-                    .map_err(|error| QueueError::Peer { address: address.clone(), error })?;
-                page = next.ok_or_else(|| QueueError::NoLongerServed { address: address.clone() })?;
+                page = match self.fetch(group, queue, from, PAGE_COUNT).await {
+                    Ok(Some(next)) => next,
+                    Ok(None) => return Err(QueueError::NoLongerServed { address }),
+                    Err(error) => return Err(QueueError::Peer { address, error }),
+                };
             }
         }
-        if is_complete { import.finish(end) } else { import.finish_incomplete(end) }.map_err(failed)?;
-        let (topic, queue_id) = (&*queue.topic, queue.queue_id);
+
+        let finished = if is_complete { import.finish(end) } else { import.finish_incomplete(end) };
+        finished.map_err(failed)?;
+
+        let topic = &*queue.topic;
+        let queue_id = queue.queue_id;
         tracing::info!(topic, queue_id, source = address, end, bytes, is_complete, "copied a compacted queue");
         Ok(())
     }
 
-    /// `None` if the source is a RocketMQ slave, which does not tell whether it has the whole queue.
+    /// Requests a page. Returns `None` if the source is a RocketMQ slave, which does not tell whether it has the whole
+    /// queue.
     async fn fetch(&mut self, group: &Group, queue: &Queue, from: i64, count: i32) -> Result<Option<Page>, PeerError> {
         let header = PullMessageRequestHeader {
             consumer_group: PULL_GROUP,
@@ -242,22 +276,34 @@ impl Source {
             subscription: Some("*"),
             ..PullMessageRequestHeader::default()
         };
-        let call = async |code| {
-            let request = peer::for_own_topic(&group.cluster.core, &queue.topic, Request::new(code).header(&header));
-            let response = group.client.call(&self.address, request, TIMEOUT).await;
-            response.map_err(PeerError::Unreachable)
-        };
+
         if !self.is_rocketmq {
-            let response = call(RequestCode::GET_COMPACTED_RECORDS).await?;
+            let response = self.call(group, RequestCode::GET_COMPACTED_RECORDS, &header).await?;
             if response.code != ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
                 peer::check_success(&response)?;
                 let is_complete = response.fields.get(COMPLETE_FIELD) == Some("true");
                 return Ok(Some(Page { is_complete, ..Page::of(&response)? }));
             }
         }
-        let response = if self.is_master { Some(call(RequestCode::PULL_MESSAGE).await?) } else { None };
+
+        if !self.is_master {
+            self.is_rocketmq = true;
+            return Ok(None);
+        }
+
+        let response = self.call(group, RequestCode::PULL_MESSAGE, &header).await?;
         self.is_rocketmq = true;
-        response.as_ref().map(Page::of_rocketmq).transpose()
+        Page::of_rocketmq(&response).map(Some)
+    }
+
+    async fn call(
+        &self,
+        group: &Group,
+        code: RequestCode,
+        header: &PullMessageRequestHeader<'_>,
+    ) -> Result<Response, PeerError> {
+        let request = peer::for_own_topic(&group.cluster.core, header.topic, Request::new(code).header(header));
+        Ok(group.client.call(&self.address, request, TIMEOUT).await?)
     }
 }
 
@@ -288,7 +334,9 @@ impl Page {
         if !without_messages.contains(&response.code) {
             peer::check_success(response)?;
         }
-        let (mut rest, mut records) = (&response.body[..], Vec::with_capacity(response.body.len()));
+
+        let mut rest = &response.body[..];
+        let mut records = Vec::with_capacity(response.body.len());
         while !rest.is_empty() {
             let view = RecordView::parse(rest).map_err(Malformed::Record)?;
             append_detached(&view, &rest[..view.size], &mut records);

@@ -31,8 +31,10 @@ pub(crate) fn unknown_queues(cluster: &Cluster, topic: &str) -> Vec<i32> {
     if has_whole_log {
         return Vec::new();
     }
+
     let is_installed = is_installed(cluster);
-    without_local_messages(core, topic, core.topics.get(topic).map_or(0, |topic| topic.queue_count()))
+    let queue_count = core.topics.get(topic).map_or(0, |topic| topic.queue_count());
+    without_local_messages(core, topic, queue_count)
         .filter(|id| !is_installed || core.store.lack_of(topic, *id) == Some(Lack::End))
         .collect()
 }
@@ -40,10 +42,10 @@ pub(crate) fn unknown_queues(cluster: &Cluster, topic: &str) -> Vec<i32> {
 /// Copies the ends if any are missing.
 pub(super) async fn step(group: &Group) -> Result<(), EndsError> {
     let core = &*group.cluster.core;
-    // Before the role, because a master that is demoted may skip more of the log.
+    // The awaited topics are read before the role, because a master that is demoted may skip more of the log.
     let awaited = core.store.awaited_topics();
     match &group.master {
-        // Replication has then shown that the master has the same log.
+        // A replication connection shows that the master has the same log.
         Some(master) if group.cluster.following.status().is_connected => follow_master(group, master).await,
         None if !core.is_slave() => ask_group(group, awaited, false).await,
         _ => Ok(()),
@@ -56,47 +58,60 @@ pub(in crate::cluster) async fn before_promotion(cluster: &Arc<Cluster>, client:
     // An elected master of an earlier release has sent the other ends with its log.
     let may_get_more = !cluster.core.role.is_elected() && cluster.queue_ends.lock().may_get_more();
     let is_unchecked = may_get_more || has_unknown_queues(cluster);
+
     if let Err(error) = ask_group(&group, cluster.core.store.awaited_topics(), is_unchecked).await {
         let reason = error.to_string();
         tracing::warn!(reason, "cannot learn the ends of the queues that have no message in the commit log");
     }
 }
 
+/// At a slave: copies the ends from the master, if any are missing or unchecked.
 async fn follow_master(group: &Group, master: &str) -> Result<(), EndsError> {
     let cluster = &*group.cluster;
     let core = &*cluster.core;
     let attempt = Attempt::begin(group);
+
     let is_log_empty = core.store.log_max_offset() == 0;
-    let is_unchecked = !is_installed(cluster) && (attempt.log_start > 0 || is_log_empty && has_unknown_queues(cluster));
-    // The master may have deleted it, or this broker's table may be older than the log that it has skipped.
+    let is_unchecked =
+        !is_installed(cluster) && (attempt.log_start > 0 || (is_log_empty && has_unknown_queues(cluster)));
+    // An awaited topic may not be a compacted topic here. Either the master has deleted the topic, or this broker's
+    // table is older than the part of the log that it has skipped.
     let awaits_other_topic = attempt.awaited.topics.keys().any(|topic| !is_compacted_here(core, topic));
     let may_get_more = cluster.queue_ends.lock().may_get_more();
     let is_due = is_unchecked || may_get_more || awaits_other_topic || lacks_ends(&attempt.awaited);
-    // An empty log may yet begin anywhere.
-    if !is_due || is_log_empty && !peer::has_log_of(core, &group.client, master).await {
+    if !is_due {
         return Ok(());
     }
+
+    // An empty log may yet begin at any offset, unless the master's log is empty too.
+    if is_log_empty && !peer::has_log_of(core, &group.client, master).await {
+        return Ok(());
+    }
+
     let fetched = attempt.fetch(master.to_owned()).await?;
     attempt.install(vec![fetched])
 }
 
-/// At a master, whose table is the group's. It asks every broker, because one that an earlier release has filled may
-/// report ends that are too low.
+/// At a master: copies the ends from the other brokers of the group. The master's own table of topics is authoritative.
+/// Every broker is asked, because a store that an earlier release has filled may report ends that are too low.
 async fn ask_group(group: &Group, awaited: AwaitedTopics, is_unchecked: bool) -> Result<(), EndsError> {
     let cluster = &*group.cluster;
     if awaited.is_open {
         *cluster.queue_ends.lock() = QueueEndsCopy::Missing;
     }
-    // First, so that no topic which is created from now on is awaited.
+    // The awaited topics are recorded before the requests, so that no topic that is created from now on is awaited.
     record(cluster, awaited, &BTreeSet::new(), |_| false)?;
+
     let attempt = Attempt::begin(group);
     let is_missing = *cluster.queue_ends.lock() == QueueEndsCopy::Missing;
     if !(is_missing || is_unchecked || lacks_ends(&attempt.awaited)) {
         return Ok(());
     }
+
     let listed = timeout(QUEUE_END_TIMEOUT, group.others()).await.unwrap_or_default();
     let mut others: BTreeSet<_> = listed.into_iter().chain(cluster.registrar.master_addr()).collect_tree();
     others.remove(&cluster.registrar.broker_addr());
+
     let requests = JoinSet::from_iter(others.into_iter().map(|address| attempt.fetch(address)));
     let responses = Vec::from_iter(requests.join_all().await.into_iter().flatten());
     if responses.is_empty() {
@@ -140,6 +155,7 @@ impl Attempt<'_> {
         let cluster = &*self.group.cluster;
         let core = &*cluster.core;
         let mut snapshot = Snapshot::at(self.log_start);
+
         let mut lmq_failure = None;
         for lmqs in responses.iter_mut().filter_map(|response| response.lmqs.take()) {
             match lmqs {
@@ -147,33 +163,37 @@ impl Attempt<'_> {
                     snapshot.add_lmqs(ends);
                     self.awaited.lacks_lmq_ends = false;
                 }
-                Err(reason) => lmq_failure = Some(reason),
+                Err(error) => lmq_failure = Some(error),
             }
         }
-        let rows = || responses.iter().flat_map(|response| &response.queues);
+
         let mut compacted = BTreeSet::new();
-        for (topic, row) in rows().filter(|(topic, _)| !is_deleted_since(core, topic, self.log_start)) {
+        for (topic, row) in responses.iter().flat_map(|response| &response.queues) {
+            if is_deleted_since(core, topic, self.log_start) {
+                continue;
+            }
+
             let queue_type = if row.is_batch { QueueType::Batch } else { QueueType::Simple };
-            row.ends.iter().for_each(|(queue_id, end)| snapshot.add_queue(topic, *queue_id, queue_type, *end));
+            for (queue_id, end) in &row.ends {
+                snapshot.add_queue(topic, *queue_id, queue_type, *end);
+            }
             if row.is_compacted && self.group.master.is_some() {
                 compacted.insert(topic.clone());
             }
         }
+
         let rejection = match snapshot.install(&core.store) {
             Ok(()) => None,
             Err(error) if error.kind() == ErrorKind::InvalidInput => Some(EndsError::Store(error)),
             Err(error) => return Err(EndsError::Store(error)),
         };
 
-        let is_known = |topic: &str| {
-            let is_reached = |(id, end): (&i32, &i64)| max_offset(core, topic, *id) >= *end;
-            let is_whole =
-                |row: &TopicEnds| row.is_complete && (rejection.is_none() || row.ends.iter().all(is_reached));
-            responses.iter().any(|response| response.queues.get(topic).is_none_or(is_whole))
-        };
-        let lmq_failure = lmq_failure.filter(|_| self.awaited.lacks_lmq_ends);
+        let is_known = |topic: &str| has_all_ends(core, &responses, topic, rejection.is_none());
+        let lacks_lmq_ends = self.awaited.lacks_lmq_ends;
         record(cluster, self.awaited, &compacted, is_known)?;
-        if rows().all(|(topic, _)| is_known(topic)) {
+
+        let mut topics = responses.iter().flat_map(|response| response.queues.keys());
+        if topics.all(|topic| is_known(topic)) {
             *cluster.queue_ends.lock() = match &self.group.master {
                 Some(master) if responses.iter().all(|response| response.is_of_older_broker) => {
                     QueueEndsCopy::FromOlderMaster(self.restart_count, self.group.client.connection(master))
@@ -181,11 +201,32 @@ impl Attempt<'_> {
                 _ => QueueEndsCopy::Installed(self.restart_count),
             };
         }
-        rejection.or(lmq_failure).map_or(Ok(()), Err)
+
+        if let Some(error) = rejection {
+            return Err(error);
+        }
+        if lacks_lmq_ends && let Some(error) = lmq_failure {
+            return Err(error);
+        }
+        Ok(())
     }
 }
 
-/// Records which compacted topics are awaited, among this broker's and those `of_master`, and which have all their ends.
+/// Whether some response has all ends of the topic, and the local queues have reached those ends. `is_accepted` is
+/// whether the store has accepted the whole snapshot.
+fn has_all_ends(core: &Core, responses: &[Fetched], topic: &str, is_accepted: bool) -> bool {
+    responses.iter().any(|response| match response.queues.get(topic) {
+        Some(row) => row.is_complete && (is_accepted || has_reached(core, topic, row)),
+        None => true,
+    })
+}
+
+fn has_reached(core: &Core, topic: &str, row: &TopicEnds) -> bool {
+    row.ends.iter().all(|(queue_id, end)| max_offset(core, topic, *queue_id) >= *end)
+}
+
+/// Records which compacted topics are awaited, and which of them have all their ends. The candidates are this broker's
+/// compacted topics and those `of_master`.
 fn record(
     cluster: &Cluster,
     mut awaited: AwaitedTopics,
@@ -193,16 +234,19 @@ fn record(
     is_known: impl Fn(&str) -> bool,
 ) -> Result<(), EndsError> {
     let core = &*cluster.core;
-    if std::mem::take(&mut awaited.is_open) {
+    if awaited.is_open {
+        awaited.is_open = false;
         let topics = compacted_topics(core).into_iter().chain(of_master.iter().cloned());
         awaited.topics = topics.map(|topic| (topic, Lack::End)).collect_tree();
     }
+
     awaited.topics.retain(|topic, _| of_master.contains(topic) || is_compacted_here(core, topic));
     for (topic, lack) in &mut awaited.topics {
         if is_compacted_here(core, topic) && (is_known(topic) || unknown_queues(cluster, topic).is_empty()) {
             *lack = Lack::Messages;
         }
     }
+
     core.store.set_awaited_topics(awaited).map_err(EndsError::Store)
 }
 
@@ -219,7 +263,7 @@ fn has_unknown_queues(cluster: &Cluster) -> bool {
     compacted_topics(&cluster.core).iter().any(|topic| !unknown_queues(cluster, topic).is_empty())
 }
 
-/// Those that may be older than the log.
+/// The compacted topics that may be older than the commit log.
 fn compacted_topics(core: &Core) -> Vec<String> {
     let listing = core.topics.list();
     let compacted = listing.entries.iter().map(|topic| &topic.config).filter(|config| is_compacted(config));
@@ -231,7 +275,8 @@ fn is_compacted_here(core: &Core, topic: &str) -> bool {
     core.topics.get(topic).is_some_and(|topic| is_compacted(&topic.config))
 }
 
-/// The log has the whole history of such a topic, but a lagging broker has the old queues.
+/// Whether a topic with this name was deleted at or after `log_start`. The log has the whole history of its successor,
+/// but a lagging broker still reports the old queues.
 fn is_deleted_since(core: &Core, topic: &str, log_start: i64) -> bool {
     core.deletions.identity(topic) >= log_start.max(1)
 }

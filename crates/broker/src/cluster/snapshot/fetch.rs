@@ -42,16 +42,18 @@ pub(super) struct Source {
     pub(super) core: Arc<Core>,
     pub(super) client: Client,
     pub(super) address: String,
-    /// Whether it is this broker's master.
+    /// Whether the source is this broker's master.
     pub(super) is_master: bool,
     /// Where this broker's log begins.
     pub(super) log_start: i64,
 }
 
+/// The ends that one source has reported.
 pub(super) struct Fetched {
     pub(super) queues: QueueEnds,
+    /// Whether the source is RocketMQ or a release before 0.5.0.
     pub(super) is_of_older_broker: bool,
-    /// `None` if they were not wanted. A broker may know the other ends without these.
+    /// The ends of the LMQs; `None` if they were not requested. A source may lack them and still know the other ends.
     pub(super) lmqs: Option<Result<Vec<(u64, i64)>, EndsError>>,
 }
 
@@ -60,12 +62,14 @@ impl Source {
         if !self.is_master && self.log_end().await? < self.log_start {
             return Err(EndsError::SourceIsBehind);
         }
+
         let offered = self.queues().await?;
         let is_of_older_broker = offered.is_none();
         let queues = match offered {
             Some(queues) => queues,
             None => self.queues_of_older_broker().await?,
         };
+
         let lmqs = if wants_lmqs { Some(self.lmqs().await) } else { None };
         Ok(Fetched { queues, is_of_older_broker, lmqs })
     }
@@ -79,11 +83,12 @@ impl Source {
         query.send(&self.client, &self.address, SCAN_TIMEOUT).await
     }
 
-    /// `None` if the source does not offer them.
+    /// Fetches the ends of all queues; `None` if the source does not offer them.
     async fn queues(&self) -> Result<Option<QueueEnds>, EndsError> {
         let mut all = QueueEnds::new();
         for _ in 0..PAGES_MAX {
-            match self.send(Query::queue_ends(self.log_start, all.keys().next_back().cloned())).await? {
+            let after = all.keys().next_back().cloned();
+            match self.send(Query::queue_ends(self.log_start, after)).await? {
                 Some(Page::QueueEnds(page)) if page.is_empty() => return Ok(Some(all)),
                 Some(Page::QueueEnds(page)) => all.extend(page),
                 _ => return Ok(None),
@@ -92,28 +97,32 @@ impl Source {
         Err(EndsError::TooManyPages)
     }
 
-    /// RocketMQ and releases before 0.5.0 report only where a queue ends now, with a request for each. So this is limited
-    /// to the compacted queues, whose messages outlast the log.
+    /// Fetches the ends from RocketMQ or a release before 0.5.0. Such a broker reports only where a queue ends now, and
+    /// needs a request for each queue. So only the compacted queues are requested, whose messages outlast the log.
     async fn queues_of_older_broker(&self) -> Result<QueueEnds, EndsError> {
         let Source { core, client, address, .. } = self;
         let (mut topics, _) = topics::fetch(client, address, |_| true).await?.unwrap_or_default();
-        // Its table may be older than its log.
+        // The source's table of topics may be older than its log.
         for own in core.topics.list().entries.iter().filter(|topic| is_compacted(&topic.config)) {
             topics.insert(own.config.topic_name.clone(), own.config.clone());
         }
+
         let mut all = QueueEnds::new();
         let mut is_behind = false;
         for (topic, config) in topics.into_iter().filter(|(_, config)| is_compacted(config)) {
             let is_batch = has_batch_queues(&config);
             let mut row = TopicEnds { is_batch, is_compacted: true, is_complete: true, ends: BTreeMap::new() };
             for id in without_local_messages(core, &topic, config.read_queue_nums.max(config.write_queue_nums)) {
-                let end = peer::queue_end(core, client, address, (&topic, id)).await?;
-                is_behind |= end > Some(max_offset(core, &topic, id));
-                row.is_complete &= end.is_some();
-                row.ends.extend(end.map(|end| (id, end)));
+                let Some(end) = peer::queue_end(core, client, address, (&topic, id)).await? else {
+                    row.is_complete = false;
+                    continue;
+                };
+                is_behind |= end > max_offset(core, &topic, id);
+                row.ends.insert(id, end);
             }
             all.insert(topic, row);
         }
+
         if self.is_master && is_behind && !peer::has_log_of(core, client, address).await {
             return Err(EndsError::LogIsBehind);
         }
@@ -124,20 +133,27 @@ impl Source {
         if self.core.store.log_max_offset() == 0 {
             return Err(EndsError::LogIsEmpty);
         }
+
         let mut all = Vec::new();
         let mut from = 0;
         for _ in 0..PAGES_MAX {
             let ends = match self.send(Query::lmq_ends(self.log_start, from)).await? {
                 Some(Page::LmqEnds(ends)) => ends,
-                // RocketMQ and releases before 0.4.0, which remove no LMQ. A master that rejects this broker's
-                // credentials looks the same, so it must serve a request that needs the same permission.
-                _ if self.is_master => return self.log_end().await.map(|_| all),
+                _ if self.is_master => {
+                    // RocketMQ and releases before 0.4.0 offer no ends, and remove no LMQ. A master that rejects this
+                    // broker's credentials looks the same, so it must serve a request that needs the same permission.
+                    self.log_end().await?;
+                    return Ok(all);
+                }
                 _ => return Err(EndsError::LmqsNotOffered),
             };
-            let next = ends.last().and_then(|(hash, _)| hash.checked_add(1)).filter(|next| *next > from);
+
+            let next = ends.last().and_then(|(hash, _)| hash.checked_add(1));
             all.extend(ends);
-            let Some(next) = next else { return Ok(all) };
-            from = next;
+            match next {
+                Some(next) if next > from => from = next,
+                _ => return Ok(all),
+            }
         }
         Err(EndsError::TooManyPages)
     }

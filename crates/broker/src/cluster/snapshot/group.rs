@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, group_clients, membership};
 
 pub(super) struct Group {
     pub(super) cluster: Arc<Cluster>,
-    /// `None` at a master, and at a slave that knows none.
+    /// The master's address; `None` at a master, and at a slave that knows no master.
     pub(super) master: Option<String>,
     pub(super) client: Client,
     name_server_client: Client,
@@ -25,24 +25,37 @@ impl Group {
         Group { cluster, master: None, client, name_server_client, warnings: BTreeMap::new() }
     }
 
-    /// Returns whether the master has changed.
+    /// Looks up the current master, and returns whether it has changed.
     pub(super) fn update_master(&mut self) -> bool {
         let cluster = &self.cluster;
-        let master = cluster.registrar.master_addr().filter(|master| cluster.core.is_slave() && !master.is_empty());
-        let has_changed = master != self.master;
-        if has_changed {
-            self.client = group_clients::group_client(cluster, &self.name_server_client, master.is_some());
-            self.master = master;
+        let master = match cluster.registrar.master_addr() {
+            Some(address) if cluster.core.is_slave() && !address.is_empty() => Some(address),
+            _ => None,
+        };
+        if master == self.master {
+            return false;
         }
-        has_changed
+
+        self.client = group_clients::group_client(cluster, &self.name_server_client, master.is_some());
+        self.master = master;
+        true
     }
 
     /// The address of the master, then those of the other members.
     pub(super) async fn others(&self) -> Vec<String> {
         let members = membership::members_of(&self.cluster, &self.name_server_client).await.unwrap_or_default();
         let own = self.cluster.registrar.broker_addr();
-        let is_other = |address: &String| *address != own && Some(address) != self.master.as_ref();
-        self.master.iter().cloned().chain(members.broker_addrs.into_values().filter(is_other)).collect()
+
+        let mut others = Vec::new();
+        if let Some(master) = &self.master {
+            others.push(master.clone());
+        }
+        for address in members.broker_addrs.into_values() {
+            if address != own && Some(&address) != self.master.as_ref() {
+                others.push(address);
+            }
+        }
+        others
     }
 
     pub(super) fn warn(&mut self, part: &'static str, error: &dyn std::error::Error) {

@@ -23,16 +23,20 @@ impl Copier {
         let mut awaited = core.store.awaited_topics();
         let sources = if core.is_slave() {
             Vec::from_iter(group.master.clone())
-        } else if !std::mem::take(&mut awaited.lacks_lite_backlog) {
+        } else if !awaited.lacks_lite_backlog {
             Vec::new()
         } else if core.store.keeps_pending() && has_parents(&core) {
             group.others().await
         } else {
+            // This master cannot have a backlog, so there is nothing to wait for.
+            awaited.lacks_lite_backlog = false;
             return release(group, awaited);
         };
+
         self.0.retain(|source, _| sources.contains(source));
         for source in sources {
-            match self.0.entry(source.clone()).or_default().step(&core, &group.client, &source).await {
+            let copy = self.0.entry(source.clone()).or_default();
+            match copy.step(&core, &group.client, &source).await {
                 Ok(Some(awaited)) => return release(group, awaited),
                 Ok(None) => return,
                 Err(error) => group.warn(PART, &error),
@@ -41,11 +45,13 @@ impl Copier {
     }
 }
 
+/// Ends the store's wait for the backlog. `awaited` is what the store still awaits afterwards.
 fn release(group: &mut Group, awaited: AwaitedTopics) {
     let Cluster { core, lite, .. } = &*group.cluster;
     if !core.store.lacks_lite_backlog() {
         return;
     }
+
     core.groups.for_each_lite(|name, _| lite.rescan(name));
     if let Err(error) = core.store.set_awaited_topics(awaited) {
         group.warn(PART, &error);

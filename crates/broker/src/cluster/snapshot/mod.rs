@@ -42,6 +42,7 @@ impl Installer {
             // Earlier attempts no longer count.
             self.compacted = compacted::Copier::default();
         }
+
         if let Err(error) = ends::step(group).await {
             group.warn("the ends of the queues", &error);
         }

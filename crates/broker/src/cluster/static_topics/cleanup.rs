@@ -8,6 +8,7 @@ use std::time::Duration;
 use raptormq_protocol::body::GroupList;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
+use raptormq_protocol::route::LogicQueueMappingItem as Item;
 use raptormq_protocol::state::ConsumeMode;
 
 use super::PhysicalQueue;
@@ -47,57 +48,51 @@ async fn clean_topic(cluster: &Cluster, topic: &str, mapping: &Arc<Mapping>) {
     let mut detail = mapping.detail.clone();
     for queue in mapping.led_queues() {
         match expired_count(cluster, &queue).await {
-            Ok(count) => detail.hosted_queues.entry(queue.id).and_modify(|items| drop(items.drain(..count))),
+            Ok(count) => {
+                if let Some(items) = detail.hosted_queues.get_mut(&queue.id) {
+                    items.drain(..count);
+                }
+            }
             Err(Failure { remark, .. }) => {
                 tracing::warn!(topic, queue = queue.id, reason = &*remark, "cannot check for expired mapping items");
-                continue;
             }
-        };
+        }
     }
-    // The offsets that were moved out of the items must be on disk first.
-    if detail == mapping.detail || !matches!(core.persister.persist(Table::Offsets).await, Ok(Ok(()))) {
+    if detail == mapping.detail {
         return;
     }
+
+    // The offsets that were moved out of the items must be on disk first.
+    let persisted = core.persister.persist(Table::Offsets).await;
+    if !matches!(persisted, Ok(Ok(()))) {
+        return;
+    }
+
     core.topics.exclusively(|| {
-        let current = core.topics.get(topic).filter(|_| core.role.is_writable());
-        if let Some(current) = current.filter(|it| it.mapping.as_ref().is_some_and(|now| Arc::ptr_eq(now, mapping))) {
-            tracing::info!(topic, "dropped the mapping items whose messages have expired");
-            core.topics.put_static(current.config.clone(), detail, core.now_ms());
-            core.topics_changed();
+        let Some(current) = core.topics.get(topic) else { return };
+        let has_same_mapping = current.mapping.as_ref().is_some_and(|now| Arc::ptr_eq(now, mapping));
+        if !core.role.is_writable() || !has_same_mapping {
+            return;
         }
+
+        tracing::info!(topic, "dropped the mapping items whose messages have expired");
+        core.topics.put_static(current.config.clone(), detail, core.now_ms());
+        core.topics_changed();
     });
 }
 
 /// The number of leading items whose messages have all expired. Their groups get an offset in the item that remains.
 async fn expired_count(cluster: &Cluster, queue: &LogicalQueue) -> Result<usize, Failure> {
-    let physical = |item| PhysicalQueue { cluster, mapping: &queue.mapping, item };
     let items = queue.decided_items().unwrap_or_default();
     let mut count = 0;
-    while count + 1 < items.len() {
-        let oldest = physical(&items[count]);
-        let end = oldest.appended_end().await?;
-        if oldest.min_offset().await? < end {
-            // A broker without traffic never deletes its last commit log file, so its queues do not become empty.
-            if !oldest.unexpired_offset().await.is_ok_and(|offset| offset >= end) {
-                break;
-            }
-            // As in an ordinary topic, a group gets these messages for as long as they are stored.
-            if let Some(group) = group_behind(cluster, queue, count, end).await? {
-                tracing::warn!(
-                    topic = queue.mapping.topic(),
-                    queue = queue.id,
-                    group,
-                    "an expired segment is kept until this group has read it; to drop it, reset the group's offsets, \
-                     or delete the group with mqadmin deleteSubGroup -r true"
-                );
-                break;
-            }
-        }
+    while count + 1 < items.len() && may_drop(cluster, queue, items, count).await? {
         count += 1;
     }
-    for expired in items[..count].iter().map(physical) {
+
+    for item in &items[..count] {
+        let expired = PhysicalQueue { cluster, mapping: &queue.mapping, item };
+        let first = PhysicalQueue { item: &items[count], ..expired };
         // A group that lost its only offset would start at the end of the queue, and skip the messages before it.
-        let first = physical(&items[count]);
         for group in groups_of(expired).await? {
             if expired.consumer_offset(&group).await?.is_some() && first.consumer_offset(&group).await?.is_none() {
                 first.commit(&group, first.item.start_offset).await?;
@@ -105,6 +100,32 @@ async fn expired_count(cluster: &Cluster, queue: &LogicalQueue) -> Result<usize,
         }
     }
     Ok(count)
+}
+
+/// Whether the item at `index` is empty, or has only expired messages that every group has read.
+async fn may_drop(cluster: &Cluster, queue: &LogicalQueue, items: &[Item], index: usize) -> Result<bool, Failure> {
+    let physical = PhysicalQueue { cluster, mapping: &queue.mapping, item: &items[index] };
+    let end = physical.appended_end().await?;
+    if physical.min_offset().await? >= end {
+        return Ok(true);
+    }
+
+    // A broker without traffic never deletes its last commit log file, so its queues do not become empty.
+    let has_expired = physical.unexpired_offset().await.is_ok_and(|offset| offset >= end);
+    if !has_expired {
+        return Ok(false);
+    }
+
+    // As in an ordinary topic, a group gets these messages for as long as they are stored.
+    let Some(group) = group_behind(cluster, queue, index, end).await? else { return Ok(true) };
+    tracing::warn!(
+        topic = queue.mapping.topic(),
+        queue = queue.id,
+        group,
+        "an expired segment is kept until this group has read it; to drop it, reset the group's offsets, \
+         or delete the group with mqadmin deleteSubGroup -r true"
+    );
+    Ok(false)
 }
 
 /// A group that has not read the item at `index` up to its physical `end`.
@@ -115,21 +136,23 @@ async fn group_behind(
     end: i64,
 ) -> Result<Option<String>, Failure> {
     let physical = |item| PhysicalQueue { cluster, mapping: &queue.mapping, item };
-    let (items, mut groups) = (queue.decided_items()?, BTreeSet::new());
+    let items = queue.decided_items()?;
+    let mut groups = BTreeSet::new();
     for item in items {
         groups.extend(groups_of(physical(item)).await?);
     }
+
     for group in groups {
         // The newest item that has an offset counts. But a group that pops reads later items independently.
         let pops = cluster.core.offsets.histories.mode(&group, queue.mapping.topic()) == Some(ConsumeMode::Pop);
-        for item in if pops { &items[..=index] } else { items }.iter().rev() {
-            match physical(item).consumer_offset(&group).await? {
-                Some(own) if own.saturating_add(offset_delta(item)) < queue.offset_in(&items[index], end) => {
-                    return Ok(Some(group));
-                }
-                Some(_) => break,
-                None => {}
+        let candidates = if pops { &items[..=index] } else { items };
+        for item in candidates.iter().rev() {
+            let Some(offset) = physical(item).consumer_offset(&group).await? else { continue };
+            let logical_offset = offset.saturating_add(offset_delta(item));
+            if logical_offset < queue.offset_in(&items[index], end) {
+                return Ok(Some(group));
             }
+            break;
         }
     }
     Ok(None)
@@ -140,6 +163,7 @@ async fn groups_of(queue: PhysicalQueue<'_>) -> Result<Vec<String>, Failure> {
     if queue.is_local() {
         return Ok(queue.cluster.core.offsets.groups_of(queue.mapping.topic()).into_iter().collect());
     }
+
     let response = queue.call(queue.request(RequestCode::QUERY_TOPIC_CONSUME_BY_WHO), |_| false).await?;
     let groups: GroupList = json::from_slice(&response.body).map_err(Failure::body)?;
     Ok(groups.group_list.into_iter().collect())

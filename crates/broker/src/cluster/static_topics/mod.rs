@@ -10,6 +10,7 @@ use raptormq_protocol::header::{
     UpdateConsumerOffsetRequestHeader,
 };
 use raptormq_protocol::route::LogicQueueMappingItem as Item;
+use raptormq_protocol::unstable::MASTER_ID;
 use raptormq_remoting::{CallError, Request, Response};
 
 use super::{Cluster, routes};
@@ -19,14 +20,16 @@ pub(crate) use crate::metadata::queue_mappings::LOGICAL_FIELD;
 use crate::metadata::queue_mappings::Mapping;
 
 /// The field of a forwarded offset query that also asks for a negative offset, which a reset into an earlier item leaves.
-/// A RocketMQ leader could not convert one.
+/// A RocketMQ leader could not convert a negative offset.
 pub(crate) const REWOUND_FIELD: &str = "rewound";
 /// The field of a query for the minimum offset that also excludes the messages which are past their retention but still
 /// stored. RocketMQ ignores it.
 pub(crate) const UNEXPIRED_FIELD: &str = "unexpired";
-/// The field of an offset query that only a master with the static topic may respond to. Another broker can lack messages
-/// and offsets: an item that seems empty is dropped, and a group that seems new skips its backlog. The maximum
-/// offset then includes invisible messages, and a pull's response gets an offset delta. RocketMQ ignores it.
+/// The field of an offset query that only a master with the static topic may respond to. RocketMQ ignores the field.
+///
+/// Any other broker can lack messages and offsets. An item that seems empty would be dropped, and a group that seems
+/// new would skip its backlog. With this field, the maximum offset includes invisible messages, and a pull's response
+/// gets an offset delta.
 pub(crate) const FINAL_FIELD: &str = "final";
 /// The consumer offset that means "none".
 pub(crate) const NO_OFFSET: i64 = -1;
@@ -79,16 +82,17 @@ impl PhysicalQueue<'_> {
     }
 
     pub(crate) async fn max_offset(self) -> Result<i64, Failure> {
-        if self.is_local() {
-            let store = &self.cluster.core.store;
-            let end = store.queue(self.mapping.topic(), self.item.queue_id).map(|queue| store.visible_end(&queue));
-            return end.unwrap_or(Ok(0)).map_err(|error| Failure::system(format!("cannot read the store: {error}")));
+        if !self.is_local() {
+            return self.appended_end().await;
         }
-        self.appended_end().await
+
+        let store = &self.cluster.core.store;
+        let Some(queue) = store.queue(self.mapping.topic(), self.item.queue_id) else { return Ok(0) };
+        store.visible_end(&queue).map_err(|error| Failure::system(format!("cannot read the store: {error}")))
     }
 
-    /// The end of the queue, including the messages that are not visible yet. After a restart those can be acknowledged
-    /// ones, because the stored confirm offset lags.
+    /// The end of the queue, including the messages that are not visible yet. After a restart, even acknowledged
+    /// messages can be invisible, because the stored confirm offset lags.
     pub(crate) async fn appended_end(self) -> Result<i64, Failure> {
         if self.is_local() {
             let queue = self.cluster.core.store.queue(self.mapping.topic(), self.item.queue_id);
@@ -99,9 +103,10 @@ impl PhysicalQueue<'_> {
 
     /// The group's stored offset. It is negative after a reset into an earlier item.
     pub(crate) async fn consumer_offset(self, group: &str) -> Result<Option<i64>, Failure> {
-        let offset = match self.is_local() {
-            true => self.cluster.core.offsets.get(group, self.mapping.topic(), self.item.queue_id),
-            false => self.query_remote_offset(group, Some(false)).await?,
+        let offset = if self.is_local() {
+            self.cluster.core.offsets.get(group, self.mapping.topic(), self.item.queue_id)
+        } else {
+            self.query_remote_offset(group, Some(false)).await?
         };
         Ok(offset.filter(|offset| *offset != NO_OFFSET))
     }
@@ -112,35 +117,51 @@ impl PhysicalQueue<'_> {
         consumer_group: &str,
         set_zero_if_not_found: Option<bool>,
     ) -> Result<Option<i64>, Failure> {
-        let (topic, queue_id) = (self.mapping.topic(), self.item.queue_id);
+        let topic = self.mapping.topic();
+        let queue_id = self.item.queue_id;
         let header = QueryConsumerOffsetRequestHeader { consumer_group, topic, queue_id, set_zero_if_not_found };
-        let request = Request::new(RequestCode::QUERY_CONSUMER_OFFSET).header(&header).field(REWOUND_FIELD, "true");
-        let response =
-            self.call(request.field(FINAL_FIELD, "true"), |code| code == ResponseCode::QUERY_NOT_FOUND).await?;
-        response.is_success().then(|| Ok(self.header_of::<OffsetResponseHeader>(&response)?.offset)).transpose()
+        let request = Request::new(RequestCode::QUERY_CONSUMER_OFFSET)
+            .header(&header)
+            .field(REWOUND_FIELD, "true")
+            .field(FINAL_FIELD, "true");
+
+        let response = self.call(request, |code| code == ResponseCode::QUERY_NOT_FOUND).await?;
+        if !response.is_success() {
+            return Ok(None);
+        }
+        Ok(Some(self.header_of::<OffsetResponseHeader>(&response)?.offset))
     }
 
     /// Stores the group's offset.
     pub(crate) async fn commit(self, consumer_group: &str, offset: i64) -> Result<(), Failure> {
-        let (core, topic, queue_id) = (&*self.cluster.core, self.mapping.topic(), self.item.queue_id);
+        let core = &*self.cluster.core;
+        let topic = self.mapping.topic();
+        let queue_id = self.item.queue_id;
         if self.is_local() {
             core.offsets.commit(consumer_group, topic, QueueOffset::new(queue_id, offset), core.now_ms());
             return Ok(());
         }
-        let (queue_id, commit_offset) = (Some(queue_id), Some(offset));
-        let header = UpdateConsumerOffsetRequestHeader { consumer_group, topic, queue_id, commit_offset };
-        self.call(Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(&header), |_| false).await.map(drop)
+
+        let header = UpdateConsumerOffsetRequestHeader {
+            consumer_group,
+            topic,
+            queue_id: Some(queue_id),
+            commit_offset: Some(offset),
+        };
+        self.call(Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).header(&header), |_| false).await?;
+        Ok(())
     }
 
     /// A request whose fields are the topic and the queue id.
     pub(crate) fn request(self, code: RequestCode) -> Request {
-        let (topic, queue_id) = (self.mapping.topic(), self.item.queue_id);
-        Request::new(code).header(&GetMinOffsetRequestHeader { topic, queue_id })
+        let header = GetMinOffsetRequestHeader { topic: self.mapping.topic(), queue_id: self.item.queue_id };
+        Request::new(code).header(&header)
     }
 
     /// Forwards a request whose response is an offset.
     pub(crate) async fn offset_from(self, request: Request) -> Result<i64, Failure> {
-        Ok(self.header_of::<OffsetResponseHeader>(&self.call(request, |_| false).await?)?.offset)
+        let response = self.call(request, |_| false).await?;
+        Ok(self.header_of::<OffsetResponseHeader>(&response)?.offset)
     }
 
     pub(crate) fn header_of<'r, H: Header<'r>>(self, response: &'r Response) -> Result<H, Failure> {
@@ -158,6 +179,7 @@ impl PhysicalQueue<'_> {
         // The signature is bound to the broker that the request names.
         let request = request.field(LOGICAL_FIELD, "false").field("bname", self.broker_name());
         let peers = &self.cluster.static_peers;
+
         let calling = async {
             let address = self.master().await?;
             peers.client.call(&address, request, timeout).await.map_err(ForwardError::Unreachable)
@@ -182,16 +204,20 @@ impl PhysicalQueue<'_> {
         Err(self.failure(ResponseCode::SYSTEM_ERROR, &error))
     }
 
+    /// The address of the master of the item's broker, from the cache or from the topic's route.
     async fn master(self) -> Result<String, ForwardError> {
-        let (peers, name) = (&self.cluster.static_peers, self.broker_name());
+        let peers = &self.cluster.static_peers;
+        let name = self.broker_name();
         let known = peers.masters.lock().get(name).filter(|(since, _)| since.elapsed() < ADDRESS_AGE_MAX).cloned();
         if let Some((_, address)) = known {
             return Ok(address);
         }
+
         let route = routes::route_of(self.cluster, &peers.client, self.mapping.topic()).await;
         let brokers = route.ok_or(ForwardError::NoNameServer)?.unwrap_or_default().broker_datas;
-        let address = brokers.iter().find(|broker| broker.broker_name == name).and_then(|it| it.broker_addrs.get(&0));
-        let address = address.ok_or(ForwardError::NoMaster)?;
+        let broker = brokers.iter().find(|broker| broker.broker_name == name).ok_or(ForwardError::NoMaster)?;
+        let address = broker.broker_addrs.get(&MASTER_ID).ok_or(ForwardError::NoMaster)?;
+
         let mut masters = peers.masters.lock();
         masters.retain(|_, (since, _)| since.elapsed() < ADDRESS_AGE_MAX);
         masters.insert(name.to_owned(), (Instant::now(), address.clone()));
@@ -203,7 +229,8 @@ impl PhysicalQueue<'_> {
     }
 
     fn failure(self, code: ResponseCode, reason: &ForwardError) -> Failure {
-        let (topic, broker) = (self.mapping.topic(), self.broker_name());
+        let topic = self.mapping.topic();
+        let broker = self.broker_name();
         let remark =
             format!("a request to {broker}, which has earlier messages of the topic {topic}, failed: {reason}");
         Failure::new(code, remark)
