@@ -1,4 +1,7 @@
 //! Measures a slave's lag. The replication stream does not carry the end of the master's log, so the slave queries it.
+//!
+//! This task polls only while the log is being copied. [`slave_reads`](super::slave_reads) sends the same request only
+//! while a copy fails.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,21 +31,29 @@ async fn fetch(cluster: &Cluster, client: &Client) -> SlaveLag {
         return SlaveLag::NotQueried;
     }
     let Some(master) = cluster.registrar.master_addr() else { return SlaveLag::Unknown };
-    match master_log_end(cluster, client, &master).await {
-        Some(end) => SlaveLag::Bytes(end.saturating_sub(cluster.core.store.log_max_offset()).try_into().unwrap_or(0)),
-        // If the master is too busy to respond, keep the last known lag.
-        None => match *cluster.slave_lag.lock() {
-            SlaveLag::NotQueried => SlaveLag::Unknown,
-            before => before,
-        },
+
+    if let Some(master_end) = master_log_end(cluster, client, &master).await {
+        let behind_bytes = master_end.saturating_sub(cluster.core.store.log_max_offset());
+        return SlaveLag::Bytes(behind_bytes.try_into().unwrap_or(0));
+    }
+
+    // If the master is too busy to respond, keep the last known lag.
+    match *cluster.slave_lag.lock() {
+        SlaveLag::NotQueried => SlaveLag::Unknown,
+        before => before,
     }
 }
 
+/// Where the master's log ends; `None` if that broker does not respond, or is no longer the master.
 async fn master_log_end(cluster: &Cluster, client: &Client, master: &str) -> Option<i64> {
     let response = client.call(master, Request::new(RequestCode::GET_BROKER_HA_STATUS), peer::TIMEOUT).await.ok()?;
     if response.code == ResponseCode::REQUEST_CODE_NOT_SUPPORTED {
         return peer::log_end_of(&cluster.core, client, master).await.ok();
     }
+
     let status: HARuntimeInfo = peer::body_of(&response).ok()?;
-    status.master.then_some(status.master_commit_log_max_offset)
+    if !status.master {
+        return None;
+    }
+    Some(status.master_commit_log_max_offset)
 }
