@@ -91,7 +91,7 @@ def untranslated_parts(name: str) -> list[list[str]]:
         # The labels of a diagram are translated.
         if paragraph.startswith("```mermaid"):
             continue
-        links = [Path(target).name for target in re.findall(r"\]\(([^#)][^)]*)\)", paragraph)]
+        links = [Path(target.partition("#")[0]).name for target in re.findall(r"\]\(([^#)][^)]*)\)", paragraph)]
         parts.append(sorted(links + re.findall(r"`[^`]+`|\d+(?:\.\d+)*", paragraph)))
     return parts
 
