@@ -3,23 +3,28 @@
 //!
 //! The slave's responses then suggest the master, so consumers return as soon as their route lists a master. With
 //! elections, the store ends every read at the confirm offset. A log that may have diverged is not read at all.
+//!
+//! This module also chooses the member to which a slave [refers](crate::consume::pull::referral) the other pulls.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raptormq_controller::{Role, unstable as dledger};
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Client, Request};
 
-use super::Cluster;
+use super::{Cluster, membership};
 use crate::base::failure::Failure;
 use crate::core::Core;
+use crate::core::members::MASTER_ID;
 use crate::tables::peer;
 
 /// How often a slave renews the decision.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// How often a slave chooses the target of its referrals. Without a master, each choice queries a name server.
+const TARGET_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Checks that this slave serves pulls now.
 #[inline(never)]
@@ -50,14 +55,45 @@ fn setting(core: &Core) -> Option<bool> {
     Some(is_enabled)
 }
 
-/// Watches the master, and rejects the suspended pulls that a slave may no longer serve, until the future is dropped.
+/// Keeps a slave's decisions about pulls up to date, until the future is dropped.
 pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
+    tokio::join!(watch_master(&cluster, &client), maintain_referrals(&cluster, &client));
+}
+
+async fn maintain_referrals(cluster: &Cluster, client: &Client) {
+    let referrals = &cluster.consumers.referrals;
+    loop {
+        cluster.core.role.demoted().await;
+        tokio::time::sleep(TARGET_INTERVAL).await;
+        referrals.expire(Instant::now());
+        referrals.set_target(referral_target(cluster, client).await);
+    }
+}
+
+/// The master, or the slave with the next id if the name servers list no master. A client without a master begins at
+/// the smallest id, and so tries each slave in turn.
+async fn referral_target(cluster: &Cluster, client: &Client) -> i64 {
+    if !cluster.core.is_slave() || is_copying(cluster) {
+        return MASTER_ID;
+    }
+    let Ok(group) = membership::members_of(cluster, client).await else { return MASTER_ID };
+    if group.broker_addrs.contains_key(&MASTER_ID) {
+        return MASTER_ID;
+    }
+
+    let own_id = cluster.core.role.broker_id();
+    group.broker_addrs.into_keys().filter(|id| *id > own_id).min().unwrap_or(MASTER_ID)
+}
+
+/// Watches the master, and rejects the suspended pulls that a slave may no longer serve. Their clients get a referral
+/// when they pull again.
+async fn watch_master(cluster: &Cluster, client: &Client) {
     let core = &*cluster.core;
     let mut divergence = DivergenceMark::read(core);
     loop {
         let is_candidate = core.is_slave() && setting(core).is_none();
-        let lacks_master = is_candidate && !is_master_reachable(&cluster, &client).await;
-        divergence.update(&cluster);
+        let lacks_master = is_candidate && !is_master_reachable(cluster, client).await;
+        divergence.update(cluster);
 
         let is_fallback = lacks_master && !divergence.is_set && !was_last_master(core);
         if is_fallback && !core.role.is_fallback() {

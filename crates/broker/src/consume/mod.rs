@@ -35,6 +35,7 @@ use self::locks::Locks;
 use self::long_polling::SuspendedPulls;
 use self::pop_polling::Polls;
 use self::proxies::Proxies;
+use self::pull::referral::Referrals;
 use self::read_pools::ReadPools;
 use self::reused_offsets::ReusedOffsets;
 use self::start_log::PendingStarts;
@@ -58,6 +59,7 @@ pub(crate) struct Consumers {
     pub(crate) filters: Arc<ConsumerFilters>,
     pub(crate) locks: Locks,
     pub(crate) suspended_pulls: SuspendedPulls,
+    pub(crate) referrals: Referrals,
     pub(crate) pop_polls: Polls,
     pub(crate) lite_arrivals: LiteArrivals,
     pub(crate) read_pools: ReadPools,
@@ -82,6 +84,7 @@ impl Consumers {
             filters,
             locks: Locks::new(budget.clone(), settings.system.lock_max_live_time_ms),
             suspended_pulls: SuspendedPulls::new(budget.clone()),
+            referrals: Referrals::default(),
             pop_polls: Polls::new(budget),
             lite_arrivals: LiteArrivals::default(),
             read_pools: ReadPools::new(&Arc::downgrade(&core), &settings.broker),

@@ -10,7 +10,6 @@ use crate::access::{self, Requirement};
 use crate::base::failure::{self, Failure};
 use crate::broker::Broker;
 use crate::cluster::elected::forwarding;
-use crate::cluster::slave_reads;
 use crate::core::role::Admission;
 use crate::handlers::call::{Awaited, Call, Reply};
 use crate::handlers::change::{self, Gate};
@@ -28,7 +27,7 @@ pub(crate) enum RequestClass {
     End,
     /// Pulls. They are rejected on the VIP port, which is for requests that must not queue behind pulls.
     Pull,
-    /// Pops. Like pulls, except that `slaveReadEnable` does not apply.
+    /// Pops. Like pulls, they are rejected on the VIP port.
     Pop,
     /// Heartbeats, membership, offsets and locks of clients.
     Client,
@@ -307,12 +306,6 @@ fn admit(broker: &Broker, call: &Call<'_, '_>, class: RequestClass, requirement:
         RequestClass::Send if core.limits.sends.is_full() => Err(Failure::overload().into()),
         RequestClass::Reply if core.limits.replies.is_full() => Err(Failure::overload().into()),
         RequestClass::Admin if core.limits.admin.is_full() => Err(Failure::overload().into()),
-        RequestClass::Pull
-            if core.is_slave()
-                && let Err(failure) = slave_reads::check(core) =>
-        {
-            Err(failure.into())
-        }
         RequestClass::Pull | RequestClass::Pop if call.peer.listener() == VIP_LISTENER => {
             Err(Failure::not_supported(call.request.code).into())
         }

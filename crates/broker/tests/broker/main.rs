@@ -42,6 +42,7 @@ mod pop;
 mod pull;
 mod reading;
 mod recreated;
+mod referrals;
 mod retry_permissions;
 mod retry_topics;
 mod returning_master;

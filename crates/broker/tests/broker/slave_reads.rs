@@ -11,7 +11,7 @@ use crate::support::*;
 
 const UNSET: &str = "whose master is reachable, or whose log may differ";
 
-fn broker(names: &Cluster, change: fn(&mut BrokerSettings)) -> Rig {
+pub(crate) fn broker(names: &Cluster, change: fn(&mut BrokerSettings)) -> Rig {
     Rig::with(|settings| {
         settings.broker.namesrv_addr = names.namesrv_addr().into();
         settings.broker.broker_ip1 = "127.0.0.1".into();
@@ -21,7 +21,7 @@ fn broker(names: &Cluster, change: fn(&mut BrokerSettings)) -> Rig {
     })
 }
 
-fn as_slave(settings: &mut BrokerSettings) {
+pub(crate) fn as_slave(settings: &mut BrokerSettings) {
     settings.broker.broker_id = 1;
     settings.store.broker_role = BrokerRole::Slave;
 }
@@ -35,7 +35,7 @@ async fn pair(names: &Cluster) -> (Rig, Rig) {
     (master, slave)
 }
 
-async fn wait_for_copy(slave: &Peer) {
+pub(crate) async fn wait_for_copy(slave: &Peer) {
     until("the topic is copied", async || slave.call(about(RequestCode::GET_TOPIC_CONFIG, "T")).await.is_success())
         .await;
     until("the message is copied", async || slave.max_offset("T", 0).await > 0).await;
@@ -46,6 +46,15 @@ async fn is_rejected(slave: &Peer, pull: Pull<'_>, reason: &str) -> bool {
     response.code == ResponseCode::SYSTEM_BUSY && response.remark.unwrap().contains(reason)
 }
 
+/// Asserts that a pull is referred to the master, and rejected if the client repeats it here.
+async fn assert_refers_then_rejects(slave: &Peer, reason: &str) {
+    let referral = slave.pull("T", 0, 1).await;
+    assert_eq!(referral.code, ResponseCode::PULL_RETRY_IMMEDIATELY);
+    assert_eq!((referral.header.suggest_which_broker_id, referral.header.next_begin_offset), (0, 1));
+    assert!(referral.remark.unwrap().contains(reason));
+    until("a repeated pull is rejected", async || is_rejected(slave, Pull::new("T", 0), reason).await).await;
+}
+
 async fn wait_until_served(slave: &Peer) {
     until("the slave serves pulls", async || slave.try_pull(Pull::new("T", 0)).await.is_success()).await;
     let response = slave.try_pull(Pull::new("T", 0)).await;
@@ -53,7 +62,7 @@ async fn wait_until_served(slave: &Peer) {
     assert_eq!(response.fields.get("suggestWhichBrokerId"), Some("0"));
 }
 
-async fn set(peer: &Peer, text: &'static str) {
+pub(crate) async fn set(peer: &Peer, text: &'static str) {
     peer.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(text)).await;
 }
 
@@ -88,7 +97,7 @@ async fn it_serves_pulls_until_its_master_returns() {
     // This master is reachable, although its log cannot be copied.
     master.settings.store.ha_shared_secret = "a secret that the slave lacks".into();
     assert_ends_long_poll(peer, UNSET, async { master.start() }).await;
-    assert!(is_rejected(peer, Pull::new("T", 0), UNSET).await);
+    assert_refers_then_rejects(peer, UNSET).await;
 }
 
 #[tokio::test]
@@ -125,7 +134,7 @@ async fn a_diverged_log_is_not_served_even_after_a_restart() {
     let mark = slave.store_path("raptormq.diverged");
     until("the divergence is recorded", async || mark.exists()).await;
     other.kill();
-    assert!(is_rejected(&slave.peer(), Pull::new("T", 0), "has diverged").await);
+    assert_refers_then_rejects(&slave.peer(), "has diverged").await;
     slave.restart().await;
     assert_stays_closed(&slave.peer()).await;
     master.start();

@@ -230,7 +230,11 @@ impl Admin {
             ..PullMessageRequestHeader::default()
         };
         let request = about_queue(Request::new(RequestCode::PULL_MESSAGE).header(&header), queue);
-        let response = self.client.remoting().call(address, request, self.timeout).await?;
+        let mut response = self.client.remoting().call(address, request.clone(), self.timeout).await?;
+        if calls::is_unserved(&response, offset) {
+            // The caller has chosen this broker. A slave responds to the repeated pull with its error.
+            response = self.client.remoting().call(address, request, self.timeout).await?;
+        }
         let status = match response.code {
             ResponseCode::SUCCESS => PullStatus::Found,
             ResponseCode::PULL_NOT_FOUND => PullStatus::NoNewMessage,

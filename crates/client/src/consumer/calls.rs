@@ -77,6 +77,8 @@ pub(crate) struct Pulled {
     pub(crate) max_offset: i64,
     /// Member of the broker group to pull from next.
     pub(crate) suggested_broker_id: i64,
+    /// See [`is_unserved`].
+    pub(crate) is_unserved: bool,
 }
 
 impl Pulled {
@@ -145,7 +147,18 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         next_offset: header.next_begin_offset,
         max_offset: header.max_offset,
         suggested_broker_id: header.suggest_which_broker_id,
+        is_unserved: is_unserved(&response, pull.offset),
     })
+}
+
+/// Whether a slave has only referred the pull from `offset` to another broker. Such a slave reports an empty queue at
+/// that offset, and has not stored the pull's commit.
+pub(crate) fn is_unserved(response: &Response, offset: i64) -> bool {
+    if response.code != ResponseCode::PULL_RETRY_IMMEDIATELY {
+        return false;
+    }
+    let Ok(header) = response.header::<PullMessageResponseHeader>() else { return false };
+    [header.min_offset, header.next_begin_offset, header.max_offset] == [offset; 3]
 }
 
 /// Gives the messages of a static topic their logical position. Their records have the physical one.

@@ -111,7 +111,9 @@ impl Puller {
             restore_topic: &|message| self.shared.restore_topic(message),
         };
         let pulled = calls::pull(client, address, &pull).await.map_err(|error| error.with_broker(address))?;
-        if let Some(offset) = commit_offset {
+        if let Some(offset) = commit_offset
+            && !pulled.is_unserved
+        {
             self.queue.set_committed(offset);
         }
         Ok(pulled)

@@ -340,8 +340,13 @@ impl Symptom {
                 Some(Symptom::Interrupted)
             }
             ResponseCode::SERVICE_NOT_AVAILABLE => Some(Symptom::Ambiguous),
-            ResponseCode::SYSTEM_BUSY if remark_contains(remarks::SLAVE) => Some(Symptom::Rejected),
-            ResponseCode::SYSTEM_BUSY if remark_contains(remarks::REJECTED) => Some(Symptom::Ambiguous),
+            // A slave that refers a pull to the master gives the same remark as in its error.
+            ResponseCode::SYSTEM_BUSY | ResponseCode::PULL_RETRY_IMMEDIATELY if remark_contains(remarks::SLAVE) => {
+                Some(Symptom::Rejected)
+            }
+            ResponseCode::SYSTEM_BUSY | ResponseCode::PULL_RETRY_IMMEDIATELY if remark_contains(remarks::REJECTED) => {
+                Some(Symptom::Ambiguous)
+            }
             _ => None,
         }
     }
@@ -363,12 +368,15 @@ mod tests {
     #[test]
     fn a_stored_message_and_flow_control_do_not_trigger_failover() {
         let (send, pop) = (RequestCode::SEND_MESSAGE_V2, RequestCode::POP_MESSAGE);
+        let pull = RequestCode::PULL_MESSAGE;
         for (request, code, remark, expected) in [
             (send, 11, "", None),
             (pop, 11, "", Some(Symptom::Rejected)),
             (send, 2, "[OVERLOAD]system busy", None),
             (send, 2, "[REJECTREQUEST]system busy", Some(Symptom::Ambiguous)),
             (pop, 2, "[REJECTREQUEST]this broker is a slave with slaveReadEnable=false", Some(Symptom::Rejected)),
+            (pull, 20, "[REJECTREQUEST]this broker is a slave with slaveReadEnable=false", Some(Symptom::Rejected)),
+            (pull, 20, "NO_MATCHED_MESSAGE", None),
             (send, 14, "the broker's disk is full", Some(Symptom::Ambiguous)),
             (send, 14, "no majority of the DLedger group has confirmed the request", Some(Symptom::Interrupted)),
             (send, 14, "this broker reaches no master that a majority of its DLedger group", Some(Symptom::Rejected)),

@@ -408,6 +408,7 @@ async fn a_diverged_slave_serves_no_consumer_and_does_not_keep_its_master_offlin
     let peer = Peer::new(slave.addr());
     until("pulls are rejected", async || peer.pull("T", 0, 1).await.code == ResponseCode::SYSTEM_BUSY).await;
     cluster.stop_broker().await;
+    assert_eq!(peer.pull("T", 0, 1).await.code, ResponseCode::PULL_RETRY_IMMEDIATELY);
     assert_eq!(peer.pull("T", 0, 1).await.code, ResponseCode::SYSTEM_BUSY);
     cluster.restart_broker().await.unwrap();
     assert_eq!(Peer::new(cluster.broker_addr()).pull("T", 0, 1).await.texts(), ["only at the master"]);

@@ -41,6 +41,10 @@ async fn replay(part: &Value, steps: &[Value], comparison: &mut Comparison) {
         let (head, body) = clients[client].call(step, &BTreeMap::new());
         let mut ours = recorded_form(step["code"].as_i64().unwrap(), &head, &body);
         if ours["remark"].as_str().unwrap().contains("a slave with slaveReadEnable=false") {
+            // Our slave first refers the client to the master, and rejects the repeated pull.
+            assert_eq!(ours["code"], 20);
+            let (head, body) = clients[client].call(step, &BTreeMap::new());
+            ours = recorded_form(step["code"].as_i64().unwrap(), &head, &body);
             // The code is Java's; its remark does not name the cause.
             ours["remark"] = "[REJECTREQUEST]system busy, start flow control for a while".into();
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use raptormq_client::PullFrom;
 use raptormq_protocol::body::{HARuntimeInfo, KVTable};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{PopMessageRequestHeader, UpdateConsumerOffsetRequestHeader};
@@ -131,7 +132,9 @@ async fn a_slave_copies_topics_groups_and_offsets_and_rejects_sends() {
     let words = "[REJECTREQUEST]system busy, start flow control for a while".to_owned();
     assert_eq!(rejection, (ResponseCode::SYSTEM_BUSY, words));
     let silent = cluster.slave(4, &[("slaveReadEnable", "false")]).await.unwrap();
-    let pulled = Peer::new(silent.addr()).pull("Orders", 2, 0).await;
+    let at_silent = Peer::new(silent.addr());
+    assert_eq!(at_silent.pull("Orders", 2, 0).await.code, ResponseCode::PULL_RETRY_IMMEDIATELY);
+    let pulled = at_silent.pull("Orders", 2, 0).await;
     assert_eq!(pulled.code, ResponseCode::SYSTEM_BUSY);
     assert!(pulled.remark.unwrap().contains("a slave with slaveReadEnable=false"));
     assert_eq!(master.max_offset("Orders", 2).await, 1);
@@ -347,6 +350,26 @@ async fn a_reader_that_is_far_behind_is_sent_to_the_slave() {
     master.create_topic("T", 1).await;
     master.send("T", 0, "first").await;
     assert_eq!(master.pull("T", 0, 0).await.header.suggest_which_broker_id, 0, "it is in memory");
+}
+
+#[tokio::test]
+async fn our_consumer_follows_a_referral_and_a_tool_gets_the_error() {
+    let builder = Cluster::builder().set("slaveReadEnable", "true").set("accessMessageInMemoryMaxRatio", "0");
+    let cluster = builder.start().await.unwrap();
+    Peer::new(cluster.broker_addr()).create_topic("T", 1).await;
+    let slave = cluster.slave(1, &[("slaveReadEnable", "false")]).await.unwrap();
+    let client = client(&cluster).await;
+    let sent = send_numbered(&client, "T", 0..200).await;
+
+    let mut inbox = Inbox::new();
+    let consumer = inbox.consume(&client, "readers", "T").await;
+    assert_eq!(ids_received(&inbox.take(200).await), ids_sent(&sent));
+    consumer.shutdown().await;
+    assert_consumed(&cluster, "readers", "T", 1).await;
+
+    let from = PullFrom { queue: &sent[0].queue, group: "TOOLS_CONSUMER", expression: "*", offset: 0, messages_max: 1 };
+    let error = client.admin().pull(&slave.addr(), from).await.unwrap_err();
+    assert_eq!(error.code(), Some(ResponseCode::SYSTEM_BUSY));
 }
 
 /// The number of messages that a broker has delivered since its start. Despite its name, the statistic ignores

@@ -29,14 +29,14 @@ impl Position {
         Ok(Position { queue: Some(queue.clone()), index, physical_offset, appended_end: 0 })
     }
 
-    /// Makes the offsets in `header` logical and returns the response code. `is_reset` means that the next offset is
-    /// that of a reset, which can be in an earlier item.
+    /// Makes the offsets in `header` logical and returns the response code. With `keeps_next`, the next offset is not
+    /// corrected to the physical queue: a reset can lead to an earlier item, and a slave may have only part of the queue.
     #[cold]
     pub(crate) fn translate(
         &self,
         mut code: ResponseCode,
         header: &mut PullMessageResponseHeader,
-        is_reset: bool,
+        keeps_next: bool,
     ) -> ResponseCode {
         let Some(queue) = &self.queue else {
             header.offset_delta = Some(0);
@@ -44,7 +44,7 @@ impl Position {
         };
         let (items, requested) = (queue.items(), self.physical_offset);
         let (mut item, successor) = (&items[self.index], items.get(self.index + 1));
-        if !is_reset && is_empty_result(code) {
+        if !keeps_next && is_empty_result(code) {
             if requested < header.min_offset {
                 header.next_begin_offset = header.min_offset;
                 // Only the first item's minimum is that of the logical queue.
@@ -64,7 +64,7 @@ impl Position {
                 }
             }
         }
-        header.next_begin_offset = match is_reset {
+        header.next_begin_offset = match keeps_next {
             true => header.next_begin_offset.saturating_add(offset_delta(item)),
             false => queue.offset_in(item, header.next_begin_offset),
         };

@@ -1,6 +1,7 @@
 //! Executes pulls: from memory, on a read pool, or again after a long poll.
 //!
 //! [`validation`] turns a request into a [`Pull`], [`filter`] selects its messages, and [`response`] reads them.
+//! A slave that cannot serve a pull responds with a [`referral`].
 //! Java: `processor/PullMessageProcessor.java`.
 //!
 //! Tag codes are compared in the consume queue before the log is touched. An SQL92 expression is compiled at the
@@ -9,6 +10,7 @@
 
 pub(crate) mod filter;
 pub(crate) mod logical;
+pub(crate) mod referral;
 pub(crate) mod response;
 pub(crate) mod throttle;
 pub(crate) mod validation;

@@ -14,10 +14,13 @@ use raptormq_store::{Extension, Filter, GetResult, GetStatus, Queue};
 
 use super::Pull;
 use super::filter::PullFilter;
+use super::referral::Puller;
 use crate::consume::Consumers;
 use crate::consume::reader::shared_retries::is_of_other_group;
 use crate::consume::reader::{self, Delivery, ReadMode};
 use crate::core::Core;
+use crate::core::members::MASTER_ID;
+use crate::metadata::names;
 use crate::stats::Counters;
 
 /// The response to a pull.
@@ -114,16 +117,19 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
             ResponseCode::PULL_OFFSET_MOVED
         }
     };
-    // A client that requests an offset that a slave lacks is redirected to the group's usual broker.
-    let is_redirected = !is_corrected && code == ResponseCode::PULL_OFFSET_MOVED;
-    let code = if is_redirected { ResponseCode::PULL_RETRY_IMMEDIATELY } else { code };
     match result.status {
         GetStatus::Found => {
             let Pull { group, queue, progress, queue_offset: from, .. } = pull;
             let progress = (!queue.is_lite()).then_some(progress);
             pull.reader.account(consumers, &Delivery { group, queue, progress, from: *from, result: &result, took });
         }
-        _ => Counters::add(&consumers.stats.counters.pulls_missed, 1),
+        _ => {
+            Counters::add(&consumers.stats.counters.pulls_missed, 1);
+            let is_outside_copy = !is_corrected && code == ResponseCode::PULL_OFFSET_MOVED;
+            if is_outside_copy || (is_unreadable && consumers.core.is_slave()) {
+                return refer(consumers, pull, result);
+            }
+        }
     }
     let config = &consumers.core.settings().broker;
     if config.disable_consume_if_consumer_read_slowly {
@@ -134,25 +140,54 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         }
     }
     let suggested = match (config.slave_read_enable, result.suggest_slave) {
-        _ if is_redirected => pull.group.broker_id,
         (true, true) => pull.group.which_broker_when_consume_slowly,
+        // A slave that is cut off from its master must not keep a group that prefers it.
+        (true, false) if code == ResponseCode::PULL_NOT_FOUND && consumers.core.is_slave() => MASTER_ID,
         (true, false) => pull.group.broker_id,
-        (false, _) => 0,
+        (false, _) => MASTER_ID,
     };
-    let mut header = PullMessageResponseHeader {
-        suggest_which_broker_id: suggested,
+    let mut header = header_for(pull, &result, suggested);
+    let code = match &pull.logical {
+        Some(position) => position.translate(code, &mut header, result.status == GetStatus::OffsetReset),
+        None => code,
+    };
+    PullResponse { code, header, result }
+}
+
+/// The [referral](super::referral) for an offset that this slave lacks or cannot read.
+#[cold]
+#[inline(never)]
+fn refer(consumers: &Consumers, pull: &Pull, result: GetResult) -> PullResponse {
+    let group = pull.group.group_name.as_str();
+    // All tools share a group, so their pulls can look like repeats. They need the queue's range, or the failure.
+    let target_id = if !names::is_system_group(group) {
+        let puller = Puller { connection_id: None, group, topic: &pull.queue.topic, queue_id: pull.queue.queue_id };
+        consumers.referrals.refer(&puller, pull.queue_offset, Instant::now())
+    } else if result.status == GetStatus::OffsetFoundNull {
+        None
+    } else {
+        Some(MASTER_ID)
+    };
+
+    let code = if target_id.is_some() { ResponseCode::PULL_RETRY_IMMEDIATELY } else { ResponseCode::SYSTEM_ERROR };
+    let mut header = header_for(pull, &result, target_id.unwrap_or(MASTER_ID));
+    if let Some(position) = &pull.logical {
+        position.translate(code, &mut header, true);
+    }
+    PullResponse { code, header, result }
+}
+
+#[inline(always)]
+fn header_for(pull: &Pull, result: &GetResult, suggested_id: i64) -> PullMessageResponseHeader {
+    PullMessageResponseHeader {
+        suggest_which_broker_id: suggested_id,
         next_begin_offset: result.next_offset,
         min_offset: result.min_offset,
         max_offset: result.max_offset,
         topic_sys_flag: Some(pull.topic_sys_flag),
         group_sys_flag: Some(pull.group.group_sys_flag),
         ..PullMessageResponseHeader::default()
-    };
-    let code = match &pull.logical {
-        Some(position) => position.translate(code, &mut header, result.status == GetStatus::OffsetReset),
-        None => code,
-    };
-    PullResponse { code, header, result }
+    }
 }
 
 /// The response to a pull from a lite topic that does not exist.

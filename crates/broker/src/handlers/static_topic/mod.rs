@@ -40,7 +40,8 @@ pub(super) fn queue_of(
     mapping_of(broker, call, topic).filter(|_| !is_physical(call)).map(|mapping| mapping.queue(queue_id)).transpose()
 }
 
-fn is_physical(call: &Call<'_, '_>) -> bool {
+/// Whether the request names a physical queue of a static topic, as the requests of other brokers do.
+pub(super) fn is_physical(call: &Call<'_, '_>) -> bool {
     call.request.fields.get(LOGICAL_FIELD).is_some_and(|value| value.eq_ignore_ascii_case("false"))
 }
 
