@@ -14,6 +14,7 @@ use tokio::sync::watch;
 #[derive(Default)]
 pub(crate) struct MasterTerm {
     is_serving: AtomicBool,
+    has_served: AtomicBool,
     is_over: watch::Sender<bool>,
     /// Each [step](MasterTerm::step) holds the read lock.
     steps: RwLock<()>,
@@ -23,6 +24,11 @@ impl MasterTerm {
     /// Whether the term is neither paused nor over.
     pub(crate) fn is_serving(&self) -> bool {
         self.is_serving.load(Ordering::Acquire)
+    }
+
+    /// Whether the pause with which the term began is over.
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served.load(Ordering::Acquire)
     }
 
     pub(crate) fn is_over(&self) -> bool {
@@ -50,6 +56,7 @@ impl MasterTerm {
     pub(crate) fn set_serving(&self, is_serving: bool) {
         assert!(!self.is_over(), "a term that is over cannot be paused or resumed");
         self.is_serving.store(is_serving, Ordering::Release);
+        self.has_served.fetch_or(is_serving, Ordering::AcqRel);
     }
 
     /// Waits for the steps that began before the pause.

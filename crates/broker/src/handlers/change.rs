@@ -8,10 +8,13 @@
 //! As in RocketMQ, other requests may overtake a change, so a client waits for its response before it relies on it. A
 //! change runs in steps of the term in which it arrived. A demotion or a shutdown waits for the current step and
 //! rejects the rest.
+//!
+//! A configured master accepts requests before its term begins. A change waits while that master compares its log with
+//! its bucket or its group, and joins the term as soon as there is one.
 
 use std::cell::Cell;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
@@ -113,7 +116,7 @@ pub(crate) fn on_io_thread(
     gate: Gate,
     handler: IoHandler,
 ) -> Result<Reply, Failure> {
-    let is_due = !broker.core.role.is_elected() && take_ticket(call)?.is_due();
+    let is_due = !broker.core.role.is_elected() && !is_before_term(&broker.core) && take_ticket(call)?.is_due();
     if is_due {
         gate.check(broker)?;
         return handler(broker, call);
@@ -196,13 +199,16 @@ struct Change {
     broker: Arc<Broker>,
     stored: StoredRequest,
     gate: Gate,
-    /// The term in which it arrived. A configured slave has none, and changes its own tables.
-    term: Option<Arc<MasterTerm>>,
+    /// The term in which the request arrived, or which it has joined. A configured slave has no term, and changes its
+    /// own tables.
+    term: OnceLock<Arc<MasterTerm>>,
+    /// The request arrived [before the term](is_before_term).
+    is_early: bool,
     _reservation: Reservation,
 }
 
 impl Change {
-    /// Also returns a future that waits for the quorum, and for the connection's earlier changes.
+    /// Also returns a future that waits for the quorum or the term, and for the connection's earlier changes.
     fn admit(
         broker: &Broker,
         call: &Call<'_, '_>,
@@ -210,17 +216,27 @@ impl Change {
     ) -> Result<(Change, impl Future<Output = Result<Ticket, Failure>> + use<>), Failure> {
         let core = &*broker.core;
         gate.check(broker)?;
+        let is_early = is_before_term(core);
+        let term = match core.role.master.get() {
+            Some(term) if !is_early => OnceLock::from(term),
+            _ => OnceLock::new(),
+        };
         let change = Change {
             _reservation: core.limits.reserve_copy(call.request)?,
             broker: broker.this.upgrade().ok_or_else(|| unchanged(LEAVING))?,
             stored: StoredRequest::new(call.peer, call.request),
             gate,
-            term: core.role.master.get(),
+            term,
+            is_early,
         };
         let confirm = || core.quorum.get().ok_or_else(not_master)?.confirm_term(core);
         let confirmation = if core.role.is_elected() { Some(change.step(confirm)??) } else { None };
         let mut ticket = take_ticket(call)?;
+        let core = Arc::clone(&broker.core);
         Ok((change, async move {
+            if is_early {
+                core.role.checked().await;
+            }
             if let Some(confirmation) = confirmation {
                 confirmation.await?;
             }
@@ -232,10 +248,16 @@ impl Change {
     /// Runs `work` if the broker still has the role in which it admitted the request.
     fn step<T>(&self, work: impl FnOnce() -> T) -> Result<T, Failure> {
         let role = &self.broker.core.role;
-        let outcome = match &self.term {
+        if self.is_early
+            && let Some(term) = begun_term(&self.broker.core)
+        {
+            self.term.get_or_init(|| term);
+        }
+
+        let outcome = match self.term.get() {
             _ if self.broker.consumers.read_pools.changes.is_stopped() => None,
             Some(term) => term.step(work),
-            None if role.is_elected() || role.master.get().is_some() => None,
+            None if role.is_elected() || (!self.is_early && role.master.get().is_some()) => None,
             None => {
                 self.gate.check(&self.broker)?;
                 Some(work())
@@ -255,6 +277,16 @@ impl Change {
             reject_pending(responder, failure);
         }
     }
+}
+
+/// Whether this broker is a configured master whose term has yet to begin.
+fn is_before_term(core: &Core) -> bool {
+    !core.role.is_elected() && !core.is_slave() && begun_term(core).is_none()
+}
+
+/// The current term, unless the broker is still setting it up.
+fn begun_term(core: &Core) -> Option<Arc<MasterTerm>> {
+    core.role.master.get().filter(|term| term.has_served())
 }
 
 /// Sends the response in `out`, if there is one, in the form that the connection uses. It must have no body.

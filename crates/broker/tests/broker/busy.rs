@@ -14,6 +14,7 @@ use raptormq_remoting::{Client, ClientOptions, Connection, Inbound, Output, Pend
 use raptormq_store::disk::memory::MemoryDisk;
 
 use crate::support::*;
+use crate::tiered::Bucket;
 
 const OVERLOAD: &str = "[OVERLOAD]system busy, start flow control for a while";
 /// The queue timeout in these tests: longer than a busy machine needs to send another request.
@@ -315,6 +316,31 @@ async fn a_demotion_ends_a_running_change_and_rejects_the_waiting_ones() {
     assert!(deletion.await.unwrap().remark.unwrap().starts_with("the change may be incomplete"));
     assert!(waiting.await.unwrap().remark.unwrap().starts_with("nothing was changed"));
     assert_eq!([exists(&peer, "T").await, exists(&peer, "Late").await], [true, false]);
+}
+
+#[tokio::test]
+async fn a_change_waits_while_a_new_master_looks_for_its_group() {
+    let silent_name_server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent_name_server.local_addr().unwrap().to_string();
+    let rig = Rig::with(|settings| settings.broker.namesrv_addr = address);
+    let peer = rig.peer();
+    let early = peer.begin(&creation("Early")).await;
+
+    until("the topic is created", async || exists(&peer, "Early").await).await;
+    assert_eq!(peer.runtime().await["brokerActive"], "true");
+    drop(silent_name_server);
+    assert_eq!(early.await.unwrap().code, ResponseCode::SUCCESS);
+}
+
+#[tokio::test]
+async fn a_change_does_not_wait_for_a_bucket_that_stays_unreachable() {
+    // An empty store begins no term until it has read its bucket.
+    let bucket = Bucket::new();
+    bucket.disconnect();
+    let (rig, _) = narrow(|settings| bucket.configure(settings));
+    let peer = rig.peer();
+    peer.ok(creation("Early")).await;
+    assert_eq!(peer.runtime().await["brokerActive"], "false");
 }
 
 /// A client that receives replies and never responds.
