@@ -52,6 +52,8 @@ enum Key<'a> {
     Member { group_key: u64, connection_id: u64 },
     Query { group_key: u64, connection_id: u64 },
     FormerOwner { group_key: u64 },
+    Client { group_key: u64, client_id: &'a str },
+    ReadFromEnd { group_key: u64 },
     Seek { topic: &'a str, connection_id: u64 },
 }
 
@@ -98,6 +100,8 @@ impl ReusedOffsets {
         let Pull { queue, progress, queue_offset, .. } = pull;
         let group = pull.group.group_name.as_str();
         let members = consumers.clients.consumer_group(group);
+        let member = members.as_ref().and_then(|members| members.member_at(peer));
+        let client_id = member.as_ref().map(|member| &*member.client_id);
         let is_broadcast = members.is_some_and(|members| members.mode().message_model == MessageModel::Broadcasting);
         let is_committing = sys_flag & pull_flag::COMMIT_OFFSET != 0;
         // Tools choose their offsets, and most do not wait for messages.
@@ -105,7 +109,7 @@ impl ReusedOffsets {
         let is_exempt = is_tool || progress.is_reset() || progress.is_popped() || core.is_slave();
 
         let mut state = self.state.lock();
-        let end = state.note_pull(pull, peer, is_broadcast)?;
+        let end = state.note_pull(pull, peer, client_id, is_broadcast)?;
         let seek = Key::Seek { topic: &queue.topic, connection_id: peer.id() }.hashed();
         // Push consumers cannot seek, but may share a connection with a producer that probes the broker in that way.
         if is_exempt || (!is_committing && state.seen.contains(&seek)) {
@@ -140,7 +144,7 @@ impl ReusedOffsets {
     #[cold]
     pub(super) fn note_resumed(&self, pull: &Pull, peer: &Connection) {
         if self.is_watching() {
-            self.state.lock().note_pull(pull, peer, false);
+            self.state.lock().note_pull(pull, peer, None, false);
         }
     }
 
@@ -173,7 +177,13 @@ impl ReusedOffsets {
 
 impl State {
     /// Returns the recorded end of the queue if this is a consumer's first pull, and begins beyond it.
-    fn note_pull(&mut self, pull: &Pull, peer: &Connection, is_broadcast: bool) -> Option<i64> {
+    fn note_pull(
+        &mut self,
+        pull: &Pull,
+        peer: &Connection,
+        client_id: Option<&str>,
+        is_broadcast: bool,
+    ) -> Option<i64> {
         let topic = pull.queue.topic.as_str();
         let queue_id = pull.queue.queue_id;
         let end = *self.ends.get(&Key::Queue { topic, queue_id }.hashed())?;
@@ -182,6 +192,14 @@ impl State {
         let is_first_of_member = self.see(Key::Member { group_key, connection_id: peer.id() }.hashed());
         let has_offset = pull.progress.consumed().is_some();
         let is_ahead = pull.progress.pulled_max().is_some_and(|delivered| pull.queue_offset > delivered);
+        let is_reconnection = is_first_of_member && !is_ahead && self.continues_this_term(pull, group_key, client_id);
+        if pull.queue_offset <= end {
+            self.see(Key::ReadFromEnd { group_key }.hashed());
+        }
+        if let Some(client_id) = client_id {
+            self.see(Key::Client { group_key, client_id }.hashed());
+        }
+
         let is_returning = if has_offset && !is_broadcast {
             let may_be_stale = if self.take(Key::Query { group_key, connection_id: peer.id() }.hashed()) {
                 // A client that was moved may keep committing its old offset for some seconds.
@@ -189,7 +207,7 @@ impl State {
                 is_first_of_group || (was_moved && (is_first_of_member || is_ahead))
             } else {
                 // The first member to return takes over all queues, so their owners may not be the first to pull.
-                is_first_of_member && self.see(Key::FormerOwner { group_key }.hashed())
+                is_first_of_member && !is_reconnection && self.see(Key::FormerOwner { group_key }.hashed())
             };
             // A group that got its first offset in this term has read nothing before.
             may_be_stale && self.stored.contains(&group_key)
@@ -198,6 +216,24 @@ impl State {
             is_first_of_group || (is_first_of_member && (is_ahead || !self.moved_from.is_empty()))
         };
         (is_returning && pull.queue_offset > end).then_some(end)
+    }
+
+    /// Whether the first pull of a connection continues what the group has read in this term, beginning at the recorded
+    /// end or before it.
+    fn continues_this_term(&self, pull: &Pull, group_key: u64, client_id: Option<&str>) -> bool {
+        if !self.seen.contains(&Key::ReadFromEnd { group_key }.hashed()) {
+            return false;
+        }
+        if let Some(client_id) = client_id
+            && self.seen.contains(&Key::Client { group_key, client_id }.hashed())
+        {
+            return true;
+        }
+
+        // A pull can precede the heartbeat that names its client. A commit alone proves nothing, because the former
+        // owner commits its old offset too.
+        let offset = Some(pull.queue_offset);
+        pull.progress.pulled() == offset && pull.progress.consumed() == offset
     }
 
     /// Returns whether the key is new.

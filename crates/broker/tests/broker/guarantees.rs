@@ -154,6 +154,28 @@ async fn a_member_is_moved_back_although_another_has_taken_over_its_queue() {
 }
 
 #[tokio::test]
+async fn a_member_that_took_its_queue_after_the_crash_continues_when_it_reconnects() {
+    let rig = after_crash(5).await;
+    let connect = async |client_id: &str| {
+        let peer = rig.peer();
+        peer.join(client_id, "g", "T", "*").await;
+        peer
+    };
+    let first = connect("member").await;
+    assert_eq!(first.consumer_offset("g", "T", 0).await, Some(1));
+    assert_eq!(poll(&first, Pull::new("T", 1)).await, (ResponseCode::SUCCESS, 7));
+
+    let second = connect("member").await;
+    assert_eq!(poll(&second, Pull::new("T", 5)).await, (ResponseCode::SUCCESS, 7), "after a lost response");
+    second.ok(commit(7)).await;
+    assert_eq!(poll(&rig.peer(), Pull::new("T", 7)).await, (ResponseCode::PULL_NOT_FOUND, 7), "before a heartbeat");
+
+    let former_owner = connect("former owner").await;
+    former_owner.ok(commit(5)).await;
+    assert_eq!(poll(&former_owner, Pull::new("T", 5)).await, (ResponseCode::PULL_RETRY_IMMEDIATELY, 2));
+}
+
+#[tokio::test]
 async fn a_member_that_inherits_a_lost_offset_is_moved_back() {
     let rig = after_crash(5).await;
     let owner = rig.peer();
