@@ -57,12 +57,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Ok(options) => options,
         Err(status) => return status,
     };
-    match super::log_to_stderr() {
-        Ok(_logging) => super::run_to_end(&invocation.program, async {
-            find(&invocation, &options).await.map_err(account::explain)
-        }),
-        Err(error) => super::fail(&invocation.program, &error),
-    }
+    super::run_with_log(&invocation.program, async { find(&invocation, &options).await.map_err(account::explain) })
 }
 
 async fn find(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {

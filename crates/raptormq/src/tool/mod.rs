@@ -83,6 +83,14 @@ fn run_to_end(program: &str, work: impl Future<Output = anyhow::Result<ExitCode>
     outcome.unwrap_or_else(|error| fail(program, &error))
 }
 
+/// Like [`run_to_end`], with the client's log on stderr.
+fn run_with_log(program: &str, work: impl Future<Output = anyhow::Result<ExitCode>>) -> ExitCode {
+    match log_to_stderr() {
+        Ok(_logging) => run_to_end(program, work),
+        Err(error) => fail(program, &error),
+    }
+}
+
 /// Implements `say!`.
 fn print_line(line: std::fmt::Arguments<'_>) {
     use std::io::Write as _;

@@ -93,10 +93,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Ok(options) => options,
         Err(status) => return status,
     };
-    match super::log_to_stderr() {
-        Ok(_logging) => super::run_to_end(&invocation.program, send(&invocation, &options)),
-        Err(error) => super::fail(&invocation.program, &error),
-    }
+    super::run_with_log(&invocation.program, send(&invocation, &options))
 }
 
 async fn send(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {

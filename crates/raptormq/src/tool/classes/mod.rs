@@ -144,10 +144,7 @@ where
         client.shutdown().await;
         outcome
     };
-    match tool::log_to_stderr() {
-        Ok(_logging) => tool::run_to_end(&invocation.program, run),
-        Err(error) => tool::fail(&invocation.program, &error),
-    }
+    tool::run_with_log(&invocation.program, run)
 }
 
 /// Prepends `word` to the arguments, for delegating to another command.
