@@ -9,6 +9,7 @@ use std::time::Duration;
 use raptormq_tier::{Standing, Tier};
 use tokio::time::{Instant, timeout_at};
 
+use super::configured::successor;
 use super::replica::Replica;
 use super::role_change::{NextRole, transition};
 use super::{Cluster, configured, group_clients};
@@ -23,6 +24,23 @@ const HOLD_MAX: Duration = Duration::from_millis(2500);
 /// Runs the terms of a master with a configured role, until the future is dropped.
 pub(super) async fn lead(replica: Arc<Replica>) {
     let cluster = &*replica.cluster;
+    loop {
+        tokio::select! {
+            () = lead_until_replaced(&replica) => {}
+            () = successor::watch_other_masters(&replica) => {}
+        }
+
+        // The tier must not compete with the successor's for the bucket.
+        cluster.terms.end();
+        cluster.tiering.demote();
+
+        successor::stay_aside(&replica).await;
+        cluster.tiering.promote();
+    }
+}
+
+async fn lead_until_replaced(replica: &Arc<Replica>) {
+    let cluster = &*replica.cluster;
     let core = &*cluster.core;
 
     // The slaves come before the bucket, which lacks the newest and the waiting messages. Only one of these sources may
@@ -32,7 +50,7 @@ pub(super) async fn lead(replica: Arc<Replica>) {
     if is_empty && core.lineage.latest().is_none() {
         start_tier(cluster);
     }
-    if compares_logs && !catch_up_with_group(&replica).await {
+    if compares_logs && !catch_up_with_group(replica).await {
         return;
     }
     start_tier(cluster);
@@ -46,7 +64,7 @@ pub(super) async fn lead(replica: Arc<Replica>) {
 
         tokio::select! {
             () = until_behind(cluster) => {}
-            () = configured::watch_pauses(&replica) => return,
+            () = successor::watch_pauses(replica) => return,
         }
 
         cluster.terms.end();

@@ -7,6 +7,7 @@
 //!
 //! Java: `BrokerController.java` (`syncBrokerMemberGroup`, `updateMinBroker`), `BrokerPreOnlineService.java`.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +21,7 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::route::ClusterInfo;
 use raptormq_remoting::{Client, Request};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 use super::Cluster;
 use crate::core::Core;
@@ -33,6 +34,9 @@ use crate::tables::{CopyError, offset_sync};
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of [`others_at_any`], by which a name server that hangs delays a master's start.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long [`others_at_any`] waits for further name servers once one has listed a member. The name server on a failed
+/// master's machine must not delay a promotion.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(200);
 /// How long a master waits for a slave to connect. Java: `HAConnectionStateNotificationService`.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 /// How often to check whether the slave has connected.
@@ -187,8 +191,10 @@ pub(super) async fn members_of(cluster: &Cluster, client: &Client) -> Result<Bro
     }
 }
 
-/// The ids and addresses of the group's other brokers, from the first name server that lists any. All are queried at once.
-/// `None` if none responds.
+/// The ids and addresses of the group's other brokers; `None` if no name server responds.
+///
+/// All name servers are queried at once, and their lists are merged, because after a partition each may list another
+/// master. A broker whose role is changing may appear under two ids.
 pub(super) async fn others_at_any(cluster: &Cluster, client: &Client) -> Option<Vec<(i64, String)>> {
     let own = cluster.registrar.broker_addr();
     let mut queries = tokio::task::JoinSet::new();
@@ -197,16 +203,24 @@ pub(super) async fn others_at_any(cluster: &Cluster, client: &Client) -> Option<
         let client = client.clone();
         queries.spawn(async move { members_at(&core, &client, &name, LISTING_TIMEOUT).await });
     }
+
     let mut has_responded = false;
-    while let Some(result) = queries.join_next().await {
+    let mut others = BTreeSet::new();
+    let mut deadline = Instant::now() + TIMEOUT;
+    while let Ok(Some(result)) = timeout_at(deadline, queries.join_next()).await {
         let Ok(Ok(group)) = result else { continue };
-        let others = Vec::from_iter(group.broker_addrs.into_iter().filter(|(_, addr)| *addr != own));
-        if !others.is_empty() {
-            return Some(others);
-        }
         has_responded = true;
+
+        for (id, address) in group.broker_addrs.into_iter().filter(|(_, address)| *address != own) {
+            others.insert((id, address));
+            deadline = deadline.min(Instant::now() + STRAGGLER_WAIT);
+        }
     }
-    has_responded.then(Vec::new)
+
+    if !has_responded {
+        return None;
+    }
+    Some(Vec::from_iter(others))
 }
 
 /// The group's members, from one name server. Name servers before 5.0 do not respond to request 901, so with

@@ -152,6 +152,15 @@ impl Role {
         }
     }
 
+    /// The address of the broker for which this master has stepped aside.
+    pub(crate) fn successor(&self) -> Option<String> {
+        match self.admission() {
+            Admission::Closed(Obstacle::Replaced { master }) => Some(master),
+            Admission::Closed(Obstacle::SuccessorDemoted { slave }) => Some(slave),
+            _ => None,
+        }
+    }
+
     /// Waits until sends are no longer held.
     pub(crate) async fn checked(&self) {
         // The sender lives as long as the role.

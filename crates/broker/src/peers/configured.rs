@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::other_masters::OtherMasters;
 use crate::core::obstacle::{Loss, Obstacle};
 
 #[derive(Default)]
@@ -20,6 +21,7 @@ pub(crate) struct Configured {
     pub(crate) has_saved_data: AtomicBool,
     /// Tells the process to restart this slave, and to save its whole store there.
     pub(crate) start_over: Notify,
+    pub(crate) other_masters: OtherMasters,
 }
 
 /// An obstacle at which a task waits.

@@ -12,6 +12,7 @@ pub(crate) mod forwarder;
 pub(crate) mod ha_tls;
 pub(crate) mod lost_topics;
 pub(crate) mod name_servers;
+pub(crate) mod other_masters;
 pub(crate) mod registrar;
 pub(crate) mod routes;
 pub(crate) mod signing;

@@ -158,3 +158,58 @@ async fn only_a_member_of_the_group_reads_a_replica_and_never_its_users() {
     let (_, remark) = open.peer().rejected(request(r#"29031 body={"rows":{"of":{"table":"users"}}}"#)).await;
     assert!(remark.contains("no such table"));
 }
+
+/// Returns the name server, a master that has stepped aside, and its successor, which has restarted as a slave.
+async fn after_the_successor_became_a_slave(uncopied: &[&str]) -> (Cluster, Rig, Rig) {
+    let (names, mut former, mut successor) = pair().await;
+    for text in uncopied {
+        former.peer().send("T", 0, text.to_string()).await;
+    }
+    former.stop().await;
+    lead(&mut successor, &[]).await;
+
+    former.start();
+    metrics::probe(&former, "/readyz", 503, "has the same brokerName").await;
+    successor.restart().await;
+    (names, former, successor)
+}
+
+#[tokio::test]
+async fn it_takes_the_role_back_when_its_successor_restarts_as_a_slave() {
+    let (_names, former, successor) = after_the_successor_became_a_slave(&[]).await;
+    metrics::probe(&former, "/readyz", 200, "").await;
+    metrics::probe(&successor, "/readyz", 200, "").await;
+    assert_eq!(former.peer().pull("T", 0, 0).await.texts(), ["first", "second"]);
+}
+
+#[tokio::test]
+async fn it_advises_a_promotion_if_it_cannot_continue_the_log_of_its_demoted_successor() {
+    let (_names, former, successor) = after_the_successor_became_a_slave(&["never copied"]).await;
+    metrics::probe(&former, "/readyz", 503, "is now a slave; promote that slave").await;
+
+    assert_eq!(promote(&successor).await.send("T", 0, "third").await, 2);
+    metrics::probe(&former, "/readyz", 503, "has the same brokerName").await;
+}
+
+#[tokio::test]
+async fn it_is_told_to_step_aside_if_it_cannot_call_its_successor() {
+    let (names, mut former, mut successor) = pair().await;
+    former.stop().await;
+    let other_names = name_server().await;
+    successor.settings.broker.namesrv_addr = other_names.namesrv_addr().into();
+    block_calls(&mut successor);
+    lead(&mut successor, &[]).await;
+    former.start();
+    metrics::probe(&former, "/readyz", 200, "").await;
+
+    let both = format!("namesrvAddr={};{}", other_names.namesrv_addr(), names.namesrv_addr());
+    successor.peer().ok(request("25").body(both)).await;
+    metrics::probe(&former, "/readyz", 503, "has the same brokerName").await;
+    metrics::probe(&successor, "/readyz", 200, "registered with 2 of 2").await;
+}
+
+/// From its next start, the broker registers an address at which it does not listen.
+fn block_calls(rig: &mut Rig) {
+    rig.settings.server.bind_address = "127.0.0.1".into();
+    rig.settings.broker.broker_ip1 = "127.0.0.2".into();
+}

@@ -30,14 +30,26 @@ use crate::tables::peer::{self, INTERVAL_SHORT};
 const LISTING_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs the terms of a master without tiered storage, until the future is dropped or another master replaces it.
+/// Runs the terms of a master without tiered storage, until the future is dropped.
 pub(in crate::cluster) async fn run(replica: Arc<Replica>) {
+    loop {
+        tokio::select! {
+            () = lead_until_replaced(&replica) => {}
+            () = successor::watch_other_masters(&replica) => {}
+        }
+
+        replica.cluster.terms.end();
+        successor::stay_aside(&replica).await;
+    }
+}
+
+async fn lead_until_replaced(replica: &Arc<Replica>) {
     let cluster = &replica.cluster;
     let core = &*cluster.core;
 
     loop {
         if core.role.master.get().is_none() {
-            if !prepare(&replica).await {
+            if !prepare(replica).await {
                 return;
             }
             transition(cluster, NextRole::Master(None));
@@ -46,9 +58,8 @@ pub(in crate::cluster) async fn run(replica: Arc<Replica>) {
         handover::end(core);
 
         tokio::select! {
-            () = successor::watch_pauses(&replica) => return,
-            () = successor::watch_listing(&replica) => return,
-            () = until_outdone(&replica) => cluster.terms.end(),
+            () = successor::watch_pauses(replica) => return,
+            () = until_outdone(replica) => cluster.terms.end(),
         }
     }
 }

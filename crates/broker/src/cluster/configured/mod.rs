@@ -17,5 +17,3 @@ pub(crate) mod saved;
 pub(super) mod successor;
 mod survey;
 mod tail;
-
-pub(super) use self::successor::watch_pauses;

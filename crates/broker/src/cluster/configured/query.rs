@@ -32,6 +32,9 @@ pub(crate) enum Query {
     Log { offset: i64 },
     /// The response is a page of rows, and whether that page is the last.
     Rows { of: Source, after: Option<String> },
+    /// The `master` has won the contest against the recipient, whose last term was `term_id`. The recipient may not find
+    /// that out by itself, if it has other name servers or cannot call that master.
+    StepAside { master: String, term_id: Option<u64> },
 }
 
 /// The rows that a query reads.
@@ -47,7 +50,7 @@ pub(crate) enum Source {
 impl Query {
     /// Whether only the group's inner account may send this query. Any administrator may send the others.
     pub(crate) fn needs_inner_account(&self) -> bool {
-        matches!(self, Query::Log { .. })
+        matches!(self, Query::Log { .. } | Query::StepAside { .. })
     }
 
     /// Returns the body of the response. May wait for the disk.
@@ -63,6 +66,12 @@ impl Query {
                 let part = core.store.log_part(offset, LOG_PART_BYTES).map_err(io::Error::other)?.unwrap_or_default();
                 core.store.fetch_log(offset, part.len()).map_err(io::Error::other)?;
                 Ok(signed(core, &part))
+            }
+            Query::StepAside { master, term_id } => {
+                if Report::of(cluster).term_id() == term_id {
+                    cluster.configured.other_masters.note_winner(master);
+                }
+                Ok(Vec::new())
             }
             Query::Rows { of, after } => {
                 let all = of.read(cluster)?;

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
+use crate::core::role::Admission;
 use crate::metadata::lineage::history::{History, Parting};
 
 /// A broker's history, log and role. The JSON form is released.
@@ -21,6 +22,29 @@ pub(super) struct Report {
     pub(super) slave_count: usize,
     /// The term whose [`Base`](crate::tables::merge::Base) the broker has.
     pub(super) base_term_id: Option<u64>,
+    /// `None` from a release before 0.6.0.
+    pub(super) claim: Option<Claim>,
+}
+
+/// The facts besides its history with which a master competes against another master.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Claim {
+    /// At least one name server has accepted the broker's latest registration.
+    pub(super) is_listed: bool,
+    pub(super) rejects_sends: bool,
+    /// The address of the master for which the broker has stepped aside.
+    pub(super) replaced_by: Option<String>,
+}
+
+impl Claim {
+    fn of(cluster: &Cluster) -> Claim {
+        Claim {
+            is_listed: cluster.registrar.registered_count() > 0,
+            rejects_sends: matches!(cluster.core.role.admission(), Admission::Closed(_)),
+            replaced_by: cluster.core.role.successor(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +86,7 @@ impl Report {
             is_author: !record.is_follower && !record.is_copy,
             slave_count: record.slave_count,
             base_term_id: record.base_term_id,
+            claim: Some(Claim::of(cluster)),
         }
     }
 
@@ -71,6 +96,28 @@ impl Report {
 
     pub(super) fn is_leading(&self) -> bool {
         matches!(self.role, Role::IdleMaster | Role::Master)
+    }
+
+    /// Whether the broker is a master that has not stepped aside.
+    pub(super) fn is_contender(&self) -> bool {
+        self.role != Role::Slave && self.replaced_by().is_none()
+    }
+
+    pub(super) fn accepts_sends(&self) -> bool {
+        self.is_leading() && self.claim.as_ref().is_none_or(|claim| !claim.rejects_sends)
+    }
+
+    pub(super) fn is_listed(&self) -> bool {
+        self.claim.as_ref().is_some_and(|claim| claim.is_listed)
+    }
+
+    pub(super) fn replaced_by(&self) -> Option<&str> {
+        self.claim.as_ref()?.replaced_by.as_deref()
+    }
+
+    /// The id of the broker's last term.
+    pub(super) fn term_id(&self) -> Option<u64> {
+        self.history.terms.last().map(|term| term.id)
     }
 
     /// Where the two histories part; `None` if they have no common term.

@@ -57,6 +57,11 @@ impl Survey {
             Survey { own: Report::of(cluster), peers: Vec::new(), has_listing: members.is_some(), silent_slave: None };
 
         for (id, address) in members.unwrap_or_default() {
+            // A broker that is listed under two ids must not count twice.
+            if survey.peers.iter().any(|peer| peer.address == address) {
+                continue;
+            }
+
             let remote = Remote { cluster, client, address: &address };
             match examine(remote, &survey.own, id).await {
                 Some(peer) => survey.peers.push(peer),
@@ -80,7 +85,7 @@ pub(super) async fn examine(remote: Remote<'_>, own: &Report, id: i64) -> Option
     }
 }
 
-async fn try_examine(remote: Remote<'_>, own: &Report, id: i64) -> Result<Peer, PeerError> {
+pub(super) async fn try_examine(remote: Remote<'_>, own: &Report, id: i64) -> Result<Peer, PeerError> {
     let report = match remote.report().await? {
         Some(report) => report,
         None => legacy::report(remote, id).await?,

@@ -1,6 +1,7 @@
 //! The requests that the broker sends to a name server: registration, the query of its version, and unregistration.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -177,6 +178,12 @@ impl NameServer<'_> {
         Ok(response.fields.get(FRAME_LIMIT_FIELD).and_then(|bytes| bytes.parse().ok()))
     }
 
+    /// Whether the name server keeps the registered master when a second one registers. Only RaptorMQ's do, and only they
+    /// report a frame limit.
+    pub(super) async fn rejects_second_master(self) -> Result<bool, NotRegistered> {
+        Ok(self.frame_limit().await?.is_some())
+    }
+
     fn version_query(self, version: DataVersion) -> Result<Request, NotRegistered> {
         let cluster = self.cluster;
         let identity = &cluster.core.settings().broker;
@@ -305,6 +312,11 @@ fn unregistration(cluster: &Cluster, broker_id: i64) -> Request {
 
 /// Unregisters from all name servers concurrently.
 pub(crate) async fn unregister(cluster: &Cluster, client: &Client) {
+    // A replaced master has unregistered already, and a name server of RocketMQ 4 would now remove its successor.
+    if cluster.registrar.is_replaced.load(Ordering::Acquire) {
+        return;
+    }
+
     let request = unregistration(cluster, cluster.core.role.broker_id());
 
     let mut calls = Vec::new();

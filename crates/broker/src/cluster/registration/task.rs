@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::requests::{NameServer, NotRegistered, Rejection, timeout};
 use super::topics::Registered;
+use crate::cluster::configured::successor;
 use crate::cluster::{Cluster, membership};
 use crate::core::members::MASTER_ID;
 use crate::peers::registrar::PERIOD_MAX;
@@ -27,6 +28,8 @@ const TICK: Duration = Duration::from_secs(1);
 const REJECTED_PAUSE: Duration = Duration::from_secs(3);
 /// A slave that has received nothing for this long checks whether its master has been replaced.
 const SILENCE_MS: i64 = 1000;
+/// How long a registration waits for the contest with the master that it would displace.
+const CONTEST_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Why the task contacts the name server.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,8 +37,10 @@ enum Cause {
     /// The topics, the role or an address may have changed.
     Change,
     Period,
-    /// The broker is not known to be registered, or needs the address of its master.
+    /// The broker has lost its connection to the name server, or needs the address of its master.
     Outdated,
+    /// This is the first attempt, or the last one was rejected.
+    Unregistered,
 }
 
 struct Task {
@@ -71,7 +76,7 @@ pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, nam
     };
 
     let mut failure = None;
-    let mut cause = Cause::Outdated;
+    let mut cause = Cause::Unregistered;
     let mut check_at = Instant::now() + TICK;
     let mut period_end = Instant::now();
     loop {
@@ -108,15 +113,21 @@ pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, nam
             // The sender lives as long as the broker.
             _ = changes.changed() => Cause::Change,
         };
-        cause = if failure.is_some() { Cause::Outdated } else { next };
+        cause = match failure {
+            None => next,
+            Some(NotRegistered::Unreachable(_)) => Cause::Outdated,
+            Some(_) => Cause::Unregistered,
+        };
     }
 }
 
 impl Task {
     /// Returns whether the whole table was sent.
     async fn register(&mut self, cause: Cause) -> Result<bool, NotRegistered> {
-        if cause == Cause::Period && !self.cluster.core.is_slave() {
-            self.warn_if_replaced().await;
+        let role = &self.cluster.core.role;
+        let may_be_replaced = cause == Cause::Period || (cause == Cause::Outdated && !role.is_elected());
+        if may_be_replaced && !role.is_slave() {
+            self.look_for_other_master().await?;
         }
         self.check_not_replaced().await?;
         self.give_way().await?;
@@ -125,7 +136,10 @@ impl Task {
         let outcome = self.send_topics(cause).await;
         match &outcome {
             Ok(_) => *self.cluster.registrar.other_master.lock() = None,
-            Err(NotRegistered::OtherMaster(addr)) => *self.cluster.registrar.other_master.lock() = Some(addr.clone()),
+            Err(NotRegistered::OtherMaster(master)) => {
+                *self.cluster.registrar.other_master.lock() = Some(master.clone());
+                self.cluster.configured.other_masters.note_named(&self.name_server, master);
+            }
             Err(_) => {}
         }
         outcome
@@ -144,7 +158,7 @@ impl Task {
                     || server.needs_register(core.topics.version()).await?
                     || !self.registered.is_current(&self.cluster)
             }
-            Cause::Outdated => true,
+            Cause::Outdated | Cause::Unregistered => true,
         };
 
         if is_whole {
@@ -175,17 +189,26 @@ impl Task {
         Ok(!previous.is_empty())
     }
 
-    /// A master that has been replaced registers only to be rejected, which makes the name server report the conflict.
-    async fn check_not_replaced(&self) -> Result<(), NotRegistered> {
+    /// Unregisters a master that has been replaced, and keeps it from displacing its successor.
+    async fn check_not_replaced(&mut self) -> Result<(), NotRegistered> {
         let registrar = &self.cluster.registrar;
         if !registrar.is_replaced.load(Ordering::Acquire) {
             return Ok(());
         }
-        let other = registrar.other_master.lock().clone();
-        if let Some(other) = other
-            && self.members().await?.get(&MASTER_ID) == Some(&other)
-            && membership::is_alive(&self.client, &other).await
-        {
+
+        let server = NameServer { cluster: &self.cluster, client: &self.client, address: &self.name_server };
+        let Some(listed) = self.members().await?.remove(&MASTER_ID) else { return Err(Rejection::Replaced.into()) };
+
+        // A name server of RocketMQ 4 removes whichever broker has the id, so only the listed master may unregister.
+        if listed == registrar.broker_addr() {
+            self.registered = Registered::default();
+            server.unregister_id(MASTER_ID).await?;
+            return Err(Rejection::Replaced.into());
+        }
+
+        // The broker registers only to be rejected, which makes the name server report the conflict to operators.
+        let is_successor = registrar.other_master.lock().as_ref() == Some(&listed);
+        if is_successor && server.rejects_second_master().await? && membership::is_alive(&self.client, &listed).await {
             return Ok(());
         }
         Err(Rejection::Replaced.into())
@@ -211,7 +234,8 @@ impl Task {
         loop {
             sleep_until(*check_at).await;
             *check_at = Instant::now() + TICK;
-            if self.registered.connection.as_ref().is_none_or(Connection::is_closed) {
+            let is_replaced = self.cluster.registrar.is_replaced.load(Ordering::Acquire);
+            if is_replaced || self.registered.connection.as_ref().is_none_or(Connection::is_closed) {
                 return;
             }
             if !self.cluster.core.is_slave() {
@@ -261,14 +285,36 @@ impl Task {
     }
 
     /// RocketMQ's name servers keep whichever master registered last, so only a broker can detect that there are two.
-    async fn warn_if_replaced(&mut self) {
-        if let Some(other) = self.new_master().await.filter(|master| *master != self.cluster.registrar.broker_addr()) {
-            self.warn(&NotRegistered::OtherMaster(other));
+    async fn look_for_other_master(&mut self) -> Result<(), NotRegistered> {
+        let listed = match self.members().await {
+            Ok(mut members) => members.remove(&MASTER_ID),
+            Err(error @ PeerError::Unreachable(_)) => return Err(error.into()),
+            // The name server may accept the registration nevertheless.
+            Err(_) => return Ok(()),
+        };
+        let is_new = listed != self.shown_master;
+        self.shown_master.clone_from(&listed);
+
+        let Some(other) = listed.filter(|master| *master != self.cluster.registrar.broker_addr()) else {
+            return Ok(());
+        };
+        if is_new {
+            self.warn(&NotRegistered::OtherMaster(other.clone()));
         }
+        if self.cluster.core.role.is_elected() {
+            return Ok(());
+        }
+
+        let others = &self.cluster.configured.other_masters;
+        let compared = others.was_compared.notified();
+        others.note_named(&self.name_server, &other);
+        // A master that does not respond in time is displaced, as it would be in RocketMQ.
+        let _ = tokio::time::timeout(CONTEST_WAIT_MAX, compared).await;
+        Ok(())
     }
 
     /// A restarted name server accepts the first master that registers. A master that was rejected before therefore
-    /// yields to the other one while that is alive, for up to one registration period.
+    /// yields while the other master may register again, for up to one registration period.
     async fn give_way(&mut self) -> Result<(), NotRegistered> {
         let since = self.other_missing_since.take().unwrap_or_else(Instant::now);
         let Some(other) = self.cluster.registrar.other_master.lock().clone() else { return Ok(()) };
@@ -280,7 +326,7 @@ impl Task {
         {
             return Ok(());
         }
-        if !membership::is_alive(&self.client, &other).await {
+        if !successor::is_contender(&self.cluster, &self.client, &other).await {
             return Ok(());
         }
 

@@ -50,6 +50,8 @@ pub(crate) enum Obstacle {
          broker its slave, or restart it with another brokerName"
     )]
     Replaced { master: String },
+    #[error("the group has no master: the broker at {slave} replaced this one, but is now a slave; promote that slave")]
+    SuccessorDemoted { slave: String },
 
     // A master with tiered storage.
     #[error("this master is still reading the catalog of its bucket; try again")]
@@ -168,9 +170,10 @@ impl Obstacle {
             // This member's own users may have passwords and permissions that were revoked, so they cannot be used.
             Self::UnreadableUsers => Remedy::RepairCause,
             Self::Bucket { loss: None, .. } | Self::NoElection { .. } => Remedy::RepairCause,
-            Self::NoConnection | Self::NoConnectionToElected | Self::NoMaster { candidate_id: None, .. } => {
-                Remedy::NeedsMaster
-            }
+            Self::SuccessorDemoted { .. }
+            | Self::NoConnection
+            | Self::NoConnectionToElected
+            | Self::NoMaster { candidate_id: None, .. } => Remedy::NeedsMaster,
             Self::OutOfContact
             | Self::OutsideSyncStateSet
             | Self::IncompleteLog

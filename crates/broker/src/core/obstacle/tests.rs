@@ -19,6 +19,7 @@ fn every_obstacle() -> Vec<Obstacle> {
         Obstacle::EmptyStore { slave: "SLAVE".into() },
         Obstacle::OutdatedLog { slave: "SLAVE".into() },
         Obstacle::Replaced { master: "MASTER".into() },
+        Obstacle::SuccessorDemoted { slave: "SLAVE".into() },
         Obstacle::ReadingCatalog,
         Obstacle::Bucket { reason: "BUCKET".into(), loss: None },
         Obstacle::Bucket { reason: "BUCKET".into(), loss: Some("SEGMENTS".into()) },

@@ -60,6 +60,12 @@ pub(super) enum Change {
     FatalPowerCut,
     /// All members are lost after an upload. A single broker is restored from the bucket.
     Restore,
+    /// The master's machine is cut off until its name server has forgotten the slave, and the slave is promoted.
+    Partition,
+    /// The master is killed, and the slave is promoted. The master starts again before its machine has a network.
+    LateNetwork,
+    /// The same, but the former master accepts a message before the network returns.
+    Fork,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +95,8 @@ impl Cell {
         ];
         let switches =
             histories.into_iter().flat_map(|history| [Stop, Kill, SwitchBack].map(|change| (history, change)));
-        let others = [Restart, PowerCut, StaggeredPowerCut, FatalPowerCut, Restore].map(|change| (Current, change));
+        let others = [Restart, PowerCut, StaggeredPowerCut, FatalPowerCut, Restore, Partition, LateNetwork, Fork]
+            .map(|change| (Current, change));
         let cells = others.into_iter().chain(switches).flat_map(|(history, change)| {
             [Topology::Configured, Topology::Asynchronous, Topology::Dledger, Topology::Controller]
                 .map(|topology| [false, true].map(|has_bucket| Cell { topology, has_bucket, history, change }))
@@ -97,6 +104,9 @@ impl Cell {
         cells.flatten().filter(|cell| match (cell.history, cell.change) {
             (LostTail, Stop | SwitchBack) => cell.topology == Topology::Asynchronous && !cell.has_bucket,
             (LostTail, _) => false,
+            (_, Partition | LateNetwork) => !cell.topology.has_elections(),
+            // A crashed `SYNC_MASTER` waits for its slave, and a bucket reveals the successor.
+            (_, Fork) => cell.topology == Topology::Asynchronous && !cell.has_bucket,
             (Current, Stop | SwitchBack | Restart | PowerCut | StaggeredPowerCut) => true,
             // In the other cells, it differs from a `SYNC_MASTER` only by the messages that it may lose.
             _ if cell.topology == Topology::Asynchronous => false,
@@ -114,6 +124,11 @@ impl Cell {
 
     pub(super) fn expires_log(self) -> bool {
         matches!(self.history, History::SkippedLog | History::Refilled)
+    }
+
+    /// Whether each broker has a name server on its own machine, and the network between the machines fails.
+    pub(super) fn cuts_network(self) -> bool {
+        matches!(self.change, Change::Partition | Change::LateNetwork | Change::Fork)
     }
 
     pub(super) fn cuts_all_power(self) -> bool {

@@ -5,6 +5,7 @@
 
 mod cell;
 mod exceptions;
+mod network;
 mod scenario;
 mod site;
 mod state;

@@ -9,7 +9,9 @@ use super::cell::{Cell, Change, History, Topology};
 use super::exceptions::{may_lose, may_wait_for_master};
 use super::site::Site;
 use super::state::{DUE_MS, Item, Kind, Problem, Round};
+use crate::metrics;
 use crate::support::*;
+use crate::tables::probes::request;
 use crate::tables::{self, Column};
 
 /// How much later a slow machine returns. It outlasts a heartbeat timeout, and a master's wait for its slaves.
@@ -87,7 +89,7 @@ impl Scenario {
         }
         self.prepare(Round::Early).await;
         self.prepare(Round::Last).await;
-        if self.cell.change == Change::SwitchBack {
+        if self.cell.change == Change::SwitchBack || self.cell.cuts_network() {
             self.prepare(Round::Interim).await;
         }
         self.write(Round::Early).await;
@@ -109,10 +111,8 @@ impl Scenario {
         for item in Round::Last.items(self.cell.topology).filter(|item| kinds.contains(&item.kind)) {
             site.ok(item.send("lost")).await;
         }
-        let (log_end, slave) =
-            (async |rig: &Rig| rig.peer().runtime().await.remove("commitLogMaxOffset"), self.successor);
-        let rigs = &site.group.rigs;
-        until("the slave has the tail", async || log_end(&rigs[slave]).await == log_end(&rigs[master]).await).await;
+        let slave = self.successor;
+        site.caught_up().await;
         site.rig(slave).settle().await;
         site.rig(slave).stop().await;
         site.crash(master..master + 1, |_| image.clone());
@@ -138,6 +138,7 @@ impl Scenario {
             Change::PowerCut | Change::StaggeredPowerCut | Change::FatalPowerCut => {
                 return self.cut_all_power(master).await;
             }
+            Change::Partition | Change::LateNetwork | Change::Fork => return self.cut_network(master).await,
             Change::Restore => {
                 site.settle().await;
                 site.kill_all();
@@ -155,6 +156,43 @@ impl Scenario {
         if cell.change == Change::SwitchBack {
             self.write(Round::Interim).await;
             self.site.switch_back(master).await;
+        }
+    }
+
+    /// Gives the group two masters, each listed by its own name server. The former master must step aside by itself.
+    async fn cut_network(&mut self, former: usize) {
+        let change = self.cell.change;
+        self.site.caught_up().await;
+        self.site.network.cut();
+        if change != Change::Partition {
+            self.site.rig(former).kill();
+        }
+
+        self.site.promote(self.successor).await;
+        self.write(Round::Interim).await;
+
+        let site = &mut self.site;
+        if change != Change::Partition {
+            site.rig(former).start();
+        }
+        site.lists_only(former, former).await;
+        site.lists_only(self.successor, self.successor).await;
+        if change == Change::Fork {
+            site.rig(former).peer().send("Probe", 0, "only the former master has this").await;
+        }
+
+        site.network.heal();
+        metrics::probe(site.rig(former), "/readyz", 503, "has the same brokerName").await;
+        for machine in [former, self.successor] {
+            site.lists_only(machine, self.successor).await;
+        }
+
+        // This is what `raptormq replicas resume --force` does.
+        let operator = site.rig(former).peer();
+        operator.ok(request("25").body("brokerRole=SLAVE\nbrokerId=1")).await;
+        if change == Change::Fork {
+            metrics::probe(site.rig(former), "/readyz", 503, "did not know of each other").await;
+            operator.ok(request("29032 force=true")).await;
         }
     }
 

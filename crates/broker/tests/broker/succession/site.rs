@@ -13,10 +13,12 @@ use raptormq_store::disk::real::RealDisk;
 use raptormq_testkit::Cluster;
 
 use super::cell::{Cell, Change, History, Topology};
+use super::network::{Network, REMOTE_IP};
 use crate::compaction::replicas::name_server;
 use crate::group::{Group, Mode, log_offset};
 use crate::metrics;
 use crate::support::*;
+use crate::tables::probes::body;
 
 const FILE_BYTES: i64 = 256 << 10;
 const FILLER_BYTES: usize = 30 << 10;
@@ -29,13 +31,22 @@ pub(super) struct Site {
     pub(super) disks: [MemoryDisk; 3],
     /// A connection to the last known master.
     master: Peer,
-    names: Cluster,
+    /// One name server, or in a cell that cuts the network, the name server of each member's machine.
+    names: Vec<Cluster>,
+    pub(super) network: Network,
     _bucket: tempfile::TempDir,
 }
 
 impl Site {
     pub(super) async fn start(cell: Cell) -> Site {
-        let (names, bucket, disks) = (name_server().await, tempfile::tempdir().unwrap(), <[MemoryDisk; 3]>::default());
+        let bucket = tempfile::tempdir().unwrap();
+        let disks = <[MemoryDisk; 3]>::default();
+        let network = Network::new();
+        let mut names = vec![name_server().await];
+        if cell.cuts_network() {
+            names.push(name_server().await);
+        }
+
         let needs_images = cell.cuts_all_power()
             || cell.change == Change::Restart
             || matches!(cell.history, History::PowerLoss | History::LostTail);
@@ -43,7 +54,7 @@ impl Site {
             if needs_images { Arc::new(disks[member].clone()) } else { Arc::new(RealDisk) }
         };
         let configure = |settings: &mut BrokerSettings| {
-            configure(settings, &names);
+            configure(settings, &names[0]);
             if cell.has_bucket {
                 settings.tier.url = format!("file://{}", bucket.path().display());
             }
@@ -66,17 +77,22 @@ impl Site {
                     Rig::with_disk(disk(id as usize), clock.clone(), |settings| {
                         configure(settings);
                         (settings.broker.broker_id, settings.store.broker_role) = (id, role);
+                        if cell.cuts_network() {
+                            place_on_machine(settings, id as usize, &names, &network);
+                        }
                     })
                 });
                 Group { rigs: rigs.into(), clock, controllers: None }
             }
         };
-        Site { master: group.rigs[0].peer(), group, topology: cell.topology, disks, names, _bucket: bucket }
+        Site { master: group.rigs[0].peer(), group, topology: cell.topology, disks, names, network, _bucket: bucket }
     }
 
     pub(super) async fn end(mut self) {
         self.kill_all();
-        self.names.shutdown().await;
+        for names in self.names {
+            names.shutdown().await;
+        }
     }
 
     pub(super) fn rig(&mut self, member: usize) -> &mut Rig {
@@ -169,6 +185,24 @@ impl Site {
         }
     }
 
+    /// Waits until the name server on a member's machine lists this master and no other broker.
+    pub(super) async fn lists_only(&self, machine: usize, master: usize) {
+        let name_server = Peer::new(self.names[machine].namesrv_addr());
+        let expected = format!(r#"{{0:"{REMOTE_IP}:{}"}}"#, self.group.rigs[master].settings.server.listen_port);
+
+        until(&format!("name server {machine} lists only member {master}"), async || {
+            let listing = body(&name_server.ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await);
+            if listing.contains(&expected) { Ok(()) } else { Err(listing) }
+        })
+        .await;
+    }
+
+    /// Waits until both members of a pair have the same log.
+    pub(super) async fn caught_up(&self) {
+        let log_end = async |member: usize| self.group.rigs[member].peer().runtime().await.remove("commitLogMaxOffset");
+        until("the slave has the master's log", async || log_end(0).await == log_end(1).await).await;
+    }
+
     /// Has the running members delete the files with all that was written so far.
     pub(super) async fn expire_log(&mut self) {
         let filler = Message::new("Probe").request(&"x".repeat(FILLER_BYTES));
@@ -221,7 +255,7 @@ impl Site {
     /// Adds a single broker whose store is restored from the bucket.
     pub(super) fn restore(&mut self) {
         let restored = Rig::with_clock(self.group.clock.clone(), |settings| {
-            configure(settings, &self.names);
+            configure(settings, &self.names[0]);
             settings.tier = self.group.rigs[0].settings.tier.clone();
             let restore = || raptormq_broker::restore_store(settings, Arc::new(RealDisk));
             std::thread::scope(|scope| scope.spawn(restore).join()).unwrap().unwrap();
@@ -238,6 +272,19 @@ fn kill_together(rigs: &mut [Rig]) {
             scope.spawn(|| rig.kill());
         }
     });
+}
+
+/// Has a member reach the other machine's servers only through the network, and be reached in the same way.
+fn place_on_machine(settings: &mut BrokerSettings, machine: usize, names: &[Cluster], network: &Network) {
+    let other_names: std::net::SocketAddr = names[1 - machine].namesrv_addr().parse().unwrap();
+    settings.broker.namesrv_addr = format!("{};{}", names[machine].namesrv_addr(), network.expose(other_names.port()));
+
+    settings.server.bind_address = "127.0.0.1".into();
+    settings.broker.broker_ip1 = REMOTE_IP.into();
+    settings.broker.broker_ip2 = REMOTE_IP.into();
+    settings.store.ha_listen_port = settings.server.listen_port + 1;
+    network.expose(settings.server.listen_port);
+    network.expose(settings.store.ha_listen_port);
 }
 
 fn configure(settings: &mut BrokerSettings, names: &Cluster) {

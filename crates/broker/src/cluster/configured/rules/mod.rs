@@ -1,8 +1,10 @@
 //! Whether a master may lead, and what a slave does with records that its master lacks. No clock or socket is used.
 
+mod contest;
 #[cfg(test)]
 mod tests;
 
+pub(super) use self::contest::{Outcome, contest, may_return};
 use super::report::{Report, Role};
 use crate::core::obstacle::Objection;
 use crate::metadata::lineage::history::{Origin, Parting};
@@ -182,7 +184,7 @@ pub(super) fn has_expired(own: &Report, master: &Report) -> bool {
 impl Peer {
     /// Whether the peer is a master that has other messages, or that already leads this broker's log.
     fn is_master_in_place_of(&self, own: &Report) -> bool {
-        if self.report.role == Role::Slave {
+        if !self.report.is_contender() {
             return false;
         }
         let leads_own_log = self.report.is_leading() && own.parting(&self.report).is_some();

@@ -1,6 +1,7 @@
 //! Plays every short sequence of events on two replicas, and checks the rules against what each really has.
 
 use super::*;
+use crate::cluster::configured::report::Claim;
 
 #[derive(Clone, Debug, Default)]
 struct Replica {
@@ -50,6 +51,15 @@ impl Replica {
 
     fn follower(&self) -> Replica {
         Replica { report: Report { is_author: false, base_term_id: None, ..self.report.clone() }, ..self.clone() }
+    }
+
+    fn serving(&self, is_listed: bool) -> Replica {
+        let claim = Some(Claim { is_listed, rejects_sends: false, replaced_by: None });
+        Replica { report: Report { role: Role::Master, claim, ..self.report.clone() }, ..self.clone() }
+    }
+
+    fn contest(&self, other: &Replica) -> [Outcome; 2] {
+        [contest(&self.report, &other.as_peer_of(self)), contest(&other.report, &self.as_peer_of(other))]
     }
 
     fn as_peer_of(&self, own: &Replica) -> Peer {
@@ -110,6 +120,12 @@ fn check(own: &Replica, other: &Replica) {
         tail(&slave.report, &master.report).is_some_and(|tail| tail.objection.is_none())
     };
     assert!(!(gives_way(own, other) && gives_way(other, own)), "a fork is discarded: {own:?} {other:?}");
+
+    if own.report.is_author && other.report.is_author {
+        let outcomes = own.serving(true).contest(&other.serving(true));
+        let has_one_winner = outcomes.contains(&Outcome::Won) && outcomes.contains(&Outcome::Lost);
+        assert!(has_one_winner, "{outcomes:?}: {own:?} {other:?}");
+    }
 }
 
 #[test]
@@ -156,4 +172,49 @@ fn a_slave_gives_up_a_tail_by_itself_only_where_the_guarantees_allow_its_loss() 
         master.history.terms[0].id = 9;
         assert_eq!(tail(&slave, &master), None, "the master is foreign");
     }
+}
+
+const FIRST_WINS: [Outcome; 2] = [Outcome::Won, Outcome::Lost];
+
+#[test]
+fn a_promoted_master_stays_unless_only_the_restarted_one_has_new_messages() {
+    let [mut former, mut promoted] = pair();
+    promoted.begin(1, Origin::Promotion);
+    assert_eq!(promoted.serving(false).contest(&former.serving(true)), FIRST_WINS);
+
+    former.begin(2, Origin::Crash);
+    assert_eq!(promoted.serving(false).contest(&former.serving(true)), FIRST_WINS);
+
+    former.play(3, Event::Append, &promoted);
+    former.play(4, Event::Append, &promoted);
+    assert_eq!(former.serving(true).contest(&promoted.serving(true)), FIRST_WINS);
+
+    promoted.play(5, Event::Append, &former);
+    assert_eq!(promoted.serving(true).contest(&former.serving(true)), FIRST_WINS);
+}
+
+#[test]
+fn of_unrelated_masters_the_listed_one_stays_and_otherwise_the_one_with_more_messages() {
+    let [short, _] = pair();
+    let mut long = Replica::default();
+    long.play(1, Event::Append, &short);
+    long.play(2, Event::Append, &short);
+
+    assert_eq!(short.serving(true).contest(&long.serving(false)), FIRST_WINS);
+    assert_eq!(long.serving(true).contest(&short.serving(true)), FIRST_WINS);
+    assert_eq!(long.serving(true).contest(&long.serving(true)), [Outcome::Undecided; 2], "a master finds itself");
+}
+
+#[test]
+fn of_two_masters_that_have_stepped_aside_for_each_other_one_returns() {
+    let [former, mut promoted] = pair();
+    promoted.begin(1, Origin::Promotion);
+    let [former, promoted] = [former, promoted].map(|mut replica| {
+        replica.report.role = Role::WaitingMaster;
+        replica.report.claim = Some(Claim { is_listed: false, rejects_sends: true, replaced_by: Some("other".into()) });
+        replica
+    });
+
+    assert!(may_return(&promoted.report, &former.as_peer_of(&promoted)));
+    assert!(!may_return(&former.report, &promoted.as_peer_of(&former)));
 }
