@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::configured::{lead, saved};
+use super::configured::{callback, lead, saved};
 use super::elected::opening::Candidacy;
 use super::replica::Replica;
 use super::role_change::{NextRole, act_for_master, transition};
@@ -136,12 +136,14 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         if !is_slave {
             rocksdb_master::mark(&cluster.core, false);
             following.spawn(lead::record_replication(Arc::clone(cluster)));
+            following.spawn(callback::probe_slaves(Arc::clone(cluster), client.clone()));
         }
         if is_slave {
             bucket_master::start_tier(cluster);
             following.spawn(replication::follow(Arc::clone(&replica)));
             following.spawn(slave::run(Arc::clone(cluster), master_client.clone(), peer::INTERVAL));
             following.spawn(act_for_master(Arc::clone(cluster)));
+            following.spawn(callback::offer_connection(Arc::clone(cluster)));
             following.spawn(escape::run(Arc::clone(cluster), client.clone()));
         } else if cluster.tiering.tier().is_some() {
             following.spawn(bucket_master::lead(Arc::clone(&replica)));

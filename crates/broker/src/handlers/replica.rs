@@ -31,7 +31,7 @@ pub(crate) fn state(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response
         return Err(Failure::forbidden("only the brokers of a group with configured roles may send this request"));
     }
 
-    let body = query.respond(&broker.cluster).map_err(|error| Failure::system(error.to_string()))?;
+    let body = query.respond(&broker.cluster, call.peer).map_err(|error| Failure::system(error.to_string()))?;
     Ok(success().body(body))
 }
 

@@ -43,6 +43,12 @@ pub(super) fn check(broker: &Broker, health: &mut Health) {
             format!("{} has messages or tables that the group lacks", directory.display()),
         );
     }
+    // The master serves, so this must not take it out of a load balancer.
+    if !broker.core.is_slave()
+        && let Some(warning) = broker.cluster.configured.callbacks.warning.lock().clone()
+    {
+        health.note("slaveCalls", Status::Ok, warning);
+    }
     for (obstacle, impact) in &obstacles {
         if let Impact::Data { check } = impact {
             health.note(check, NotReady, obstacle.to_string());

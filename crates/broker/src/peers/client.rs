@@ -6,7 +6,7 @@ use std::time::Duration;
 use raptormq_auth::Credentials;
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::frame::FRAME_BYTES_MAX;
-use raptormq_remoting::{Client, ClientOptions, ClientTls, Signer};
+use raptormq_remoting::{Client, ClientOptions, ClientTls, Inbound, Signer};
 
 use super::signing::Signing;
 use crate::error::StartError;
@@ -33,8 +33,17 @@ pub(crate) fn new(settings: &BrokerSettings) -> Result<Client, StartError> {
 
 /// Like [`new`], with another signer or none.
 pub(crate) fn with_signer(settings: &BrokerSettings, signer: Option<Arc<dyn Signer>>) -> Result<Client, StartError> {
+    Ok(Client::new(options(settings, signer)?, Arc::new(())))
+}
+
+/// Like [`new`], with a handler for the requests that servers send back over the client's connections.
+pub(crate) fn with_inbound(settings: &BrokerSettings, inbound: Arc<dyn Inbound>) -> Result<Client, StartError> {
+    Ok(Client::new(options(settings, signer(settings)?)?, inbound))
+}
+
+fn options(settings: &BrokerSettings, signer: Option<Arc<dyn Signer>>) -> Result<ClientOptions, StartError> {
     let net = &settings.client;
-    let options = ClientOptions {
+    Ok(ClientOptions {
         connect_timeout: Duration::from_millis(net.connect_timeout_millis),
         idle_timeout: Duration::from_secs(net.client_channel_max_idle_time_seconds.into()),
         language: raptormq_protocol::command::Language::JAVA,
@@ -44,6 +53,5 @@ pub(crate) fn with_signer(settings: &BrokerSettings, signer: Option<Arc<dyn Sign
         retry_max: RECONNECT_PAUSE,
         frame_bytes_max: frame_bytes_max(settings),
         ..ClientOptions::default()
-    };
-    Ok(Client::new(options, Arc::new(())))
+    })
 }

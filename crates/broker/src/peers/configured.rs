@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::callbacks::Callbacks;
 use super::other_masters::OtherMasters;
 use crate::core::obstacle::{Loss, Obstacle};
 
@@ -22,6 +23,7 @@ pub(crate) struct Configured {
     /// Tells the process to restart this slave, and to save its whole store there.
     pub(crate) start_over: Notify,
     pub(crate) other_masters: OtherMasters,
+    pub(crate) callbacks: Callbacks,
 }
 
 /// An obstacle at which a task waits.

@@ -2,6 +2,7 @@
 //!
 //! Layer: above `journal`. The tasks that keep this state current are in `cluster`.
 
+pub(crate) mod callbacks;
 pub(crate) mod client;
 pub(crate) mod configured;
 pub(crate) mod controllers;

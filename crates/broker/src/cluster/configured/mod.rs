@@ -4,6 +4,7 @@
 //! of [`rules`] turn reports into decisions, which [`lead`] and [`follow`] carry out. [`legacy`] has all guesses about
 //! brokers without a history.
 
+pub(super) mod callback;
 mod catch_up;
 mod error;
 pub(crate) mod follow;

@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_protocol::code::RequestCode;
-use raptormq_remoting::Request;
+use raptormq_remoting::{Connection, Request};
 use raptormq_replication::unstable::{sign, verify};
+use raptormq_store::ReadError;
 use serde::{Deserialize, Serialize};
 
 use super::report::Report;
@@ -35,6 +36,10 @@ pub(crate) enum Query {
     /// The `master` has won the contest against the recipient, whose last term was `term_id`. The recipient may not find
     /// that out by itself, if it has other name servers or cannot call that master.
     StepAside { master: String, term_id: Option<u64> },
+    /// The `slave` serves queries on this connection; see [`callback`](super::callback).
+    CallBack { slave: String },
+    /// The response is the record at a log offset, or empty. This replaces VIEW_MESSAGE_BY_ID on such a connection.
+    Record { offset: i64 },
 }
 
 /// The rows that a query reads.
@@ -50,11 +55,11 @@ pub(crate) enum Source {
 impl Query {
     /// Whether only the group's inner account may send this query. Any administrator may send the others.
     pub(crate) fn needs_inner_account(&self) -> bool {
-        matches!(self, Query::Log { .. } | Query::StepAside { .. })
+        !matches!(self, Query::Report | Query::SlaveHasMore | Query::Rows { .. })
     }
 
     /// Returns the body of the response. May wait for the disk.
-    pub(crate) fn respond(self, cluster: &Cluster) -> io::Result<Vec<u8>> {
+    pub(crate) fn respond(self, cluster: &Cluster, sender: &Connection) -> io::Result<Vec<u8>> {
         let core = &*cluster.core;
         match self {
             Query::Report => Ok(serde_json::to_vec(&Report::of(cluster))?),
@@ -73,6 +78,15 @@ impl Query {
                 }
                 Ok(Vec::new())
             }
+            Query::CallBack { slave } => {
+                cluster.configured.callbacks.offer(&slave, sender);
+                Ok(Vec::new())
+            }
+            Query::Record { offset } => match core.store.local_record(offset) {
+                Ok(record) => Ok(record.to_vec()),
+                Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => Ok(Vec::new()),
+                Err(ReadError::Io(error)) => Err(error),
+            },
             Query::Rows { of, after } => {
                 let all = of.read(cluster)?;
                 Ok(serde_json::to_vec(&rows::page(&all, after.as_deref()))?)

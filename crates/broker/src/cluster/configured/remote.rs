@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::ViewMessageRequestHeader;
-use raptormq_remoting::{Client, Request};
+use raptormq_remoting::{Client, Connection, Request};
 use raptormq_replication::unstable::SIGNATURE_BYTES;
 use serde::de::DeserializeOwned;
 
@@ -28,6 +28,10 @@ pub(super) struct Remote<'a> {
 impl Remote<'_> {
     /// Sends a query, and returns the body of the response.
     pub(super) async fn query(self, query: &Query) -> Result<Option<Bytes>, PeerError> {
+        if let Some(connection) = self.offered_connection() {
+            return Ok(Some(self.query_over(&connection, query).await?));
+        }
+
         let response = self.client.call(self.address, query.request(), query.timeout()).await?;
 
         match response.code {
@@ -43,6 +47,21 @@ impl Remote<'_> {
                 Ok(Some(response.body))
             }
         }
+    }
+
+    /// The connection of a slave that this master cannot call; see [`callback`](super::callback).
+    fn offered_connection(self) -> Option<Connection> {
+        self.cluster.configured.callbacks.connection(self.address)
+    }
+
+    async fn query_over(self, connection: &Connection, query: &Query) -> Result<Bytes, PeerError> {
+        let body = query::signed(&self.cluster.core, &query.encode());
+        let response = connection.call(Request::new(RequestCode::GET_REPLICA_STATE).body(body), query.timeout()).await;
+
+        // The slave's machine may be gone without having closed the connection.
+        let response = response.inspect_err(|_| connection.close("the slave has not responded to a query"))?;
+        peer::check_success(&response)?;
+        Ok(response.body)
     }
 
     pub(super) async fn report(self) -> Result<Option<Report>, PeerError> {
@@ -82,6 +101,11 @@ impl Remote<'_> {
 
     /// The record at a log offset; `None` if the other broker has none there.
     pub(super) async fn record_at(self, offset: i64) -> Result<Option<Bytes>, PeerError> {
+        if let Some(connection) = self.offered_connection() {
+            let record = self.query_over(&connection, &Query::Record { offset }).await?;
+            return Ok(if record.is_empty() { None } else { Some(record) });
+        }
+
         let header = ViewMessageRequestHeader { topic: None, offset };
         let request = Request::new(RequestCode::VIEW_MESSAGE_BY_ID).header(&header);
         let response = self.client.call(self.address, request, peer::TIMEOUT).await?;

@@ -56,7 +56,10 @@ impl Survey {
         let mut survey =
             Survey { own: Report::of(cluster), peers: Vec::new(), has_listing: members.is_some(), silent_slave: None };
 
-        for (id, address) in members.unwrap_or_default() {
+        let members = members.unwrap_or_default();
+        cluster.configured.callbacks.keep_only(&members);
+
+        for (id, address) in members {
             // A broker that is listed under two ids must not count twice.
             if survey.peers.iter().any(|peer| peer.address == address) {
                 continue;
@@ -66,7 +69,10 @@ impl Survey {
             match examine(remote, &survey.own, id).await {
                 Some(peer) => survey.peers.push(peer),
                 None if id == MASTER_ID => {}
-                None => survey.silent_slave = Some(address),
+                None => {
+                    cluster.configured.callbacks.note_silent(&address);
+                    survey.silent_slave = Some(address);
+                }
             }
         }
         survey
