@@ -91,7 +91,8 @@ def untranslated_parts(name: str) -> list[list[str]]:
         # The labels of a diagram are translated.
         if paragraph.startswith("```mermaid"):
             continue
-        links = [Path(target.partition("#")[0]).name for target in re.findall(r"\]\(([^#)][^)]*)\)", paragraph)]
+        targets = re.findall(r"\]\(([^#)]+)", paragraph)
+        links = [Path(target).name.replace(".zh-CN", "") for target in targets]
         parts.append(sorted(links + re.findall(r"`[^`]+`|\d+(?:\.\d+)*", paragraph)))
     return parts
 
