@@ -9,13 +9,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+/// The value of [`Coverage::intact_from`] for a log whose earlier files have all expired. Earlier releases only compare
+/// that field with offsets, so they take such a log for complete too.
+pub const ONLY_EXPIRED_ABSENT: i64 = -1;
+
 /// The beginning of a member's log, and the state of its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
     /// Log offset of its first file.
     pub start: i64,
     /// Log offset from which no record is missing: `start`, or the end of the last damaged range. It is 0 if tiered
-    /// storage has the rest.
+    /// storage has the rest, and negative if the rest has expired.
     pub intact_from: i64,
     /// The first intact log offset that has not expired; `None` in an empty log.
     pub unexpired_from: Option<i64>,

@@ -58,6 +58,10 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// Records that the master's log has expired before this offset, so that those files do not count as missing here.
+    #[doc(hidden)]
+    fn note_expired_at_master(&self, _log_offset: i64) {}
+
     /// Whether it lacks messages that are older than its log: compacted ones that it has yet to copy, or tiered ones
     /// that it cannot read.
     fn lacks_compacted(&self) -> bool {

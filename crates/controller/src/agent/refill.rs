@@ -4,7 +4,7 @@ use super::Node;
 use super::problem::Problem;
 use super::view::View;
 use crate::observed::Observed;
-use crate::{Coverage, Host, refill};
+use crate::{Coverage, Host, Role, refill};
 
 impl refill::Slave for Node {
     type View = View;
@@ -18,6 +18,13 @@ impl refill::Slave for Node {
 
     fn host(&self) -> &dyn Host {
         &*self.host
+    }
+
+    fn logs(view: &View) -> Option<refill::Logs> {
+        if !matches!(view.role(), Role::Slave { .. }) {
+            return None;
+        }
+        Some(refill::Logs { own: view.coverage?, master: view.group.guidance.source? })
     }
 
     fn source(view: &View) -> Option<Coverage> {

@@ -7,6 +7,7 @@ mod absent;
 mod bad_input;
 mod controlled;
 mod incomplete;
+mod retention;
 mod schedules;
 mod server;
 mod simulation;

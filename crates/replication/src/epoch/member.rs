@@ -9,9 +9,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_config::TERMINAL;
 use raptormq_config::backoff::Backoff;
+use raptormq_controller::unstable::ONLY_EXPIRED_ABSENT;
 use raptormq_controller::{
     BoxFuture, Condition, Connection, Coverage, Elector, Epoch, MemberId, Position, Replica, Role, Space,
 };
+use raptormq_store::unstable::{expired_before, note_expired_at_master};
 use raptormq_store::{EpochError, Term};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
@@ -270,8 +272,21 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
 
         // The bucket serves the deleted files, so a member that still has them is no better.
         let is_archived = self.copies_whole_log() && (own.start..i64::MAX).contains(&self.host.store().archived_to());
-        let intact_from = if is_archived && own.intact_from == own.start { 0 } else { own.intact_from };
+        let has_expired = own.start > 0 && own.start <= expired_before(self.host.store());
+        let is_undamaged = own.intact_from == own.start;
+        let intact_from = if is_undamaged && is_archived {
+            0
+        } else if is_undamaged && has_expired {
+            ONLY_EXPIRED_ABSENT
+        } else {
+            own.intact_from
+        };
+
         Some(Coverage { start: own.start, intact_from, unexpired_from: own.unexpired_from, space })
+    }
+
+    fn note_expired_at_master(&self, log_offset: i64) {
+        note_expired_at_master(self.host.store(), log_offset);
     }
 
     fn lacks_compacted(&self) -> bool {

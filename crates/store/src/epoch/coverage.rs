@@ -2,6 +2,9 @@
 //!
 //! The end of a log says nothing about its beginning: a store may have deleted unexpired files to free space, or
 //! skipped damaged records during recovery.
+//!
+//! A file that was deleted as expired is not missing. The store records how far its log has expired, because the age of
+//! the records no longer shows that once `fileReservedTime` is raised.
 
 use std::sync::atomic::Ordering;
 
@@ -23,7 +26,7 @@ pub struct LogCoverage {
     pub intact_from: i64,
     /// The first intact log offset that retention keeps for more than a few minutes; `None` in an empty log.
     pub unexpired_from: Option<i64>,
-    /// Whether everything before `intact_from` is, or is about to be, older than this store's `fileReservedTime`.
+    /// Whether everything before `intact_from` has expired, or is about to under this store's `fileReservedTime`.
     pub lacks_only_expired: bool,
     /// Bytes that the log can grow before the disk is close to its limit; negative when it already is.
     pub spare_bytes: i64,
@@ -37,40 +40,100 @@ impl Store {
         let measured = *self.shared.epochs.get()?.coverage.lock();
         // A file that was deleted since counts at once: an election may come before the next measurement.
         let start = measured.start.max(self.log_min_offset());
+        let intact_from = measured.intact_from.max(start);
+        let has_expired = intact_from > 0 && intact_from <= expired_before(self);
+
         Some(LogCoverage {
             start,
-            intact_from: measured.intact_from.max(start),
+            intact_from,
+            lacks_only_expired: measured.lacks_only_expired || has_expired,
             unexpired_from: measured.unexpired_from.map(|from| from.max(start)),
             ..measured
         })
     }
 }
 
+/// The log offset before which the log has expired, under the retention that applied at the time. 0 without epochs.
+pub fn expired_before(store: &Store) -> i64 {
+    store.shared.epochs.get().map_or(0, |epochs| epochs.expired_before.load(Ordering::Acquire))
+}
+
+/// Records that the master's log has expired before this offset. A slave that was filled afterwards has never had those
+/// files, and must not miss them either. Does not wait for the disk.
+pub fn note_expired_at_master(store: &Store, log_offset: i64) {
+    store.shared.note_expired(log_offset.min(store.shared.intact_from()));
+}
+
 impl Shared {
     pub(crate) fn update_coverage(&self, options: &CleanOptions, spare_bytes: i64, is_scarce: bool, now_ms: i64) {
         let Some(epochs) = self.epochs.get() else { return };
         let start = self.log.min_offset();
-        let intact_from = start.max(self.damaged_until.load(Ordering::Acquire));
+        let intact_from = self.intact_from();
         let soon_ms = now_ms.saturating_add(EXPIRY_MARGIN_MS.min(options.reserved_ms / 10));
-        let is_old_at = |log_offset| {
-            let stored_ms = self.log.try_probe_record(log_offset, |record| record.store_timestamp_ms);
-            stored_ms.ok().flatten().is_some_and(|stored_ms| options.is_old(stored_ms, soon_ms))
-        };
-        // A file that was copied late has a recent modification time, so the record after it counts too.
-        let is_expired = |segment: &Segment| {
-            !self.clean.is_kept(segment.end)
-                && (is_old_at(segment.end)
-                    || self.disk.modified_ms(&segment.path).is_ok_and(|at_ms| options.is_old(at_ms, soon_ms)))
-        };
-        let unexpired_from = self.log.end_of_files(is_expired).max(intact_from);
+
+        let expired_end = self.log.end_of_files(|segment| self.is_file_expired(options, segment, soon_ms));
+        let unexpired_from = expired_end.max(intact_from);
+
         let coverage = LogCoverage {
             start,
             intact_from,
-            unexpired_from: Some(unexpired_from).filter(|from| *from < self.log.appended.value()),
-            lacks_only_expired: is_old_at(intact_from),
+            unexpired_from: (unexpired_from < self.log.appended.value()).then_some(unexpired_from),
+            lacks_only_expired: self.is_record_old(options, intact_from, soon_ms),
             spare_bytes,
             deletes_unexpired: options.is_forcible && is_scarce,
         };
         *epochs.coverage.lock() = coverage;
+    }
+
+    /// Records in memory that the log has expired before this offset.
+    pub(crate) fn note_expired(&self, log_offset: i64) {
+        if let Some(epochs) = self.epochs.get() {
+            epochs.expired_before.fetch_max(log_offset, Ordering::AcqRel);
+        }
+    }
+
+    /// Records that the files before the log have expired, if retention would delete them now. They may have been deleted
+    /// early to free space, or by a release that kept no record.
+    pub(crate) fn expire_absent_files(&self, options: &CleanOptions, now_ms: i64) {
+        let Some(epochs) = self.epochs.get() else { return };
+        let intact_from = self.intact_from();
+        if intact_from <= epochs.expired_before.load(Ordering::Acquire) {
+            return;
+        }
+
+        if !self.clean.is_kept(intact_from) && self.is_record_old(options, intact_from, now_ms) {
+            self.note_expired(intact_from);
+        }
+    }
+
+    /// Writes the expired offset to the checkpoint file, if it has changed.
+    pub(crate) fn persist_expired(&self) {
+        let Some(epochs) = self.epochs.get() else { return };
+        if let Err(error) = self.checkpoint.set_expired_before(epochs.expired_before.load(Ordering::Acquire)) {
+            // The regular writes of the checkpoint report the cause.
+            tracing::debug!(%error, "cannot record how far the commit log has expired; will retry");
+        }
+    }
+
+    /// See [`LogCoverage::intact_from`].
+    pub(super) fn intact_from(&self) -> i64 {
+        self.log.min_offset().max(self.damaged_until.load(Ordering::Acquire))
+    }
+
+    fn is_file_expired(&self, options: &CleanOptions, segment: &Segment, at_ms: i64) -> bool {
+        if self.clean.is_kept(segment.end) {
+            return false;
+        }
+
+        // A file that was copied late has a recent modification time, so the record after the file counts too.
+        self.is_record_old(options, segment.end, at_ms)
+            || self.disk.modified_ms(&segment.path).is_ok_and(|modified_ms| options.is_old(modified_ms, at_ms))
+    }
+
+    fn is_record_old(&self, options: &CleanOptions, log_offset: i64, at_ms: i64) -> bool {
+        match self.log.try_probe_record(log_offset, |record| record.store_timestamp_ms) {
+            Ok(Some(stored_ms)) => options.is_old(stored_ms, at_ms),
+            Ok(None) | Err(_) => false,
+        }
     }
 }

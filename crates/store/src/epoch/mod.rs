@@ -9,7 +9,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
@@ -29,7 +29,7 @@ mod truncate;
 
 use boot::Boot;
 pub use comparison::Comparison;
-pub use coverage::LogCoverage;
+pub use coverage::{LogCoverage, expired_before, note_expired_at_master};
 use files::{EpochFiles, Fence, are_in_order};
 pub use follow::{EmptyQueue, MasterLog, Resumption};
 pub use term::Term;
@@ -104,6 +104,8 @@ pub(crate) struct Epochs {
     pub(crate) unconfirmed: RwLock<()>,
     pub(crate) confirmed: Watermark,
     coverage: Mutex<LogCoverage>,
+    /// See [`expired_before`].
+    expired_before: AtomicI64,
     fence_at_opening: i32,
     boot: Boot,
     /// Whether the store is in controller mode, where RocketMQ may read its epochs.
@@ -167,6 +169,7 @@ impl Store {
             unconfirmed: RwLock::default(),
             confirmed: Watermark::new(fence.confirmed.min(end)),
             coverage: Mutex::default(),
+            expired_before: AtomicI64::new(shared.checkpoint.expired_before().min(shared.intact_from())),
             fence_at_opening: fence.epoch,
             boot,
             is_controlled,

@@ -116,6 +116,9 @@ impl Shared {
             epochs.inspect(|epochs| epochs.confirmed.reset(epochs.confirmed.value().min(log_offset)));
             self.log.start_again_at(log_offset)?;
             self.damaged_until.store(0, Ordering::Release);
+            if let Some(epochs) = epochs {
+                epochs.expired_before.fetch_min(log_offset, Ordering::AcqRel);
+            }
             self.index.truncate(0, self)?;
             for of_topic in self.queues.all().chunk_by(|one, other| one.topic == other.topic) {
                 of_topic.iter().try_for_each(|queue| queue.clear(&self.files))?;

@@ -9,6 +9,7 @@ use raptormq_store::disk::faulty::{FaultKind, FaultPlan, FaultyDisk};
 use raptormq_store::disk::memory::{Fate, MemoryDisk, Plan};
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::disk::{Disk, Usage};
+use raptormq_store::unstable::expired_before;
 use raptormq_store::{Clock as _, EpochError, MasterLog, PutStatus, Store, StoreOptions};
 use raptormq_wait::usual_or_full;
 
@@ -247,6 +248,49 @@ fn a_file_that_a_member_with_a_faster_clock_may_have_deleted_counts_as_expired()
         assert_eq!(unexpired_from(START_MS, 610_000), Some(0));
         true
     });
+}
+
+#[test]
+fn only_expired_files_are_recorded_as_such_and_the_record_outlasts_a_crash_and_a_longer_retention() {
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    enum Deletion {
+        Expired,
+        ByOperator,
+        ForSpace,
+        ForSpaceLongAgo,
+    }
+
+    for deletion in [Deletion::Expired, Deletion::ByOperator, Deletion::ForSpace, Deletion::ForSpaceLongAgo] {
+        let (_, disk) = master_and_copy(&mut Rng::with_seed(1));
+        let mut options = mixed_options();
+        options.clean.is_forcible = true;
+        let member = Member::new(&options, &disk, LATER_MS);
+        let set_used_gib = |used: u64| {
+            let usage = Usage { total_bytes: 100 << 30, used_bytes: used << 30, free_bytes: (100 - used) << 30 };
+            disk.set_usage(Path::new("/store"), usage);
+        };
+
+        match deletion {
+            Deletion::Expired => disk.set_modified(&log_file(0), 0),
+            Deletion::ByOperator => disk.remove(&log_file(0)).unwrap(),
+            Deletion::ForSpace | Deletion::ForSpaceLongAgo => set_used_gib(88),
+        }
+        member.store.delete_expired_files();
+        member.step();
+        set_used_gib(10);
+        if deletion == Deletion::ForSpaceLongAgo {
+            member.step();
+            member.clock.advance(options.clean.reserved_ms);
+            member.step();
+        }
+
+        options.clean.reserved_ms *= 10;
+        let store = Member::new(&options, &disk.after_crash(|_, _| Fate::Lost), member.clock.now_ms()).store;
+        let has_expired = matches!(deletion, Deletion::Expired | Deletion::ForSpaceLongAgo);
+        assert!(store.log_min_offset() > 0, "{deletion:?}");
+        assert_eq!(expired_before(&store) == store.log_min_offset(), has_expired, "{deletion:?}");
+        assert_eq!(store.coverage().unwrap().lacks_only_expired, has_expired, "{deletion:?}");
+    }
 }
 
 #[test]

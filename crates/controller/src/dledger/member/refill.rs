@@ -21,6 +21,13 @@ impl refill::Slave for Node {
         &*self.host
     }
 
+    fn logs(view: &View) -> Option<refill::Logs> {
+        if !matches!(view.role, Role::Slave { .. }) {
+            return None;
+        }
+        Some(refill::Logs { own: view.me.coverage?, master: view.master()?.coverage? })
+    }
+
     fn source(view: &View) -> Option<Coverage> {
         let master = view.master().filter(|_| matches!(view.role, Role::Slave { .. }) && !view.me.is_filling)?;
         let is_better = view.me.lacks_records_of(master) && !master.missing.favors_another() && !master.is_leaving;

@@ -338,6 +338,10 @@ impl controller::Host for Observed {
         self.log.coverage().filter(|_| self.broker.defect != Some(Defect::IgnoresStarts))
     }
 
+    fn note_expired_at_master(&self, log_offset: i64) {
+        self.log.note_expired_at_master(log_offset);
+    }
+
     fn condition(&self) -> Condition {
         let mut condition = self.log.condition();
         match self.broker.defect {

@@ -191,6 +191,7 @@ impl Shared {
         {
             state.round = self.delete_segment(state, round, &context);
         }
+        self.persist_expired();
         self.settle_ends();
         self.follow_log(state, &context);
         self.keep_reserve(&options, now_ms);
@@ -289,6 +290,7 @@ impl Shared {
             return;
         }
         state.rounds = Pause::new(now_ms, options.interval_ms);
+        self.expire_absent_files(options, now_ms);
         if options.brokers_on_disk > 1 {
             state.queue_bytes = self.queues.all().iter().map(|queue| queue.file_bytes(&self.files)).sum();
             state.queue_bytes += self.files.links.bytes();
@@ -319,11 +321,10 @@ impl Shared {
         };
         let may_hand_over =
             state.grace.is_some_and(|grace| !grace.is_over(now_ms)) && self.epochs.get().is_some_and(Epochs::is_master);
-        let modified_ms = match self.disk.modified_ms(&path) {
-            // A file that an operator has removed counts as expired. Its space is freed only when it is closed.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(i64::MIN),
-            result => result,
-        };
+        let modified_ms = self.disk.modified_ms(&path);
+        // A file that an operator has removed is due at once. Its space is freed only when it is closed.
+        let is_removed = modified_ms.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        let modified_ms = if is_removed { Ok(i64::MIN) } else { modified_ms };
         let outcome = modified_ms.and_then(|modified_ms| {
             let is_old = options.is_old(modified_ms, now_ms);
             let next_start = self.log.next_segment_start(self.log.min_offset());
@@ -367,6 +368,11 @@ impl Shared {
                     return Ok(Outcome::HasPending(counts));
                 }
             };
+            if is_old && !is_kept && !is_removed {
+                // The record comes first, so that the file never looks missing, even after a crash.
+                self.note_expired(next_start);
+                self.persist_expired();
+            }
             self.settle_and_delete(&path, next_start)?;
             self.log_earliest_time();
             tracing::info!(path = %path.display(), is_old, log_min = self.log.min_offset(), "deleted a commit log file");

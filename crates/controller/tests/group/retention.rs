@@ -1,0 +1,105 @@
+//! Routine retention drops no log and moves no master, and neither a repair nor full disks prevent an election.
+
+use std::path::{Path, PathBuf};
+
+use raptormq_store::unstable::{expired_before, log_restart_count};
+use tokio::time::sleep;
+
+use crate::simulation::{Vendor, World, check, ms};
+use crate::switches::{epoch_count, running};
+
+/// Longer than every delay before a handover or a refill.
+const QUIET_MS: u64 = 40_000;
+
+/// Plays a script on a running group of three, in DLedger mode and in controller mode. The script gets the master.
+fn check_both_modes(script: impl AsyncFn(&mut World, usize)) {
+    for has_controllers in [false, true] {
+        check(3, async |world| {
+            if has_controllers {
+                world.add_controllers(Vendor::RaptorMq(1));
+                world.start_all();
+                world.synced().await;
+            }
+            let master = running_with_files(world).await;
+            script(world, master).await;
+        });
+    }
+}
+
+/// Starts the group, and returns its master once the log has ten files.
+async fn running_with_files(world: &mut World) -> usize {
+    world.send_period = ms(100);
+    let master = running(world).await;
+    let store = &world.broker(master).store;
+    world.until("the log has ten files", |_| store.log_max_offset() as u64 > 10 * store.log_file_bytes()).await;
+    master
+}
+
+fn first_file(world: &World, machine: usize) -> PathBuf {
+    Path::new("/store/commitlog").join(format!("{:020}", world.broker(machine).store.log_min_offset()))
+}
+
+/// Makes a member delete its first file as expired. The others take that file for unexpired, as they do after the
+/// retention was raised, or while they keep the file for timer messages.
+async fn expire_first_file(world: &World, machine: usize) {
+    world.machines[machine].disk.set_modified(&first_file(world, machine), 0);
+    run_deletion(world, machine).await;
+}
+
+async fn run_deletion(world: &World, machine: usize) {
+    let store = &world.broker(machine).store;
+    let start = store.log_min_offset();
+    store.delete_expired_files();
+    world.until("a file is deleted", |_| store.log_min_offset() > start).await;
+}
+
+/// Checks that the master keeps its role, and that no member drops its log or says that it lacks files.
+async fn assert_stays_quiet(world: &World) {
+    let restart_counts = || world.brokers().map(|(_, broker)| log_restart_count(&broker.store)).collect::<Vec<_>>();
+    let restarts_before = restart_counts();
+    let epochs_before = epoch_count(world);
+
+    sleep(ms(QUIET_MS)).await;
+
+    assert_eq!(epoch_count(world), epochs_before);
+    assert_eq!(restart_counts(), restarts_before);
+    let warnings = world.ledger.lock().warnings.clone();
+    assert!(warnings.iter().all(|(_, line)| !line.contains("lacks unexpired")), "{warnings:?}");
+}
+
+#[test]
+fn a_master_does_not_hand_over_to_a_member_that_still_has_its_expired_files() {
+    check_both_modes(async |world, master| {
+        expire_first_file(world, master).await;
+        assert_stays_quiet(world).await;
+    });
+}
+
+#[test]
+fn a_restarted_slave_does_not_refill_for_its_expired_files() {
+    check_both_modes(async |world, master| {
+        let slave = (master + 1) % 3;
+        expire_first_file(world, slave).await;
+        world.kill(slave).await;
+        world.start(slave);
+        assert_stays_quiet(world).await;
+    });
+}
+
+#[test]
+fn a_member_that_was_filled_after_files_had_expired_does_not_miss_them() {
+    check_both_modes(async |world, master| {
+        let new = (master + 1) % 3;
+        world.has_expired_files = true;
+        expire_first_file(world, master).await;
+        world.wipe(new).await;
+        world.start(new);
+        world.verify().await;
+        world.until("the new member adopts the expiry", |world| expired_before(&world.broker(new).store) > 0).await;
+
+        world.kill(master).await;
+        world.served().await;
+        world.start(master);
+        assert_stays_quiet(world).await;
+    });
+}
