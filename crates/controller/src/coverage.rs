@@ -13,6 +13,10 @@ use serde::{Deserialize, Serialize};
 /// that field with offsets, so they take such a log for complete too.
 pub const ONLY_EXPIRED_ABSENT: i64 = -1;
 
+/// How long another member must have more records or more space before the master hands over. Members report a deletion
+/// or a new setting at different moments, so a single report may be stale.
+pub const SETTLING_DELAY: Duration = Duration::from_secs(2);
+
 /// The beginning of a member's log, and the state of its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
@@ -21,7 +25,7 @@ pub struct Coverage {
     /// Log offset from which no record is missing: `start`, or the end of the last damaged range. It is 0 if tiered
     /// storage has the rest, and negative if the rest has expired.
     pub intact_from: i64,
-    /// The first intact log offset that has not expired; `None` in an empty log.
+    /// The first intact log offset that is not about to be deleted, for its age or for space; `None` in an empty log.
     pub unexpired_from: Option<i64>,
     /// How full its disk is.
     pub space: Space,

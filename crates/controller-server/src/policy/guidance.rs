@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
+use raptormq_controller::unstable::SETTLING_DELAY;
 use raptormq_controller::{Coverage, Guidance, Space};
 
 use super::eligibility::{best, coverage, is_willing, lacks_records_of, may_have_lost_data, ready, space, voters};
 use crate::liveness::{Heartbeat, View};
 use crate::state::{BrokerId, Group, Phase};
-
-/// Replicas report the deletion of a file at different moments.
-const SETTLING_DELAY: Duration = Duration::from_secs(2);
 
 /// The replica that should be the master instead, and for how long that must have been so.
 pub(crate) fn successor(group: &Group, view: &View<'_>) -> Option<(BrokerId, Duration)> {

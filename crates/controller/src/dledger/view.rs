@@ -263,7 +263,8 @@ impl View {
         }
         self.me.forces_election = self.ticks < self.forced_until;
         self.me.is_designated = self.ticks < self.designated_until;
-        self.me.is_preferred = (self.is_named_preferred || self.me.is_designated)
+        let claims_role = self.is_named_preferred && !self.deletes_before_others();
+        self.me.is_preferred = (claims_role || self.me.is_designated)
             && !lacks_older
             && !self.me.is_unlisted
             && self.me.space() != Some(Space::Exhausted)
@@ -273,6 +274,16 @@ impl View {
         let may_go = self.is_drained || !self.is_closing();
         let released = self.linked().filter(|status| status.is_leaving && may_go).map(|status| status.process);
         self.me.released = Some(released.collect());
+    }
+
+    /// Whether this member is short of space, and has deleted unexpired files that another member still has. As master
+    /// it might have to hand over after its next deletion.
+    fn deletes_before_others(&self) -> bool {
+        let Some(own) = self.me.coverage else { return false };
+        if own.space == Space::Enough {
+            return false;
+        }
+        self.voters().filter_map(|status| status.coverage).any(|other| other.start < own.intact_from)
     }
 
     /// Whether this member is the master, and planned stops are about to leave the group without one.

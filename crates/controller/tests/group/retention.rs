@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use raptormq_store::CleanOptions;
+use raptormq_store::disk::{Disk as _, Usage};
 use raptormq_store::unstable::{expired_before, log_restart_count};
 use tokio::time::sleep;
 
@@ -44,6 +46,23 @@ fn first_file(world: &World, machine: usize) -> PathBuf {
 async fn expire_first_file(world: &World, machine: usize) {
     world.machines[machine].disk.set_modified(&first_file(world, machine), 0);
     run_deletion(world, machine).await;
+}
+
+/// Makes a member lose exactly one unexpired file.
+async fn lose_first_file(world: &World, machine: usize) {
+    world.machines[machine].disk.remove(&first_file(world, machine)).unwrap();
+    run_deletion(world, machine).await;
+}
+
+/// Fills every disk to 85 %, where the next file makes a member delete an unexpired one.
+async fn fill_disks_to_limit(world: &World) {
+    for (machine, broker) in world.brokers() {
+        let usage = Usage { total_bytes: 100 << 30, used_bytes: 85 << 30, free_bytes: 15 << 30 };
+        world.machines[machine].disk.set_usage(Path::new("/store"), usage);
+        broker.store.set_clean_options(CleanOptions::default());
+    }
+    // The members report their space.
+    sleep(ms(6000)).await;
 }
 
 async fn run_deletion(world: &World, machine: usize) {
@@ -101,5 +120,70 @@ fn a_member_that_was_filled_after_files_had_expired_does_not_miss_them() {
         world.served().await;
         world.start(master);
         assert_stays_quiet(world).await;
+    });
+}
+
+#[test]
+fn a_report_that_is_stale_for_a_second_causes_no_handover() {
+    check_both_modes(async |world, master| {
+        for _ in 0..3 {
+            lose_first_file(world, master).await;
+            sleep(ms(1100)).await;
+            tokio::join!(lose_first_file(world, (master + 1) % 3), lose_first_file(world, (master + 2) % 3));
+            sleep(ms(3000)).await;
+        }
+        assert_eq!(epoch_count(world), 1);
+    });
+}
+
+#[test]
+fn nearly_equal_disks_move_no_master_but_a_much_longer_log_does() {
+    check_both_modes(async |world, master| {
+        let slave = (master + 1) % 3;
+        let emptiest = (master + 2) % 3;
+        fill_disks_to_limit(world).await;
+        lose_first_file(world, master).await;
+        assert_stays_quiet(world).await;
+
+        for machine in [master, slave].repeat(8) {
+            lose_first_file(world, machine).await;
+        }
+        world.until("the longest log leads", |world| world.ledger.lock().newest.1 == emptiest).await;
+    });
+}
+
+#[test]
+fn a_slave_that_lacks_one_file_of_a_nearly_equal_disk_is_complete() {
+    check_both_modes(async |world, master| {
+        let slave = (master + 1) % 3;
+        fill_disks_to_limit(world).await;
+        lose_first_file(world, slave).await;
+        assert_stays_quiet(world).await;
+        if !world.controllers.is_empty() {
+            assert!(!world.broker(slave).agent().is_incomplete(), "the slave would not be ready");
+        }
+    });
+}
+
+#[test]
+fn a_preferred_member_with_the_fullest_disk_neither_gives_up_the_role_nor_takes_it_back() {
+    check(3, async |world| {
+        for machine in &mut world.machines {
+            machine.options.group.preferred = vec![0];
+        }
+        assert_eq!(running_with_files(world).await, 0);
+        fill_disks_to_limit(world).await;
+        lose_first_file(world, 0).await;
+        assert_stays_quiet(world).await;
+
+        world.kill(0).await;
+        world.served().await;
+        world.start(0);
+        fill_disks_to_limit(world).await;
+        assert_ne!(world.served().await, 0);
+
+        lose_first_file(world, 1).await;
+        lose_first_file(world, 2).await;
+        world.until("n0 leads once the logs are equal", |world| world.ledger.lock().newest.1 == 0).await;
     });
 }

@@ -15,6 +15,12 @@ use crate::store::{Shared, Store};
 /// A file counts as expired this long before it does, but at most a tenth of `fileReservedTime`. Members delete it at
 /// different moments, by their own clocks, and the first to do so must not look incomplete to the others.
 const EXPIRY_MARGIN_MS: i64 = 600_000;
+/// A store that is short of space is about to delete its oldest files, so it does not report them as unexpired: the
+/// length of its log divided by this. Otherwise nearly equal disks would make all members but one look incomplete.
+const SPACE_MARGIN_PARTS: i64 = 10;
+/// The lower bound of that margin, in files. Disks that differ by less than a file hold logs that differ by one, and by
+/// another between the deletion rounds of two members.
+const SPACE_MARGIN_FILES_MIN: i64 = 2;
 
 /// The beginning of a log, and the state of its disk. Updated about once a second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,7 +30,7 @@ pub struct LogCoverage {
     pub start: i64,
     /// Log offset from which no record is missing: `start`, or the end of the last damaged range.
     pub intact_from: i64,
-    /// The first intact log offset that retention keeps for more than a few minutes; `None` in an empty log.
+    /// The first intact log offset that is not about to be deleted, for its age or for space; `None` in an empty log.
     pub unexpired_from: Option<i64>,
     /// Whether everything before `intact_from` has expired, or is about to under this store's `fileReservedTime`.
     pub lacks_only_expired: bool,
@@ -72,7 +78,10 @@ impl Shared {
         let soon_ms = now_ms.saturating_add(EXPIRY_MARGIN_MS.min(options.reserved_ms / 10));
 
         let expired_end = self.log.end_of_files(|segment| self.is_file_expired(options, segment, soon_ms));
-        let unexpired_from = expired_end.max(intact_from);
+        let mut unexpired_from = expired_end.max(intact_from);
+        if options.is_forcible && spare_bytes < 0 {
+            unexpired_from = unexpired_from.max(self.end_of_space_margin());
+        }
 
         let coverage = LogCoverage {
             start,
@@ -118,6 +127,15 @@ impl Shared {
     /// See [`LogCoverage::intact_from`].
     pub(super) fn intact_from(&self) -> i64 {
         self.log.min_offset().max(self.damaged_until.load(Ordering::Acquire))
+    }
+
+    /// The end of the files that a store which is short of space deletes next.
+    fn end_of_space_margin(&self) -> i64 {
+        let start = self.log.min_offset();
+        let log_bytes = self.log.appended.value() - start;
+        let bytes_min = SPACE_MARGIN_FILES_MIN * self.options.segment_bytes as i64;
+        let margin_bytes = (log_bytes / SPACE_MARGIN_PARTS).max(bytes_min);
+        self.log.end_of_files(|segment| segment.end <= start + margin_bytes)
     }
 
     fn is_file_expired(&self, options: &CleanOptions, segment: &Segment, at_ms: i64) -> bool {

@@ -3,12 +3,14 @@
 //!
 //! It stops writing, lets the slaves catch up, and resigns. The election that follows is an ordinary one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::progress::{self, CATCH_UP_TIMEOUT, Positions};
 use super::{Node, stall};
+use crate::coverage::SETTLING_DELAY;
 use crate::dledger::view::{Status, View};
 use crate::{Coverage, Epoch, Group, MemberId, Position, Role, Space};
 
@@ -85,26 +87,17 @@ async fn pass_on_as_interim(node: &Node, epoch: Epoch) -> bool {
     false
 }
 
-/// Returns when appends have stopped and a better member has all of it.
+/// Returns when appends have stopped and a better member has the whole log.
 async fn drain_to_better(node: &Node, epoch: Epoch) {
-    let (mut complete_at, mut listed_at) = (Instant::now(), Instant::now());
+    let mut observations = Observations::default();
     loop {
         sleep(CHECK_PERIOD).await;
-        if node.shared.view.read(|view| !view.me.missing.favors_another()) {
-            complete_at = Instant::now();
-        }
-        let listed = node.shared.view.read(listed_instead);
-        if listed.is_empty() {
-            listed_at = Instant::now();
-        }
-        let listed =
-            (listed_at.elapsed() >= UNLISTED_DELAY).then_some((listed, "that is registered with a name server"));
-        let better = node.shared.view.read(|view| better(node.group(), view, complete_at.elapsed()));
-        let Some((wanted, reason)) = better.or(listed) else { continue };
+        let better = node.shared.view.read(|view| observations.update(node.group(), view));
+        let Some((advantage, wanted)) = better else { continue };
         if timeout(CATCH_UP_TIMEOUT, copied(node, &wanted, node.host.replica().log)).await != Ok(true) {
             continue;
         }
-        tracing::info!(epoch, "handing over the master role to a member {reason}");
+        tracing::info!(epoch, "handing over the master role to a member {}", advantage.description());
         if drain(node, epoch, &wanted).await {
             return;
         }
@@ -113,36 +106,99 @@ async fn drain_to_better(node: &Node, epoch: Epoch) {
     }
 }
 
-/// The members that should be master instead of this one, and why.
-fn better(group: &Group, view: &View, incomplete_for: Duration) -> Option<(Vec<MemberId>, &'static str)> {
-    let me = &view.me;
-    let has_space = |other: &Status| other.space() == Some(Space::Enough);
-    let has_more = |other: &Status| {
-        me.is_less_complete_than(other) && (has_space(other) || incomplete_for >= Coverage::LOW_SPACE_DELAY)
-    };
-    let keeps_more =
-        |other: &Status| me.space() == Some(Space::Exhausted) && has_space(other) && !other.missing.favors_another();
-    // Members whose files disagree would pass the role back and forth.
-    let is_preferred = |other: &Status| {
-        !group.preferred.contains(&group.me) && group.preferred.contains(&other.process.id) && other.is_preferred
-    };
-    let those = |is_better: &dyn Fn(&Status) -> bool, reason| {
-        Some((ids(successors(view).filter(|other| is_better(other))), reason)).filter(|(ids, _)| !ids.is_empty())
-    };
-    those(&has_more, "that has older unexpired records")
-        .or_else(|| those(&keeps_more, "that has more disk space"))
-        .or_else(|| those(&|other| other.is_designated && other.is_preferred, "that an operator has chosen"))
-        .or_else(|| those(&is_preferred, "listed in preferredLeaderId"))
+/// Why another member should be the master.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Advantage {
+    MoreRecordsAndSpace,
+    /// The other member may be short of space, and about to delete those records too.
+    MoreRecords,
+    MoreSpace,
+    Designated,
+    Preferred,
+    /// Clients can find the other member, but not the master.
+    Listed,
 }
 
-/// If clients cannot find this master: the members that they can find, and that would not hand the role back.
-fn listed_instead(view: &View) -> Vec<MemberId> {
-    let would_stay = |other: &Status| {
-        !other.missing.favors_another()
-            && !other.is_less_complete_than(&view.me)
-            && other.space() != Some(Space::Exhausted)
-    };
-    ids(successors(view).filter(|other| view.me.is_unlisted && !other.is_unlisted && would_stay(other)))
+impl Advantage {
+    /// All advantages, the most important first.
+    const ALL: [Advantage; 6] = [
+        Advantage::MoreRecordsAndSpace,
+        Advantage::MoreRecords,
+        Advantage::MoreSpace,
+        Advantage::Designated,
+        Advantage::Preferred,
+        Advantage::Listed,
+    ];
+
+    /// Whether `other` has this advantage over the master `me`.
+    fn holds(self, group: &Group, me: &Status, other: &Status) -> bool {
+        let has_space = other.space() == Some(Space::Enough);
+        match self {
+            Advantage::MoreRecordsAndSpace => me.is_less_complete_than(other) && has_space,
+            Advantage::MoreRecords => me.is_less_complete_than(other),
+            Advantage::MoreSpace => {
+                me.space() == Some(Space::Exhausted) && has_space && !other.missing.favors_another()
+            }
+            Advantage::Designated => other.is_designated && other.is_preferred,
+            Advantage::Preferred => {
+                // The settings of both members must agree, or they would pass the role back and forth.
+                !group.preferred.contains(&group.me)
+                    && group.preferred.contains(&other.process.id)
+                    && other.is_preferred
+            }
+            Advantage::Listed => {
+                let would_hand_back = other.missing.favors_another()
+                    || other.is_less_complete_than(me)
+                    || other.space() == Some(Space::Exhausted);
+                me.is_unlisted && !other.is_unlisted && !would_hand_back
+            }
+        }
+    }
+
+    /// How long the advantage must last before the master hands over.
+    fn delay(self) -> Duration {
+        match self {
+            Advantage::MoreRecordsAndSpace | Advantage::MoreSpace => SETTLING_DELAY,
+            Advantage::MoreRecords => Coverage::LOW_SPACE_DELAY,
+            Advantage::Designated | Advantage::Preferred => Duration::ZERO,
+            Advantage::Listed => UNLISTED_DELAY,
+        }
+    }
+
+    /// Describes the other member in the log.
+    fn description(self) -> &'static str {
+        match self {
+            Advantage::MoreRecordsAndSpace | Advantage::MoreRecords => "that has older unexpired records",
+            Advantage::MoreSpace => "that has more disk space",
+            Advantage::Designated => "that an operator has chosen",
+            Advantage::Preferred => "listed in preferredLeaderId",
+            Advantage::Listed => "that is registered with a name server",
+        }
+    }
+}
+
+/// For each advantage, the time since which every check has found a member that has it.
+#[derive(Default)]
+struct Observations(BTreeMap<Advantage, Instant>);
+
+impl Observations {
+    /// Records a check. Returns the most important advantage that has lasted long enough, and the members that have it.
+    fn update(&mut self, group: &Group, view: &View) -> Option<(Advantage, Vec<MemberId>)> {
+        let mut best = None;
+        for advantage in Advantage::ALL {
+            let members = ids(successors(view).filter(|other| advantage.holds(group, &view.me, other)));
+            if members.is_empty() {
+                self.0.remove(&advantage);
+                continue;
+            }
+
+            let since = self.0.entry(advantage).or_insert_with(Instant::now);
+            if best.is_none() && since.elapsed() >= advantage.delay() {
+                best = Some((advantage, members));
+            }
+        }
+        best
+    }
 }
 
 fn successors(view: &View) -> impl Iterator<Item = &Status> {

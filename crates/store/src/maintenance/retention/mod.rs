@@ -168,6 +168,8 @@ impl Store {
     /// Replaces the retention settings.
     pub fn set_clean_options(&self, options: CleanOptions) {
         *self.shared.clean.options.lock() = Arc::new(options);
+        // The next step measures the coverage, which the other members compare with theirs.
+        self.shared.signals.maintainer.wake();
     }
 
     /// Deletes expired files regardless of the hour, now and in the next rounds (request DELETE_EXPIRED_COMMITLOG).
@@ -248,7 +250,8 @@ impl Shared {
         let used = Used { log: used.log + headroom, ..used };
         let need = state.full.judge(used, options);
         state.grace = need.is_scarce.then(|| state.grace.unwrap_or(Pause::new(now_ms, HAND_OVER_GRACE_MS)));
-        self.update_coverage(options, options.spare_bytes(used, capacity_bytes), need.is_scarce, now_ms);
+        let spare_bytes = options.spare_bytes(used, capacity_bytes, self.options.segment_bytes);
+        self.update_coverage(options, spare_bytes, need.is_scarce, now_ms);
         self.clean.pending.allow_deliveries_until(self.log.appended.value().saturating_add(reserve_bytes as i64));
         let is_full = state.full.log || state.full.queues;
         self.clean.is_full.store(is_full, Ordering::Release);

@@ -80,9 +80,11 @@ impl CleanOptions {
 
     /// Bytes that a log with disks of `capacity_bytes` can grow before it is close to deleting unexpired files or to
     /// rejecting messages.
-    pub(crate) fn spare_bytes(&self, used: Used, capacity_bytes: u64) -> i64 {
+    pub(crate) fn spare_bytes(&self, used: Used, capacity_bytes: u64, file_bytes: u64) -> i64 {
         let limit = if self.is_forcible { self.forcible_ratio.min(self.full_ratio) } else { self.full_ratio };
-        let mut spare = limit - SPARE_MARGIN - used.log.max(used.queues);
+        // On a small disk, the deletion of a single file must not make a member look as if it had space.
+        let margin = SPARE_MARGIN.max(file_bytes as f64 / capacity_bytes.max(1) as f64);
+        let mut spare = limit - margin - used.log.max(used.queues);
         if let Some(share) = used.share.filter(|_| self.is_forcible) {
             spare = spare.min((self.share_forcible_ratio - SPARE_MARGIN - share) / f64::from(self.brokers_on_disk));
         }
