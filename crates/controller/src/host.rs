@@ -44,6 +44,13 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
+    /// While the broker is catching up: a position such that a log which reaches it has every confirmed record that the
+    /// broker has ever acknowledged. `None` if no such position is known.
+    #[doc(hidden)]
+    fn acknowledged_max(&self) -> Option<Position> {
+        None
+    }
+
     /// Takes over a connection that another member opened with [`Member::connect`](crate::Member::connect).
     fn accept(&self, from: MemberId, connection: Box<dyn Connection>);
 

@@ -1,7 +1,7 @@
 //! A slave that lacks unexpired records of its master drops its log and copies the master's, in both modes.
 //!
-//! Until it has caught up it acknowledges nothing and counts as emptied. So it starts only when the group can do
-//! without it, and of two such slaves the one with the lower id goes first.
+//! Until the slave has caught up, it acknowledges nothing and cannot be elected. So it starts only when the group can do
+//! without it, and of two such slaves the one with the lower id goes first. In DLedger mode it still votes meanwhile.
 
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 use raptormq_controller::unstable as dledger;
 use raptormq_tier::unstable as tier;
 
+use super::elected::consumed;
 use super::{Cluster, missing};
 use crate::core::obstacle::{MissingPart, Obstacle};
 use crate::core::role::Admission;
@@ -148,8 +149,9 @@ fn of_connected_slave(cluster: &Cluster) -> Option<Obstacle> {
         return Some(Obstacle::Stalled);
     }
 
-    // A slave whose own settings exclude the older files is as complete as it will be.
+    // A slave whose own settings exclude the older files, or whose consumers are past them, can replace its master.
     let is_by_choice = settings.store.sync_from_last_file
+        || consumed::has_deleted_only_consumed(cluster)
         || cluster.core.store.coverage().is_some_and(|coverage| coverage.lacks_only_expired);
     if cluster.controlled().is_some_and(|controlled| controlled.agent.is_incomplete()) && !is_by_choice {
         return Some(Obstacle::IncompleteLog);

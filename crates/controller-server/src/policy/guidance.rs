@@ -6,7 +6,9 @@ use std::time::Duration;
 use raptormq_controller::unstable::SETTLING_DELAY;
 use raptormq_controller::{Coverage, Guidance, Space};
 
-use super::eligibility::{best, coverage, is_willing, lacks_records_of, may_have_lost_data, ready, space, voters};
+use super::eligibility::{
+    best, coverage, is_willing, lacks_records_of, may_have_lost_data, ready, space, voters, would_skip,
+};
 use crate::liveness::{Heartbeat, View};
 use crate::state::{BrokerId, Group, Phase};
 
@@ -27,7 +29,7 @@ pub(crate) fn successor(group: &Group, view: &View<'_>) -> Option<(BrokerId, Dur
     with_space.map(|id| (id, SETTLING_DELAY)).or_else(|| Some((choose(&has_more)?, Coverage::LOW_SPACE_DELAY)))
 }
 
-/// One slave refills at a time, and only while the master can go on confirming without it.
+/// One slave refills at a time, and only while the master can go on confirming, and be replaced, without it.
 pub(crate) fn guidance(group: &Group, view: &View<'_>) -> Guidance {
     let mut guidance = Guidance::default();
     let Some((master_id, master)) = live_master(group, view) else { return guidance };
@@ -37,12 +39,29 @@ pub(crate) fn guidance(group: &Group, view: &View<'_>) -> Guidance {
     let is_dispensable = |id: &BrokerId| {
         let staying = ready(group, view).filter(|(other, it)| other != id && is_willing(it));
         let count = staying.filter(|(other, _)| group.sync_state_set.contains(other)).count();
-        *id != master_id && count >= master.condition.sync_state_size_min.max(1)
+        *id != master_id
+            && count >= master.condition.sync_state_size_min.max(1)
+            && !is_only_successor(group, view, master, *id)
     };
     let mut wanting = view.all_alive().filter(|(_, it)| it.condition.wants_refill).map(|(id, _)| id);
     guidance.dispensable =
         wanting.find(is_dispensable).filter(|_| is_best && is_quiet).and_then(|id| id.try_into().ok());
     guidance
+}
+
+/// Whether this slave, and no other, would be elected without an operator if the master failed now.
+fn is_only_successor(group: &Group, view: &View<'_>, master: &Heartbeat, slave: BrokerId) -> bool {
+    // The controllers wait only briefly for a master that was about to delete its older files too.
+    let is_master_awaited = space(master).is_none_or(|space| space == Space::Enough);
+
+    let mut successors = Vec::new();
+    for (id, heartbeat) in ready(group, view) {
+        let must_wait = is_master_awaited && would_skip(group, (id, heartbeat));
+        if Some(id) != group.master && is_willing(heartbeat) && !must_wait {
+            successors.push(id);
+        }
+    }
+    successors == [slave]
 }
 
 fn live_master<'a>(group: &Group, view: &View<'a>) -> Option<(BrokerId, &'a Heartbeat)> {

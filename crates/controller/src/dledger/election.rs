@@ -61,6 +61,9 @@ pub(crate) struct Ballot {
     /// Whether it is filling only because its machine has crashed, so that it lacks at most its unflushed records.
     #[serde(default)]
     pub has_crashed: bool,
+    /// Stands in for `log` while the member is filling: see [`crate::Host::acknowledged_max`].
+    #[serde(default)]
+    pub acknowledged_max: Option<Position>,
     /// Whether it has joined without saved state and is still filling, so that its log may be another group's.
     #[serde(default)]
     pub is_unverified: bool,
@@ -83,6 +86,11 @@ pub(crate) struct Ballot {
 }
 
 impl Ballot {
+    /// The position beyond which this member has acknowledged nothing, if that is known.
+    fn acknowledged_until(&self) -> Option<Position> {
+        if self.is_filling { self.acknowledged_max } else { Some(self.log) }
+    }
+
     /// A greater value makes a better master, regardless of where the logs end.
     fn fitness(&self) -> (bool, bool, bool) {
         (self.is_willing, !self.missing.favors_another(), !self.is_out_of_space)
@@ -99,7 +107,7 @@ impl Ballot {
 pub(crate) fn choose<'a>(group: &Group, ballots: &'a [Ballot], last_epoch: Epoch) -> Option<&'a Ballot> {
     let has_all = |candidate: &&Ballot| {
         let covered: Vec<_> = ballots.iter().filter(|ballot| ballot.log <= candidate.log).collect();
-        is_quorum(group, &covered) || covers_departed(group, ballots, candidate, last_epoch)
+        is_quorum(group, &covered) || covers_majority(group, ballots, candidate, last_epoch)
     };
     // One of such a majority has every acknowledged message.
     let are_enough = ballots.iter().filter(|ballot| !ballot.is_filling).count() >= group.majority();
@@ -131,16 +139,23 @@ fn is_quorum(group: &Group, ballots: &[&Ballot]) -> bool {
         || (ballots.len() >= group.majority() && ballots.iter().all(|ballot| ballot.known.iter().all(has_responded)))
 }
 
-/// Whether a majority has acknowledged nothing beyond the candidate's log, if the last master's record of a departure
-/// stands in for that member's ballot.
-fn covers_departed(group: &Group, ballots: &[Ballot], candidate: &Ballot, last_epoch: Epoch) -> bool {
-    let is_covered = |id: MemberId| {
-        let own = ballots.iter().filter(|it| it.process.id == id && !it.is_filling).map(|it| &it.log);
-        let recorded = ballots.iter().filter_map(|it| it.departures.get(&id)).filter(|log| log.epoch >= last_epoch);
-        own.chain(recorded).any(|log| *log <= candidate.log)
-    };
-    let covered_count = group.peers.iter().filter(|peer| is_covered(peer.id)).count();
-    !candidate.is_unverified && ballots.len().min(covered_count) >= group.majority()
+/// Whether a majority has acknowledged nothing beyond the candidate's log. That may include members that are filling, and
+/// absent ones whose departure the last master has recorded.
+fn covers_majority(group: &Group, ballots: &[Ballot], candidate: &Ballot, last_epoch: Epoch) -> bool {
+    if candidate.is_unverified || ballots.len() < group.majority() {
+        return false;
+    }
+
+    let mut covered_count = 0;
+    for peer in &group.peers {
+        let reported = ballots.iter().filter(|it| it.process.id == peer.id).filter_map(Ballot::acknowledged_until);
+        let departures = ballots.iter().filter_map(|it| it.departures.get(&peer.id).copied());
+        let recorded = departures.filter(|log| log.epoch >= last_epoch);
+        if reported.chain(recorded).any(|log| log <= candidate.log) {
+            covered_count += 1;
+        }
+    }
+    covered_count >= group.majority()
 }
 
 #[cfg(test)]
@@ -154,6 +169,7 @@ mod tests {
             log,
             is_filling: epoch == 0,
             has_crashed: false,
+            acknowledged_max: None,
             is_unverified: false,
             is_willing: true,
             missing: Missing::NOTHING,
@@ -205,6 +221,15 @@ mod tests {
     fn a_filling_member_counts_only_when_all_have_responded() {
         assert_eq!(chosen(&[ballot(0, 0, 0), ballot(1, 3, 100)]), None);
         assert_eq!(chosen(&[ballot(0, 0, 0), ballot(1, 0, 100), ballot(2, 0, 0)]), Some(1));
+    }
+
+    #[test]
+    fn a_filling_member_votes_for_a_log_with_all_that_it_can_have_acknowledged() {
+        let acknowledged_max = Some(Position { epoch: 3, end: 500 });
+        let filling = Ballot { is_filling: true, acknowledged_max, ..ballot(0, 3, 100) };
+        assert_eq!(chosen(&[filling.clone(), ballot(1, 3, 500)]), Some(1));
+        assert_eq!(chosen(&[filling.clone(), ballot(1, 3, 499)]), None);
+        assert_eq!(chosen(&[filling, ballot(1, 3, 50)]), None);
     }
 
     #[test]

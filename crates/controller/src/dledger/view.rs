@@ -52,6 +52,9 @@ pub(crate) struct Status {
     /// Whether it is not filling, but its machine has crashed and it has not caught up since.
     #[serde(default)]
     pub has_crashed: bool,
+    /// Whether the member's ballot counts although it is catching up: see [`crate::Host::acknowledged_max`].
+    #[serde(default)]
+    pub knows_acknowledged_max: bool,
     pub is_writable: bool,
     pub is_leaving: bool,
     /// The leaving members that it no longer needs as master. `None` from a version that releases all of them

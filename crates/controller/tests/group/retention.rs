@@ -7,7 +7,7 @@ use raptormq_store::disk::{Disk as _, Usage};
 use raptormq_store::unstable::{expired_before, log_restart_count};
 use tokio::time::sleep;
 
-use crate::simulation::{Vendor, World, check, ms};
+use crate::simulation::{Quality, Vendor, World, check, ms};
 use crate::switches::{epoch_count, running};
 
 /// Longer than every delay before a handover or a refill.
@@ -186,4 +186,27 @@ fn a_preferred_member_with_the_fullest_disk_neither_gives_up_the_role_nor_takes_
         lose_first_file(world, 2).await;
         world.until("n0 leads once the logs are equal", |world| world.ledger.lock().newest.1 == 0).await;
     });
+}
+
+#[test]
+fn a_master_that_fails_during_a_repair_is_replaced() {
+    for restarts in [false, true] {
+        check_both_modes(async |world, master| {
+            let repaired = (master + 1) % 3;
+            let complete = (master + 2) % 3;
+            *world.net.quality.lock() = Quality { bytes_per_ms: Some(60), ..Quality::default() };
+            lose_first_file(world, repaired).await;
+            world.until("the log is dropped", |world| world.broker(repaired).store.position().is_filling).await;
+            if restarts {
+                world.kill(repaired).await;
+                world.start(repaired);
+            }
+            world.until("the copy is under way", |world| world.broker(repaired).store.log_max_offset() > 60_000).await;
+
+            world.kill(master).await;
+            assert!(world.broker(repaired).store.position().is_filling);
+            world.until("the complete member serves", |world| world.ledger.lock().newest.1 == complete).await;
+            world.verify().await;
+        });
+    }
 }

@@ -13,7 +13,7 @@ use raptormq_controller::unstable::ONLY_EXPIRED_ABSENT;
 use raptormq_controller::{
     BoxFuture, Condition, Connection, Coverage, Elector, Epoch, MemberId, Position, Replica, Role, Space,
 };
-use raptormq_store::unstable::{expired_before, note_expired_at_master};
+use raptormq_store::unstable::{acknowledged_max, expired_before, note_expired_at_master};
 use raptormq_store::{EpochError, Term};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
@@ -238,6 +238,11 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
 
     fn mark_filling(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(self.change_fence(FenceChange::MarkFilling))
+    }
+
+    fn acknowledged_max(&self) -> Option<Position> {
+        let (epoch, end) = acknowledged_max(self.host.store())?;
+        Some(Position { epoch, end })
     }
 
     fn accept(&self, from: MemberId, connection: Box<dyn Connection>) {

@@ -71,6 +71,16 @@ impl MasterLog {
     }
 }
 
+/// For a store that is catching up: an epoch and a log offset such that a log which reaches them has every confirmed
+/// record that this store has ever acknowledged. `None` if the store has caught up, or has not met a master since it was
+/// opened.
+pub fn acknowledged_max(store: &Store) -> Option<(i32, i64)> {
+    // The position is read first, because a refill raises the limit before it drops the log.
+    let own = store.position();
+    let lost_until = (*store.shared.epochs.get()?.lost_until.lock())?;
+    Some(lost_until.max((own.epoch, own.end)))
+}
+
 impl Store {
     /// Fences the store at the master's epoch, and returns what [`Store::follow`] would do.
     pub fn resumption(&self, master: &MasterLog) -> Result<Resumption, EpochError> {
@@ -104,6 +114,7 @@ impl Store {
         empty_queues: &[EmptyQueue],
     ) -> Result<Arc<Term>, EpochError> {
         let epochs = self.shared.epochs()?;
+        self.limit_loss(epochs, resumption, master);
         match resumption {
             Resumption::At { log_offset, .. } if log_offset == self.log_max_offset() => {}
             Resumption::At { log_offset, last_record } => {
@@ -126,11 +137,31 @@ impl Store {
         Ok(epochs.begin(Term::of_slave(self.fenced_epoch(), self.log_max_offset())))
     }
 
+    /// Records how much this store can have acknowledged, if its log does not show that, or is about to be dropped.
+    fn limit_loss(&self, epochs: &Epochs, resumption: Resumption, master: &MasterLog) {
+        let limit = if let Some(known) = acknowledged_max(self) {
+            known
+        } else if self.may_lack_acknowledged() {
+            // A master has every record that was confirmed so far.
+            (self.fenced_epoch(), master.end)
+        } else if resumption == Resumption::Refill {
+            let own = self.position();
+            (own.epoch, own.end)
+        } else {
+            return;
+        };
+        *epochs.lost_until.lock() = Some(limit);
+    }
+
+    fn may_lack_acknowledged(&self) -> bool {
+        self.position().is_filling || self.has_crashed() || self.is_copy()
+    }
+
     /// Records that a slave has caught up with the master's log as of the start of the term.
     pub fn note_filled(&self, term: &Term) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;
         let files = epochs.files.lock();
-        if !term.is_over() && (self.position().is_filling || self.has_crashed() || self.is_copy()) {
+        if !term.is_over() && self.may_lack_acknowledged() {
             self.shared.note_flushed(self.shared.log.flush()?);
             epochs.note_complete(&files)?;
         }

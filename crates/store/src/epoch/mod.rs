@@ -31,7 +31,7 @@ use boot::Boot;
 pub use comparison::Comparison;
 pub use coverage::{LogCoverage, expired_before, note_expired_at_master};
 use files::{EpochFiles, Fence, are_in_order};
-pub use follow::{EmptyQueue, MasterLog, Resumption};
+pub use follow::{EmptyQueue, MasterLog, Resumption, acknowledged_max};
 pub use term::Term;
 
 /// Where an epoch begins. What a log had before its first entry counts as epoch 0.
@@ -106,6 +106,9 @@ pub(crate) struct Epochs {
     coverage: Mutex<LogCoverage>,
     /// See [`expired_before`].
     expired_before: AtomicI64,
+    /// While the store may lack records that it has acknowledged: an epoch and a log offset that none of them is beyond.
+    /// A restarted store learns this limit again from its master.
+    lost_until: Mutex<Option<(i32, i64)>>,
     fence_at_opening: i32,
     boot: Boot,
     /// Whether the store is in controller mode, where RocketMQ may read its epochs.
@@ -170,6 +173,7 @@ impl Store {
             confirmed: Watermark::new(fence.confirmed.min(end)),
             coverage: Mutex::default(),
             expired_before: AtomicI64::new(shared.checkpoint.expired_before().min(shared.intact_from())),
+            lost_until: Mutex::default(),
             fence_at_opening: fence.epoch,
             boot,
             is_controlled,
@@ -189,7 +193,9 @@ impl Store {
     #[doc(hidden)]
     pub fn mark_filling(&self) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;
-        Ok(epochs.set_filling(&epochs.files.lock(), true)?)
+        let files = epochs.files.lock();
+        *epochs.lost_until.lock() = None;
+        Ok(epochs.set_filling(&files, true)?)
     }
 
     /// Writes the fence again, and syncs it if `syncs` is set. An idle disk shows only then that it hangs.
@@ -430,6 +436,7 @@ impl Epochs {
     fn note_complete(&self, files: &EpochFiles) -> io::Result<()> {
         self.set_filling(files, false)?;
         self.boot.note_complete();
+        *self.lost_until.lock() = None;
         Ok(())
     }
 

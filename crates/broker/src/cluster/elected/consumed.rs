@@ -12,6 +12,16 @@ use crate::deferred::timer;
 use crate::lite::backlog::has_parents;
 use crate::tables::peer::INTERVAL_SHORT;
 
+/// Whether the last check has found that no consumer needs the files which this slave lacks.
+pub(crate) fn has_deleted_only_consumed(cluster: &Cluster) -> bool {
+    let Some(controlled) = cluster.controlled() else { return false };
+    let Some(coverage) = cluster.core.store.coverage() else { return false };
+
+    // The check does not cover a damaged range within the log.
+    let consumed_below = controlled.consumed_below.load(Ordering::Relaxed);
+    coverage.intact_from == coverage.start && (1..=consumed_below).contains(&coverage.start)
+}
+
 /// Runs until the future is dropped.
 pub(super) async fn watch(context: &Context) {
     let Some(controlled) = context.cluster.controlled() else { return };

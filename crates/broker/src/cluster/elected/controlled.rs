@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::context::Context;
 use super::opening::{Candidacy, Opening, start_error};
-use super::{master_address, rocketmq_master};
+use super::{consumed, master_address, rocketmq_master};
 use crate::cluster::replica::Replica;
 use crate::cluster::{membership, rocksdb_master};
 use crate::core::members::MASTER_ID;
@@ -213,10 +213,7 @@ impl ControlledHost for Replica {
     }
 
     fn has_deleted_only_consumed(&self) -> bool {
-        let consumed_below = self.cluster.controlled().map_or(0, |it| it.consumed_below.load(Ordering::Relaxed));
-        // A damaged range within the log is another matter.
-        let coverage = self.cluster.core.store.coverage();
-        coverage.is_some_and(|own| own.intact_from == own.start && (1..=consumed_below).contains(&own.start))
+        consumed::has_deleted_only_consumed(&self.cluster)
     }
 
     fn lacks_bucket_url(&self) -> bool {

@@ -6,7 +6,7 @@
 //! [`metadata_writer`]), unless the master is [RocketMQ's](rocketmq_master). Other members send requests on to the
 //! master ([`forwarding`]).
 
-mod consumed;
+pub(crate) mod consumed;
 mod context;
 pub(crate) mod controlled;
 pub(crate) mod dledger;

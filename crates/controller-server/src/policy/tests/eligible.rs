@@ -184,7 +184,7 @@ fn a_master_that_lacks_compacted_messages_hands_over_only_to_a_member_that_would
 
 #[test]
 fn one_slave_refills_at_a_time_and_only_while_the_minimum_is_kept_without_it() {
-    let wanting = || with(|it| it.wants_refill = true);
+    let wanting = || Heartbeat { missing: Missing::OLDER_MESSAGES, ..with(|it| it.wants_refill = true) };
     for (set, size_min, third, dispensable) in [
         (&[1, 2, 3][..], 2, wanting(), Some(2)),
         (&[1, 2], 1, wanting(), Some(2)),
@@ -197,5 +197,21 @@ fn one_slave_refills_at_a_time_and_only_while_the_minimum_is_kept_without_it() {
         leader.hear(2, wanting());
         leader.hear(3, third);
         assert_eq!(guidance::guidance(&leader.group, &leader.view()).dispensable, dispensable, "{set:?} {size_min}");
+    }
+}
+
+#[test]
+fn the_only_slave_that_could_replace_the_master_keeps_its_log() {
+    let unneeded = Missing::OLDER_MESSAGES | Missing::UNNEEDED_FILES;
+    for (set, master_space, missing, dispensable) in [
+        (&[1, 2][..], Space::Enough, unneeded, None),
+        (&[1, 2], Space::Low, Missing::OLDER_MESSAGES, None),
+        (&[1, 2], Space::Enough, Missing::OLDER_MESSAGES, Some(2)),
+        (&[1, 2, 3], Space::Enough, unneeded, Some(2)),
+    ] {
+        let mut leader = Leader::running(set);
+        leader.hear(1, covering(0, master_space));
+        leader.hear(2, Heartbeat { missing, ..with(|it| it.wants_refill = true) });
+        assert_eq!(guidance::guidance(&leader.group, &leader.view()).dispensable, dispensable, "{set:?} {missing:?}");
     }
 }

@@ -86,6 +86,7 @@ fn can_succeed(node: &Node) -> bool {
         is_unverified: false,
         // Heartbeats do not say where the logs end.
         log: Position { epoch: Epoch::MAX, end: 0 },
+        acknowledged_max: it.knows_acknowledged_max.then_some(Position::default()),
         departures: it.departures.clone(),
         ..own.clone()
     };

@@ -274,6 +274,7 @@ impl Node {
         let condition = self.host.condition();
         let (replica, failure) = (self.host.replica(), self.shared.persister.failure());
         let missing = Missing::of_host(&*self.host, &condition);
+        let knows_acknowledged_max = self.host.acknowledged_max().is_some();
         let raft = self.shared.persister.with(|saved| saved.raft.end());
         self.shared.change(|view| {
             view.me.raft = raft;
@@ -282,6 +283,7 @@ impl Node {
             view.me.missing = missing;
             view.me.is_filling = replica.is_filling;
             view.me.has_crashed = condition.has_crashed && !replica.is_filling;
+            view.me.knows_acknowledged_max = knows_acknowledged_max;
             view.is_new &= replica.is_filling;
             view.me.is_writable = replica.is_writable && failure.is_none();
             change(view);
@@ -295,12 +297,14 @@ impl Node {
         // Read before the log, which is complete by the time this is cleared.
         let has_crashed = self.host.condition().has_crashed;
         let replica = self.host.replica();
+        let acknowledged_max = self.host.acknowledged_max();
         let known = self.shared.persister.with(|saved| saved.known.clone());
         self.shared.view.read(|View { me, is_new, .. }| Ballot {
             process: me.process,
             log: replica.log,
             is_filling: replica.is_filling || has_crashed,
             has_crashed: has_crashed && !replica.is_filling,
+            acknowledged_max,
             is_unverified: *is_new && replica.is_filling,
             is_willing: me.is_willing(),
             missing: me.missing,

@@ -321,6 +321,10 @@ impl controller::Host for Observed {
         self.log.mark_filling()
     }
 
+    fn acknowledged_max(&self) -> Option<controller::Position> {
+        self.log.acknowledged_max()
+    }
+
     fn accept(&self, from: MemberId, connection: Box<dyn Connection>) {
         self.log.accept(from, connection);
     }
