@@ -111,11 +111,15 @@ pub(crate) fn choose<'a>(group: &Group, ballots: &'a [Ballot], last_epoch: Epoch
     };
     // One of such a majority has every acknowledged message.
     let are_enough = ballots.iter().filter(|ballot| !ballot.is_filling).count() >= group.majority();
-    ballots
-        .iter()
-        .filter(|ballot| !(ballot.is_unverified && are_enough))
-        .filter(has_all)
-        .max_by_key(|it| (it.fitness(), !it.is_unlisted, it.log, it.is_preferred, Reverse(it.process.id)))
+    ballots.iter().filter(|ballot| !(ballot.is_unverified && are_enough)).filter(has_all).max_by_key(|it| {
+        // When no member can write, the slaves may have no space for the end of the longest log.
+        let spares_copying = !it.is_willing && is_log_of_majority(group, ballots, it.log);
+        (it.fitness(), !it.is_unlisted, spares_copying, it.log, it.is_preferred, Reverse(it.process.id))
+    })
+}
+
+fn is_log_of_majority(group: &Group, ballots: &[Ballot], log: Position) -> bool {
+    ballots.iter().filter(|ballot| ballot.log == log).count() >= group.majority()
 }
 
 /// The member with the longest log, if the machines of a majority have crashed. They may all have lost an acknowledged

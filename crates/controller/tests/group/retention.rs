@@ -210,3 +210,66 @@ fn a_master_that_fails_during_a_repair_is_replaced() {
         });
     }
 }
+
+/// Waits for a master whose epoch a majority has reached, and checks that it shows all acknowledged messages.
+async fn established_master(world: &World) -> usize {
+    let find = |world: &World| {
+        let mut terms = world.brokers().filter_map(|(machine, broker)| Some((machine, broker.store.term()?)));
+        terms.find(|(_, term)| term.confirmed().value() >= term.start).map(|(machine, _)| machine)
+    };
+    world.until("a master is established", |world| find(world).is_some()).await;
+
+    let master = find(world).unwrap();
+    let store = &world.broker(master).store;
+    assert!(store.visible_end(&store.queue("T", 0).unwrap()).unwrap() >= world.ledger.lock().end());
+    master
+}
+
+async fn exhaust_disk(world: &World, machine: usize) {
+    world.set_free_bytes(machine, 0);
+    world.until("the disk is full", |world| !world.broker(machine).store.is_writeable()).await;
+}
+
+#[test]
+fn a_group_with_full_disks_elects_a_master_that_rejects_sends() {
+    check(3, async |world| {
+        let master = running(world).await;
+        for step in [1, 2, 0] {
+            exhaust_disk(world, (master + step) % 3).await;
+        }
+        let appended_count = world.ledger.lock().appended_count;
+
+        world.kill(master).await;
+        established_master(world).await;
+        sleep(ms(10_000)).await;
+        assert_eq!(world.ledger.lock().appended_count, appended_count);
+
+        for machine in 0..3 {
+            world.set_free_bytes(machine, 1 << 40);
+        }
+        world.start(master);
+        world.verify().await;
+    });
+}
+
+#[test]
+fn a_full_master_whose_log_fits_on_no_slave_gives_way() {
+    check(3, async |world| {
+        let master = running(world).await;
+        let slaves = [1, 2].map(|step| (master + step) % 3);
+        tokio::join!(exhaust_disk(world, slaves[0]), exhaust_disk(world, slaves[1]));
+        let log_end = |machine| world.broker(machine).store.log_max_offset();
+        world.until("the master is files ahead", |_| log_end(master) > log_end(slaves[0]) + (128 << 10)).await;
+        exhaust_disk(world, master).await;
+
+        // Without the third member, only the longest log is a safe choice.
+        world.isolate(slaves[1]);
+        let store = &world.broker(master).store;
+        let epoch = store.fenced_epoch();
+        world.broker(master).elector.resign(epoch);
+        world.until("the master is elected again", |_| store.position().epoch > epoch).await;
+
+        world.net.heal();
+        assert_ne!(established_master(world).await, master);
+    });
+}

@@ -95,6 +95,10 @@ impl Disk for FusedDisk {
         self.fuse.syncs.run(path.into(), || self.disk.replace_private(path, content))
     }
 
+    fn replace_from_reserve(&self, path: &Path, reserve: &Path, content: &[u8]) -> io::Result<()> {
+        self.fuse.syncs.run(path.into(), || self.disk.replace_from_reserve(path, reserve, content))
+    }
+
     fn restrict(&self, path: &Path) -> io::Result<()> {
         self.disk.restrict(path)
     }

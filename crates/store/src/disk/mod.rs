@@ -53,6 +53,13 @@ pub trait Disk: Send + Sync + 'static {
         self.replace(path, content)
     }
 
+    /// As [`Disk::replace`], on a full disk: the content goes into the file `reserve`, which has
+    /// [space](Disk::hold_space) for it. The replaced file becomes the next reserve.
+    #[doc(hidden)]
+    fn replace_from_reserve(&self, path: &Path, _reserve: &Path, content: &[u8]) -> io::Result<()> {
+        self.replace(path, content)
+    }
+
     /// Removes access for users outside the owner and group from a file, or from a directory and its files. Files that
     /// [`Disk::create`] later creates in that directory are restricted too.
     fn restrict(&self, _path: &Path) -> io::Result<()> {

@@ -96,6 +96,24 @@ impl Disk for RealDisk {
         self.replace_with_mode(path, content, 0o600)
     }
 
+    fn replace_from_reserve(&self, path: &Path, reserve: &Path, content: &[u8]) -> io::Result<()> {
+        let directory = path.parent().unwrap_or(Path::new("."));
+        // Until the last exchange is durable, a crash could make the reserve the current file again.
+        self.sync_folder(directory)?;
+
+        // The file is not emptied first, because another program could take the blocks.
+        let (file, _) = regular(OpenOptions::new().write(true), reserve)?;
+        file.write_all_at(content, 0)?;
+        file.set_len(content.len() as u64)?;
+        file.sync_all()?;
+
+        match os::exchange(reserve, path) {
+            Err(Errno::NOSYS | Errno::INVAL | Errno::OPNOTSUPP) => fs::rename(reserve, path)?,
+            exchanged => exchanged?,
+        }
+        self.sync_folder(directory)
+    }
+
     fn restrict(&self, path: &Path) -> io::Result<()> {
         let metadata = fs::metadata(path).map_err(|error| at(path, error))?;
         let mut result = match metadata.mode() & OTHERS_MODE {

@@ -8,13 +8,17 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _};
 
 use super::EpochEntry;
-use crate::disk::{Disk, LogFile};
+use crate::disk::{Disk, LogFile, is_full};
 use crate::startup::layout::LayoutError;
 use crate::startup::preflight::Preflight;
 
 pub(super) const ENTRIES_FILE: &str = "epochFileCheckpoint";
 pub(super) const FENCE_FILE: &str = "raptormq.fence";
 const DAMAGE_FILE: &str = "raptormq.damage";
+/// Space for the next version of the entries. Its content is never read.
+const RESERVE_FILE: &str = "raptormq.reserve-epochs";
+/// By how much the reserve exceeds the current entries: some hundred epochs.
+const RESERVE_GROWTH_BYTES: u64 = 8 << 10;
 
 /// Longest file that is read: some million epochs.
 const FILE_BYTES_MAX: u64 = 128 << 20;
@@ -34,6 +38,7 @@ pub(super) struct EpochFiles {
     disk: Arc<dyn Disk>,
     entries_path: PathBuf,
     damage_path: PathBuf,
+    reserve_path: PathBuf,
     fence: Arc<dyn LogFile>,
 }
 
@@ -65,11 +70,38 @@ impl EpochFiles {
         // A killed process may have left the fence file or the directory unsynced.
         let file = disk.open(&fence_path).map_err(LayoutError::io(&fence_path))?;
         file.sync().and_then(|()| disk.sync_folder(root)).map_err(LayoutError::io(&fence_path))?;
-        Ok(EpochFiles { disk, entries_path, damage_path: root.join(DAMAGE_FILE), fence: file })
+        Ok(EpochFiles {
+            disk,
+            entries_path,
+            damage_path: root.join(DAMAGE_FILE),
+            reserve_path: root.join(RESERVE_FILE),
+            fence: file,
+        })
     }
 
+    /// Works on a full disk too, because no master can serve until a majority has recorded its epoch.
     pub(super) fn write_entries(&self, entries: &[EpochEntry]) -> io::Result<()> {
-        self.disk.replace(&self.entries_path, encode_entries(entries).as_bytes())
+        let text = encode_entries(entries);
+        let written = match self.disk.replace(&self.entries_path, text.as_bytes()) {
+            Err(full) if is_full(&full) => self
+                .disk
+                .replace_from_reserve(&self.entries_path, &self.reserve_path, text.as_bytes())
+                .map_err(|error| io::Error::new(full.kind(), format!("{full}; cannot use {RESERVE_FILE}: {error}"))),
+            written => written,
+        };
+        written?;
+
+        self.reserve_space(entries);
+        Ok(())
+    }
+
+    /// Holds space for the version of the file that follows these entries.
+    pub(super) fn reserve_space(&self, entries: &[EpochEntry]) {
+        let bytes = encode_entries(entries).len() as u64 + RESERVE_GROWTH_BYTES;
+        if let Err(error) = self.disk.hold_space(&self.reserve_path, bytes) {
+            // The reserve keeps the space that it has, and retention reports the full disk.
+            tracing::debug!(%error, "cannot resize {RESERVE_FILE}");
+        }
     }
 
     /// Overwrites in place, which needs no free space. The fence fits in one sector, so a crash leaves the old or the

@@ -34,6 +34,9 @@ use files::{EpochFiles, Fence, are_in_order};
 pub use follow::{EmptyQueue, MasterLog, Resumption, acknowledged_max};
 pub use term::Term;
 
+/// How much of the log a slave copies while a full disk keeps the queue entries for that part in memory.
+const FULL_CATCH_UP_BYTES_MAX: i64 = 64 << 20;
+
 /// Where an epoch begins. What a log had before its first entry counts as epoch 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
@@ -165,6 +168,7 @@ impl Store {
         {
             tracing::warn!(%error, "cannot write raptormq.damage; after a restart the damaged log counts as intact");
         }
+        files.reserve_space(&entries);
         shared.epochs.get_or_init(|| Epochs {
             files: Mutex::new(files),
             state: Mutex::new(State { fence, entries }),
@@ -306,6 +310,19 @@ impl Shared {
             return Err(io::Error::other("the store is closed").into());
         }
         self.epochs.get().ok_or(EpochError::Disabled)
+    }
+
+    /// Whether a slave copies records although its full disk has no space for their queue entries. It does so up to the
+    /// start of its master's epoch, because that master serves nothing until a majority has reached it.
+    #[cold]
+    pub(crate) fn catches_up_on_full_disk(&self) -> bool {
+        let Ok(epochs) = self.epochs() else { return false };
+        if !self.clean.is_full() || self.log.has_failed() || self.log.lacks_space() {
+            return false;
+        }
+
+        let epoch_start = epochs.state.lock().entries.last().map_or(0, |last| last.start);
+        (1..=FULL_CATCH_UP_BYTES_MAX).contains(&(epoch_start - self.log.appended.value()))
     }
 
     /// The highest confirm offset to persist. Under SYNC_FLUSH a slave learns of confirmations before it has flushed,

@@ -154,7 +154,8 @@ impl Store {
         let shared = &*self.shared;
         let is_own = |term: &Arc<Term>| copy.term.as_ref().is_some_and(|own| Arc::ptr_eq(own, term));
         let admission = shared.epochs.get().map(|epochs| (epochs, epochs.admit(is_own)));
-        if !shared.can_write() || matches!(admission, Some((_, None))) {
+        let can_write = shared.can_write() || shared.catches_up_on_full_disk();
+        if !can_write || matches!(admission, Some((_, None))) {
             return Err(CopyError::NotWriteable);
         }
         let copied = shared.append_copy(copy, log_offset, bytes, arrived);

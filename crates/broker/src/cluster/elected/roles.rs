@@ -22,6 +22,8 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 const READ_INTERVAL: Duration = Duration::from_millis(100);
 /// How often to check whether the store has begun a term, which takes one sync.
 const TERM_POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How often a new master checks its disk while it waits for the confirmation of its metadata.
+const FULL_DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Follows the role changes until the future is dropped.
 pub(super) async fn run(context: &Context, client: &Client) {
@@ -127,8 +129,13 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
         elected.elector.resign(epoch);
         return Ok(());
     };
-    // A master with a full disk still serves consumers, and tries again.
-    let _ = metadata_writer::write_changes(&quorum, context).await;
+    // A master with a full disk still serves consumers, and writes its metadata later. Its slaves may be too full to
+    // confirm what it has appended.
+    tokio::select! {
+        biased;
+        _ = metadata_writer::write_changes(&quorum, context) => {}
+        () = until_unwritable(&cluster.core.store) => {}
+    }
     term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     snapshot::before_promotion(cluster, client).await;
     rocksdb_master::report(cluster, false);
@@ -144,6 +151,15 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
     };
     tokio::join!(accept_while_allowed(context), metadata_writer::run(&quorum, context), yielding);
     Ok(())
+}
+
+async fn until_unwritable(store: &Store) {
+    loop {
+        sleep(FULL_DISK_POLL_INTERVAL).await;
+        if !store.is_writeable() {
+            return;
+        }
+    }
 }
 
 /// Accepts messages while the master is in contact with a quorum and is not handing over its role.

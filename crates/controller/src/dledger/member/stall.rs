@@ -44,7 +44,8 @@ async fn is_stalled_at(node: &Node, confirmed: i64) -> bool {
         }
         (checks, idle_checks) = (checks + 1, if is_copying { 0 } else { idle_checks + 1 });
         if idle_checks >= STALLED_CHECKS {
-            let can_hand_over = node.shared.view.read(|view| has_successor(view, group.majority()));
+            let can_hand_over = node.shared.view.read(|view| has_successor(view, group.majority()))
+                || blocks_full_group(node, confirmed, &positions);
             let outcome = if can_hand_over { "it is handing over its role" } else { "no other member can take over" };
             node.warn(format!(
                 "the slaves do not confirm this master's log, so sends fail, and {outcome}; check the slaves' disks and \
@@ -67,4 +68,18 @@ async fn is_stalled_at(node: &Node, confirmed: i64) -> bool {
 fn has_successor(view: &View, majority: usize) -> bool {
     let others = || view.voters().filter(|it| it.process != view.me.process && it.is_willing() && !it.is_filling);
     others().count() >= majority && others().any(|status| !status.lacks_records_of(&view.me))
+}
+
+/// Whether this master cannot write and has never been confirmed, while a majority is stuck at one position. Their disks
+/// have no space for the end of its log, but one of them could serve consumers without that end.
+fn blocks_full_group(node: &Node, confirmed: i64, positions: &Positions) -> bool {
+    if confirmed >= 0 || node.host.replica().is_writable {
+        return false;
+    }
+
+    let logs: Vec<_> = node.shared.view.read(|view| {
+        let intact = view.voters().filter(|status| !status.is_filling && !status.has_crashed);
+        intact.filter_map(|status| positions.get(&status.process.id)).collect()
+    });
+    logs.iter().any(|log| logs.iter().filter(|other| *other == log).count() >= node.group().majority())
 }

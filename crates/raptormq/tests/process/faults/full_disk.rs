@@ -379,3 +379,65 @@ async fn a_killed_broker_starts_on_a_full_disk_and_frees_it_although_its_queues_
     assert_eq!([min_offset(&peer, QUEUE_COUNT - 1).await, peer.max_offset(TOPIC, QUEUE_COUNT - 1).await], [1, 1]);
     assert_eq!(broker.stop("TERM").status, Some(0));
 }
+
+/// The member of a DLedger group that serves as its master.
+async fn elected(peers: &[Peer]) -> usize {
+    until("a master serves", async || {
+        for (number, peer) in peers.iter().enumerate() {
+            let Ok(response) = peer.try_call(Request::new(RequestCode::GET_BROKER_CONFIG)).await else { continue };
+            if String::from_utf8_lossy(&response.body).lines().any(|line| line == "brokerId=0") {
+                return Some(number);
+            }
+        }
+        None
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_dledger_group_with_completely_full_disks_elects_masters_that_serve_consumers() {
+    let homes = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let disks: Vec<Disk> = match homes.iter().map(|home| Disk::mount_in_memory(home.path())).collect() {
+        Ok(disks) => disks,
+        Err(reason) => return skip(&format!("cannot mount a file system: {reason}")),
+    };
+    let ports = [(); 3].map(|()| free_broker_port());
+    let members = [0, 1, 2].map(|id| format!("n{id}-127.0.0.1:{}", free_broker_port())).join(";");
+    let start = |id: usize| {
+        let settings = format!(
+            "{}enableDLegerCommitLog=true\ndLegerGroup=a\ndLegerPeers={members}\ndLegerSelfId=n{id}\n\
+             forwardSendsOnStopMillis=0\n",
+            in_memory(&disks[id])
+        );
+        start_on(homes[id].path(), "broker", ports[id], &settings)
+    };
+    let mut brokers = Vec::from([0, 1, 2].map(start));
+    let peers = ports.map(|port| Peer::new(format!("127.0.0.1:{port}")));
+
+    let mut master = elected(&peers).await;
+    peers[master].create_topic(TOPIC, QUEUES).await;
+    peers[master].ok(send("confirmed".to_owned(), 0)).await;
+    let confirmed = consume(&peers[master]).await;
+
+    // Over three elections, the members use their reserves repeatedly.
+    for signal_name in ["TERM", "KILL", "TERM"] {
+        disks.iter().for_each(Disk::exhaust);
+        let stopped = master;
+        brokers.remove(stopped).stop(signal_name);
+        disks.iter().for_each(Disk::exhaust);
+
+        master = elected(&peers).await;
+        assert_eq!(consume(&peers[master]).await.get(&(0, 0)), confirmed.get(&(0, 0)));
+        until("sends are rejected", async || {
+            let response = peers[master].call(send("rejected".to_owned(), 1)).await;
+            response.remark.is_some_and(|remark| remark.contains("disk is full"))
+        })
+        .await;
+        brokers.insert(stopped, start(stopped));
+    }
+
+    for disk in &disks {
+        std::fs::remove_file(disk.directory.join("other")).unwrap();
+    }
+    until("sends resume", async || peers[master].call(send("resumed".to_owned(), 0)).await.is_success()).await;
+}

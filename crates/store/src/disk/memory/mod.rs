@@ -312,6 +312,14 @@ impl Disk for MemoryDisk {
     }
 
     fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        if self.state.lock().usage_of(path).is_some_and(|usage| usage.free_bytes == 0) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.replace_from_reserve(path, path, content)
+    }
+
+    /// This disk does not account for space, so the reserve is assumed to exist.
+    fn replace_from_reserve(&self, path: &Path, _reserve: &Path, content: &[u8]) -> io::Result<()> {
         let mut aside = path.as_os_str().to_owned();
         aside.push(".tmp");
         let aside = PathBuf::from(aside);
@@ -319,9 +327,6 @@ impl Disk for MemoryDisk {
             self.create_folder(directory)?;
         }
         let state = &mut *self.state.lock();
-        if state.usage_of(path).is_some_and(|usage| usage.free_bytes == 0) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
         let len = content.len() as u64;
         let file = match state.live.file(&aside).map(|(file, _)| file) {
             Some(file) => {

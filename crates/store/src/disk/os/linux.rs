@@ -39,6 +39,11 @@ pub(crate) fn allocate(file: &File, len: u64) -> Result<(), Errno> {
     rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, len)
 }
 
+/// Atomically swaps the names of two files.
+pub(crate) fn exchange(one: &Path, other: &Path) -> Result<(), Errno> {
+    rustix::fs::renameat_with(rustix::fs::CWD, one, rustix::fs::CWD, other, rustix::fs::RenameFlags::EXCHANGE)
+}
+
 /// Reads only what is in the page cache.
 #[inline]
 pub(crate) fn read_without_waiting(file: &File, at: u64, into: &mut [u8]) -> Result<usize, Errno> {

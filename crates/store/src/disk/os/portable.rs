@@ -45,6 +45,10 @@ pub(crate) fn allocate(_file: &File, _len: u64) -> Result<(), Errno> {
     Err(Errno::NOSYS)
 }
 
+pub(crate) fn exchange(_one: &Path, _other: &Path) -> Result<(), Errno> {
+    Err(Errno::NOSYS)
+}
+
 pub(crate) fn read_without_waiting(_file: &File, _at: u64, _into: &mut [u8]) -> Result<usize, Errno> {
     Err(Errno::NOSYS)
 }
