@@ -1,9 +1,9 @@
 //! How complete a member's log is.
 //!
-//! A log can lack its end: the member is [filling](crate::Replica::is_filling), and `election` does not rely on it. Or
-//! it can lack older records, which this module describes. Such a member still counts in elections, but it does not
-//! serve as master while another member has those records. The same holds for one that
-//! [lacks what outlasts the log](crate::unstable::Missing::limits_service).
+//! A log can lack its end: the member is [filling](crate::Replica::is_filling), and `election` does not rely on that
+//! log. A log can also lack older records, which this module describes. Such a member still counts in elections, but it
+//! does not serve as master while another member has those records. The same holds for a member that [lacks what
+//! outlasts the log](crate::unstable::Missing::limits_service).
 
 use std::time::Duration;
 
@@ -20,31 +20,31 @@ pub const SETTLING_DELAY: Duration = Duration::from_secs(2);
 /// The beginning of a member's log, and the state of its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// Log offset of its first file.
+    /// Log offset of the first file.
     pub start: i64,
     /// Log offset from which no record is missing: `start`, or the end of the last damaged range. It is 0 if tiered
     /// storage has the rest, and negative if the rest has expired.
     pub intact_from: i64,
     /// The first intact log offset that is not about to be deleted, for its age or for space; `None` in an empty log.
     pub unexpired_from: Option<i64>,
-    /// How full its disk is.
+    /// How full the member's disk is.
     pub space: Space,
 }
 
 /// How full a member's disk is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Space {
-    /// Far from its limit.
+    /// The disk is far from its limit.
     Enough,
-    /// Close to its limit.
+    /// The disk is close to its limit.
     Low,
-    /// So full that the member deletes unexpired files.
+    /// The disk is so full that the member deletes unexpired files.
     Exhausted,
 }
 
 impl Coverage {
-    /// How long a master must lack records before it hands over to a member that is short of space itself. When all disks
-    /// fill together, the members delete the same files within `cleanResourceInterval`, and the role should stay.
+    /// How long a master must lack records before it hands over to a member that is short of space itself. When all
+    /// disks fill together, the members delete the same files within `cleanResourceInterval`, and the role should stay.
     #[doc(hidden)]
     pub const LOW_SPACE_DELAY: Duration = Duration::from_secs(30);
 

@@ -29,7 +29,7 @@ pub trait Elector: Send + Sync + 'static {
 pub enum Role {
     /// No master is known.
     None,
-    /// It copies the master's log.
+    /// The broker copies the master's log.
     Slave {
         /// The master's epoch.
         epoch: Epoch,
@@ -38,12 +38,12 @@ pub enum Role {
         /// The address that clients use for the master.
         master_address: String,
     },
-    /// It writes the log. A broker that was restarted is never master of its old epoch again.
+    /// The broker writes the log. A broker that was restarted is never master of its old epoch again.
     Master {
-        /// Its epoch.
+        /// The epoch for which the broker was elected.
         epoch: Epoch,
-        /// Whether it may accept sends: it is not handing over and, in DLedger mode, is connected to a majority and was
-        /// not elected only to pass the end of the log on to a more complete member. May become true again.
+        /// Whether the master may accept sends: it is not handing over and, in DLedger mode, is connected to a majority
+        /// and was not elected only to pass the end of the log on to a more complete member. May become true again.
         is_accepting: bool,
         /// Whether a successor is expected in a moment.
         is_handing_over: bool,
@@ -52,8 +52,8 @@ pub enum Role {
 
 /// The controllers, as replication sees them. In this mode a [`MemberId`] is the broker's id at the controllers.
 pub trait Controllers: Elector {
-    /// Watches the newest sync state set that the controllers are known to have committed. It is that of a role's epoch
-    /// before the role is published.
+    /// Watches the newest sync state set that the controllers are known to have committed. The set of a role's epoch is
+    /// published before that role.
     fn sync_state(&self) -> watch::Receiver<SyncState>;
 
     /// Asks the controllers once to replace the set `current` with `members`. After a success, [`Self::sync_state`] has
@@ -77,17 +77,18 @@ pub trait Controllers: Elector {
     }
 
     /// Under a smaller set than this, the controllers may regard replicas outside it as eligible. The master must then
-    /// confirm nothing after the start of its epoch. Read it after [`Self::sync_state`].
+    /// confirm nothing after the start of its epoch. Read this value after [`Self::sync_state`].
     #[doc(hidden)]
     fn promised_size_min(&self) -> usize {
         0
     }
 
-    /// Asks the controllers for the group's state soon, because it may have changed. Cheap enough to call for each hint.
+    /// Asks the controllers for the group's state soon, because it may have changed. Cheap enough to call for each
+    /// hint.
     fn refresh(&self);
 }
 
-/// The replicas that have every confirmed record, and of which the next master is one.
+/// The replicas that have every confirmed record, and from which the next master is elected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SyncState {
     /// The master epoch that the set belongs to.

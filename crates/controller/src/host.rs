@@ -9,36 +9,37 @@ use crate::{BoxFuture, Condition, Connection, Coverage, Epoch, MemberId};
 /// The end of a log. A greater position is a more complete log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
-    /// Its last epoch entry; 0 for a log from before the group.
+    /// The log's last epoch entry; 0 for a log from before the group.
     pub epoch: Epoch,
-    /// The log offset of its end.
+    /// The offset at which the log ends.
     pub end: i64,
 }
 
 /// A broker's copy of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replica {
-    /// Where it ends.
+    /// Where the log ends.
     pub log: Position,
-    /// The highest epoch that it is fenced for.
+    /// The highest epoch that the broker is fenced for.
     pub fence: Epoch,
-    /// Whether it is new, was emptied or has lost its end, and has not caught up since: it may lack what it once
+    /// Whether the log is new, was emptied or has lost its end, and has not caught up since: it may lack what it once
     /// acknowledged.
     pub is_filling: bool,
-    /// False when the disk is full or has failed, while the broker is stalled, and at a slave that was stalled recently.
+    /// False when the disk is full or has failed, while the broker is stalled, and at a slave that was stalled
+    /// recently.
     pub is_writable: bool,
 }
 
 /// The broker, as its elector sees it. These methods run on the heartbeat thread, so they must not block. Only DLedger
 /// mode connects logs through them.
 pub trait Host: Send + Sync + 'static {
-    /// The current state of its log.
+    /// The current state of the broker's log.
     fn replica(&self) -> Replica;
 
     /// Promises durably to write, copy and acknowledge nothing for masters of epochs below `epoch`.
     fn fence(&self, epoch: Epoch) -> BoxFuture<'_, io::Result<()>>;
 
-    /// Durably marks its log as [filling](Replica::is_filling).
+    /// Durably marks the broker's log as [filling](Replica::is_filling).
     #[doc(hidden)]
     fn mark_filling(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async { Ok(()) })
@@ -60,7 +61,7 @@ pub trait Host: Send + Sync + 'static {
     /// Shows a warning to the operator.
     fn warn(&self, line: &str);
 
-    /// The start of its log. A host that returns `None` is never compared with the others.
+    /// The start of the broker's log. A host that returns `None` is never compared with the others.
     fn coverage(&self) -> Option<Coverage> {
         None
     }
@@ -69,38 +70,41 @@ pub trait Host: Send + Sync + 'static {
     #[doc(hidden)]
     fn note_expired_at_master(&self, _log_offset: i64) {}
 
-    /// Whether it lacks messages that are older than its log: compacted ones that it has yet to copy, or tiered ones
-    /// that it cannot read.
+    /// Whether the broker lacks messages that are older than its log: compacted ones that it has yet to copy, or tiered
+    /// ones that it cannot read.
     fn lacks_compacted(&self) -> bool {
         false
     }
 
-    /// What the controllers need to know of it. The agent adds the fields about refills.
+    /// What the controllers need to know about the broker. The agent adds the fields about refills.
     #[doc(hidden)]
     fn condition(&self) -> Condition {
         Condition::default()
     }
 
-    /// Whether its disk has space for the log from this offset on, and its retention would keep what it lacks.
+    /// Whether the broker's disk has space for the log from this offset on, and its retention would keep the missing
+    /// files.
     fn can_refill(&self, _from: i64) -> bool {
         false
     }
 
-    /// Drops its log and copies the master's from the first file. Ignored unless it is connected to a master.
+    /// Drops the broker's log and copies the master's from the first file. Ignored unless the broker is connected to a
+    /// master.
     fn refill(&self) {}
 
-    /// How much of the log is confirmed in the current epoch; `None` unless it accepts appends as master.
+    /// How much of the log is confirmed in the current epoch; `None` unless the broker accepts appends as master.
     /// A learner returns the last confirm offset that it has received.
     fn confirm_offset(&self) -> Option<i64> {
         None
     }
 
-    /// Whether it has an earlier broker's metadata, whose log another member may bring into a new group. Called once.
+    /// Whether the store has an earlier broker's metadata, whose log another member may bring into a new group. Called
+    /// once.
     fn expects_log(&self) -> bool {
         false
     }
 
-    /// The size of its log files, which must be the same on all members. Called once.
+    /// The size of the broker's log files, which must be the same on all members. Called once.
     fn log_file_bytes(&self) -> Option<u64> {
         None
     }

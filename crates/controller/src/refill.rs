@@ -1,7 +1,8 @@
 //! A slave that lacks unexpired records of its master drops its log and copies the master's, in both modes.
 //!
-//! Until the slave has caught up, it acknowledges nothing and cannot be elected. So it starts only when the group can do
-//! without it, and of two such slaves the one with the lower id goes first. In DLedger mode it still votes meanwhile.
+//! Until the slave has caught up, it acknowledges nothing and cannot be elected. So it starts only when the group can
+//! do without it, and of two such slaves the one with the lower id goes first. In DLedger mode it still votes
+//! meanwhile.
 
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ pub(crate) trait Slave {
     /// Tells the group whether the slave intends to refill.
     fn announce(&self, wants_refill: bool);
 
+    /// Whether the group can do without the slave right now.
     async fn is_dispensable(&self) -> bool;
 
     fn warn(&self, line: String);
@@ -78,12 +80,16 @@ async fn refill_when_needed<S: Slave>(slave: &S) {
         if slave.view().read(S::source).is_none() {
             slave.announce(false);
         }
+
         let source = slave.view().find(S::source).await;
         let is_wanted = host.replica().is_writable && host.can_refill(source.start);
         slave.announce(is_wanted);
-        if slave.view().run_while(|view| S::source(view).is_some(), sleep(DELAY)).await.is_none() {
+
+        let waited = slave.view().run_while(|view| S::source(view).is_some(), sleep(DELAY)).await;
+        if waited.is_none() {
             continue;
         }
+
         if !is_wanted {
             slave.warn(format!(
                 "{LACKS}, so it does not serve as master; it copies them when its disk has space and its \

@@ -68,7 +68,7 @@ pub(super) enum Problem {
     Deferring,
     #[error("the group has no master; start a member of the sync state set, which `mqadmin getSyncStateSet` lists")]
     NoMaster,
-    /// With the reason that RaptorMQ's controller gives.
+    /// Holds the reason that RaptorMQ's controller gives.
     #[error("the group has no master: {0}")]
     NoElection(String),
     #[error(
@@ -127,10 +127,11 @@ impl Warned {
     /// Whether to log this problem now.
     pub(super) fn is_due(&mut self, problem: &Problem) -> bool {
         let is_alike = |other: &Problem| match problem {
-            // Each step of a refill is news.
+            // Each step of a refill has its own message, and all of them are logged.
             Problem::Incomplete(_) => other == problem,
             _ => discriminant(other) == discriminant(problem),
         };
+
         self.0.retain(|(_, at)| at.elapsed() < WARNING_PERIOD);
         let is_due = !self.0.iter().any(|(other, _)| is_alike(other));
         if is_due {

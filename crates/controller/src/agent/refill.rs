@@ -28,7 +28,10 @@ impl refill::Slave for Node {
     }
 
     fn source(view: &View) -> Option<Coverage> {
-        view.better_log().filter(|_| view.missing().favors_another() && !view.replica.is_filling)
+        if !view.missing().favors_another() || view.replica.is_filling {
+            return None;
+        }
+        view.better_log()
     }
 
     fn announce(&self, wants_refill: bool) {
@@ -38,6 +41,7 @@ impl refill::Slave for Node {
     async fn is_dispensable(&self) -> bool {
         let Ok(leader) = self.leader().await else { return false };
         let Ok(state) = leader.group_state().await else { return false };
+
         self.shared.change(|view| {
             let is_dispensable = view.is_dispensable(&state);
             view.may_have_dropped_log |= is_dispensable;

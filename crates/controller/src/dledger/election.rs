@@ -21,7 +21,7 @@ pub(crate) struct Process {
     pub boot: u64,
 }
 
-/// The outcome of an election: the only Raft command. The latest one is the whole state machine.
+/// The outcome of an election: the only Raft command. The latest election is the whole state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Election {
     pub epoch: Epoch,
@@ -56,31 +56,32 @@ pub(crate) type Departures = BTreeMap<MemberId, Position>;
 pub(crate) struct Ballot {
     pub process: Process,
     pub log: Position,
-    /// Whether it may lack records that it has acknowledged.
+    /// Whether the member may lack records that it has acknowledged.
     pub is_filling: bool,
-    /// Whether it is filling only because its machine has crashed, so that it lacks at most its unflushed records.
+    /// Whether the member is filling only because its machine has crashed, so that it lacks at most its unflushed
+    /// records.
     #[serde(default)]
     pub has_crashed: bool,
     /// Stands in for `log` while the member is filling: see [`crate::Host::acknowledged_max`].
     #[serde(default)]
     pub acknowledged_max: Option<Position>,
-    /// Whether it has joined without saved state and is still filling, so that its log may be another group's.
+    /// Whether the member has joined without saved state and is still filling, so that its log may be another group's.
     #[serde(default)]
     pub is_unverified: bool,
-    /// Whether it can be master, and has not resigned in the current epoch.
+    /// Whether the member can be master, and has not resigned in the current epoch.
     pub is_willing: bool,
     #[serde(flatten, with = "crate::missing::status")]
     pub missing: Missing,
-    /// Whether its disk is so full that it deletes unexpired files.
+    /// Whether the member's disk is so full that it deletes unexpired files.
     #[serde(default)]
     pub is_out_of_space: bool,
     /// See [`Member::set_unlisted`](crate::Member::set_unlisted).
     #[serde(default)]
     pub is_unlisted: bool,
     pub is_preferred: bool,
-    /// The members that it knows to have ever joined.
+    /// The members that the sender knows to have ever joined.
     pub known: BTreeSet<MemberId>,
-    /// What it has recorded as master.
+    /// The departures that the member has recorded as master.
     #[serde(default)]
     pub departures: Departures,
 }
@@ -103,19 +104,30 @@ impl Ballot {
 }
 
 /// The best of the members that certainly have every acknowledged message. `None` if no member qualifies yet.
-/// `last_epoch` is that of the last election that was committed.
+/// `last_epoch` is the epoch of the last election that was committed.
 pub(crate) fn choose<'a>(group: &Group, ballots: &'a [Ballot], last_epoch: Epoch) -> Option<&'a Ballot> {
-    let has_all = |candidate: &&Ballot| {
-        let covered: Vec<_> = ballots.iter().filter(|ballot| ballot.log <= candidate.log).collect();
-        is_quorum(group, &covered) || covers_majority(group, ballots, candidate, last_epoch)
-    };
-    // One of such a majority has every acknowledged message.
-    let are_enough = ballots.iter().filter(|ballot| !ballot.is_filling).count() >= group.majority();
-    ballots.iter().filter(|ballot| !(ballot.is_unverified && are_enough)).filter(has_all).max_by_key(|it| {
+    // Some member of an intact majority has every acknowledged message, so no unverified log is needed then.
+    let has_intact_majority = ballots.iter().filter(|ballot| !ballot.is_filling).count() >= group.majority();
+    let trusted = ballots.iter().filter(|ballot| !(ballot.is_unverified && has_intact_majority));
+    let candidates = trusted.filter(|ballot| has_all_acknowledged(group, ballots, ballot, last_epoch));
+
+    candidates.max_by_key(|ballot| {
         // When no member can write, the slaves may have no space for the end of the longest log.
-        let spares_copying = !it.is_willing && is_log_of_majority(group, ballots, it.log);
-        (it.fitness(), !it.is_unlisted, spares_copying, it.log, it.is_preferred, Reverse(it.process.id))
+        let spares_copying = !ballot.is_willing && is_log_of_majority(group, ballots, ballot.log);
+        (
+            ballot.fitness(),
+            !ballot.is_unlisted,
+            spares_copying,
+            ballot.log,
+            ballot.is_preferred,
+            Reverse(ballot.process.id),
+        )
     })
+}
+
+fn has_all_acknowledged(group: &Group, ballots: &[Ballot], candidate: &Ballot, last_epoch: Epoch) -> bool {
+    let covered: Vec<_> = ballots.iter().filter(|ballot| ballot.log <= candidate.log).collect();
+    is_quorum(group, &covered) || covers_majority(group, ballots, candidate, last_epoch)
 }
 
 fn is_log_of_majority(group: &Group, ballots: &[Ballot], log: Position) -> bool {
@@ -125,26 +137,38 @@ fn is_log_of_majority(group: &Group, ballots: &[Ballot], log: Position) -> bool 
 /// The member with the longest log, if the machines of a majority have crashed. They may all have lost an acknowledged
 /// message, so the absent members could not guarantee it either.
 pub(crate) fn choose_after_crashes<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
-    let are_enough = ballots.iter().filter(|ballot| ballot.has_crashed).count() >= group.majority();
-    choose_longest(group, ballots).filter(|_| are_enough)
+    let crashed_count = ballots.iter().filter(|ballot| ballot.has_crashed).count();
+    if crashed_count < group.majority() {
+        return None;
+    }
+    choose_longest(group, ballots)
 }
 
-/// The member with the longest log of a majority. An absent member may have acknowledged messages that it lacks.
+/// The member with the longest log of a majority. An absent member may have acknowledged messages that this log lacks.
 pub(crate) fn choose_longest<'a>(group: &Group, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
-    let candidates = ballots.iter().filter(|ballot| ballots.len() >= group.majority() && !ballot.is_unverified);
+    if ballots.len() < group.majority() {
+        return None;
+    }
+
+    let candidates = ballots.iter().filter(|ballot| !ballot.is_unverified);
     candidates.max_by_key(|it| (it.log, it.fitness(), !it.is_unlisted, it.is_preferred, Reverse(it.process.id)))
 }
 
-/// Whether each acknowledged message that still exists is at one of these members. One that is filling may have lost
-/// what it acknowledged, so it counts only when every known member has responded.
+/// Whether each acknowledged message that still exists is at one of these members. A member that is filling may have
+/// lost what it acknowledged, so it counts only when every known member has responded.
 fn is_quorum(group: &Group, ballots: &[&Ballot]) -> bool {
-    let has_responded = |id: &MemberId| ballots.iter().any(|ballot| ballot.process.id == *id);
-    ballots.iter().filter(|ballot| !ballot.is_filling).count() >= group.majority()
-        || (ballots.len() >= group.majority() && ballots.iter().all(|ballot| ballot.known.iter().all(has_responded)))
+    let intact_count = ballots.iter().filter(|ballot| !ballot.is_filling).count();
+    if intact_count >= group.majority() {
+        return true;
+    }
+
+    let mut known = ballots.iter().flat_map(|ballot| &ballot.known);
+    let have_all_responded = known.all(|id| ballots.iter().any(|ballot| ballot.process.id == *id));
+    ballots.len() >= group.majority() && have_all_responded
 }
 
-/// Whether a majority has acknowledged nothing beyond the candidate's log. That may include members that are filling, and
-/// absent ones whose departure the last master has recorded.
+/// Whether a majority has acknowledged nothing beyond the candidate's log. That may include members that are filling,
+/// and absent ones whose departure the last master has recorded.
 fn covers_majority(group: &Group, ballots: &[Ballot], candidate: &Ballot, last_epoch: Epoch) -> bool {
     if candidate.is_unverified || ballots.len() < group.majority() {
         return false;
@@ -167,7 +191,8 @@ mod tests {
     use super::*;
 
     fn ballot(id: MemberId, epoch: Epoch, end: i64) -> Ballot {
-        let (process, log) = (Process { id, boot: 0 }, Position { epoch, end });
+        let process = Process { id, boot: 0 };
+        let log = Position { epoch, end };
         Ballot {
             process,
             log,

@@ -30,15 +30,15 @@ pub(crate) struct PersistentState {
     group: String,
     me: String,
     members: String,
-    /// The members that have ever joined; empty until this one has joined.
+    /// The members that have ever joined; empty until this member has joined.
     pub known: BTreeSet<MemberId>,
     /// A committed election, not always the last.
     pub election: Option<Election>,
     pub raft: RaftState,
-    /// Whether this comes from a copy of the file, and the member has not joined again since.
+    /// Whether this state comes from a copy of the file, and the member has not joined again since.
     #[serde(default)]
     pub is_copy: bool,
-    /// What this member has recorded as master.
+    /// The departures that this member has recorded as master.
     #[serde(default)]
     pub departures: Departures,
 }
@@ -61,8 +61,9 @@ impl PersistentState {
     /// Parses the file's content, and checks that it belongs to this member.
     pub(crate) fn parse(group: &Group, content: &[u8]) -> Result<PersistentState, String> {
         let found: PersistentState = serde_json::from_slice(content).map_err(|error| format!("{error}; {REMEDY}"))?;
+
         let own = PersistentState::new(group);
-        if (&found.group, &found.me) != (&own.group, &own.me) {
+        if found.group != own.group || found.me != own.me {
             return Err(format!(
                 "the store belongs to {} of the group {}, not to dLegerSelfId={} of dLegerGroup={}; correct these keys \
                  or storePathRootDir. If the store is a copy of that member's, delete this file instead",
@@ -76,6 +77,7 @@ impl PersistentState {
                 found.members, own.members
             ));
         }
+
         Ok(found)
     }
 }
@@ -83,7 +85,7 @@ impl PersistentState {
 /// Holds the state in memory and writes it to the disk.
 pub(crate) struct Persister {
     saved: Mutex<PersistentState>,
-    /// Locked before `saved` is read, so that no write overtakes one with newer content.
+    /// Locked before `saved` is read, so that no write overtakes a write with newer content.
     disk: tokio::sync::Mutex<Arc<dyn Disk>>,
     failure: Mutex<Option<String>>,
 }
@@ -106,6 +108,7 @@ impl Persister {
             let content = self.with(|saved| serde_json::to_vec(saved)).expect("all keys are strings or numbers");
             let written = disk.write(content).await;
             drop(disk);
+
             *self.failure.lock() = written.as_ref().err().map(ToString::to_string);
             if written.is_ok() {
                 return;

@@ -32,24 +32,24 @@ const STALL_PENALTY_TICKS: u64 = 3000;
 pub(crate) struct Status {
     pub process: Process,
     pub broker_address: String,
-    /// The members whose heartbeats it receives.
+    /// The members whose heartbeats the sender receives.
     pub hears: Vec<Process>,
-    /// The last election that it knows to be committed.
+    /// The last election that the member knows to be committed.
     pub election: Option<Election>,
-    /// The epoch that it is fenced for, or is about to be.
+    /// The epoch that the member is fenced for, or is about to be.
     pub fence: Epoch,
-    /// The last epoch in which it has served as master.
+    /// The last epoch in which the member has served as master.
     pub served: Epoch,
-    /// The last epoch that it has given up as master.
+    /// The last epoch that the member has given up as master.
     pub resigned: Epoch,
     pub raft: LogEnd,
     pub has_joined: bool,
-    /// Whether it is linked with a majority. This is the master's lease.
+    /// Whether the member is linked with a majority. This is the master's lease.
     pub has_majority: bool,
     pub wants_election: bool,
     pub holds_election: bool,
     pub is_filling: bool,
-    /// Whether it is not filling, but its machine has crashed and it has not caught up since.
+    /// Whether the member is not filling, but its machine has crashed and it has not caught up since.
     #[serde(default)]
     pub has_crashed: bool,
     /// Whether the member's ballot counts although it is catching up: see [`crate::Host::acknowledged_max`].
@@ -57,36 +57,38 @@ pub(crate) struct Status {
     pub knows_acknowledged_max: bool,
     pub is_writable: bool,
     pub is_leaving: bool,
-    /// The leaving members that it no longer needs as master. `None` from a version that releases all of them
+    /// The leaving members that the sender no longer needs as master. `None` from a version that releases all of them
     /// immediately.
     pub released: Option<Vec<Process>>,
-    /// Whether its own `preferredLeaderId` or an operator names it, and it would stay master if elected.
+    /// Whether the member's own `preferredLeaderId` or an operator names it, and it would stay master if elected.
     pub is_preferred: bool,
-    /// Whether an operator has just chosen it as the next master.
+    /// Whether an operator has just chosen the member as the next master.
     #[serde(default)]
     pub is_designated: bool,
-    /// Whether an operator has just told it not to wait for absent members. Another may have to run that election.
+    /// Whether an operator has just told the member not to wait for absent members. Another member may have to run that
+    /// election.
     #[serde(default)]
     pub forces_election: bool,
-    /// `None` from an earlier release.
+    /// The beginning of the member's log; `None` from an earlier release.
     #[serde(default)]
     pub coverage: Option<Coverage>,
-    /// Includes older messages if it [is less complete](Status::is_less_complete_than) than a possible master.
+    /// What the member lacks. That includes older messages if the member [is less
+    /// complete](Status::is_less_complete_than) than a possible master.
     #[serde(flatten, with = "crate::missing::status")]
     pub missing: Missing,
     /// See [`Member::set_unlisted`](crate::Member::set_unlisted).
     #[serde(default)]
     pub is_unlisted: bool,
-    /// Whether it is about to drop its log and copy the master's.
+    /// Whether the member is about to drop its log and copy the master's.
     #[serde(default)]
     pub wants_refill: bool,
-    /// Whether it started with messages or with an earlier broker's metadata.
+    /// Whether the member started with messages or with an earlier broker's metadata.
     #[serde(default)]
     pub has_data: bool,
-    /// Where its log ended when it started.
+    /// Where the member's log ended at startup.
     #[serde(default)]
     pub log_at_start: Position,
-    /// What it has recorded as master.
+    /// The departures that the member has recorded as master.
     #[serde(default)]
     pub departures: Departures,
 }
@@ -105,11 +107,11 @@ impl Status {
         self.coverage.zip(other.coverage).is_some_and(|(own, other)| own.lacks_records_of(&other))
     }
 
-    /// Whether the other member has records or compacted messages that this one lacks. Never true in both directions: the
-    /// log counts first, because a master can copy compacted messages from its slaves.
+    /// Whether the other member has records or compacted messages that this one lacks. Never true in both directions:
+    /// the log counts first, because a master can copy compacted messages from its slaves.
     pub(crate) fn is_less_complete_than(&self, other: &Status) -> bool {
         let serves_more = self.missing.limits_service() && other.missing.allows_full_service() && !other.is_filling;
-        self.lacks_records_of(other) || serves_more && !other.lacks_records_of(self)
+        self.lacks_records_of(other) || (serves_more && !other.lacks_records_of(self))
     }
 
     pub(crate) fn space(&self) -> Option<Space> {
@@ -124,11 +126,11 @@ impl Status {
 /// Another member.
 #[derive(Debug, Default)]
 struct RemoteMember {
-    /// Its most recent status.
+    /// The member's most recent status.
     status: Option<Status>,
     silent_ticks: u32,
     is_gone: bool,
-    /// Its port accepts connections, but it has not responded: it is recovering its store, or is paused.
+    /// The member's port accepts connections, but it has not responded: it is recovering its store, or is paused.
     is_starting: bool,
 }
 
@@ -139,14 +141,14 @@ pub(crate) struct View {
     pub fenced: Epoch,
     /// The epoch that this member is handing over, or 0.
     pub handing_over: Epoch,
-    /// While it [is closing](View::is_closing): the host has written its last records.
+    /// While this member [is closing](View::is_closing): the host has written its last records.
     pub is_drained: bool,
     /// The last epoch in which this member was allowed to serve as master.
     pub opened: Epoch,
-    /// The tick at which it last resigned because its confirm offset stopped advancing.
+    /// The tick at which this member last resigned because its confirm offset stopped advancing.
     pub stalled_at: Option<u64>,
     pub role: Role,
-    /// The epoch and the master of its last role.
+    /// The epoch and the master of this member's last role.
     last_role: Option<(Epoch, MemberId)>,
     /// Whether `preferredLeaderId` names this member.
     is_named_preferred: bool,
@@ -206,10 +208,12 @@ impl View {
         if self.ticks.is_multiple_of(CALM_TICKS) {
             self.failure_ticks = (self.failure_ticks - 1).max(FAILURE_TICKS_MIN);
         }
+
         for other in self.others.values_mut() {
             other.silent_ticks = other.silent_ticks.saturating_add(1);
             other.is_gone |= other.silent_ticks >= self.failure_ticks;
         }
+
         let is_usable = self.master().is_some_and(|master| master.has_majority);
         self.unusable_ticks =
             if is_usable || !self.me.has_majority { 0 } else { self.unusable_ticks.saturating_add(1) };
@@ -219,11 +223,14 @@ impl View {
     pub(crate) fn heard(&mut self, id: MemberId, status: Option<Status>) -> bool {
         self.learn(status.as_ref().and_then(|status| status.election));
         let Some(other) = self.others.get_mut(&id) else { return false };
+
         let is_same =
             other.status.as_ref().is_some_and(|old| status.as_ref().is_none_or(|new| new.process == old.process));
+        // The member was declared failed although it was alive, so the timeout is too short.
         if is_same && other.is_gone && other.silent_ticks <= FAILURE_TICKS_MAX {
             self.failure_ticks = (self.failure_ticks + 2).min(FAILURE_TICKS_MAX);
         }
+
         let has_changed = other.is_gone || status.is_some();
         *other = RemoteMember { status: status.or(other.status.take()), ..RemoteMember::default() };
         has_changed
@@ -231,12 +238,16 @@ impl View {
 
     /// Records that a member is certainly down.
     pub(crate) fn lost(&mut self, id: MemberId) {
-        self.others.entry(id).and_modify(|other| other.is_gone = true);
+        if let Some(other) = self.others.get_mut(&id) {
+            other.is_gone = true;
+        }
     }
 
     /// Notes whether a member's port holds a connection open without a response.
     pub(crate) fn set_starting(&mut self, id: MemberId, is_starting: bool) {
-        self.others.entry(id).and_modify(|other| other.is_starting = is_starting);
+        if let Some(other) = self.others.get_mut(&id) {
+            other.is_starting = is_starting;
+        }
     }
 
     /// Whether some member is running but cannot report on its store yet.
@@ -247,7 +258,8 @@ impl View {
     /// Records a committed election.
     pub(crate) fn learn(&mut self, election: Option<Election>) {
         if election.is_some_and(|election| election.epoch > self.me.epoch()) {
-            (self.me.election, self.unusable_ticks) = (election, 0);
+            self.me.election = election;
+            self.unusable_ticks = 0;
             self.designated_until = 0;
         }
     }
@@ -258,25 +270,32 @@ impl View {
         self.me.fence = self.me.fence.max(self.fenced).max(self.me.epoch());
         self.me.has_majority = self.voters().count() >= self.majority;
         self.me.wants_election = self.is_epoch_over() || self.unusable_ticks >= self.failure_ticks;
+
         let lacks_older = self.more_complete().next().is_some();
         self.me.missing = self.me.missing.with(Missing::OLDER_MESSAGES, lacks_older);
+
         // Learning of an election is not enough: the first attempt may only commit an earlier one.
         if self.me.has_joined && !self.me.wants_election {
             self.forced_until = 0;
         }
         self.me.forces_election = self.ticks < self.forced_until;
         self.me.is_designated = self.ticks < self.designated_until;
+
         let claims_role = self.is_named_preferred && !self.deletes_before_others();
         self.me.is_preferred = (claims_role || self.me.is_designated)
             && !lacks_older
             && !self.me.is_unlisted
             && self.me.space() != Some(Space::Exhausted)
             && self.stalled_at.is_none_or(|at| self.ticks >= at + STALL_PENALTY_TICKS);
+
         self.take_role(self.next_role().unwrap_or(Role::None));
+
         self.is_drained &= self.is_closing();
-        let may_go = self.is_drained || !self.is_closing();
-        let released = self.linked().filter(|status| status.is_leaving && may_go).map(|status| status.process);
-        self.me.released = Some(released.collect());
+        let mut released = Vec::new();
+        if self.is_drained || !self.is_closing() {
+            released.extend(self.linked().filter(|status| status.is_leaving).map(|status| status.process));
+        }
+        self.me.released = Some(released);
     }
 
     /// Whether this member is short of space, and has deleted unexpired files that another member still has. As master
@@ -291,9 +310,17 @@ impl View {
 
     /// Whether this member is the master, and planned stops are about to leave the group without one.
     pub(crate) fn is_closing(&self) -> bool {
-        let are_enough = |is: fn(&Status) -> bool| self.voters().filter(|status| is(status)).count() >= self.majority;
-        self.master().is_some_and(|master| master.process == self.me.process && master.has_majority)
-            && !are_enough(if self.me.is_leaving { Status::is_willing } else { |status| !status.is_leaving })
+        let is_master = self.master().is_some_and(|master| master.process == self.me.process && master.has_majority);
+        if !is_master {
+            return false;
+        }
+
+        let staying_count = if self.me.is_leaving {
+            self.voters().filter(|status| status.is_willing()).count()
+        } else {
+            self.voters().filter(|status| !status.is_leaving).count()
+        };
+        staying_count < self.majority
     }
 
     /// Whether this member waits to join only because its store is a copy, and a minority is absent.
@@ -315,16 +342,21 @@ impl View {
 
     fn take_role(&mut self, role: Role) {
         let (epoch, master) = match role {
-            Role::None => return self.role = role,
+            Role::None => {
+                self.role = role;
+                return;
+            }
             Role::Slave { epoch, master, .. } => (epoch, master),
             Role::Master { epoch, .. } => (epoch, self.me.process.id),
         };
+
         assert_eq!(self.fenced, epoch, "the role's epoch differs from the host's fence");
         let last = self.last_role.replace((epoch, master));
         assert!(
             last.is_none_or(|last| last.0 < epoch || last == (epoch, master)),
             "member {master} as master of epoch {epoch} cannot follow {last:?}"
         );
+
         if matches!(role, Role::Master { is_accepting: true, .. }) {
             self.opened = epoch;
         }
@@ -367,43 +399,60 @@ impl View {
         self.living().flat_map(|status| &status.hears).any(|heard| heard.id == me.id && *heard != me)
     }
 
-    /// Before this member's first role: a member whose log has no epochs and is longer than all that have. It has run as
-    /// a single broker since, and would lose the election to the older logs.
+    /// Before this member's first role: a member whose log has no epochs and is longer than all logs with epochs. That
+    /// member has run as a single broker since, and would lose the election to the older logs.
     pub(crate) fn member_ahead_of_group(&self) -> Option<MemberId> {
-        let all = || std::iter::once(&self.me).chain(self.living()).filter(|_| self.last_role.is_none());
-        let group_end = all().map(|it| it.log_at_start).filter(|log| log.epoch > 0).map(|log| log.end).max()?;
-        all().find(|it| it.log_at_start.epoch == 0 && it.log_at_start.end > group_end).map(|it| it.process.id)
+        if self.last_role.is_some() {
+            return None;
+        }
+
+        let members = || std::iter::once(&self.me).chain(self.living());
+        let logs_with_epochs = members().map(|status| status.log_at_start).filter(|log| log.epoch > 0);
+        let group_end = logs_with_epochs.map(|log| log.end).max()?;
+        let ahead = members().find(|status| status.log_at_start.epoch == 0 && status.log_at_start.end > group_end)?;
+        Some(ahead.process.id)
     }
 
-    /// The epoch to elect a master for, if a majority wants one. Concurrent attempts fence for the same epoch,
+    /// The epoch to elect a master for, if a majority wants an election. Concurrent attempts fence for the same epoch,
     /// so they do not undo each other's work.
     pub(crate) fn vacancy(&self) -> Option<Epoch> {
-        let epoch = self.me.epoch();
-        // A master that is linked with a minority only cannot detect by itself that it is unusable.
-        let is_stranded = |status: &Status| !status.has_majority && self.master() == Some(status);
-        let agrees = |status: &&Status| status.epoch() == epoch && (status.wants_election || is_stranded(status));
-        let is_wanted = self.me.wants_election
-            && self.voters().filter(agrees).count() >= self.majority
-            && self.member_ahead_of_group().is_none();
-        is_wanted.then(|| self.voters().map(|status| status.fence).fold(epoch.saturating_add(1), Epoch::max))
+        if !self.me.wants_election {
+            return None;
+        }
+        let agreeing_count = self.voters().filter(|status| self.agrees_to_election(status)).count();
+        if agreeing_count < self.majority || self.member_ahead_of_group().is_some() {
+            return None;
+        }
+
+        let next_epoch = self.me.epoch().saturating_add(1);
+        Some(self.voters().map(|status| status.fence).fold(next_epoch, Epoch::max))
     }
 
-    /// How many members are better placed to run an election than this one. A member that has started one comes first,
-    /// or it would lose its rank to any member that receives its Raft entries. The master comes last, because it is the
-    /// most likely to be down during an election.
+    fn agrees_to_election(&self, status: &Status) -> bool {
+        // A master that is linked with a minority only cannot detect by itself that it is unusable.
+        let is_stranded = !status.has_majority && self.master() == Some(status);
+        status.epoch() == self.me.epoch() && (status.wants_election || is_stranded)
+    }
+
+    /// How many members are better placed to run an election than this one. A member that has started an election comes
+    /// first, or it would lose its rank to any member that receives its Raft entries. The master comes last, because it
+    /// is the most likely to be down during an election.
     pub(crate) fn rank(&self) -> u32 {
-        let master = self.me.election.map(|election| election.master);
-        let key = |it: &Status| {
-            (
-                it.has_majority,
-                it.holds_election,
-                it.raft,
-                it.is_writable,
-                Some(it.process) != master,
-                Reverse(it.process.id),
-            )
-        };
-        self.voters().filter(|status| key(status) > key(&self.me)).count() as u32
+        let own = self.precedence(&self.me);
+        self.voters().filter(|status| self.precedence(status) > own).count() as u32
+    }
+
+    /// The member with the greatest value runs the election first.
+    fn precedence(&self, status: &Status) -> impl PartialOrd + use<> {
+        let is_master = self.me.election.is_some_and(|election| election.master == status.process);
+        (
+            status.has_majority,
+            status.holds_election,
+            status.raft,
+            status.is_writable,
+            !is_master,
+            Reverse(status.process.id),
+        )
     }
 
     fn living(&self) -> impl Iterator<Item = &Status> {
@@ -416,6 +465,7 @@ impl View {
             Some(other) => (other.status.as_ref(), other.is_gone),
             None => (Some(&self.me), false),
         };
+
         is_gone
             || status.is_some_and(|status| status.process != master || status.resigned >= epoch)
             || self.voters().any(|status| status.fence > epoch)
@@ -426,6 +476,7 @@ impl View {
         if !self.me.has_joined || self.fenced != epoch || self.me.fence != epoch {
             return None;
         }
+
         if master == self.me.process {
             let is_handing_over = self.handing_over == epoch || self.me.resigned == epoch || self.is_closing();
             // Consumers would skip the records that it lacks, so it only replicates the end of its log to a successor.
@@ -436,6 +487,7 @@ impl View {
                 is_handing_over: is_handing_over && !is_interim,
             });
         }
+
         match self.role {
             // Late heartbeats are no reason to close the log stream.
             Role::Slave { epoch: followed, .. } if followed == epoch => Some(self.role.clone()),

@@ -12,6 +12,7 @@ impl Missing {
         let has_flag = request.fields.get(ReplicaReport::LACKS_COMPACTED_FIELD) == Some("true");
         // RocketMQ, and RaptorMQ before 0.4.0, report neither this minimum nor what they lack.
         let is_unreported = condition.sync_state_size_min == 0;
+
         Missing::of_condition(condition).with(Missing::BEFORE_LOG, has_flag).with(Missing::UNREPORTED, is_unreported)
     }
 
@@ -28,8 +29,8 @@ impl Missing {
         if self.limits_service() { heartbeat.field(ReplicaReport::LACKS_COMPACTED_FIELD, "true") } else { heartbeat }
     }
 
-    /// `condition` is the host's. Call this after [`Host::replica`], because a host that skips a part of the log lacks
-    /// more before it stops filling.
+    /// What a host with this condition lacks. Call this after [`Host::replica`], because a host that skips a part of
+    /// the log lacks more before it stops filling.
     pub(crate) fn of_host(host: &dyn Host, condition: &Condition) -> Missing {
         Missing::of_condition(condition).with(Missing::BEFORE_LOG, host.lacks_compacted())
     }

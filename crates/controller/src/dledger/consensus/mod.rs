@@ -32,10 +32,10 @@ openraft::declare_raft_types!(pub(crate) Types: D = Election, R = Option<Electio
 
 /// Agreement on elections. Its futures wait for as long as no majority responds, and may be cancelled.
 pub(crate) trait Consensus: Send + Sync {
-    /// Becomes the leader, unless it already is.
+    /// Becomes the leader, unless this member already leads.
     fn lead(&self) -> BoxFuture<'_, io::Result<()>>;
 
-    /// Commits a proposal as the leader; returns the state after it.
+    /// Commits a proposal as the leader; returns the resulting state.
     fn propose(&self, election: Election) -> BoxFuture<'_, io::Result<Option<Election>>>;
 
     /// Handles a Raft request from another member.
@@ -65,6 +65,7 @@ pub(crate) async fn start(
         ..Config::default()
     };
     let config = Arc::new(config.validate().map_err(io::Error::other)?);
+
     let storage = Storage(persister);
     let raft =
         Raft::<Types, Storage>::new(me.into(), config, network::Peers(transport), storage.clone(), storage).await;
@@ -77,17 +78,17 @@ impl Consensus for Raft<Types, Storage> {
             let before = self.metrics().borrow_watched().clone();
             let term = before.current_term + u64::from(!before.state.is_leader());
             self.trigger().elect(false).await.map_err(io::Error::other)?;
-            // A leader waits until all its log is applied, so that proposals do not pile up in it.
+
+            // A leader waits until all its log is applied, so that proposals do not pile up in the log.
             let is_decided = move |now: &RaftMetrics<Types>| {
                 let is_behind = now.state.is_leader() && now.last_applied.index() < now.last_log_index;
                 now.current_term >= term && !now.state.is_candidate() && !is_behind
             };
             let after = self.wait(None).metrics(is_decided, "votes").await.map_err(io::Error::other)?;
-            if after.state.is_leader() {
-                Ok(())
-            } else {
-                Err(io::Error::other("another member became the Raft leader"))
+            if !after.state.is_leader() {
+                return Err(io::Error::other("another member became the Raft leader"));
             }
+            Ok(())
         })
     }
 

@@ -22,7 +22,7 @@ use crate::dledger::election::Election;
 use crate::dledger::state::Persister;
 use crate::{Group, MemberId};
 
-/// The end of a Raft log. No member votes for one whose log is shorter than its own.
+/// The end of a Raft log. No member votes for a candidate whose log is shorter than its own.
 pub(crate) type LogEnd = Option<LogIdOf<Types>>;
 
 pub(super) type Snapshot = SnapshotOf<Types, Option<Election>>;
@@ -64,7 +64,8 @@ impl RaftState {
         self.last_entry().max(self.applied.meta.last_log_id)
     }
 
-    /// The last election that was applied. A leader has applied all that were committed before it began to lead.
+    /// The last election that was applied. A leader has applied all elections that were committed before it began to
+    /// lead.
     pub(crate) fn election(&self) -> Option<Election> {
         self.applied.election
     }

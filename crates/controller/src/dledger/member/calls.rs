@@ -1,4 +1,4 @@
-//! Requests to other members. Each call has its own connection, so a slow or cancelled one does not delay others.
+//! Requests to other members. Each call has its own connection, so a slow or cancelled call does not delay others.
 
 use std::io;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::dledger::peer::{read_frame, write_frame};
 use crate::dledger::view::View;
 use crate::{BoxFuture, Connection, Epoch, MemberId};
 
-/// Covers the connection, its TLS handshake and its hello.
+/// The timeout for a connection, its TLS handshake and its hello.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that has been idle for longer is not reused, because a firewall may have dropped it.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -31,7 +31,7 @@ pub(super) enum Call {
     Raft(Box<RaftCall>),
 }
 
-/// An idle connection. Their number is bounded by the peak number of concurrent calls.
+/// An idle connection. The number of idle connections is bounded by the peak number of concurrent calls.
 pub(super) struct Idle {
     to: Process,
     since: Instant,
@@ -47,14 +47,17 @@ impl Shared {
                 // The peer counts as starting until its first heartbeat arrives.
                 self.view.change_quietly(|view| view.set_starting(to, true));
             }
+
             if let Some(tls) = self.tls.get() {
                 let negotiated = tls.connect(connection.into_socket()?, &peer.address).await;
                 connection = negotiated.map_err(Rejection::from_tls_error)?;
             }
-            hello::exchange(&self.options, self.log_file_bytes.get().copied(), &mut connection, Some((to, purpose)))
-                .await?;
+
+            let log_file_bytes = self.log_file_bytes.get().copied();
+            hello::exchange(&self.options, log_file_bytes, &mut connection, Some((to, purpose))).await?;
             Ok(connection)
         };
+
         timeout(DIAL_TIMEOUT, dialling).await.map_err(io::Error::from)?
     }
 
@@ -67,6 +70,7 @@ impl Shared {
         let process_of = |view: &View| view.link(to).map(|status| status.process);
         let process = self.view.read(process_of).ok_or(io::ErrorKind::NotConnected)?;
         let request = serde_json::to_vec(&call)?;
+
         let calling = async {
             // An idle connection may have been reset. Every call is idempotent.
             if let Some(connection) = self.take_idle(process)
@@ -74,13 +78,13 @@ impl Shared {
             {
                 return Ok(response);
             }
+
             let connection = self.dial(to, Purpose::Calls).await.map_err(io::Error::other)?;
             self.call_over(process, connection, &request).await
         };
-        self.view
-            .run_while(|view| process_of(view) == Some(process), calling)
-            .await
-            .ok_or(io::ErrorKind::NotConnected)?
+
+        let response = self.view.run_while(|view| process_of(view) == Some(process), calling).await;
+        response.ok_or(io::ErrorKind::NotConnected)?
     }
 
     async fn call_over(&self, to: Process, mut connection: Box<dyn Connection>, request: &[u8]) -> io::Result<Vec<u8>> {

@@ -1,18 +1,17 @@
 //! A master records how much of its log an absent member can have, so that the next election need not wait for it.
 //!
 //! Such a record must stay true through a crash. So the master stops admitting a member before it reads the end of its
-//! log, and admits it again only when the record is gone from the disk. A record says nothing about later epochs.
+//! log, and admits that member again only when the record is gone from the disk. A record says nothing about later
+//! epochs.
 
 use std::collections::{BTreeMap, BTreeSet};
-
-use raptormq_protocol::collections::CollectTree;
 
 use super::{Member, Node};
 use crate::dledger::election::Departures;
 use crate::dledger::view::View;
 use crate::{Epoch, MemberId, Position, Role};
 
-/// A slave's permission to copy the master's log. It must outlive the connection.
+/// A slave's permission to copy the master's log. The admission must outlive the connection.
 pub struct Admission {
     master: Member,
     slave: MemberId,
@@ -50,13 +49,18 @@ pub(super) async fn run(node: &Node) {
             view.admissions.barred.extend(&departed);
             departed
         });
+
         let end = node.host.replica().log.end;
         let earlier = shared.persister.with(|saved| saved.departures.clone());
-        let departure = |&(epoch, id): &(Epoch, MemberId)| {
-            let recorded = earlier.get(&id).filter(|log| log.epoch == epoch);
-            (id, recorded.copied().unwrap_or(Position { epoch, end }))
-        };
-        let departures: Departures = departed.iter().map(departure).collect_tree();
+        let mut departures = Departures::new();
+        for &(epoch, id) in &departed {
+            let log = match earlier.get(&id) {
+                Some(recorded) if recorded.epoch == epoch => *recorded,
+                _ => Position { epoch, end },
+            };
+            departures.insert(id, log);
+        }
+
         shared.persister.with(|saved| saved.departures.clone_from(&departures));
         shared.persister.save().await;
         shared.change(|view| {
@@ -70,15 +74,19 @@ pub(super) async fn run(node: &Node) {
 fn departed(node: &Node, view: &View) -> BTreeSet<(Epoch, MemberId)> {
     let Admissions { counts, barred } = &view.admissions;
     let epoch = match view.role {
-        // A write before that would delay the switch.
+        // A write before the master serves would delay the switch.
         Role::Master { epoch, .. } if view.me.served == epoch => epoch,
         _ => return barred.clone(),
     };
-    let has_departed = |id: &MemberId| {
-        let is_connected = counts.get(id).is_some_and(|count| *count > 0);
-        // The return of a member that sends need must not wait for the disk.
-        let is_dispensable = view.link(*id).is_none() && view.me.has_majority;
-        !is_connected && (is_dispensable || barred.contains(&(epoch, *id)))
-    };
-    node.group().others().map(|peer| peer.id).filter(has_departed).map(|id| (epoch, id)).collect_tree()
+
+    let mut departed = BTreeSet::new();
+    for peer in node.group().others() {
+        let is_connected = counts.get(&peer.id).is_some_and(|count| *count > 0);
+        // If sends need this member, its return must not wait for a write to the disk.
+        let is_dispensable = view.link(peer.id).is_none() && view.me.has_majority;
+        if !is_connected && (is_dispensable || barred.contains(&(epoch, peer.id))) {
+            departed.insert((epoch, peer.id));
+        }
+    }
+    departed
 }

@@ -1,7 +1,7 @@
 //! Runs elections: fences a majority, chooses among the fenced members, and commits the choice.
 //!
-//! Any member may run one, and several may do so concurrently. The best-ranked member starts immediately, and the
-//! others after a timeout. That timeout doubles with each failure, so a group converges however slow it is.
+//! Any member may run an election, and several may do so concurrently. The best-ranked member starts immediately, and
+//! the others after a timeout. That timeout doubles with each failure, so a group converges however slow it is.
 
 use std::io;
 use std::time::Duration;
@@ -26,38 +26,51 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(20);
 const CRASH_WAIT_TICKS: u64 = 100;
 
 pub(super) async fn run(node: &Node, consensus: &dyn Consensus) {
-    let (shared, mut round_timeout, mut last) = (&node.shared, ROUND_TIMEOUT.min, 0);
+    let shared = &node.shared;
+    let mut round_timeout = ROUND_TIMEOUT.min;
+    let mut last_epoch = 0;
     loop {
         let (epoch, voters) = shared.view.read(|view| (view.me.epoch(), voters(view)));
         let is_same = |view: &View| view.me.epoch() == epoch && self::voters(view) == voters;
-        if epoch != last {
-            (round_timeout, last) = (ROUND_TIMEOUT.min, epoch);
+        if epoch != last_epoch {
+            round_timeout = ROUND_TIMEOUT.min;
+            last_epoch = epoch;
         }
-        let round = async {
-            shared.view.run_while(|view| view.vacancy().is_none(), prepare(node, consensus)).await;
-            let rank = shared.view.read(View::rank);
-            // This member starts after the timeout, or as soon as it ranks first.
-            let _ = timeout(round_timeout * rank, shared.view.until(|view| view.rank() == 0)).await;
-            match shared.view.read(View::vacancy).filter(|_| can_succeed(node)) {
-                Some(vacancy) => {
-                    shared.change(|view| view.me.holds_election = true);
-                    let held = timeout(2 * round_timeout, hold(node, consensus, vacancy)).await;
-                    if let Err(error) = held.map_err(io::Error::from).flatten() {
-                        tracing::info!(epoch = vacancy, %error, "election failed; retrying");
-                        round_timeout = ROUND_TIMEOUT.after(round_timeout);
-                        sleep(round_timeout / 50).await;
-                    }
-                }
-                None => sleep(TICK).await,
-            }
-        };
-        shared.view.run_while(is_same, round).await;
+
+        shared.view.run_while(is_same, run_round(node, consensus, &mut round_timeout)).await;
+
         // An attempt that was given up may have been committed all the same.
         let committed = shared.persister.with(|saved| saved.raft.election());
         node.refresh(|view| {
             view.me.holds_election = false;
             view.learn(committed);
         });
+    }
+}
+
+/// Waits for a vacancy and for this member's turn, and holds one election. A failure raises `round_timeout`.
+async fn run_round(node: &Node, consensus: &dyn Consensus, round_timeout: &mut Duration) {
+    let shared = &node.shared;
+    shared.view.run_while(|view| view.vacancy().is_none(), prepare(node, consensus)).await;
+
+    // This member starts after the timeout, or as soon as it ranks first.
+    let rank = shared.view.read(View::rank);
+    let _ = timeout(*round_timeout * rank, shared.view.until(|view| view.rank() == 0)).await;
+
+    let epoch = match shared.view.read(View::vacancy) {
+        Some(epoch) if can_succeed(node) => epoch,
+        _ => {
+            sleep(TICK).await;
+            return;
+        }
+    };
+
+    shared.change(|view| view.me.holds_election = true);
+    let held = timeout(*round_timeout * 2, hold(node, consensus, epoch)).await;
+    if let Err(error) = held.map_err(io::Error::from).flatten() {
+        tracing::info!(epoch, %error, "election failed; retrying");
+        *round_timeout = ROUND_TIMEOUT.after(*round_timeout);
+        sleep(*round_timeout / 50).await;
     }
 }
 
@@ -79,22 +92,28 @@ async fn prepare(node: &Node, consensus: &dyn Consensus) {
 /// Whether the connected members could elect anyone. If not, fencing them would only depose a master that may be alive.
 fn can_succeed(node: &Node) -> bool {
     let own = node.ballot();
-    let expected = |it: &Status| Ballot {
-        process: it.process,
-        is_filling: it.is_filling || it.has_crashed,
-        has_crashed: it.has_crashed,
-        is_unverified: false,
-        // Heartbeats do not say where the logs end.
-        log: Position { epoch: Epoch::MAX, end: 0 },
-        acknowledged_max: it.knows_acknowledged_max.then_some(Position::default()),
-        departures: it.departures.clone(),
-        ..own.clone()
-    };
-    let ballots: Vec<_> = node.shared.view.read(|view| view.voters().map(expected).collect());
+    let ballots: Vec<_> =
+        node.shared.view.read(|view| view.voters().map(|status| expected_ballot(status, &own)).collect());
     winner(node, &ballots).is_ok()
 }
 
-/// Only a guess until this member is the Raft leader, because it may not know of the last election before that.
+/// The most favorable ballot that a member with this status could send.
+fn expected_ballot(status: &Status, own: &Ballot) -> Ballot {
+    Ballot {
+        process: status.process,
+        is_filling: status.is_filling || status.has_crashed,
+        has_crashed: status.has_crashed,
+        is_unverified: false,
+        // Heartbeats do not say where the logs end.
+        log: Position { epoch: Epoch::MAX, end: 0 },
+        acknowledged_max: status.knows_acknowledged_max.then_some(Position::default()),
+        departures: status.departures.clone(),
+        ..own.clone()
+    }
+}
+
+/// The best member that has every acknowledged message. This is only a guess until this member is the Raft leader,
+/// because the member may not know of the last election before that.
 fn safe_choice<'a>(node: &Node, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
     let applied = node.shared.persister.with(|saved| saved.raft.election()).map_or(0, |election| election.epoch);
     let learned = node.shared.view.read(|view| view.me.epoch());
@@ -107,19 +126,26 @@ fn last_resort<'a>(node: &Node, ballots: &'a [Ballot]) -> Option<&'a Ballot> {
     if node.shared.view.read(|view| view.voters().any(|it| it.forces_election)) {
         return choose_longest(node.group(), ballots);
     }
+
     let has_waited = node.shared.view.read(|view| view.ticks >= CRASH_WAIT_TICKS && !view.is_anyone_starting());
-    choose_after_crashes(node.group(), ballots).filter(|_| has_waited)
+    if !has_waited {
+        return None;
+    }
+    choose_after_crashes(node.group(), ballots)
 }
 
 async fn hold(node: &Node, consensus: &dyn Consensus, epoch: Epoch) -> io::Result<()> {
-    // Set before any request is sent, so that a member that responds and is then emptied learns of this fence again.
+    // The fence is raised before any request is sent, so that a member that responds and is then emptied learns of this
+    // fence again.
     node.shared.change(|view| view.me.fence = view.me.fence.max(epoch));
     let (ballots, ()) = tokio::try_join!(biased; fence_voters(node, epoch), consensus.lead())?;
+
     // A leader that has been replaced may choose wrongly, but cannot commit that.
     let master = winner(node, &ballots)?;
     let group = node.group();
     let logs: Vec<_> = ballots.iter().map(|it| (group.name_of(it.process.id), it.log.epoch, it.log.end)).collect();
     tracing::info!(epoch, master = group.name_of(master.id), ?logs, "proposing a master");
+
     let proposal = Election { epoch, master, history: master.boot };
     let committed = consensus.propose(proposal).await?;
     node.refresh(|view| view.learn(committed));
@@ -139,8 +165,11 @@ async fn fence_voters(node: &Node, epoch: Epoch) -> io::Result<Vec<Ballot>> {
             Some(_) => ROUND_TIMEOUT.min / 2,
         };
         let Ok(Some(response)) = timeout(wait, requests.next()).await else { break };
-        ballots.extend(response);
+        if let Some(ballot) = response {
+            ballots.push(ballot);
+        }
     }
+
     winner(node, &ballots)?;
     Ok(ballots)
 }
@@ -160,5 +189,7 @@ async fn fence(node: &Node, id: MemberId, epoch: Epoch) -> Option<Ballot> {
     if id == node.group().me {
         return Some(node.fence(epoch).await);
     }
-    node.shared.request::<Ballot>(id, Call::Fence(epoch)).await.ok().filter(|ballot| ballot.process.id == id)
+
+    let ballot: Ballot = node.shared.request(id, Call::Fence(epoch)).await.ok()?;
+    (ballot.process.id == id).then_some(ballot)
 }

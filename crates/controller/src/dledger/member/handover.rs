@@ -1,7 +1,7 @@
 //! A master hands over its role: before a stop, when its disk is unusable, when it confirms nothing, or to a better
 //! member.
 //!
-//! It stops writing, lets the slaves catch up, and resigns. The election that follows is an ordinary one.
+//! The master stops writing, lets the slaves catch up, and resigns. The election that follows is an ordinary one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use crate::{Coverage, Epoch, Group, MemberId, Position, Role, Space};
 
 /// The time for the host's last appends, and again for the slaves to copy them.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The time for the last appends of a healthy master that is stopping. It has no second attempt, and the last consumer
-/// offsets are lost without them.
+/// The time for the last appends of a healthy master that is stopping. That master has no second attempt, and the last
+/// consumer offsets are lost without those appends.
 const STOP_DRAIN_TIMEOUT: Duration = Duration::from_millis(3500);
 /// How long a master serves before it looks for a better member, and the interval between checks.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -30,54 +30,77 @@ const INTERIM_TIMEOUT: Duration = Duration::from_secs(10);
 const UNLISTED_DELAY: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(node: &Node) {
-    let epoch_of = |view: &View| if let Role::Master { epoch, .. } = view.role { Some(epoch) } else { None };
     loop {
-        let epoch = node.shared.view.find(epoch_of).await;
-        node.shared.view.run_while(|view| epoch_of(view) == Some(epoch), hand_over(node, epoch)).await;
-        node.shared.view.until(|view| epoch_of(view) != Some(epoch)).await;
+        let epoch = node.shared.view.find(master_epoch).await;
+        node.shared.view.run_while(|view| master_epoch(view) == Some(epoch), hand_over(node, epoch)).await;
+        node.shared.view.until(|view| master_epoch(view) != Some(epoch)).await;
     }
 }
 
-async fn hand_over(node: &Node, epoch: Epoch) {
-    let majority = node.group().majority();
-    let must_go = |view: &View| (view.me.is_leaving || !view.me.is_writable) && successors(view).count() >= majority;
-    let serving = async {
-        if node.shared.view.run_while(|view| view.opened < epoch, pass_on_as_interim(node, epoch)).await != Some(true) {
-            tokio::select! {
-                biased;
-                () = drain_to_better(node, epoch) => {}
-                () = stall::watch(node) => {}
-            }
-        }
-    };
-    if node.shared.view.run_while(|view| !must_go(view), serving).await.is_none() {
-        tracing::info!(epoch, "handing over the master role: this broker is stopping or cannot write");
-        // If the slaves are too slow, the election still finds one with all that was acknowledged.
-        drain(node, epoch, &node.shared.view.read(|view| ids(successors(view)))).await;
+/// The epoch of which this member is the master.
+fn master_epoch(view: &View) -> Option<Epoch> {
+    match view.role {
+        Role::Master { epoch, .. } => Some(epoch),
+        _ => None,
     }
+}
+
+/// Waits for a reason to hand over, and then resigns the epoch.
+async fn hand_over(node: &Node, epoch: Epoch) {
+    let served = node.shared.view.run_while(|view| !must_go(node.group(), view), serve(node, epoch)).await;
+    if served.is_none() {
+        tracing::info!(epoch, "handing over the master role: this broker is stopping or cannot write");
+        // If the slaves are too slow, the election still finds a member with all that was acknowledged.
+        let wanted = node.shared.view.read(|view| ids(successors(view)));
+        drain(node, epoch, &wanted).await;
+    }
+
     node.shared.change(|view| view.me.resigned = epoch);
 }
 
+/// Whether the master is stopping or cannot write, and the other members can elect a successor.
+fn must_go(group: &Group, view: &View) -> bool {
+    (view.me.is_leaving || !view.me.is_writable) && successors(view).count() >= group.majority()
+}
+
+/// Returns when another member would be a better master.
+async fn serve(node: &Node, epoch: Epoch) {
+    let passed_on = node.shared.view.run_while(|view| view.opened < epoch, pass_on_as_interim(node, epoch)).await;
+    if passed_on == Some(true) {
+        return;
+    }
+
+    tokio::select! {
+        biased;
+        () = drain_to_better(node, epoch) => {}
+        () = stall::watch(node) => {}
+    }
+}
+
 /// An incomplete member is elected when it alone may have the last acknowledged records. It then serves no client, and
-/// lets a more complete member copy those records. Returns whether one has copied them; if not, this member serves as
-/// master after all.
+/// lets a more complete member copy those records. Returns whether such a member has copied them; if not, this member
+/// serves as master after all.
 async fn pass_on_as_interim(node: &Node, epoch: Epoch) -> bool {
     node.shared.view.until(|view| view.me.missing.favors_another()).await;
     tracing::info!(epoch, "elected without some unexpired records; only replicating the end of the log to a successor");
-    let (mut positions, mut progress_at) = (Positions::new(), Instant::now());
+
+    let mut positions = Positions::new();
+    let mut progress_at = Instant::now();
     while progress_at.elapsed() < INTERIM_TIMEOUT {
-        let (wanted, next_check) =
-            (node.shared.view.read(|view| ids(view.more_complete())), Instant::now() + CHECK_PERIOD);
+        let wanted = node.shared.view.read(|view| ids(view.more_complete()));
+        let next_check = Instant::now() + CHECK_PERIOD;
         // The host may not have begun the epoch yet.
         let log = Position { epoch, ..node.host.replica().log };
         if timeout_at(next_check, copied(node, &wanted, log)).await == Ok(true) {
             return true;
         }
+
         sleep_until(next_check).await;
         if progress::update(node, &wanted, &mut positions).await {
             progress_at = Instant::now();
         }
     }
+
     node.warn(
         "this broker serves as master although it lacks unexpired log files: the members that have them are not copying the \
          end of its log; see their warnings"
@@ -97,10 +120,12 @@ async fn drain_to_better(node: &Node, epoch: Epoch) {
         if timeout(CATCH_UP_TIMEOUT, copied(node, &wanted, node.host.replica().log)).await != Ok(true) {
             continue;
         }
+
         tracing::info!(epoch, "handing over the master role to a member {}", advantage.description());
         if drain(node, epoch, &wanted).await {
             return;
         }
+
         node.shared.change(|view| view.handing_over = 0);
         sleep(RETRY_DELAY).await;
     }
@@ -212,16 +237,19 @@ fn ids<'a>(members: impl Iterator<Item = &'a Status>) -> Vec<MemberId> {
 /// Stops appends, and returns whether the log was copied in time.
 async fn drain(node: &Node, epoch: Epoch, wanted: &[MemberId]) -> bool {
     node.shared.change(|view| view.handing_over = epoch);
+
     let is_planned_stop = node.shared.view.read(|view| view.me.is_leaving && view.me.is_writable);
     let limit = if is_planned_stop { STOP_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
     let is_drained = timeout(limit, node.host.drain()).await.is_ok();
     if !is_drained {
         tracing::warn!(epoch, "no majority confirmed the last consumer offsets within {limit:?}");
     }
-    timeout(DRAIN_TIMEOUT, copied(node, wanted, node.host.replica().log)).await == Ok(true) && is_drained
+
+    let is_copied = timeout(DRAIN_TIMEOUT, copied(node, wanted, node.host.replica().log)).await == Ok(true);
+    is_drained && is_copied
 }
 
-/// Waits until a majority, and one of `wanted`, has reached `log`. Returns false if they are down.
+/// Waits until a majority, and one of `wanted`, has reached `log`. Returns false if too many members are down.
 async fn copied(node: &Node, wanted: &[MemberId], log: Position) -> bool {
     let slaves: Vec<_> = node.group().others().map(|peer| peer.id).collect();
     let is_enough = |holders: &[MemberId]| {

@@ -29,6 +29,7 @@ pub(super) async fn tick(node: &Node) {
     loop {
         node.refresh(View::tick);
         node.shared.beat.notify_waiters();
+
         match node.shared.view.read(|view| problem(node.group(), view)) {
             None => problem_ticks = 0,
             Some(line) if problem_ticks == PROBLEM_TICKS => {
@@ -41,6 +42,7 @@ pub(super) async fn tick(node: &Node) {
     }
 }
 
+/// Why this member does not join its group, or why the group has no master.
 pub(super) fn problem(group: &Group, view: &View) -> Option<String> {
     if view.has_duplicate_id() {
         let me = group.name_of(group.me);
@@ -58,10 +60,16 @@ pub(super) fn problem(group: &Group, view: &View) -> Option<String> {
     if view.me.has_joined && !view.me.wants_election && view.master().is_some_and(|master| master.has_majority) {
         return None;
     }
+
+    Some(format!("no master is available in the group {}: {}", group.name, why_no_master(group, view)))
+}
+
+fn why_no_master(group: &Group, view: &View) -> String {
     let missing = group.names(|id| view.link(id).is_none());
     let filling = group.names(|id| view.link(id).is_some_and(|status| status.is_filling || !status.has_joined));
     let crashed = group.names(|id| view.link(id).is_some_and(|status| status.has_crashed));
-    let reason = if let Some(ahead) = view.member_ahead_of_group() {
+
+    if let Some(ahead) = view.member_ahead_of_group() {
         format!(
             "{} has a longer log from outside the group; to keep its messages, stop the other members and empty their \
              stores, or else stop it and move its store away",
@@ -90,8 +98,7 @@ pub(super) fn problem(group: &Group, view: &View) -> Option<String> {
             "a new, copied, emptied or damaged store ({filling}) counts only when all members are connected; start or reconnect \
              {missing}"
         )
-    };
-    Some(format!("no master is available in the group {}: {reason}", group.name))
+    }
 }
 
 /// Sends this member's heartbeats over a connection.
@@ -100,10 +107,14 @@ pub(super) async fn send(node: &Node, mut connection: Box<dyn Connection>) -> io
     let mut sent = None;
     loop {
         let beat = node.shared.beat.notified();
-        let frame = match node.shared.view.read(|view| (sent.as_ref() != Some(&view.me)).then(|| view.me.clone())) {
+        let changed =
+            node.shared.view.read(|view| if sent.as_ref() == Some(&view.me) { None } else { Some(view.me.clone()) });
+        // An empty frame says that the status is unchanged.
+        let frame = match changed {
             Some(status) => serde_json::to_vec(sent.insert(status))?,
             None => Vec::new(),
         };
+
         timeout(DIAL_TIMEOUT, write_frame(&mut connection, &frame)).await??;
         beat.await;
     }
@@ -111,14 +122,18 @@ pub(super) async fn send(node: &Node, mut connection: Box<dyn Connection>) -> io
 
 /// Receives a member's heartbeats, and reconnects whenever needed.
 pub(super) async fn listen(node: &Node, peer: &Peer) {
-    let (mut backoff, mut foreign_count) = (BACKOFF.min, 0_u64);
+    let mut backoff = BACKOFF.min;
+    let mut foreign_count = 0_u64;
     loop {
-        let (began, greeted) = (Instant::now(), node.greeted.notified());
+        let began = Instant::now();
+        let greeted = node.greeted.notified();
         let Err(end) = receive(node, peer).await;
+
         foreign_count = if matches!(end, Rejection::Foreign) { foreign_count + 1 } else { 0 };
         if !matches!(&end, Rejection::Io(error) if error.kind() == io::ErrorKind::TimedOut) {
             node.shared.change(|view| view.set_starting(peer.id, false));
         }
+
         match end {
             Rejection::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 node.shared.change(|view| view.lost(peer.id));
@@ -131,6 +146,7 @@ pub(super) async fn listen(node: &Node, peer: &Peer) {
                 sleep(BACKOFF.max).await;
             }
         }
+
         backoff = if began.elapsed() > BACKOFF.max { BACKOFF.min } else { BACKOFF.after(backoff) };
         // An incoming connection ends the delay early.
         let _ = timeout(backoff, greeted).await;
@@ -150,9 +166,11 @@ async fn receive(node: &Node, peer: &Peer) -> Result<Infallible, Rejection> {
     if node.shared.tls.get().is_some() {
         tracing::info!(member = peer.name, tls = connection.is_encrypted(), "connected to a member");
     }
+
     loop {
         let frame = timeout(SILENCE_MAX, read_frame(&mut connection)).await.map_err(io::Error::from)??;
-        let status = (!frame.is_empty()).then(|| check(node, peer, &frame)).transpose()?;
+        let status = if frame.is_empty() { None } else { Some(check(node, peer, &frame)?) };
+
         let has_changed = node.shared.view.change_quietly(|view| view.heard(peer.id, status));
         if has_changed {
             node.shared.change(|_| {});
@@ -160,19 +178,24 @@ async fn receive(node: &Node, peer: &Peer) -> Result<Infallible, Rejection> {
     }
 }
 
+/// Parses a status, and checks that it comes from this peer and from this group.
 fn check(node: &Node, peer: &Peer, frame: &[u8]) -> Result<Status, Rejection> {
     let status: Status = serde_json::from_slice(frame).map_err(|_| Rejection::Foreign)?;
-    match (status.election, node.shared.view.read(|view| view.me.election)) {
-        _ if status.process.id != peer.id => Err(Rejection::Foreign),
-        (Some(theirs), Some(ours)) if theirs.history != ours.history => {
-            node.shared.change(|view| {
-                view.lost(peer.id);
-                if status.has_majority && status.served == theirs.epoch {
-                    view.foreign_master_at = Some(view.ticks);
-                }
-            });
-            Err(Rejection::OtherHistory)
-        }
-        _ => Ok(status),
+    if status.process.id != peer.id {
+        return Err(Rejection::Foreign);
     }
+
+    if let Some(theirs) = status.election
+        && let Some(ours) = node.shared.view.read(|view| view.me.election)
+        && theirs.history != ours.history
+    {
+        node.shared.change(|view| {
+            view.lost(peer.id);
+            if status.has_majority && status.served == theirs.epoch {
+                view.foreign_master_at = Some(view.ticks);
+            }
+        });
+        return Err(Rejection::OtherHistory);
+    }
+    Ok(status)
 }

@@ -1,14 +1,15 @@
-//! Startup of a member without saved state. It cannot tell whether it is new or was emptied.
+//! Startup of a member without saved state. Such a member cannot tell whether it is new or was emptied.
 //!
 //! An emptied member has forgotten votes, Raft entries and fences that others count on. Each of them was a promise to
-//! some member, which has it too. So before it participates it queries *every* member that has ever joined, and adopts
-//! the highest vote, the longest Raft log and the highest fence. In a new group the same steps find nothing to adopt.
+//! some member, which has it too. So before the joining member participates, it queries *every* member that has ever
+//! joined, and adopts the highest vote, the longest Raft log and the highest fence. In a new group the same steps find
+//! nothing to adopt.
 //!
-//! Its log, if it has one, may be a backup, or come from a group with other members, whose majority had more. So it
-//! counts as filling, like an empty one.
+//! The member's log, if it has one, may be a backup, or come from a group with other members, whose majority had more.
+//! So it counts as filling, like an empty one.
 //!
-//! A member whose state comes from a copy of its file takes the same steps: it has forgotten all that followed the copy.
-//! An operator who knows that nothing did can let it join with a majority.
+//! A member whose state comes from a copy of its file takes the same steps: it has forgotten all that followed the
+//! copy. An operator who knows that nothing did can let it join with a majority.
 
 use std::collections::BTreeSet;
 
@@ -30,8 +31,8 @@ const WAIT_FOR_ALL_TICKS: u64 = 100;
 /// times during that period.
 const UNDISPUTED_TICKS: u64 = 7;
 
-/// How many epochs and Raft terms a copy skips if it joins without some member. Its original may have used the next ones
-/// with that member, whose log must not outrank the group's when it returns.
+/// How many epochs and Raft terms a copy skips if it joins without some member. Its original may have used the next
+/// ones with that member, whose log must not outrank the group's when it returns.
 const SKIPPED_COUNT: u16 = 10_000;
 
 /// The state that a member sends to one that is joining.
@@ -51,40 +52,57 @@ pub(super) async fn run(node: &Node) {
     if has_joined && !has_lost_fence && !is_copy {
         return;
     }
-    // It may have admitted those members again since.
+
+    // The recorded departures may be out of date: this member may have admitted those members again since.
     node.shared.persister.with(|saved| saved.departures.clear());
     node.shared.change(|view| {
         view.me.departures.clear();
         view.is_copy = is_copy && has_joined;
     });
-    let (present, responses) = loop {
-        let present = node.shared.view.find(|view| present(node, view)).await;
-        if let Some(responses) = gather(node, &present).await {
-            break (present, responses);
-        }
-        // Retry after the timeout, or as soon as a member connects or disconnects.
-        let _ = timeout(5 * TICK, node.shared.view.until(|view| view.linked().count() != present.len())).await;
-    };
+
+    let (present, responses) = query_group(node).await;
     if is_foreign(node, &present, &responses) {
         node.shared.change(|view| view.has_foreign_log = true);
         return std::future::pending().await;
     }
+
     if !node.host.replica().is_filling {
         node.retry_write(&|| node.host.mark_filling()).await;
     }
     node.shared.change(|view| view.is_new = !has_joined);
+    adopt_promises(node, present, responses).await;
+}
+
+/// Waits until enough members have responded. Returns those members and their responses.
+async fn query_group(node: &Node) -> (BTreeSet<MemberId>, Vec<JoinResponse>) {
+    loop {
+        let present = node.shared.view.find(|view| present(node, view)).await;
+        if let Some(responses) = gather(node, &present).await {
+            return (present, responses);
+        }
+
+        // Retry after the timeout, or as soon as a member connects or disconnects.
+        let _ = timeout(5 * TICK, node.shared.view.until(|view| view.linked().count() != present.len())).await;
+    }
+}
+
+/// Durably adopts the highest fence, the highest vote and the longest Raft log among the responses.
+async fn adopt_promises(node: &Node, present: BTreeSet<MemberId>, responses: Vec<JoinResponse>) {
     let was_forced = responses.iter().any(|join_response| !join_response.known.is_subset(&present));
     let highest = responses.iter().map(|join_response| join_response.fence).max().unwrap_or(0);
     let fence = if was_forced { highest.saturating_add(SKIPPED_COUNT.into()) } else { highest };
     if fence > 0 {
         node.fence_host(fence).await;
     }
+
     // Members that sent their own join request in the meantime have not been recorded yet.
     let met: Vec<_> = node.shared.view.read(|view| view.met().collect());
     node.shared.persister.with(|saved| {
         saved.is_copy = false;
         saved.known.extend(present.into_iter().chain(met));
-        responses.into_iter().for_each(|join_response| saved.raft.merge(join_response.raft));
+        for response in responses {
+            saved.raft.merge(response.raft);
+        }
         if was_forced {
             saved.raft.skip_terms(SKIPPED_COUNT.into(), node.group().me);
         }
@@ -92,18 +110,27 @@ pub(super) async fn run(node: &Node) {
     node.shared.persister.save().await;
 }
 
-/// Whether this log continues the running master's epoch beyond that master's own log. It then comes from another group,
-/// but would win the next election. A log of a later epoch cannot: its member may not begin the epoch of its own fence.
+/// Whether this log continues the running master's epoch beyond that master's own log. Such a log comes from another
+/// group, but would win the next election. A log of a later epoch cannot win: its member may not begin the epoch of its
+/// own fence.
 fn is_foreign(node: &Node, present: &BTreeSet<MemberId>, responses: &[JoinResponse]) -> bool {
     let own = node.host.replica().log;
     let master = node.shared.view.read(|view| Some(view.master().filter(|it| it.epoch() == own.epoch)?.process.id));
+
     let mut others = present.iter().filter(|id| **id != node.group().me).zip(responses);
     others.any(|(id, JoinResponse { log, .. })| Some(*id) == master && log.epoch == own.epoch && log.end < own.end)
 }
 
 /// Records that a member has joined.
 pub(super) async fn respond(node: &Node, from: MemberId) -> JoinResponse {
-    if node.shared.persister.with(|saved| !saved.known.is_empty() && saved.known.insert(from)) {
+    let is_new_member = node.shared.persister.with(|saved| {
+        // An empty set means that this member has not joined yet, so it must stay empty.
+        if saved.known.is_empty() {
+            return false;
+        }
+        saved.known.insert(from)
+    });
+    if is_new_member {
         node.shared.persister.save().await;
     }
     join_response(node)
@@ -140,12 +167,26 @@ fn has_data(view: &View) -> bool {
 /// The connected members, if they may be enough to join.
 fn present(node: &Node, view: &View) -> Option<BTreeSet<MemberId>> {
     let present: BTreeSet<_> = view.linked().map(|status| status.process.id).collect_tree();
-    let may_found = view.ticks >= view.disputed_at.unwrap_or(0) + UNDISPUTED_TICKS
-        && (present.len() == node.group().peers.len()
-            || view.ticks >= WAIT_FOR_ALL_TICKS && !view.is_anyone_starting());
+    if present.len() < node.group().majority() {
+        return None;
+    }
     let are_met_present = view.met().all(|id| present.contains(&id));
-    let is_enough = present.len() >= node.group().majority() && (are_met_present || is_forced(view));
-    (is_enough && (may_found || view.voters().next().is_some())).then_some(present)
+    if !are_met_present && !is_forced(view) {
+        return None;
+    }
+
+    let group_exists = view.voters().next().is_some();
+    if !group_exists && !may_create_group(node, view, present.len()) {
+        return None;
+    }
+    Some(present)
+}
+
+fn may_create_group(node: &Node, view: &View, present_count: usize) -> bool {
+    let is_undisputed = view.ticks >= view.disputed_at.unwrap_or(0) + UNDISPUTED_TICKS;
+    let are_all_present = present_count == node.group().peers.len();
+    let has_waited = view.ticks >= WAIT_FOR_ALL_TICKS && !view.is_anyone_starting();
+    is_undisputed && (are_all_present || has_waited)
 }
 
 /// The responses of all present members in their order, with this one's last. `None` if they show that an absent member
@@ -155,12 +196,17 @@ async fn gather(node: &Node, present: &BTreeSet<MemberId>) -> Option<Vec<JoinRes
     let requests: Vec<_> = others.map(|id| node.shared.request::<JoinResponse>(*id, Call::Join)).collect();
     let mut responses = timeout(IDLE_MAX, try_join_all(requests)).await.ok()?.ok()?;
     responses.push(join_response(node));
+    if present.len() == node.group().peers.len() || node.shared.view.read(is_forced) {
+        return Some(responses);
+    }
+
     // When existing stores are migrated into a new group, wait for every member: an absent one may have more data.
-    let is_migration = responses.iter().all(|join_response| join_response.known.is_empty())
-        && (node.shared.view.read(has_data)
-            || responses.iter().any(|join_response| join_response.log != Position::default()));
-    let is_complete = present.len() == node.group().peers.len()
-        || node.shared.view.read(is_forced)
-        || (!is_migration && responses.iter().all(|join_response| join_response.known.is_subset(present)));
-    is_complete.then_some(responses)
+    let is_new_group = responses.iter().all(|response| response.known.is_empty());
+    let has_log = responses.iter().any(|response| response.log != Position::default());
+    if is_new_group && (has_log || node.shared.view.read(has_data)) {
+        return None;
+    }
+
+    let are_known_present = responses.iter().all(|response| response.known.is_subset(present));
+    are_known_present.then_some(responses)
 }

@@ -52,9 +52,9 @@ pub struct Member(Arc<Shared>);
 
 /// What a member runs on. [`crate::Bound`] supplies the real one.
 pub struct Machine {
-    /// Its connections to the other members.
+    /// The connections to the other members.
     pub network: Arc<dyn Network>,
-    /// Where it saves its state.
+    /// Where the member saves its state.
     pub disk: Arc<dyn Disk>,
     /// The state that was last saved, if any.
     pub saved: Option<Vec<u8>>,
@@ -66,9 +66,11 @@ impl Member {
     /// Fails if the saved state is corrupt or belongs to another member.
     pub fn new(options: Options, machine: Machine) -> Result<Member, String> {
         let group = &options.group;
-        let saved = machine
-            .saved
-            .map_or_else(|| Ok(PersistentState::new(group)), |content| PersistentState::parse(group, &content))?;
+        let saved = match &machine.saved {
+            Some(content) => PersistentState::parse(group, content)?,
+            None => PersistentState::new(group),
+        };
+
         let me = Status {
             process: Process { id: group.me, boot: machine.boot },
             broker_address: options.broker_address.clone(),
@@ -101,18 +103,24 @@ impl Member {
 
     /// Participates in the group for as long as the future is polled. Must be called only once.
     pub fn run(&self, host: Arc<dyn Host>, listener: Box<dyn Listener>) -> BoxFuture<'static, ()> {
-        let (shared, greeted) = (self.0.clone(), Notify::new());
+        let shared = self.0.clone();
         if let Some(bytes) = host.log_file_bytes() {
             shared.log_file_bytes.get_or_init(|| bytes);
         }
+
         let log = host.replica().log;
         let has_data = host.expects_log() || log != Position::default();
-        shared.change(|view| (view.me.has_data, view.me.log_at_start) = (has_data, log));
-        let node = Node { shared, host, consensus: OnceLock::new(), greeted, warned: Mutex::default() };
+        shared.change(|view| {
+            view.me.has_data = has_data;
+            view.me.log_at_start = log;
+        });
+
+        let node = Node { shared, host, consensus: OnceLock::new(), greeted: Notify::new(), warned: Mutex::default() };
         Box::pin(async move {
             if let Some(line) = node.group().warning() {
                 node.warn(line);
             }
+
             let mut loops = FuturesUnordered::<BoxFuture<'_, ()>>::new();
             loops.push(Box::pin(heartbeats::tick(&node)));
             loops.push(Box::pin(node.participate()));
@@ -126,7 +134,7 @@ impl Member {
         })
     }
 
-    /// Its group.
+    /// The member's group.
     pub fn group(&self) -> &Group {
         &self.0.options.group
     }
@@ -156,16 +164,23 @@ impl Member {
     /// has the master's last records; at the latest after ten seconds.
     pub async fn leave(&self) {
         self.0.change(|view| view.me.is_leaving = true);
-        let is_replaced = |view: &View| {
-            view.voters().filter(|status| status.is_willing()).count() < self.group().majority()
-                || view.master().is_some_and(|master| !master.is_leaving && master.served == view.me.epoch())
-                    && view.role != Role::None
-        };
+
         let is_master = self.0.view.read(|view| view.master() == Some(&view.me));
-        let is_done = |view: &View| view.is_released() && (!is_master || is_replaced(view));
+        let is_done = |view: &View| view.is_released() && (!is_master || self.is_replaced(view));
         if timeout(LEAVE_TIMEOUT, self.0.view.until(is_done)).await.is_err() && is_master {
             tracing::warn!("no other member has taken over as master within {LEAVE_TIMEOUT:?}");
         }
+    }
+
+    /// Whether a successor serves, or too few members stay to elect one.
+    fn is_replaced(&self, view: &View) -> bool {
+        let willing_count = view.voters().filter(|status| status.is_willing()).count();
+        if willing_count < self.group().majority() {
+            return true;
+        }
+
+        let Some(master) = view.master() else { return false };
+        !master.is_leaving && master.served == view.me.epoch() && view.role != Role::None
     }
 
     /// Opens a connection that the other member passes to [`Host::accept`]. Waits until that member is reachable.
@@ -224,12 +239,14 @@ impl Shared {
             let before = view.me.clone();
             change(view);
             view.settle();
+
             // Under the lock, so that two threads cannot publish their roles in the wrong order.
             if *self.role.borrow() != view.role {
                 self.role.send_replace(view.role.clone());
             }
             view.me != before
         });
+
         if has_changed {
             self.beat.notify_waiters();
         }
@@ -254,16 +271,25 @@ impl Node {
 
     async fn participate(&self) {
         join::run(self).await;
-        let consensus = match consensus::start(self.group().me, self.shared.persister.clone(), self.shared.clone())
-            .await
-        {
+
+        let started = consensus::start(self.group().me, self.shared.persister.clone(), self.shared.clone()).await;
+        let consensus = match started {
             Ok(consensus) => &**self.consensus.get_or_init(|| consensus),
             Err(error) => {
-                return self.warn(format!("raptormq.group cannot be used: {error}; {}", crate::dledger::state::REMEDY));
+                self.warn(format!("raptormq.group cannot be used: {error}; {}", crate::dledger::state::REMEDY));
+                return;
             }
         };
         self.refresh(|view| view.me.has_joined = true);
-        tokio::join!(biased; self.apply_fences(), self.persist_history(), elections::run(self, consensus), handover::run(self), crate::refill::run(self));
+
+        tokio::join!(
+            biased;
+            self.apply_fences(),
+            self.persist_history(),
+            elections::run(self, consensus),
+            handover::run(self),
+            crate::refill::run(self),
+        );
     }
 
     /// Changes the view, and updates this member's own status in it.
@@ -272,10 +298,12 @@ impl Node {
         // new copy never looks complete.
         let coverage = self.host.coverage();
         let condition = self.host.condition();
-        let (replica, failure) = (self.host.replica(), self.shared.persister.failure());
+        let replica = self.host.replica();
+        let failure = self.shared.persister.failure();
         let missing = Missing::of_host(&*self.host, &condition);
         let knows_acknowledged_max = self.host.acknowledged_max().is_some();
         let raft = self.shared.persister.with(|saved| saved.raft.end());
+
         self.shared.change(|view| {
             view.me.raft = raft;
             view.me.fence = view.me.fence.max(replica.fence);
@@ -288,17 +316,19 @@ impl Node {
             view.me.is_writable = replica.is_writable && failure.is_none();
             change(view);
         });
+
         if let Some(failure) = failure {
             self.warn(format!("this broker cannot vote until it can write {failure}"));
         }
     }
 
     fn ballot(&self) -> Ballot {
-        // Read before the log, which is complete by the time this is cleared.
+        // This flag is read before the log, because the log is complete by the time the flag is cleared.
         let has_crashed = self.host.condition().has_crashed;
         let replica = self.host.replica();
         let acknowledged_max = self.host.acknowledged_max();
         let known = self.shared.persister.with(|saved| saved.known.clone());
+
         self.shared.view.read(|View { me, is_new, .. }| Ballot {
             process: me.process,
             log: replica.log,
@@ -344,8 +374,9 @@ impl Node {
 
     /// Saves which group of this name the member belongs to, once that is decided and the host has a fence.
     async fn persist_history(&self) {
-        let election = self.shared.view.find(|view| view.me.election.filter(|_| view.fenced > 0)).await;
-        if self.shared.persister.with(|saved| saved.election.replace(election)).is_none() {
+        let election = self.shared.view.find(|view| if view.fenced > 0 { view.me.election } else { None }).await;
+        let previous = self.shared.persister.with(|saved| saved.election.replace(election));
+        if previous.is_none() {
             self.shared.persister.save().await;
         }
     }
@@ -353,10 +384,12 @@ impl Node {
     fn warn(&self, line: String) {
         let mut warned = self.warned.lock();
         warned.retain(|(at, _)| at.elapsed() < WARNING_PERIOD);
-        if warned.len() < WARNINGS_MAX && warned.iter().all(|(_, message)| *message != line) {
-            warned.push((Instant::now(), line.clone()));
-            drop(warned);
-            self.host.warn(&line);
+        if warned.len() >= WARNINGS_MAX || warned.iter().any(|(_, message)| *message == line) {
+            return;
         }
+
+        warned.push((Instant::now(), line.clone()));
+        drop(warned);
+        self.host.warn(&line);
     }
 }

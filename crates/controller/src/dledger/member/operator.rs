@@ -2,7 +2,7 @@
 
 use super::{Member, heartbeats};
 
-/// For how many ticks a request holds: 20 s. It must not take effect much later, in another situation.
+/// For how many ticks a request holds: 20 s. A request must not take effect much later, in another situation.
 const REQUEST_TICKS: u64 = 200;
 
 /// Why the group has no master, or this member does not join it.
@@ -10,7 +10,7 @@ pub fn problem(member: &Member) -> Option<String> {
     member.0.view.read(|view| heartbeats::problem(member.group(), view))
 }
 
-/// Asks the master to hand over to this member, which it does once this one has caught up.
+/// Asks the master to hand over to this member. The master does so once this member has caught up.
 pub fn designate(member: &Member) {
     member.0.change(|view| view.designated_until = view.ticks + REQUEST_TICKS);
 }
@@ -21,18 +21,19 @@ pub fn awaits_absent_member(member: &Member) -> bool {
     member.0.view.read(|view| {
         let sure_count = view.voters().filter(|status| !status.is_filling && !status.has_crashed).count();
         let is_minority_absent = (group.majority()..group.peers.len()).contains(&view.voters().count());
-        view.is_waiting_copy() || view.me.has_joined && is_minority_absent && sure_count < group.majority()
+        view.is_waiting_copy() || (view.me.has_joined && is_minority_absent && sure_count < group.majority())
     })
 }
 
 /// Whether this member stays out because its log is from another group, while a master has a majority without it.
 pub fn is_foreign_to_master(member: &Member) -> bool {
     member.0.view.read(|view| {
-        view.has_foreign_master() || view.has_foreign_log && view.master().is_some_and(|master| master.has_majority)
+        view.has_foreign_master() || (view.has_foreign_log && view.master().is_some_and(|master| master.has_majority))
     })
 }
 
-/// Lets a copy join, and the next election choose the longest log of a majority, although an absent member may have more.
+/// Lets a member with a copied store join, and lets the next election choose the longest log of a majority, although an
+/// absent member may have more.
 pub fn force_election(member: &Member) {
     member.0.change(|view| view.forced_until = view.ticks + REQUEST_TICKS);
 }

@@ -24,8 +24,13 @@ pub(super) type Positions = BTreeMap<MemberId, Position>;
 /// Updates the positions of those members that respond in time. Returns whether any has changed.
 pub(super) async fn update(node: &Node, ids: &[MemberId], positions: &mut Positions) -> bool {
     let logs = join_all(ids.iter().map(|id| timeout(CATCH_UP_TIMEOUT, position(node, *id)))).await;
+
     let before = positions.clone();
-    positions.extend(ids.iter().zip(logs).filter_map(|(id, log)| Some((*id, log.ok()??))));
+    for (id, log) in ids.iter().zip(logs) {
+        if let Ok(Some(log)) = log {
+            positions.insert(*id, log);
+        }
+    }
     *positions != before
 }
 
@@ -39,7 +44,9 @@ pub(super) async fn reached_by(
     let mut waiting: FuturesUnordered<_> = ids.iter().map(|id| reached(node, *id, log)).collect();
     let mut holders = Vec::new();
     while let Some(holder) = waiting.next().await {
-        holders.extend(holder);
+        if let Some(id) = holder {
+            holders.push(id);
+        }
         if is_enough(&holders) {
             return true;
         }
@@ -55,5 +62,6 @@ async fn reached(node: &Node, id: MemberId, log: Position) -> Option<MemberId> {
 }
 
 async fn position(node: &Node, id: MemberId) -> Option<Position> {
-    Some(node.shared.request::<Ballot>(id, Call::Look).await.ok()?.log)
+    let ballot: Ballot = node.shared.request(id, Call::Look).await.ok()?;
+    Some(ballot.log)
 }

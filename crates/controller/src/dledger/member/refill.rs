@@ -4,7 +4,7 @@ use tokio::time::timeout;
 
 use super::Node;
 use super::progress::{CATCH_UP_TIMEOUT, reached_by};
-use crate::dledger::view::{Status, View};
+use crate::dledger::view::View;
 use crate::observed::Observed;
 use crate::{Coverage, Host, MemberId, Role, refill};
 
@@ -29,9 +29,15 @@ impl refill::Slave for Node {
     }
 
     fn source(view: &View) -> Option<Coverage> {
-        let master = view.master().filter(|_| matches!(view.role, Role::Slave { .. }) && !view.me.is_filling)?;
-        let is_better = view.me.lacks_records_of(master) && !master.missing.favors_another() && !master.is_leaving;
-        master.coverage.filter(|coverage| is_better && coverage.is_intact())
+        if !matches!(view.role, Role::Slave { .. }) || view.me.is_filling {
+            return None;
+        }
+
+        let master = view.master()?;
+        if !view.me.lacks_records_of(master) || master.missing.favors_another() || master.is_leaving {
+            return None;
+        }
+        master.coverage.filter(Coverage::is_intact)
     }
 
     fn announce(&self, wants_refill: bool) {
@@ -40,13 +46,15 @@ impl refill::Slave for Node {
 
     /// Whether a majority of the group, not counting this member, has all of its records and can confirm new ones.
     async fn is_dispensable(&self) -> bool {
-        let (before, log) = (self.shared.view.read(holders), self.host.replica().log);
+        let before = self.shared.view.read(holders);
+        let log = self.host.replica().log;
         let reached = reached_by(self, &before, log, |reached| reached.len() >= self.group().majority());
-        timeout(CATCH_UP_TIMEOUT, reached).await == Ok(true)
-            && self
-                .shared
-                .view
-                .read(|view| view.me.wants_refill && Self::source(view).is_some() && holders(view) == before)
+        if timeout(CATCH_UP_TIMEOUT, reached).await != Ok(true) {
+            return false;
+        }
+
+        // The group may have changed during the wait.
+        self.shared.view.read(|view| view.me.wants_refill && Self::source(view).is_some() && holders(view) == before)
     }
 
     fn warn(&self, line: String) {
@@ -54,11 +62,16 @@ impl refill::Slave for Node {
     }
 }
 
+/// The other members that keep their logs while this member refills.
 fn holders(view: &View) -> Vec<MemberId> {
     let me = view.me.process.id;
-    let stays = |status: &&Status| {
-        let goes_first = status.wants_refill && status.process.id < me;
-        status.process.id != me && status.is_willing() && !status.is_filling && !goes_first
-    };
-    view.voters().filter(stays).map(|status| status.process.id).collect()
+    let mut holders = Vec::new();
+    for status in view.voters() {
+        let id = status.process.id;
+        let refills_first = status.wants_refill && id < me;
+        if id != me && status.is_willing() && !status.is_filling && !refills_first {
+            holders.push(id);
+        }
+    }
+    holders
 }

@@ -14,7 +14,8 @@ use crate::dledger::peer::hello::{self, Purpose, Rejection};
 use crate::dledger::peer::{read_frame, write_frame};
 use crate::{Connection, Listener, MemberId};
 
-/// A connection without a hello is closed once this many newer ones have arrived, so idle ones cannot lock out members.
+/// A connection without a hello is closed once this many newer ones have arrived, so idle connections cannot lock out
+/// members.
 const UNAUTHENTICATED_MAX: usize = 128;
 /// The limit on served connections, per member of the group. A member needs about four.
 const CONNECTIONS_MAX: usize = 64;
@@ -26,8 +27,10 @@ struct Inbound {
 }
 
 pub(super) async fn run(node: &Node, mut listener: Box<dyn Listener>) {
-    let (mut greeting, mut serving) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut greeting = FuturesUnordered::new();
+    let mut serving = FuturesUnordered::new();
     let mut latest = VecDeque::<AbortHandle>::new();
+
     loop {
         tokio::select! {
             biased;
@@ -61,17 +64,12 @@ async fn greet(node: &Node, mut connection: Box<dyn Connection>) -> Option<Inbou
             hello::exchange(&shared.options, shared.log_file_bytes.get().copied(), &mut connection, None).await?;
         Ok((hello, connection))
     };
+
     match timeout(DIAL_TIMEOUT, greeting).await.ok()? {
         Ok((hello, connection)) => {
-            let (theirs, ours) = (hello::escaped(&hello.broker_name), &shared.options.broker_name);
-            if hello.broker_name != *ours {
-                node.warn(format!(
-                    "{} has brokerName={theirs}, but this broker has brokerName={ours}; clients find queues and offsets \
-                     by that name, so they see another broker after each switch. Set the same value on all members",
-                    node.group().name_of(hello.id)
-                ));
-            }
-            Some(Inbound { id: hello.id, purpose: hello.wants?.1, connection })
+            check_broker_name(node, hello.id, &hello.broker_name);
+            let (_, purpose) = hello.wants?;
+            Some(Inbound { id: hello.id, purpose, connection })
         }
         // Health checks connect and close.
         Err(Rejection::Io(_) | Rejection::Foreign) => None,
@@ -80,6 +78,21 @@ async fn greet(node: &Node, mut connection: Box<dyn Connection>) -> Option<Inbou
             None
         }
     }
+}
+
+/// Warns if another member has a different `brokerName`.
+fn check_broker_name(node: &Node, member: MemberId, broker_name: &str) {
+    let ours = &node.shared.options.broker_name;
+    if broker_name == ours {
+        return;
+    }
+
+    let theirs = hello::escaped(broker_name);
+    node.warn(format!(
+        "{} has brokerName={theirs}, but this broker has brokerName={ours}; clients find queues and offsets by that \
+         name, so they see another broker after each switch. Set the same value on all members",
+        node.group().name_of(member)
+    ));
 }
 
 async fn serve(node: &Node, inbound: Inbound) -> io::Result<()> {
@@ -91,7 +104,9 @@ async fn serve(node: &Node, inbound: Inbound) -> io::Result<()> {
             Ok(())
         }
         Purpose::Calls => loop {
-            let call = serde_json::from_slice(&timeout(2 * IDLE_MAX, read_frame(&mut connection)).await??)?;
+            let frame = timeout(2 * IDLE_MAX, read_frame(&mut connection)).await??;
+            let call = serde_json::from_slice(&frame)?;
+
             let response = tokio::select! {
                 biased;
                 response = respond(node, id, call) => response?,

@@ -18,10 +18,11 @@ pub(super) async fn watch(node: &Node) {
     loop {
         let before = unconfirmed_from(node);
         sleep(PERIOD).await;
-        if let Some(confirmed) = unconfirmed_from(node).filter(|now| before == Some(*now))
-            && is_stalled_at(node, confirmed).await
-        {
-            return node.shared.change(|view| view.stalled_at = Some(view.ticks));
+
+        let Some(confirmed) = unconfirmed_from(node) else { continue };
+        if before == Some(confirmed) && is_stalled_at(node, confirmed).await {
+            node.shared.change(|view| view.stalled_at = Some(view.ticks));
+            return;
         }
     }
 }
@@ -31,10 +32,15 @@ fn unconfirmed_from(node: &Node) -> Option<i64> {
     node.host.confirm_offset().filter(|confirmed| *confirmed < node.host.replica().log.end)
 }
 
-/// Returns false as soon as the confirm offset advances. A slave's initial copy also holds it back, but is not a stall.
+/// Returns false as soon as the confirm offset advances. A slave's initial copy also holds that offset back, but is not
+/// a stall.
 async fn is_stalled_at(node: &Node, confirmed: i64) -> bool {
-    let (group, target) = (node.group(), node.host.replica().log);
-    let (mut positions, mut checks, mut idle_checks) = (Positions::new(), 0, 0);
+    let group = node.group();
+    let target = node.host.replica().log;
+    let mut positions = Positions::new();
+    let mut checks = 0;
+    let mut idle_checks = 0;
+
     loop {
         let is_behind = |id| id != group.me && positions.get(&id).is_none_or(|log| *log < target);
         let behind: Vec<_> = group.others().map(|peer| peer.id).filter(|id| is_behind(*id)).collect();
@@ -42,7 +48,9 @@ async fn is_stalled_at(node: &Node, confirmed: i64) -> bool {
         if unconfirmed_from(node) != Some(confirmed) {
             return false;
         }
-        (checks, idle_checks) = (checks + 1, if is_copying { 0 } else { idle_checks + 1 });
+
+        checks += 1;
+        idle_checks = if is_copying { 0 } else { idle_checks + 1 };
         if idle_checks >= STALLED_CHECKS {
             let can_hand_over = node.shared.view.read(|view| has_successor(view, group.majority()))
                 || blocks_full_group(node, confirmed, &positions);
@@ -66,12 +74,15 @@ async fn is_stalled_at(node: &Node, confirmed: i64) -> bool {
 
 /// Whether the others can elect a master among themselves that lacks nothing.
 fn has_successor(view: &View, majority: usize) -> bool {
-    let others = || view.voters().filter(|it| it.process != view.me.process && it.is_willing() && !it.is_filling);
-    others().count() >= majority && others().any(|status| !status.lacks_records_of(&view.me))
+    let others: Vec<_> = view
+        .voters()
+        .filter(|status| status.process != view.me.process && status.is_willing() && !status.is_filling)
+        .collect();
+    others.len() >= majority && others.iter().any(|status| !status.lacks_records_of(&view.me))
 }
 
-/// Whether this master cannot write and has never been confirmed, while a majority is stuck at one position. Their disks
-/// have no space for the end of its log, but one of them could serve consumers without that end.
+/// Whether this master cannot write and has never been confirmed, while a majority is stuck at one position. Their
+/// disks have no space for the end of its log, but one of them could serve consumers without that end.
 fn blocks_full_group(node: &Node, confirmed: i64, positions: &Positions) -> bool {
     if confirmed >= 0 || node.host.replica().is_writable {
         return false;

@@ -10,8 +10,10 @@ impl Bound {
     /// Whether [`Bound::new`] would accept `raptormq.group` in the store's root. Changes nothing and opens no port.
     pub fn check_file(group: &Group, root: &Path) -> Result<(), Error> {
         let path = root.join("raptormq.group");
-        let saved = file::read(&path)
-            .and_then(|content| content.map(|content| PersistentState::parse(group, &content)).transpose());
-        saved.map(drop).map_err(|reason| Error::File { path, reason })
+        let unusable = |reason| Error::File { path: path.clone(), reason };
+        if let Some(content) = file::read(&path).map_err(unusable)? {
+            PersistentState::parse(group, &content).map_err(unusable)?;
+        }
+        Ok(())
     }
 }

@@ -21,7 +21,7 @@ use crate::{BoxFuture, Disk, checksummed};
 
 /// The space for one copy. It fits several hundred Raft entries; about ten are retained.
 const COPY_BYTES: usize = 128 << 10;
-/// The space for the stamp, at the end of the second copy's.
+/// The space for the stamp, at the end of the space for the second copy.
 const STAMP_BYTES: usize = 128;
 const STAMP_AT: usize = 2 * COPY_BYTES - STAMP_BYTES;
 /// The capacity of the write queue. Further writers wait, in order.
@@ -55,9 +55,10 @@ impl Disk for Queue {
 impl Writer {
     pub(super) async fn run(mut self) {
         while let Some((content, done)) = self.writes.recv().await {
-            let named = |error| io::Error::other(format!("{}: {error}", self.path.display()));
+            let written = write(&self.path, &content)
+                .map_err(|error| io::Error::other(format!("{}: {error}", self.path.display())));
             // The caller may have been cancelled.
-            let _ = done.send(write(&self.path, &content).map_err(named));
+            let _ = done.send(written);
         }
     }
 }
@@ -74,10 +75,12 @@ pub(super) fn read(path: &Path) -> Result<Option<Vec<u8>>, String> {
     }
 }
 
-/// Whether the file was written as another file. False if that is unknown.
+/// Whether the file is a copy of the file that was stamped. False if that is unknown.
 pub(super) fn is_copy(path: &Path) -> bool {
-    let written = read_copies(path).ok().and_then(|bytes| Stamp::decode(&bytes));
-    written.zip(Stamp::of(path).ok()).is_some_and(|(written, own)| !written.is_same_file(own))
+    let Ok(bytes) = read_copies(path) else { return false };
+    let Some(written) = Stamp::decode(&bytes) else { return false };
+    let Ok(own) = Stamp::of(path) else { return false };
+    !written.is_same_file(own)
 }
 
 /// What distinguishes a file from its copies, and survives a rename, a change of owner and a remount.
@@ -91,8 +94,8 @@ struct Stamp {
 impl Stamp {
     fn of(path: &Path) -> io::Result<Stamp> {
         let metadata = path.metadata()?;
-        let created = creation_time(path);
-        Ok(Stamp { inode: metadata.ino(), created_ms: created.map(|it| it.as_millis() as u64).filter(|ms| *ms > 0) })
+        let created_ms = creation_time(path).map(|created| created.as_millis() as u64).filter(|ms| *ms > 0);
+        Ok(Stamp { inode: metadata.ino(), created_ms })
     }
 
     fn decode(file: &[u8]) -> Option<Stamp> {
@@ -101,7 +104,10 @@ impl Stamp {
 
     /// The time counts first: a restored file often gets the inode number of the one that it replaces.
     fn is_same_file(self, other: Stamp) -> bool {
-        self.created_ms.zip(other.created_ms).map_or(self.inode == other.inode, |(own, other)| own == other)
+        match (self.created_ms, other.created_ms) {
+            (Some(own_ms), Some(other_ms)) => own_ms == other_ms,
+            _ => self.inode == other.inode,
+        }
     }
 }
 
@@ -112,7 +118,11 @@ fn creation_time(path: &Path) -> Option<Duration> {
 
     let stat = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME).ok()?;
     let is_recorded = StatxFlags::from_bits_retain(stat.stx_mask).contains(StatxFlags::BTIME);
-    let seconds = u64::try_from(stat.stx_btime.tv_sec).ok().filter(|_| is_recorded)?;
+    if !is_recorded {
+        return None;
+    }
+
+    let seconds = u64::try_from(stat.stx_btime.tv_sec).ok()?;
     Some(Duration::new(seconds, stat.stx_btime.tv_nsec))
 }
 
@@ -132,19 +142,24 @@ fn write(path: &Path, content: &[u8]) -> io::Result<()> {
     if copy.len() > COPY_BYTES - STAMP_BYTES {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
+
     let old = match read_copies(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return create(path, copy).and_then(|()| stamp(path, None));
+            create(path, copy)?;
+            return stamp(path, None);
         }
         old => old?,
     };
+
     let file = File::options().write(true).open(path)?;
     // The copy that a start would read now is overwritten last.
-    for at in if checksummed::decode(&old).is_some() { [COPY_BYTES, 0] } else { [0, COPY_BYTES] } {
+    let positions = if checksummed::decode(&old).is_some() { [COPY_BYTES, 0] } else { [0, COPY_BYTES] };
+    for at in positions {
         file.write_all_at(&copy, at as u64)?;
         file.sync_data()?;
     }
-    // Last, because from now on only the content records that the file was a copy.
+
+    // The stamp is written last, because from now on only the content records that the file was a copy.
     stamp(path, Stamp::decode(&old))
 }
 
@@ -153,6 +168,7 @@ fn stamp(path: &Path, written: Option<Stamp>) -> io::Result<()> {
     if written == Some(own) {
         return Ok(());
     }
+
     let file = File::options().write(true).open(path)?;
     file.write_all_at(&checksummed::encode(&serde_json::to_vec(&own)?), STAMP_AT as u64)?;
     file.sync_data()
@@ -179,7 +195,9 @@ mod tests {
         let good = fs::read(&path).unwrap();
         let damaged = |offsets: &[usize]| {
             let mut bytes = good.clone();
-            offsets.iter().for_each(|at| bytes[*at] ^= 1);
+            for at in offsets {
+                bytes[*at] ^= 1;
+            }
             File::options().write(true).open(&path).unwrap().write_all_at(&bytes, 0).unwrap();
             read(&path)
         };

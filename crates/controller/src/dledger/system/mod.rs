@@ -18,12 +18,12 @@ pub struct Bound {
     writer: Writer,
 }
 
-/// A peer port that is opened before the store is recovered. The other members then see that this one is starting, and
-/// do not create a group without it.
+/// A peer port that is opened before the store is recovered. The other members then see that this member is starting,
+/// and do not create a group without it.
 pub struct PeerPort(std::net::TcpListener);
 
 impl PeerPort {
-    /// `None` if the port cannot be opened at once. [`Bound::new`] waits for it, and reports the cause.
+    /// `None` if the port cannot be opened at once. [`Bound::new`] waits for the port, and reports the cause.
     pub fn try_open(group: &Group) -> Option<PeerPort> {
         tcp::try_bind(group).map(PeerPort)
     }
@@ -41,6 +41,7 @@ impl Bound {
         let path = root.join("raptormq.group");
         let unusable = |reason| Error::File { path: path.clone(), reason };
         let saved = file::read(&path).map_err(unusable)?;
+
         let (disk, writer) = file::writer(path.clone());
         let network = Arc::new(tcp::Tcp(options.resolve));
         let machine = Machine { network, disk, saved, boot: u64::from_be_bytes(random()?) };
@@ -49,7 +50,11 @@ impl Bound {
             tracing::warn!("the store is a copy, and may be out of date; this member joins when all the others are up");
             member.set_copied();
         }
-        let listener = port.map_or_else(|| tcp::bind(member.group(), tcp::BIND_TIMEOUT), |port| Ok(port.0))?;
+
+        let listener = match port {
+            Some(PeerPort(listener)) => listener,
+            None => tcp::bind(member.group(), tcp::BIND_TIMEOUT)?,
+        };
         Ok(Bound { member, listener, writer })
     }
 
@@ -65,7 +70,7 @@ impl Bound {
         self.member.clone()
     }
 
-    /// Runs it on threads of its own, so that neither load nor a slow disk delays a heartbeat.
+    /// Runs the member on threads of its own, so that neither load nor a slow disk delays a heartbeat.
     pub fn start(self, host: Arc<dyn Host>) -> Result<Running, Error> {
         let Bound { member, listener, writer } = self;
         let mut running = Running::new();
