@@ -16,20 +16,22 @@ use crate::tables::merge::Base;
 
 /// The role that a broker takes.
 pub(crate) enum NextRole {
-    /// With a quorum if it was elected.
+    /// A master, with a quorum if it was elected.
     Master(Option<Arc<Quorum>>),
     /// A master that has no term until it has caught up with its bucket or its group.
     WaitingMaster,
     /// A slave that serves pops in place of its master.
     ActingMaster,
-    /// With its broker id.
+    /// A slave, with its broker id.
     Slave(i64),
 }
 
 /// Ends the current term, if there is one, and takes the `next` role.
 pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
     let Cluster { core, terms, .. } = cluster;
-    let (was_slave, old_id) = (core.is_slave(), core.role.broker_id());
+    let was_slave = core.is_slave();
+    let old_id = core.role.broker_id();
+
     match next {
         NextRole::Master(quorum) => {
             assert!(core.role.master.get().is_none(), "a master must be demoted before its next term");
@@ -66,6 +68,7 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
             }
         }
     }
+
     if core.role.broker_id() != old_id {
         if !core.role.is_elected() {
             core.members.set_own_id(core.role.broker_id());
@@ -80,18 +83,28 @@ fn may_lack_consumed(core: &Core) -> bool {
     record.is_follower || record.is_copy || (record.has_crashed && !core.identity.is_sync_flush)
 }
 
-/// Adds a configured master's term to its history. A broker that no other can find needs none.
+/// Adds a configured master's term to its history. A broker that no other broker can find needs no history.
 fn record_term(cluster: &Cluster) {
     let core = &*cluster.core;
-    let (settings, record) = (core.settings(), core.lineage.snapshot(&core.store));
+    let settings = core.settings();
+    let record = core.lineage.snapshot(&core.store);
     if record.history.terms.is_empty() && !cluster.registrar.has_name_servers() {
         return;
     }
-    let warn = |error: &std::io::Error| tracing::warn!(%error, "cannot record the tables with which this term begins");
-    let has_base = record.is_follower && Base::save(cluster.tables()).inspect_err(warn).is_ok();
+
+    let has_base = record.is_follower && save_base(cluster);
     let is_sync = SyncRule::of(&settings).is_some();
     let is_forced = cluster.configured.end_wait();
     core.lineage.begin(&settings, &core.store, NewTerm { is_sync, is_forced, has_base });
+}
+
+/// Saves the tables with which a term begins. Returns whether that has succeeded.
+fn save_base(cluster: &Cluster) -> bool {
+    if let Err(error) = Base::save(cluster.tables()) {
+        tracing::warn!(%error, "cannot record the tables with which this term begins");
+        return false;
+    }
+    true
 }
 
 /// Makes a slave the acting master whenever its group has no better one, until the future is dropped.
@@ -100,11 +113,15 @@ pub(super) async fn act_for_master(cluster: Arc<Cluster>) {
     while core.settings().broker.enable_slave_acting_master {
         let pops = cluster.pops.current.get();
         let acts = core.members.is_acting_master() && !core.role.has_diverged();
-        match (pops.inspect(|pops| acting_master::store_offsets(pops)), acts) {
-            (None, true) => transition(&cluster, NextRole::ActingMaster),
-            (Some(_), false) => transition(&cluster, NextRole::Slave(core.role.broker_id())),
-            _ => {}
+        if let Some(pops) = pops {
+            acting_master::store_offsets(&pops);
+            if !acts {
+                transition(&cluster, NextRole::Slave(core.role.broker_id()));
+            }
+        } else if acts {
+            transition(&cluster, NextRole::ActingMaster);
         }
+
         tokio::time::sleep(acting_master::STEP_INTERVAL).await;
     }
 }
@@ -118,7 +135,7 @@ fn take_over(cluster: &Cluster) {
     cluster.core.persister.rules_changed();
 }
 
-/// Moves offsets back to the ends of their queues, because new messages will reuse the later ones.
+/// Moves offsets back to the ends of their queues, because new messages will reuse the later offsets.
 pub(super) fn clamp_offsets(cluster: &Cluster) {
     let core = &*cluster.core;
     core.offsets.clamp_to(|topic, id| core.store.max_possible_offset(topic, id));

@@ -1,5 +1,5 @@
-//! Finds out whether anybody needs the files that a slave has deleted before its master, as one with a smaller disk does.
-//! If not, the controllers can elect it without waiting for that master.
+//! Finds out whether anybody needs the files that a slave has deleted before its master, as a slave with a smaller disk
+//! does. If not, the controllers can elect that slave without waiting for that master.
 
 use std::collections::HashMap;
 use std::sync::atomic::Ordering;
@@ -27,6 +27,7 @@ pub(super) async fn watch(context: &Context) {
     let Some(controlled) = context.cluster.controlled() else { return };
     loop {
         tokio::time::sleep(2 * INTERVAL_SHORT).await;
+
         let log_start = context.cluster.core.store.log_min_offset();
         let is_consumed = controlled.agent.is_incomplete()
             && context.blocking(|context, _| Ok(is_consumed(&context.cluster))).await.unwrap_or(false);
@@ -34,19 +35,38 @@ pub(super) async fn watch(context: &Context) {
     }
 }
 
-/// Whether each queue that has lost messages has readers, and all are past them. Offsets do not tell that of lite topics,
-/// timer messages and pops, so nothing counts as consumed at a broker that has had any.
+/// Whether each queue that has lost messages has readers, and all those readers are past the lost messages. Offsets do
+/// not tell that of lite topics, timer messages and pops, so nothing counts as consumed at a broker that has had any.
 fn is_consumed(cluster: &Cluster) -> bool {
-    let (core, mut slowest) = (&*cluster.core, HashMap::<(String, i32), i64>::new());
+    let core = &*cluster.core;
+    if has_parents(core) || timer::queue_end(core) != 0 || !core.settings().store.timer_wheel_enable {
+        return false;
+    }
+
+    let slowest = slowest_offsets(cluster);
+    for queue in core.store.queues() {
+        let consumed = slowest.get(&(queue.topic.to_string(), queue.queue_id)).copied().unwrap_or(0);
+        if queue.topic != METADATA_TOPIC && consumed < queue.min_offset() {
+            return false;
+        }
+    }
+    true
+}
+
+/// The offset of each queue's slowest reader, by topic and queue id.
+fn slowest_offsets(cluster: &Cluster) -> HashMap<(String, i32), i64> {
+    let mut slowest = HashMap::<(String, i32), i64>::new();
     let mut note = |topic: &str, queue_id, offset: i64| {
-        slowest.entry((topic.to_owned(), queue_id)).and_modify(|least| *least = offset.min(*least)).or_insert(offset);
+        let least = slowest.entry((topic.to_owned(), queue_id)).or_insert(offset);
+        *least = offset.min(*least);
     };
-    core.offsets.for_each(|_, topic, queue_id, progress| note(topic, queue_id, progress.consumed().unwrap_or(0)));
-    cluster.deferred.schedule.progress().for_each(|(level, offset)| note(SCHEDULE_TOPIC, level - 1, offset));
-    !has_parents(core)
-        && timer::queue_end(core) == 0
-        && core.settings().store.timer_wheel_enable
-        && core.store.queues().iter().filter(|queue| queue.topic != METADATA_TOPIC).all(|queue| {
-            queue.min_offset() <= slowest.get(&(queue.topic.to_string(), queue.queue_id)).copied().unwrap_or(0)
-        })
+
+    cluster
+        .core
+        .offsets
+        .for_each(|_, topic, queue_id, progress| note(topic, queue_id, progress.consumed().unwrap_or(0)));
+    for (level, offset) in cluster.deferred.schedule.progress() {
+        note(SCHEDULE_TOPIC, level - 1, offset);
+    }
+    slowest
 }

@@ -44,10 +44,9 @@ pub(crate) fn check(settings: &BrokerSettings) -> Result<(), StartError> {
     if !broker.enable_controller_mode {
         return Ok(());
     }
-    check_addresses(settings)
-        .and_then(|()| {
-            agent::check_identity(&identity_path(settings), &broker.broker_cluster_name, &broker.broker_name)
-        })
+
+    check_addresses(settings).map_err(|error| start_error(settings, error))?;
+    agent::check_identity(&identity_path(settings), &broker.broker_cluster_name, &broker.broker_name)
         .map_err(|error| start_error(settings, error))
 }
 
@@ -59,7 +58,10 @@ pub(crate) fn check_addresses(settings: &BrokerSettings) -> Result<(), Error> {
 
 /// `storePathEpochFile`, if it is set.
 pub(crate) fn epoch_file(settings: &BrokerSettings) -> Option<&Path> {
-    Some(settings.store.store_path_epoch_file.trim()).filter(|path| !path.is_empty()).map(Path::new)
+    match settings.store.store_path_epoch_file.trim() {
+        "" => None,
+        path => Some(Path::new(path)),
+    }
 }
 
 fn identity_path(settings: &BrokerSettings) -> PathBuf {
@@ -84,6 +86,7 @@ pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), Sta
         election_priority: broker.broker_election_priority.try_into().unwrap_or(i32::MAX),
         is_learner: settings.store.async_learner,
     };
+
     let addresses = Arc::new(Mutex::new(broker.controller_addr.clone()));
     let current = {
         let addresses = Arc::clone(&addresses);
@@ -91,6 +94,7 @@ pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), Sta
     };
     let bound = BoundAgent::new(options, client::new(settings)?, current, broker.fetch_controller_addr_by_dns_lookup)
         .map_err(|error| start_error(settings, error))?;
+
     if let Some(path) = epoch_file(settings).filter(|path| path.is_dir()) {
         tracing::warn!(
             target: raptormq_config::TERMINAL,
@@ -103,14 +107,16 @@ pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), Sta
     rocketmq_store::await_imported_master(store, &*disk, root)
         .map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
     if was_rocketmq {
-        // It may have been the master itself since.
+        // RocketMQ may have run as the master on this store since the mark was set.
         master_state::mark(settings, &*disk, false).map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
     }
     let has_rocksdb_master = master_state::is_marked(settings, &*disk).into();
+
     let floor = Floor::open(disk, root, store).map_err(OpenError::from)?;
     if was_rocketmq {
         floor.raise_to_log_end(store).map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
     }
+
     let controlled = Controlled {
         agent: bound.agent(),
         addresses,
@@ -139,22 +145,30 @@ pub(super) async fn join(
         starts_at_last_file: store.sync_from_last_file,
         lag_max: Duration::from_millis(store.ha_max_time_slave_not_catchup),
     };
+
     let (host, replicating) = replicate_controlled(replica, Arc::new(bound.agent()), options, listeners);
     Ok((bound.start(host, defers_first_election)?, replicating))
 }
 
-/// Whether the group may have a master that does not use the controllers yet, running or not. That must be their first
-/// choice when it does, because it has the newest messages.
+/// Whether the group may have a master that does not use the controllers yet, running or not. That master must be their
+/// first choice once it joins them, because it has the newest messages.
 async fn defers_to_master(replica: &Replica) -> bool {
     let Replica { cluster, client, .. } = replica;
-    let (core, address) = (&cluster.core, cluster.registrar.broker_addr());
-    let (is_new, has_log) = (!identity_path(&core.settings()).exists(), core.store.log_max_offset() > 0);
+    let core = &cluster.core;
+    let address = cluster.registrar.broker_addr();
+    let is_new = !identity_path(&core.settings()).exists();
+    let has_log = core.store.log_max_offset() > 0;
     let was_slave = has_log && core.settings().store.broker_role == BrokerRole::Slave;
-    // A former master would have been elected at its first start. RocketMQ's samples make every broker a slave, so that
-    // key alone proves nothing.
-    if has_log && !is_new || was_slave && core.store.position().epoch == 0 && !wrote_last_record(core) {
+
+    // A former master would have been elected at its first start.
+    if has_log && !is_new {
         return true;
     }
+    // RocketMQ's samples make every broker a slave, so `brokerRole` alone proves nothing.
+    if was_slave && core.store.position().epoch == 0 && !wrote_last_record(core) {
+        return true;
+    }
+
     // A broker that the controllers know must not be delayed by a name server that is down.
     let timeout = if is_new { Duration::MAX } else { NAME_SERVER_TIMEOUT };
     match tokio::time::timeout(timeout, membership::members_of(cluster, client)).await {
@@ -166,23 +180,29 @@ async fn defers_to_master(replica: &Replica) -> bool {
 }
 
 fn wrote_last_record(core: &Core) -> bool {
-    let record = core.store.last_record_offset().and_then(|log_offset| core.store.local_record(log_offset).ok());
-    record.is_some_and(|record| RecordView::parse(&record).is_ok_and(|it| it.store_host == core.identity.store_host))
+    let Some(log_offset) = core.store.last_record_offset() else { return false };
+    let Ok(record) = core.store.local_record(log_offset) else { return false };
+    RecordView::parse(&record).is_ok_and(|view| view.store_host == core.identity.store_host)
 }
 
 impl ControlledHost for Replica {
     async fn locate_master(&self, epoch: Epoch, master_address: &str) -> io::Result<MasterEndpoint> {
         let (address, response) = master_address::ask(self, master_address).await?;
         if !response.is_success() {
-            let (code, remark) = (response.code, response.remark.unwrap_or_default());
+            let code = response.code;
+            let remark = response.remark.unwrap_or_default();
             return Err(io::Error::other(format!(
                 "the master rejected the request for its replication address with {code}: {remark}"
             )));
         }
+
         let header: ExchangeHAInfoResponseHeader<'_> = response.header().map_err(io::Error::other)?;
         let ha_address = header.master_ha_address.ok_or_else(|| io::Error::other("it is not the master yet"))?;
         let is_raptormq = response.fields.get(STREAM_FIELD) == Some("true");
-        if let Some((elected, controlled)) = self.cluster.elected.clone().zip(self.cluster.controlled()) {
+
+        if let Some(elected) = self.cluster.elected.clone()
+            && let Some(controlled) = self.cluster.controlled()
+        {
             if is_raptormq {
                 rocksdb_master::report(&self.cluster, false);
             } else {
@@ -193,6 +213,7 @@ impl ControlledHost for Replica {
                 }
                 rocketmq_master::prepare(&Context { cluster: Arc::clone(&self.cluster), elected }, epoch).await?;
             }
+
             self.cluster.registrar.set_master(&self.cluster.following, &address, "");
             controlled.master.send_replace(Some(LocatedMaster {
                 epoch,

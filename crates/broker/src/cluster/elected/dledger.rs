@@ -27,9 +27,13 @@ const OUTSIDER_PAUSE: Duration = Duration::from_secs(1);
 /// The group that the settings describe; `None` outside DLedger mode.
 pub(crate) fn group(settings: &BrokerSettings) -> Result<Option<Group>, StartError> {
     let store = &settings.store;
-    let parse =
-        || Group::parse(&store.dleger_group, &store.dleger_peers, &store.dleger_self_id, &store.preferred_leader_id);
-    store.enable_dleger_commit_log.then(parse).transpose().map_err(|error| start_error(settings, error))
+    if !store.enable_dleger_commit_log {
+        return Ok(None);
+    }
+
+    let parsed =
+        Group::parse(&store.dleger_group, &store.dleger_peers, &store.dleger_self_id, &store.preferred_leader_id);
+    parsed.map(Some).map_err(|error| start_error(settings, error))
 }
 
 /// Opens the peer port unless `port` is given, and restricts appends to master terms.
@@ -48,12 +52,11 @@ pub(crate) fn open(
     };
     let directory = Path::new(&settings.store.store_path_root_dir);
     let bound = Bound::with_port(options, directory, port).map_err(|error| start_error(settings, error))?;
+
     store.enable_epochs().map_err(OpenError::from)?;
     let floor = Floor::open(disk, directory, store).map_err(OpenError::from)?;
-    Ok((
-        Elected::new(settings, Arc::new(bound.member()), None, Some(bound.member()), floor)?,
-        Candidacy::Dledger(bound),
-    ))
+    let elected = Elected::new(settings, Arc::new(bound.member()), None, Some(bound.member()), floor)?;
+    Ok((elected, Candidacy::Dledger(bound)))
 }
 
 /// Starts the member's threads. Also returns the future that replicates the log.
@@ -61,10 +64,12 @@ pub(super) async fn join(
     replica: Arc<Replica>,
     mut bound: Bound,
 ) -> Result<(Running, impl Future<Output = ()>), Error> {
-    let (cluster, member) = (&replica.cluster, bound.member());
+    let cluster = &replica.cluster;
+    let member = bound.member();
     if let Some(tls) = cluster.ha_tls.clone() {
         bound = bound.with_tls(tls);
     }
+
     if cluster.core.store.epochs().is_empty() {
         outlast_other_master(cluster, &replica.client, member.group()).await;
     } else if let Some(successor) = successor(cluster, &replica.client, member.group()).await {
@@ -80,9 +85,11 @@ pub(super) async fn join(
         );
         return std::future::pending().await;
     }
+
     let reporting = report_registration(Arc::clone(cluster), member.clone());
     let (host, replicating) = replicate(replica, member);
-    Ok((bound.start(host)?, async move {
+    let running = bound.start(host)?;
+    Ok((running, async move {
         tokio::select! {
             biased;
             () = replicating => {}
@@ -101,8 +108,8 @@ async fn report_registration(cluster: Arc<Cluster>, member: Member) {
     }
 }
 
-/// Waits while a broker outside the group is the master for this broker name. The first epoch would replace it at the
-/// name servers and make its messages unreachable.
+/// Waits while a broker outside the group is the master for this broker name. The first epoch would replace that broker
+/// at the name servers and make its messages unreachable.
 async fn outlast_other_master(cluster: &Cluster, client: &Client, group: &Group) {
     let Some(other) = other_master(cluster, client, group).await else { return };
     tracing::warn!(
@@ -110,6 +117,7 @@ async fn outlast_other_master(cluster: &Cluster, client: &Client, group: &Group)
         "the master at {other} has the same brokerName and is not in this DLedger group; this broker waits until it has \
          stopped. Stop it, or choose another brokerName"
     );
+
     while other_master(cluster, client, group).await.is_some() {
         tokio::time::sleep(OUTSIDER_PAUSE).await;
     }

@@ -1,5 +1,6 @@
 //! Forwards master-only requests from the other members of a group to the master. Clients refresh their routes every 30
-//! s and use the former master until then, so it forwards their requests, and holds them briefly during a failover.
+//! s and use the former master until then, so that broker forwards their requests, and holds them briefly during a
+//! failover.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,38 +40,45 @@ pub(crate) fn is_for_master(core: &Core, code: i32) -> bool {
     core.role.is_elected() && FOR_MASTER.contains(&RequestCode(code))
 }
 
-/// Forwards a request that failed with [`not_master`](crate::base::failure::not_master). Returns `false` for any other failure.
+/// Forwards a request that failed with [`not_master`](crate::base::failure::not_master). Returns `false` for any other
+/// failure.
 #[cold]
 pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &Failure) -> bool {
-    let Some(elected) = cluster.elected.clone().filter(|_| failure.is_for_master) else { return false };
+    if !failure.is_for_master {
+        return false;
+    }
+    let Some(elected) = cluster.elected.clone() else { return false };
     let code = RequestCode(call.request.code);
+
     // These handlers check the sender's permissions themselves, and the master may have this broker on its white list.
     let is_checked_later = matches!(code, RequestCode::CONSUMER_SEND_MSG_BACK | RequestCode::END_TRANSACTION)
         || call.request.fields.iter().any(|(_, value)| value == TIMER_TOPIC);
     let signed = access::sign_for_forwarding(&cluster.core, call);
     let needs_check = is_checked_later && cluster.core.access.is_on;
     let is_allowed = !(cluster.core.limits.sends.is_full() || (needs_check && signed.is_none()));
+
     let bytes = call.request.body.len() + call.request.fields.iter().map(|(_, value)| value.len()).sum::<usize>();
     let capacity = Arc::clone(&elected.forwarder.capacity).try_acquire_many_owned(bytes.min(BYTES_MAX) as u32).ok();
-    let request = signed.unwrap_or_else(|| {
-        let request = Request::new(code).body(call.request.body.to_vec());
-        call.request.fields.iter().fold(request, |request, (key, value)| request.field(key, value))
-    });
-    let (responder, is_oneway, permit) =
-        (call.peer.responder(call.request), call.request.is_oneway(), cluster.core.limits.sends.acquire());
+    let request = signed.unwrap_or_else(|| copy_request(call));
+    let responder = call.peer.responder(call.request);
+    let is_oneway = call.request.is_oneway();
+    let permit = cluster.core.limits.sends.acquire();
     *elected.forwarder.last_request.lock() = Instant::now();
-    let (fallback_response, ignores_errors) =
-        (fallback_response(&cluster.core, call), send_back::ignores_errors(call.request));
-    let own_address = needs_check.then(|| cluster.registrar.broker_addr());
+
+    let fallback_response = fallback_response(&cluster.core, call);
+    let ignores_errors = send_back::ignores_errors(call.request);
+    let own_address = if needs_check { Some(cluster.registrar.broker_addr()) } else { None };
+
     tokio::task::spawn_local(async move {
         let master = if is_allowed && capacity.is_some() { elected.forwarder.master().await } else { None };
         // RocketMQ would check the permissions of this broker instead of the sender's.
-        let reply = match master
-            .filter(|master| !needs_check || own_address.as_ref() == Some(master) || elected.is_raptormq(master))
-        {
+        let master =
+            master.filter(|master| !needs_check || own_address.as_ref() == Some(master) || elected.is_raptormq(master));
+        let reply = match master {
             Some(master) => elected.forwarder.forward(master, request, is_oneway).await,
             None => None,
         };
+
         if let Some(response) = reply.filter(|reply| may_relay(code, reply.code)).or(fallback_response)
             && !(ignores_errors && send_back::is_temporary(response.code))
         {
@@ -79,6 +87,14 @@ pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &F
         drop((capacity, permit));
     });
     true
+}
+
+fn copy_request(call: Incoming<'_, '_>) -> Request {
+    let mut request = Request::new(RequestCode(call.request.code)).body(call.request.body.to_vec());
+    for (key, value) in call.request.fields.iter() {
+        request = request.field(key, value);
+    }
+    request
 }
 
 /// The response when the master cannot be reached. Clients treat any error from an offset query as "no offset" and skip
@@ -94,6 +110,7 @@ fn fallback_response(core: &Core, call: Incoming<'_, '_>) -> Option<Response> {
             response.field(name::MSG_REGION, &config.region_id).field(name::TRACE_ON, &config.trace_on.to_string()),
         );
     }
+
     let query: QueryConsumerOffsetRequestHeader<'_> = call.request.header().ok()?;
     // The offset in a static topic's queue may be at another broker.
     if core.topics.mappings.get(query.topic).is_some() {
@@ -115,10 +132,9 @@ pub(super) async fn linger(forwarder: &Forwarder, cluster: &Cluster, client: &Cl
     let millis = cluster.core.settings().store.forward_sends_on_stop_millis;
     tracing::info!(millis, "forwarding sends to the new master while producers still use this broker");
     *forwarder.last_request.lock() = Instant::now();
-    let is_used =
-        || forwarder.last_request.lock().elapsed() < QUIET || !cluster.consumers.clients.all_producers().is_empty();
+
     let lingering = async {
-        while is_used()
+        while is_used(forwarder, cluster)
             && let Some(master) = forwarder.master().await
             && master != cluster.registrar.broker_addr()
             && membership::is_alive(client, &master).await
@@ -126,9 +142,15 @@ pub(super) async fn linger(forwarder: &Forwarder, cluster: &Cluster, client: &Cl
             sleep(POLL_INTERVAL).await;
         }
     };
+
     // Whether or not this times out, wait for the requests in flight.
     let _ = timeout_at(Instant::now() + Duration::from_millis(millis), lingering).await;
     drop(forwarder.capacity.acquire_many(BYTES_MAX as u32).await);
+}
+
+/// Whether a request was forwarded recently, or a producer is still registered.
+fn is_used(forwarder: &Forwarder, cluster: &Cluster) -> bool {
+    forwarder.last_request.lock().elapsed() < QUIET || !cluster.consumers.clients.all_producers().is_empty()
 }
 
 #[cfg(test)]

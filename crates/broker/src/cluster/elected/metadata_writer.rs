@@ -49,20 +49,30 @@ async fn write(quorum: &Quorum, context: &Context, needs_sync: bool) -> io::Resu
     let follow_up_count = quorum.follow_ups.lock().len();
     let mut doomed = context.cluster.core.deletions.pending();
     write_changes(quorum, context).await?;
+
     while !doomed.is_empty() {
         let term = Arc::clone(&quorum.term);
         let deleting = context.blocking(move |Context { cluster, .. }, _| {
-            let rest = cluster.core.role.as_master(|| (!term.is_over()).then(|| delete_some(cluster.tables(), doomed)));
-            rest.flatten().unwrap_or_else(|| Err(io::Error::other("the master term has ended")))
+            let rest = cluster.core.role.as_master(|| {
+                if term.is_over() {
+                    return Err(term_ended());
+                }
+                delete_some(cluster.tables(), doomed)
+            });
+            rest.unwrap_or_else(|| Err(term_ended()))
         });
         doomed = deleting.await?;
         write_changes(quorum, context).await?;
     }
+
     if follow_up_count > 0 {
         let follow_ups: Vec<_> = quorum.follow_ups.lock().drain(..follow_up_count).collect();
-        follow_ups.into_iter().for_each(|change| change(&context.cluster.core));
+        for change in follow_ups {
+            change(&context.cluster.core);
+        }
         write_changes(quorum, context).await?;
     }
+
     if needs_sync {
         let syncing = context.blocking(|Context { cluster, .. }, _| {
             append_marker(&cluster.core, SYNC_QUEUE_ID).map_err(io::Error::other)?;
@@ -72,6 +82,10 @@ async fn write(quorum: &Quorum, context: &Context, needs_sync: bool) -> io::Resu
         until_confirmed(quorum, &context.cluster.core).await?;
     }
     Ok(())
+}
+
+fn term_ended() -> io::Error {
+    io::Error::other("the master term has ended")
 }
 
 /// Deletes at least one of the topics, and returns the others.
@@ -88,7 +102,8 @@ fn delete_some(state: State<'_>, mut topics: BTreeSet<String>) -> io::Result<BTr
 
 /// Appends the changed metadata and waits until a quorum has it.
 pub(super) async fn write_changes(quorum: &Quorum, context: &Context) -> io::Result<()> {
-    let (rules, term) = (context.cluster.core.persister.rules(), Arc::clone(&quorum.term));
+    let rules = context.cluster.core.persister.rules();
+    let term = Arc::clone(&quorum.term);
     context.blocking(move |context, journal| journal.write(context.cluster.tables(), &term)).await?;
     until_confirmed(quorum, &context.cluster.core).await?;
     quorum.confirm_rules(rules);

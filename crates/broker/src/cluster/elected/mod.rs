@@ -1,10 +1,10 @@
 //! The modes in which the master is elected, and acknowledges a write once a quorum has it.
 //!
-//! In [DLedger mode](dledger) the brokers of a group elect it; in [controller mode](controlled) the controllers do.
-//! From there on both are the same: `raptormq_replication` copies the log, and [`roles`] does the rest for each role.
-//! Responses wait for a [`quorum`](crate::core::quorum), and metadata travels in the log ([`crate::journal`],
-//! [`metadata_writer`]), unless the master is [RocketMQ's](rocketmq_master). Other members send requests on to the
-//! master ([`forwarding`]).
+//! In [DLedger mode](dledger) the brokers of a group elect the master; in [controller mode](controlled) the controllers
+//! do. From there on both modes are the same: `raptormq_replication` copies the log, and [`roles`] does the rest for
+//! each role. Responses wait for a [`quorum`](crate::core::quorum), and metadata travels in the log
+//! ([`crate::journal`], [`metadata_writer`]), unless the master is [RocketMQ's](rocketmq_master). Other members send
+//! requests on to the master ([`forwarding`]).
 
 pub(crate) mod consumed;
 mod context;
@@ -32,17 +32,19 @@ use crate::peers::elected::Elected;
 
 impl MemberHost for Replica {
     async fn drain(&self) {
-        if let Some(elected) = &self.cluster.elected
-            && let Some(quorum) = self.cluster.core.quorum.get()
-        {
-            elected.forwarder.hold_for_handover(self.cluster.controlled().is_some());
-            self.cluster.terms.drain();
-            // Only a new record shows that the members of an idle sync state set still respond. The caller waits for it.
-            if self.cluster.controlled().is_some() && self.cluster.core.slaves.sync_state_size() > 1 {
-                drop(Arc::clone(&quorum).confirm_term(&self.cluster.core));
-            }
-            quorum.has_metadata().await;
+        let Some(elected) = &self.cluster.elected else { return };
+        let Some(quorum) = self.cluster.core.quorum.get() else { return };
+        let is_controlled = self.cluster.controlled().is_some();
+
+        elected.forwarder.hold_for_handover(is_controlled);
+        self.cluster.terms.drain();
+
+        // Only a new record shows that the members of an idle sync state set still respond. The caller waits for that
+        // record to be confirmed.
+        if is_controlled && self.cluster.core.slaves.sync_state_size() > 1 {
+            drop(Arc::clone(&quorum).confirm_term(&self.cluster.core));
         }
+        quorum.has_metadata().await;
     }
 
     /// A member creates no topics before its group has a master, so any non-system topics were copied from an earlier
@@ -70,7 +72,9 @@ pub(super) async fn run(
     candidacy: Candidacy,
     listeners: Vec<TcpListener>,
 ) {
-    let (context, client) = (Context { cluster: Arc::clone(&replica.cluster), elected }, replica.client.clone());
+    let context = Context { cluster: Arc::clone(&replica.cluster), elected };
+    let client = replica.client.clone();
+
     let serving = async {
         match candidacy {
             Candidacy::Dledger(bound) => serve(&context, &client, dledger::join(replica, bound).await).await,
@@ -91,19 +95,24 @@ async fn serve(
     let (_running, replicating) = match joined {
         Ok(joined) => joined,
         Err(error) => {
-            return tracing::error!(target: raptormq_config::TERMINAL, "this broker cannot take part in elections: {error}");
+            tracing::error!(target: raptormq_config::TERMINAL, "this broker cannot take part in elections: {error}");
+            return;
         }
     };
+
+    context.elected.has_left.send_replace(false);
+    tokio::join!(biased; replicating, roles::run(context, client), leave_on_request(context, client));
+}
+
+/// Waits for a planned stop, hands over the master role, and forwards the last requests to the successor.
+async fn leave_on_request(context: &Context, client: &Client) {
     let Context { cluster, elected } = context;
-    elected.has_left.send_replace(false);
-    let leaving = async {
-        elected.is_leaving.notified().await;
-        let was_master = !cluster.core.is_slave();
-        elected.elector.leave().await;
-        if was_master {
-            forwarding::linger(&elected.forwarder, cluster, client).await;
-        }
-        elected.has_left.send_replace(true);
-    };
-    tokio::join!(biased; replicating, roles::run(context, client), leaving);
+    elected.is_leaving.notified().await;
+
+    let was_master = !cluster.core.is_slave();
+    elected.elector.leave().await;
+    if was_master {
+        forwarding::linger(&elected.forwarder, cluster, client).await;
+    }
+    elected.has_left.send_replace(true);
 }

@@ -31,12 +31,10 @@ pub(super) async fn prepare(context: &Context, epoch: Epoch) -> io::Result<()> {
 pub(super) async fn located(context: &Context, epoch: Epoch) {
     let Some(controlled) = &context.elected.controlled else { return std::future::pending().await };
     let mut masters = controlled.master.subscribe();
-    // The sender lives as long as `context`.
-    drop(
-        masters
-            .wait_for(|master| master.as_ref().is_some_and(|master| master.epoch == epoch && !master.is_raptormq))
-            .await,
-    );
+    let located =
+        masters.wait_for(|master| master.as_ref().is_some_and(|master| master.epoch == epoch && !master.is_raptormq));
+    // The wait cannot fail, because the sender lives as long as `context`.
+    drop(located.await);
 }
 
 /// Copies the master's tables until the future is dropped.

@@ -31,25 +31,14 @@ pub(super) async fn run(context: &Context, client: &Client) {
     let mut roles = elected.elector.role();
     loop {
         let role = roles.borrow_and_update().clone();
-        let is_over = |now: &Role| match (now, &role) {
-            (Role::Master { epoch, .. }, Role::Master { epoch: own, .. }) => epoch != own,
-            _ => *now != role,
-        };
-        let acting = async {
-            match &role {
-                Role::Master { epoch, .. } => lead(context, client, *epoch).await,
-                Role::Slave { epoch, master_address, .. } => follow(context, client, *epoch, master_address).await,
-                Role::None => {}
-            }
-            std::future::pending().await
-        };
         let continues = tokio::select! {
             biased;
-            next = roles.wait_for(is_over) => next.is_ok(),
-            () = acting => true,
+            next = roles.wait_for(|next| ends_role(&role, next)) => next.is_ok(),
+            () = act(context, client, &role) => true,
         };
+
         context.pause();
-        // The log may fit that of the next master.
+        // A log that has diverged from the last master's may match the next master's.
         cluster.configured.end_wait();
         if !cluster.core.is_slave() {
             context.demote();
@@ -58,6 +47,24 @@ pub(super) async fn run(context: &Context, client: &Client) {
             return;
         }
     }
+}
+
+/// A master keeps its role throughout its epoch, even while it accepts no sends.
+fn ends_role(current: &Role, next: &Role) -> bool {
+    match (current, next) {
+        (Role::Master { epoch, .. }, Role::Master { epoch: next_epoch, .. }) => epoch != next_epoch,
+        _ => current != next,
+    }
+}
+
+/// Does the work of a role. Never returns.
+async fn act(context: &Context, client: &Client, role: &Role) {
+    match role {
+        Role::Master { epoch, .. } => lead(context, client, *epoch).await,
+        Role::Slave { epoch, master_address, .. } => follow(context, client, *epoch, master_address).await,
+        Role::None => {}
+    }
+    std::future::pending().await
 }
 
 impl Context {
@@ -94,6 +101,7 @@ async fn lead(context: &Context, client: &Client, epoch: Epoch) {
     }
 }
 
+/// Waits until the store has begun the term of this epoch.
 async fn begun(store: &Store, epoch: Epoch) -> Arc<Term> {
     loop {
         match store.term() {
@@ -106,16 +114,14 @@ async fn begun(store: &Store, epoch: Epoch) -> Arc<Term> {
 /// Loads the metadata, and serves clients once a quorum has everything from earlier terms.
 async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Result<()> {
     let Context { cluster, elected } = context;
-    let (epoch, own_term) = (term.epoch, Arc::clone(term));
+    let epoch = term.epoch;
+    let own_term = Arc::clone(term);
     let quorum = Arc::new(Quorum::new(Arc::clone(term), elected.forwarder.destination.clone()));
+
     // Skip the wait if the journal is empty: the first master must write its topics at once, because a successor that
     // has its messages needs them.
-    if cluster
-        .core
-        .store
-        .queue(names::METADATA_TOPIC, names::JOURNAL_QUEUE_ID)
-        .is_some_and(|queue| queue.max_offset() > 0)
-    {
+    let journal_queue = cluster.core.store.queue(names::METADATA_TOPIC, names::JOURNAL_QUEUE_ID);
+    if journal_queue.is_some_and(|queue| queue.max_offset() > 0) {
         term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     }
     let taken = context
@@ -124,11 +130,14 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
         })
         .await;
     cluster.table_copies.record_journal(taken)?;
-    // Before anything is appended, so that a log which is behind the bucket can still continue it.
+
+    // The bucket is checked before anything is appended, so that a log which is behind the bucket can still catch up
+    // with it.
     let Some(_elect) = bucket_master::elect(cluster).await else {
         elected.elector.resign(epoch);
         return Ok(());
     };
+
     // A master with a full disk still serves consumers, and writes its metadata later. Its slaves may be too full to
     // confirm what it has appended.
     tokio::select! {
@@ -139,12 +148,14 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
     term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     snapshot::before_promotion(cluster, client).await;
     rocksdb_master::report(cluster, false);
+
     // No name server may see the id 0 with an earlier epoch.
     cluster.core.topics.set_state_version(epoch.into());
     transition(cluster, NextRole::Master(Some(Arc::clone(&quorum))));
     context.register(epoch);
     tracing::info!(epoch, "this broker is the master");
     elected.elector.ready(epoch);
+
     let yielding = async {
         bucket_master::until_behind(cluster).await;
         elected.elector.resign(epoch);
@@ -192,6 +203,7 @@ async fn accept_while_allowed(context: &Context) {
                 cluster.terms.pause();
             }
         }
+
         if roles.changed().await.is_err() {
             return;
         }
@@ -204,6 +216,7 @@ async fn follow(context: &Context, client: &Client, epoch: Epoch, master_address
     context.register(epoch);
     context.elected.forwarder.aim(Destination::Master(master_address.to_owned()));
     tracing::info!(epoch, master = master_address, "this broker is a slave");
+
     tokio::select! {
         biased;
         () = rocketmq_master::located(context, epoch) => rocketmq_master::copy_tables(context, client).await,
@@ -221,6 +234,7 @@ async fn follow_journal(context: &Context) {
             sleep(FAILURE_PAUSE).await;
             continue;
         }
+
         sleep(READ_INTERVAL).await;
         if confirmed.reached(seen + 1).await.is_err() {
             return;
