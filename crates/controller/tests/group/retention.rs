@@ -17,6 +17,7 @@ const QUIET_MS: u64 = 40_000;
 fn check_both_modes(script: impl AsyncFn(&mut World, usize)) {
     for has_controllers in [false, true] {
         check(3, async |world| {
+            world.send_period = ms(100);
             if has_controllers {
                 world.add_controllers(Vendor::RaptorMq(1));
                 world.start_all();
@@ -30,7 +31,6 @@ fn check_both_modes(script: impl AsyncFn(&mut World, usize)) {
 
 /// Starts the group, and returns its master once the log has ten files.
 async fn running_with_files(world: &mut World) -> usize {
-    world.send_period = ms(100);
     let master = running(world).await;
     let store = &world.broker(master).store;
     world.until("the log has ten files", |_| store.log_max_offset() as u64 > 10 * store.log_file_bytes()).await;
@@ -145,8 +145,9 @@ fn nearly_equal_disks_move_no_master_but_a_much_longer_log_does() {
         lose_first_file(world, master).await;
         assert_stays_quiet(world).await;
 
-        for machine in [master, slave].repeat(8) {
-            lose_first_file(world, machine).await;
+        let middle = world.broker(master).store.log_max_offset() / 2;
+        while world.broker(master).store.log_min_offset() < middle {
+            tokio::join!(lose_first_file(world, master), lose_first_file(world, slave));
         }
         world.until("the longest log leads", |world| world.ledger.lock().newest.1 == emptiest).await;
     });
