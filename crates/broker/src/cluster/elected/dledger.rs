@@ -126,6 +126,7 @@ async fn outlast_other_master(cluster: &Cluster, client: &Client, group: &Group)
 async fn other_master(cluster: &Cluster, client: &Client, group: &Group) -> Option<String> {
     let master = membership::members_of(cluster, client).await.ok()?.broker_addrs.remove(&MASTER_ID)?;
     let response = client.call(&master, Request::new(RequestCode::GET_BROKER_CONFIG), peer::TIMEOUT).await.ok()?;
+
     let config = String::from_utf8_lossy(&response.body);
     // Members report other configuration mismatches to each other.
     let is_member =
@@ -134,17 +135,22 @@ async fn other_master(cluster: &Cluster, client: &Client, group: &Group) -> Opti
 }
 
 /// A master that has taken over from this member's group: a single broker, or a group without this member. Removed
-/// members may still be a majority of the old group, and would replace it without its messages.
+/// members may still be a majority of the old group, and would replace that master without its messages.
 async fn successor(cluster: &Arc<Cluster>, client: &Client, group: &Group) -> Option<String> {
     let master = membership::members_of(cluster, client).await.ok()?.broker_addrs.remove(&MASTER_ID)?;
     let client = group_clients::group_client(cluster, client, false);
     let response = client.call(&master, Request::new(RequestCode::GET_BROKER_CONFIG), peer::TIMEOUT).await.ok()?;
-    let config = Properties::parse(Path::new(&master), &response.body).ok().filter(|_| response.is_success())?;
+    if !response.is_success() {
+        return None;
+    }
+
+    let config = Properties::parse(Path::new(&master), &response.body).ok()?;
     let is_member = BrokerMode::from_lookup(|key| config.get(key))? == BrokerMode::DLedger
         && Group::parse(&group.name, config.get("dLegerPeers")?, &group.peer(group.me)?.name, "").is_ok();
     if is_member {
         return None;
     }
+
     let log_end = peer::status(&client, &master).await.ok()?.log_end?;
     // A broker that lacks confirmed records was started by mistake, and must not keep the group down.
     (log_end >= cluster.core.store.confirmed()?.value()).then_some(master)
