@@ -294,6 +294,31 @@ fn only_expired_files_are_recorded_as_such_and_the_record_outlasts_a_crash_and_a
 }
 
 #[test]
+fn a_slave_without_space_for_its_queues_copies_only_up_to_the_start_of_an_epoch() {
+    let options = StoreOptions { segment_bytes: 1 << 20, ..mixed_options() };
+    let random = &mut Rng::with_seed(1);
+    let disk = MemoryDisk::default();
+    let master = Member::new(&options, &MemoryDisk::default(), START_MS);
+    let slave = Member::new(&options, &disk, START_MS);
+    master.store.begin_epoch(1).unwrap();
+    master.write(&["T"], 3, random);
+    slave.follow(&master).unwrap();
+
+    disk.set_usage(Path::new("/store"), Usage { total_bytes: 1 << 30, used_bytes: 1 << 30, free_bytes: 0 });
+    slave.step();
+    slave.step();
+    master.write(&["T"], 3, random);
+    assert!(slave.follow(&master).is_err());
+
+    master.store.begin_epoch(2).unwrap();
+    slave.follow(&master).unwrap();
+    assert_eq!(slave.store.position(), master.store.position());
+
+    master.write(&["T"], 1, random);
+    assert!(slave.follow(&master).is_err());
+}
+
+#[test]
 fn a_missing_epoch_file_is_named() {
     for path in ["/store/epochFileCheckpoint", "/store/raptormq.fence"] {
         let disk = MemoryDisk::default();
