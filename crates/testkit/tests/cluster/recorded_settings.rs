@@ -40,11 +40,13 @@ async fn replay(part: &Value, steps: &[Value], comparison: &mut Comparison) {
         let client = step["client"].as_u64().unwrap() as usize;
         let (head, body) = clients[client].call(step, &BTreeMap::new());
         let mut ours = recorded_form(step["code"].as_i64().unwrap(), &head, &body);
-        if ours["remark"].as_str().unwrap().contains("a slave with slaveReadEnable=false") {
+        if part["part"] == "slave" && ours["code"] == 20 && java["code"] != 20 {
             // Our slave first refers the client to the master, and rejects the repeated pull.
-            assert_eq!(ours["code"], 20);
+            assert_eq!(ours["fields"]["suggestWhichBrokerId"], "0");
             let (head, body) = clients[client].call(step, &BTreeMap::new());
             ours = recorded_form(step["code"].as_i64().unwrap(), &head, &body);
+        }
+        if ours["remark"].as_str().unwrap().contains("a slave with slaveReadEnable=false") {
             // The code is Java's; its remark does not name the cause.
             ours["remark"] = "[REJECTREQUEST]system busy, start flow control for a while".into();
         }
