@@ -57,6 +57,21 @@ impl Coverage {
     /// Whether the other log has unexpired records that this one lacks. Never true in both directions.
     #[doc(hidden)]
     pub fn lacks_records_of(&self, other: &Coverage) -> bool {
-        other.unexpired_from.is_some_and(|from| from.max(other.intact_from) < self.intact_from)
+        let Some(unexpired_from) = other.unexpired_from else { return false };
+        // A member that is short of space may not report its oldest files, but they can still replace a damaged range.
+        let from = if !self.is_intact() && other.space != Space::Enough { other.start } else { unexpired_from };
+        from.max(other.intact_from) < self.intact_from
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_are_deleted_next_count_only_against_a_damaged_log() {
+        let holder = Coverage { start: 0, intact_from: 0, unexpired_from: Some(200), space: Space::Low };
+        assert!(!Coverage { start: 100, intact_from: 100, ..holder }.lacks_records_of(&holder));
+        assert!(Coverage { intact_from: 100, ..holder }.lacks_records_of(&holder));
     }
 }

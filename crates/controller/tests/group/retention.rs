@@ -41,11 +41,16 @@ fn first_file(world: &World, machine: usize) -> PathBuf {
     Path::new("/store/commitlog").join(format!("{:020}", world.broker(machine).store.log_min_offset()))
 }
 
-/// Makes a member delete its first file as expired. The others take that file for unexpired, as they do after the
-/// retention was raised, or while they keep the file for timer messages.
+/// Makes a member delete its first file as expired, and then raises its retention. The others take that file for
+/// unexpired, as they also do while they keep a file for timer messages.
 async fn expire_first_file(world: &World, machine: usize) {
+    let broker = world.broker(machine);
+    // This exceeds the difference between the members' clocks.
+    broker.clock.advance(1_200_000);
+    broker.store.set_clean_options(CleanOptions { reserved_ms: 60_000, ..CleanOptions::default() });
     world.machines[machine].disk.set_modified(&first_file(world, machine), 0);
     run_deletion(world, machine).await;
+    broker.store.set_clean_options(CleanOptions::default());
 }
 
 /// Makes a member lose exactly one unexpired file.

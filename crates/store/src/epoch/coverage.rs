@@ -8,6 +8,7 @@
 
 use std::sync::atomic::Ordering;
 
+use super::files::Gap;
 use crate::commit_log::Segment;
 use crate::maintenance::retention::CleanOptions;
 use crate::store::{Shared, Store};
@@ -15,7 +16,7 @@ use crate::store::{Shared, Store};
 /// A file counts as expired this long before it does, but at most a tenth of `fileReservedTime`. Members delete it at
 /// different moments, by their own clocks, and the first to do so must not look incomplete to the others.
 const EXPIRY_MARGIN_MS: i64 = 600_000;
-/// A store that is short of space is about to delete its oldest files, so it does not report them as unexpired: the
+/// A store whose disk is at its limit is about to delete its oldest files, so it does not report them as unexpired: the
 /// length of its log divided by this. Otherwise nearly equal disks would make all members but one look incomplete.
 const SPACE_MARGIN_PARTS: i64 = 10;
 /// The lower bound of that margin, in files. Disks that differ by less than a file hold logs that differ by one, and by
@@ -40,6 +41,28 @@ pub struct LogCoverage {
     pub deletes_unexpired: bool,
 }
 
+/// How far a log has expired.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Expiry {
+    /// See [`expired_before`].
+    pub(super) before: i64,
+    /// The offset that was last written to the disk.
+    pub(super) on_disk: i64,
+    /// When `before` last advanced in this run.
+    pub(super) noted_at_ms: Option<i64>,
+}
+
+/// What retention has measured of the disks.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct DiskSpace {
+    /// See [`LogCoverage::spare_bytes`].
+    pub(crate) spare_bytes: i64,
+    /// Whether the usage is close to the limit above which unexpired files are deleted, or above it.
+    pub(crate) is_near_limit: bool,
+    /// Whether the usage is above that limit.
+    pub(crate) is_scarce: bool,
+}
+
 impl Store {
     /// What the log covers; `None` without epochs. Does not wait for the disk.
     pub fn coverage(&self) -> Option<LogCoverage> {
@@ -61,7 +84,7 @@ impl Store {
 
 /// The log offset before which the log has expired, under the retention that applied at the time. 0 without epochs.
 pub fn expired_before(store: &Store) -> i64 {
-    store.shared.epochs.get().map_or(0, |epochs| epochs.expired_before.load(Ordering::Acquire))
+    store.shared.epochs.get().map_or(0, |epochs| epochs.expiry.lock().before)
 }
 
 /// Records that the master's log has expired before this offset. A slave that was filled afterwards has never had those
@@ -70,16 +93,21 @@ pub fn note_expired_at_master(store: &Store, log_offset: i64) {
     store.shared.note_expired(log_offset.min(store.shared.intact_from()));
 }
 
+fn with_expiry_margin(options: &CleanOptions, now_ms: i64) -> i64 {
+    now_ms.saturating_add(EXPIRY_MARGIN_MS.min(options.reserved_ms / 10))
+}
+
 impl Shared {
-    pub(crate) fn update_coverage(&self, options: &CleanOptions, spare_bytes: i64, is_scarce: bool, now_ms: i64) {
+    pub(crate) fn update_coverage(&self, options: &CleanOptions, space: DiskSpace, now_ms: i64) {
+        let DiskSpace { spare_bytes, is_near_limit, is_scarce } = space;
         let Some(epochs) = self.epochs.get() else { return };
         let start = self.log.min_offset();
         let intact_from = self.intact_from();
-        let soon_ms = now_ms.saturating_add(EXPIRY_MARGIN_MS.min(options.reserved_ms / 10));
+        let soon_ms = with_expiry_margin(options, now_ms);
 
         let expired_end = self.log.end_of_files(|segment| self.is_file_expired(options, segment, soon_ms));
         let mut unexpired_from = expired_end.max(intact_from);
-        if options.is_forcible && spare_bytes < 0 {
+        if options.is_forcible && is_near_limit && spare_bytes < 0 {
             unexpired_from = unexpired_from.max(self.end_of_space_margin());
         }
 
@@ -95,37 +123,65 @@ impl Shared {
     }
 
     /// Records in memory that the log has expired before this offset.
-    pub(crate) fn note_expired(&self, log_offset: i64) {
-        if let Some(epochs) = self.epochs.get() {
-            epochs.expired_before.fetch_max(log_offset, Ordering::AcqRel);
+    fn note_expired(&self, log_offset: i64) {
+        let Some(epochs) = self.epochs.get() else { return };
+        let mut expiry = epochs.expiry.lock();
+        if log_offset > expiry.before {
+            expiry.before = log_offset;
+            expiry.noted_at_ms = Some(self.clock.now_ms());
         }
     }
 
-    /// Records that the files before the log have expired, if retention would delete them now. They may have been deleted
-    /// early to free space, or by a release that kept no record.
+    /// Records that the file which ends here is about to be deleted for its modification time. That time may be wrong,
+    /// so the file counts as expired only if its records are old too.
+    pub(crate) fn note_expired_file(&self, options: &CleanOptions, file_end: i64, now_ms: i64) {
+        if self.epochs.get().is_some() && self.is_record_old(options, file_end, with_expiry_margin(options, now_ms)) {
+            self.note_expired(file_end);
+            self.persist_expired();
+        }
+    }
+
+    /// Records that the files before the log have expired, if retention would delete them now. They may have been
+    /// deleted early to free space, or by a release that kept no record.
     pub(crate) fn expire_absent_files(&self, options: &CleanOptions, now_ms: i64) {
         let Some(epochs) = self.epochs.get() else { return };
         let intact_from = self.intact_from();
-        if intact_from <= epochs.expired_before.load(Ordering::Acquire) {
+
+        let mut expiry = epochs.expiry.lock();
+        if expiry.noted_at_ms.is_some_and(|at_ms| at_ms > now_ms.saturating_add(EXPIRY_MARGIN_MS)) {
+            // The clock was ahead and has been corrected, so the files are judged again.
+            expiry.before = 0;
+            expiry.noted_at_ms = None;
+        }
+        if intact_from <= expiry.before {
             return;
         }
+        drop(expiry);
 
         if !self.clean.is_kept(intact_from) && self.is_record_old(options, intact_from, now_ms) {
             self.note_expired(intact_from);
         }
     }
 
-    /// Writes the expired offset to the checkpoint file, if it has changed.
+    /// Writes the expired offset to the disk, if it has changed.
     pub(crate) fn persist_expired(&self) {
         let Some(epochs) = self.epochs.get() else { return };
-        if let Err(error) = self.checkpoint.set_expired_before(epochs.expired_before.load(Ordering::Acquire)) {
-            // The regular writes of the checkpoint report the cause.
-            tracing::debug!(%error, "cannot record how far the commit log has expired; will retry");
+        let Expiry { before, on_disk, .. } = *epochs.expiry.lock();
+        // The file holds one offset, and a damaged range within the log matters more.
+        if before == on_disk || self.damaged_until.load(Ordering::Acquire) > self.log.min_offset() {
+            return;
+        }
+
+        // During a change of role, or after an error, the next step tries again.
+        let Some(files) = epochs.files.try_lock() else { return };
+        match files.write_gap(Gap::ExpiredBefore(before)) {
+            Ok(()) => epochs.expiry.lock().on_disk = before,
+            Err(error) => tracing::debug!(%error, "cannot record how far the commit log has expired; will retry"),
         }
     }
 
     /// See [`LogCoverage::intact_from`].
-    pub(super) fn intact_from(&self) -> i64 {
+    fn intact_from(&self) -> i64 {
         self.log.min_offset().max(self.damaged_until.load(Ordering::Acquire))
     }
 

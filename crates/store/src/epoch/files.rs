@@ -17,7 +17,8 @@ pub(super) const FENCE_FILE: &str = "raptormq.fence";
 const DAMAGE_FILE: &str = "raptormq.damage";
 /// Space for the next version of the entries. Its content is never read.
 const RESERVE_FILE: &str = "raptormq.reserve-epochs";
-/// By how much the reserve exceeds the current entries: some hundred epochs.
+/// By how much the reserve exceeds the current entries. After a swap, the reserve has only the blocks of the replaced
+/// file until the disk has space again.
 const RESERVE_GROWTH_BYTES: u64 = 8 << 10;
 
 /// Longest file that is read: some million epochs.
@@ -32,6 +33,16 @@ pub(super) struct Fence {
     pub(super) epoch: i32,
     pub(super) confirmed: i64,
     pub(super) is_filling: bool,
+}
+
+/// The content of `raptormq.damage`: why records before a log offset are absent. An offset of 0 means that nothing is
+/// known.
+#[derive(Clone, Copy)]
+pub(super) enum Gap {
+    /// An earlier recovery has skipped a damaged range that ends here. Later recoveries do not read that part again.
+    DamagedUntil(i64),
+    /// The log is undamaged, and has expired before this offset.
+    ExpiredBefore(i64),
 }
 
 pub(super) struct EpochFiles {
@@ -114,14 +125,18 @@ impl EpochFiles {
         self.fence.sync()
     }
 
-    /// Where the last damaged range ends that an earlier recovery skipped; 0 when there is none. Later recoveries do
-    /// not read that part of the log again.
-    pub(super) fn read_damage(&self) -> Result<i64, LayoutError> {
-        Ok(read(&*self.disk, &self.damage_path, decode_damage)?.unwrap_or(0))
+    pub(super) fn read_gap(&self) -> Result<Gap, LayoutError> {
+        let number = read(&*self.disk, &self.damage_path, decode_damage)?.unwrap_or(0);
+        Ok(if number < 0 { Gap::ExpiredBefore(number.saturating_neg()) } else { Gap::DamagedUntil(number) })
     }
 
-    pub(super) fn write_damage(&self, damaged_until: i64) -> io::Result<()> {
-        self.disk.replace(&self.damage_path, format!("{damaged_until}\n").as_bytes())
+    pub(super) fn write_gap(&self, gap: Gap) -> io::Result<()> {
+        let number = match gap {
+            Gap::DamagedUntil(log_offset) => log_offset,
+            // Earlier releases read a negative number as no damage.
+            Gap::ExpiredBefore(log_offset) => -log_offset,
+        };
+        self.disk.replace(&self.damage_path, format!("{number}\n").as_bytes())
     }
 
     /// Not synced: if the file comes back after a crash, the log is only copied once more.

@@ -9,7 +9,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
@@ -29,8 +29,10 @@ mod truncate;
 
 use boot::Boot;
 pub use comparison::Comparison;
+pub(crate) use coverage::DiskSpace;
+use coverage::Expiry;
 pub use coverage::{LogCoverage, expired_before, note_expired_at_master};
-use files::{EpochFiles, Fence, are_in_order};
+use files::{EpochFiles, Fence, Gap, are_in_order};
 pub use follow::{EmptyQueue, MasterLog, Resumption, acknowledged_max};
 pub use term::Term;
 
@@ -107,10 +109,10 @@ pub(crate) struct Epochs {
     pub(crate) unconfirmed: RwLock<()>,
     pub(crate) confirmed: Watermark,
     coverage: Mutex<LogCoverage>,
-    /// See [`expired_before`].
-    expired_before: AtomicI64,
-    /// While the store may lack records that it has acknowledged: an epoch and a log offset that none of them is beyond.
-    /// A restarted store learns this limit again from its master.
+    /// Never held during disk I/O.
+    expiry: Mutex<Expiry>,
+    /// While the store may lack records that it has acknowledged: an epoch and a log offset that none of them is
+    /// beyond. A restarted store learns this limit again from its master.
     lost_until: Mutex<Option<(i32, i64)>>,
     fence_at_opening: i32,
     boot: Boot,
@@ -161,10 +163,13 @@ impl Store {
             let written = files.write_fence(fence).and_then(|()| files.sync_fence());
             written.map_err(LayoutError::io(&shared.options.root.join("raptormq.fence")))?;
         }
-        let known_damage = files.read_damage()?;
+        let (known_damage, known_expiry) = match files.read_gap()? {
+            Gap::DamagedUntil(log_offset) => (log_offset, 0),
+            Gap::ExpiredBefore(log_offset) => (0, log_offset),
+        };
         let found_damage = shared.damaged_until.fetch_max(known_damage, Ordering::AcqRel);
         if found_damage > known_damage
-            && let Err(error) = files.write_damage(found_damage)
+            && let Err(error) = files.write_gap(Gap::DamagedUntil(found_damage))
         {
             tracing::warn!(%error, "cannot write raptormq.damage; after a restart the damaged log counts as intact");
         }
@@ -176,7 +181,11 @@ impl Store {
             unconfirmed: RwLock::default(),
             confirmed: Watermark::new(fence.confirmed.min(end)),
             coverage: Mutex::default(),
-            expired_before: AtomicI64::new(shared.checkpoint.expired_before().min(shared.intact_from())),
+            expiry: Mutex::new(Expiry {
+                before: known_expiry.min(self.log_min_offset()),
+                on_disk: known_expiry,
+                noted_at_ms: None,
+            }),
             lost_until: Mutex::default(),
             fence_at_opening: fence.epoch,
             boot,
@@ -193,7 +202,8 @@ impl Store {
         Ok(self.position())
     }
 
-    /// Durably marks the store as [filling](LogPosition::is_filling), until it has caught up with a master or become one.
+    /// Durably marks the store as [filling](LogPosition::is_filling), until it has caught up with a master or become
+    /// one.
     #[doc(hidden)]
     pub fn mark_filling(&self) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;
@@ -246,8 +256,8 @@ impl Store {
     }
 
     /// Declares that every later master will have this term's log up to `log_offset`. A master under SYNC_FLUSH counts
-    /// itself among them only once it has flushed that far, and the flush then confirms the rest. Does nothing after the
-    /// term has ended.
+    /// itself among them only once it has flushed that far, and the flush then confirms the rest. Does nothing after
+    /// the term has ended.
     pub fn confirm(&self, term: &Term, log_offset: i64) {
         let shared = &*self.shared;
         // Read the log end before checking the term: otherwise the end could belong to a later term.

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use super::Epochs;
+use super::{Epochs, Expiry};
 use crate::commit_log::LogEnd;
 use crate::commit_log::recover::Step;
 use crate::store::Shared;
@@ -117,7 +117,8 @@ impl Shared {
             self.log.start_again_at(log_offset)?;
             self.damaged_until.store(0, Ordering::Release);
             if let Some(epochs) = epochs {
-                epochs.expired_before.fetch_min(log_offset, Ordering::AcqRel);
+                // The caller removes the file. The slave then adopts the record of its master.
+                *epochs.expiry.lock() = Expiry::default();
             }
             self.index.truncate(0, self)?;
             for of_topic in self.queues.all().chunk_by(|one, other| one.topic == other.topic) {

@@ -5,9 +5,6 @@
 //!
 //! At 40 is the offset of a record before which the queues are durable, or 0. Only RocketMQ 5.5 reads it: after a crash
 //! it resumes there, so it must never be ahead of the queues or point into a record.
-//!
-//! At 504 is the log offset before which the log has expired, or 0. Only a store with epochs writes it. RocketMQ and
-//! earlier releases leave it unchanged.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,8 +17,6 @@ use crate::startup::layout::LayoutError;
 
 /// Bytes of the file.
 const FILE_BYTES: u64 = 4096;
-/// The position of the expired offset: at the end of the first sector, which leaves space for new fields of RocketMQ.
-const EXPIRED_AT: usize = 504;
 /// RocketMQ's safety margin before the timestamps: records of the same millisecond may be on both sides.
 const MARGIN_MS: i64 = 3_000;
 
@@ -94,8 +89,6 @@ pub(crate) struct CheckpointFile {
     written: Mutex<Checkpoint>,
     /// The offset at 40. The lock serializes updates.
     queues_offset: Mutex<i64>,
-    /// The offset at [`EXPIRED_AT`].
-    expired_before: Mutex<i64>,
 }
 
 impl CheckpointFile {
@@ -110,18 +103,7 @@ impl CheckpointFile {
         let fields = bytes.split_first_chunk().filter(|_| bytes.len() as u64 == FILE_BYTES);
         let written = Mutex::new(fields.map(|(fields, _)| Checkpoint::decode(fields)).unwrap_or_default());
         let queues_offset = fields.and_then(|(_, rest)| rest.first_chunk().copied()).map_or(0, i64::from_be_bytes);
-        let expired_before = match fields {
-            Some(_) => bytes[EXPIRED_AT..].first_chunk().copied().map_or(0, i64::from_be_bytes),
-            None => 0,
-        };
-
-        Ok(CheckpointFile {
-            path,
-            file: OnceLock::new(),
-            written,
-            queues_offset: Mutex::new(queues_offset),
-            expired_before: Mutex::new(expired_before),
-        })
+        Ok(CheckpointFile { path, file: OnceLock::new(), written, queues_offset: Mutex::new(queues_offset) })
     }
 
     /// Opens the file for writing. Creates it if it is missing or has the wrong length.
@@ -145,25 +127,6 @@ impl CheckpointFile {
     /// The value in the file.
     pub(crate) fn value(&self) -> Checkpoint {
         *self.written.lock()
-    }
-
-    /// The log offset before which the log has expired, according to the file.
-    pub(crate) fn expired_before(&self) -> i64 {
-        *self.expired_before.lock()
-    }
-
-    /// Writes and syncs the expired offset, if it has changed.
-    pub(crate) fn set_expired_before(&self, log_offset: i64) -> io::Result<()> {
-        let mut written = self.expired_before.lock();
-        if *written == log_offset {
-            return Ok(());
-        }
-
-        let file = self.file.get().ok_or(io::ErrorKind::NotFound)?;
-        file.write_at(EXPIRED_AT as u64, &log_offset.to_be_bytes())?;
-        file.sync()?;
-        *written = log_offset;
-        Ok(())
     }
 
     /// Applies `change`, and writes the checkpoint if it changed.

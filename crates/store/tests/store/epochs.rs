@@ -255,12 +255,21 @@ fn only_expired_files_are_recorded_as_such_and_the_record_outlasts_a_crash_and_a
     #[derive(Clone, Copy, Debug, PartialEq)]
     enum Deletion {
         Expired,
+        WrongFileTime,
+        WrongClock,
         ByOperator,
         ForSpace,
         ForSpaceLongAgo,
     }
 
-    for deletion in [Deletion::Expired, Deletion::ByOperator, Deletion::ForSpace, Deletion::ForSpaceLongAgo] {
+    for deletion in [
+        Deletion::Expired,
+        Deletion::WrongFileTime,
+        Deletion::WrongClock,
+        Deletion::ByOperator,
+        Deletion::ForSpace,
+        Deletion::ForSpaceLongAgo,
+    ] {
         let (_, disk) = master_and_copy(&mut Rng::with_seed(1));
         let mut options = mixed_options();
         options.clean.is_forcible = true;
@@ -271,13 +280,22 @@ fn only_expired_files_are_recorded_as_such_and_the_record_outlasts_a_crash_and_a
         };
 
         match deletion {
-            Deletion::Expired => disk.set_modified(&log_file(0), 0),
+            Deletion::Expired | Deletion::WrongClock => {
+                disk.set_modified(&log_file(0), 0);
+                member.clock.advance(options.clean.reserved_ms);
+            }
+            Deletion::WrongFileTime => disk.set_modified(&log_file(0), 0),
             Deletion::ByOperator => disk.remove(&log_file(0)).unwrap(),
             Deletion::ForSpace | Deletion::ForSpaceLongAgo => set_used_gib(88),
         }
         member.store.delete_expired_files();
         member.step();
         set_used_gib(10);
+        if deletion == Deletion::WrongClock {
+            member.clock.advance(-options.clean.reserved_ms);
+            member.step();
+            member.step();
+        }
         if deletion == Deletion::ForSpaceLongAgo {
             member.step();
             member.clock.advance(options.clean.reserved_ms);
@@ -290,6 +308,10 @@ fn only_expired_files_are_recorded_as_such_and_the_record_outlasts_a_crash_and_a
         assert!(store.log_min_offset() > 0, "{deletion:?}");
         assert_eq!(expired_before(&store) == store.log_min_offset(), has_expired, "{deletion:?}");
         assert_eq!(store.coverage().unwrap().lacks_only_expired, has_expired, "{deletion:?}");
+
+        member.store.close().unwrap();
+        drop(member);
+        assert_eq!(violations(&disk), 0, "{deletion:?}");
     }
 }
 
@@ -316,6 +338,22 @@ fn a_slave_without_space_for_its_queues_copies_only_up_to_the_start_of_an_epoch(
 
     master.write(&["T"], 1, random);
     assert!(slave.follow(&master).is_err());
+}
+
+#[test]
+fn only_a_store_at_its_limit_leaves_out_the_files_that_it_deletes_next() {
+    let (_, disk) = master_and_copy(&mut Rng::with_seed(1));
+    let mut options = mixed_options();
+    options.clean.is_forcible = true;
+    let member = Member::new(&options, &disk, LATER_MS);
+
+    for (used, file_count) in [(50, 0), (82, 0), (83, 2), (85, 2)] {
+        let usage = Usage { total_bytes: 100 << 30, used_bytes: used << 30, free_bytes: (100 - used) << 30 };
+        disk.set_usage(Path::new("/store"), usage);
+        member.step();
+        let expected = file_count * options.segment_bytes as i64;
+        assert_eq!(member.store.coverage().unwrap().unexpired_from, Some(expected), "{used} %");
+    }
 }
 
 #[test]

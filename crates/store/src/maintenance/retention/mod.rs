@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::clock::Pause;
 use crate::consume_queue::Queue;
-use crate::epoch::Epochs;
+use crate::epoch::{DiskSpace, Epochs};
 use crate::read::statistics::{emptiest, total_capacity_bytes};
 use crate::store::{Shared, Store};
 
@@ -235,7 +235,7 @@ impl Shared {
         let (used, capacity_bytes, total_bytes) = match self.used(state, options) {
             Ok(measured) => measured,
             Err(error) => {
-                self.update_coverage(options, 0, false, now_ms);
+                self.update_coverage(options, DiskSpace::default(), now_ms);
                 if !self.clean.is_full() {
                     self.clean.pending.allow_deliveries_until(i64::MAX);
                 }
@@ -250,8 +250,13 @@ impl Shared {
         let used = Used { log: used.log + headroom, ..used };
         let need = state.full.judge(used, options);
         state.grace = need.is_scarce.then(|| state.grace.unwrap_or(Pause::new(now_ms, HAND_OVER_GRACE_MS)));
-        let spare_bytes = options.spare_bytes(used, capacity_bytes, self.options.segment_bytes);
-        self.update_coverage(options, spare_bytes, need.is_scarce, now_ms);
+        let file_bytes = self.options.segment_bytes;
+        let space = DiskSpace {
+            spare_bytes: options.spare_bytes(used, capacity_bytes, file_bytes),
+            is_near_limit: options.is_near_limit(used, capacity_bytes, file_bytes),
+            is_scarce: need.is_scarce,
+        };
+        self.update_coverage(options, space, now_ms);
         self.clean.pending.allow_deliveries_until(self.log.appended.value().saturating_add(reserve_bytes as i64));
         let is_full = state.full.log || state.full.queues;
         self.clean.is_full.store(is_full, Ordering::Release);
@@ -324,10 +329,11 @@ impl Shared {
         };
         let may_hand_over =
             state.grace.is_some_and(|grace| !grace.is_over(now_ms)) && self.epochs.get().is_some_and(Epochs::is_master);
-        let modified_ms = self.disk.modified_ms(&path);
-        // A file that an operator has removed is due at once. Its space is freed only when it is closed.
-        let is_removed = modified_ms.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-        let modified_ms = if is_removed { Ok(i64::MIN) } else { modified_ms };
+        let modified_ms = match self.disk.modified_ms(&path) {
+            // A file that an operator has removed is due at once. Its space is freed only when it is closed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(i64::MIN),
+            result => result,
+        };
         let outcome = modified_ms.and_then(|modified_ms| {
             let is_old = options.is_old(modified_ms, now_ms);
             let next_start = self.log.next_segment_start(self.log.min_offset());
@@ -371,10 +377,9 @@ impl Shared {
                     return Ok(Outcome::HasPending(counts));
                 }
             };
-            if is_old && !is_kept && !is_removed {
+            if is_old && !is_kept {
                 // The record comes first, so that the file never looks missing, even after a crash.
-                self.note_expired(next_start);
-                self.persist_expired();
+                self.note_expired_file(options, next_start, now_ms);
             }
             self.settle_and_delete(&path, next_start)?;
             self.log_earliest_time();

@@ -7,6 +7,8 @@ use jiff::tz::TimeZone;
 const HOUR_MS: i64 = 3_600_000;
 /// A disk within this fraction of its limit has no space to spare: it would soon delete what it has copied.
 const SPARE_MARGIN: f64 = 0.05;
+/// A disk within this fraction of its limit is about to delete unexpired files. Usage is measured in whole percent.
+const NEAR_MARGIN: f64 = 0.025;
 
 /// Settings of deletion. The names are the configuration keys; [`CleanOptions::default`] has RocketMQ's defaults.
 #[derive(Clone, Debug, PartialEq)]
@@ -76,6 +78,13 @@ impl CleanOptions {
     /// Whether what was written at `written_ms` has outlived `fileReservedTime`.
     pub(crate) fn is_old(&self, written_ms: i64, now_ms: i64) -> bool {
         written_ms.saturating_add(self.reserved_ms) <= now_ms
+    }
+
+    /// Whether the usage is within [`NEAR_MARGIN`], or two files, of the limit above which space counts as low.
+    pub(crate) fn is_near_limit(&self, used: Used, capacity_bytes: u64, file_bytes: u64) -> bool {
+        let margin = NEAR_MARGIN.max(2.0 * file_bytes as f64 / capacity_bytes.max(1) as f64);
+        used.log.max(used.queues) + margin > self.forcible_ratio.min(self.full_ratio)
+            || used.share.is_some_and(|share| share + margin > self.share_forcible_ratio)
     }
 
     /// Bytes that a log with disks of `capacity_bytes` can grow before it is close to deleting unexpired files or to
