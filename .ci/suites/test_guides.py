@@ -38,7 +38,8 @@ mvn() {
     "rocketmq-client -q compile exec:java -Dexec.mainClass -Dexec.args") jvm java-remoting java-remoting "${4#*=}" ${5#*=} ;;
     # The first send loads much of the client, which counts towards its timeout.
     "rocketmq-spring-boot-starter -q spring-boot:run")
-      jvm spring-boot spring-boot example.HelloApplication --rocketmq.producer.send-message-timeout=60000 ;;
+      # The page filters the output, so copy it to stderr, where a failure's cause stays visible.
+      jvm spring-boot spring-boot example.HelloApplication --rocketmq.producer.send-message-timeout=60000 | tee >(cat >&2) ;;
     *) echo "unsupported command or pom.xml: mvn $*" >&2; return 1 ;;
   esac
 }
