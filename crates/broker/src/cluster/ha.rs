@@ -109,7 +109,9 @@ pub(crate) fn run(
         tasks.spawn(bucket_slave::release_emptied_files(Arc::clone(&replica.cluster), replica.client.clone()));
         tasks.spawn(saved::watch(Arc::clone(&replica.cluster)));
 
-        if let Some((elected, candidacy)) = replica.cluster.elected.clone().zip(candidacy) {
+        if let Some(elected) = replica.cluster.elected.clone()
+            && let Some(candidacy) = candidacy
+        {
             tasks.spawn(elected::run(replica, elected, candidacy, listeners));
         } else {
             // Saving the lineage removes its seal, which must happen before the store changes.

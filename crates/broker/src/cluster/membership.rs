@@ -84,7 +84,9 @@ pub(crate) fn notified(cluster: &Cluster, id: i64, addr: &str, gone: Option<&str
     if let Some(gone) = gone.or(change.gone.as_deref()) {
         cluster.registrar.forget_master(&cluster.following, gone);
     }
-    if let (Some(master), Some(ha_address)) = (change.master, ha_address) {
+    if let Some(master) = change.master
+        && let Some(ha_address) = ha_address
+    {
         cluster.registrar.set_master(&cluster.following, &master, ha_address);
     }
 }

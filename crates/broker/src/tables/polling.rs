@@ -280,7 +280,7 @@ pub(crate) struct Query {
     /// For [`LMQ_ENDS`]: where the slave's commit log begins, and the least hash of the page.
     #[serde(skip_serializing_if = "Option::is_none")]
     lmqs_from: Option<(i64, u64)>,
-    /// For [`LITE_BACKLOG`].
+    /// For [`LITE_BACKLOG`]: the names or entries that the other broker asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     lite_backlog: Option<backlog::Question>,
 }

@@ -265,7 +265,9 @@ impl<H: ControlledHost> SetMaster<H> {
 
 fn outcome_of(altered: &Result<(), AlterError>) -> Outcome {
     match altered {
-        Err(error) if error.to_string().contains(UNCHANGED_REMARK) => Outcome::RejectedAsUnchanged,
+        Err(AlterError::Rejected(remark) | AlterError::Unconfirmed(remark)) if remark.contains(UNCHANGED_REMARK) => {
+            Outcome::RejectedAsUnchanged
+        }
         Err(AlterError::Rejected(remark)) if remark.contains(NOT_ALIVE_REMARK) => Outcome::RejectedAsNotAlive,
         Err(AlterError::Rejected(_)) => Outcome::Rejected,
         _ => Outcome::MayBeCommitted,

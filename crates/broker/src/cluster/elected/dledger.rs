@@ -126,12 +126,19 @@ async fn outlast_other_master(cluster: &Cluster, client: &Client, group: &Group)
 async fn other_master(cluster: &Cluster, client: &Client, group: &Group) -> Option<String> {
     let master = membership::members_of(cluster, client).await.ok()?.broker_addrs.remove(&MASTER_ID)?;
     let response = client.call(&master, Request::new(RequestCode::GET_BROKER_CONFIG), peer::TIMEOUT).await.ok()?;
+    if !response.is_success() {
+        return None;
+    }
 
     let config = String::from_utf8_lossy(&response.body);
+    let mode = BrokerMode::from_lookup(|key| config.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('=')));
+    let names_a_member = group.peers.iter().any(|peer| config.contains(&peer.address));
+
     // Members report other configuration mismatches to each other.
-    let is_member =
-        config.contains("enableDLegerCommitLog=true") && group.peers.iter().any(|peer| config.contains(&peer.address));
-    (response.is_success() && !is_member).then_some(master)
+    if mode == Some(BrokerMode::DLedger) && names_a_member {
+        return None;
+    }
+    Some(master)
 }
 
 /// A master that has taken over from this member's group: a single broker, or a group without this member. Removed
@@ -152,6 +159,11 @@ async fn successor(cluster: &Arc<Cluster>, client: &Client, group: &Group) -> Op
     }
 
     let log_end = peer::status(&client, &master).await.ok()?.log_end?;
+    let confirmed = cluster.core.store.confirmed()?.value();
+
     // A broker that lacks confirmed records was started by mistake, and must not keep the group down.
-    (log_end >= cluster.core.store.confirmed()?.value()).then_some(master)
+    if log_end < confirmed {
+        return None;
+    }
+    Some(master)
 }

@@ -112,7 +112,7 @@ impl BacklogCopy {
         source: &str,
     ) -> Result<Option<AwaitedTopics>, CopyError> {
         let store = &core.store;
-        // This is read before the copy. The store ignores the returned value if the log skips again meanwhile.
+        // The awaited topics are read before the copy. The store ignores them if the log skips again meanwhile.
         let mut awaited = store.awaited_topics();
         let basis = Some((source.to_owned(), awaited.clone()));
         if self.basis != basis {

@@ -191,5 +191,8 @@ async fn fence(node: &Node, id: MemberId, epoch: Epoch) -> Option<Ballot> {
     }
 
     let ballot: Ballot = node.shared.request(id, Call::Fence(epoch)).await.ok()?;
-    (ballot.process.id == id).then_some(ballot)
+    if ballot.process.id != id {
+        return None;
+    }
+    Some(ballot)
 }

@@ -208,5 +208,8 @@ async fn gather(node: &Node, present: &BTreeSet<MemberId>) -> Option<Vec<JoinRes
     }
 
     let are_known_present = responses.iter().all(|response| response.known.is_subset(present));
-    are_known_present.then_some(responses)
+    if !are_known_present {
+        return None;
+    }
+    Some(responses)
 }

@@ -162,7 +162,7 @@ struct Proposal {
 enum Change {
     Add(MemberId),
     Remove,
-    /// Only raises the set's epoch.
+    /// The proposal only raises the set's epoch.
     None,
     /// Ends the eligibility of the replicas outside the set.
     Release,
