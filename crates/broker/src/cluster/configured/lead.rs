@@ -236,6 +236,11 @@ pub(in crate::cluster) async fn promote(cluster: &Arc<Cluster>, client: &Client)
     let verdict = rules::decide(&survey.own, &survey.peers, false);
 
     let Some(obstacle) = obstacle_of(&verdict, &survey) else { return true };
+
+    // `replicas resume` offers the loss from now on, and only a recorded wait keeps the operator's consent.
+    if obstacle.remedy().loss().is_some() {
+        cluster.configured.must_wait(obstacle.clone());
+    }
     cluster.core.role.reject_sends(obstacle);
     false
 }
