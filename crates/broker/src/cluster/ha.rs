@@ -4,6 +4,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType, host_port};
@@ -179,6 +180,8 @@ async fn demote(cluster: &Arc<Cluster>, broker_id: i64) {
 /// Makes this slave the master, after it has taken what the last master has left.
 async fn promote(replica: &Arc<Replica>) {
     let Replica { cluster, client, .. } = &**replica;
+    cluster.configured.was_promoted.store(true, Ordering::Relaxed);
+
     // An acting master's term ends before the tables are replaced.
     transition(cluster, NextRole::Slave(cluster.core.role.broker_id()));
 

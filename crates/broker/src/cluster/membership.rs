@@ -225,6 +225,18 @@ pub(super) async fn others_at_any(cluster: &Cluster, client: &Client) -> Option<
     Some(Vec::from_iter(others))
 }
 
+/// Whether any name server lists this broker as the group's master now.
+pub(super) async fn is_listed_as_master(cluster: &Cluster, client: &Client) -> bool {
+    let own = cluster.registrar.broker_addr();
+    for name_server in cluster.registrar.names() {
+        let group = members_at(&cluster.core, client, &name_server, TIMEOUT).await;
+        if group.is_ok_and(|group| group.broker_addrs.get(&MASTER_ID) == Some(&own)) {
+            return true;
+        }
+    }
+    false
+}
+
 /// The group's members, from one name server. Name servers before 5.0 do not respond to request 901, so with
 /// `compatibleWithOldNameSrv` the list of all brokers (106) is used, which also includes groups without a master.
 pub(super) async fn members_at(

@@ -18,6 +18,8 @@ pub(crate) struct Configured {
     pub(crate) is_outdone: AtomicBool,
     /// An operator has told this master to do without what only a slave has.
     pub(crate) has_given_up_copying: AtomicBool,
+    /// An operator has promoted this broker since the process started.
+    pub(crate) was_promoted: AtomicBool,
     /// The directory of saved tails and tables is not empty.
     pub(crate) has_saved_data: AtomicBool,
     /// Tells the process to restart this slave, and to save its whole store there.

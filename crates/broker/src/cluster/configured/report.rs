@@ -27,12 +27,14 @@ pub(super) struct Report {
 }
 
 /// The facts besides its history with which a master competes against another master.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub(super) struct Claim {
     /// At least one name server has accepted the broker's latest registration.
     pub(super) is_listed: bool,
     pub(super) rejects_sends: bool,
+    /// An operator has promoted the broker since its process started.
+    pub(super) was_promoted: bool,
     /// The address of the master for which the broker has stepped aside.
     pub(super) replaced_by: Option<String>,
 }
@@ -42,6 +44,7 @@ impl Claim {
         Claim {
             is_listed: cluster.registrar.registered_count() > 0,
             rejects_sends: matches!(cluster.core.role.admission(), Admission::Closed(_)),
+            was_promoted: cluster.configured.was_promoted.load(Ordering::Relaxed),
             replaced_by: cluster.core.role.successor(),
         }
     }

@@ -100,16 +100,23 @@ pub(in crate::cluster) async fn watch_other_masters(replica: &Replica) {
         }
 
         for address in &masters {
-            compete(Remote { cluster, client, address }, &mut warning).await;
+            compete(replica, Remote { cluster, client, address }, &mut warning).await;
         }
         others.was_compared.notify_waiters();
     }
 }
 
 /// Makes the loser of the contest with another master step aside.
-async fn compete(remote: Remote<'_>, warning: &mut LastWarning) {
-    let own = Report::of(remote.cluster);
+async fn compete(replica: &Replica, remote: Remote<'_>, warning: &mut LastWarning) {
+    let mut own = Report::of(remote.cluster);
     let Some(other) = examine(remote, &own, MASTER_ID).await else { return };
+
+    // A name server does not tell a master that it has replaced it, so a win must not rest on an old registration.
+    if rules::contest(&own, &other) == Outcome::Won
+        && let Some(claim) = &mut own.claim
+    {
+        claim.is_listed = membership::is_listed_as_master(remote.cluster, &replica.client).await;
+    }
 
     match rules::contest(&own, &other) {
         Outcome::Undecided => {}

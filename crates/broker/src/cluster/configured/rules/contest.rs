@@ -4,7 +4,7 @@
 
 use super::{Log, Peer};
 use crate::cluster::configured::report::{Report, Role};
-use crate::metadata::lineage::history::{Branch, Origin};
+use crate::metadata::lineage::history::Origin;
 
 /// The result of a contest, for the master that has examined the other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,24 +22,18 @@ pub(in crate::cluster::configured) enum Outcome {
 struct Rank {
     /// A master whose bucket makes it reject sends during its term has been replaced there.
     is_unfenced: bool,
-    /// `None` at both masters if they have no common term.
-    descent: Option<Descent>,
-    /// Clients use the listed master, so a second broker that was given the same name by mistake does not displace it.
+    /// An operator has promoted the running broker since the last common term. Merely starting as a master proves no
+    /// such decision, because an outdated configuration file or a copied store has the same effect.
+    was_promoted: bool,
+    /// Clients use the listed master, so a broker that was started by mistake does not displace it.
     is_listed: bool,
+    /// The loser must give up what only it has, so the master with more messages or changes stays.
     log_end: i64,
+    revision: u64,
+    /// With equal data, a slave that was restarted as the master replaces the master that it has followed.
+    has_later_term: bool,
     /// A random number, which breaks the last tie.
     term_id: Option<u64>,
-}
-
-/// What a master has done since the last common term.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Descent {
-    /// A master that is still in the common term has been succeeded.
-    has_later_term: bool,
-    /// A master that has written nothing in its own terms can follow the other without a fork.
-    has_written: bool,
-    /// A promotion is an operator's decision, and a restart is not.
-    promotion_count: usize,
 }
 
 /// Decides between this master and another broker that a name server has named as the master.
@@ -77,6 +71,10 @@ fn contest_with_older(own: &Report, other: &Peer) -> Outcome {
     if is_rejected_everywhere || continues_log || other.has_succeeded(own) || other.is_later_than(own) {
         return Outcome::Lost;
     }
+
+    if has_written_as_successor(own, &other.report) && !rank(own, &other.report).was_promoted {
+        return Outcome::Lost;
+    }
     Outcome::Undecided
 }
 
@@ -107,21 +105,23 @@ pub(in crate::cluster::configured) fn may_return(own: &Report, successor: &Peer)
 }
 
 fn rank(master: &Report, other: &Report) -> Rank {
+    let has_later_term = master.parting(other).is_some_and(|parting| !parting.own.terms.is_empty());
     Rank {
         is_unfenced: master.accepts_sends() || !master.is_leading(),
-        descent: master.parting(other).map(|parting| descent(parting.own)),
+        was_promoted: has_later_term && master.claim.as_ref().is_some_and(|claim| claim.was_promoted),
         is_listed: master.is_listed(),
         log_end: master.log_end(),
+        revision: master.history.position.revision,
+        has_later_term,
         term_id: master.term_id(),
     }
 }
 
-fn descent(branch: Branch<'_>) -> Descent {
-    let origins = branch.terms.iter().map(|term| term.origin);
-    let promotions = origins.filter(|origin| matches!(origin, Origin::Promotion | Origin::PromotionAfterCrash));
-    Descent {
-        has_later_term: !branch.terms.is_empty(),
-        has_written: branch.has_written,
-        promotion_count: promotions.count(),
-    }
+/// Whether a master of release 0.5.0, which does not report how it got its role, has led and written as a former slave.
+fn has_written_as_successor(own: &Report, other: &Report) -> bool {
+    let Some(parting) = own.parting(other) else { return false };
+
+    let mut origins = parting.other.terms.iter().map(|term| term.origin);
+    let was_slave = origins.any(|origin| matches!(origin, Origin::Promotion | Origin::PromotionAfterCrash));
+    other.is_leading() && was_slave && parting.other.has_written
 }

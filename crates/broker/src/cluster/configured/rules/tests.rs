@@ -54,7 +54,7 @@ impl Replica {
     }
 
     fn serving(&self, is_listed: bool) -> Replica {
-        let claim = Some(Claim { is_listed, rejects_sends: false, replaced_by: None });
+        let claim = Some(Claim { is_listed, ..self.report.claim.clone().unwrap_or_default() });
         Replica { report: Report { role: Role::Master, claim, ..self.report.clone() }, ..self.clone() }
     }
 
@@ -177,20 +177,42 @@ fn a_slave_gives_up_a_tail_by_itself_only_where_the_guarantees_allow_its_loss() 
 const FIRST_WINS: [Outcome; 2] = [Outcome::Won, Outcome::Lost];
 
 #[test]
-fn a_promoted_master_stays_unless_only_the_restarted_one_has_new_messages() {
+fn a_master_that_an_operator_has_promoted_stays_whatever_the_former_one_does() {
     let [mut former, mut promoted] = pair();
     promoted.begin(1, Origin::Promotion);
+    promoted.report.claim = Some(Claim { was_promoted: true, ..Claim::default() });
+    // An earlier promotion does not count.
+    former.report.claim = promoted.report.claim.clone();
+    former.play(2, Event::Append, &promoted);
     assert_eq!(promoted.serving(false).contest(&former.serving(true)), FIRST_WINS);
 
-    former.begin(2, Origin::Crash);
-    assert_eq!(promoted.serving(false).contest(&former.serving(true)), FIRST_WINS);
-
-    former.play(3, Event::Append, &promoted);
+    former.report.claim = None;
+    former.begin(3, Origin::Crash);
     former.play(4, Event::Append, &promoted);
-    assert_eq!(former.serving(true).contest(&promoted.serving(true)), FIRST_WINS);
+    assert_eq!(promoted.serving(false).contest(&former.serving(true)), FIRST_WINS);
+}
 
-    promoted.play(5, Event::Append, &former);
-    assert_eq!(promoted.serving(true).contest(&former.serving(true)), FIRST_WINS);
+#[test]
+fn a_slave_that_was_started_as_a_master_displaces_no_listed_master_with_more_messages() {
+    let [mut master, mut started] = pair();
+    started.begin(1, Origin::Promotion);
+    assert_eq!(master.serving(true).contest(&started.serving(false)), FIRST_WINS);
+    assert_eq!(started.serving(true).contest(&master.serving(true)), FIRST_WINS);
+
+    master.play(2, Event::Append, &started);
+    assert_eq!(master.serving(true).contest(&started.serving(true)), FIRST_WINS);
+    assert_eq!(started.serving(true).contest(&master.serving(false)), FIRST_WINS);
+}
+
+#[test]
+fn a_restarted_master_gives_way_to_a_successor_that_cannot_be_told_to_step_aside() {
+    let [mut former, mut older] = pair();
+    older.play(1, Event::Append, &former);
+    older.report.role = Role::Master;
+    former.begin(2, Origin::Crash);
+    former.play(3, Event::Append, &older);
+
+    assert_eq!(contest(&former.serving(true).report, &older.as_peer_of(&former)), Outcome::Lost);
 }
 
 #[test]
@@ -211,7 +233,8 @@ fn of_two_masters_that_have_stepped_aside_for_each_other_one_returns() {
     promoted.begin(1, Origin::Promotion);
     let [former, promoted] = [former, promoted].map(|mut replica| {
         replica.report.role = Role::WaitingMaster;
-        replica.report.claim = Some(Claim { is_listed: false, rejects_sends: true, replaced_by: Some("other".into()) });
+        replica.report.claim =
+            Some(Claim { rejects_sends: true, replaced_by: Some("other".into()), ..Claim::default() });
         replica
     });
 
