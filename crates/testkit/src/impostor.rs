@@ -24,6 +24,7 @@ struct Script {
     respond: Respond,
     real_broker: Peer,
     exchanges: Mutex<Vec<(Request, Response)>>,
+    senders: Mutex<Vec<(Request, Connection)>>,
 }
 
 impl Impostor {
@@ -32,8 +33,12 @@ impl Impostor {
         real_broker: &str,
         respond: impl Fn(&Request) -> Option<Response> + Send + Sync + 'static,
     ) -> Impostor {
-        let script =
-            Script { respond: Box::new(respond), real_broker: Peer::new(real_broker), exchanges: Mutex::default() };
+        let script = Script {
+            respond: Box::new(respond),
+            real_broker: Peer::new(real_broker),
+            exchanges: Mutex::default(),
+            senders: Mutex::default(),
+        };
         let script = Arc::new(script);
         let listen = Listen { address: ([127, 0, 0, 1], 0).into(), key: "listenPort" };
         let options = ServerOptions { listen: vec![listen], io_threads: 1, ..ServerOptions::default() };
@@ -73,6 +78,12 @@ impl Impostor {
         self.script.exchanges.lock().clone()
     }
 
+    /// The connection on which the last matching request has arrived.
+    pub fn sender_of(&self, matches: impl Fn(&Request) -> bool) -> Option<Connection> {
+        let senders = self.script.senders.lock();
+        senders.iter().rfind(|(request, _)| matches(request)).map(|(_, connection)| connection.clone())
+    }
+
     /// Waits until it has responded to `count` requests with this code, and returns the last of them.
     pub async fn received(&self, code: RequestCode, count: usize) -> Request {
         let nth = async || self.exchanges().into_iter().filter(|(request, _)| request.code == code).nth(count - 1);
@@ -88,6 +99,7 @@ impl Service for Scripted {
     fn handle(&self, peer: &Connection, command: &Command<'_>, _: &mut Output) -> Outcome<()> {
         let request = Request::new(RequestCode(command.code)).body(command.body.to_vec());
         let request = command.fields.iter().fold(request, |request, (key, value)| request.field(key, value));
+        self.0.senders.lock().push((request.clone(), peer.clone()));
         let (script, responder) = (Arc::clone(&self.0), peer.responder(command));
         tokio::task::spawn_local(async move {
             let response = match (script.respond)(&request) {

@@ -62,5 +62,6 @@ mod tables;
 mod tiered;
 mod timer;
 mod transactions;
+mod uncallable_slave;
 mod users;
 mod waits;

@@ -52,7 +52,7 @@ async fn users(rig: &Rig) -> String {
         .replace('"', "")
 }
 
-fn saved(rig: &Rig) -> Vec<std::path::PathBuf> {
+pub(crate) fn saved(rig: &Rig) -> Vec<std::path::PathBuf> {
     let entries = std::fs::read_dir(rig.store_path("raptormq.saved")).into_iter().flatten();
     let mut paths = Vec::from_iter(entries.map(|entry| entry.unwrap().path()));
     paths.sort();
@@ -209,43 +209,7 @@ async fn it_is_told_to_step_aside_if_it_cannot_call_its_successor() {
 }
 
 /// From its next start, the broker registers an address at which it does not listen.
-fn block_calls(rig: &mut Rig) {
+pub(crate) fn block_calls(rig: &mut Rig) {
     rig.settings.server.bind_address = "127.0.0.1".into();
     rig.settings.broker.broker_ip1 = "127.0.0.2".into();
-}
-
-/// Returns the name server, a stopped `SYNC_MASTER` that has lost its last messages in a crash, and its slave, which has
-/// them but cannot be called.
-async fn after_a_crash_behind_a_firewall() -> (Cluster, Rig, Rig) {
-    let (names, mut master, mut slave) = pair().await;
-    master.settings.store.broker_role = BrokerRole::SyncMaster;
-    master.restart().await;
-    block_calls(&mut slave);
-    slave.start();
-    metrics::probe(&master, "/readyz", 200, "slaveCalls: this master cannot call its slave at 127.0.0.2").await;
-
-    master.settle().await;
-    let flushed = tempfile::tempdir().unwrap();
-    copy_directory(&master.store_path(""), flushed.path());
-    // The copy needs several parts, and a topic that the master loses too.
-    for _ in 0..3 {
-        master.peer().send("New", 0, "x".repeat(1 << 20)).await;
-    }
-    until("the slave has the topic", async || slave.peer().call(request("351 topic=New")).await.is_success()).await;
-
-    master.kill();
-    std::fs::remove_dir_all(master.store_path("")).unwrap();
-    copy_directory(flushed.path(), &master.store_path(""));
-    (names, master, slave)
-}
-
-#[tokio::test]
-async fn it_warns_of_a_slave_that_it_cannot_call_and_recovers_over_the_connection_of_that_slave() {
-    let (_names, mut master, slave) = after_a_crash_behind_a_firewall().await;
-    master.start();
-    metrics::probe(&master, "/readyz", 200, "").await;
-    metrics::probe(&slave, "/readyz", 200, "").await;
-
-    assert_eq!(master.peer().pull("New", 0, 2).await.texts().len(), 1);
-    assert!(saved(&slave).is_empty());
 }

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raptormq_auth::Authority;
 use raptormq_config::TERMINAL;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
@@ -19,6 +20,7 @@ use super::query::{self, Query};
 use super::remote::Remote;
 use super::report::Role;
 use crate::cluster::{Cluster, group_clients, membership};
+use crate::core::Core;
 use crate::core::members::MASTER_ID;
 use crate::peers::client;
 use crate::tables::peer::{self, INTERVAL_SHORT, PeerError};
@@ -42,7 +44,7 @@ pub(in crate::cluster) async fn offer_connection(cluster: Arc<Cluster>) {
     loop {
         sleep(INTERVAL_SHORT).await;
         let Some(master) = cluster.registrar.log_master_addr() else { continue };
-        if cluster.configured.wait().is_none() {
+        if cluster.configured.wait().is_none() || !may_serve_queries(&cluster.core) {
             continue;
         }
 
@@ -59,6 +61,11 @@ pub(in crate::cluster) async fn offer_connection(cluster: Arc<Cluster>) {
     }
 }
 
+/// With access control but without `haSharedSecret`, anyone who registers as the master could read the protected log.
+fn may_serve_queries(core: &Core) -> bool {
+    matches!(core.access.control.authority(), Authority::Open) || !core.settings().store.ha_shared_secret.is_empty()
+}
+
 /// Serves the queries that arrive on the slave's own connection. They pass no access control, so the master must prove
 /// `haSharedSecret`, as it does at the replication port.
 struct QueryServer {
@@ -68,7 +75,7 @@ struct QueryServer {
 impl Inbound for QueryServer {
     /// This may wait for the disk. It runs on the thread `broker-ha`, which replicates nothing while the slave waits.
     fn handle(&self, master: &Connection, request: &Command<'_>, out: &mut Output) {
-        if RequestCode(request.code) != RequestCode::GET_REPLICA_STATE {
+        if RequestCode(request.code) != RequestCode::GET_REPLICA_STATE || !may_serve_queries(&self.cluster.core) {
             ().handle(master, request, out);
             return;
         }
@@ -117,9 +124,9 @@ pub(in crate::cluster) async fn probe_slaves(cluster: Arc<Cluster>, client: Clie
         // A single failure may come from a slave that is starting or stopping.
         if has_failed {
             let warning = format!(
-                "this master cannot call its slave at {slave}: {error}. It would not get that slave's consumer offsets \
-                 and changes after a failover. Allow connections to the slave's brokerIP1 and listenPort, and give both \
-                 brokers the same innerClientAuthenticationCredentials"
+                "this master cannot call its slave at {slave}: {error}. After a crash, it may have to wait for an \
+                 operator. Allow connections to the slave's brokerIP1 and listenPort, and give both brokers the same \
+                 innerClientAuthenticationCredentials"
             );
             set_warning(&cluster, Some(warning));
         }
