@@ -9,6 +9,8 @@ use tokio::sync::Notify;
 pub(crate) struct OtherMasters {
     /// By name server: the other master that it has named since the last comparison.
     named: Mutex<BTreeMap<String, String>>,
+    /// The name servers that have rejected the latest registration, because they list another master.
+    rejecting: Mutex<BTreeSet<String>>,
     /// The master that has won its own comparison, and has told this one to step aside.
     winner: Mutex<Option<String>>,
     pub(crate) has_news: Notify,
@@ -24,6 +26,20 @@ impl OtherMasters {
 
     pub(crate) fn take_named(&self) -> BTreeSet<String> {
         std::mem::take(&mut *self.named.lock()).into_values().collect()
+    }
+
+    pub(crate) fn set_rejected(&self, name_server: &str, is_rejected: bool) {
+        let mut rejecting = self.rejecting.lock();
+        if is_rejected {
+            rejecting.insert(name_server.to_owned());
+        } else {
+            rejecting.remove(name_server);
+        }
+    }
+
+    pub(crate) fn is_rejected_by_any(&self, name_servers: &[String]) -> bool {
+        let rejecting = self.rejecting.lock();
+        name_servers.iter().any(|name_server| rejecting.contains(name_server))
     }
 
     pub(crate) fn note_winner(&self, master: String) {

@@ -32,6 +32,11 @@ pub(super) struct Report {
 pub(super) struct Claim {
     /// At least one name server has accepted the broker's latest registration.
     pub(super) is_listed: bool,
+    pub(super) is_listed_everywhere: bool,
+    /// At least one name server has rejected that registration, because it lists another master.
+    pub(super) is_rejected: bool,
+    /// The broker uploads nothing until an operator acts, usually because another master has taken over the bucket.
+    pub(super) has_lost_bucket: bool,
     pub(super) rejects_sends: bool,
     /// An operator has promoted the broker since its process started.
     pub(super) was_promoted: bool,
@@ -41,8 +46,14 @@ pub(super) struct Claim {
 
 impl Claim {
     fn of(cluster: &Cluster) -> Claim {
+        let name_servers = cluster.registrar.names();
+        let registered_count = cluster.registrar.registered_count();
+
         Claim {
-            is_listed: cluster.registrar.registered_count() > 0,
+            is_listed: registered_count > 0,
+            is_listed_everywhere: registered_count == name_servers.len(),
+            is_rejected: cluster.configured.other_masters.is_rejected_by_any(&name_servers),
+            has_lost_bucket: cluster.tiering.tier().and_then(raptormq_tier::unstable::wait).is_some(),
             rejects_sends: matches!(cluster.core.role.admission(), Admission::Closed(_)),
             was_promoted: cluster.configured.was_promoted.load(Ordering::Relaxed),
             replaced_by: cluster.core.role.successor(),

@@ -134,11 +134,13 @@ impl Task {
         self.check_not_superseded().await?;
 
         let outcome = self.send_topics(cause).await;
+        let others = &self.cluster.configured.other_masters;
+        others.set_rejected(&self.name_server, matches!(outcome, Err(NotRegistered::OtherMaster(_))));
         match &outcome {
             Ok(_) => *self.cluster.registrar.other_master.lock() = None,
             Err(NotRegistered::OtherMaster(master)) => {
                 *self.cluster.registrar.other_master.lock() = Some(master.clone());
-                self.cluster.configured.other_masters.note_named(&self.name_server, master);
+                others.note_named(&self.name_server, master);
             }
             Err(_) => {}
         }

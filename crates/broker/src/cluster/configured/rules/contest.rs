@@ -27,6 +27,9 @@ struct Rank {
     was_promoted: bool,
     /// Clients use the listed master, so a broker that was started by mistake does not displace it.
     is_listed: bool,
+    /// All of the master's name servers list it. Between replicas of one log, their data decides instead.
+    is_unrelated_incumbent: bool,
+    has_bucket: bool,
     /// The loser must give up what only it has, so the master with more messages or changes stays.
     log_end: i64,
     revision: u64,
@@ -87,10 +90,17 @@ fn displaces(winner: &Report, loser: &Report) -> bool {
     if !loser.accepts_sends() && !loser.is_listed() {
         return false;
     }
-    // The same holds beside an unrelated master that has no message yet.
-    if winner.log_end() == 0 && winner.parting(loser).is_none() {
-        return false;
+
+    if winner.parting(loser).is_none() {
+        // Either master may be another cluster's broker with the same name. So the winner must have messages, and a
+        // master with messages keeps serving unless a name server has chosen the other.
+        let is_rejected = loser.claim.as_ref().is_some_and(|claim| claim.is_rejected);
+        let is_undisputed = loser.accepts_sends() && loser.log_end() > 0 && !is_rejected;
+        if winner.log_end() == 0 || is_undisputed {
+            return false;
+        }
     }
+
     rank(winner, loser) > rank(loser, winner)
 }
 
@@ -105,11 +115,16 @@ pub(in crate::cluster::configured) fn may_return(own: &Report, successor: &Peer)
 }
 
 fn rank(master: &Report, other: &Report) -> Rank {
-    let has_later_term = master.parting(other).is_some_and(|parting| !parting.own.terms.is_empty());
+    let claim = master.claim.clone().unwrap_or_default();
+    let parting = master.parting(other);
+    let has_later_term = parting.is_some_and(|parting| !parting.own.terms.is_empty());
+
     Rank {
         is_unfenced: master.accepts_sends() || !master.is_leading(),
-        was_promoted: has_later_term && master.claim.as_ref().is_some_and(|claim| claim.was_promoted),
-        is_listed: master.is_listed(),
+        was_promoted: has_later_term && claim.was_promoted,
+        is_listed: claim.is_listed,
+        is_unrelated_incumbent: parting.is_none() && claim.is_listed_everywhere,
+        has_bucket: !claim.has_lost_bucket,
         log_end: master.log_end(),
         revision: master.history.position.revision,
         has_later_term,

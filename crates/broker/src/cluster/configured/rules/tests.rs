@@ -202,6 +202,9 @@ fn a_slave_that_was_started_as_a_master_displaces_no_listed_master_with_more_mes
     master.play(2, Event::Append, &started);
     assert_eq!(master.serving(true).contest(&started.serving(true)), FIRST_WINS);
     assert_eq!(started.serving(true).contest(&master.serving(false)), FIRST_WINS);
+
+    master.report.claim = Some(Claim { has_lost_bucket: true, ..Claim::default() });
+    assert_eq!(started.serving(true).contest(&master.serving(true)), FIRST_WINS);
 }
 
 #[test]
@@ -217,12 +220,20 @@ fn a_restarted_master_gives_way_to_a_successor_that_cannot_be_told_to_step_aside
 
 #[test]
 fn of_unrelated_masters_the_listed_one_stays_and_otherwise_the_one_with_more_messages() {
-    let [short, _] = pair();
+    let [mut short, _] = pair();
     let mut long = Replica::default();
     long.play(1, Event::Append, &short);
     long.play(2, Event::Append, &short);
 
+    // RocketMQ's name servers reject neither.
+    assert_eq!(short.serving(true).contest(&long.serving(true)), [Outcome::Undecided; 2]);
+
+    short.report.claim = Some(Claim { is_listed_everywhere: true, ..Claim::default() });
+    long.report.claim = Some(Claim { is_rejected: true, ..Claim::default() });
     assert_eq!(short.serving(true).contest(&long.serving(false)), FIRST_WINS);
+    assert_eq!(short.serving(true).contest(&long.serving(true)), FIRST_WINS, "its own cluster lists the other");
+
+    short.report.claim = long.report.claim.clone();
     assert_eq!(long.serving(true).contest(&short.serving(true)), FIRST_WINS);
     assert_eq!(long.serving(true).contest(&long.serving(true)), [Outcome::Undecided; 2], "a master finds itself");
 }
