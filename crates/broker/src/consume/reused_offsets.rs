@@ -192,7 +192,7 @@ impl State {
         let is_first_of_member = self.see(Key::Member { group_key, connection_id: peer.id() }.hashed());
         let has_offset = pull.progress.consumed().is_some();
         let is_ahead = pull.progress.pulled_max().is_some_and(|delivered| pull.queue_offset > delivered);
-        let is_reconnection = is_first_of_member && !is_ahead && self.continues_this_term(pull, group_key, client_id);
+        let is_reconnection = is_first_of_member && !is_ahead && self.continues_this_term(group_key, client_id);
         if pull.queue_offset <= end {
             self.see(Key::ReadFromEnd { group_key }.hashed());
         }
@@ -220,20 +220,11 @@ impl State {
 
     /// Whether the first pull of a connection continues what the group has read in this term, beginning at the recorded
     /// end or before it.
-    fn continues_this_term(&self, pull: &Pull, group_key: u64, client_id: Option<&str>) -> bool {
-        if !self.seen.contains(&Key::ReadFromEnd { group_key }.hashed()) {
-            return false;
-        }
-        if let Some(client_id) = client_id
+    fn continues_this_term(&self, group_key: u64, client_id: Option<&str>) -> bool {
+        // The offset alone proves nothing, because another member may have pulled up to the former owner's old offset.
+        let Some(client_id) = client_id else { return false };
+        self.seen.contains(&Key::ReadFromEnd { group_key }.hashed())
             && self.seen.contains(&Key::Client { group_key, client_id }.hashed())
-        {
-            return true;
-        }
-
-        // A pull can precede the heartbeat that names its client. A commit alone proves nothing, because the former
-        // owner commits its old offset too.
-        let offset = Some(pull.queue_offset);
-        pull.progress.pulled() == offset && pull.progress.consumed() == offset
     }
 
     /// Returns whether the key is new.

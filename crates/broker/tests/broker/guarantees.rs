@@ -167,12 +167,11 @@ async fn a_member_that_took_its_queue_after_the_crash_continues_when_it_reconnec
 
     let second = connect("member").await;
     assert_eq!(poll(&second, Pull::new("T", 5)).await, (ResponseCode::SUCCESS, 7), "after a lost response");
-    second.ok(commit(7)).await;
-    assert_eq!(poll(&rig.peer(), Pull::new("T", 7)).await, (ResponseCode::PULL_NOT_FOUND, 7), "before a heartbeat");
 
+    // The former owner's old offset is the one up to which the other member has pulled, without finishing.
     let former_owner = connect("former owner").await;
-    former_owner.ok(commit(5)).await;
-    assert_eq!(poll(&former_owner, Pull::new("T", 5)).await, (ResponseCode::PULL_RETRY_IMMEDIATELY, 2));
+    former_owner.ok(commit(7)).await;
+    assert_eq!(poll(&former_owner, Pull::new("T", 7)).await, (ResponseCode::PULL_RETRY_IMMEDIATELY, 2));
 }
 
 #[tokio::test]
