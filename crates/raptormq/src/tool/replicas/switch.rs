@@ -111,6 +111,10 @@ async fn swap_roles(master: &Broker<'_>, slave: &Broker<'_>, free_id: i64) -> an
     for broker in [master, slave] {
         broker.require_unset("haMasterAddress")?;
     }
+    let checks = master.admin.health_checks(&master.address).await.unwrap_or_default();
+    if let Some(check) = checks.iter().find(|check| check.name == "slaveCalls") {
+        eprintln!("warning: {} cannot follow a broker that it cannot call: {}", master.address, check.detail);
+    }
     until_copied(master, slave).await.map_err(|error| anyhow!("nothing was changed: {error}"))?;
     master.set_role("SLAVE", free_id).await?;
     let promoting = async {
