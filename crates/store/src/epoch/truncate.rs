@@ -68,7 +68,7 @@ impl Shared {
         let stored_ms = self.log.try_probe_record(last_record, |record| record.store_timestamp_ms)?;
         let end = LogEnd { offset, last_record, store_timestamp_ms: stored_ms.unwrap_or(0) };
         let bytes = self.log.appended.value() - offset;
-        self.roll_back(end, || {
+        self.roll_back(end, Shared::can_truncate, || {
             // With epochs, the timer reads only confirmed records.
             if let Some(timers) = self.queues.get(crate::timer::TOPIC, 0).filter(|_| epochs.is_none())
                 && timers.last_entry(&self.files)?.is_some_and(|last| last.log_offset >= offset)
@@ -87,6 +87,17 @@ impl Shared {
             tracing::warn!(log_end = offset, bytes, messages, "truncated unconfirmed records that the master lacks");
             Ok(())
         })
+    }
+
+    /// A member truncates on a full disk too, because its master may need it for a majority. That takes no space,
+    /// unless lite topics or the extensions of queue entries must be written.
+    fn can_truncate(&self) -> bool {
+        if self.can_write() {
+            return true;
+        }
+
+        let is_only_full = self.epochs().is_ok() && self.clean.is_full() && !self.log.has_failed();
+        is_only_full && !self.options.ext_enabled && !self.has_lite_state()
     }
 
     /// Drops everything, and restarts the log at `log_offset`.
@@ -109,7 +120,7 @@ impl Shared {
             _ if end < log_offset => "the master has deleted the files that follow this store's log",
             _ => "the master has records that this store lacks",
         };
-        self.roll_back(LogEnd { offset: log_offset, last_record: -1, store_timestamp_ms: 0 }, || {
+        self.roll_back(LogEnd { offset: log_offset, last_record: -1, store_timestamp_ms: 0 }, Shared::can_write, || {
             self.outdate_timer()?;
             self.settle_queues()?;
             self.clear_lite_topics()?;
@@ -142,9 +153,14 @@ impl Shared {
     /// Runs `change`, which moves the end of the log to `end`. Background work is blocked meanwhile, and the checkpoint
     /// and the queue snapshot are invalidated beyond `end` first. If the change fails, the store is unwritable until it
     /// is reopened.
-    fn roll_back(&self, end: LogEnd, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    fn roll_back(
+        &self,
+        end: LogEnd,
+        is_possible: fn(&Shared) -> bool,
+        change: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
         let _maintenance = self.maintenance.lock();
-        if !self.can_write() {
+        if !is_possible(self) {
             return Err(io::Error::other("the disk is full or has failed"));
         }
         self.log.flush()?;

@@ -4,6 +4,7 @@ use std::io;
 
 use super::file::IndexFile;
 use super::{Index, Records};
+use crate::disk::unless_full;
 
 impl Index {
     /// Drops the entries of records from a log offset on, durably. Only those entries are read.
@@ -25,6 +26,11 @@ impl Index {
         }
         state.files[first..].iter_mut().try_for_each(|file| file.truncate(log_end, log))?;
         drop((state, writing));
-        self.close()
+
+        // On a full disk, the header and the slots stay in memory, and a recovery computes them from the entries. So
+        // only the erasure of the dropped entries must be durable.
+        unless_full(self.write(true))?;
+        let current = self.state.lock().files.last().and_then(|file| file.file.clone());
+        self.sync_files(current.as_slice())
     }
 }

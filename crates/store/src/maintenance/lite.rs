@@ -351,7 +351,12 @@ impl Shared {
     }
 
     fn commit_lite_topics_if_any(&self, log_end: LogEnd) -> io::Result<()> {
+        if self.has_lite_state() { self.commit_lite_topics_at(Some(log_end)) } else { Ok(()) }
+    }
+
+    /// Whether the store has lite topics on disk or in memory, so that a truncation must commit them.
+    pub(crate) fn has_lite_state(&self) -> bool {
         let has_file = self.lite.lock().heads.is_some();
-        if has_file || self.has_lite_changes() { self.commit_lite_topics_at(Some(log_end)) } else { Ok(()) }
+        has_file || self.has_lite_changes()
     }
 }

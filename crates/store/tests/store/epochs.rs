@@ -357,6 +357,45 @@ fn only_a_store_at_its_limit_leaves_out_the_files_that_it_deletes_next() {
 }
 
 #[test]
+fn a_former_master_truncates_on_a_full_disk() {
+    let options = StoreOptions { segment_bytes: 1 << 20, ext_enabled: false, ..mixed_options() };
+    let disk = MemoryDisk::default();
+    let old = Member::new(&options, &disk, START_MS);
+    let new = Member::new(&options, &MemoryDisk::default(), START_MS);
+    let send = |member: &Member, body: &[u8]| {
+        assert_eq!(put(&member.store, "T", 0, &message(body, &["KEYS\u{1}k0\u{2}"])).status, PutStatus::PutOk);
+    };
+    let set_free_bytes = |free_bytes| {
+        disk.set_usage(
+            Path::new("/store"),
+            Usage { total_bytes: (1 << 30) + free_bytes, used_bytes: 1 << 30, free_bytes },
+        );
+        old.step();
+        old.step();
+    };
+    old.store.begin_epoch(1).unwrap();
+    send(&old, b"confirmed");
+    new.follow(&old).unwrap();
+    send(&old, b"unconfirmed");
+
+    set_free_bytes(0);
+    new.store.begin_epoch(2).unwrap();
+    old.follow(&new).unwrap();
+    assert_eq!(old.store.position(), new.store.position());
+    let crashed = disk.after_crash(|_, _| Fate::Lost);
+    crashed.set_usage(Path::new("/store"), Usage { total_bytes: 1 << 40, used_bytes: 0, free_bytes: 1 << 40 });
+    assert_eq!(Member::new(&options, &crashed, LATER_MS).store.log_max_offset(), new.store.log_max_offset());
+
+    set_free_bytes(1 << 40);
+    send(&new, b"later");
+    old.follow(&new).unwrap();
+    assert_eq!(old.store.queue("T", 0).unwrap().max_offset(), 2);
+    old.store.close().unwrap();
+    drop(old);
+    assert_eq!(violations(&disk), 0);
+}
+
+#[test]
 fn a_missing_epoch_file_is_named() {
     for path in ["/store/epochFileCheckpoint", "/store/raptormq.fence"] {
         let disk = MemoryDisk::default();
