@@ -203,13 +203,13 @@ fn a_master_that_fails_during_a_repair_is_replaced() {
             *world.net.quality.lock() = Quality { bytes_per_ms: Some(60), ..Quality::default() };
             lose_first_file(world, repaired).await;
             world.until("the log is dropped", |world| world.broker(repaired).store.position().is_filling).await;
+            world.until("the copy is under way", |world| world.broker(repaired).store.log_max_offset() > 60_000).await;
+
+            world.kill(master).await;
             if restarts {
                 world.kill(repaired).await;
                 world.start(repaired);
             }
-            world.until("the copy is under way", |world| world.broker(repaired).store.log_max_offset() > 60_000).await;
-
-            world.kill(master).await;
             assert!(world.broker(repaired).store.position().is_filling);
             world.until("the complete member serves", |world| world.ledger.lock().newest.1 == complete).await;
             world.verify().await;

@@ -10,6 +10,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
+
 use crate::disk::Disk;
 use crate::store::Store;
 
@@ -21,6 +23,9 @@ const FILE_BYTES: usize = 64;
 const SYNCED: &str = "synced";
 const STOPPED: &str = "stopped";
 const CRASHED: &str = "crashed";
+/// What the file has while a DLedger member catches up, followed by `EPOCH-OFFSET`: see [`Boot::catch_up_target`]. Like
+/// every unknown text, it makes a start assume a crash, and earlier releases then overwrite it.
+const CATCHING_UP: &str = "until-";
 /// What a copy has instead of the file's id, until it has caught up.
 const COPIED: &str = "copied";
 
@@ -31,6 +36,7 @@ pub(super) struct Boot {
     current: String,
     has_crashed: AtomicBool,
     is_copy: AtomicBool,
+    catch_up_target: Mutex<Option<(i32, i64)>>,
 }
 
 impl Boot {
@@ -52,7 +58,20 @@ impl Boot {
             _ => true,
         };
         let current = if options.sync_flush { SYNCED.to_owned() } else { boot_id };
-        let boot = Boot { disk, path, current, has_crashed: has_crashed.into(), is_copy: is_copy.into() };
+        // The original of a copy may have caught up since.
+        let target = if is_copy || was_rocketmq { None } else { decode_target(last) };
+        let boot = Boot {
+            disk,
+            path,
+            current,
+            has_crashed: has_crashed.into(),
+            is_copy: is_copy.into(),
+            catch_up_target: Mutex::new(target),
+        };
+        if target.is_some() {
+            return boot;
+        }
+
         if is_copy {
             tracing::warn!("this store is a copy; until it has caught up, it is elected only if no other has more");
         }
@@ -75,6 +94,27 @@ impl Boot {
         self.has_crashed.load(Ordering::Acquire)
     }
 
+    /// The epoch and the log end of the master that this store is catching up with. The store has acknowledged nothing
+    /// that a log with this end lacks, whatever has happened to its own log.
+    pub(super) fn catch_up_target(&self) -> Option<(i32, i64)> {
+        *self.catch_up_target.lock()
+    }
+
+    pub(super) fn set_catch_up_target(&self, epoch: i32, log_end: i64) -> io::Result<()> {
+        // Memory comes first, because a failed write may still have reached the disk.
+        *self.catch_up_target.lock() = Some((epoch, log_end));
+        self.write(&format!("{CATCHING_UP}{epoch}-{log_end}"))
+    }
+
+    /// Must succeed before the store acknowledges anything beyond the target.
+    pub(super) fn clear_catch_up_target(&self) -> io::Result<()> {
+        if self.catch_up_target().is_some() {
+            self.write(if self.has_crashed() { CRASHED } else { &self.current })?;
+            *self.catch_up_target.lock() = None;
+        }
+        Ok(())
+    }
+
     /// The log has everything that this store has ever acknowledged, or is the group's log from now on.
     pub(super) fn note_complete(&self) {
         let was_copy = self.is_copy.swap(false, Ordering::AcqRel);
@@ -88,6 +128,7 @@ impl Boot {
     /// The whole log is on disk, and nothing more is appended.
     pub(super) fn note_stopped(&self) {
         if !self.has_crashed()
+            && self.catch_up_target().is_none()
             && let Err(error) = self.write(STOPPED)
         {
             tracing::warn!(%error, "cannot write {BOOT_FILE}; after a reboot this stop counts as a crash");
@@ -114,6 +155,11 @@ impl Boot {
         let file = self.disk.open(&self.path)?;
         file.write_at(0, self.line(state).as_bytes()).and_then(|()| file.sync())
     }
+}
+
+fn decode_target(state: &str) -> Option<(i32, i64)> {
+    let (epoch, log_end) = state.strip_prefix(CATCHING_UP)?.split_once('-')?;
+    Some((epoch.parse().ok()?, log_end.parse().ok()?))
 }
 
 impl Store {

@@ -72,8 +72,7 @@ impl MasterLog {
 }
 
 /// For a store that is catching up: an epoch and a log offset such that a log which reaches them has every confirmed
-/// record that this store has ever acknowledged. `None` if the store has caught up, or has not met a master since it was
-/// opened.
+/// record that this store has ever acknowledged. `None` if the store has caught up, or has not met a master yet.
 pub fn acknowledged_max(store: &Store) -> Option<(i32, i64)> {
     // The position is read first, because a refill raises the limit before it drops the log.
     let own = store.position();
@@ -114,7 +113,7 @@ impl Store {
         empty_queues: &[EmptyQueue],
     ) -> Result<Arc<Term>, EpochError> {
         let epochs = self.shared.epochs()?;
-        self.limit_loss(epochs, resumption, master);
+        self.limit_loss(epochs, resumption, master)?;
         match resumption {
             Resumption::At { log_offset, .. } if log_offset == self.log_max_offset() => {}
             Resumption::At { log_offset, last_record } => {
@@ -138,7 +137,7 @@ impl Store {
     }
 
     /// Records how much this store can have acknowledged, if its log does not show that, or is about to be dropped.
-    fn limit_loss(&self, epochs: &Epochs, resumption: Resumption, master: &MasterLog) {
+    fn limit_loss(&self, epochs: &Epochs, resumption: Resumption, master: &MasterLog) -> io::Result<()> {
         let limit = if let Some(known) = acknowledged_max(self) {
             known
         } else if self.may_lack_acknowledged() {
@@ -148,9 +147,15 @@ impl Store {
             let own = self.position();
             (own.epoch, own.end)
         } else {
-            return;
+            return Ok(());
         };
         *epochs.lost_until.lock() = Some(limit);
+
+        if epochs.is_controlled {
+            // Brokers do not vote in controller mode.
+            return epochs.boot.clear_catch_up_target();
+        }
+        epochs.boot.set_catch_up_target(self.fenced_epoch(), master.end)
     }
 
     fn may_lack_acknowledged(&self) -> bool {
@@ -161,7 +166,7 @@ impl Store {
     pub fn note_filled(&self, term: &Term) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;
         let files = epochs.files.lock();
-        if !term.is_over() && self.may_lack_acknowledged() {
+        if !term.is_over() && (self.may_lack_acknowledged() || acknowledged_max(self).is_some()) {
             self.shared.note_flushed(self.shared.log.flush()?);
             epochs.note_complete(&files)?;
         }

@@ -112,7 +112,7 @@ pub(crate) struct Epochs {
     /// Never held during disk I/O.
     expiry: Mutex<Expiry>,
     /// While the store may lack records that it has acknowledged: an epoch and a log offset that none of them is
-    /// beyond. A restarted store learns this limit again from its master.
+    /// beyond. A restarted store takes its [catch-up target](Boot::catch_up_target) as this limit.
     lost_until: Mutex<Option<(i32, i64)>>,
     fence_at_opening: i32,
     boot: Boot,
@@ -186,7 +186,7 @@ impl Store {
                 on_disk: known_expiry,
                 noted_at_ms: None,
             }),
-            lost_until: Mutex::default(),
+            lost_until: Mutex::new(boot.catch_up_target()),
             fence_at_opening: fence.epoch,
             boot,
             is_controlled,
@@ -209,6 +209,7 @@ impl Store {
         let epochs = self.shared.epochs()?;
         let files = epochs.files.lock();
         *epochs.lost_until.lock() = None;
+        epochs.boot.clear_catch_up_target()?;
         Ok(epochs.set_filling(&files, true)?)
     }
 
@@ -462,6 +463,7 @@ impl Epochs {
 
     fn note_complete(&self, files: &EpochFiles) -> io::Result<()> {
         self.set_filling(files, false)?;
+        self.boot.clear_catch_up_target()?;
         self.boot.note_complete();
         *self.lost_until.lock() = None;
         Ok(())

@@ -9,7 +9,7 @@ use raptormq_store::disk::faulty::{FaultKind, FaultPlan, FaultyDisk};
 use raptormq_store::disk::memory::{Fate, MemoryDisk, Plan};
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::disk::{Disk, Usage};
-use raptormq_store::unstable::expired_before;
+use raptormq_store::unstable::{acknowledged_max, expired_before};
 use raptormq_store::{Clock as _, EpochError, MasterLog, PutStatus, Store, StoreOptions};
 use raptormq_wait::usual_or_full;
 
@@ -393,6 +393,21 @@ fn a_former_master_truncates_on_a_full_disk() {
     old.store.close().unwrap();
     drop(old);
     assert_eq!(violations(&disk), 0);
+}
+
+#[test]
+fn a_refilled_store_remembers_what_it_can_have_acknowledged_until_it_has_caught_up() {
+    let (master, disk) = master_and_copy(&mut Rng::with_seed(1));
+    let after_crash =
+        || acknowledged_max(&Member::new(&mixed_options(), &disk.after_crash(|_, _| Fate::Lost), LATER_MS).store);
+    let slave = Member::new(&mixed_options(), &disk, LATER_MS);
+
+    slave.store.refill(&master.log(), &[]).unwrap();
+    assert_eq!(after_crash(), Some((1, master.store.log_max_offset())));
+    slave.store.mark_filling().unwrap();
+    assert_eq!(after_crash(), None);
+    slave.follow(&master).unwrap();
+    assert_eq!(after_crash(), None);
 }
 
 #[test]

@@ -66,7 +66,8 @@ pub(super) async fn run(node: &Node) {
         return std::future::pending().await;
     }
 
-    if !node.host.replica().is_filling {
+    // A restored store may remember a limit that its original has exceeded since. The mark removes that limit.
+    if !node.host.replica().is_filling || node.host.acknowledged_max().is_some() {
         node.retry_write(&|| node.host.mark_filling()).await;
     }
     node.shared.change(|view| view.is_new = !has_joined);
