@@ -12,6 +12,9 @@ use super::eligibility::{
 use crate::liveness::{Heartbeat, View};
 use crate::state::{BrokerId, Group, Phase};
 
+/// The healthy members that must remain during a refill. An incomplete log is better than none if the master fails.
+const COPIES_MIN: usize = 2;
+
 /// The replica that should be the master instead, and for how long that must have been so.
 pub(crate) fn successor(group: &Group, view: &View<'_>) -> Option<(BrokerId, Duration)> {
     let (id, master) = live_master(group, view)?;
@@ -40,7 +43,7 @@ pub(crate) fn guidance(group: &Group, view: &View<'_>) -> Guidance {
         let staying = ready(group, view).filter(|(other, it)| other != id && is_willing(it));
         let count = staying.filter(|(other, _)| group.sync_state_set.contains(other)).count();
         *id != master_id
-            && count >= master.condition.sync_state_size_min.max(1)
+            && count >= master.condition.sync_state_size_min.max(COPIES_MIN)
             && !is_only_successor(group, view, master, *id)
     };
     let mut wanting = view.all_alive().filter(|(_, it)| it.condition.wants_refill).map(|(id, _)| id);

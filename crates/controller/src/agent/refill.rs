@@ -9,8 +9,8 @@ use crate::{Coverage, Host, Role, refill};
 impl refill::Slave for Node {
     type View = View;
 
-    const DISPENSABLE: &str = "the sync state set has minInSyncReplicas healthy members without it, and it is not the \
-        only one that can replace the master; add a replica, or lower that key until then";
+    const DISPENSABLE: &str = "the sync state set has minInSyncReplicas healthy members without it, and another slave \
+        could replace the master; add a replica, or wait until the master has deleted those files too";
 
     fn view(&self) -> &Observed<View> {
         &self.shared.view

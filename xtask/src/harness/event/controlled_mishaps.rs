@@ -197,7 +197,10 @@ fn stop_beside_incomplete_slave(scene: &mut Scene<'_>) -> Result<()> {
     let replicas = scene.replicas();
     replicas.configure(slave, "cleanFileForciblyEnable=false")?;
     replicas.settle()?;
-    until("the slave copies the log again", || Ok((log_start(replicas) == Some(0)).then_some(())))
+    // Longer than the delay before a repair.
+    scene.wait(8_000..9_000);
+    ensure!(log_start(scene.replicas()) != Some(0), "the only slave has dropped its log");
+    Ok(())
 }
 
 /// Outlasts the 20 s for which the controllers wait for a better member in other cases.

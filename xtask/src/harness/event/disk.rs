@@ -70,8 +70,8 @@ fn fill_one(scene: &mut Scene<'_>, victim: usize, percent: u64) -> Result<()> {
     wait_for_refill(scene)
 }
 
-/// Gives the members of a group time to copy the files that they lack. A group cannot replace its master while a member
-/// does that.
+/// Gives the members of a group time to copy the files that they lack. A master that is elected meanwhile serves only
+/// once the copy has finished.
 pub(super) fn wait_for_refill(scene: &mut Scene<'_>) -> Result<()> {
     let replicas = scene.replicas();
     if replicas.shape == Shape::Group {

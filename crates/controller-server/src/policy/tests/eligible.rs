@@ -187,9 +187,10 @@ fn one_slave_refills_at_a_time_and_only_while_the_minimum_is_kept_without_it() {
     let wanting = || Heartbeat { missing: Missing::OLDER_MESSAGES, ..with(|it| it.wants_refill = true) };
     for (set, size_min, third, dispensable) in [
         (&[1, 2, 3][..], 2, wanting(), Some(2)),
-        (&[1, 2], 1, wanting(), Some(2)),
+        (&[1, 2], 1, wanting(), Some(3)),
         (&[1, 2], 2, ours(|_| {}), None),
         (&[1, 2, 3], 2, stalled(), None),
+        (&[1, 2], 1, ours(|_| {}), None),
         (&[1, 2], 1, ours(|report| report.is_filling = true), None),
     ] {
         let mut leader = Leader::running(set);
@@ -203,15 +204,17 @@ fn one_slave_refills_at_a_time_and_only_while_the_minimum_is_kept_without_it() {
 #[test]
 fn the_only_slave_that_could_replace_the_master_keeps_its_log() {
     let unneeded = Missing::OLDER_MESSAGES | Missing::UNNEEDED_FILES;
-    for (set, master_space, missing, dispensable) in [
-        (&[1, 2][..], Space::Enough, unneeded, None),
-        (&[1, 2], Space::Low, Missing::OLDER_MESSAGES, None),
-        (&[1, 2], Space::Enough, Missing::OLDER_MESSAGES, Some(2)),
-        (&[1, 2, 3], Space::Enough, unneeded, Some(2)),
+    let needed = Missing::OLDER_MESSAGES;
+    for (master_space, missing, missing_at_third, dispensable) in [
+        (Space::Enough, unneeded, needed, None),
+        (Space::Low, unneeded, needed, Some(2)),
+        (Space::Enough, needed, needed, Some(2)),
+        (Space::Enough, unneeded, Missing::NOTHING, Some(2)),
     ] {
-        let mut leader = Leader::running(set);
+        let mut leader = Leader::running(&[1, 2, 3]);
         leader.hear(1, covering(0, master_space));
         leader.hear(2, Heartbeat { missing, ..with(|it| it.wants_refill = true) });
-        assert_eq!(guidance::guidance(&leader.group, &leader.view()).dispensable, dispensable, "{set:?} {missing:?}");
+        leader.hear(3, Heartbeat { missing: missing_at_third, ..ours(|_| {}) });
+        assert_eq!(guidance::guidance(&leader.group, &leader.view()).dispensable, dispensable, "{missing:?}");
     }
 }

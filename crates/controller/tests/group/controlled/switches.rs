@@ -256,7 +256,7 @@ fn the_role_does_not_go_round_when_every_disk_is_slow() {
 }
 
 #[test]
-fn an_incomplete_slave_that_has_to_take_over_hands_back_and_refills() {
+fn an_incomplete_slave_that_has_to_take_over_hands_back_and_keeps_the_only_other_copy() {
     check(Vendor::RaptorMq(3), 2, async |world| {
         let master = running(world).await;
         world.crowd_disk(1 - master);
@@ -274,7 +274,8 @@ fn an_incomplete_slave_that_has_to_take_over_hands_back_and_refills() {
 
         world.set_free_bytes(1 - master, 1 << 40);
         world.verify().await;
-        assert_eq!(world.log_starts(), [0, 0]);
+        sleep(ms(15_000)).await;
+        assert!(world.broker(1 - master).store.log_min_offset() > 0);
     });
 }
 
@@ -378,9 +379,9 @@ fn after_a_crash_of_the_set_a_learner_with_the_last_messages_is_not_passed_over(
 
 #[test]
 fn a_slave_that_has_just_dropped_its_log_does_not_take_over() {
-    check(Vendor::RaptorMq(1), 2, async |world| {
+    check(Vendor::RaptorMq(1), 3, async |world| {
         let master = running(world).await;
-        let slave = 1 - master;
+        let slave = (master + 1) % 3;
         world.crowd_disk(slave);
         world.until("the slave warns", |world| !world.ledger.lock().warnings.is_empty()).await;
         world.set_free_bytes(slave, 1 << 40);
@@ -403,6 +404,7 @@ fn a_slave_that_has_just_dropped_its_log_does_not_take_over() {
 
         world.net.cut((slave, FIRST_CONTROLLER));
         world.until("the log is dropped", |world| world.broker(slave).store.position().is_filling).await;
+        world.kill((master + 2) % 3).await;
         world.kill(master).await;
         world.net.heal();
         world.net.cut((slave, FIRST_CONTROLLER));
@@ -418,8 +420,8 @@ fn a_slave_that_has_just_dropped_its_log_does_not_take_over() {
         sleep(ms(3000)).await;
         assert_eq!(world.broker(slave).role(), Role::None);
 
-        world.start(master);
-        assert_eq!(world.served().await, master);
+        world.start_all();
+        assert_ne!(world.served().await, slave);
         world.verify().await;
     });
 }

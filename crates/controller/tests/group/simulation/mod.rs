@@ -357,7 +357,7 @@ impl World {
         // In a group of two, no majority remains while one refills.
         if !self.has_expired_files
             && (self.controllers.is_empty() && self.brokers().count() > self.machines.len() / 2 + 1
-                || self.has_own_controllers() && self.voters().count() > self.size_min)
+                || self.has_own_controllers() && self.voters().count() > self.size_min.max(2))
         {
             self.until("all refill", |world| world.log_starts().windows(2).all(|pair| pair[0] == pair[1])).await;
         }
