@@ -85,6 +85,7 @@ async fn a_query_on_the_connection_of_the_slave_must_prove_the_secret() {
 async fn a_slave_with_access_control_offers_no_connection_without_a_secret() {
     let (names, mut master, mut slave) = pair().await;
     let impostor = impersonate(&mut master, &names).await;
+    slave.settings.auth.authentication_metadata_provider.clear();
     users::checking(&mut slave.settings);
     slave.settings.store.ha_shared_secret.clear();
     slave.start();
