@@ -30,6 +30,7 @@ pub(super) struct Report {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Claim {
+    pub(super) cluster_name: String,
     /// At least one name server has accepted the broker's latest registration.
     pub(super) is_listed: bool,
     pub(super) is_listed_everywhere: bool,
@@ -50,6 +51,7 @@ impl Claim {
         let registered_count = cluster.registrar.registered_count();
 
         Claim {
+            cluster_name: cluster.core.settings().broker.broker_cluster_name.clone(),
             is_listed: registered_count > 0,
             is_listed_everywhere: registered_count == name_servers.len(),
             is_rejected: cluster.configured.other_masters.is_rejected_by_any(&name_servers),

@@ -91,17 +91,28 @@ fn displaces(winner: &Report, loser: &Report) -> bool {
         return false;
     }
 
-    if winner.parting(loser).is_none() {
-        // Either master may be another cluster's broker with the same name. So the winner must have messages, and a
-        // master with messages keeps serving unless a name server has chosen the other.
-        let is_rejected = loser.claim.as_ref().is_some_and(|claim| claim.is_rejected);
-        let is_undisputed = loser.accepts_sends() && loser.log_end() > 0 && !is_rejected;
-        if winner.log_end() == 0 || is_undisputed {
-            return false;
-        }
+    if winner.parting(loser).is_none() && !may_displace_unrelated(winner, loser) {
+        return false;
     }
 
     rank(winner, loser) > rank(loser, winner)
+}
+
+/// Masters without a common term may belong to two groups that were given the same name by mistake.
+fn may_displace_unrelated(winner: &Report, loser: &Report) -> bool {
+    let Some(winners_claim) = &winner.claim else { return false };
+    let Some(losers_claim) = &loser.claim else { return false };
+    if winner.log_end() == 0 {
+        return false;
+    }
+
+    // The loser keeps serving its own cluster.
+    if losers_claim.is_listed && losers_claim.cluster_name != winners_claim.cluster_name {
+        return false;
+    }
+
+    let serves_messages = loser.accepts_sends() && loser.log_end() > 0;
+    losers_claim.is_rejected || !serves_messages
 }
 
 /// Whether a master that has stepped aside may lead again, because its successor no longer does.

@@ -231,11 +231,14 @@ fn of_unrelated_masters_the_listed_one_stays_and_otherwise_the_one_with_more_mes
     short.report.claim = Some(Claim { is_listed_everywhere: true, ..Claim::default() });
     long.report.claim = Some(Claim { is_rejected: true, ..Claim::default() });
     assert_eq!(short.serving(true).contest(&long.serving(false)), FIRST_WINS);
-    assert_eq!(short.serving(true).contest(&long.serving(true)), FIRST_WINS, "its own cluster lists the other");
+    assert_eq!(short.serving(true).contest(&long.serving(true)), FIRST_WINS, "only some name servers reject the other");
 
     short.report.claim = long.report.claim.clone();
     assert_eq!(long.serving(true).contest(&short.serving(true)), FIRST_WINS);
     assert_eq!(long.serving(true).contest(&long.serving(true)), [Outcome::Undecided; 2], "a master finds itself");
+
+    long.report.claim = Some(Claim { cluster_name: "other".into(), is_rejected: true, ..Claim::default() });
+    assert_eq!(long.serving(true).contest(&short.serving(true)), [Outcome::Undecided; 2]);
 }
 
 #[test]
