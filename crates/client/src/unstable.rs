@@ -4,6 +4,8 @@ pub mod offset_deletion;
 
 pub mod plan;
 
+pub mod roster;
+
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::names::GROUP_BYTES_MAX;
 use raptormq_protocol::unstable::group_names::is_legal_for_group;

@@ -28,6 +28,7 @@ mod pipe;
 mod proxy_protocol;
 mod rejections;
 mod resolve;
+mod roster;
 mod server;
 mod socket;
 mod stored_request;

@@ -7,6 +7,7 @@ pub mod pop_space;
 pub mod releases;
 pub mod remarks;
 pub mod retirement;
+pub mod roster;
 pub mod tables;
 pub mod trace;
 
