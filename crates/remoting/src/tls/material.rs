@@ -14,6 +14,9 @@ use rustls::sign::CertifiedKey;
 
 use super::{TlsError, Trust, trust};
 
+/// The private keys that the TLS library can sign with.
+const SUPPORTED_KEYS: &str = "RSA with 2048 to 4096 bits, ECDSA with the curve P-256 or P-384 (not P-521), or Ed25519";
+
 /// A file path and the configuration key that sets it.
 struct ConfiguredFile<'k> {
     key: &'static str,
@@ -89,7 +92,9 @@ fn identity(
 ) -> Result<CertifiedKey, TlsError> {
     let chain = certificates(certificate)?;
     let private = private_key(key, password)?;
-    let unusable = |error: rustls::Error| key.content(format!("unsupported or invalid private key: {error}"));
+    let unusable = |error: rustls::Error| {
+        key.content(format!("unsupported or invalid private key: {error}; expected {SUPPORTED_KEYS}"))
+    };
     let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(private).map_err(unusable)?);
     match certified.keys_match() {
         Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch)) => {

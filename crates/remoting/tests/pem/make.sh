@@ -1,5 +1,5 @@
 #!/bin/sh
-# Generates the files in this directory: one test-only key in the formats that users have.
+# Generates the files in this directory: one test-only key in the formats that users have, and an unsupported key.
 # Needs OpenSSL 3.0: from 3.2 on it cannot create version 1 certificates.
 set -eu
 cd "$(dirname "$0")"
@@ -11,3 +11,4 @@ openssl pkcs8 -topk8 -v2 aes-256-cbc -in plain.key -out aes.key -passout pass:se
 for cipher in PBE-SHA1-RC4-128 PBE-SHA1-3DES PBE-MD5-DES; do
   openssl pkcs8 -topk8 -v1 $cipher -provider legacy -provider default -in plain.key -out $cipher.key -passout pass:secret
 done
+openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-521 -out p521.key

@@ -359,6 +359,7 @@ async fn openssl_keys_and_certificates_are_loaded_or_rejected_with_advice() {
         (keys(&pem("PBE-SHA1-3DES.key"), &certificate, "secret"), "openssl pkcs8 -topk8 -v2"),
         (keys(&pem("PBE-MD5-DES.key"), &certificate, "secret"), "openssl pkcs8 -topk8 -v2"),
         (keys(&pem("pkcs1-des3.key"), &certificate, "secret"), "openssl pkcs8 -topk8 -v2"),
+        (keys(&pem("p521.key"), &certificate, ""), "P-256 or P-384 (not P-521)"),
         (keys(&sealed, &certificate, "wrong"), "cannot be decrypted with the configured password"),
         (keys(&certificate, &certificate, ""), "no private key found"),
         (keys(&plain, &plain, ""), "no certificate found"),
