@@ -204,6 +204,20 @@ impl Origin {
     }
 }
 
+/// Describes which checks an authority makes, without its users. Proxies of different releases compare this text, so the
+/// format must not change.
+pub fn describe_checks(authority: &Authority) -> String {
+    match authority {
+        Authority::Open => "none".to_owned(),
+        Authority::Accounts(_) => "1.0".to_owned(),
+        Authority::Users(_, checking) => {
+            let without_signature = checking.without_signature.join(",");
+            let without_authorization = checking.without_authorization.join(",");
+            format!("2.0;{};{without_signature};{without_authorization}", checking.has_rights)
+        }
+    }
+}
+
 /// Whether a request is forwarded for a client that has no name. `field` returns the value of a key.
 pub fn is_for_anonymous_client<'f>(field: impl Fn(&str) -> Option<&'f str>) -> bool {
     field(ON_BEHALF_OF).is_none() && field(ON_BEHALF_FROM).is_some()

@@ -1,5 +1,6 @@
 //! For RaptorMQ's own servers. Any release may change this module.
 
+pub use crate::authority::describe_checks;
 pub use crate::binding::BOUND;
 pub use crate::users::latest::LatestUsers;
 pub use crate::users::sealed::SealedUsers;

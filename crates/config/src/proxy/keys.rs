@@ -60,6 +60,9 @@ config! {
         /// In routes for gRPC clients, return the port that the client connected to instead of grpcServerPort.
         /// RocketMQ's default is false.
         pub use_endpoint_port_from_request: bool = "useEndpointPortFromRequest" => true;
+        /// In local mode, direct gRPC clients to the proxy of each broker that has this key too, as RocketMQ does.
+        /// Clients must be able to reach those proxies at brokerIP1 and grpcServerPort.
+        pub grpc_advertise_local_proxies: bool = "grpcAdvertiseLocalProxies" => false, own;
         /// Generate a certificate at each start, for testing only. Defaults to false when tlsCertPath is set.
         pub tls_test_mode_enable: bool = "tlsTestModeEnable" => true;
         /// PEM file with the certificate chain for both ports.
