@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::FutureExt;
 use raptormq_protocol::body::MessageQueue;
@@ -20,6 +20,7 @@ use crate::consumer::{ConsumeFrom, check_filter};
 use crate::error::{Error, ErrorKind, Result};
 use crate::names;
 use crate::route::{MASTER_ID, Route};
+use crate::unstable::coverage::{Cause, Coverage, Gap};
 use crate::view::MessageView;
 
 /// The group that readers pull as. It exists on every RocketMQ broker (Java: `MixAll.TOOLS_CONSUMER_GROUP`).
@@ -86,7 +87,7 @@ impl ReaderBuilder {
     }
 
     /// Starts reading. The start offsets are fixed when this returns. If the topic does not exist yet, the reader waits
-    /// for it.
+    /// for it. A broker that is down does not make this fail; see [`Reader::missing_brokers`].
     ///
     /// # Errors
     /// [`ErrorKind::InvalidArgument`] for an invalid topic name or filter. Also fails if the route or the start offsets
@@ -97,6 +98,7 @@ impl ReaderBuilder {
         let subscription = SubscriptionData::build(&topic, &self.filter, self.filter_kind)
             .map_err(|error| Error::invalid(format!("invalid filter {:?}: {error}", self.filter)).with_source(error))?;
         let subscription = SubscriptionData { sub_version: clock::now_ms(), ..subscription };
+        let opened = SystemTime::now();
         let route = self.client.subscribe_route(&topic).await?;
         if let Some(route) = &route {
             check_filter(&self.client, route, READER_GROUP, &subscription).await?;
@@ -107,12 +109,23 @@ impl ReaderBuilder {
             from: self.from,
             group: self.group,
             until_end: self.until_end,
+            missing_at_open: None,
             known: BTreeSet::new(),
             pulls: JoinSet::new(),
         };
         let found = watcher.discover().await?;
-        // Queues discovered later contain only new messages, so they are read from the start.
-        (watcher.from, watcher.group) = (ConsumeFrom::First, None);
+
+        let mut missing_brokers = Vec::new();
+        for gap in gaps_of(&watcher.source.client, &topic, route.as_deref()).await {
+            tracing::warn!("{gap}, so messages of {topic} may be missing");
+            missing_brokers.push(gap.broker);
+        }
+        watcher.missing_at_open = Some(missing_brokers.clone());
+        if watcher.from == ConsumeFrom::Last {
+            // A broker that returns can receive messages before the reader discovers its queues.
+            watcher.from = ConsumeFrom::Time(opened);
+        }
+
         let tasks = match self.until_end {
             // The channel closes when the last pull task ends.
             true => watcher.pulls,
@@ -122,7 +135,7 @@ impl ReaderBuilder {
                 tasks
             }
         };
-        Ok(Reader { receiver, _tasks: tasks })
+        Ok(Reader { receiver, missing_brokers, _tasks: tasks })
     }
 }
 
@@ -142,6 +155,7 @@ impl ReaderBuilder {
 /// ```
 pub struct Reader {
     receiver: mpsc::Receiver<MessageView>,
+    missing_brokers: Vec<String>,
     /// Aborted when the reader is dropped.
     _tasks: JoinSet<()>,
 }
@@ -153,6 +167,15 @@ impl Reader {
     /// [`until_end`](ReaderBuilder::until_end) has reached the end.
     pub async fn next(&mut self) -> Option<MessageView> {
         self.receiver.recv().await
+    }
+
+    /// The names of the topic's brokers that were down, or had only slaves, when the reader opened. Each is also logged
+    /// as a warning. The list is empty with RocketMQ's name servers, which do not remember stopped brokers.
+    ///
+    /// With [`until_end`](ReaderBuilder::until_end), messages of these brokers may be missing. Otherwise the reader
+    /// reads their queues from its start position when they return.
+    pub fn missing_brokers(&self) -> &[String] {
+        &self.missing_brokers
     }
 }
 
@@ -169,6 +192,8 @@ struct QueueWatcher {
     from: ConsumeFrom,
     group: Option<String>,
     until_end: bool,
+    /// The brokers that were missing when the reader opened. `None` while it opens.
+    missing_at_open: Option<Vec<String>>,
     known: BTreeSet<MessageQueue>,
     pulls: JoinSet<()>,
 }
@@ -192,7 +217,11 @@ impl QueueWatcher {
         let topic = &self.source.subscription.topic;
         let Some(route) = self.source.client.subscribe_route(topic).await? else { return Ok(false) };
         for queue in route.subscribe.iter().filter(|queue| !self.known.contains(queue)).cloned().collect::<Vec<_>>() {
-            let offset = self.source.first_offset(&route, &queue, self.from, self.group.as_deref()).await?;
+            let offset = if self.is_new(&route, &queue) {
+                0
+            } else {
+                self.source.first_offset(&route, &queue, self.from, self.group.as_deref()).await?
+            };
             let end = match self.until_end {
                 true => self.source.end(&route, &queue).await?,
                 false => i64::MAX,
@@ -202,6 +231,12 @@ impl QueueWatcher {
             self.pulls.spawn(async move { source.pull_loop(queue, offset, end).await });
         }
         Ok(true)
+    }
+
+    /// Whether the queue was created after the reader opened, so that it contains only new messages.
+    fn is_new(&self, route: &Route, queue: &MessageQueue) -> bool {
+        let Some(missing) = &self.missing_at_open else { return false };
+        missing.iter().all(|name| route.broker_of(queue) != Some(name.as_str()))
     }
 }
 
@@ -287,6 +322,15 @@ impl Source {
         };
         calls::pull(&self.client, address, &pull).await
     }
+}
+
+/// The brokers that have the topic, but whose master is not in its route.
+async fn gaps_of(client: &Client, topic: &str, route: Option<&Route>) -> Vec<Gap> {
+    let readable = route.map(|route| route.readable.clone()).unwrap_or_default();
+    let mut gaps = Coverage::of_topic(topic, readable.into_iter().collect()).gaps(client).await;
+    // A running broker is not missing if its queues are merely unreadable, or if the topic has just been created.
+    gaps.retain(|gap| gap.cause != Cause::Unrouted || route.is_some_and(|route| route.master(&gap.broker).is_none()));
+    gaps
 }
 
 fn no_route(queue: &MessageQueue) -> Error {

@@ -1,5 +1,7 @@
 //! For RaptorMQ's own tools. Any release may change this module.
 
+pub mod coverage;
+
 pub mod offset_deletion;
 
 pub mod plan;

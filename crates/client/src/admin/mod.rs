@@ -42,6 +42,7 @@ use crate::client::{Client, for_broker};
 use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::read_body;
 use crate::names;
+use crate::unstable::coverage::Coverage;
 
 pub use self::acl::{AclConfig, AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 pub use self::broker::{HealthCheck, TopicStorage};
@@ -74,11 +75,13 @@ pub struct Admin {
     failed: Option<Arc<Mutex<BTreeMap<String, Error>>>>,
     counts_unacked: bool,
     is_lag_only: bool,
+    /// The record of lookups at name servers, if one is kept. Bounded by the topics that a command looks up.
+    coverage: Option<Arc<Mutex<Coverage>>>,
 }
 
 impl Admin {
     pub(crate) fn new(client: Client) -> Admin {
-        Admin { client, timeout: TIMEOUT, failed: None, counts_unacked: false, is_lag_only: false }
+        Admin { client, timeout: TIMEOUT, failed: None, counts_unacked: false, is_lag_only: false, coverage: None }
     }
 
     /// Returns a copy that fails fast. Once a server is unreachable or times out, further requests to it return the
@@ -117,6 +120,18 @@ impl Admin {
     /// See [`unstable::lag_only`](crate::unstable::lag_only).
     pub(crate) fn lag_only(&self) -> Admin {
         Admin { is_lag_only: true, ..self.clone() }
+    }
+
+    /// See [`coverage::recording`](crate::unstable::coverage::recording).
+    pub(crate) fn recording(&self) -> Admin {
+        Admin { coverage: Some(Arc::default()), ..self.clone() }
+    }
+
+    /// Updates the record of lookups, if this client keeps one.
+    pub(crate) fn record(&self, update: impl FnOnce(&mut Coverage)) {
+        if let Some(coverage) = &self.coverage {
+            update(&mut coverage.lock());
+        }
     }
 
     fn lag_request(&self, request: Request) -> Request {

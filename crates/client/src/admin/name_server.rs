@@ -20,6 +20,12 @@ impl Admin {
     #[doc(alias = "examineTopicRouteInfo")]
     pub async fn topic_route(&self, topic: &str) -> Result<TopicRouteData> {
         let route = self.client.name_servers().route(self.client.remoting(), topic).await?;
+        self.record(|coverage| {
+            let brokers = route.iter().flat_map(|route| &route.broker_datas);
+            let names = brokers.map(|broker| broker.broker_name.clone()).collect();
+            coverage.routes.entry(topic.to_owned()).or_insert(names);
+        });
+
         route.ok_or_else(|| {
             let text = format!("No topic route info in name server for the topic: {topic}");
             Error::new(ErrorKind::TopicNotExist, text)
@@ -29,7 +35,12 @@ impl Admin {
     /// All brokers and the clusters that they form.
     #[doc(alias = "examineBrokerClusterInfo")]
     pub async fn cluster_info(&self) -> Result<ClusterInfo> {
-        self.client.name_servers().cluster(self.client.remoting()).await
+        let cluster = self.client.name_servers().cluster(self.client.remoting()).await?;
+        self.record(|coverage| {
+            coverage.needs_all_brokers = true;
+            coverage.listed.get_or_insert_with(|| cluster.broker_addr_table.keys().cloned().collect());
+        });
+        Ok(cluster)
     }
 
     /// Like [`Admin::cluster_info`], from a specific name server.
@@ -37,6 +48,7 @@ impl Admin {
         let request = Request::new(RequestCode::GET_BROKER_CLUSTER_INFO);
         let cluster: ClusterInfo = self.fetch(address, request, "a list of brokers").await?;
         self.client.name_servers().learn(cluster.broker_addr_table.values());
+        self.record(|coverage| coverage.needs_all_brokers = true);
         Ok(cluster)
     }
 
@@ -57,6 +69,7 @@ impl Admin {
     pub async fn topics(&self) -> Result<Vec<String>> {
         let request = Request::new(RequestCode::GET_ALL_TOPIC_LIST_FROM_NAMESERVER);
         let list: TopicList = self.fetch_from_name_server(request, "a list of topics").await?;
+        self.record(|coverage| coverage.needs_all_brokers = true);
         Ok(list.topic_list)
     }
 

@@ -17,7 +17,7 @@ use crate::argv::Invocation;
 
 /// Exit status if every broker was searched and none has the message.
 const EXIT_NOT_FOUND: u8 = 3;
-/// Exit status if a broker did not respond, or the search ended at a limit without a result.
+/// Exit status if a broker is down or did not respond, or the search ended at a limit without a result.
 const EXIT_INCOMPLETE: u8 = 4;
 
 /// Why each group is behind in which a message waits. `None` if the group no longer exists.
@@ -93,7 +93,8 @@ async fn find(invocation: &Invocation, options: &Options) -> anyhow::Result<Exit
         eprintln!("no message with the key or id {} was found", options.text.escape_debug());
         for topic in &options.topic {
             let name = cluster::look_up(&client, topic).await;
-            if name != TopicName::Known {
+            // A topic has no route while all its brokers are down.
+            if name != TopicName::Known && failures.is_empty() {
                 eprintln!("topic {topic} does not exist{}", name.guess());
             }
         }

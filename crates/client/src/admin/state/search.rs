@@ -18,6 +18,7 @@ use super::{BrokerFailure, Location, MessageSearch, MessageState, SearchResult};
 use crate::admin::Admin;
 use crate::error::{Error, ErrorKind, Result};
 use crate::join::join_all;
+use crate::unstable::coverage::{Cause, Coverage, Gap};
 
 /// The maximum number of messages in a result.
 const MESSAGES_MAX: usize = 256;
@@ -46,6 +47,8 @@ struct FindResponse {
 impl Admin {
     /// Finds messages by key or id on all brokers, including those that wait for a timer, a delay level or the end of
     /// a transaction. Fails only if no broker responds.
+    ///
+    /// The failures of the result include the brokers that are down, if the name servers remember them.
     pub async fn find_messages(&self, search: &MessageSearch) -> Result<SearchResult> {
         let text = search.text.trim();
         if text.is_empty() || text.len() > KEY_BYTES_MAX || text.contains(' ') {
@@ -71,6 +74,12 @@ impl Admin {
         if result.messages.is_empty() {
             let gaps = index_only.into_iter().map(|server| self.compaction_gap(server, &request.topics));
             result.failures.extend(join_all(gaps).await.into_iter().flatten());
+        }
+        for gap in self.unsearched(&servers, &request.topics).await {
+            // A slave may lack its master's last messages, so it cannot show that a message does not exist.
+            if gap.cause != Cause::NoMaster || result.messages.is_empty() {
+                add_gap(&mut result.failures, gap);
+            }
         }
         result.messages.dyn_sort_by(|one, other| (other.sent_ms, &other.id).cmp(&(one.sent_ms, &one.id)));
         let limit = search.limit.clamp(1, MESSAGES_MAX);
@@ -109,7 +118,7 @@ impl Admin {
             None => self.state_by_queries(server, &seed, &groups).await,
         };
         let reports = join_all(servers.iter().zip(responses).map(complete)).await;
-        let (reports, failures) = partition(&servers, reports)?;
+        let (reports, mut failures) = partition(&servers, reports)?;
         let is_near = |failure: &BrokerFailure| {
             servers.iter().any(|server| server.name == failure.broker && server.cluster == seed.server.cluster)
         };
@@ -118,6 +127,12 @@ impl Admin {
             is_unindexed: message.unique_key().is_none() || reports.iter().any(|(_, report)| report.is_unindexed),
             has_failure: failures.iter().any(is_near),
         };
+        for gap in self.unsearched(&servers, std::slice::from_ref(&seed.copy.origin)).await {
+            // The state of each consumer group already tells if only a slave responded.
+            if gap.cause != Cause::NoMaster {
+                add_gap(&mut failures, gap);
+            }
+        }
         Ok(MessageState { failures, ..verdict::state(seed, reports, group, gaps) })
     }
 
@@ -144,10 +159,25 @@ impl Admin {
                 Some(Server { name, cluster: broker.cluster, address: broker.broker_addrs.into_values().next()? })
             })
             .collect();
-        match servers.is_empty() {
-            true => Err(Error::new(ErrorKind::Unreachable, "no broker is registered at the name server")),
-            false => Ok(servers),
+        if !servers.is_empty() {
+            return Ok(servers);
         }
+
+        let mut clauses = vec!["no broker is registered at the name server".to_owned()];
+        let gaps = self.unsearched(&[], &[]).await;
+        clauses.extend(gaps.iter().map(Gap::to_string));
+        Err(Error::new(ErrorKind::Unreachable, clauses.join("; ")))
+    }
+
+    /// The groups that a search at `servers` misses. An empty list of topics means all topics.
+    async fn unsearched(&self, servers: &[Server], topics: &[String]) -> Vec<Gap> {
+        let searched: BTreeSet<String> = servers.iter().map(|server| server.name.clone()).collect_tree();
+        let mut coverage = Coverage { needs_all_brokers: topics.is_empty(), ..Coverage::default() };
+        for topic in topics {
+            coverage.routes.insert(topic.clone(), searched.clone());
+        }
+        coverage.listed = Some(searched);
+        coverage.gaps(self.client()).await
     }
 
     /// Also returns the brokers that have searched only their index.
@@ -232,6 +262,12 @@ impl Admin {
             false => BTreeSet::new(),
         };
         Ok(BrokerCopy { server, copy: classify(message, &topics) })
+    }
+}
+
+fn add_gap(failures: &mut Vec<BrokerFailure>, gap: Gap) {
+    if failures.iter().all(|failure| failure.broker != gap.broker) {
+        failures.push(gap.into_failure());
     }
 }
 
