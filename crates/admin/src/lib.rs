@@ -17,6 +17,7 @@ mod commands;
 pub mod commons_cli;
 pub mod connect;
 mod failure;
+mod missed_brokers;
 mod output;
 mod session;
 mod static_topic;

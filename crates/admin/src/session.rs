@@ -12,6 +12,7 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use crate::failure::{Failure, Result};
+use crate::missed_brokers::MissedBrokers;
 use crate::output::text;
 
 /// Maximum number of concurrent queries in a command that covers all topics or groups. Responses are buffered so that
@@ -55,6 +56,8 @@ impl Streams<'_> {
 pub(crate) struct Session<'o> {
     /// The client for the cluster.
     pub(crate) admin: Admin,
+    /// Finds the brokers that the lookups of `admin` have missed.
+    pub(crate) missed_brokers: MissedBrokers,
     /// Where files go whose place the operator does not choose.
     pub(crate) temporary_directory: PathBuf,
     /// The output mode.
@@ -78,11 +81,18 @@ impl Serialize for Record<'_> {
     }
 }
 
+/// What a session needs to know about the process that runs it.
+pub(crate) struct Environment {
+    /// The prefix of messages on standard error.
+    pub(crate) program: String,
+    pub(crate) temporary_directory: PathBuf,
+}
+
 impl<'o> Session<'o> {
     pub(crate) fn new(
         admin: Admin,
-        temporary_directory: PathBuf,
-        program: &str,
+        missed_brokers: MissedBrokers,
+        environment: Environment,
         output: Output,
         streams: Streams<'o>,
     ) -> Session<'o> {
@@ -92,9 +102,10 @@ impl<'o> Session<'o> {
                 .with_style(ProgressStyle::default_spinner()),
             false => ProgressBar::hidden(),
         };
-        let program = program.to_owned();
+        let Environment { program, temporary_directory } = environment;
         Session {
             admin,
+            missed_brokers,
             temporary_directory,
             output,
             program,
@@ -220,9 +231,19 @@ impl<'o> Session<'o> {
     pub(crate) async fn wait_for_next_round(&self, interval_s: Option<u64>) -> Result<bool> {
         self.flush()?;
         let Some(seconds) = interval_s else { return Ok(false) };
+        self.warn_of_missed_brokers().await;
         tokio::time::sleep(Duration::from_secs(seconds.max(1))).await;
         self.begin_round();
         Ok(true)
+    }
+
+    /// Names each broker that this round has missed. Neither standard output nor the exit status changes.
+    pub(crate) async fn warn_of_missed_brokers(&self) {
+        for warning in self.missed_brokers.take_warnings(&self.admin).await {
+            // The warning must follow the output, or a long list would hide it. The final flush reports any error.
+            let _ = self.flush();
+            self.report(&warning);
+        }
     }
 
     /// Prints a warning or notice to standard error without marking the command as failed.

@@ -5,12 +5,15 @@ use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use raptormq_client::unstable::coverage;
+
 use crate::cli::completions::{Shell, completions};
 use crate::cli::manual::manual;
 use crate::cli::{credentials, guides};
 use crate::command::{Arguments, Command, DRY_RUN, Handler, JSON, Run, STRICT, WATCH};
 use crate::commons_cli::{self, OptionError};
 use crate::failure::{Failure, Result};
+use crate::missed_brokers::MissedBrokers;
 use crate::session::{Output, Session, Streams, colored};
 use crate::{commands, connect};
 
@@ -297,8 +300,9 @@ impl Call<'_> {
             let builder = credentials::signing(builder, properties).map_err(Failure::Message)?;
             let client = builder.connect().await?;
             let directory = properties.get("java.io.tmpdir").map_or_else(std::env::temp_dir, Into::into);
-            let session =
-                Session::new(client.admin().giving_up(), directory, &self.program(), output, streams.reborrow());
+            let admin = coverage::recording(&client.admin().giving_up());
+            let missed_brokers = MissedBrokers::new(self.command, self.arguments);
+            let session = Session::new(admin, missed_brokers, directory, &self.program(), output, streams.reborrow());
             let ending = tokio::select! {
                 // Polled first, so that the signal handlers are installed before anything is printed.
                 biased;
@@ -333,6 +337,7 @@ impl Call<'_> {
                 }
                 Err(failure) => session.report_failure(&failure),
             }
+            session.warn_of_missed_brokers().await;
             match self.watch {
                 Some(interval) if session.flush().is_ok() => tokio::time::sleep(interval).await,
                 _ if session.has_failed() => return Ending::Failed,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use raptormq_client::unstable::roster::{self, Topics, age_text};
 use raptormq_client::{ErrorKind, KeyQueue, Message, SendReceipt};
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::CollectTree;
@@ -29,6 +30,7 @@ pub(crate) async fn masters(session: &Session<'_>, cluster: &str) -> Result<BTre
         return Ok(masters);
     }
     for BrokerData { broker_name, .. } in groups.iter().filter(|group| !group.broker_addrs.contains_key(&MASTER_ID)) {
+        session.missed_brokers.mark_reported(broker_name);
         session.report_failure(&Failure::argument(format!(
             "broker {broker_name} has no master and was skipped; retry when it has one"
         )));
@@ -50,7 +52,7 @@ pub(crate) async fn check_master(session: &Session<'_>, address: &str) -> Result
 
 /// Like [`masters`], but includes the slaves.
 pub(crate) async fn members(session: &Session<'_>, cluster: &str) -> Result<BTreeSet<String>> {
-    let groups = groups_of(session, cluster).await?;
+    let groups = groups_with_slaves(session, cluster).await?;
     Ok(groups.iter().flat_map(|group| group.broker_addrs.values().cloned()).collect_tree())
 }
 
@@ -65,12 +67,35 @@ pub(crate) async fn groups_of(session: &Session<'_>, cluster: &str) -> Result<Ve
     Ok(names.iter().filter_map(|name| info.broker_addr_table.remove(name)).collect())
 }
 
+/// Like [`groups_of`], for a command that also calls the slaves. Warns of each stopped member of a group that has a
+/// master. The session warns of the other groups as a whole.
+pub(crate) async fn groups_with_slaves(session: &Session<'_>, cluster: &str) -> Result<Vec<BrokerData>> {
+    let groups = groups_of(session, cluster).await?;
+    let roster = roster::read(session.admin.client(), Topics::None).await;
+    for group in roster.groups.values().filter(|group| group.cluster == cluster && group.master().is_some()) {
+        for member in group.members.iter().filter(|member| member.is_alarming(roster.now_ms)) {
+            let age = age_text(member.down_since_ms.unwrap_or_default(), roster.now_ms);
+            session.report(&format!(
+                "warning: {} at {} has been down for {age}, so it is left out",
+                group.name, member.address
+            ));
+        }
+    }
+    Ok(groups)
+}
+
 /// Like [`groups_of`], for a change of users or policies. Reports a failure for each group that is down.
 pub(crate) async fn groups_with_users(session: &Session<'_>, cluster: &str) -> Result<Vec<BrokerData>> {
     let groups = groups_of(session, cluster).await?;
+    // The callers report a group without a master as a failure.
+    for group in groups.iter().filter(|group| !group.broker_addrs.contains_key(&MASTER_ID)) {
+        session.missed_brokers.mark_reported(&group.broker_name);
+    }
+
     let is_missed =
         |its_cluster: &str, name: &str| its_cluster == cluster && groups.iter().all(|group| group.broker_name != name);
-    for (_, warning) in session.admin.check_missed_brokers(is_missed).await {
+    for (name, warning) in session.admin.check_missed_brokers(is_missed).await {
+        session.missed_brokers.mark_reported(&name);
         session.report_failure(&Failure::argument(warning));
     }
     Ok(groups)

@@ -285,8 +285,9 @@ async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<(
 
 /// The registered brokers of a cluster, with a warning for each master that is missing among them.
 async fn running_members(session: &Session<'_>, cluster: &str) -> Result<BTreeSet<String>> {
-    let groups = targets::groups_of(session, cluster).await?;
+    let groups = targets::groups_with_slaves(session, cluster).await?;
     for group in groups.iter().filter(|group| !group.broker_addrs.contains_key(&MASTER_ID)) {
+        session.missed_brokers.mark_reported(&group.broker_name);
         session.report(&format!("broker {} has no master; repeat the command when it is back", group.broker_name));
     }
     Ok(groups.into_iter().flat_map(|group| group.broker_addrs.into_values()).collect_tree())
@@ -312,7 +313,7 @@ async fn get_config(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
 /// no address.
 async fn brokers_with_headings(session: &Session<'_>, cluster: &str) -> Result<Vec<(String, Option<String>)>> {
     let mut all = Vec::new();
-    for group in targets::groups_of(session, cluster).await? {
+    for group in targets::groups_with_slaves(session, cluster).await? {
         let master = group.broker_addrs.get(&MASTER_ID);
         let name = master.map_or("NO_MASTER", String::as_str);
         all.push((format!("============Master: {name}============"), master.cloned()));

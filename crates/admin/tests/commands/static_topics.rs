@@ -10,7 +10,7 @@ use raptormq_testkit::peer::send_header;
 use raptormq_testkit::{Cluster, Peer, TIMEOUT, until};
 use tempfile::TempDir;
 
-use crate::cluster::{call_with, ok, rejected};
+use crate::cluster::{call, call_with, ok, rejected};
 
 pub(crate) async fn two_brokers() -> (Cluster, Cluster) {
     let first = Cluster::builder().set_namesrv("orderMessageEnable", "true").start().await.unwrap();
@@ -98,6 +98,12 @@ async fn the_rust_client_follows_moving_queues() {
     ok(&cluster, "queryMsgByOffset -t Moving -b broker-a -i 0 -o 0").await;
 }
 
+/// Deletes a topic while `broker-b` is down, which succeeds with a warning.
+async fn delete_during_outage(cluster: &Cluster, topic: &str) {
+    let outcome = call(cluster, &format!("deleteTopic -c DefaultCluster -t {topic}")).await;
+    assert!(outcome.status == 0 && outcome.errors.contains("broker-b has been down"), "{outcome:?}");
+}
+
 #[tokio::test]
 async fn a_static_topic_grows_follows_files_and_is_deleted() {
     let (cluster, mut second) = two_brokers().await;
@@ -128,10 +134,12 @@ async fn a_static_topic_grows_follows_files_and_is_deleted() {
     assert_eq!(ok(&cluster, "topicStatus -t Growing").await.matches("__syslo__global__").count(), 5);
 
     second.stop_broker().await;
-    until("broker-b is gone", async || !ok(&cluster, "topicRoute -t Growing").await.contains(second.broker_addr()))
-        .await;
+    until("broker-b is gone", async || {
+        !call(&cluster, "topicRoute -t Growing").await.out.contains(second.broker_addr())
+    })
+    .await;
     assert!(rejected(&cluster, "remappingStaticTopic -t Growing -b broker-a").await.contains("start its broker"));
-    ok(&cluster, "deleteTopic -t Growing -c DefaultCluster").await;
+    delete_during_outage(&cluster, "Growing").await;
     assert!(rejected(&cluster, "remappingStaticTopic -t Growing -b broker-a").await.contains("does not exist"));
 }
 
@@ -349,7 +357,7 @@ async fn a_send_does_not_create_a_lost_static_topic_while_its_other_brokers_are_
         change(&cluster, &files, topic, "updateStaticTopic -c DefaultCluster -qn 2").await;
     }
     second.shutdown().await;
-    ok(&cluster, "deleteTopic -c DefaultCluster -t Deleted").await;
+    delete_during_outage(&cluster, "Deleted").await;
     cluster.stop_broker().await;
     cluster.stop_name_server().await;
     std::fs::remove_dir_all(cluster.store_directory()).unwrap();

@@ -86,9 +86,11 @@ async fn a_change_that_misses_a_broker_is_a_failure_until_that_is_retired() {
     for change in ["revokeRole -r producer -t Orders", "updateUser -s disable", "deleteUser"] {
         assert!(rejected(&cluster, &format!("{change} {ALL} -u app")).await.contains("broker absent is down"));
     }
-    assert_eq!(ok(&cluster, &format!("listUser {ALL}")).await, "");
+    let listed = call(&cluster, &format!("listUser {ALL}")).await;
+    assert_eq!((listed.status, listed.out.as_str()), (0, ""));
+    assert!(listed.errors.contains("absent has been down") && !listed.errors.contains("unrelated"), "{listed:?}");
     ok(&cluster, "deleteKvConfig -s AUTHENTICATING_BROKERS -k absent").await;
-    ok(&cluster, &format!("createUser {ALL} -u app -p secret")).await;
+    warns(&cluster, &format!("createUser {ALL} -u app -p secret"), "absent has been down").await;
 }
 
 /// Makes a change at the master, and grants `user` a role before the change has reached the slave.
