@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{anyhow, bail};
+use raptormq_client::unstable::coverage::Coverage;
 use raptormq_console::definitions::unstable::{self, Report};
 use raptormq_console::definitions::{Consent, FILE_BYTES_MAX, Tool};
 
@@ -77,7 +78,8 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
     match options {
         Options::Export { connection, cluster, output } => {
             let replaced = output.as_deref().filter(|path| path.is_file()).map_or(Ok(Vec::new()), read)?;
-            let text = connection.open(invocation).await?.export(cluster.as_deref(), &replaced).await?;
+            let text =
+                connection.open(invocation, cluster.as_deref()).await?.export(cluster.as_deref(), &replaced).await?;
             match output {
                 Some(path) => std::fs::write(&path, text).map_err(|error| cannot("write", &path, &error))?,
                 // A file that was cut short must not look like a success.
@@ -86,7 +88,7 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
         }
         Options::Diff(Input { file, connection, delete }) => {
             let (file, consent) = (read(&file)?, Consent { delete, ..Consent::default() });
-            let report = unstable::diff(&connection.open(invocation).await?, &file, &consent).await?;
+            let report = unstable::diff(&connection.open(invocation, None).await?, &file, &consent).await?;
             print(&report);
             if report.differs {
                 return Ok(ExitCode::from(EXIT_DIFFERENT));
@@ -94,7 +96,7 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
         }
         Options::Apply { input: Input { file, connection, delete }, allow_data_loss, plan } => {
             let (file, consent) = (read(&file)?, Consent { delete, allow_data_loss, plan });
-            let result = unstable::apply(&connection.open(invocation).await?, &file, &consent).await;
+            let result = unstable::apply(&connection.open(invocation, None).await?, &file, &consent).await;
             let report = result.map_err(|error| anyhow!("{}\nNothing was changed.", account::explain(error)))?;
             print(&report);
             if let Some(error) = report.error {
@@ -114,9 +116,18 @@ fn print(report: &Report) {
 }
 
 impl Connection {
-    async fn open(&self, invocation: &Invocation) -> anyhow::Result<Tool> {
+    /// Connects, and warns of each broker group that is missing in one cluster, or in all.
+    async fn open(&self, invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Tool> {
         let builder = super::client(self.namesrv_addr.as_deref(), invocation);
-        Ok(Tool::new(&self.account.find(invocation)?.connect(builder, invocation).await?.admin()))
+        let client = self.account.find(invocation)?.connect(builder, invocation).await?;
+
+        let clusters = cluster.into_iter().map(str::to_owned).collect();
+        let coverage = Coverage { needs_all_brokers: true, clusters, ..Coverage::default() };
+        for gap in coverage.gaps(&client).await {
+            // A failure to write to standard error cannot be reported.
+            drop(writeln!(std::io::stderr(), "warning: {gap}, so its definitions cannot be read or changed"));
+        }
+        Ok(Tool::new(&client.admin()))
     }
 }
 

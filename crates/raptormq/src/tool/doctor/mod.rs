@@ -13,6 +13,7 @@ mod network;
 mod preflight;
 mod report;
 mod running;
+mod stopped;
 mod tier;
 
 use std::path::PathBuf;
