@@ -156,6 +156,12 @@ impl Errors {
         }
     }
 
+    pub(crate) fn add_all(&mut self, more: Errors) {
+        for error in more.0 {
+            self.add(error);
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

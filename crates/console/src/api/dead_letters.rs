@@ -59,7 +59,7 @@ pub(super) async fn list(call: &Call, request: DeadLettersRequest) -> Result<Jso
     let limit = limit.map_or(PAGE_ROWS, |limit| limit.0 as usize);
     let mut page = list::page(call, &group, Query { state, cursor, limit }).await?;
     let (snapshot, route) = (call.cluster.snapshot().await, call.cluster.brokers_of(&topic).await.unwrap_or_default());
-    snapshot.missing_from(&topic, &route).0.into_iter().for_each(|error| page.errors.add(error));
+    page.errors.add_all(snapshot.gaps_in(&topic, &route));
     Ok(Json(page))
 }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::definitions::plan::Plan;
 use crate::definitions::{self, Consent, Definitions};
-use crate::failure::Result;
+use crate::failure::{Errors, Result};
 use crate::files::audit;
 use crate::http::call::{Call, expected};
 use crate::http::guard;
@@ -29,15 +29,18 @@ pub(super) struct ExportDefinitionsRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct DefinitionsFile {
     text: String,
+    /// The brokers that the file lacks because they are down.
+    errors: Errors,
 }
 
 pub(super) async fn export(call: &Call, request: ExportDefinitionsRequest) -> Result<Json<DefinitionsFile>> {
     let (name, snapshot) = (request.cluster.as_deref(), call.cluster.snapshot().await);
-    let known = snapshot.nodes.iter().map(|node| &node.server);
+    let known = snapshot.nodes.iter().filter(|node| !node.is_roster_only).map(|node| &node.server);
     let known = known.filter(|server| name.is_none_or(|name| server.cluster == name));
     let expected = known.map(|server| server.name.clone()).collect_tree();
     let text = definitions::export(&call.cluster, name, expected, "or forget it on its page if it is retired").await?;
-    Ok(Json(DefinitionsFile { text }))
+    let errors = call.cluster.unregistered_groups(name).await;
+    Ok(Json(DefinitionsFile { text, errors }))
 }
 
 #[derive(Deserialize)]
@@ -51,7 +54,9 @@ pub(super) struct DiffDefinitionsRequest {
 }
 
 pub(super) async fn diff(call: &Call, request: DiffDefinitionsRequest) -> Result<Json<Plan>> {
-    Ok(Json(Plan::new(&call.cluster, &parse(call, request.body).await?, request.delete.0).await?))
+    let mut plan = Plan::new(&call.cluster, &parse(call, request.body).await?, request.delete.0).await?;
+    plan.errors = call.cluster.unregistered_groups(None).await;
+    Ok(Json(plan))
 }
 
 #[derive(Deserialize)]
@@ -72,9 +77,10 @@ pub(super) struct ApplyDefinitionsRequest {
 
 pub(super) async fn apply(call: &Call, request: ApplyDefinitionsRequest) -> Result<Partial<Plan>> {
     let consent = Consent { delete: request.delete.0, allow_data_loss: request.allow_data_loss.0, plan: request.plan };
-    let plan = definitions::apply(&call.cluster, &parse(call, request.body).await?, &consent).await?;
+    let mut plan = definitions::apply(&call.cluster, &parse(call, request.body).await?, &consent).await?;
     call.cluster.reconfigured();
     record(call, &plan).await;
+    plan.errors = call.cluster.unregistered_groups(None).await;
     Ok(Partial { failure: plan.error.clone(), body: plan })
 }
 

@@ -64,7 +64,8 @@ pub(super) async fn of_topic(call: &Call, request: ParentRequest) -> Result<Json
     if name.is_some_and(|name| !lite::is_valid_name(name)) {
         return Err(expected("liteTopic", "1 to 64 letters, digits, hyphens and underscores"));
     }
-    let (servers, mut errors) = (cluster.brokers_of(topic).await?, Errors::default());
+    let snapshot = cluster.snapshot().await;
+    let (servers, mut errors) = cluster.brokers_and_gaps(&snapshot, topic).await?;
     let parents =
         cluster.query_each(&servers, &mut errors, |address| cluster.admin.parent_topic_info(address, topic)).await;
     let count = errors.is_empty().then(|| parents.iter().map(|(_, info)| i64::from(info.lite_topic_count)).sum());

@@ -204,6 +204,8 @@ pub(super) async fn trace(call: &Call, request: TraceRequest) -> Result<Json<Tra
         }
     }
     failures.into_iter().for_each(|failure| errors.add(snapshot.server_error(failure.into())));
+    // Any broker may have trace records, retries or dead letters of the message.
+    errors.add_all(call.cluster.unregistered_groups(None).await);
     chain.dyn_sort_by_key(|message| (message.store_timestamp_ms, message.commit_log_offset));
     let formats = call.console.formats.current();
     Ok(Json(Trace {

@@ -104,6 +104,7 @@ async fn reset_topic(call: &Call, request: &ResetOffsetsRequest, timestamp: i64)
         to: row.timestamp_offset,
     });
     let failure = errors.check_empty().err().map(|failure| failure.message);
+    errors.add_all(snapshot.gaps_in(topic, &servers));
     let rows: Vec<_> = rows.collect();
     let discarded_at_most = count_discarded(request, &states, &rows);
     Ok(Partial { body: OffsetResetList { rows, errors, discarded_at_most }, failure })
@@ -297,7 +298,8 @@ pub(super) async fn delete(call: &Call, request: DeleteOffsetsRequest) -> Result
     let cluster = &call.cluster;
     let admin = &cluster.slow_admin;
     let servers = cluster.brokers_of(topic).await?;
-    let mut errors = cluster.uncached_snapshot().await.missing_from(topic, &servers);
+    let snapshot = cluster.uncached_snapshot().await;
+    let mut errors = snapshot.missing_from(topic, &servers);
     let plan =
         cluster.query_each(&servers, &mut errors, |address| offset_deletion::plan(admin, address, group, topic)).await;
     errors.check_empty()?;
@@ -314,5 +316,6 @@ pub(super) async fn delete(call: &Call, request: DeleteOffsetsRequest) -> Result
     let failed = errors.brokers();
     rows.retain(|row| !failed.contains(&row.broker));
     let failure = errors.check_empty().err().map(|failure| failure.message);
+    errors.add_all(snapshot.gaps_in(topic, &servers));
     Ok(Partial { body: Rows { rows, errors }, failure })
 }

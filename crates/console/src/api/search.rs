@@ -213,8 +213,8 @@ pub(super) async fn search(call: &Call, request: SearchRequest) -> Result<EventS
     let criteria = Criteria::new(call, span, request.key.clone(), request.filter.as_deref())?;
     let (cluster, limit) = (call.cluster.clone(), request.limit.map_or(100, |limit| limit.0));
     let order = request.order.unwrap_or(if request.offset.is_some() { Order::Oldest } else { Order::Newest });
-    let servers = cluster.brokers_of(topic).await?;
-    let mut errors = cluster.snapshot().await.missing_from(topic, &servers);
+    let snapshot = cluster.snapshot().await;
+    let (servers, mut errors) = cluster.brokers_and_gaps(&snapshot, topic).await?;
     if let Some(id) = &request.id {
         let found = messages::all_by_id(call, topic, id.trim()).await?;
         add_failures(&servers, found.failures, &mut errors);
@@ -322,10 +322,14 @@ fn confine(request: &SearchRequest, order: Order, mut ranges: Vec<Range>) -> Res
 
 pub(super) async fn tail(call: &Call, request: TailRequest) -> Result<EventStream> {
     call.permit(&request.topic)?;
+    let criteria = Criteria::new(call, ALL_TIME, None, request.filter.as_deref())?;
+    let snapshot = call.cluster.snapshot().await;
+    let (servers, gaps) = call.cluster.brokers_and_gaps(&snapshot, &request.topic).await?;
     let tail = Tail {
-        criteria: Criteria::new(call, ALL_TIME, None, request.filter.as_deref())?,
+        criteria,
         rate: request.rate.map_or(50, |rate| rate.0),
-        servers: call.cluster.brokers_of(&request.topic).await?,
+        servers,
+        gaps,
         cluster: call.cluster.clone(),
         topic: request.topic,
         ends: BTreeMap::new(),
@@ -340,6 +344,8 @@ struct Tail {
     /// The maximum number of messages to send per second.
     rate: i64,
     servers: Vec<Server>,
+    /// The brokers that were down at the start. The first poll reports them.
+    gaps: Errors,
     /// The end offset of each queue at the last poll.
     ends: BTreeMap<MessageQueue, i64>,
 }
@@ -348,7 +354,7 @@ impl Tail {
     async fn follow(mut self, mut events: Events) {
         let (mut second, mut allowed) = (Instant::now(), self.rate);
         loop {
-            let mut errors = Errors::default();
+            let mut errors = std::mem::take(&mut self.gaps);
             let mut new = self.new_ranges(&mut errors).await;
             let share = (TAIL_READS_MAX / new.len().max(1) as i64).max(1);
             for range in &mut new {

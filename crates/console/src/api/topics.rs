@@ -147,11 +147,11 @@ pub(super) async fn show(call: &Call, request: TopicRequest) -> Result<Json<Topi
     let snapshot = cluster.snapshot().await;
     let route = match cluster.admin.topic_route(name).await {
         // The name servers dropped the route because the topic's brokers are down.
-        Err(_) if !snapshot.missing_from(name, &[]).is_empty() => TopicRouteData::default(),
+        Err(_) if !snapshot.gaps_in(name, &[]).is_empty() => TopicRouteData::default(),
         route => route?,
     };
     let servers = Server::leading(&route.broker_datas);
-    let mut errors = snapshot.missing_from(name, &servers);
+    let mut errors = snapshot.gaps_in(name, &servers);
     let configs = cluster.query_each(&servers, &mut errors, |address| cluster.admin.topic_config(address, name)).await;
     let responding: Vec<_> = configs.iter().map(|(server, _)| Server::clone(server)).collect();
     let stats = cluster.query_each(&responding, &mut errors, |address| sizes::measure(&cluster.admin, address, name));

@@ -405,6 +405,7 @@ mod tests {
         Node {
             server: Server { name: name.into(), id, ..Server::default() },
             is_registered: true,
+            is_roster_only: false,
             runtime: Ok(runtime),
         }
     }

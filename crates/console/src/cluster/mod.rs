@@ -3,6 +3,7 @@
 //! Lists come from a [`Snapshot`]: `survey` queries the servers, `tables` stores one broker's data, `snapshot`
 //! aggregates the brokers, and `health` derives findings from the result. `topics` and `groups` query and change a
 //! single topic or group. Brokers are queried concurrently, and those known to be unresponsive are skipped.
+//! `stopped` finds the brokers that are down.
 //! `partial` adds lower bounds in an outage, `permissions` has those of the routes, and
 //! `replicas`, `controllers` and `proxies` describe the servers.
 
@@ -24,6 +25,7 @@ pub(crate) mod sampler;
 pub(crate) mod sizes;
 pub(crate) mod snapshot;
 pub(crate) mod static_topics;
+mod stopped;
 mod survey;
 mod tables;
 pub(crate) mod tier;
@@ -186,7 +188,7 @@ impl Cluster {
         self.snapshot().await
     }
 
-    /// Stops reporting a broker that is no longer registered, until it registers again.
+    /// Makes the console and the name servers forget a broker that is no longer registered, until it registers again.
     pub(crate) async fn forget(self: &Arc<Self>, address: &str) -> Result<()> {
         survey::forget(self, address).await
     }

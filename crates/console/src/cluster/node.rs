@@ -14,6 +14,8 @@ pub(crate) struct Node {
     pub(crate) server: Server,
     /// Also true while no name server responds.
     pub(crate) is_registered: bool,
+    /// Whether it is down, and known only from the name servers' roster.
+    pub(crate) is_roster_only: bool,
     pub(crate) runtime: Result<BTreeMap<String, String>>,
 }
 
@@ -87,6 +89,7 @@ impl Node {
             id,
             address,
             registered: self.is_registered,
+            roster_only: self.is_roster_only,
             version: self.text("brokerVersionDesc").map(str::to_owned),
             raptormq_version: self.text(release::VERSION_KEY).map(str::to_owned),
             raptormq_commit: self.text(release::COMMIT_KEY).map(str::to_owned),
@@ -114,6 +117,8 @@ pub(crate) struct Broker {
     address: String,
     /// False once the name servers have dropped it. It can then be forgotten.
     registered: bool,
+    /// Whether the broker stopped before the console started, or over an hour ago. Only the name servers remember it.
+    roster_only: bool,
     /// The RocketMQ version that the broker announces (`brokerVersionDesc`).
     version: Option<String>,
     /// Null for Apache RocketMQ, and for RaptorMQ before 0.3.0.
@@ -138,7 +143,9 @@ mod tests {
     fn the_raptormq_release_is_reported_beside_the_rocketmq_version() {
         let versions = |runtime: &[(&str, &str)]| {
             let runtime = runtime.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-            let broker = Node { server: Server::default(), is_registered: true, runtime: Ok(runtime) }.summary();
+            let broker =
+                Node { server: Server::default(), is_registered: true, is_roster_only: false, runtime: Ok(runtime) }
+                    .summary();
             [broker.version, broker.raptormq_version, broker.raptormq_commit].map(|text| text.unwrap_or("null".into()))
         };
         let runtime =

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::names::{RETRY_PREFIX, dead_letter_topic};
 use serde::Serialize;
 
 use super::groups::Inspection;
@@ -50,8 +51,9 @@ pub(super) fn add_lower_bounds(snapshot: &mut Snapshot, brokers: &[(Node, Tables
     let (responding, failed): (Vec<_>, Vec<_>) = brokers.iter().partition(|(_, tables)| tables.failure.is_none());
     // A slave has its master's tables, but not its incoming rate.
     let failed_masters = snapshot.nodes.iter().filter(|node| node.server.id == 0 && node.runtime.is_err());
-    let without: BTreeSet<_> =
+    let mut without: BTreeSet<_> =
         failed.iter().map(|(node, _)| node).chain(failed_masters).map(|node| node.server.name.clone()).collect_tree();
+    without.extend(snapshot.roster_only.iter().map(|group| group.name.clone()));
     if without.is_empty() || responding.is_empty() {
         return;
     }
@@ -79,6 +81,35 @@ pub(super) fn add_lower_bounds(snapshot: &mut Snapshot, brokers: &[(Node, Tables
         let Some(group) = snapshot.groups.get_mut(&name) else { continue };
         group.at_least = uncounted(&group.brokers).map(|without| Box::new(AtLeast::of_group(&known, without)));
         (group.unmoved, group.is_lag_growing) = (known.unmoved, known.is_lag_growing);
+    }
+}
+
+/// Turns the totals that lack a roster-only broker into lower bounds. The roster tells which topics the broker has.
+pub(super) fn add_roster_only_bounds(snapshot: &mut Snapshot) {
+    for broker in &snapshot.roster_only {
+        for topic in snapshot.topics.values_mut().filter(|topic| broker.may_hold(&topic.name)) {
+            let known = AtLeast::of_topic(topic, BTreeSet::new());
+            topic.at_least.get_or_insert_with(|| Box::new(known)).without.insert(broker.name.clone());
+            topic.lag = None;
+            topic.messages = None;
+            topic.bytes = None;
+        }
+
+        for group in snapshot.groups.values_mut() {
+            let has_retries = broker.may_hold(&format!("{RETRY_PREFIX}{}", group.name));
+            let has_dead_letters = broker.may_hold(&dead_letter_topic(&group.name));
+            if !has_retries && !has_dead_letters && !group.topics.iter().any(|topic| broker.may_hold(topic)) {
+                continue;
+            }
+
+            let known = AtLeast::of_group(group, BTreeSet::new());
+            group.at_least.get_or_insert_with(|| Box::new(known)).without.insert(broker.name.clone());
+            group.lag = None;
+            group.lag_seconds = None;
+            if has_dead_letters {
+                group.dead_letters = None;
+            }
+        }
     }
 }
 

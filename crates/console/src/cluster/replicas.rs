@@ -250,6 +250,7 @@ mod tests {
         let node = |host| Node {
             server: Server::at(&format!("{host}:10911")),
             is_registered: true,
+            is_roster_only: false,
             runtime: Ok(BTreeMap::new()),
         };
         let connection =

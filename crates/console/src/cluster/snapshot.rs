@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use raptormq_client::MessageQueue;
 use raptormq_client::names::is_system_group;
+use raptormq_client::unstable::roster;
 use raptormq_protocol::attributes;
 use raptormq_protocol::body::{ConsumerConnection, SubscriptionGroupConfig};
 use raptormq_protocol::collections::CollectTree;
@@ -32,6 +33,8 @@ use crate::failure::{Code, Errors, Failure, Result, ServerError};
 pub(crate) struct Snapshot {
     /// Sorted by cluster, name and id.
     pub(crate) nodes: Vec<Node>,
+    /// The groups whose members are all [roster-only](super::stopped). The console has no tables of them.
+    pub(crate) roster_only: Vec<roster::Group>,
     pub(crate) replica_groups: Vec<ReplicaGroup>,
     pub(crate) controllers: Vec<ControllerGroup>,
     pub(crate) proxies: Arc<Proxies>,
@@ -373,7 +376,7 @@ impl Snapshot {
         let sum =
             |rate: &dyn Fn(&Node) -> Option<f64>| self.nodes.iter().try_fold(0.0, |sum, node| Some(sum + rate(node)?));
         let of_slave = |node: &Node| (node.server.id != 0).then_some(0.0);
-        let lag = self.user_groups().map(|group| group.lag).sum();
+        let lag = if self.roster_only.is_empty() { self.user_groups().map(|group| group.lag).sum() } else { None };
         (sum(&|node| of_slave(node).or(node.in_rate())), sum(&|node| node.out_rate().or(of_slave(node))), lag)
     }
 }

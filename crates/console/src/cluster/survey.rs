@@ -9,7 +9,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raptormq_client::Error;
-use raptormq_protocol::collections::CollectTree;
+use raptormq_client::unstable::roster::{self, Roster, Topics};
+use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::unstable::retirement::RETIRED_BROKERS;
 use raptormq_remoting::task;
 
@@ -18,15 +19,14 @@ use super::controllers::Controllers;
 use super::node::Node;
 use super::permissions::Permissions;
 use super::snapshot::Snapshot;
+use super::stopped::{self, SIGHTING_RETENTION, Sightings};
 use super::tables::Tables;
 use super::{CACHE_TTL, Cluster, Server, concurrently, partial, proxies, replicas};
-use crate::failure::{Code, Failure, Reason, Result};
+use crate::failure::{Code, Result};
 
 /// How long a call waits for a survey if an older snapshot exists, and the maximum age of that snapshot.
 const WAIT_MAX: Duration = Duration::from_millis(600);
 const AGE_MAX: Duration = Duration::from_secs(90);
-/// How long a broker that is no longer registered is shown as down before it counts as removed.
-const MISSING_RETENTION: Duration = Duration::from_secs(3600);
 /// A request that fails faster than this is cheap to repeat, so its server is not marked unresponsive.
 const FAST_FAILURE: Duration = Duration::from_millis(200);
 /// A snapshot is reused for one second for each this many offsets, so that open pages do not keep large brokers busy.
@@ -45,8 +45,9 @@ pub(super) struct Surveys {
 /// The state that carries over from one survey to the next.
 #[derive(Default)]
 struct SurveyState {
-    /// Each broker with the time when it was last registered.
-    seen: BTreeMap<Server, Instant>,
+    /// As of the last survey in which a name server responded.
+    roster: Roster,
+    sightings: Sightings,
     /// By broker name.
     tables: BTreeMap<String, Tables>,
     configs: Configs,
@@ -105,7 +106,17 @@ pub(super) async fn forget(cluster: &Arc<Cluster>, address: &str) -> Result<()> 
             node.server.name
         )));
     }
-    cluster.surveys.state.lock().await.seen.retain(|server, _| server.address != address);
+
+    let mut state = cluster.surveys.state.lock().await;
+    if state.roster.is_kept {
+        // Several groups may have used the address, one after the other.
+        for node in &snapshot.nodes {
+            if node.server.address == address {
+                roster::forget(&cluster.admin, &node.server.name, Some(address)).await?;
+            }
+        }
+    }
+    state.sightings.retain(|server| server.address != address);
     Ok(())
 }
 
@@ -113,24 +124,27 @@ async fn survey(cluster: &Arc<Cluster>, state: &mut SurveyState) -> Snapshot {
     let mut snapshot = Snapshot { has_account: cluster.has_account, ..Snapshot::default() };
     let registered = query_name_servers(cluster, &mut snapshot).await;
     if let Some(registered) = &registered {
-        // A broker may return in another role or at another address.
-        let is_back = |old: &Server| {
-            registered.iter().any(|new| new.address == old.address || (&new.name, new.id) == (&old.name, old.id))
-        };
-        state.seen.retain(|server, seen| seen.elapsed() < MISSING_RETENTION && !is_back(server));
-        state.seen.extend(registered.iter().map(|server| (server.clone(), Instant::now())));
-        if state.seen.len() > registered.len() {
-            let retired = recently_retired(cluster).await;
-            state.seen.retain(|server, _| !retired.contains(&server.name) || registered.contains(server));
-        }
+        update_membership(cluster, state, registered).await;
     }
+
+    let sighted = state.sightings.servers();
     let is_registered = |server: &Server| registered.as_ref().is_none_or(|all| all.contains(server));
-    snapshot.nodes =
-        concurrently(state.seen.keys(), |server| query_broker(cluster, server, is_registered(server))).await;
+    snapshot.nodes = concurrently(&sighted, |server| query_broker(cluster, server, is_registered(server))).await;
+    for server in stopped::roster_only(&state.roster, &sighted) {
+        snapshot.nodes.push(Node { is_roster_only: true, ..unregistered_node(&server) });
+    }
+    snapshot.nodes.dyn_sort_by(|one, other| one.server.cmp(&other.server));
+
     let mut before = std::mem::take(&mut state.tables);
     let mut leading: Vec<(Node, Tables)> = Vec::new();
     for members in snapshot.nodes.chunk_by(|one, next| one.server.name == next.server.name) {
-        let node = members.iter().find(|node| node.runtime.is_ok()).unwrap_or(&members[0]);
+        let Some(first_sighted) = members.iter().find(|node| !node.is_roster_only) else {
+            if let Some(group) = state.roster.groups.get(&members[0].server.name) {
+                snapshot.roster_only.push(group.clone());
+            }
+            continue;
+        };
+        let node = members.iter().find(|node| node.runtime.is_ok()).unwrap_or(first_sighted);
         leading.push((node.clone(), before.remove(&node.server.name).unwrap_or_default()));
     }
     let leading_nodes: Vec<_> = leading.iter().map(|(node, _)| node.clone()).collect();
@@ -148,6 +162,7 @@ async fn survey(cluster: &Arc<Cluster>, state: &mut SurveyState) -> Snapshot {
     snapshot.proxies = Arc::new(proxies);
     snapshot.aggregate(&Vec::from_iter(&leading));
     partial::add_lower_bounds(&mut snapshot, &leading);
+    partial::add_roster_only_bounds(&mut snapshot);
     if registered.is_some() {
         snapshot.permissions = Permissions::query(cluster, &snapshot, &leading).await;
     }
@@ -161,11 +176,20 @@ async fn survey(cluster: &Arc<Cluster>, state: &mut SurveyState) -> Snapshot {
     snapshot
 }
 
+async fn update_membership(cluster: &Cluster, state: &mut SurveyState, registered: &[Server]) {
+    state.roster = roster::read(cluster.admin.client(), Topics::OfUnavailableGroups).await;
+    state.sightings.update(registered, &state.roster);
+    if state.sightings.servers().len() > registered.len() {
+        let retired = recently_retired(cluster).await;
+        state.sightings.retain(|server| !retired.contains(&server.name) || registered.contains(server));
+    }
+}
+
 /// The groups that `raptormq retire` has removed. Older entries do not count, because RocketMQ's name servers keep
 /// them when the name is used again.
 async fn recently_retired(cluster: &Cluster) -> Vec<String> {
     let entries = raptormq_client::unstable::kv_table(&cluster.admin, RETIRED_BROKERS).await.unwrap_or_default();
-    let since_ms = crate::now_ms() - MISSING_RETENTION.as_millis() as i64;
+    let since_ms = crate::now_ms() - SIGHTING_RETENTION.as_millis() as i64;
     let is_recent = |time: &str| time.parse::<i64>().is_ok_and(|time_ms| time_ms > since_ms);
     entries.table.into_iter().filter(|(_, time)| is_recent(time)).map(|(name, _)| name).collect()
 }
@@ -197,15 +221,19 @@ async fn query_name_servers(cluster: &Arc<Cluster>, snapshot: &mut Snapshot) -> 
 }
 
 async fn query_broker(cluster: &Arc<Cluster>, server: &Server, is_registered: bool) -> Node {
-    let (admin, address) = (cluster.admin.clone(), server.address.clone());
-    let runtime = match is_registered {
-        true => probe(cluster, server, Box::pin(async move { admin.runtime_info(&address).await })).await,
-        false => Err(Failure {
-            reason: Some(Reason::Unregistered),
-            ..Code::Cluster.because(format!("{address} is no longer registered with the name servers"))
-        }),
-    };
-    Node { server: server.clone(), is_registered, runtime }
+    if !is_registered {
+        return unregistered_node(server);
+    }
+
+    let admin = cluster.admin.clone();
+    let address = server.address.clone();
+    let runtime = probe(cluster, server, Box::pin(async move { admin.runtime_info(&address).await })).await;
+    Node { server: server.clone(), is_registered, is_roster_only: false, runtime }
+}
+
+fn unregistered_node(server: &Server) -> Node {
+    let failure = stopped::unregistered(format!("{} is no longer registered with the name servers", server.address));
+    Node { server: server.clone(), is_registered: false, is_roster_only: false, runtime: Err(failure) }
 }
 
 /// Queries a server and records whether it is unresponsive. If it already was, the request continues in the background.

@@ -72,7 +72,7 @@ impl Tool {
     }
 }
 
-/// Name servers do not remember a broker that has stopped, so the caller names those that it knows of.
+/// Fails if one of the `expected` brokers is not registered.
 pub(crate) async fn export(
     cluster: &Cluster,
     name: Option<&str>,

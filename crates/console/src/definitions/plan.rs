@@ -18,7 +18,7 @@ use super::parse::{Definitions, Variant, wanted};
 use super::state::{self, Member};
 use super::{print, reject, validate, yaml};
 use crate::cluster::{Cluster, Targets};
-use crate::failure::Result;
+use crate::failure::{Errors, Result};
 use crate::http::reply::to_json;
 
 /// What applying a file may do besides creating and updating.
@@ -42,6 +42,8 @@ pub(crate) struct Plan {
     brokers: Vec<String>,
     /// Registered brokers that the file does not list.
     unlisted: Vec<String>,
+    /// The brokers that were not compared because they are down.
+    pub(crate) errors: Errors,
     pub(crate) changes: Vec<Change>,
     /// The deletions that were not requested.
     kept: Vec<Change>,

@@ -86,9 +86,7 @@ pub(crate) async fn read(call: &Call, location: &Location) -> Result<MessageExt>
 /// The brokers that may have messages of a topic, and the errors of those that are down and no longer registered.
 pub(crate) async fn brokers(call: &Call, snapshot: &Snapshot, topic: Option<&str>) -> Result<(Vec<Server>, Errors)> {
     if let Some(topic) = topic {
-        let route = call.cluster.brokers_of(topic).await?;
-        let errors = snapshot.missing_from(topic, &route);
-        return Ok((route, errors));
+        return call.cluster.brokers_and_gaps(snapshot, topic).await;
     }
     let registered = call.cluster.brokers(&Targets::default()).await?;
     let is_gone = |name: &String| !name.is_empty() && !registered.iter().any(|server| server.name == *name);

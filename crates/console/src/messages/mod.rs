@@ -97,8 +97,20 @@ pub(crate) async fn all_by_id(call: &Call, topic: &str, id: &str) -> Result<KeyQ
 
 pub(crate) async fn by_id(call: &Call, topic: &str, id: &str) -> Result<MessageExt> {
     let KeyQueryResult { messages, mut failures } = all_by_id(call, topic, id).await?;
-    let none = || Code::NotFound.because(format!("Failed to query message by Id: {id}"));
-    messages.into_iter().next().ok_or_else(|| failures.pop().map_or_else(none, Into::into))
+    if let Some(message) = messages.into_iter().next() {
+        return Ok(message);
+    }
+    if let Some(error) = failures.pop() {
+        return Err(error.into());
+    }
+
+    let snapshot = call.cluster.snapshot().await;
+    let (_, gaps) = call.cluster.brokers_and_gaps(&snapshot, topic).await?;
+    let mut clauses = vec![format!("Failed to query message by Id: {id}")];
+    for broker in gaps.brokers() {
+        clauses.push(format!("{broker} is not registered and was not searched"));
+    }
+    Err(Code::NotFound.because(clauses.join("; ")))
 }
 
 /// The id that clients display: the producer's unique key if there is one, and otherwise the offset id.

@@ -46,6 +46,11 @@ async fn an_admin_changes_the_master_and_the_findings_follow_the_sync_state_set(
         (options.access_key, options.secret_key) = ("ops".into(), "12345678".into());
     });
     let caller = site.caller();
+    let unused = json!({ "address": cluster.broker_addr() });
+    until("the stopped broker is forgotten", async || {
+        caller.post("broker/forget", unused.clone()).await["error"].is_null()
+    })
+    .await;
     let mut first = replica(&cluster, &controllers, &[signed]);
     assert_eq!(findings(&caller, &["singleCopy"]).await["findings"][0]["level"], "info");
     let second = replica(&cluster, &controllers, &[signed]);

@@ -74,7 +74,7 @@ pub(super) struct Controllers {
 impl Controllers {
     pub(super) async fn query(&mut self, cluster: &Cluster, nodes: &[Node], configs: &Configs) -> Vec<ControllerGroup> {
         // The controllers are of most interest when all brokers are gone.
-        if !nodes.is_empty() {
+        if nodes.iter().any(|node| !node.is_roster_only) {
             self.lists = controller_lists(nodes, configs);
         }
         let lists: Vec<_> = self.lists.values().chain([&cluster.configured_controllers]).map(Vec::as_slice).collect();

@@ -672,6 +672,7 @@ export interface Broker {
    * False once the name servers have dropped it. It can then be forgotten.
    */
   registered: boolean;
+  rosterOnly: boolean;
   /**
    * The RocketMQ version that the broker announces (`brokerVersionDesc`).
    */
@@ -1585,12 +1586,17 @@ export interface DefinitionWarning {
   resource?: string | null;
 }
 export interface DefinitionsFile {
+  /**
+   * The brokers that the file lacks because they are down.
+   */
+  errors: ServerError[];
   text: string;
 }
 /**
  * The changes that make the brokers match a file.
  */
 export interface DefinitionsPlan {
+  errors: ServerError[];
   /**
    * The brokers that were compared.
    */

@@ -8,7 +8,8 @@ import { Loaded } from "./status";
 /** Lets the user select the brokers for a change. Preselects `initial`, or all brokers. */
 export function useTargets(initial?: string[]) {
   const load = useOnce("brokers");
-  const all = load.data?.rows ?? [];
+  // A broker that only the name servers remember must not block a change. `Loaded` names it above the choices.
+  const all = load.data?.rows.filter((broker) => !broker.rosterOnly) ?? [];
   const [chosen, choose] = useState(initial);
   const brokers = chosen ?? [...new Set(all.map((broker) => broker.name))];
   const clusters = [...new Set(all.map((broker) => broker.cluster))].map((name) => {

@@ -17,7 +17,7 @@ import { AclUsers } from "./users";
 
 export function AccessControl() {
   const load = useLive("brokers");
-  const all = load.data?.rows ?? [];
+  const all = load.data?.rows.filter((row) => !row.rosterOnly) ?? [];
   const clusters = new Map(all.map((row) => [row.name, row.cluster]));
   const broker = route.value.params.scope ?? all[0]?.name;
   if (!load.data || !broker)

@@ -17,7 +17,7 @@ import { brokerKey } from "./Brokers";
 /** A broker's configuration, compared with the defaults or with another broker. */
 export function BrokerConfig({ of: { broker, config, defaults } }: { of: BrokerDetail }) {
   const [view, bind] = useForm({ other: "", onlyDifferent: false });
-  const others = useOnce("brokers").data?.rows.filter((row) => row.address !== broker.address) ?? [];
+  const others = useOnce("brokers").data?.rows.filter((row) => row.address !== broker.address && !row.rosterOnly) ?? [];
   const names = new Map(others.map((row) => [row.address, brokerKey(row)]));
   const other = useLoad(view.other, async (signal) =>
     view.other ? get("broker", { address: view.other }, signal) : undefined,

@@ -5,7 +5,7 @@ import type { DefinitionChange, DefinitionsPlan } from "../../api/types";
 import { t } from "../../lib/texts";
 import { Button } from "../../ui/Button";
 import { ignoredText } from "../../ui/PlannedAction";
-import { Badge, Lines, Notice } from "../../ui/status";
+import { Badge, Lines, Notice, ServerErrors } from "../../ui/status";
 
 const SHOWN_MAX = 200;
 const TONES = { create: "good", update: "info", delete: "bad", done: "good", failed: "bad", skipped: "warn" } as const;
@@ -29,6 +29,7 @@ export function Changes({ plan, isApplied }: { plan: DefinitionsPlan; isApplied:
           {error && <p class="definitions-text">{error}</p>}
         </Notice>
       )}
+      <ServerErrors errors={plan.errors} />
       {unlisted.length > 0 && (
         <Notice tone="warn">{t("definitions.unlisted", { brokers: unlisted.join(", ") })}</Notice>
       )}

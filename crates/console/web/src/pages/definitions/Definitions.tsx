@@ -4,7 +4,7 @@ import { Download, Upload } from "lucide";
 import { useRef, useState } from "preact/hooks";
 import { get, nameServer, post, reason } from "../../api/client";
 import { refresh } from "../../api/load";
-import type { DefinitionsPlan } from "../../api/types";
+import type { DefinitionsPlan, ServerError } from "../../api/types";
 import { download } from "../../lib/export";
 import { bytes } from "../../lib/format";
 import { t } from "../../lib/texts";
@@ -12,7 +12,7 @@ import { Button } from "../../ui/Button";
 import { Code } from "../../ui/Code";
 import { Check } from "../../ui/form";
 import { Card, Page } from "../../ui/layout";
-import { Notice, Spinner, toastError } from "../../ui/status";
+import { Notice, ServerErrors, Spinner, toastError } from "../../ui/status";
 import { Changes } from "./Changes";
 
 const FILE_BYTES_MAX = 8 << 20;
@@ -37,6 +37,7 @@ export function Definitions() {
   const [review, setReview] = useState<Review>();
   const [isBusy, setBusy] = useState(false);
   const [acceptsLoss, setAcceptsLoss] = useState(false);
+  const [unexported, setUnexported] = useState<ServerError[]>([]);
   const chooser = useRef<HTMLInputElement>(null);
 
   async function request(next: Review, plan?: string) {
@@ -64,7 +65,12 @@ export function Definitions() {
     await request({ name: file.name, body, deletes: false });
   }
 
-  const save = async () => download(FILE_NAME, (await get("definitions")).text);
+  async function save() {
+    const { text, errors } = await get("definitions");
+    setUnexported(errors);
+    download(FILE_NAME, text);
+  }
+
   const { plan, isApplied } = review ?? {};
   const isPending = !!plan?.changes.length && !isApplied;
   const loses = !!plan?.changes.some((change) => change.losses.length);
@@ -75,6 +81,7 @@ export function Definitions() {
         actions={<Button icon={Download} label="definitions.download" onClick={() => save().catch(toastError)} />}
       >
         <p>{t("definitions.export.hint")}</p>
+        <ServerErrors errors={unexported} />
         <Code text={`raptormq definitions export -n '${nameServer()}' -o ${FILE_NAME}`} />
       </Card>
       <Card
