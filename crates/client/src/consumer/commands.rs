@@ -248,6 +248,22 @@ impl Shared {
             Sink::Ordered(handler) => (handler, true),
             Sink::PollBuffer(_) => return None,
         };
+        let queue = MessageQueue {
+            topic: message.topic.clone(),
+            broker_name: message.broker_name.clone(),
+            queue_id: message.queue_id,
+        };
+        let lock = self.handler_locks.of(&queue);
+        let turn = if is_ordered { Some(tokio::time::timeout(DIRECT_TIMEOUT, lock.lock()).await) } else { None };
+        if matches!(turn, Some(Err(_))) {
+            return Some(ConsumeMessageDirectlyResult {
+                consume_result: Some(CMResult::CrLater),
+                order: true,
+                remark: Some("the handler is still busy with another message of this queue".to_owned()),
+                ..ConsumeMessageDirectlyResult::default()
+            });
+        }
+
         self.restore_topic(&mut message);
         let began = Instant::now();
         let mut outcome = Ok(());

@@ -40,6 +40,9 @@ pub enum Retry {
     /// Do not redeliver. Move the message to the group's dead-letter topic.
     DeadLetter,
     /// Acknowledge the messages of a batch before this index, and redeliver the rest as with [`Retry::Default`].
+    ///
+    /// This counts as a failed delivery of all remaining messages, also of those that the handler has not tried. An ordered
+    /// consumer retries them together, so they become dead letters together. Use batches of one message to avoid that.
     #[doc(alias = "setAckIndex")]
     From(usize),
     /// Like [`Retry::Default`], with the error that caused the failure.

@@ -10,6 +10,7 @@ use raptormq_protocol::body::{LockBatchRequestBody, LockBatchResponseBody, Messa
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
+use tokio::time::Instant;
 
 use super::Shared;
 use super::process_queue::ProcessQueue;
@@ -21,6 +22,8 @@ use crate::name_server::read_body;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(20);
 /// The delay after a failed renewal. The next attempt still falls within the 30 s for which a lock is trusted.
 const RETRY_PAUSE: Duration = Duration::from_secs(4);
+/// How often the cached routes are checked for a new master, which does not know the locks of its predecessor.
+const MASTER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type Queues = BTreeSet<MessageQueue>;
 
@@ -52,6 +55,11 @@ impl Shared {
                 only_this_broker: false,
             };
             let outcome = self.lock_at(&broker, &body).await;
+            if outcome.is_err()
+                && let Some(queue) = body.mq_set.first()
+            {
+                self.client.suspect_route(&queue.topic);
+            }
             (broker, body.mq_set, outcome)
         });
         join_all(calls).await
@@ -119,6 +127,20 @@ impl Shared {
         complete
     }
 
+    /// Records the master of each broker group with assigned queues. Returns whether a group has a new master.
+    fn note_masters(&self, known: &mut BTreeMap<String, Option<String>>) -> bool {
+        let queues: Vec<MessageQueue> = self.queues.lock().keys().cloned().collect();
+        let previous = std::mem::take(known);
+
+        let mut has_new_master = false;
+        for (broker, queues) in self.by_broker(&queues) {
+            let master = self.master_of(queues.first(), &broker).ok();
+            has_new_master |= master.is_some() && previous.get(&broker).is_some_and(|before| *before != master);
+            known.insert(broker, master);
+        }
+        has_new_master
+    }
+
     /// Groups queues by the name of the broker that serves them.
     fn by_broker(&self, queues: &[MessageQueue]) -> BTreeMap<String, Queues> {
         let mut by_broker: BTreeMap<String, Queues> = BTreeMap::new();
@@ -140,13 +162,19 @@ impl Shared {
 
 /// Renews locks until the consumer stops.
 pub(super) async fn renewal_loop(shared: Arc<Shared>) {
-    let mut pause = RENEWAL_INTERVAL;
+    let mut due = Instant::now() + RENEWAL_INTERVAL;
+    let mut masters = BTreeMap::new();
     loop {
         tokio::select! {
             () = shared.stopped() => return,
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(MASTER_CHECK_INTERVAL) => {}
         }
-        pause = if shared.renew_locks().await { RENEWAL_INTERVAL } else { RETRY_PAUSE };
+
+        let has_new_master = shared.note_masters(&mut masters);
+        if has_new_master || Instant::now() >= due {
+            let pause = if shared.renew_locks().await { RENEWAL_INTERVAL } else { RETRY_PAUSE };
+            due = Instant::now() + pause;
+        }
     }
 }
 

@@ -18,6 +18,7 @@ pub(crate) mod commands;
 mod commit;
 mod decode;
 mod handler;
+mod handler_locks;
 pub(crate) mod idempotence;
 mod locks;
 mod offsets;
@@ -50,6 +51,7 @@ use self::builder::Settings;
 pub use self::builder::{ConsumeFrom, ConsumerBuilder};
 use self::handler::Handler;
 pub use self::handler::Retry;
+use self::handler_locks::HandlerLocks;
 use self::offsets::LocalOffsets;
 use self::pace::Pace;
 use self::process_queue::ProcessQueue;
@@ -151,6 +153,7 @@ struct Shared {
     permits: Arc<Semaphore>,
     /// The assigned queues.
     queues: Mutex<BTreeMap<MessageQueue, Arc<ProcessQueue>>>,
+    handler_locks: HandlerLocks,
     /// Triggers an immediate rebalance.
     rebalance: Arc<Notify>,
     /// Held while the assignment changes.
@@ -297,6 +300,7 @@ impl Shared {
                 subscriptions,
                 sink,
                 queues: Mutex::default(),
+                handler_locks: HandlerLocks::default(),
                 rebalance,
                 balancing: tokio::sync::Mutex::default(),
                 renewing: tokio::sync::Mutex::default(),

@@ -12,6 +12,7 @@ use raptormq_protocol::body::{MessageQueue, ProcessQueueInfo};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::handler_locks::HandlerLock;
 use super::rates::Counters;
 use crate::clock;
 use crate::view::MessageView;
@@ -78,7 +79,7 @@ pub(crate) struct ProcessQueue {
     pub(crate) queue: MessageQueue,
     pub(crate) counters: Arc<Counters>,
     /// Held while an ordered handler runs for this queue. Revoking the queue waits for it.
-    pub(crate) consuming: tokio::sync::Mutex<()>,
+    pub(crate) consuming: HandlerLock,
     state: Mutex<State>,
     /// Notified when messages finish or the queue is resumed.
     capacity: Notify,
@@ -148,7 +149,12 @@ impl State {
 
 impl ProcessQueue {
     /// Creates the state for a queue. If it needs a lock, the caller must have just acquired it.
-    pub(crate) fn new(queue: MessageQueue, limits: QueueLimits, counters: Arc<Counters>) -> ProcessQueue {
+    pub(crate) fn new(
+        queue: MessageQueue,
+        limits: QueueLimits,
+        counters: Arc<Counters>,
+        consuming: HandlerLock,
+    ) -> ProcessQueue {
         let (dropped, _) = watch::channel(false);
         let now_ms = clock::now_ms();
         let state = State {
@@ -168,7 +174,7 @@ impl ProcessQueue {
         ProcessQueue {
             queue,
             counters,
-            consuming: tokio::sync::Mutex::default(),
+            consuming,
             state: Mutex::new(state),
             capacity: Notify::new(),
             arrived: Notify::new(),
@@ -371,7 +377,7 @@ mod tests {
     fn process_queue(messages_max: usize, bytes_max: usize, span_max: i64) -> ProcessQueue {
         let queue = MessageQueue { topic: "T".into(), broker_name: "b".into(), queue_id: 0 };
         let limits = QueueLimits { messages_max, bytes_max, span_max, ..QueueLimits::default() };
-        ProcessQueue::new(queue, limits, Arc::default())
+        ProcessQueue::new(queue, limits, Arc::default(), Arc::default())
     }
 
     #[test]

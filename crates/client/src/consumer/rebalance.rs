@@ -46,6 +46,8 @@ impl Shared {
     /// Rebalances all topics. Returns `false` if a topic is missing or something failed.
     pub(super) async fn rebalance_all(self: &Arc<Self>) -> bool {
         let _balancing = self.balancing.lock().await;
+        self.handler_locks.remove_unused();
+
         let mut complete = true;
         let assigned = match &self.sink {
             Sink::PollBuffer(ready) => ready.assigned(),
@@ -199,7 +201,7 @@ impl Shared {
         let old = self.queues.lock().remove(queue).ok_or_else(not_assigned)?;
         old.release();
         if self.settings.ordered {
-            // New messages must not be handled concurrently with old ones.
+            // The reset should complete after the running call. If the call takes longer, the next call waits for it.
             let idle = tokio::time::timeout(RESTART_TIMEOUT, old.consuming.lock()).await;
             drop(idle);
         }
@@ -216,7 +218,7 @@ impl Shared {
     /// Starts consuming a queue, which must already be locked if required. Returns `false` if the consumer has stopped.
     fn start_queue(self: &Arc<Self>, queue: &MessageQueue, offset: i64, limits: QueueLimits) -> bool {
         let counters = self.rates.counters(&queue.topic);
-        let process_queue = Arc::new(ProcessQueue::new(queue.clone(), limits, counters));
+        let process_queue = Arc::new(ProcessQueue::new(queue.clone(), limits, counters, self.handler_locks.of(queue)));
         {
             let mut queues = self.queues.lock();
             // Shutdown sets this flag before it empties the table, so either it sees the queue or this sees the flag.
