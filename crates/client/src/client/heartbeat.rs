@@ -4,6 +4,7 @@
 //! `MQClientInstance.java` (`sendHeartbeatToAllBrokerV2`), `ClientManageProcessor.java` (`heartBeatV2`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -28,9 +29,15 @@ const IS_CHANGED_FIELD: &str = "IS_SUB_CHANGE";
 #[derive(Default)]
 pub(super) struct Registrations {
     brokers: Mutex<BTreeMap<String, i32>>,
+    /// How many connections have closed.
+    disconnect_count: AtomicU64,
 }
 
 impl Registrations {
+    pub(super) fn note_disconnect(&self) {
+        self.disconnect_count.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Marks the registration with a broker as lost. Returns `true` if there was one.
     pub(super) fn forget(&self, address: &str) -> bool {
         self.brokers.lock().remove(address).is_some()
@@ -81,6 +88,11 @@ fn fingerprint(data: &HeartbeatData) -> Result<i32> {
 }
 
 impl Client {
+    /// How many connections have closed. When this number changes, a broker may have restarted.
+    pub(crate) fn disconnect_count(&self) -> u64 {
+        self.shared.registrations.disconnect_count.load(Ordering::Relaxed)
+    }
+
     /// Sends a heartbeat to all brokers in use.
     pub(crate) async fn heartbeat(&self) {
         self.shared.heartbeat().await;

@@ -62,6 +62,7 @@ impl Inbound for Notices {
     /// A broker drops a client's registration when the connection closes, so register again.
     fn closed(&self, address: &str, reason: &str) {
         tracing::debug!(address, reason, "connection closed");
+        self.registrations.note_disconnect();
         if self.registrations.forget(address) {
             self.wakeups.register.notify_one();
         }

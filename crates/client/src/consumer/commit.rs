@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 use raptormq_protocol::body::MessageQueue;
@@ -29,6 +30,8 @@ impl Shared {
             let known = queues.iter().filter_map(|queue| Some((queue.queue.clone(), queue.commit_offset()?)));
             return local.save(known).err().into_iter().collect();
         }
+        self.forget_commits_after_disconnect(queues);
+
         let mut by_broker: BTreeMap<(&str, &str), Vec<(&ProcessQueue, i64)>> = BTreeMap::new();
         for queue in queues {
             if let Some(offset) = queue.uncommitted() {
@@ -37,6 +40,20 @@ impl Shared {
             }
         }
         join_all(by_broker.values().map(|offsets| self.commit_to_broker(offsets))).await.concat()
+    }
+
+    /// A broker saves and replicates offsets some seconds after their commit, so a crash can lose them. `committing` may
+    /// include queues that are no longer assigned.
+    fn forget_commits_after_disconnect(&self, committing: &[Arc<ProcessQueue>]) {
+        let count = self.client.disconnect_count();
+        if self.disconnect_count.swap(count, Ordering::Relaxed) == count {
+            return;
+        }
+
+        let assigned: Vec<Arc<ProcessQueue>> = self.queues.lock().values().cloned().collect();
+        for queue in assigned.iter().chain(committing) {
+            queue.forget_commit();
+        }
     }
 
     /// Commits one topic's offsets to one broker: the first alone, then the rest concurrently. RocketMQ creates a

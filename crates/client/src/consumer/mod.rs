@@ -36,6 +36,7 @@ mod work;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -163,6 +164,8 @@ struct Shared {
     renewing: tokio::sync::Mutex<()>,
     /// Set only for a broadcasting group.
     local_offsets: Option<LocalOffsets>,
+    /// [`Client::disconnect_count`] at the last commit.
+    disconnect_count: AtomicU64,
     rates: Rates,
     pace: Pace,
     tracer: Option<Tracer>,
@@ -305,6 +308,7 @@ impl Shared {
                 balancing: tokio::sync::Mutex::default(),
                 renewing: tokio::sync::Mutex::default(),
                 local_offsets,
+                disconnect_count: AtomicU64::new(0),
                 rates: Rates::default(),
                 pace: Pace::new(Instant::now()),
                 tracer,

@@ -353,6 +353,11 @@ impl ProcessQueue {
         self.state.lock().committed = Some(offset);
     }
 
+    /// Has the offset committed again, because the broker may have lost the last commit.
+    pub(crate) fn forget_commit(&self) {
+        self.state.lock().committed = None;
+    }
+
     /// Stops pulling and consuming this queue.
     pub(crate) fn release(&self) {
         self.dropped.send_replace(true);

@@ -170,6 +170,7 @@ impl Puller {
                 ResponseCode::SYSTEM_BUSY | ResponseCode::SERVICE_NOT_AVAILABLE | ResponseCode::NOT_LEADER_FOR_QUEUE,
             ) => {
                 self.shared.client.suspect_route(&self.queue.queue.topic);
+                self.queue.forget_commit();
             }
             Some(_) => {}
         }
