@@ -9,6 +9,7 @@ use raptormq_protocol::header::{
     PopMessageResponseHeader,
 };
 use raptormq_remoting::{Exchange, Output};
+use tokio::time::Instant;
 
 use super::call::{Call, Reply};
 use super::waiting_pop::{self, Status, WaitingPop, exceeded_quota, left_ms, poll_key, poll_timeout, require_timely};
@@ -24,6 +25,9 @@ use crate::metadata::retry_topics;
 use crate::pop::fetch::{Batch, Popped};
 use crate::pop::request::{Pop, Request};
 use crate::pop::{PopTerm, not_master};
+
+/// How long a pop without a poll time may skip filtered or expired messages to reach lower priorities.
+const SKIP_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// POP_MESSAGE (200050).
 pub(crate) fn pop(
@@ -125,7 +129,9 @@ fn run(
         quota.count_cold_delay();
     }
     match first {
-        Some(popped) if pop.is_served_by(&popped) || (timeout.is_none() && !popped.awaits_archive()) => {
+        Some(popped)
+            if pop.is_served_by(&popped) || (timeout.is_none() && !popped.awaits_archive() && !popped.is_skipping) =>
+        {
             match start_log::pending(&broker.consumers, &pop.request.target.group, &pop.request.target.topic) {
                 None => PopResponse { request: &pop.request, popped, is_full: false }.write(call.exchange(), call.out),
                 Some(safe) => {
@@ -142,7 +148,8 @@ fn run(
         }
         _ => {
             pop.reader.keep_sender(&broker.core, call.incoming())?;
-            return waiting_pop::spawn(broker, call, Waiting { pops, pop }, timeout);
+            let skip_deadline = if timeout.is_none() { Some(Instant::now() + SKIP_TIME_MAX) } else { None };
+            return waiting_pop::spawn(broker, call, Waiting { pops, pop, skip_deadline }, timeout);
         }
     }
     Ok(Reply::Done)
@@ -152,6 +159,8 @@ fn run(
 struct Waiting {
     pops: Arc<PopTerm>,
     pop: Pop,
+    /// `None` for a long poll, which skips messages until its poll time ends.
+    skip_deadline: Option<Instant>,
 }
 
 impl WaitingPop for Waiting {
@@ -185,10 +194,14 @@ impl WaitingPop for Waiting {
     }
 
     fn status(&self, popped: &Popped) -> Status {
-        match self.pop.is_served_by(popped) {
-            true => Status::Served,
-            false if popped.awaits_archive() => Status::AwaitsArchive,
-            false => Status::Empty,
+        if self.pop.is_served_by(popped) {
+            Status::Served
+        } else if popped.awaits_archive() {
+            Status::AwaitsArchive
+        } else if popped.is_skipping && self.skip_deadline.is_some_and(|deadline| Instant::now() < deadline) {
+            Status::Unfinished
+        } else {
+            Status::Empty
         }
     }
 

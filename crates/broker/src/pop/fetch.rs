@@ -56,6 +56,8 @@ pub(crate) struct Popped {
     has_archived: bool,
     /// The next messages of a queue are cold, and the group is over its threshold.
     pub(crate) is_cold_blocked: bool,
+    /// The pass has left out lower priorities, because a higher priority has more messages to skip.
+    pub(crate) is_skipping: bool,
 }
 
 impl Popped {
@@ -269,6 +271,7 @@ impl<'a> Pass<'a> {
                 self.poll_again(0);
                 // The read has only skipped expired or filtered messages. Those behind them go before lower priorities.
                 if is_pop && self.is_by_priority {
+                    self.popped.is_skipping = true;
                     self.remaining.count = 0;
                 }
             }

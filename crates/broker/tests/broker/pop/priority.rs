@@ -114,3 +114,18 @@ async fn separate_retry_queues_keep_priorities_across_retries_and_a_restart() {
     let again = popper.after(INVISIBLE_MS).await;
     assert_eq!(again.iter().map(|got| (&*got.body, got.queue_id)).collect::<Vec<_>>(), [("3", 3), ("1", 1), ("0", 0)]);
 }
+
+#[tokio::test]
+async fn a_pop_without_a_poll_time_skips_filtered_messages_of_a_higher_priority() {
+    let popper = with_priorities(|settings| settings.store.max_filter_message_size = 20).await;
+    let message = Message::new("T").property("_SYS_MSG_PRIORITY_", "0").property("TAGS", "B");
+    assert!(popper.peer.call(message.request("0")).await.is_success());
+
+    // More messages arrive between two pops than one pass skips.
+    raptormq_testkit::until("the lowest priority is delivered", async || {
+        popper.send_priorities([3; 70]).await;
+        let header = PopMessageRequestHeader { exp: Some("B"), ..wanted(32) };
+        in_order(&pop(&popper.peer, header).await) == "0"
+    })
+    .await;
+}
