@@ -184,9 +184,21 @@ fn check(all: &[Attribute], key: &str, value: Option<&str>, is_new: bool) -> Res
         (Values::Range(min, max), Some(value)) => match value.parse::<i64>() {
             Ok(number) if (*min..=*max).contains(&number) => Ok(()),
             Ok(_) => Err(Failure::system(format!("value is not in range({min}, {max})"))),
-            Err(_) => Err(Failure::system(format!("For input string: \"{value}\""))),
+            Err(_) => Err(not_a_number(key, value)),
         },
     }
+}
+
+/// RocketMQ's error. If the value looks like a duration, which RocketMQ does not accept, the error also names the unit.
+fn not_a_number(key: &str, value: &str) -> Failure {
+    let remark = format!("For input string: \"{value}\"");
+    let is_duration = value.starts_with(|first: char| first.is_ascii_digit());
+    let expected = match key {
+        RESERVE_TIME if is_duration => "hours, such as 72, 12h or 30d",
+        name::LITE_EXPIRATION if is_duration => "minutes, such as 90, 30min or 2h",
+        _ => return Failure::system(remark),
+    };
+    Failure::system(format!("{remark}; {key} must be a whole number of {expected}"))
 }
 
 #[cfg(test)]
@@ -235,6 +247,11 @@ mod tests {
             (Some(known), "-queue.type", "attempt to update an unchangeable attribute. key: queue.type"),
             (Some(known), "-message.type", "attempt to delete a nonexistent key: message.type"),
             (Some(known), "-", "kv string format wrong."),
+            (
+                None,
+                "+reserve.time=3s",
+                "For input string: \"3s\"; reserve.time must be a whole number of hours, such as 72, 12h or 30d",
+            ),
             (Some(known), "+reserve.time=-2", "value is not in range(-1, 9223372036854775807)"),
         ] {
             assert_eq!(altered(current, text).unwrap_err(), remark, "{text}");
