@@ -135,6 +135,10 @@ pub(super) fn root_cause(error: &(dyn StdError + 'static)) -> String {
 
 fn remedy(rejection: &Rejection, operation: Operation) -> (ErrorKind, String) {
     let remedy = match (rejection.status, rejection.code.as_str()) {
+        _ if rejection.is_transient() && rejection.is_of_credentials => {
+            let reason = "the service that issues the credentials, such as STS, is overloaded or failing";
+            return (ErrorKind::Unavailable, reason.into());
+        }
         _ if rejection.is_transient() => return (ErrorKind::Unavailable, "the server is overloaded or failing".into()),
         _ if rejection.is_of_credentials => {
             "that is the service that issues the credentials, such as STS; check AWS_ROLE_ARN, the role's trust policy \
@@ -180,4 +184,16 @@ fn remedy(rejection: &Rejection, operation: Operation) -> (ErrorKind, String) {
         _ => "check that tieredStoreEndpoint is the S3 port of the server, and check AWS_REGION",
     };
     (ErrorKind::Misconfigured, remedy.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outage_of_the_credential_service_is_not_blamed_on_the_bucket() {
+        let rejection = Rejection { status: 503, code: String::new(), region: None, is_of_credentials: true };
+        let (kind, reason) = remedy(&rejection, Operation::Get);
+        assert!(matches!(kind, ErrorKind::Unavailable) && reason.contains("STS"), "{reason}");
+    }
 }
