@@ -14,6 +14,7 @@
 
 mod acceptor;
 mod addresses;
+mod audit;
 mod calls;
 mod client;
 mod connection;

@@ -5,8 +5,8 @@ use std::io::{self, IoSlice};
 
 use bytes::Bytes;
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::command::{CommandWriter, Head};
-use raptormq_protocol::frame::{PREFIX_BYTES, Serialization};
+use raptormq_protocol::command::{Command, CommandWriter, Head};
+use raptormq_protocol::frame::{Frame, PREFIX_BYTES, Serialization};
 use raptormq_protocol::header::Header;
 use smallvec::SmallVec;
 
@@ -164,6 +164,21 @@ impl Output {
                 str::from_utf8(&number[..len]).ok()?.parse().ok()?
             }
         }))
+    }
+
+    /// Like [`Output::response_code`], for the response's remark.
+    pub(crate) fn response_remark(&self, mark: usize) -> Option<String> {
+        let bytes = self.buffer.get(mark..)?;
+        let Some(&[.., high, middle, low]) = bytes.first_chunk::<PREFIX_BYTES>() else {
+            return self.direct.as_deref()?.as_ref()?.remark.clone();
+        };
+
+        // The body is left out, because it may be an attached slice.
+        let end = PREFIX_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
+        let frame = Frame { serialization: self.serialization, header: PREFIX_BYTES..end, body: end..end };
+        let mut scratch = Vec::new();
+        let response = Command::decode(bytes.get(..end)?, &frame, &mut scratch).ok()?;
+        response.remark.map(str::to_owned)
     }
 
     /// Takes the code of the last response to a one-way request.

@@ -2,10 +2,12 @@
 
 use std::fmt::{self, Display, Write as _};
 use std::net::{IpAddr, Ipv6Addr};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::audit::{self, Action, Event};
 
 /// How long a line counts against the limits.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -19,6 +21,13 @@ const REASON_BYTES_MAX: usize = 500;
 #[derive(Debug, Default)]
 pub struct RejectionLog {
     state: Mutex<State>,
+    /// The kind of server, if the lines also go to the audit log.
+    audited_as: Option<&'static str>,
+}
+
+/// A log whose lines also go to the audit log, as denials by this kind of server.
+pub fn audited_rejections(server: &'static str) -> RejectionLog {
+    RejectionLog { state: Mutex::default(), audited_as: Some(server) }
 }
 
 #[derive(Debug, Default)]
@@ -55,6 +64,12 @@ impl RejectionLog {
         let Some(suppressed) = self.allow(&source) else { return };
         let (Source { user, request, .. }, reason) = (source, truncated(reason, REASON_BYTES_MAX));
         tracing::warn!(?user, %client, %peer, ?request, ?reason, suppressed, "rejected a request");
+
+        if let Some(server) = self.audited_as {
+            let user = if user.is_empty() { None } else { Some(user) };
+            let action = Action::Denial { request, reason, suppressed };
+            audit::emit(Event { time: SystemTime::now(), server, user, peer, client, action });
+        }
     }
 
     /// Whether a line may be written now, and how many were suppressed since the last one.

@@ -27,12 +27,54 @@ pub struct Served {
 }
 
 /// Receives measurements, on any thread. It must not block.
-type Observer = Arc<dyn Fn(Served, Duration) + Send + Sync>;
+type Recorder = dyn Fn(Served, Duration) + Send + Sync;
+
+/// Sees the deferred responses, on any thread. It must not block.
+pub(crate) trait Observer: Send + Sync {
+    /// The response was written to `out` after `mark`.
+    fn responded(&self, start: &Start, out: &Output, mark: usize, is_long_polling: bool);
+}
+
+impl<F: Fn(Served, Duration) + Send + Sync + 'static> Observer for F {
+    fn responded(&self, start: &Start, out: &Output, mark: usize, is_long_polling: bool) {
+        if let Some(response) = out.response_code(mark) {
+            start.report(self, response, is_long_polling);
+        }
+    }
+}
+
+/// Replaces this thread's observer until it is dropped. The audit log follows a request in this way, so that other
+/// requests pay nothing for it.
+pub(crate) struct ObserverScope {
+    previous_start: Option<Start>,
+    previous_observer: Option<Arc<dyn Observer>>,
+}
+
+impl ObserverScope {
+    /// The observer of the request that this thread is handling.
+    pub(crate) fn current() -> Option<Arc<dyn Observer>> {
+        CURRENT.get()?;
+        OBSERVER.with_borrow(Clone::clone)
+    }
+
+    pub(crate) fn enter(request: &Command<'_>, observer: Arc<dyn Observer>) -> ObserverScope {
+        let previous_start = CURRENT.get();
+        CURRENT.set(Some(previous_start.unwrap_or_else(|| Start::now(request))));
+        ObserverScope { previous_start, previous_observer: OBSERVER.replace(Some(observer)) }
+    }
+}
+
+impl Drop for ObserverScope {
+    fn drop(&mut self) {
+        CURRENT.set(self.previous_start);
+        OBSERVER.set(self.previous_observer.take());
+    }
+}
 
 /// A service that reports the latency of each request that gets a response, and of each one-way request.
 pub struct Timed<S> {
     service: S,
-    observer: Observer,
+    recorder: Arc<Recorder>,
 }
 
 /// The start of a measurement.
@@ -46,7 +88,7 @@ pub struct Start {
 /// The measurement of a request whose response is deferred.
 pub(crate) struct Deferred {
     start: Start,
-    observer: Observer,
+    observer: Arc<dyn Observer>,
     pub(crate) is_long_polling: bool,
 }
 
@@ -54,15 +96,16 @@ thread_local! {
     /// The request that a [`Timed`] is handling on this thread, unless it is one-way.
     static CURRENT: Cell<Option<Start>> = const { Cell::new(None) };
     /// The observer of this thread's [`Timed`]. It is separate so that reading `CURRENT` is a plain load.
-    static OBSERVER: RefCell<Option<Observer>> = const { RefCell::new(None) };
+    static OBSERVER: RefCell<Option<Arc<dyn Observer>>> = const { RefCell::new(None) };
 }
 
 impl<S: Service> Timed<S> {
     /// Wraps `service`. Call this on the I/O thread that will run it.
     pub fn new(service: S, observer: impl Fn(Served, Duration) + Send + Sync + 'static) -> Timed<S> {
-        let observer: Observer = Arc::new(observer);
-        OBSERVER.set(Some(observer.clone()));
-        Timed { service, observer }
+        let recorder = Arc::new(observer);
+        let observer: Arc<dyn Observer> = recorder.clone();
+        OBSERVER.set(Some(observer));
+        Timed { service, recorder }
     }
 
     /// Runs a step of the service, and reports the request if the step has completed it.
@@ -78,7 +121,7 @@ impl<S: Service> Timed<S> {
             Outcome::Done => out.response_code(mark),
         };
         if let Some(response) = response {
-            start.report(&self.observer, response, false);
+            start.report(&*self.recorder, response, false);
         }
         outcome
     }
@@ -88,7 +131,7 @@ impl<S: Service> Service for Timed<S> {
     type Ticket = (S::Ticket, Start);
 
     fn handle(&self, peer: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<Self::Ticket> {
-        let start = Start { at: Instant::now(), request: RequestCode(request.code), is_oneway: request.is_oneway() };
+        let start = Start::now(request);
         match self.step(start, out, |out| self.service.handle(peer, request, out)) {
             Outcome::Done => Outcome::Done,
             Outcome::Turn(ticket) => Outcome::Turn((ticket, start)),
@@ -120,9 +163,14 @@ impl<S: Service> Service for Timed<S> {
 }
 
 impl Start {
-    fn report(self, observer: &Observer, response: ResponseCode, is_long_polling: bool) {
+    #[inline]
+    fn now(request: &Command<'_>) -> Start {
+        Start { at: Instant::now(), request: RequestCode(request.code), is_oneway: request.is_oneway() }
+    }
+
+    fn report(self, recorder: &Recorder, response: ResponseCode, is_long_polling: bool) {
         let Start { at, request, is_oneway } = self;
-        observer(Served { request, response, is_oneway, is_long_polling }, at.elapsed());
+        recorder(Served { request, response, is_oneway, is_long_polling }, at.elapsed());
     }
 }
 
@@ -144,9 +192,7 @@ impl Deferred {
     #[cold]
     #[inline(never)]
     pub(crate) fn report(&self, out: &Output, mark: usize) {
-        if let Some(response) = out.response_code(mark) {
-            self.start.report(&self.observer, response, self.is_long_polling);
-        }
+        self.observer.responded(&self.start, out, mark, self.is_long_polling);
     }
 }
 

@@ -9,3 +9,9 @@ pub use crate::roster::read_roster;
 pub use crate::server::Watch as CertificateWatch;
 pub use crate::stored_request::StoredRequest;
 pub use crate::tls::Trust;
+
+/// The events of a server's audit log.
+pub mod audit {
+    pub use crate::audit::{Action, Change, Event, Recording, set_sink};
+    pub use crate::rejections::audited_rejections;
+}
