@@ -554,6 +554,9 @@ config! {
         /// Total memory in bytes for client state: group members, subscriptions, queue locks and suspended pulls. Above
         /// the limit, heartbeats are rejected, queues are not locked, and pulls return immediately.
         pub client_bytes_max: u64 = "clientBytesMax" in Bytes [1048576..=1099511627776] => 256 * 1024 * 1024, own;
+        /// Milliseconds for which a consumer group's members must stay the same before the broker reports that they
+        /// disagree. While members keep joining or leaving, the broker waits up to ten times as long.
+        pub group_disagreement_grace_millis: u64 = "groupDisagreementGraceMillis" in Milliseconds [1000..=86400000] => 60_000, dynamic, own;
         /// Maximum number of message ids that are remembered for all topics with the attribute dedup.window.seconds, at
         /// up to 100 bytes each. At the limit, the oldest ids are forgotten before their window ends.
         pub dedup_max_entries: u32 = "dedupMaxEntries" [64..=1000000000] => 1_000_000, dynamic, own;

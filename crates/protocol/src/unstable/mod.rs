@@ -1,6 +1,7 @@
 //! For RaptorMQ's own crates. Any release may change this module.
 
 mod broker_status;
+pub mod disagreement;
 pub mod group_names;
 pub mod inner_batch;
 pub mod pop_space;
