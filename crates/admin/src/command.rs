@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 
 use crate::commons_cli::{Known, Need};
+use crate::dropped::Dropped;
 use crate::failure::{Failure, Result};
+use crate::rules::Rule;
 use crate::session::Session;
 
 /// A command of `mqadmin`.
@@ -62,6 +64,11 @@ pub(crate) const STRICT: Extra =
     Extra { word: "--strict-exit", value: None, about: "Exit with status 1 on any failure, even when run as mqadmin" };
 
 impl Kind {
+    /// Whether commands of this kind change settings or offsets, or send messages.
+    pub(crate) fn changes_cluster(self) -> bool {
+        matches!(self, Kind::Probes | Kind::Changes | Kind::Resets)
+    }
+
     /// The RaptorMQ-specific options that commands of this kind accept.
     pub(crate) fn extras(self) -> &'static [Extra] {
         match self {
@@ -105,12 +112,13 @@ pub(crate) struct Opt {
     need: Need,
     about: &'static str,
     is_extension: bool,
+    pub(crate) rules: &'static [Rule],
 }
 
 impl Opt {
     /// An option with a value.
     pub(crate) const fn value(short: &'static str, long: &'static str, about: &'static str) -> Opt {
-        Opt { short, long, value: "VALUE", need: Need::Optional, about, is_extension: false }
+        Opt { short, long, value: "VALUE", need: Need::Optional, about, is_extension: false, rules: &[] }
     }
 
     /// An option that takes an integer: see [`Arguments::number`].
@@ -153,7 +161,13 @@ impl Opt {
         Opt { is_extension: true, ..self }
     }
 
-    fn known(&self) -> Known {
+    /// Declares what is checked when the option is given.
+    pub(crate) const fn with(self, rules: &'static [Rule]) -> Opt {
+        Opt { rules, ..self }
+    }
+
+    /// The option in the parser's format.
+    pub(crate) fn known(&self) -> Known {
         Known {
             short: self.short.to_owned(),
             long: self.long.to_owned(),
@@ -172,6 +186,11 @@ static COMMON: [Opt; 2] = [
 ];
 
 impl Command {
+    /// Whether the command is implemented.
+    pub(crate) fn is_supported(&self) -> bool {
+        matches!(self.run, Run::Handler(_))
+    }
+
     /// All options, in the parser's format.
     pub(crate) fn known(&self) -> Vec<Known> {
         self.all_options().map(Opt::known).collect()
@@ -193,14 +212,16 @@ impl Command {
 pub(crate) struct Arguments {
     /// Each option as (name, value). The name is the short one if there is one; the value of a flag is empty.
     found: Vec<(String, String)>,
+    /// The parts of the command line that the parser has dropped.
+    pub(crate) dropped: Vec<Dropped>,
     /// The warnings about values that the command has read so far.
     warnings: RefCell<BTreeSet<String>>,
 }
 
 impl Arguments {
-    pub(crate) fn new(found: Vec<(&Known, Option<String>)>) -> Arguments {
+    pub(crate) fn new(found: Vec<(&Known, Option<String>)>, dropped: Vec<Dropped>) -> Arguments {
         let found = found.into_iter().map(|(option, value)| (option.key().to_owned(), value.unwrap_or_default()));
-        Arguments { found: found.collect(), warnings: RefCell::default() }
+        Arguments { found: found.collect(), dropped, warnings: RefCell::default() }
     }
 
     /// All values by key.
@@ -233,6 +254,11 @@ impl Arguments {
     /// Whether an option is present.
     pub(crate) fn has(&self, key: &str) -> bool {
         self.get(key).is_some()
+    }
+
+    /// Whether an option has this value, in upper or lower case.
+    pub(crate) fn is(&self, key: &str, value: &str) -> bool {
+        self.get(key).is_some_and(|given| given.eq_ignore_ascii_case(value))
     }
 
     /// Parses an option as a number.

@@ -6,6 +6,8 @@
 
 use raptormq_protocol::collections::DynSort;
 
+use crate::dropped::Dropped;
+
 /// The definition of an option.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Known {
@@ -71,6 +73,12 @@ pub enum OptionError {
 /// # Errors
 /// Fails on an unknown option or a missing value. Required options are checked separately by [`check_needs`].
 pub fn read<'k>(known: &'k [Known], words: &[String]) -> Result<Vec<(&'k Known, Option<String>)>, OptionError> {
+    read_all(known, words).map(|(found, _)| found)
+}
+
+/// Like [`read`], and also returns what [`read`] drops.
+pub(crate) fn read_all<'k>(known: &'k [Known], words: &[String]) -> Result<(Read<'k>, Vec<Dropped>), OptionError> {
+    let mut dropped = Vec::new();
     let options = Options(known);
     let mut found: Vec<(&Known, Option<String>)> = Vec::new();
     // Whether the last option still needs its value.
@@ -82,6 +90,10 @@ pub fn read<'k>(known: &'k [Known], words: &[String]) -> Result<Vec<(&'k Known, 
             continue;
         }
         let (read, mistake) = options.read(word);
+        if read.is_empty() {
+            let previous = found.last().map(|(option, _)| *option);
+            dropped.extend(Dropped::stray(word, previous));
+        }
         for (option, value) in read {
             check_waiting(waits, &found)?;
             check_group(option, &found)?;
@@ -91,9 +103,20 @@ pub fn read<'k>(known: &'k [Known], words: &[String]) -> Result<Vec<(&'k Known, 
         mistake.map_or(Ok(()), Err)?;
     }
     check_waiting(waits, &found)?;
-    let mut first = std::collections::BTreeSet::new();
-    found.retain(|(option, _)| first.insert(option.key()));
-    Ok(found)
+
+    for word in words.iter().skip_while(|word| *word != END_OF_OPTIONS).skip(1) {
+        dropped.extend(Dropped::stray(word, None));
+    }
+
+    let mut distinct: Read<'k> = Vec::new();
+    for (option, value) in found {
+        match distinct.iter().find(|(seen, _)| seen.key() == option.key()) {
+            None => distinct.push((option, value)),
+            Some((_, first)) if *first != value => dropped.push(Dropped::Repetition(option.clone())),
+            Some(_) => {}
+        }
+    }
+    Ok((distinct, dropped))
 }
 
 /// Everything after this argument is ignored.
@@ -266,6 +289,11 @@ impl Known {
     /// The name used in error messages: the short name if there is one.
     pub fn key(&self) -> &str {
         if self.short.is_empty() { &self.long } else { &self.short }
+    }
+
+    /// The name as it is typed: `-n`, or `--attributes`.
+    pub(crate) fn dashed(&self) -> String {
+        if self.short.is_empty() { format!("--{}", self.long) } else { format!("-{}", self.short) }
     }
 
     /// The form in the synopsis of a usage text: `-n <arg>`.

@@ -16,9 +16,11 @@ mod command;
 mod commands;
 pub mod commons_cli;
 pub mod connect;
+mod dropped;
 mod failure;
 mod missed_brokers;
 mod output;
+mod rules;
 mod session;
 mod static_topic;
 
@@ -32,3 +34,8 @@ pub use self::cli::credentials::signing;
 pub use self::cli::manual::manual;
 pub use self::cli::reference::{absent_commands, reference, working_commands};
 pub use self::cli::start::{Invocation, Style, run, run_on};
+
+/// For the `raptormq` binary. Any release may change this module.
+pub mod unstable {
+    pub use crate::dropped::dropped_word_warnings;
+}

@@ -28,9 +28,9 @@ pub(super) fn read(command: &Command, words: &[String], error: &OptionError) -> 
         _ => return None,
     };
     known.iter_mut().filter(|option| optional.contains(&option.key())).for_each(|option| option.need = Need::Optional);
-    let found = commons_cli::read(&known, &words).ok()?;
+    let (found, dropped) = commons_cli::read_all(&known, &words).ok()?;
     let wants_help = found.iter().any(|(option, _)| option.short == "h");
-    (!wants_help && commons_cli::check_needs(&known, &found).is_ok()).then(|| Arguments::new(found))
+    (!wants_help && commons_cli::check_needs(&known, &found).is_ok()).then(|| Arguments::new(found, dropped))
 }
 
 /// Returns a hint to print with the error, for a form from a guide that cannot be accepted.

@@ -12,10 +12,11 @@ use crate::cli::manual::manual;
 use crate::cli::{credentials, guides};
 use crate::command::{Arguments, Command, DRY_RUN, Handler, JSON, Run, STRICT, WATCH};
 use crate::commons_cli::{self, OptionError};
+use crate::dropped::Dropped;
 use crate::failure::{Failure, Result};
 use crate::missed_brokers::MissedBrokers;
-use crate::session::{Output, Session, Streams, colored};
-use crate::{commands, connect};
+use crate::session::{Environment, Output, Session, Streams, colored};
+use crate::{commands, connect, rules};
 
 /// The name under which the program was invoked, which determines the exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -243,6 +244,15 @@ pub(crate) fn run_with(
         );
         return Ending::InvalidOptions;
     }
+    if let Some(dropped) = arguments.dropped.iter().find(|dropped| is_fatal(command, dropped)) {
+        let failure = Failure::argument(format!("{}. Nothing was changed", dropped.error()));
+        let _ = writeln!(errors, "mqadmin {}: {}", command.name, failure.line());
+        return Ending::InvalidOptions;
+    }
+    if extras.is_json && extras.is_dry_run {
+        let _ = writeln!(errors, "{} is ignored because of {}", JSON.word, DRY_RUN.word);
+    }
+
     let call = Call { command, arguments: &arguments, handler, watch: extras.watch, catches_signals };
     match call.run(invocation, extras.output(), streams) {
         Ok(ending) => ending,
@@ -252,6 +262,13 @@ pub(crate) fn run_with(
             Ending::Failed
         }
     }
+}
+
+/// Whether the command must not run without this part of its command line.
+fn is_fatal(command: &Command, dropped: &Dropped) -> bool {
+    // Wrapper scripts append their default name servers, and rely on the first value being used.
+    let repeats_name_servers = matches!(dropped, Dropped::Repetition(option) if option.short == "n");
+    command.kind.changes_cluster() && !repeats_name_servers
 }
 
 /// The subcommand that prints a completion script.
@@ -274,7 +291,12 @@ fn print_shell_support(words: &[String], out: &mut dyn Write, errors: &mut dyn W
         let _ = writeln!(errors, "mqadmin {COMPLETIONS}: expected one of these shells: {shells}");
         return Some(Ending::InvalidOptions);
     };
-    let _ = write!(out, "{text}");
+    if let Err(failure) = write!(out, "{text}").map_err(Failure::Output)
+        && !failure.is_closed_pipe()
+    {
+        let _ = writeln!(errors, "mqadmin: {}", failure.line());
+        return Some(Ending::Failed);
+    }
     Some(Ending::Done)
 }
 
@@ -302,7 +324,8 @@ impl Call<'_> {
             let directory = properties.get("java.io.tmpdir").map_or_else(std::env::temp_dir, Into::into);
             let admin = coverage::recording(&client.admin().giving_up());
             let missed_brokers = MissedBrokers::new(self.command, self.arguments);
-            let session = Session::new(admin, missed_brokers, directory, &self.program(), output, streams.reborrow());
+            let environment = Environment { program: self.program(), temporary_directory: directory };
+            let session = Session::new(admin, missed_brokers, environment, output, streams.reborrow());
             let ending = tokio::select! {
                 // Polled first, so that the signal handlers are installed before anything is printed.
                 biased;
@@ -317,6 +340,14 @@ impl Call<'_> {
 
     /// Runs the command once, or repeatedly with `--watch`.
     async fn rounds(&self, session: &Session<'_>) -> Ending {
+        for dropped in &self.arguments.dropped {
+            session.report(&dropped.warning());
+        }
+        if let Err(failure) = rules::check(session, self.command, self.arguments) {
+            session.report_failure(&failure);
+            return Ending::Failed;
+        }
+
         loop {
             if self.watch.is_some() {
                 session.clear(CLEAR);
@@ -361,12 +392,12 @@ async fn signal(catches: bool) -> u8 {
 
 /// Parses the options. Returns `None` if they request help.
 fn read_options(known: &[commons_cli::Known], words: &[String]) -> Result<Option<Arguments>, OptionError> {
-    let found = commons_cli::read(known, words)?;
+    let (found, dropped) = commons_cli::read_all(known, words)?;
     if found.iter().any(|(option, _)| option.short == "h") {
         return Ok(None);
     }
     commons_cli::check_needs(known, &found)?;
-    Ok(Some(Arguments::new(found)))
+    Ok(Some(Arguments::new(found, dropped)))
 }
 
 fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -381,8 +412,9 @@ fn usage(command: &Command) -> String {
 /// The list of commands. Java: `MQAdminStartup.printHelp`.
 fn overview() -> String {
     let mut text = String::from("The most commonly used mqadmin commands are:\n");
-    for command in commands::all().filter(|command| commands::is_listed(command)) {
-        text.push_str(&format!("   {:35} {}\n", command.name, command.about));
+    for command in commands::all().filter(|command| !commands::is_old(command)) {
+        let note = if command.is_supported() { "" } else { " (not supported)" };
+        text.push_str(&format!("   {:35} {}{note}\n", command.name, command.about));
     }
     text.push_str("\nSee 'mqadmin help <command>' for more information on a specific command.\n");
     text

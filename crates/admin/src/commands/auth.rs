@@ -9,8 +9,11 @@ use raptormq_protocol::unstable::BrokerMode;
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
+use crate::rules::Rule;
 use crate::session::{Session, line, record};
 
+const CLUSTER: Opt =
+    Opt::value("c", "clusterName", "All brokers of this cluster").one_of().with(&[Rule::IgnoredWith("b")]);
 const POLICY_TYPE: Opt = Opt::value("", "policyType", "Custom (the default) or Default; not in RocketMQ").extension();
 
 pub(crate) const CREATE_USER: Command = Command {
@@ -18,7 +21,7 @@ pub(crate) const CREATE_USER: Command = Command {
     about: "Create a user",
     kind: Kind::Changes,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
         Opt::value("u", "username", "Name of the user").required(),
         Opt::value("p", "password", "The password").required(),
@@ -32,7 +35,7 @@ pub(crate) const UPDATE_USER: Command = Command {
     about: "Change a user",
     kind: Kind::Changes,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
         Opt::value("u", "username", "Name of the user").required(),
         Opt::value("p", "password", "The password").one_of_second_group(),
@@ -47,7 +50,7 @@ pub(crate) const DELETE_USER: Command = Command {
     about: "Delete a user",
     kind: Kind::Changes,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
         Opt::value("u", "username", "Name of the user").required(),
     ],
@@ -60,7 +63,7 @@ pub(crate) const GET_USER: Command = Command {
     kind: Kind::Shows,
     options: &[
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("u", "username", "Name of the user"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(get_user(session, arguments))),
@@ -72,7 +75,7 @@ pub(crate) const LIST_USER: Command = Command {
     kind: Kind::Shows,
     options: &[
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("f", "filter", "Only names that contain this text"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(list_users(session, arguments))),
@@ -85,7 +88,7 @@ pub(crate) const COPY_USER: Command = Command {
     options: &[
         Opt::value("f", "fromBroker", "Source broker, host:port").required(),
         Opt::value("t", "toBroker", "Destination broker, host:port").required(),
-        Opt::value("u", "usernames", "Names, comma-separated"),
+        Opt::value("u", "usernames", "Names, comma-separated").with(&[Rule::Means("", "all users")]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(copy_users(session, arguments))),
 };
@@ -95,12 +98,13 @@ pub(crate) const CREATE_ACL: Command = Command {
     about: "Create an access control policy",
     kind: Kind::Changes,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
         Opt::value("s", "subject", "The user: User:name").required(),
         Opt::value("r", "resources", "Topic:NAME, Group:PREFIX*, Cluster:NAME or *, comma-separated").required(),
         Opt::value("a", "actions", "Pub, Sub, Create, Update, Delete, Get, List or All, comma-separated").required(),
-        Opt::value("i", "sourceIp", "Addresses and networks that the entry applies to, comma-separated"),
+        Opt::value("i", "sourceIp", "Addresses and networks that the entry applies to, comma-separated")
+            .with(&[Rule::Means("", "all addresses")]),
         Opt::value("d", "decision", "Allow or Deny").required(),
         POLICY_TYPE,
     ],
@@ -112,13 +116,14 @@ pub(crate) const UPDATE_ACL: Command = Command {
     about: "Change an access control policy",
     kind: Kind::Changes,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
         Opt::value("s", "subject", "The user: User:name").required(),
         Opt::value("r", "resources", "Topic:NAME, Group:PREFIX*, Cluster:NAME or *, comma-separated").required(),
         Opt::value("a", "actions", "Pub, Sub, Create, Update, Delete, Get, List or All, comma-separated").required(),
         Opt::value("d", "decision", "Allow or Deny").required(),
-        Opt::value("i", "sourceIp", "Addresses and networks that the entry applies to, comma-separated"),
+        Opt::value("i", "sourceIp", "Addresses and networks that the entry applies to, comma-separated")
+            .with(&[Rule::Means("", "all addresses")]),
         POLICY_TYPE,
     ],
     run: Run::Handler(|session, arguments| Box::pin(put_acl(session, arguments, "update"))),
@@ -129,10 +134,11 @@ pub(crate) const DELETE_ACL: Command = Command {
     about: "Delete an access control policy",
     kind: Kind::Changes,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
         Opt::value("s", "subject", "The user: User:name").required(),
-        Opt::value("r", "resources", "The one resource whose entry is deleted (default: all entries)"),
+        Opt::value("r", "resources", "The one resource whose entry is deleted (default: all entries)")
+            .with(&[Rule::Means("", "all entries")]),
         POLICY_TYPE,
     ],
     run: Run::Handler(|session, arguments| Box::pin(delete_acl(session, arguments))),
@@ -144,7 +150,7 @@ pub(crate) const GET_ACL: Command = Command {
     kind: Kind::Shows,
     options: &[
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("s", "subject", "The user: User:name"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(get_acl(session, arguments))),
@@ -156,7 +162,7 @@ pub(crate) const LIST_ACL: Command = Command {
     kind: Kind::Shows,
     options: &[
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("s", "subject", "Only subjects that contain this text"),
         Opt::value("r", "resource", "Only resources that contain this text"),
     ],
@@ -170,7 +176,7 @@ pub(crate) const COPY_ACL: Command = Command {
     options: &[
         Opt::value("f", "fromBroker", "Source broker, host:port").required(),
         Opt::value("t", "toBroker", "Destination broker, host:port").required(),
-        Opt::value("s", "subjects", "Users, comma-separated"),
+        Opt::value("s", "subjects", "Users, comma-separated").with(&[Rule::Means("", "all users")]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(copy_acls(session, arguments))),
 };

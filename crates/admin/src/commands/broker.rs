@@ -14,11 +14,13 @@ use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::text::{self, truncate};
+use crate::rules::Rule;
 use crate::session::{Session, line, print, record};
 
 const BROKER: Opt = Opt::value("b", "brokerAddr", "The broker, host:port");
-const CLUSTER: Opt = Opt::value("c", "clusterName", "All brokers of this cluster");
-const ALL: Opt = Opt::value("c", "cluster", "All brokers of this cluster (default without -b: all clusters)");
+const CLUSTER: Opt = Opt::value("c", "clusterName", "All brokers of this cluster").with(&[Rule::IgnoredWith("b")]);
+const ALL: Opt = Opt::value("c", "cluster", "All brokers of this cluster (default without -b: all clusters)")
+    .with(&[Rule::IgnoredWith("b"), Rule::Means("", "all clusters")]);
 
 pub(crate) const UPDATE_CONFIG: Command = Command {
     name: "updateBrokerConfig",
@@ -26,8 +28,9 @@ pub(crate) const UPDATE_CONFIG: Command = Command {
     kind: Kind::Changes,
     options: &[
         BROKER,
-        Opt::value("c", "clusterName", "All masters of this cluster"),
-        Opt::value("a", "updateAllBroker", "With -c: also update slaves"),
+        Opt::value("c", "clusterName", "All masters of this cluster").with(&[Rule::IgnoredWith("b")]),
+        Opt::value("a", "updateAllBroker", "With -c: whether to update slaves too, true or false")
+            .with(&[Rule::IgnoredWith("b")]),
         Opt::value("k", "key", "Key of the setting").required(),
         Opt::value("v", "value", "The new value").required(),
     ],
@@ -115,7 +118,7 @@ pub(crate) const GET_COLD_DATA_FLOW_CTR_INFO: Command = Command {
     run: Run::Handler(|session, arguments| Box::pin(cold_read_info(session, arguments))),
 };
 
-const MASTERS: Opt = Opt::value("c", "clusterName", "All masters of this cluster");
+const MASTERS: Opt = Opt::value("c", "clusterName", "All masters of this cluster").with(&[Rule::IgnoredWith("b")]);
 const GROUP: Opt = Opt::value("g", "consumerGroup", "Name of the group").required();
 
 pub(crate) const UPDATE_COLD_DATA_FLOW_CTR_GROUP_CONFIG: Command = Command {
@@ -270,9 +273,12 @@ async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<(
         return Ok(());
     }
     let Some(cluster) = arguments.get("c") else { return Err(Failure::Usage) };
-    let addresses = match arguments.has("a") {
-        true => running_members(session, cluster).await?,
-        false => targets::masters(session, cluster).await?,
+    // RocketMQ ignores the value of -a, so scripts pass any word.
+    let includes_slaves = arguments.has("a") && !arguments.is("a", "false");
+    let addresses = if includes_slaves {
+        running_members(session, cluster).await?
+    } else {
+        targets::masters(session, cluster).await?
     };
     for address in addresses {
         match change.apply(session, &address).await {

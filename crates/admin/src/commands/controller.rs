@@ -11,6 +11,7 @@ use crate::cluster::setting_change::{ServerKind, SettingChange};
 use crate::cluster::{settings, targets};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
+use crate::rules::Rule;
 use crate::session::{Session, line, record};
 
 const CONTROLLERS: Opt = Opt::value("a", "controllerAddress", "Controllers, host:port, separated by ;").required();
@@ -21,7 +22,7 @@ pub(crate) const GET_SYNC_STATE_SET: Command = Command {
     kind: Kind::Shows,
     options: &[
         CONTROLLERS,
-        Opt::value("c", "clusterName", "All brokers of this cluster"),
+        Opt::value("c", "clusterName", "All brokers of this cluster").with(&[Rule::IgnoredWith("b")]),
         Opt::value("b", "brokerName", "Name of the broker"),
         Opt::number("i", "interval", "Repeat at this interval, in seconds"),
     ],
@@ -33,7 +34,7 @@ pub(crate) const GET_BROKER_EPOCH: Command = Command {
     about: "Show the epochs of a broker's log",
     kind: Kind::Shows,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster"),
+        Opt::value("c", "clusterName", "All brokers of this cluster").with(&[Rule::IgnoredWith("b")]),
         Opt::value("b", "brokerName", "Name of the broker"),
         Opt::number("i", "interval", "Repeat at this interval, in seconds"),
     ],

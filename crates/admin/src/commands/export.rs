@@ -17,6 +17,7 @@ use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::file;
 use crate::output::text;
+use crate::rules::Rule;
 use crate::session::{Session, line, print};
 
 /// The default output directory.
@@ -43,19 +44,20 @@ const SETTINGS: [&str; 16] = [
 ];
 
 const CLUSTER: Opt = Opt::value("c", "clusterName", "All brokers of this cluster");
-const PATH: Opt = Opt::path("f", "filePath", "Output directory (default: /tmp/rocketmq/export)");
+const PATH: Opt = Opt::path("f", "filePath", "Output directory (default: /tmp/rocketmq/export)")
+    .with(&[Rule::Means("", "the root directory")]);
 
 pub(crate) const METADATA: Command = Command {
     name: "exportMetadata",
     about: "Write topics and groups of brokers to files",
     kind: Kind::Writes,
     options: &[
-        CLUSTER,
+        CLUSTER.with(&[Rule::IgnoredWith("b")]),
         Opt::value("b", "brokerAddr", "The broker, host:port"),
         PATH,
         Opt::flag("t", "topic", "Export topics"),
-        Opt::flag("g", "subscriptionGroup", "Export consumer groups"),
-        Opt::flag("s", "specialTopic", "Include retry and dead-letter topics"),
+        Opt::flag("g", "subscriptionGroup", "Export consumer groups").with(&[Rule::IgnoredWith("t")]),
+        Opt::flag("s", "specialTopic", "Include retry and dead-letter topics").with(&[Rule::IgnoredWith("g")]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(metadata(session, arguments))),
 };

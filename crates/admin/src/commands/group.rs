@@ -18,6 +18,7 @@ use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::text;
+use crate::rules::Rule;
 use crate::session::{Session, line, print, record};
 
 /// The hint for an attribute that a broker rejects. Java: `common/SubscriptionGroupAttributes.java`.
@@ -27,7 +28,7 @@ const ATTRIBUTES: &str = "groups have priority.factor, lite.bind.topic, lite.sub
 
 const GROUP: Opt = Opt::value("g", "groupName", "Name of the group").required();
 const BROKER: Opt = Opt::value("b", "brokerAddr", "Only this broker, host:port");
-const CLUSTER: Opt = Opt::value("c", "clusterName", "All masters of this cluster");
+const CLUSTER: Opt = Opt::value("c", "clusterName", "All masters of this cluster").with(&[Rule::IgnoredWith("b")]);
 
 pub(crate) const UPDATE: Command = Command {
     name: "updateSubGroup",
@@ -66,7 +67,8 @@ pub(crate) const DELETE: Command = Command {
     kind: Kind::Changes,
     options: &[
         BROKER,
-        CLUSTER,
+        Opt::value("c", "clusterName", "All masters of this cluster; also deletes the retries and dead letters")
+            .with(&[Rule::IgnoredWith("b")]),
         GROUP,
         Opt::value("r", "removeOffset", "Whether to delete its offsets too, true or false"),
     ],
@@ -87,11 +89,12 @@ pub(crate) const SET_MODE: Command = Command {
     kind: Kind::Changes,
     options: &[
         Opt::value("b", "brokerAddr", "The broker, host:port"),
-        Opt::value("c", "clusterName", "All masters of this cluster"),
+        Opt::value("c", "clusterName", "All masters of this cluster").with(&[Rule::IgnoredWith("b")]),
         Opt::value("t", "topicName", "Name of the topic").required(),
         GROUP,
         Opt::value("m", "mode", "PULL or POP").required(),
-        Opt::number("q", "popShareQueueNum", "Number of members that share a queue"),
+        Opt::number("q", "popShareQueueNum", "Number of members that share a queue")
+            .with(&[Rule::IgnoredUnless("m", "POP")]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(set_mode(session, arguments))),
 };
@@ -101,7 +104,7 @@ pub(crate) const EXPORT_POP_RECORD: Command = Command {
     about: "Move pop checkpoints from RocksDB into the log",
     kind: Kind::Changes,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster"),
+        Opt::value("c", "clusterName", "All brokers of this cluster").with(&[Rule::IgnoredWith("b")]),
         Opt::value("b", "brokerAddr", "The broker, host:port"),
         Opt::value("d", "dryRun", "Whether only to show what would be done, true or false"),
     ],

@@ -6,6 +6,7 @@ use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::text;
+use crate::rules::Rule;
 use crate::session::{Session, line, record};
 
 const BYTES_OF_KB: f64 = 1024.0;
@@ -15,7 +16,7 @@ pub(crate) const STATUS: Command = Command {
     about: "Show how far slaves are behind their master",
     kind: Kind::Shows,
     options: &[
-        Opt::value("c", "clusterName", "All masters of this cluster"),
+        Opt::value("c", "clusterName", "All masters of this cluster").with(&[Rule::IgnoredWith("b")]),
         Opt::value("b", "brokerAddr", "The broker, host:port"),
         Opt::number("i", "interval", "Repeat at this interval, in seconds"),
     ],

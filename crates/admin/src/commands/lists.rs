@@ -15,10 +15,12 @@ use crate::cluster::{plans, settings, targets};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::commons_cli;
 use crate::failure::{Failure, Result};
+use crate::rules::Rule;
 use crate::session::{Session, line, print};
 
 const BROKER: Opt = Opt::value("b", "brokerAddr", "Only this broker, host:port").one_of();
-const CLUSTER: Opt = Opt::value("c", "clusterName", "All masters of this cluster").one_of();
+const CLUSTER: Opt =
+    Opt::value("c", "clusterName", "All masters of this cluster").one_of().with(&[Rule::IgnoredWith("b")]);
 const FILE: Opt = Opt::path("f", "filename", "JSON file with a list of configurations").required();
 /// Maximum size of the file.
 const FILE_BYTES_MAX: u64 = 64 << 20;

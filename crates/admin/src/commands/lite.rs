@@ -13,6 +13,7 @@ use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::Result;
 use crate::output::text::{self, truncate};
+use crate::rules::Rule;
 use crate::session::{Session, line, record};
 
 /// How many of a client's subscriptions are listed per broker, as in RocketMQ.
@@ -28,7 +29,7 @@ pub(crate) const BROKER_INFO: Command = Command {
     kind: Kind::Shows,
     options: &[
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
-        Opt::value("c", "cluster", "All masters of this cluster").one_of(),
+        Opt::value("c", "cluster", "All masters of this cluster").one_of().with(&[Rule::IgnoredWith("b")]),
         Opt::flag("d", "showDetail", "Also list the parent topics, with their expiration and groups"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(broker_info(session, arguments))),
@@ -75,7 +76,8 @@ pub(crate) const GROUP_INFO: Command = Command {
         PARENT,
         GROUP,
         Opt::value("l", "liteTopic", "Only this lite topic"),
-        Opt::number("k", "topK", "Number of lite topics that each broker lists (default: 20)"),
+        Opt::number("k", "topK", "Number of lite topics that each broker lists (default: 20)")
+            .with(&[Rule::IgnoredWith("l")]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(group_info(session, arguments))),
 };

@@ -20,6 +20,7 @@ use crate::failure::{Failure, Result};
 use crate::output::file;
 use crate::output::message::{charset, display_id, fields_of};
 use crate::output::text;
+use crate::rules::Rule;
 use crate::session::{Session, line, print, record};
 
 /// RocketMQ's directory for message bodies, where users expect them.
@@ -37,11 +38,16 @@ pub(crate) const BY_ID: Command = Command {
     options: &[
         TOPIC,
         Opt::value("i", "msgId", "Offset message ids or producer-assigned ids, comma-separated").required(),
-        Opt::value("g", "consumerGroup", "With -d: the group whose member is to consume them"),
-        Opt::value("d", "clientId", "With -g: the member that is to consume them"),
-        Opt::value("s", "sendMessage", "Whether to send them again, true or false"),
-        Opt::value("u", "unitName", "Ignored: the name server address selects the unit"),
-        Opt::value("f", "bodyFormat", "Also print bodies, decoded with this charset, such as UTF-8"),
+        Opt::value("g", "consumerGroup", "With -d: the group whose member is to consume them")
+            .with(&[Rule::IgnoredWithout("d")]),
+        Opt::value("d", "clientId", "With -g: the member that is to consume them").with(&[Rule::IgnoredWithout("g")]),
+        Opt::value("s", "sendMessage", "Whether to send them again, true or false").with(&[
+            Rule::IgnoredWithBoth("g", "d"),
+            Rule::Means("false", "that the messages are neither sent nor shown"),
+        ]),
+        Opt::value("u", "unitName", "Ignored: the name server address selects the unit").with(&[Rule::Ignored]),
+        Opt::value("f", "bodyFormat", "Also print bodies, decoded with this charset, such as UTF-8")
+            .with(&[Rule::IgnoredWithBoth("g", "d"), Rule::IgnoredWith("s")]),
         CLUSTER,
     ],
     run: Run::Handler(|session, arguments| Box::pin(by_id(session, arguments))),
@@ -54,8 +60,10 @@ pub(crate) const BY_KEY: Command = Command {
     options: &[
         TOPIC,
         Opt::value("k", "msgKey", "The key, or with -p T the tag").required(),
-        Opt::number("b", "beginTimestamp", "Earliest store time, in milliseconds since 1970"),
-        Opt::number("e", "endTimestamp", "Latest store time, in milliseconds since 1970"),
+        Opt::number("b", "beginTimestamp", "Earliest store time, in milliseconds since 1970")
+            .with(&[Rule::Time, Rule::Past]),
+        Opt::number("e", "endTimestamp", "Latest store time, in milliseconds since 1970")
+            .with(&[Rule::Time, Rule::NotBefore("b")]),
         Opt::number("m", "maxNum", "Maximum number of messages per broker (default: 64)"),
         CLUSTER,
         Opt::value("p", "keyType", "K for a key (the default) or T for a tag; adds the column #IndexKey"),
@@ -70,13 +78,23 @@ pub(crate) const BY_UNIQUE_KEY: Command = Command {
     kind: Kind::Shows,
     options: &[
         Opt::value("i", "msgId", "The id").required(),
-        Opt::value("g", "consumerGroup", "With -d: the group whose member is to consume it"),
-        Opt::value("d", "clientId", "With -g: the member that is to consume it"),
+        Opt::value("g", "consumerGroup", "With -d: the group whose member is to consume it")
+            .with(&[Rule::IgnoredWithout("d")]),
+        Opt::value("d", "clientId", "With -g: the member that is to consume it").with(&[Rule::IgnoredWithout("g")]),
         TOPIC,
-        Opt::flag("a", "showAll", "Show all messages with that id, not only the oldest"),
+        Opt::flag("a", "showAll", "Show all messages with that id, not only the oldest")
+            .with(&[Rule::IgnoredWithBoth("g", "d")]),
         CLUSTER,
-        Opt::number("s", "startTime", "Earliest store time, in milliseconds since 1970"),
-        Opt::number("e", "endTime", "Latest store time, in milliseconds since 1970"),
+        Opt::number("s", "startTime", "Earliest store time, in milliseconds since 1970").with(&[
+            Rule::IgnoredWithBoth("g", "d"),
+            Rule::Time,
+            Rule::Past,
+        ]),
+        Opt::number("e", "endTime", "Latest store time, in milliseconds since 1970").with(&[
+            Rule::IgnoredWithBoth("g", "d"),
+            Rule::Time,
+            Rule::NotBefore("s"),
+        ]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(by_unique_key(session, arguments))),
 };
@@ -135,7 +153,6 @@ async fn by_id(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         };
         session.continue_after(outcome.await)?;
     }
-    report_incomplete_consumer(session, arguments);
     Ok(())
 }
 
@@ -225,13 +242,6 @@ fn write_body(message: &MessageExt, number: usize) -> Result<String> {
 /// Returns the group and client id of the consumer that should consume the message, if both are given.
 fn consumer(arguments: &Arguments) -> Option<(&str, &str)> {
     arguments.get("g").zip(arguments.get("d"))
-}
-
-/// Explains why messages were only printed when just one of `-g` and `-d` is given.
-fn report_incomplete_consumer(session: &Session<'_>, arguments: &Arguments) {
-    if arguments.has("g") != arguments.has("d") && !session.has_failed() {
-        session.report("the message was not sent to a consumer: that needs both -g GROUP and -d CLIENT_ID");
-    }
 }
 
 /// Makes a member of a group consume a message.
@@ -340,7 +350,6 @@ async fn by_unique_key(session: &Session<'_>, arguments: &Arguments) -> Result<(
         print_fields(session, message, &path)?;
         print_tracks(session, message, "").await?;
     }
-    report_incomplete_consumer(session, arguments);
     Ok(())
 }
 

@@ -48,12 +48,6 @@ pub(crate) fn is_old(command: &Command) -> bool {
     command.name == consumer_info::OFFSETS.name
 }
 
-/// Whether RocketMQ's command list includes it.
-pub(crate) fn is_listed(command: &Command) -> bool {
-    !is_old(command)
-        && ![bundle::COMMAND.name, role::GRANT.name, role::REVOKE.name, offset::DELETE.name].contains(&command.name)
-}
-
 const COMMANDS: &[Command] = &[
     topic::UPDATE,
     lists::TOPICS,
@@ -165,6 +159,12 @@ mod tests {
 
     /// Commands and their options, recorded from RocketMQ 5.5.0.
     const RECORDED: &str = include_str!("../../../../golden/mqadmin/options.tsv");
+
+    /// Whether RocketMQ's command list includes it.
+    fn is_listed(command: &Command) -> bool {
+        !is_old(command)
+            && ![bundle::COMMAND.name, role::GRANT.name, role::REVOKE.name, offset::DELETE.name].contains(&command.name)
+    }
 
     #[test]
     fn commands_and_options_match_rocketmq() {

@@ -15,6 +15,7 @@ use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::text::{self, truncate};
+use crate::rules::Rule;
 use crate::session::{Session, line, print, record};
 
 const GROUP: Opt = Opt::value("g", "group", "Name of the consumer group").required();
@@ -33,12 +34,15 @@ pub(crate) const RESET: Command = Command {
     options: &[
         GROUP,
         TOPIC,
-        Opt::timestamp("s", "timestamp", "now, milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS").required(),
-        FORCE,
-        CLUSTER,
-        Opt::value("b", "broker", "With -q: only a queue of this broker, host:port"),
-        Opt::number("q", "queue", "With -b: only this queue"),
-        Opt::number("o", "offset", "With -b and -q: to this offset instead of the time"),
+        Opt::timestamp("s", "timestamp", "now, milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS")
+            .required()
+            .with(&[Rule::ReplacedBy("o"), Rule::Time, Rule::Past]),
+        FORCE.with(&[Rule::IgnoredWith("q")]),
+        CLUSTER.with(&[Rule::IgnoredWith("b")]),
+        Opt::value("b", "broker", "With -q: only a queue of this broker, host:port").with(&[Rule::Needs("q")]),
+        Opt::number("q", "queue", "With -b: only this queue").with(&[Rule::Needs("b")]),
+        Opt::number("o", "offset", "With -b and -q: to this offset instead of the time")
+            .with(&[Rule::Needs("b"), Rule::Needs("q")]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(reset(session, arguments))),
 };
@@ -47,7 +51,12 @@ pub(crate) const SKIP: Command = Command {
     name: "skipAccumulatedMessage",
     about: "Skip all messages that a consumer group has not consumed yet",
     kind: Kind::Resets,
-    options: &[GROUP, TOPIC, FORCE, CLUSTER],
+    options: &[
+        GROUP,
+        TOPIC,
+        FORCE.with(&[Rule::Means("false", "nothing to brokers with useServerSideResetOffset, which skip anyway")]),
+        CLUSTER,
+    ],
     run: Run::Handler(|session, arguments| Box::pin(skip(session, arguments))),
 };
 
@@ -59,7 +68,7 @@ pub(crate) const CLONE: Command = Command {
         Opt::value("s", "srcGroup", "Source group").required(),
         Opt::value("d", "destGroup", "Destination group").required(),
         TOPIC,
-        Opt::value("o", "offline", "Ignored, as in RocketMQ"),
+        Opt::value("o", "offline", "Ignored, as in RocketMQ").with(&[Rule::Ignored]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(clone(session, arguments))),
 };
@@ -81,9 +90,9 @@ async fn reset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         "now" => text::now_ms(),
         _ => arguments.timestamp("s")?.unwrap_or_default(),
     };
-    let queue_id: Option<i32> = arguments.number("q")?;
+    let queue_id: Option<i32> = arguments.number_at_least("q", 0)?;
     let offset: Option<i64> = arguments.number_at_least("o", 0)?;
-    if let (Some(address), Some(queue_id @ 0..)) = (arguments.get("b"), queue_id) {
+    if let (Some(address), Some(queue_id)) = (arguments.get("b"), queue_id) {
         line!(
             session,
             "start reset consumer offset by specified, group[{group}], topic[{topic}], queueId[{queue_id}], \
@@ -95,9 +104,6 @@ async fn reset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             None => session.admin.offset_by_time(address, &queue, time_ms).await?,
         };
         return reset_queue(session, address, group, &queue, offset).await;
-    }
-    if let Some(address) = arguments.get("b").filter(|_| queue_id.is_none()) {
-        return Err(Failure::argument(format!("-b {address} needs -q with a queue id")));
     }
     let force = arguments.boolean("f").unwrap_or(true);
     let start = format!(

@@ -15,6 +15,7 @@ use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::message::{charset, display_id, fields_of};
 use crate::output::text;
+use crate::rules::Rule;
 use crate::session::{Session, line, print, record};
 
 /// Maximum number of messages per pull.
@@ -29,8 +30,10 @@ const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
 const CHARSET: Opt = Opt::value("c", "charsetName ", "The charset of the bodies (default: UTF-8)");
 const EXPRESSION: Opt = Opt::value("s", "subExpression ", "Only messages with these tags: TagA||TagB");
 const BEGIN: Opt =
-    Opt::timestamp("b", "beginTimestamp ", "Start time: milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS");
-const END: Opt = Opt::timestamp("e", "endTimestamp ", "End time: milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS");
+    Opt::timestamp("b", "beginTimestamp ", "Start time: milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS")
+        .with(&[Rule::Time, Rule::Past]);
+const END: Opt = Opt::timestamp("e", "endTimestamp ", "End time: milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS")
+    .with(&[Rule::Time, Rule::NotBefore("b")]);
 
 pub(crate) const PRINT: Command = Command {
     name: "printMsg",
@@ -56,12 +59,13 @@ pub(crate) const PRINT_QUEUE: Command = Command {
         TOPIC,
         Opt::value("a", "brokerName ", "Name of the broker").required(),
         Opt::number("i", "queueId ", "The queue").required(),
-        CHARSET,
+        CHARSET.with(&[Rule::IgnoredUnless("d", "true")]),
         EXPRESSION,
         BEGIN,
         END,
         Opt::value("p", "print msg", "Whether to print messages, true or false (default: false)"),
-        Opt::value("d", "printBody ", "Whether to print bodies, true or false (default: false)"),
+        Opt::value("d", "printBody ", "Whether to print bodies, true or false (default: false)")
+            .with(&[Rule::IgnoredUnless("p", "true")]),
         Opt::value("f", "calculate", "Whether to count messages by tag, true or false (default: false)"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(print_queue(session, arguments))),
@@ -74,11 +78,15 @@ pub(crate) const CONSUME: Command = Command {
     options: &[
         TOPIC,
         Opt::value("b", "brokerName", "With -i: name of the broker"),
-        Opt::number("i", "queueId", "With -b: only this queue"),
-        Opt::number("o", "offset", "With -b and -i: from this offset on"),
+        Opt::number("i", "queueId", "With -b: only this queue")
+            .with(&[Rule::NeedsOrPrints("b", "Please set the brokerName before queueId!")]),
+        Opt::number("o", "offset", "With -b and -i: from this offset on")
+            .with(&[Rule::NeedsOrPrints("i", "Please set queueId before offset!"), Rule::Needs("b")]),
         Opt::value("g", "consumerGroup", "The group to read as"),
-        Opt::timestamp("s", "beginTimestamp ", "Start time: milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS"),
-        Opt::timestamp("e", "endTimestamp ", "End time: milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS"),
+        Opt::timestamp("s", "beginTimestamp ", "Start time: milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS")
+            .with(&[Rule::Time]),
+        Opt::timestamp("e", "endTimestamp ", "End time: milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS")
+            .with(&[Rule::Time]),
         Opt::number("c", "MessageNumber", "Number of messages to read (default: 128)"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(consume(session, arguments))),
@@ -273,10 +281,6 @@ async fn consume(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     // RocketMQ's output, paired with our hint.
     let rejection = if count <= 0 {
         Some(("Please input a positive messageNumber!", "-c must be 1 or more"))
-    } else if queue_id.is_some() && !arguments.has("b") {
-        Some(("Please set the brokerName before queueId!", "-i needs -b with the name of the queue's broker"))
-    } else if offset.is_some() && queue_id.is_none() {
-        Some(("Please set queueId before offset!", "-o needs -i with a queue id"))
     } else if begin_ms.is_some_and(|begin_ms| begin_ms > now_ms) {
         Some(("Please set the beginTimestamp before now!", "-s must not be in the future"))
     } else if end_ms.is_some_and(|end_ms| end_ms > now_ms) {

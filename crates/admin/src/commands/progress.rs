@@ -17,6 +17,7 @@ use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::Result;
 use crate::output::text::{self, truncate};
+use crate::rules::Rule;
 use crate::session::{CONCURRENT_QUERIES_MAX, Session, line, record};
 
 pub(crate) const COMMAND: Command = Command {
@@ -26,8 +27,10 @@ pub(crate) const COMMAND: Command = Command {
     options: &[
         Opt::value("g", "groupName", "Only this group, with its queues"),
         Opt::value("t", "topicName", "Only this topic"),
-        Opt::value("s", "showClientIP", "Whether to show the client assigned to each queue, true or false"),
-        Opt::value("c", "cluster", "The cluster, for topics that have no route of their own"),
+        Opt::value("s", "showClientIP", "Whether to show the client assigned to each queue, true or false")
+            .with(&[Rule::IgnoredWithout("g")]),
+        Opt::value("c", "cluster", "The cluster, for topics that have no route of their own")
+            .with(&[Rule::IgnoredWithout("g"), Rule::IgnoredWithout("t")]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(run(session, arguments))),
 };

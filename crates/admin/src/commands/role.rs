@@ -6,23 +6,28 @@ use raptormq_protocol::route::BrokerData;
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
+use crate::rules::Rule;
 use crate::session::{Session, line};
+
+const CLUSTER: Opt =
+    Opt::value("c", "clusterName", "All brokers of this cluster").one_of().with(&[Rule::IgnoredWith("b")]);
 
 pub(crate) const GRANT: Command = Command {
     name: "grantRole",
     about: "Give a user the permissions that a producer or a consumer needs",
     kind: Kind::Changes,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("b", "brokerAddr", "The master, host:port").one_of(),
         Opt::value("u", "username", "Name of the user").required(),
         Opt::value("r", "role", "producer or consumer").required(),
         Opt::value("t", "topics", "Topics, or prefixes such as order-*, comma-separated").required(),
         Opt::value("g", "group", "The group of a consumer, or a prefix"),
-        Opt::value("i", "sourceIp", "Addresses and networks that new entries are limited to, comma-separated"),
+        Opt::value("i", "sourceIp", "Addresses and networks that new entries are limited to, comma-separated")
+            .with(&[Rule::Means("", "all addresses")]),
         Opt::flag("", "reply", "The consumer may also reply to request messages"),
         Opt::value("", "traceTopic", "The trace topic (default: RMQ_SYS_TRACE_TOPIC)"),
-        Opt::flag("", "noTrace", "Do not grant permission to write traces"),
+        Opt::flag("", "noTrace", "Do not grant permission to write traces").with(&[Rule::Excludes("traceTopic")]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(change_role(session, arguments, RoleChange::Grant))),
 };
@@ -32,7 +37,7 @@ pub(crate) const REVOKE: Command = Command {
     about: "Revoke the permissions of a producer or a consumer",
     kind: Kind::Changes,
     options: &[
-        Opt::value("c", "clusterName", "All brokers of this cluster").one_of(),
+        CLUSTER,
         Opt::value("b", "brokerAddr", "The master, host:port").one_of(),
         Opt::value("u", "username", "Name of the user").required(),
         Opt::value("r", "role", "producer or consumer").required(),
@@ -45,9 +50,6 @@ pub(crate) const REVOKE: Command = Command {
 
 /// A broker that fails is reported, and the others are still changed.
 async fn change_role(session: &Session<'_>, arguments: &Arguments, change: RoleChange) -> Result<()> {
-    if arguments.has("noTrace") && arguments.has("traceTopic") {
-        return Err(Failure::argument("--noTrace and --traceTopic exclude each other"));
-    }
     let role = role_of(arguments, change).map_err(|error| Failure::argument(error.to_string()))?;
     let username = arguments.require("u")?;
     for broker in brokers(session, arguments).await? {

@@ -11,6 +11,7 @@ use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::text;
+use crate::rules::Rule;
 use crate::session::{Session, line, print, record};
 
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
@@ -29,7 +30,8 @@ pub(crate) const SEND: Command = Command {
         Opt::value("k", "key", "The key"),
         Opt::value("c", "tags", "The tag"),
         Opt::value("b", "broker", "With -i: name of the broker"),
-        Opt::number("i", "qid", "With -b: the queue"),
+        Opt::number("i", "qid", "With -b: the queue")
+            .with(&[Rule::NeedsOrPrints("b", "Broker name must be set if the queue is chosen!")]),
         Opt::value("m", "msgTraceEnable", "Whether to record a trace of it, true or false"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(send(session, arguments))),
@@ -64,7 +66,8 @@ pub(crate) const PROBE_CLUSTER: Command = Command {
         SIZE,
         Opt::value("c", "cluster", "Only this cluster"),
         Opt::value("p", "print log", "Whether to print log lines instead of a table, true or false"),
-        Opt::value("m", "machine room", "Location name for the log lines (default: noname)"),
+        Opt::value("m", "machine room", "Location name for the log lines (default: noname)")
+            .with(&[Rule::IgnoredUnless("p", "true")]),
         Opt::number("i", "interval", "Seconds between rounds (default: 10)"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(probe_cluster(session, arguments))),
@@ -80,10 +83,6 @@ async fn send(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         message = message.key(key);
     }
     let queue_id: Option<i32> = arguments.number("i")?;
-    if queue_id.is_some() && !arguments.has("b") {
-        print!(session, "Broker name must be set if the queue is chosen!");
-        return Err(Failure::argument("-i needs -b with the name of the queue's broker"));
-    }
     let group = text::now_ms().to_string();
     let begin_ms = text::now_ms();
     let (receipt, address) =

@@ -16,6 +16,7 @@ use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::{self, text};
+use crate::rules::Rule;
 use crate::session::{Session, line};
 use crate::static_topic::apply::{Brokers, apply, required_brokers};
 use crate::static_topic::file;
@@ -61,7 +62,8 @@ pub(crate) const REMAP: Command = Command {
         BROKERS,
         TOPIC,
         MAP_FILE,
-        Opt::value("fr", "forceReplace", "Whether -mf may contradict the brokers, true or false"),
+        Opt::value("fr", "forceReplace", "Whether -mf may contradict the brokers, true or false")
+            .with(&[Rule::IgnoredWithout("mf")]),
     ],
     run: Run::Handler(|session, arguments| Box::pin(remap(session, arguments))),
 };

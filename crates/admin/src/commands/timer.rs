@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
+use crate::rules::Rule;
 use crate::session::{Session, line};
 
 pub(crate) const SWITCH_ENGINE: Command = Command {
@@ -13,7 +14,7 @@ pub(crate) const SWITCH_ENGINE: Command = Command {
     kind: Kind::Changes,
     options: &[
         Opt::value("b", "brokerAddr", "The broker, host:port").one_of(),
-        Opt::value("c", "clusterName", "All masters of this cluster").one_of(),
+        Opt::value("c", "clusterName", "All masters of this cluster").one_of().with(&[Rule::IgnoredWith("b")]),
         Opt::value("e", "engineType", "F for files, or R for RocksDB, which only RocketMQ has").required(),
     ],
     run: Run::Handler(|session, arguments| Box::pin(switch_engine(session, arguments))),

@@ -21,6 +21,7 @@ use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::pretty;
 use crate::output::text::{self, truncate};
+use crate::rules::Rule;
 use crate::session::{Session, line, print, record};
 
 /// The hint for an attribute that a broker rejects. Java: `common/TopicAttributes.java`.
@@ -29,7 +30,7 @@ const ATTRIBUTES: &str = "topics have message.type, reserve.time and lite.topic.
 
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
 const BROKER: Opt = Opt::value("b", "brokerAddr", "Only this broker, host:port");
-const CLUSTER: Opt = Opt::value("c", "clusterName", "All masters of this cluster");
+const CLUSTER: Opt = Opt::value("c", "clusterName", "All masters of this cluster").with(&[Rule::IgnoredWith("b")]);
 
 pub(crate) const UPDATE: Command = Command {
     name: "updateTopic",
@@ -112,7 +113,7 @@ pub(crate) const UPDATE_ORDER: Command = Command {
     kind: Kind::Resets,
     options: &[
         TOPIC,
-        Opt::value("v", "orderConf", "The setting: broker-a:4;broker-b:4"),
+        Opt::value("v", "orderConf", "The setting: broker-a:4;broker-b:4").with(&[Rule::IgnoredUnless("m", "put")]),
         Opt::value("m", "method", "get, put or delete").required(),
     ],
     run: Run::Handler(|session, arguments| Box::pin(update_order(session, arguments))),

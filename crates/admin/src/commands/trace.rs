@@ -9,6 +9,7 @@ use crate::cluster::messages::{self, Query};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
 use crate::output::text;
+use crate::rules::Rule;
 use crate::session::{Session, line, record};
 
 pub(crate) const COMMAND: Command = Command {
@@ -18,8 +19,10 @@ pub(crate) const COMMAND: Command = Command {
     options: &[
         Opt::value("i", "msgId", "The producer-assigned message id").required(),
         Opt::value("t", "traceTopic", "The trace topic (default: RMQ_SYS_TRACE_TOPIC)"),
-        Opt::number("b", "beginTimestamp", "Earliest trace time, in milliseconds since 1970"),
-        Opt::number("e", "endTimestamp", "Latest trace time, in milliseconds since 1970"),
+        Opt::number("b", "beginTimestamp", "Earliest trace time, in milliseconds since 1970")
+            .with(&[Rule::Time, Rule::Past]),
+        Opt::number("e", "endTimestamp", "Latest trace time, in milliseconds since 1970")
+            .with(&[Rule::Time, Rule::NotBefore("b")]),
         Opt::number("c", "maxNum", "Maximum number of records per broker (default: 64)"),
     ],
     run: Run::Handler(|session, arguments| Box::pin(run(session, arguments))),

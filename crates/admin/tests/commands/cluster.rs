@@ -22,7 +22,9 @@ pub(crate) async fn call(cluster: &Cluster, line: &str) -> Outcome {
 /// As [`call`], with system properties.
 pub(crate) async fn call_with(cluster: &Cluster, line: &str, system_properties: BTreeMap<String, String>) -> Outcome {
     let mut words: Vec<String> = line.split_ascii_whitespace().map(str::to_owned).collect();
-    words.extend(["-n".to_owned(), cluster.namesrv_addr().to_owned()]);
+    if !words.iter().any(|word| word == "-n") {
+        words.extend(["-n".to_owned(), cluster.namesrv_addr().to_owned()]);
+    }
     let (done, outcome) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         let (mut out, mut errors) = (Vec::new(), Vec::new());
@@ -429,8 +431,8 @@ async fn a_message_is_found_by_its_id_on_a_broker_that_is_registered_by_host_nam
     let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
     let producer = client.producer("senders").start().await.unwrap();
     let id = producer.send(Message::new("Orders", "hello")).await.unwrap().offset_message_id;
-    let query = format!("queryMsgById -t Orders -i {id} -f UTF-8");
-    assert_eq!(records(&cluster, &query).await[0]["body"], "hello");
+    let query = format!("queryMsgById -t Orders -i {id}");
+    assert_eq!(records(&cluster, &format!("{query} -f UTF-8")).await[0]["body"], "hello");
     let of_another_host = format!("queryMsgById -t Orders -i 7F000002{}", &id[id.len() - 24..]);
     assert!(rejected(&cluster, &of_another_host).await.contains("none of its brokers has it"));
 

@@ -14,7 +14,8 @@ use crate::cluster::{call, ok, rejected};
 async fn with_orders() -> Cluster {
     let cluster = Cluster::start().await.unwrap();
     let (address, name) = (cluster.broker_addr(), cluster.broker_name());
-    ok(&cluster, &format!("updateTopic -c NoSuchCluster -b {address} -t Orders -o true")).await;
+    let created = call(&cluster, &format!("updateTopic -c NoSuchCluster -b {address} -t Orders -o true")).await;
+    assert!(created.status == 0 && created.errors.contains("-c is ignored because of -b"), "{created:?}");
     ok(&cluster, &format!("updateTopic -b {address} -t %RETRY%readers")).await;
     assert!(ok(&cluster, &format!("updateSubGroup -b {address} -g readers -r -1")).await.contains("retryMaxTimes=-1"));
     until_shown(&cluster, "topicList", "%RETRY%readers").await;

@@ -17,6 +17,7 @@ use crate::cli::start::{CLEAR, Ending, Extras, Invocation, Style, run_on, run_wi
 use crate::command::{Command, DRY_RUN, Extra, JSON, NUMBER, Run, TIME, WATCH};
 use crate::commands;
 use crate::commons_cli::{Known, Need};
+use crate::rules::Rule;
 use crate::session::Streams;
 
 /// An address where nobody listens.
@@ -139,10 +140,11 @@ impl CallResult {
             _ => return Some(format!("{self:?}")),
         };
         let is_error = |line: &str| line.starts_with(&format!("mqadmin {name}: "));
+        let errors: Vec<&str> = self.errors.lines().filter(|line| !is_fixture_warning(line)).collect();
         let is_right = self.took < TIME_MAX
             && !self.has_colors()
-            && self.errors.lines().count() == lines
-            && self.errors.lines().all(is_error)
+            && errors.len() == lines
+            && errors.into_iter().all(is_error)
             && statuses == expected;
         (!is_right).then(|| format!("{self:?}"))
     }
@@ -259,13 +261,13 @@ impl Fixture {
                     is_helpful(command, option) && chosen.is_none_or(|chosen| !is_choice(chosen) || !is_choice(option))
                 }
             };
-            if is_one || is_needed {
+            if is_one || is_needed || chosen.is_some_and(|chosen| needs(command, chosen, option)) {
                 let value = if let (true, Some((_, value))) = (is_one, one) {
                     value.to_owned()
                 } else {
                     self.good(command, option)
                 };
-                words.extend([dashed(option), value]);
+                words.extend([option.dashed(), value]);
                 is_chosen |= is_one;
             }
         }
@@ -280,9 +282,17 @@ impl Fixture {
     }
 }
 
-/// The option's name, including the dashes.
-fn dashed(option: &Known) -> String {
-    if option.short.is_empty() { format!("--{}", option.long) } else { format!("-{}", option.short) }
+/// Whether the command fails if `option` is given without `other`.
+fn needs(command: &Command, option: &Known, other: &Known) -> bool {
+    let declared = command.options.iter().filter(|declared| declared.known() == *option);
+    let mut rules = declared.flat_map(|declared| declared.rules);
+    rules.any(|rule| matches!(rule, Rule::Needs(key) | Rule::NeedsOrPrints(key, _) if *key == other.key()))
+}
+
+/// Whether a line is a warning that follows from the fixture: its command lines combine options blindly, and its broker
+/// stores users without checking them.
+fn is_fixture_warning(line: &str) -> bool {
+    line.contains(" is ignored ") || line.contains("permissions are not enforced")
 }
 
 /// Whether an option selects the target. RocketMQ needs one of these without declaring it as required.
@@ -324,6 +334,19 @@ fn an_unreachable_name_server_is_reported() {
         }
     };
     assert_no_problems(commands::all().filter_map(of_command));
+}
+
+#[test]
+fn a_stray_word_stops_a_change_and_is_reported_by_other_commands() {
+    let fixture = Fixture::new(UNREACHABLE, UNREACHABLE);
+    for command in working() {
+        let mut words = fixture.line(command, None);
+        words.push("stray".to_owned());
+
+        let result = call(words);
+        assert!(result.errors.contains("unexpected word 'stray' after -n"), "{result:?}");
+        assert_eq!(result.ending == Ending::InvalidOptions, command.kind.changes_cluster(), "{result:?}");
+    }
 }
 
 /// Asserts that there are no problems, and lists all of them otherwise.
