@@ -3,9 +3,9 @@
 
 use raptormq_client::unstable::plan::Layout;
 use raptormq_client::{ErrorKind, ResponseCode};
-use raptormq_protocol::attributes::{CLEANUP_POLICY, is_compacted};
+use raptormq_protocol::attributes::{CLEANUP_POLICY, MESSAGE_TYPE, is_compacted};
 use raptormq_protocol::body::TopicConfig;
-use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
+use raptormq_protocol::route::{COMPACTED_TOPICS, QueueData, TopicRouteData};
 
 use super::targets::MASTER_ID;
 use crate::failure::{Failure, Result};
@@ -39,6 +39,44 @@ impl ExistingTopic {
             None => Layout::default(),
         };
         ExistingTopic { route, layout }
+    }
+
+    /// The topic's settings at a master, or `None` if that master lacks the topic. If the account may not read the
+    /// settings, they are taken from the route.
+    pub(crate) async fn settings_at(
+        &self,
+        session: &Session<'_>,
+        address: &str,
+        name: &str,
+    ) -> Result<Option<TopicConfig>> {
+        let error = match session.admin.topic_config(address, name).await {
+            Ok(current) => return Ok(Some(current)),
+            Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => return Ok(None),
+            Err(error) if error.code().is_none() => return Err(error.into()),
+            Err(error) => error,
+        };
+        let Some(route) = &self.route else {
+            return Err(Failure::argument(format!(
+                "cannot read the settings of topic {name} on {address}: {}; give a name server with -n",
+                error.text()
+            )));
+        };
+
+        let largest = queues_at(route, address).into_iter().max_by_key(|queues| queues.read_queue_nums);
+        Ok(largest.map(|queues| TopicConfig {
+            topic_name: name.to_owned(),
+            read_queue_nums: queues.read_queue_nums,
+            write_queue_nums: queues.write_queue_nums,
+            perm: queues.perm,
+            topic_sys_flag: queues.topic_sys_flag,
+            order: route.order_topic_conf.is_some(),
+            ..TopicConfig::default()
+        }))
+    }
+
+    /// Whether a broker of the cluster has the topic.
+    pub(crate) fn is_in(&self, cluster: &str) -> bool {
+        self.route.iter().flat_map(|route| &route.broker_datas).any(|group| group.cluster == cluster)
     }
 
     /// The settings for the master at `address`. A count that is not `given` is a default, which only raises that of an
@@ -94,6 +132,11 @@ impl ExistingTopic {
     }
 }
 
+/// Whether an update sets the message type, as the command that creates a topic does.
+pub(crate) fn sets_type(update: &TopicConfig) -> bool {
+    update.attributes.contains_key(&format!("+{MESSAGE_TYPE}"))
+}
+
 /// Whether an update sets the cleanup policy.
 pub(crate) fn sets_policy(update: &TopicConfig) -> bool {
     update.attributes.contains_key(&format!("+{CLEANUP_POLICY}"))
@@ -102,8 +145,13 @@ pub(crate) fn sets_policy(update: &TopicConfig) -> bool {
 /// The read and write queue counts of the master at `address`. It may be registered under another address, so without a
 /// match these are the largest counts of the route.
 fn counts_in(route: &TopicRouteData, address: &str) -> Option<(i32, i32)> {
+    let queues = queues_at(route, address).into_iter();
+    queues.map(|queues| (queues.read_queue_nums, queues.write_queue_nums)).reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
+}
+
+/// The route's entry for the master at `address`, or all entries if no master has that address.
+fn queues_at<'r>(route: &'r TopicRouteData, address: &str) -> Vec<&'r QueueData> {
     let group =
         route.broker_datas.iter().find(|it| it.broker_addrs.get(&MASTER_ID).is_some_and(|master| master == address));
-    let queues = route.queue_datas.iter().filter(|queues| group.is_none_or(|it| it.broker_name == queues.broker_name));
-    queues.map(|queues| (queues.read_queue_nums, queues.write_queue_nums)).reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
+    route.queue_datas.iter().filter(|queues| group.is_none_or(|it| it.broker_name == queues.broker_name)).collect()
 }

@@ -13,7 +13,7 @@ use raptormq_protocol::route::{ClusterInfo, TopicRouteData, parse_queue_counts, 
 use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 
 use crate::cluster::plans;
-use crate::cluster::queue_counts::{ExistingTopic, GivenCounts};
+use crate::cluster::queue_counts::{ExistingTopic, GivenCounts, sets_type};
 use crate::cluster::settings;
 use crate::cluster::static_topics;
 use crate::cluster::targets::{self, MASTER_ID};
@@ -28,6 +28,11 @@ use crate::session::{Session, line, print, record};
 const ATTRIBUTES: &str = "topics have message.type, reserve.time and lite.topic.expiration; queue.type and \
      cleanup.policy can be set only at creation";
 
+/// The bit of a topic's system flag that `-u` sets.
+const FLAG_UNIT: i32 = 1;
+/// The bit of a topic's system flag that `-s` sets.
+const FLAG_UNIT_SUBSCRIPTION: i32 = 2;
+
 const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
 const BROKER: Opt = Opt::value("b", "brokerAddr", "Only this broker, host:port");
 const CLUSTER: Opt = Opt::value("c", "clusterName", "All masters of this cluster").with(&[Rule::IgnoredWith("b")]);
@@ -39,7 +44,11 @@ pub(crate) const UPDATE: Command = Command {
     options: &[
         BROKER.one_of(),
         CLUSTER.one_of(),
-        Opt::value("a", "attributes", "Attributes to set and to remove: +key=value,-key, such as +message.type=LITE"),
+        Opt::value(
+            "a",
+            "attributes",
+            "Attributes to set and to remove: +key=value,-key, such as +message.type=LITE. An existing topic then keeps the settings that are not given",
+        ),
         TOPIC,
         Opt::number(
             "r",
@@ -135,21 +144,19 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         read_queue_nums: arguments.number_at_least("r", 0)?.unwrap_or(8),
         write_queue_nums: arguments.number_at_least("w", 0)?.unwrap_or(8),
         perm: settings::perm(arguments.number("p")?.unwrap_or(6))?,
-        topic_sys_flag: i32::from(arguments.boolean("u") == Some(true))
-            | i32::from(arguments.boolean("s") == Some(true)) << 1,
+        topic_sys_flag: system_flag(arguments, 0),
         order: is_order,
         ..TopicConfig::default()
     };
     let name = &topic.topic_name;
-    let given = GivenCounts { read: arguments.has("r"), write: arguments.has("w"), broker: arguments.has("b") };
     let existing = ExistingTopic::read(session, name).await;
     if let Some(route) = existing.route.as_ref().filter(|route| static_topics::is_static(route)) {
-        return update_static(session, arguments, topic, route).await;
+        return update_static(session, arguments, topic, &existing, route).await;
     }
     let mut updated = BTreeMap::new();
     if let Some(address) = arguments.get("b") {
         targets::check_master(session, address).await?;
-        let Some(topic) = existing.update_for(session, address, &topic, given).await? else { return Ok(()) };
+        let Some(topic) = request_for(session, arguments, &existing, address, &topic).await? else { return Ok(()) };
         put(session, address, &topic, existing.layout).await?;
         if is_order {
             let counts = [(broker_name(session, address).await?, topic.write_queue_nums)];
@@ -165,7 +172,7 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     } else {
         let cluster = arguments.require("c")?;
         for address in targets::masters(session, cluster).await? {
-            let Some(topic) = existing.update_for(session, &address, &topic, given).await? else { continue };
+            let Some(topic) = request_for(session, arguments, &existing, &address, &topic).await? else { continue };
             put(session, &address, &topic, existing.layout).await?;
             line!(session, "create topic to {address} success.");
             updated.insert(address, topic);
@@ -195,11 +202,72 @@ async fn update(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
+/// The request for the master at `address`, or `None` if that master is skipped. `wanted` has RocketMQ's defaults for the
+/// omitted options. A change of attributes does not apply those defaults to an existing topic.
+async fn request_for(
+    session: &Session<'_>,
+    arguments: &Arguments,
+    existing: &ExistingTopic,
+    address: &str,
+    wanted: &TopicConfig,
+) -> Result<Option<TopicConfig>> {
+    let given = GivenCounts { read: arguments.has("r"), write: arguments.has("w"), broker: arguments.has("b") };
+    if wanted.attributes.is_empty() {
+        return existing.update_for(session, address, wanted, given).await;
+    }
+
+    let name = &wanted.topic_name;
+    if let Some(current) = existing.settings_at(session, address, name).await? {
+        return Ok(Some(with_given_settings(current, arguments, wanted)));
+    }
+
+    let Some(request) = existing.update_for(session, address, wanted, given).await? else { return Ok(None) };
+    let asks_for_queues = given.read || given.write || given.broker || wanted.order;
+    if asks_for_queues || !existing.is_in(arguments.require("c")?) {
+        return Ok(Some(request));
+    }
+
+    // Scripts repeat the command that created a topic in order to extend the topic to a new broker.
+    if sets_type(wanted) {
+        session.report(&format!("{address} does not have topic {name} yet; its new queues move ordering keys"));
+        return Ok(Some(request));
+    }
+    session.report(&format!("{address} does not have topic {name} and was skipped; give -r and -w to add it there"));
+    Ok(None)
+}
+
+/// Replaces only those of a topic's current settings that the command line gives.
+fn with_given_settings(current: TopicConfig, arguments: &Arguments, wanted: &TopicConfig) -> TopicConfig {
+    TopicConfig {
+        read_queue_nums: if arguments.has("r") { wanted.read_queue_nums } else { current.read_queue_nums },
+        write_queue_nums: if arguments.has("w") { wanted.write_queue_nums } else { current.write_queue_nums },
+        perm: if arguments.has("p") { wanted.perm } else { current.perm },
+        order: if arguments.has("o") { wanted.order } else { current.order },
+        topic_sys_flag: system_flag(arguments, current.topic_sys_flag),
+        // In a request, attributes are a list of changes.
+        attributes: wanted.attributes.clone(),
+        ..current
+    }
+}
+
+/// Applies `-u` and `-s` to a topic's system flag.
+fn system_flag(arguments: &Arguments, mut flag: i32) -> i32 {
+    for (key, bit) in [("u", FLAG_UNIT), ("s", FLAG_UNIT_SUBSCRIPTION)] {
+        match arguments.boolean(key) {
+            Some(true) => flag |= bit,
+            Some(false) => flag &= !bit,
+            None => {}
+        }
+    }
+    flag
+}
+
 /// Changes the permission and attributes of a static topic. Its mapping determines the number of queues.
 async fn update_static(
     session: &Session<'_>,
     arguments: &Arguments,
     topic: TopicConfig,
+    existing: &ExistingTopic,
     route: &TopicRouteData,
 ) -> Result<()> {
     let name = &topic.topic_name;
@@ -220,7 +288,12 @@ async fn update_static(
             session.report_failure(&Failure::argument(text));
             continue;
         };
-        let request = TopicConfig { read_queue_nums, write_queue_nums, ..topic.clone() };
+        let mut request = TopicConfig { read_queue_nums, write_queue_nums, ..topic.clone() };
+        if !topic.attributes.is_empty()
+            && let Some(current) = existing.settings_at(session, &address, name).await?
+        {
+            request = with_given_settings(current, arguments, &topic);
+        }
         put(session, &address, &request, Layout::of(route)).await?;
         line!(session, "create topic to {address} success.");
     }

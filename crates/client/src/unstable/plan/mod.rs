@@ -20,6 +20,10 @@ use self::retention::RetentionObstacle;
 pub use self::settings::Difference;
 pub use self::topic::{Layout, topic, topic_deletion};
 
+/// The warning for [`Plan::reorders`]. It follows the topic's name.
+pub const REORDERING: &str = "another number of write queues moves ordering keys, so new messages can overtake older \
+    ones that are not consumed yet";
+
 /// The effects of a change.
 #[derive(Default)]
 pub struct Plan {
@@ -33,6 +37,8 @@ pub struct Plan {
     pub ignored: Vec<Ignored>,
     /// What becomes unreachable.
     pub losses: Vec<Loss>,
+    /// Whether an ordered topic gets another number of write queues. See [`REORDERING`].
+    pub reorders: bool,
     /// Why the change must not be made, although a broker may accept it.
     pub rejection: Option<String>,
     /// Why RaptorMQ's brokers would reject the change. RocketMQ's accept more combinations of attributes.
@@ -58,7 +64,12 @@ impl Plan {
         });
         let ignored = self.ignored.iter().map(|ignored| format!("{subject}: {ignored}"));
         let conflict = self.conflict.iter().map(|conflict| format!("{subject}: {conflict}"));
-        self.rejection.iter().cloned().chain(conflict).chain(unread).chain(losses).chain(ignored).collect()
+        let mut warnings: Vec<String> =
+            self.rejection.iter().cloned().chain(conflict).chain(unread).chain(losses).chain(ignored).collect();
+        if self.reorders {
+            warnings.push(format!("{subject}: {REORDERING}"));
+        }
+        warnings
     }
 
     /// The rejection of an update by a tool that sends the same queue counts to all brokers, whichever setting was edited.

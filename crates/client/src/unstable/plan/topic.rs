@@ -1,8 +1,8 @@
 //! The rules for topics.
 
 use raptormq_protocol::attributes::{
-    BATCH_QUEUES, CLEANUP_POLICY, COMPACTION, LITE_EXPIRATION, QUEUE_TYPE, RESERVE_TIME, has_batch_queues,
-    is_compacted, is_lite_parent, is_priority_topic, lite_expiration_minutes,
+    BATCH_QUEUES, CLEANUP_POLICY, COMPACTION, LITE_EXPIRATION, MESSAGE_TYPE, QUEUE_TYPE, RESERVE_TIME,
+    has_batch_queues, is_compacted, is_lite_parent, is_priority_topic, lite_expiration_minutes,
 };
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
@@ -59,6 +59,7 @@ pub fn topic(broker: Option<&Broker>, layout: Layout, current: Option<&TopicConf
         differences,
         ignored,
         losses: change.losses(),
+        reorders: change.reorders(),
         rejection: change.rejection(),
         conflict: broker.and_then(|broker| system_conflict(broker, request)).or_else(|| change.conflict()),
     }
@@ -89,6 +90,13 @@ struct Change<'b> {
 impl Change<'_> {
     fn changes_queues(&self) -> bool {
         !self.exists || queue_counts(&self.before) != queue_counts(&self.after)
+    }
+
+    fn reorders(&self) -> bool {
+        let Change { before, after, .. } = self;
+        let is_fifo = before.attributes.get(MESSAGE_TYPE).is_some_and(|value| value == "FIFO");
+        // A compacted topic has the stronger warning `Loss::Keys`.
+        (is_fifo || before.order) && !is_compacted(before) && before.write_queue_nums != after.write_queue_nums
     }
 
     fn losses(&self) -> Vec<Loss> {
