@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_client::unstable::offset_deletion;
 use raptormq_client::{QueueReset, ResponseCode};
+use raptormq_protocol::attributes::is_lite_parent;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::ResetOffsetRequestHeader;
 use raptormq_protocol::names::retry_topic;
 use raptormq_protocol::route::TopicRouteData;
 
-use crate::cluster::static_topics::Progress;
+use crate::cluster::static_topics::{self, Progress};
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
@@ -23,7 +24,7 @@ const TOPIC: Opt = Opt::value("t", "topic", "Name of the topic").required();
 const FORCE: Opt = Opt::value(
     "f",
     "force",
-    "Whether offsets may also move forward (default: true); brokers ignore false unless useServerSideResetOffset is off",
+    "Whether offsets may also move forward (default: true); only brokers without useServerSideResetOffset can move just some queues",
 );
 const CLUSTER: Opt = Opt::value("c", "cluster", "The cluster, for topics that have no route of their own");
 
@@ -101,6 +102,7 @@ async fn reset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         let queue = MessageQueue { broker_name: String::new(), queue_id, topic: topic.to_owned() };
         let offset = match offset {
             Some(offset) => checked_offset(session, address, &queue, offset).await?,
+            None if time_ms == END => session.admin.max_offset(address, &queue).await?,
             None => session.admin.offset_by_time(address, &queue, time_ms).await?,
         };
         return reset_queue(session, address, group, &queue, offset).await;
@@ -110,6 +112,9 @@ async fn reset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         "group[{group}], topic[{topic}], force[{force}], timestamp(string)[{when}], timestamp(long)[{time_ms}]"
     );
     let route = targets::route(session, topic, arguments.get("c")).await?;
+    if !force {
+        check_only_rewinds(session, &route, &Reset { group, topic, time_ms, force }).await?;
+    }
     match reset_all(session, &route, &Reset { group, topic, time_ms, force }).await {
         Ok(offsets) => {
             line!(session, "start reset consumer offset by specified, {start}");
@@ -145,6 +150,49 @@ struct Reset<'a> {
     topic: &'a str,
     time_ms: i64,
     force: bool,
+}
+
+/// Fails if a broker would move an offset forward. A broker that resets offsets itself ignores `-f false`.
+async fn check_only_rewinds(session: &Session<'_>, route: &TopicRouteData, reset: &Reset<'_>) -> Result<()> {
+    for (broker, address) in targets::brokers(route) {
+        let config = session.admin.broker_config(address).await;
+        if config.is_ok_and(|config| config.get("useServerSideResetOffset").is_none_or(|value| value != "true")) {
+            continue;
+        }
+
+        let plan = session.admin.plan_reset(address, reset.group, reset.topic, reset.time_ms).await?;
+        let skipped = skipped_count(&plan);
+        if skipped > 0 {
+            return Err(Failure::argument(format!(
+                "-f false forbids moving forward, but {broker} would skip {skipped} messages; give an earlier time, or \
+                 omit -f. Nothing was changed"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The end of a dry run's line: how many messages the reset moves the group across on one broker.
+async fn describe_effect(session: &Session<'_>, route: &TopicRouteData, address: &str, reset: &Reset<'_>) -> String {
+    // The offsets of a static topic have gaps, so their differences are not numbers of messages.
+    if static_topics::is_static(route) {
+        return String::new();
+    }
+    let plan = match session.admin.plan_reset(address, reset.group, reset.topic, reset.time_ms).await {
+        Ok(plan) => plan,
+        Err(error) => return format!("; the messages cannot be counted: {}", error.text()),
+    };
+    // Lite topics have offsets of their own, which the plan lacks.
+    if session.admin.topic_config(address, reset.topic).await.is_ok_and(|topic| is_lite_parent(&topic)) {
+        return String::new();
+    }
+
+    let repeated: i64 = plan.iter().map(|queue| (queue.consumer_offset - queue.timestamp_offset).max(0)).sum();
+    format!(": up to {} messages are skipped, and up to {repeated} are consumed again", skipped_count(&plan))
+}
+
+fn skipped_count(plan: &[QueueReset]) -> i64 {
+    plan.iter().map(|queue| (queue.timestamp_offset - queue.consumer_offset).max(0)).sum()
 }
 
 /// Rejects an offset beyond the queue, if its end can be read. A broker checks a reset, but not a commit.
@@ -205,8 +253,9 @@ async fn reset_all(
         if session.is_dry_run() {
             let when =
                 if reset.time_ms == END { "the end of each queue".to_owned() } else { text::time_ms(reset.time_ms) };
-            let what =
-                format_args!("reset group {} in topic {} on broker {address} to {when}", reset.group, reset.topic);
+            let effect = describe_effect(session, route, address, reset).await;
+            let Reset { group, topic, .. } = reset;
+            let what = format_args!("reset group {group} in topic {topic} on broker {address} to {when}{effect}");
             session.change(what, async { Ok(()) }).await?;
             continue;
         }

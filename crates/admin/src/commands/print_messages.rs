@@ -138,6 +138,8 @@ struct Span {
     address: String,
     from: i64,
     to: i64,
+    /// A pull can return messages beyond the range. Those that were stored after this time are left out.
+    end_ms: Option<i64>,
 }
 
 impl Span {
@@ -152,7 +154,7 @@ impl Span {
             Some(time_ms) => admin.offset_by_time(&address, &queue, time_ms).await?,
             None => admin.max_offset(&address, &queue).await?,
         };
-        Ok(Span { queue, address, from, to })
+        Ok(Span { queue, address, from, to, end_ms: times.end_ms })
     }
 
     async fn pull(
@@ -165,6 +167,9 @@ impl Span {
         let Subscription { group, expression } = subscription;
         let from = PullFrom { queue: &self.queue, group, expression, offset, messages_max: count };
         let mut pulled = session.admin.pull(&self.address, from).await?;
+        if let Some(end_ms) = self.end_ms {
+            pulled.messages.retain(|message| message.store_timestamp_ms <= end_ms);
+        }
         // Brokers compare only the hashes of tags.
         if !matches!(expression, "" | "*") {
             pulled.messages.retain(|message| subscribed_tags(expression).any(|tag| message.tags() == Some(tag)));
