@@ -346,6 +346,7 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     if !has_topics(session, group, cluster).await {
         check_known(session, &masters.iter().cloned().collect::<Vec<_>>(), group, clean_offset).await?;
     }
+    report_dead_letters(session, &masters, group).await;
     for address in &masters {
         remove(session, address, group, clean_offset).await?;
         line!(session, "delete subscription group [{group}] from broker [{address}] in cluster [{cluster}] success.");
@@ -366,6 +367,19 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         session.change(format_args!("remove topic {topic} from the name servers"), work).await?;
     }
     Ok(())
+}
+
+/// Says how many dead letters are deleted together with the group.
+async fn report_dead_letters(session: &Session<'_>, masters: &BTreeSet<String>, group: &str) {
+    let topic = dead_letter_topic(group);
+    for address in masters {
+        // Most groups have no dead-letter topic.
+        let Ok(stats) = session.admin.topic_stats(address, &topic).await else { continue };
+        let count: i64 = stats.offset_table.values().map(|queue| queue.max_offset - queue.min_offset).sum();
+        if count > 0 {
+            session.report(&format!("{address}: deleting the group also deletes {count} dead letters in {topic}"));
+        }
+    }
 }
 
 async fn remove(session: &Session<'_>, address: &str, group: &str, clean_offset: bool) -> Result<()> {

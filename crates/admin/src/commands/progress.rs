@@ -8,9 +8,9 @@ use futures_util::stream;
 use raptormq_client::ResponseCode;
 use raptormq_protocol::body::{ConsumerConnection, MessageQueue};
 use raptormq_protocol::heartbeat::ConsumeType;
-use raptormq_protocol::names::group_of_retry_topic;
 
 use crate::cluster::consumers;
+use crate::cluster::group_names;
 use crate::cluster::lag;
 use crate::cluster::static_topics::Progress;
 use crate::cluster::targets;
@@ -158,14 +158,7 @@ async fn all_groups(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
     };
     let groups = match route {
         Some((topic, route)) => session.admin.consumer_groups(topic, route).await?,
-        None => session
-            .admin
-            .topics()
-            .await?
-            .iter()
-            .filter_map(|topic| group_of_retry_topic(topic))
-            .map(str::to_owned)
-            .collect(),
+        None => group_names::all(session).await?,
     };
     let known = stream::iter(groups.iter().enumerate()).map(|(at, group)| {
         session.progress(|| format!("group {} of {}: {group}", at + 1, groups.len()));

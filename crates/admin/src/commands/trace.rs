@@ -34,13 +34,15 @@ async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let topic = arguments.get("t").unwrap_or(TRACE_TOPIC);
     let query = Query { topic, key: id, max: arguments.number("c")?.unwrap_or(64), span };
     let records = messages::query_all(session, None, &query, IndexType::Key, None).await?;
-    if records.is_empty() {
+    // A trace is also indexed by its message's keys, so the query can find traces of other ids.
+    let views: Vec<TraceRecord> = records.iter().flat_map(|record| TraceRecord::read(id, record)).collect();
+    if views.is_empty() {
         return Err(Failure::argument(format!(
             "no trace of {id} in {topic}: its clients have tracing disabled, or it is outside the time range"
         )));
     }
     let mut consumed: BTreeMap<String, Vec<TraceRecord>> = BTreeMap::new();
-    for view in records.iter().flat_map(|record| TraceRecord::read(id, record)) {
+    for view in views {
         if view.kind == TraceKind::Pub {
             print(session, "#ProducerGroup", "#SendTime", &[view])?;
         } else if view.kind == TraceKind::SubAfter {
