@@ -2,6 +2,8 @@
 
 pub mod coverage;
 
+pub mod enforcement;
+
 pub mod offset_deletion;
 
 pub mod plan;

@@ -6,6 +6,7 @@ pub(crate) mod consumers;
 pub(crate) mod group_names;
 pub(crate) mod lag;
 pub(crate) mod messages;
+pub(crate) mod permissions;
 pub(crate) mod plans;
 pub(crate) mod queue_counts;
 pub(crate) mod setting_change;

@@ -6,6 +6,7 @@ use raptormq_client::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::unstable::BrokerMode;
 
+use crate::cluster::permissions::warn_if_unenforced;
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
@@ -235,6 +236,7 @@ async fn copy_users(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
         session.change(format_args!("copy user {name} to broker {to}"), put).await?;
         line!(session, "copy user of {name} from {from} to {to} success.");
     }
+    warn_if_unenforced(session, to).await;
     Ok(())
 }
 
@@ -309,6 +311,7 @@ async fn copy_acls(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             .await?;
         line!(session, "copy acl of {subject} from {from} to {to} success.");
     }
+    warn_if_unenforced(session, to).await;
     Ok(())
 }
 
@@ -324,11 +327,16 @@ fn user_of(arguments: &Arguments) -> Result<UserInfo> {
     Ok(UserInfo { username: arguments.require("u")?.to_owned(), password, user_type, user_status })
 }
 
+/// The brokers whose users or policies are shown. Warns of those that do not enforce them.
 async fn masters(session: &Session<'_>, arguments: &Arguments) -> Result<BTreeSet<String>> {
-    match arguments.get("b") {
-        Some(address) => Ok([address.to_owned()].into()),
-        None => targets::masters(session, arguments.require("c")?).await,
+    let addresses = match arguments.get("b") {
+        Some(address) => BTreeSet::from([address.to_owned()]),
+        None => targets::masters(session, arguments.require("c")?).await?,
+    };
+    for address in &addresses {
+        warn_if_unenforced(session, address).await;
     }
+    Ok(addresses)
 }
 
 async fn change_all(
@@ -368,6 +376,7 @@ async fn change_checked(
             let is_changed = !warnings.iter().any(|warning| warning.starts_with(NOTHING_TO_DELETE));
             line!(session, "{what} to {address} {}.", if is_changed { "success" } else { "changed nothing" });
             warnings.iter().for_each(|warning| session.report(&format!("{name} on {address}: {warning}")));
+            warn_if_unenforced(session, &address).await;
             Ok(())
         };
         session.continue_after(outcome.await)?;

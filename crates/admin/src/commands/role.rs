@@ -3,6 +3,7 @@
 use raptormq_client::{ClientRole, RoleChange, RolePlan, UserError};
 use raptormq_protocol::route::BrokerData;
 
+use crate::cluster::permissions::warn_if_unenforced;
 use crate::cluster::targets::{self, MASTER_ID};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::failure::{Failure, Result};
@@ -90,6 +91,7 @@ async fn apply(session: &Session<'_>, address: &str, username: &str, change: Rol
     let changes = if plan.changes.is_empty() { "nothing to change".to_owned() } else { plan.changes.join(", ") };
     let work = session.admin.apply_role(address, username, &plan);
     session.change(format_args!("{verb} the role of {username} on broker {address}: {changes}"), work).await?;
+    warn_if_unenforced(session, address).await;
     for warning in &plan.warnings {
         session.report(&format!("User:{username} on {address}: {warning}"));
     }

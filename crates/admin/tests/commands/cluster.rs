@@ -14,6 +14,18 @@ pub(crate) struct Outcome {
     pub(crate) errors: String,
 }
 
+impl Outcome {
+    pub(crate) fn success(self, line: &str) -> String {
+        assert_eq!((self.status, self.errors.as_str()), (0, ""), "{line}: {self:?}");
+        self.out
+    }
+
+    pub(crate) fn failure(self, line: &str) -> String {
+        assert_eq!((self.status, self.errors.lines().count()), (1, 1), "{line}: {self:?}");
+        self.errors
+    }
+}
+
 /// Runs a space-separated command line on a separate thread, because it starts a runtime.
 pub(crate) async fn call(cluster: &Cluster, line: &str) -> Outcome {
     call_with(cluster, line, BTreeMap::new()).await
@@ -39,16 +51,12 @@ pub(crate) async fn call_with(cluster: &Cluster, line: &str, system_properties: 
 
 /// Like [`call`], but asserts success and returns standard output.
 pub(crate) async fn ok(cluster: &Cluster, line: &str) -> String {
-    let outcome = call(cluster, line).await;
-    assert_eq!((outcome.status, outcome.errors.as_str()), (0, ""), "{line}: {outcome:?}");
-    outcome.out
+    call(cluster, line).await.success(line)
 }
 
 /// Like [`call`], but asserts a failure with a one-line error, and returns that line.
 pub(crate) async fn rejected(cluster: &Cluster, line: &str) -> String {
-    let outcome = call(cluster, line).await;
-    assert_eq!((outcome.status, outcome.errors.lines().count()), (1, 1), "{line}: {outcome:?}");
-    outcome.errors
+    call(cluster, line).await.failure(line)
 }
 
 #[tokio::test]

@@ -210,7 +210,9 @@ impl Scenario<'_> {
             if outcome.2.contains("has lost data") { Err(outcome.2) } else { Ok(outcome) }
         })
         .await;
-        assert!(status == 0 && (errors.is_empty() || line.starts_with("startMonitoring")), "{line}: {status} {errors}");
+        // The broker stores users without checking them.
+        let is_quiet = errors.lines().all(|line| line.contains("permissions are not enforced"));
+        assert!(status == 0 && (is_quiet || line.starts_with("startMonitoring")), "{line}: {status} {errors}");
         out
     }
 

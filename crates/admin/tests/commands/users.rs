@@ -6,13 +6,29 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use raptormq_testkit::{Cluster, Peer, until};
 
-use crate::cluster::{call, ok, rejected};
+use crate::cluster::{self, Outcome};
 
 const USER_STORE: (&str, &str) = (
     "authenticationMetadataProvider",
     "org.apache.rocketmq.auth.authentication.provider.LocalAuthenticationMetadataProvider",
 );
 const ALL: &str = "-c DefaultCluster";
+const UNENFORCED: &str = "permissions are not enforced";
+
+/// The brokers of these tests store users without checking them. The warning about that has its own test.
+async fn call(cluster: &Cluster, line: &str) -> Outcome {
+    let mut outcome = cluster::call(cluster, line).await;
+    outcome.errors = outcome.errors.split_inclusive('\n').filter(|line| !line.contains(UNENFORCED)).collect();
+    outcome
+}
+
+async fn ok(cluster: &Cluster, line: &str) -> String {
+    call(cluster, line).await.success(line)
+}
+
+async fn rejected(cluster: &Cluster, line: &str) -> String {
+    call(cluster, line).await.failure(line)
+}
 
 async fn with_user() -> Cluster {
     let cluster = Cluster::builder().set(USER_STORE.0, USER_STORE.1).start().await.unwrap();
@@ -177,4 +193,29 @@ async fn a_change_of_users_without_effect_is_pointed_out() {
     let blank =
         Request::new(RequestCode::AUTH_UPDATE_USER).field("username", "app").body(r#"{"password":""}"#.to_owned());
     assert!(Peer::new(cluster.broker_addr()).call(blank).await.remark.unwrap().starts_with("Nothing was changed"));
+}
+
+#[tokio::test]
+async fn every_command_says_that_permissions_are_not_enforced() {
+    let cluster = with_user().await;
+    let between = format!("-f {0} -t {0}", cluster.broker_addr());
+    for line in [
+        format!("createUser {ALL} -u other -p secret"),
+        format!("updateUser {ALL} -u other -s disable"),
+        format!("deleteUser {ALL} -u other"),
+        format!("getUser {ALL} -u app"),
+        format!("listUser {ALL}"),
+        format!("copyUser {between}"),
+        format!("createAcl {ALL} -s User:app -r Topic:T -a Pub -d Allow"),
+        format!("updateAcl {ALL} -s User:app -r Topic:T -a Sub -d Allow"),
+        format!("getAcl {ALL} -s User:app"),
+        format!("listAcl {ALL} --json"),
+        format!("copyAcl {between}"),
+        format!("deleteAcl {ALL} -s User:app"),
+        format!("grantRole {ALL} -u app -r producer -t T"),
+        format!("revokeRole {ALL} -u app -r producer -t T"),
+    ] {
+        let outcome = cluster::call(&cluster, &line).await;
+        assert_eq!((outcome.status, outcome.errors.matches(UNENFORCED).count()), (0, 1), "{line}: {outcome:?}");
+    }
 }

@@ -574,7 +574,9 @@ fn state(fixture: &Fixture) -> Vec<String> {
         let invocation = Invocation { style: Style::Raptormq, words, system_properties: BTreeMap::new() };
         let (mut out, mut errors) = (Vec::new(), Vec::new());
         run_on(invocation, &mut out, &mut errors);
-        String::from_utf8([out, errors].concat()).unwrap()
+        let text = String::from_utf8([out, errors].concat()).unwrap();
+        // Warnings begin with the current time.
+        text.split_inclusive('\n').filter(|line| !is_fixture_warning(line)).collect::<String>()
     })
     .into()
 }
