@@ -7,6 +7,7 @@ mod effects;
 mod inner_batches;
 mod keys;
 mod old_servers;
+mod options;
 mod queries;
 mod scripts;
 mod settings;
