@@ -21,6 +21,7 @@ mod name_server;
 mod networks;
 mod persister;
 mod remembered;
+mod roster_file;
 mod routes;
 mod server;
 mod writer;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::RwLock;
 use raptormq_config::NamesrvSettings;
@@ -12,6 +12,7 @@ use crate::access::WriteAccess;
 use crate::drain_file;
 use crate::kv_config::{KvConfig, KvConfigError};
 use crate::networks::Networks;
+use crate::roster_file::RosterFile;
 use crate::routes::{ConnectionId, MinBrokerIdChanged, Routes};
 
 /// Returns the current time in milliseconds since the Unix epoch.
@@ -34,6 +35,9 @@ pub(crate) struct NameServer {
     /// Modified only by the persister and by [`remembered`](crate::remembered).
     pub(crate) kv_config: RwLock<KvConfig>,
     pub(crate) has_unsaved_entries: AtomicBool,
+    roster_file: RosterFile,
+    /// Set when a graceful shutdown begins.
+    pub(crate) is_stopping: AtomicBool,
     notices: mpsc::Sender<MinBrokerIdChanged>,
 }
 
@@ -46,15 +50,22 @@ impl NameServer {
     ) -> Result<(NameServer, mpsc::Receiver<MinBrokerIdChanged>), KvConfigError> {
         let kv_config = KvConfig::load(Path::new(&settings.namesrv.kv_config_path))?;
         let (notices, to_send) = mpsc::channel(NOTICES_MAX);
+        let started_ms = clock();
+        let roster_file = RosterFile::new(&settings);
+        let mut routes = Routes::with_drains(drain_file::load(&settings));
+        routes.restore_roster(roster_file.load(&kv_config), started_ms);
+
         let namesrv = NameServer {
-            started_ms: clock(),
+            started_ms,
             clock,
             write_access: WriteAccess::new(&settings),
-            routes: RwLock::new(Routes::with_drains(drain_file::load(&settings))),
+            routes: RwLock::new(routes),
             settings: RwLock::new(Arc::new(settings)),
             networks: RwLock::default(),
             kv_config: RwLock::new(kv_config),
             has_unsaved_entries: AtomicBool::new(false),
+            roster_file,
+            is_stopping: AtomicBool::new(false),
             notices,
         };
         namesrv.refresh_networks();
@@ -95,6 +106,11 @@ impl NameServer {
         !settings.namesrv.need_wait_for_service || self.now_ms() - self.started_ms >= wait_ms
     }
 
+    /// Saves the roster if it has changed. Only the persister calls this.
+    pub(crate) fn save_roster(&self) {
+        self.roster_file.save(&self.routes, self.now_ms());
+    }
+
     /// Queues notifications that the smallest broker ID of a group has changed.
     pub(crate) fn notify(&self, notices: impl IntoIterator<Item = MinBrokerIdChanged>) {
         for notice in notices {
@@ -106,8 +122,14 @@ impl NameServer {
 
     /// Removes the brokers that registered on a connection that has closed.
     pub(crate) fn connection_closed(&self, connection: ConnectionId) {
+        // A shutdown closes the connections of running brokers, which the roster must not record as down.
+        if self.is_stopping.load(Ordering::Acquire) {
+            return;
+        }
+
         let settings = self.settings();
-        let notices = self.routes.write().connection_closed(connection, &settings.namesrv);
+        let now_ms = self.now_ms();
+        let notices = self.routes.write().connection_closed(connection, now_ms, &settings.namesrv);
         self.notify(notices);
     }
 

@@ -1,8 +1,8 @@
-//! The thread that persists changes to the KV configuration, the drains and the name server's settings.
+//! The thread that persists changes to the KV configuration, the drains, the roster and the name server's settings.
 //!
-//! A change is written before it takes effect, so an acknowledged change survives a crash. Only settings, drains and
-//! the remembered entries also take effect when their file cannot be written. One thread applies the changes in
-//! order; requests wait for it in a bounded queue, so no I/O thread blocks.
+//! A change is written before it takes effect, so an acknowledged change survives a crash. Only settings, drains, the
+//! roster and the remembered entries also take effect when their file cannot be written. One thread applies the changes
+//! in order; requests wait for it in a bounded queue, so no I/O thread blocks.
 
 use std::io;
 use std::path::Path;
@@ -15,10 +15,12 @@ use std::time::{Duration, Instant};
 use raptormq_config::Properties;
 use raptormq_config::unstable::ConfigStore as _;
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::unstable::retirement::RETIRED_BROKERS;
 use raptormq_remoting::{Responder, Response};
 
 use crate::handlers::Failure;
 use crate::name_server::NameServer;
+use crate::routes::NAME_BYTES_MAX;
 use crate::{drain_file, file};
 
 /// Maximum queued changes. Each takes a few milliseconds of disk I/O.
@@ -27,6 +29,8 @@ const CHANGES_MAX: usize = 1024;
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after that has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause after saving the roster is this many times as long as the save, which spares a large name server.
+const ROSTER_PAUSE_FACTOR: u32 = 20;
 
 /// A change that must be on disk before it is acknowledged.
 #[derive(Debug)]
@@ -41,6 +45,8 @@ pub(crate) enum Change {
     Drains(Response),
     /// Save the remembered entries, which have already changed.
     Remembered,
+    /// Remove one stopped member of a group from the roster, or all its stopped members.
+    Forget { group: String, address: Option<String> },
 }
 
 /// The handle of the persister thread.
@@ -93,12 +99,18 @@ impl Queue {
 
 fn run(namesrv: &NameServer, changes: &Receiver<(Change, Responder)>) {
     let mut next_save = Instant::now() + SAVE_INTERVAL;
+    let mut next_roster_save = next_save;
     loop {
         match changes.recv_timeout(next_save.saturating_duration_since(Instant::now())) {
             Ok((change, responder)) => {
                 responder.respond_with(&apply(namesrv, change).unwrap_or_else(Failure::into_response));
             }
             Err(RecvTimeoutError::Timeout) => {
+                let began = Instant::now();
+                if began >= next_roster_save {
+                    namesrv.save_roster();
+                    next_roster_save = began + (began.elapsed() * ROSTER_PAUSE_FACTOR).min(RETRY_INTERVAL);
+                }
                 let pause = if save_remembered(namesrv) { SAVE_INTERVAL } else { RETRY_INTERVAL };
                 next_save = Instant::now() + pause;
             }
@@ -106,13 +118,23 @@ fn run(namesrv: &NameServer, changes: &Receiver<(Change, Responder)>) {
         }
     }
     save_remembered(namesrv);
+    if namesrv.is_stopping.load(Ordering::Acquire) {
+        namesrv.save_roster();
+    }
 }
 
 /// Writes a change and applies it. Returns the response for the sender.
 pub(crate) fn apply(namesrv: &NameServer, change: Change) -> Result<Response, Failure> {
     let mut response = Response::new(ResponseCode::SUCCESS);
     match change {
-        Change::PutKv { namespace, key, value } => put_kv(namesrv, &namespace, &key, &value)?,
+        Change::PutKv { namespace, key, value } => {
+            put_kv(namesrv, &namespace, &key, &value)?;
+            // Every release of `raptormq retire` ends with this entry.
+            if namespace == RETIRED_BROKERS && key.len() <= NAME_BYTES_MAX {
+                forget(namesrv, &key, None);
+            }
+        }
+        Change::Forget { group, address } => forget(namesrv, &group, address.as_deref()),
         Change::DeleteKv { namespace, key } => delete_kv(namesrv, &namespace, &key)?,
         Change::Settings(changes) => response.remark = change_settings(namesrv, &changes)?,
         Change::Drains(prepared) => {
@@ -125,6 +147,12 @@ pub(crate) fn apply(namesrv: &NameServer, change: Change) -> Result<Response, Fa
         }
     }
     Ok(response)
+}
+
+fn forget(namesrv: &NameServer, broker: &str, addr: Option<&str>) {
+    namesrv.routes.write().forget(broker, addr, namesrv.now_ms());
+    tracing::info!(broker, addr, "stopped brokers removed from the roster by request");
+    namesrv.save_roster();
 }
 
 /// Returns whether the file is up to date.

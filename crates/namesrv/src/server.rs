@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -64,6 +65,7 @@ pub enum StartError {
 
 /// A running name server. If it is dropped without [`RunningNamesrv::shutdown`], it stops immediately.
 pub struct RunningNamesrv {
+    namesrv: Arc<NameServer>,
     server: Server,
     local_addr: SocketAddr,
     persister: Persister,
@@ -113,8 +115,9 @@ fn start_on(addresses: &[SocketAddr], settings: NamesrvSettings, clock: Clock) -
     let persister = Persister::start(namesrv.clone()).map_err(StartError::Thread)?;
     let watch = Watch::start(namesrv.clone(), brokers.clone(), notices, client_options).map_err(StartError::Thread)?;
     let queue = persister.queue();
+    let shared = Arc::clone(&namesrv);
     let server = Server::start(options, move |_| Requests {
-        namesrv: namesrv.clone(),
+        namesrv: shared.clone(),
         brokers: brokers.clone(),
         persister: queue.clone(),
         writer: writer.clone(),
@@ -122,7 +125,7 @@ fn start_on(addresses: &[SocketAddr], settings: NamesrvSettings, clock: Clock) -
     match server {
         Ok(server) => {
             let local_addr = server.local_addrs()[0];
-            Ok(RunningNamesrv { server, local_addr, persister, watch })
+            Ok(RunningNamesrv { namesrv, server, local_addr, persister, watch })
         }
         Err(error) => {
             watch.finish();
@@ -145,7 +148,8 @@ impl RunningNamesrv {
 
     /// Shuts down gracefully: responds to the requests already received and persists the queued changes.
     pub async fn shutdown(self) {
-        let RunningNamesrv { server, persister, watch, .. } = self;
+        let RunningNamesrv { namesrv, server, persister, watch, .. } = self;
+        namesrv.is_stopping.store(true, Ordering::Release);
         server.shutdown().await;
         // Dropping the server drops the I/O threads' handles to the persister's queue.
         drop(server);

@@ -19,6 +19,8 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::json;
 use raptormq_protocol::route::TopicRouteData;
+use raptormq_protocol::unstable::roster::{Roster, Topics};
+use raptormq_remoting::unstable::read_roster;
 use raptormq_remoting::{
     Client, ClientOptions, Connection, Inbound, Listen, Outcome, Output, Request, Response, Server, ServerOptions,
     Service,
@@ -390,6 +392,7 @@ async fn writes_need_listed_credentials_and_reads_need_none() {
         about_broker(RequestCode::UNREGISTER_BROKER),
         kv(RequestCode::PUT_KV_CONFIG, "k").field("value", "v"),
         kv(RequestCode::DELETE_KV_CONFIG, "k"),
+        forget("broker-a"),
         Request::new(RequestCode::UPDATE_NAMESRV_CONFIG).body("orderMessageEnable=true"),
     ];
     for write in &writes {
@@ -593,4 +596,54 @@ async fn the_compacted_topics_that_fit_are_remembered_and_saved_once_the_disk_wo
     std::fs::remove_dir(&path).unwrap();
     namesrv.shutdown().await;
     assert_eq!(std::fs::read_to_string(&path).unwrap(), r#"{"configTable":{"COMPACTED_TOPICS":{"A":"a:2;b:2"}}}"#);
+}
+
+/// The merged roster of these name servers, with the topic A, for a reader whose clock shows one million.
+async fn roster_of(name_servers: &[String]) -> Roster {
+    let client = Client::new(ClientOptions::default(), Arc::new(()));
+    read_roster(&client, name_servers, Topics::One("A"), 1_000_000).await.unwrap()
+}
+
+fn forget(name: &str) -> Request {
+    Request::new(RequestCode::DELETE_KV_CONFIG).field("namespace", "BROKER_ROSTER").field("key", name)
+}
+
+#[tokio::test]
+async fn the_roster_survives_a_restart_and_a_name_server_that_missed_a_removal_is_overruled() {
+    let directory = tempfile::tempdir().unwrap();
+    let namesrv = run(settings(directory.path()));
+    let broker = Peer::new(&namesrv);
+    broker.register(0, "a:1").await;
+    namesrv.shutdown().await;
+
+    // The two name servers have different clocks, and a third address never responds.
+    let restarted = start(settings(directory.path()), Arc::new(|| 60_000)).unwrap();
+    let empty = start(settings(&directory.path().join("empty")), Arc::new(|| -5_000_000)).unwrap();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let all = [silent.local_addr().unwrap(), empty.local_addr(), restarted.local_addr()].map(|addr| addr.to_string());
+    let roster = roster_of(&all).await;
+    let member = &roster.unavailable_for("A")[0].members[0];
+    assert!(member.is_presumed_down && member.down_since_ms >= Some(1_000_000), "{member:?}");
+
+    assert!(!Peer::new(&empty).send(forget(&"x".repeat(2000))).await.is_success());
+    Peer::new(&empty).ok(forget("broker-a")).await;
+    assert!(roster_of(&all).await.groups.is_empty());
+}
+
+#[tokio::test]
+async fn an_unusable_roster_file_stops_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("namesrv/kvConfig.json.roster");
+    std::fs::create_dir_all(&path).unwrap();
+    let namesrv = run(settings(directory.path()));
+    let broker = Peer::new(&namesrv);
+    broker.register(0, "a:1").await;
+    broker.ok(forget("other")).await;
+    std::fs::remove_dir(&path).unwrap();
+    until("the roster is saved", async || path.is_file()).await;
+    namesrv.shutdown().await;
+
+    std::fs::write(&path, "{\"groups\":").unwrap();
+    let namesrv = run(settings(directory.path()));
+    assert!(roster_of(&[namesrv.local_addr().to_string()]).await.groups.is_empty());
 }

@@ -16,6 +16,7 @@ use raptormq_protocol::message::record::body_crc;
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
 use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 use raptormq_protocol::unstable::retirement::RETIRING_BROKERS;
+use raptormq_protocol::unstable::roster::IDENTITY_FIELD;
 use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
 use raptormq_remoting::Response;
 
@@ -54,6 +55,7 @@ pub(super) fn register(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Repl
     let registration = Registration {
         header: header.clone(),
         zone_name: call.request.fields.get(ZONE_NAME),
+        identity: call.request.fields.get(IDENTITY_FIELD),
         topics: body.topic_config_serialize_wrapper,
         is_partial: call.request.fields.get(PARTIAL) == Some("true"),
         filter_servers: body.filter_server_list,
@@ -156,7 +158,7 @@ pub(super) fn unregister(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Re
     let is_retiring = namesrv.kv_config.read().get(RETIRING_BROKERS, header.broker_name).is_some();
     let mut routes = namesrv.routes.write();
     let has_changed_drain = !is_retiring && routes.note_clean_stop(&departure);
-    let notices = routes.unregister(&[departure], &settings.namesrv);
+    let notices = routes.unregister(&[departure], namesrv.now_ms(), &settings.namesrv);
     drop(routes);
     namesrv.notify(notices);
     Ok(reply(Response::new(ResponseCode::SUCCESS), has_changed_drain))

@@ -5,9 +5,10 @@ use raptormq_protocol::header::{
     DeleteKVConfigRequestHeader, GetKVConfigRequestHeader, GetKVConfigResponseHeader,
     GetKVListByNamespaceRequestHeader, PutKVConfigRequestHeader,
 };
+use raptormq_protocol::unstable::roster::FORGET_NAMESPACE;
 use raptormq_remoting::Response;
 
-use super::{Call, Failure, Reply, success_with};
+use super::{Call, Failure, Reply, roster, success_with};
 use crate::name_server::NameServer;
 use crate::persister::Change;
 
@@ -47,6 +48,9 @@ pub(super) fn delete(_: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failu
     let (Some(namespace), Some(key)) = (header.namespace, header.key) else {
         return Err(Failure::system(PART_MISSING));
     };
+    if namespace == FORGET_NAMESPACE {
+        return roster::forget(call, key);
+    }
     Ok(Reply::Persist(Change::DeleteKv { namespace: namespace.to_owned(), key: key.to_owned() }))
 }
 

@@ -8,6 +8,7 @@ mod addresses;
 mod broker;
 mod config;
 mod kv;
+mod roster;
 mod route;
 mod topics;
 
@@ -68,7 +69,7 @@ const REQUESTS: &[(RequestCode, Access, Handler)] = &[
     (RequestCode::QUERY_DATA_VERSION, Write, broker::query_data_version),
     (RequestCode::REGISTER_BROKER, Write, broker::register),
     (RequestCode::UNREGISTER_BROKER, Write, broker::unregister),
-    (RequestCode::GET_BROKER_CLUSTER_INFO, Read, route::cluster_info),
+    (RequestCode::GET_BROKER_CLUSTER_INFO, Read, roster::brokers),
     (RequestCode::GET_BROKER_MEMBER_GROUP, Read, broker::member_group),
     (RequestCode::WIPE_WRITE_PERM_OF_BROKER, Write, broker::wipe_write_permission),
     (RequestCode::ADD_WRITE_PERM_OF_BROKER, Write, broker::add_write_permission),

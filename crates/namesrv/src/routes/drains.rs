@@ -54,10 +54,23 @@ impl Routes {
         is_configured_master
     }
 
-    /// Called for each accepted registration. Returns whether a drain has changed.
-    pub(super) fn note_registration(&mut self, header: &RegisterBrokerRequestHeader<'_>) -> bool {
-        let drain = self.drains.get(header.broker_name).filter(|_| header.broker_id == MASTER_ID);
-        let Some(Drain::MasterStopped(slaves)) = drain else { return false };
+    /// Called for each accepted registration, with the member's previous address in the roster. Returns whether a drain
+    /// has changed.
+    pub(super) fn note_registration(
+        &mut self,
+        header: &RegisterBrokerRequestHeader<'_>,
+        previous_addr: Option<&str>,
+    ) -> bool {
+        let Some(Drain::MasterStopped(slaves)) = self.drains.get_mut(header.broker_name) else { return false };
+        let mut has_moved = false;
+        if let Some(addr) = slaves.iter_mut().find(|addr| Some(addr.as_str()) == previous_addr) {
+            has_moved = addr.as_str() != header.broker_addr;
+            header.broker_addr.clone_into(addr);
+        }
+        if header.broker_id != MASTER_ID {
+            return has_moved;
+        }
+
         if slaves.iter().any(|addr| addr == header.broker_addr) {
             self.drains.insert(header.broker_name.to_owned(), Drain::Active);
         } else {

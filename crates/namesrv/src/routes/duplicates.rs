@@ -122,7 +122,7 @@ mod tests {
             let error = routes.register(registration, &config()).unwrap_err().to_string();
             assert!(error.contains("a:0 is registered, and second:0 is rejected"), "{error}");
             assert_eq!((master(&routes), perm(&routes, "X", "a"), routes.duplicate_masters().len()), ("a:0", -1, 1));
-            routes.connection_closed(1, &config());
+            routes.connection_closed(1, 0, &config());
             routes.register(second(0), &config()).unwrap();
             assert_eq!((master(&routes), routes.duplicate_masters().len()), ("second:0", 0));
         }
@@ -132,7 +132,7 @@ mod tests {
     fn a_rejected_master_is_forgotten_when_it_disconnects_or_expires() {
         let mut routes = one_master();
         routes.register(second(0), &config()).unwrap_err();
-        routes.connection_closed(2, &config());
+        routes.connection_closed(2, 0, &config());
         assert!(routes.duplicates.is_empty());
         routes.register(second(0), &config()).unwrap_err();
         routes.expire(HEARTBEAT_TIMEOUT_MS + 1, &config());
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!((routes.begin_probes(20_000).len(), routes.begin_probes(25_000).len()), (1, 0));
         routes.register(second(29_999), &config()).unwrap_err();
         routes.register(second(30_000), &config()).unwrap();
-        routes.connection_closed(1, &config());
+        routes.connection_closed(1, 0, &config());
         assert_eq!(master(&routes), "second:0");
     }
 }

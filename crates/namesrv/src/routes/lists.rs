@@ -77,6 +77,7 @@ impl Routes {
 
     /// Removes a topic.
     pub(crate) fn delete_topic(&mut self, topic: &str) {
+        self.roster.delete_topic(topic, None);
         self.topics.remove(topic, |_| true);
         self.mappings.remove(topic, |_| true);
     }
@@ -88,6 +89,7 @@ impl Routes {
 
     /// Removes a topic from one cluster.
     pub(crate) fn delete_topic_of_cluster(&mut self, topic: &str, cluster: &str) {
+        self.roster.delete_topic(topic, Some(cluster));
         let Some(names) = self.clusters.get(cluster) else { return };
         self.topics.remove(topic, |name| names.contains(name));
         self.mappings.remove(topic, |name| names.contains(name));
@@ -101,6 +103,7 @@ impl Routes {
         if topic.is_empty() || known.is_empty() || !self.topics.has_capacity(known.len(), config.topics_max) {
             return;
         }
+        self.roster.revision += 1;
         for queues in known {
             self.topics.insert(topic, &queues.broker_name.clone(), queues);
         }

@@ -3,6 +3,7 @@
 //! This is pure data, without clocks, sockets or locks. The caller supplies the time and the connection, and carries
 //! out the returned actions (closing connections, notifying brokers). Updates are in [`registration`] and [`removal`],
 //! queries in [`query`] and [`lists`]. [`duplicates`] rejects a second master, and [`drains`] keeps a group read-only.
+//! [`roster`] remembers the brokers that have left the routes.
 //!
 //! Java: `namesrv/…/namesrv/routeinfo/RouteInfoManager.java`.
 
@@ -13,6 +14,7 @@ mod lists;
 mod query;
 mod registration;
 mod removal;
+mod roster;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -25,8 +27,9 @@ pub(crate) use self::drains::Drains;
 use self::duplicates::Duplicate;
 pub(crate) use self::lists::UnitTopics;
 pub(crate) use self::query::filter_by_zone;
-pub(crate) use self::registration::{RegisterError, Registration};
+pub(crate) use self::registration::{NAME_BYTES_MAX, RegisterError, Registration};
 pub(crate) use self::removal::Departure;
+use self::roster::RosterTables;
 use crate::networks::Endpoints;
 
 /// The ID that remoting assigned to a connection.
@@ -47,8 +50,9 @@ pub(crate) struct Routes {
     live: HashMap<BrokerKey, LiveBroker>,
     /// Masters that were rejected because their group has one; at most `brokersMax`.
     duplicates: BTreeMap<BrokerKey, Duplicate>,
-    /// The only table that is persisted, because no registration restores it.
+    /// The drains and the roster are persisted, because no registration restores them.
     pub(crate) drains: Drains,
+    roster: RosterTables,
 }
 
 /// Identifies one broker process.
@@ -161,6 +165,7 @@ mod testing {
         Registration {
             header,
             zone_name: None,
+            identity: None,
             is_partial: false,
             topics: Default::default(),
             filter_servers: Vec::new(),

@@ -113,7 +113,7 @@ mod tests {
             routes.register(slave, &config()).unwrap();
         }
         let master = Departure { key: BrokerKey::new("C", "a:0"), broker_name: "a".to_owned() };
-        routes.unregister(&[master], &config());
+        routes.unregister(&[master], 0, &config());
         routes
     }
 

@@ -4,6 +4,7 @@ use raptormq_config::NamesrvConfig;
 use raptormq_protocol::body::{PERM_WRITE, TopicConfig, TopicConfigAndMappingSerializeWrapper};
 use raptormq_protocol::header::RegisterBrokerRequestHeader;
 use raptormq_protocol::route::{BrokerData, QueueData};
+use raptormq_protocol::unstable::roster::IDENTITY_FIELD;
 use thiserror::Error;
 
 use super::by_topic::ByTopic;
@@ -16,7 +17,7 @@ pub(super) const HEARTBEAT_TIMEOUT_MS: i64 = 120_000;
 
 /// Maximum size of a name or address. The longest that RocketMQ generates, a retry topic that combines a group and a
 /// topic name, is about 400 bytes.
-const NAME_BYTES_MAX: usize = 1024;
+pub(crate) const NAME_BYTES_MAX: usize = 1024;
 
 /// The limit on the copies of its broker's name that a registration leaves in the routes: one for each topic.
 const COPIED_BYTES_MAX: usize = 32 << 20;
@@ -29,6 +30,8 @@ pub(crate) struct Registration<'a> {
     pub(crate) header: RegisterBrokerRequestHeader<'a>,
     /// The broker's zone, if zones are used.
     pub(crate) zone_name: Option<&'a str>,
+    /// What identifies the broker in the roster when its address or role changes.
+    pub(crate) identity: Option<&'a str>,
     pub(crate) topics: TopicConfigAndMappingSerializeWrapper,
     /// Whether the broker has more topics than these and registers them in parts.
     pub(crate) is_partial: bool,
@@ -113,7 +116,7 @@ impl Routes {
         let key = BrokerKey::new(header.cluster_name, header.broker_addr);
         if self.is_superseded(&registration) {
             let departure = Departure { key, broker_name: header.broker_name.to_owned() };
-            self.unregister(&[departure], config);
+            self.unregister(&[departure], registration.now_ms, config);
             return Ok(Registered { is_ignored: true, ..Registered::default() });
         }
         self.check_only_master(&key, &registration, config)?;
@@ -128,6 +131,7 @@ impl Routes {
         self.heartbeat(header.cluster_name, header.broker_addr, registration.now_ms);
         self.check_capacity(&key, &registration, config)?;
         self.remove_predecessor(&key, &registration, config);
+        let previous_addr = self.enroll(&registration, config);
 
         let group = self.join_group(&registration);
         // A slave that may act as master represents its group while it has the smallest ID.
@@ -147,7 +151,7 @@ impl Routes {
         let master = master_addr.as_ref().and_then(|addr| self.live.get(&BrokerKey::new(header.cluster_name, addr)));
         let ha_server_addr = master.map(|master| master.ha_server_addr.clone());
         let master_addr = master.and(master_addr);
-        let has_changed_drain = self.note_registration(header);
+        let has_changed_drain = self.note_registration(header, previous_addr.as_deref());
         if is_first && header.broker_id == MASTER_ID && self.drains.contains_key(header.broker_name) {
             tracing::warn!(
                 broker = header.broker_name,
@@ -162,7 +166,8 @@ impl Routes {
     fn remove_predecessor(&mut self, key: &BrokerKey, registration: &Registration<'_>, config: &NamesrvConfig) {
         let Some(live) = self.live.get(key) else { return };
         if live.broker_name != registration.header.broker_name && live.connection != registration.connection {
-            self.unregister(&[Departure { key: key.clone(), broker_name: live.broker_name.clone() }], config);
+            let departure = Departure { key: key.clone(), broker_name: live.broker_name.clone() };
+            self.unregister(&[departure], registration.now_ms, config);
         }
     }
 
@@ -277,6 +282,7 @@ fn check_names(registration: &Registration<'_>) -> Result<(), RegisterError> {
         ("clusterName", header.cluster_name),
         ("haServerAddr", header.ha_server_addr),
         ("zone", registration.zone_name.unwrap_or_default()),
+        (IDENTITY_FIELD, registration.identity.unwrap_or_default()),
     ];
     let topics = &registration.topics;
     let topic_count = topics.topic_config_table.len() + topics.topic_queue_mapping_info_map.len();

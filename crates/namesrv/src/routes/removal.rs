@@ -27,11 +27,18 @@ pub(crate) struct Expired {
 impl Routes {
     /// Removes brokers from all tables. An empty group is removed with its queues. A group that allows an acting master
     /// and has lost its master becomes read-only.
-    pub(crate) fn unregister(&mut self, departures: &[Departure], config: &NamesrvConfig) -> Vec<MinBrokerIdChanged> {
+    pub(crate) fn unregister(
+        &mut self,
+        departures: &[Departure],
+        now_ms: i64,
+        config: &NamesrvConfig,
+    ) -> Vec<MinBrokerIdChanged> {
         let mut removed = BTreeSet::new();
         let mut reduced = BTreeSet::new();
         let mut offline = Vec::new();
-        for Departure { key, broker_name } in departures {
+        for departure in departures {
+            self.note_departure(departure, now_ms, config);
+            let Departure { key, broker_name } = departure;
             self.live.remove(key);
             self.duplicates.remove(key);
             let Some(group) = self.groups.get_mut(broker_name) else { continue };
@@ -91,6 +98,7 @@ impl Routes {
     pub(crate) fn connection_closed(
         &mut self,
         connection: ConnectionId,
+        now_ms: i64,
         config: &NamesrvConfig,
     ) -> Vec<MinBrokerIdChanged> {
         self.duplicates.retain(|_, duplicate| duplicate.connection != connection);
@@ -98,7 +106,7 @@ impl Routes {
         let departures: Vec<Departure> = of_connection
             .map(|(key, live)| Departure { key: key.clone(), broker_name: live.broker_name.clone() })
             .collect();
-        self.unregister(&departures, config)
+        self.unregister(&departures, now_ms, config)
     }
 
     /// Removes every broker whose heartbeat has timed out.
@@ -112,7 +120,7 @@ impl Routes {
                 connections.push(live.connection);
             }
         }
-        Expired { connections, notices: self.unregister(&departures, config) }
+        Expired { connections, notices: self.unregister(&departures, now_ms, config) }
     }
 }
 
@@ -129,7 +137,7 @@ mod tests {
     #[test]
     fn removing_the_last_broker_removes_its_group_and_topics() {
         let mut routes = one_master();
-        routes.unregister(&[departure("a:0")], &config());
+        routes.unregister(&[departure("a:0")], 0, &config());
         assert!(routes.topics.is_empty() && routes.groups.is_empty());
         assert!(routes.clusters.is_empty() && routes.live.is_empty());
     }
@@ -139,7 +147,7 @@ mod tests {
         let mut routes = one_master();
         let other = Registration { topics: topics(&["A", "X"], 1), ..broker("b", 0, "b:0") };
         routes.register(other, &config()).unwrap();
-        routes.unregister(&[departure("a:0")], &config());
+        routes.unregister(&[departure("a:0")], 0, &config());
         assert_eq!((perm(&routes, "A", "a"), perm(&routes, "A", "b"), perm(&routes, "B", "a")), (-1, 6, -1));
         assert_eq!(routes.clusters["C"].iter().collect::<Vec<_>>(), ["b"]);
     }
@@ -147,7 +155,7 @@ mod tests {
     #[test]
     fn unregistering_an_unknown_broker_changes_nothing() {
         let mut routes = one_master();
-        assert_eq!(routes.unregister(&[departure("nobody:0")], &config()), []);
+        assert_eq!(routes.unregister(&[departure("nobody:0")], 0, &config()), []);
         assert_eq!(perm(&routes, "A", "a"), 6);
     }
 
@@ -158,7 +166,7 @@ mod tests {
             let mut slave = broker("a", 1, "a:1");
             slave.header.enable_acting_master = Some(may_act);
             routes.register(slave, &config()).unwrap();
-            routes.unregister(&[departure("a:0")], &config());
+            routes.unregister(&[departure("a:0")], 0, &config());
             assert_eq!(perm(&routes, "A", "a"), expected);
         }
     }
@@ -169,7 +177,7 @@ mod tests {
         let mut slave = broker("a", 1, "a:1");
         slave.header.enable_acting_master = Some(true);
         routes.register(slave, &config()).unwrap();
-        routes.unregister(&[departure("a:1")], &config());
+        routes.unregister(&[departure("a:1")], 0, &config());
         assert_eq!(perm(&routes, "A", "a"), 6);
     }
 
@@ -178,9 +186,9 @@ mod tests {
         let mut routes = one_master();
         routes.register(Registration { connection: 2, ..broker("a", 1, "a:1") }, &config()).unwrap();
         routes.register(Registration { connection: 2, ..broker("a", 0, "a:0") }, &config()).unwrap();
-        routes.connection_closed(1, &config());
+        routes.connection_closed(1, 0, &config());
         assert_eq!(routes.groups["a"].broker_addrs.len(), 2);
-        routes.connection_closed(2, &config());
+        routes.connection_closed(2, 0, &config());
         assert!(routes.groups.is_empty());
     }
 
@@ -202,8 +210,8 @@ mod tests {
         for (id, addr) in [(1, "a:1"), (2, "a:2")] {
             routes.register(broker("a", id, addr), &notifying).unwrap();
         }
-        assert_eq!(routes.unregister(&[departure("a:2")], &notifying), [], "not the smallest");
-        let notices = routes.unregister(&[departure("a:0")], &notifying);
+        assert_eq!(routes.unregister(&[departure("a:2")], 0, &notifying), [], "not the smallest");
+        let notices = routes.unregister(&[departure("a:0")], 0, &notifying);
         let expected = MinBrokerIdChanged {
             broker_name: "a".to_owned(),
             min_broker_id: 1,
@@ -213,6 +221,6 @@ mod tests {
             to: vec!["a:1".to_owned()],
         };
         assert_eq!(notices, [expected]);
-        assert_eq!(routes.unregister(&[departure("a:1")], &notifying), [], "no broker is left to notify");
+        assert_eq!(routes.unregister(&[departure("a:1")], 0, &notifying), [], "no broker is left to notify");
     }
 }

@@ -77,8 +77,8 @@ impl Roster {
 impl Group {
     /// The position of the entry that `member` continues.
     ///
-    /// Identities decide where both sides have one. Otherwise a member is recognized by its address, then by its broker
-    /// id, and finally as the former master that returns as a slave.
+    /// A member is recognized by its identity, then by its address, and then by its broker id. Without identities, an
+    /// unknown slave is finally taken for the former master.
     pub fn position_of(&self, member: &Member) -> Option<usize> {
         position_among(&self.members, member, self.master().is_some())
     }
@@ -100,10 +100,11 @@ impl Group {
         // A name server that has restarted noticed the master's absence later than the others.
         self.no_master_since_ms = self.no_master_since_ms.into_iter().chain(view.no_master_since_ms).min();
 
-        // Each entry has at most one counterpart. Certain matches go first, so that no guess takes their counterpart.
+        // Each entry has at most one counterpart. The strongest matches go first, so that no guess takes theirs.
         let has_master = self.master().is_some() || view.master().is_some();
         let mut unmatched = std::mem::take(&mut self.members);
-        view.members.sort_by_key(|member| !unmatched.iter().any(|known| known.is_same_as(member)));
+        view.members
+            .sort_by_key(|member| Reverse(unmatched.iter().map(|known| compare(known, member, has_master)).max()));
         for member in view.members {
             let Some(position) = position_among(&unmatched, &member, has_master) else {
                 self.members.push(member);
@@ -116,35 +117,50 @@ impl Group {
     }
 }
 
+/// Why two entries are taken for the same member, from the weakest reason to the strongest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Match {
+    FormerMaster,
+    BrokerId,
+    Address,
+    Identity,
+    IdentityAndAddress,
+}
+
 fn position_among(members: &[Member], member: &Member, has_master: bool) -> Option<usize> {
-    if let Some(position) = members.iter().position(|known| known.is_same_as(member)) {
-        return Some(position);
+    let mut best = None;
+    for (position, known) in members.iter().enumerate() {
+        if let Some(reason) = compare(known, member, has_master) {
+            best = best.max(Some((reason, known.recency(), position)));
+        }
+    }
+    best.map(|(_, _, position)| position)
+}
+
+fn compare(known: &Member, member: &Member, has_master: bool) -> Option<Match> {
+    let both_have_identities = known.identity.is_some() && member.identity.is_some();
+    let has_same_identity = both_have_identities && known.identity == member.identity;
+    let has_same_id = known.broker_id == member.broker_id;
+    if known.address == member.address {
+        return Some(if has_same_identity { Match::IdentityAndAddress } else { Match::Address });
+    }
+    // Members whose disks were cloned from one image can share an identity.
+    if known.is_running() && member.is_running() && !(has_same_identity && has_same_id) {
+        return None;
     }
 
-    let mut former_master = None;
-    for (position, known) in members.iter().enumerate() {
-        let both_have_identities = known.identity.is_some() && member.identity.is_some();
-        if both_have_identities || (known.is_running() && member.is_running()) {
-            continue;
-        }
-        if known.broker_id == member.broker_id {
-            return Some(position);
-        }
-        if has_master && (known.is_stopped_master() || member.is_stopped_master()) {
-            former_master = Some(position);
-        }
+    if has_same_identity {
+        Some(Match::Identity)
+    } else if has_same_id {
+        Some(Match::BrokerId)
+    } else if has_master && !both_have_identities && (known.is_stopped_master() || member.is_stopped_master()) {
+        Some(Match::FormerMaster)
+    } else {
+        None
     }
-    former_master
 }
 
 impl Member {
-    fn is_same_as(&self, other: &Member) -> bool {
-        match (&self.identity, &other.identity) {
-            (Some(identity), Some(other_identity)) => identity == other_identity,
-            _ => self.address == other.address,
-        }
-    }
-
     fn is_stopped_master(&self) -> bool {
         !self.is_running() && self.broker_id == MASTER_ID
     }

@@ -21,8 +21,6 @@ pub const TOPIC_FIELD: &str = "rosterTopic";
 pub const ALL_TOPICS_FIELD: &str = "rosterAllTopics";
 /// The field of REGISTER_BROKER with [`Member::identity`].
 pub const IDENTITY_FIELD: &str = "memberIdentity";
-/// The field of REGISTER_BROKER with [`Member::proxy`].
-pub const PROXY_FIELD: &str = "localProxy";
 /// Deleting a key of this KV namespace forgets the stopped members of the broker group with that name.
 pub const FORGET_NAMESPACE: &str = "BROKER_ROSTER";
 /// The field of that request that selects one member, by its last address.
@@ -94,8 +92,6 @@ pub struct Member {
     pub down_since_ms: Option<i64>,
     /// Whether the member was running when the name server stopped, and has not registered since the restart.
     pub is_presumed_down: bool,
-    /// What the broker has announced about the proxy in its process. Name servers do not interpret the text.
-    pub proxy: Option<String>,
 }
 
 /// The record that an operator has removed stopped members.
