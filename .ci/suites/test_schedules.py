@@ -16,6 +16,7 @@ CYCLES = {"kill": 10, "power": 1}
 SEEDS = json.loads((ROOT / "xtask/seeds.json").read_text())
 MISHAP_SEEDS = SEEDS.pop("mishaps")
 UPGRADE_SEEDS = SEEDS.pop("upgrade")
+JAVA_SEEDS = SEEDS.pop("java")
 GATE_SCHEDULES = [f"{preset}-{SEEDS[preset][0]}" for preset in ["pair", "failover", "controller"]]
 OTHER_SCHEDULES = sorted({f"{preset}-{seed}" for preset in SEEDS for seed in SEEDS[preset]} - set(GATE_SCHEDULES))
 # Inputs for each fuzz target: fewer where each input is decompressed, or written to files.
@@ -47,6 +48,13 @@ def test_schedules(job, schedule):
 def test_mishaps(job, seed):
     """A cluster survives a procedure of the manual in which one thing goes wrong."""
     xtask(job, "mishaps", seed)
+
+
+@pytest.mark.job(cores=0.4, minutes=3, needs=["build", "binary", "kits"])
+@pytest.mark.parametrize("seed", JAVA_SEEDS)
+def test_java_schedules(job, seed):
+    """Java consumers of 4.9 and 5.x get each message that matches all members' filters, through deployments and faults."""
+    xtask(job, "java", seed)
 
 
 @pytest.mark.job(cores=ALL_CORES, minutes=10, needs=["build", "binary"], stage="build")

@@ -66,6 +66,8 @@ fn run(task: &Task) -> anyhow::Result<()> {
         Task::Pair(options) => harness::run(root, Preset::Pair, options),
         Task::Cluster(options) => harness::run(root, Preset::Cluster, options),
         Task::Proxy(options) => harness::run(root, Preset::Proxy, options),
+        Task::Java(options) => harness::run(root, Preset::Java, options),
+        Task::Previews(options) => harness::run(root, Preset::Previews, options),
         Task::Upgrade(options) => harness::run(root, Preset::Upgrade, options),
         Task::Play { preset, seed } => {
             harness::play(root, Preset::named(preset).with_context(|| format!("unknown preset {preset}"))?, *seed)

@@ -101,6 +101,10 @@ pub enum Task {
     Cluster(ScheduleOptions),
     /// Run schedules with official gRPC push consumers, and with the proxy in each mode in turn
     Proxy(ScheduleOptions),
+    /// Run schedules with RocketMQ's Java remoting clients, whose members and filters change
+    Java(ScheduleOptions),
+    /// Run schedules that compare the console's previews with their effects
+    Previews(ScheduleOptions),
     /// Run rolling upgrades from RAPTORMQ_OLD_BIN, or else from a build of the last release
     Upgrade(ScheduleOptions),
     /// Run one schedule. The schedule runner starts this inside new namespaces.

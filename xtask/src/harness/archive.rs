@@ -75,12 +75,17 @@ pub(super) fn configure(node: &mut Node, first: FirstRetention) -> Result<()> {
 
 impl Archive {
     /// Stores the old messages, brings the clocks to the present, and deletes the log file. No client runs yet.
-    pub(super) fn create(replicas: &mut Replicas) -> Result<Archive> {
+    /// `send_others` is called at each age, in hours, to store old messages in other topics.
+    pub(super) fn create(
+        replicas: &mut Replicas,
+        mut send_others: impl FnMut(&mut Replicas, u64) -> Result<()>,
+    ) -> Result<Archive> {
         let mut archive = Archive::default();
         archive.choose(replicas, YEAR_HOURS)?;
         for age_hours in AGES_HOURS {
             replicas.members.iter_mut().try_for_each(|member| member.set_skew(-3600 * age_hours as i64))?;
             archive.send(replicas, age_hours)?;
+            send_others(replicas, age_hours)?;
             // The messages of one queue in one segment are deleted together.
             wait_for_upload(replicas)?;
         }

@@ -4,10 +4,11 @@ use std::fs;
 use std::io::Write as _;
 use std::net::TcpStream;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use raptormq_testkit::process::{Launcher, Server};
 use serde_json::{Value, json};
 
+use super::oracle::{Kind, Violation};
 use super::stage::Stage;
 use super::topology::OPERATOR;
 use super::{TIMEOUT, until};
@@ -55,6 +56,24 @@ impl Console {
     /// Returns the response with its headers.
     pub(super) fn post(&self, path: &str, body: &Value) -> Result<String> {
         self.call("POST", path, &body.to_string())
+    }
+
+    /// Returns the body of a successful response.
+    pub(super) fn get_json(&self, path: &str) -> Result<Value> {
+        self.call_json("GET", path, "")
+    }
+
+    /// Returns the body of a successful response.
+    pub(super) fn post_json(&self, path: &str, body: &Value) -> Result<Value> {
+        self.call_json("POST", path, &body.to_string())
+    }
+
+    fn call_json(&self, method: &str, path: &str, request: &str) -> Result<Value> {
+        let response = self.call(method, path, request)?;
+        let (head, body) = response.split_once("\r\n\r\n").context("the console's response has no body")?;
+        let detail = format!("the console responds to {method} {path} {request} with {body}");
+        ensure!(head.starts_with("HTTP/1.1 2"), Violation::new(Kind::Rejected, detail));
+        serde_json::from_str(body).context(detail)
     }
 
     fn call(&self, method: &str, path: &str, body: &str) -> Result<String> {

@@ -136,6 +136,8 @@ pub(super) struct Allowance {
     pub(super) clears_offsets: bool,
     /// A planned hand-over, which keeps FIFO queues blocked.
     pub(super) keeps_locks: bool,
+    /// The event changes only clients, so it is no reason for a send to fail.
+    pub(super) keeps_serving: bool,
 }
 
 /// Which messages may be delivered again. Each value includes the previous ones.

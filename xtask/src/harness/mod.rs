@@ -1,5 +1,4 @@
-//! The randomized cluster test: `schedules` and its presets `failover`, `controller`, `pair`, `cluster`, `proxy` and
-//! `upgrade`.
+//! The randomized cluster test: `schedules` and each other [`Preset`].
 //!
 //! A seed decides a [`schedule`]: a [`topology`], a [`workload`] and a sequence of [`event`]s. The [`stage`] starts the
 //! servers and runs the events. Clients record what they see in the [`ledger`], events record what they allow, and the
@@ -8,6 +7,7 @@
 //! watched, and a [`bucket`] may fail at any time. Each [`sequence`] of sends tests a [`compacted`] topic, the
 //! [`remapping`] of a static topic or an MQTT [`session`]. Topics of every kind are [`recreated`], and compared with a
 //! model. An [`archive`] of old messages must outlast mistakes with the retention, and restores.
+//! One preset adds RocketMQ's [`java`] clients, and another checks the console's [`previews`].
 //! The [`runner`] runs schedules in parallel, each in its own namespaces.
 
 mod archive;
@@ -18,10 +18,12 @@ mod console;
 mod controllers;
 mod elections;
 mod event;
+mod java;
 mod ledger;
 mod net;
 mod node;
 mod oracle;
+mod previews;
 mod recreated;
 mod remapping;
 mod replicas;
@@ -35,6 +37,7 @@ mod topology;
 mod witness;
 mod workload;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use raptormq_testkit::{Random, try_until_blocking};
@@ -45,6 +48,14 @@ pub(crate) use self::schedule::Preset;
 
 /// The timeout for a condition that normally holds within seconds.
 const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Keep a JVM small and quick to start.
+const JVM_OPTIONS: [&str; 4] = ["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"];
+
+/// Where `.ci/run` installs the official clients.
+fn ci_cache() -> PathBuf {
+    std::env::var_os("RAPTORMQ_CI_CACHE").map_or("/var/cache/raptormq-ci".into(), PathBuf::from)
+}
 
 /// Waits until `check` returns a value.
 fn until<T>(what: &str, check: impl FnMut() -> anyhow::Result<Option<T>>) -> anyhow::Result<T> {

@@ -38,6 +38,10 @@ pub(super) enum Kind {
     Diverged,
     /// The brokers report a state of a message that contradicts what its consumer did.
     Misreported,
+    /// The console's preview of a change differs from the change's effect.
+    Mispredicted,
+    /// A Java client or the console reported an error while all servers were up.
+    Rejected,
     /// An acknowledged topic or a replicated offset is missing.
     Metadata,
     /// A server panicked, exited by itself, or failed to start or stop.

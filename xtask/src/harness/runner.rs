@@ -197,6 +197,9 @@ pub(crate) fn play(root: &Path, preset: Preset, seed: u64) -> Result<()> {
     violations.iter().for_each(|violation| println!("{VIOLATION}{violation}"));
     if !violations.is_empty() || result.is_err() {
         fs::write("ledger.txt", load.ledger.lock().dump(&load.workload))?;
+        if let Some(java) = &stage.java {
+            fs::write("java-ledger.txt", java.dump())?;
+        }
         stage.nodes().try_for_each(|node| node.keep_store())?;
     }
     let ledger = load.ledger.lock();

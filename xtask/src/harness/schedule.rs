@@ -9,7 +9,8 @@ use raptormq_testkit::Random;
 use super::Draw as _;
 use super::archive::FirstRetention;
 use super::event::{
-    ABSENCES, CONVERT, DEGRADED, EVENTS, Event, MIGRATE, MISHAPS, Mishap, OTHER_RETENTION, RETENTION, UPGRADE,
+    ABSENCES, CONVERT, DEGRADED, DEPLOYMENTS, EVENTS, Event, MIGRATE, MISHAPS, Mishap, OTHER_RETENTION, OUTAGES,
+    PREVIEWS, RESTORE, RETENTION, UPGRADE,
 };
 use super::topology::{Shape, Topology, broker_name};
 use super::workload::{MessageKind, Path, Workload};
@@ -35,12 +36,16 @@ pub(crate) enum Preset {
     Cluster,
     /// Like [`Preset::Any`], with official gRPC push consumers. Every other seed has the proxy in local mode.
     Proxy,
+    /// RocketMQ's Java remoting clients, with [`DEPLOYMENTS`] and [`OUTAGES`].
+    Java,
+    /// All [`PREVIEWS`] of the console, with [`OUTAGES`] or after a restore.
+    Previews,
     /// Starts with the old binary, and replaces one process at a time.
     Upgrade,
 }
 
 impl Preset {
-    const ALL: [Preset; 9] = [
+    const ALL: [Preset; 11] = [
         Preset::Any,
         Preset::Failover,
         Preset::Controller,
@@ -49,6 +54,8 @@ impl Preset {
         Preset::Pair,
         Preset::Cluster,
         Preset::Proxy,
+        Preset::Java,
+        Preset::Previews,
         Preset::Upgrade,
     ];
 
@@ -66,6 +73,8 @@ impl Preset {
             Preset::Pair => "pair",
             Preset::Cluster => "cluster",
             Preset::Proxy => "proxy",
+            Preset::Java => "java",
+            Preset::Previews => "previews",
             Preset::Upgrade => "upgrade",
         }
     }
@@ -99,6 +108,14 @@ impl Preset {
                 let Mishap { event, neighbor, .. } = mishap_of(seed);
                 let first = event.shapes[seed as usize / MISHAPS.len() % event.shapes.len()];
                 [first].into_iter().chain(*neighbor).collect()
+            }
+            Preset::Java | Preset::Previews => {
+                // Consecutive seeds take the shapes in turn. Each round starts with the next shape.
+                let mut shapes = vec![[Single, Pair, Group, Controlled][(seed % 4 + seed / 4) as usize % 4]];
+                if self == Preset::Java && seed % 3 == 2 {
+                    shapes.push(Single);
+                }
+                shapes
             }
             Preset::Pair => vec![Pair],
             Preset::Cluster => vec![Pair, Pair],
@@ -138,6 +155,12 @@ impl Schedule {
         let mut topology = Topology::draw(preset.shapes(seed, random), random);
         topology.slaves_serve_reads |= matches!(preset, Preset::Failover | Preset::Pair | Preset::Cluster);
         let mut workload = Workload::draw(random);
+        match preset {
+            Preset::Java => return Schedule::with_light_load(topology, workload).draw_deployments(seed, random),
+            Preset::Previews => return Schedule::with_light_load(topology, workload).draw_previews(seed, random),
+            _ => {}
+        }
+
         let mut events = Vec::new();
         if preset == Preset::Upgrade {
             topology.control.iter_mut().for_each(|control| control.converted_from = None);
@@ -226,6 +249,57 @@ impl Schedule {
             seed: random.below(usize::MAX) as u64,
         });
         Schedule { topology, workload, steps: steps.into() }
+    }
+
+    /// A schedule without events for a preset that has its own clients. One topic remains, whose producer uses the proxy.
+    fn with_light_load(mut topology: Topology, mut workload: Workload) -> Schedule {
+        if let Some(control) = &mut topology.control {
+            control.converted_from = None;
+        }
+        workload.keep_one_pulled_topic();
+        workload.topics[0].path = Path::Grpc;
+        workload.spread_over(&topology);
+        Schedule { topology, workload, steps: Vec::new() }
+    }
+
+    /// Three of [`DEPLOYMENTS`], each followed by an outage. Consecutive seeds take the deployments in turn.
+    fn draw_deployments(mut self, seed: u64, random: &mut Random) -> Schedule {
+        self.topology.has_java_clients = true;
+        for event in DEPLOYMENTS.iter().cycle().skip(seed as usize % DEPLOYMENTS.len()).take(3) {
+            self.add_step(event, random);
+            self.add_outage(random);
+        }
+        self
+    }
+
+    /// All of [`PREVIEWS`], with an outage in the middle. Brokers without elections are first restored from the bucket.
+    fn draw_previews(mut self, seed: u64, random: &mut Random) -> Schedule {
+        self.topology.has_previews = true;
+        self.topology.is_tiered = true;
+        self.topology.archive = Some(FirstRetention::Year);
+        if RESTORE.shapes.contains(&self.topology.shapes[0]) {
+            self.topology.has_compacted_topic = true;
+            self.add_step(&RESTORE, random);
+        }
+
+        let events = PREVIEWS.iter().cycle().skip(seed as usize % PREVIEWS.len());
+        for (number, event) in events.take(PREVIEWS.len()).enumerate() {
+            if number == PREVIEWS.len() / 2 {
+                self.add_outage(random);
+            }
+            self.add_step(event, random);
+        }
+        self
+    }
+
+    fn add_outage(&mut self, random: &mut Random) {
+        let possible: Vec<_> = OUTAGES.iter().filter(|event| event.shapes.contains(&self.topology.shapes[0])).collect();
+        self.add_step(random.pick(&possible), random);
+    }
+
+    fn add_step(&mut self, event: &'static Event, random: &mut Random) {
+        let pause = random.millis(0..2_000);
+        self.steps.push(Step { pause, event, broker: 0, seed: random.below(usize::MAX) as u64 });
     }
 
     /// Replaces the last three events with some of [`DEGRADED`]. Consecutive seeds take them in turn.
@@ -358,7 +432,9 @@ mod tests {
     #[test]
     fn the_fixed_seeds_cover_every_event_and_dimension() {
         let draw = |preset: Preset| preset.fixed_seeds().into_iter().map(move |seed| Schedule::draw(preset, seed));
-        let covered: BTreeSet<_> = Preset::ALL.into_iter().flat_map(draw).flat_map(|it| features(&it)).collect();
+        // The light load of these two presets does not count.
+        let presets = Preset::ALL.into_iter().filter(|preset| ![Preset::Java, Preset::Previews].contains(preset));
+        let covered: BTreeSet<_> = presets.flat_map(draw).flat_map(|it| features(&it)).collect();
         let possible: BTreeSet<_> = (0..1000).flat_map(|seed| features(&Schedule::draw(Preset::Any, seed))).collect();
         let mut events = EVENTS.iter().chain(&ABSENCES).chain(&RETENTION).chain([&MIGRATE, &CONVERT]);
         assert!(events.all(|event| possible.contains(event.name)));
@@ -385,6 +461,20 @@ mod tests {
             covered.extend(consumers.map(|consumer| format!("{consumer:?} {shape:?} {is_local}")));
         }
         assert_eq!(covered.len(), 3 * 4 * 2, "{covered:?}");
+    }
+
+    #[test]
+    fn the_fixed_seeds_cover_every_deployment_and_preview_and_each_shape() {
+        for (preset, events) in [(Preset::Java, &DEPLOYMENTS[..]), (Preset::Previews, &PREVIEWS[..])] {
+            let schedules: Vec<_> = preset.fixed_seeds().into_iter().map(|seed| Schedule::draw(preset, seed)).collect();
+            let covered: BTreeSet<_> = schedules.iter().flat_map(features).collect();
+            for event in events {
+                assert!(covered.contains(event.name), "{preset:?} lacks: {}", event.name);
+            }
+            for shape in [Shape::Single, Shape::Pair, Shape::Group, Shape::Controlled] {
+                assert!(schedules.iter().any(|drawn| drawn.topology.shapes[0] == shape), "{preset:?} lacks {shape:?}");
+            }
+        }
     }
 
     #[test]

@@ -19,10 +19,12 @@ use super::bucket::{self, OutageLock, Outages};
 use super::controllers::Controllers;
 use super::elections::Elections;
 use super::event::Scene;
+use super::java::JavaClients;
 use super::ledger::{Allowance, Ledger, Time};
 use super::net::{CLIENT_ADDRESS, Host, create_bridge};
 use super::node::{Node, Program, build_machine};
 use super::oracle::{self, Kind, Violation};
+use super::previews::{self, PreviewLedger};
 use super::recreated::RecreatedTopics;
 use super::remapping::{self, Moves, Remapping};
 use super::replicas::Replicas;
@@ -54,6 +56,9 @@ pub(super) struct Stage {
     pub(super) recreated: Vec<RecreatedTopics>,
     /// Empty unless the topology has one.
     pub(super) archive: Archive,
+    /// Empty unless the topology has previews.
+    pub(super) previews: PreviewLedger,
+    pub(super) java: Option<JavaClients>,
     /// The producers of each broker name's compacted topic.
     pub(super) compacted: Vec<Arc<Sequence>>,
     pub(super) outage_lock: Arc<OutageLock>,
@@ -194,6 +199,8 @@ impl Stage {
             brokers,
             recreated,
             archive: Archive::default(),
+            previews: PreviewLedger::default(),
+            java: None,
             compacted: Vec::new(),
             outage_lock: Arc::default(),
             is_restored: false,
@@ -254,12 +261,16 @@ impl Stage {
     pub(super) fn run(&mut self, steps: &[Step], seed: u64) -> Result<()> {
         self.start_servers()?;
         if self.topology.archive.is_some() {
-            self.archive = Archive::create(&mut self.brokers[0])?;
+            self.create_archive()?;
         }
         let remapping =
             self.topology.has_static_topic.then(|| Remapping::create(self.binary.clone(), self.load.clone()));
         let remapping = remapping.transpose()?;
         self.start_clients(seed)?;
+        if self.topology.has_java_clients {
+            let java = JavaClients::start(&self.load, &mut self.brokers, seed)?;
+            self.java.insert(java).run_round()?;
+        }
         let logical;
         (self.compacted, logical) = self.start_sequences();
         let sessions = self.start_sessions()?;
@@ -273,6 +284,9 @@ impl Stage {
         outages.into_iter().try_for_each(Outages::end)?;
         moves.into_iter().try_for_each(Moves::end)?;
         played?;
+        if let Some(java) = &self.java {
+            java.finish()?;
+        }
         if let Some((remapping, sequence)) = remapping.zip(logical) {
             remapping.check(&sequence, &mut self.brokers)?;
         }
@@ -281,6 +295,19 @@ impl Stage {
         }
         sessions.iter().zip(&mut self.brokers).try_for_each(|(session, replicas)| session.check(replicas))?;
         self.finish()
+    }
+
+    fn create_archive(&mut self) -> Result<()> {
+        let replicas = &mut self.brokers[0];
+        if !self.topology.has_previews {
+            self.archive = Archive::create(replicas, |_, _| Ok(()))?;
+            return Ok(());
+        }
+
+        replicas.command(&witness::create_topic(previews::TOPIC, previews::QUEUE_COUNT as i32))?;
+        self.archive = Archive::create(replicas, |replicas, age_hours| self.previews.send_batch(replicas, age_hours))?;
+        self.previews.add_dead_letters(replicas)?;
+        replicas.share_metadata()
     }
 
     fn start_servers(&mut self) -> Result<()> {

@@ -89,6 +89,10 @@ pub(super) struct Topology {
     /// Each broker has a proxy in its process, behind a [load balancer](super::balancer). Otherwise there is one in
     /// cluster mode.
     pub(super) has_local_proxies: bool,
+    /// RocketMQ's [Java clients](super::java) run beside the workload.
+    pub(super) has_java_clients: bool,
+    /// The first broker name has the topic of the [previews](super::previews). That needs an archive.
+    pub(super) has_previews: bool,
     /// The servers start with release 0.2.0, which lacks most kinds of topics.
     pub(super) starts_with_0_2_0: bool,
     /// `haTlsMode` of the first, second and third broker of each name; a fourth has the first's. `None` leaves the key out.
@@ -138,6 +142,8 @@ impl Topology {
             has_sessions: false,
             has_limits: false,
             has_local_proxies: false,
+            has_java_clients: false,
+            has_previews: false,
             starts_with_0_2_0: false,
             tls_modes: None,
         }
@@ -240,6 +246,7 @@ impl Topology {
             (self.slaves_serve_reads, "slaveReadEnable=true"),
             (!self.deletes_forcibly, "cleanFileForciblyEnable=false"),
             (self.has_acting_master, "enableSlaveActingMaster=true"),
+            (self.has_java_clients, "enablePropertyFilter=true"),
             (self.has_old_queues, "initPopOffsetByCheckMsgInMem=false"),
         ]
         .into_iter()

@@ -10,7 +10,7 @@ use crate::harness::archive::{self, FirstRetention};
 use crate::harness::node::Node;
 use crate::harness::oracle::Kind;
 use crate::harness::topology::Topology;
-use crate::harness::workload::{MessageKind, Mode, Path, Workload};
+use crate::harness::workload::Workload;
 use crate::harness::{TIMEOUT, timeout, until, within};
 
 pub(super) fn with_archive(topology: &mut Topology, _: &mut Workload) {
@@ -21,12 +21,7 @@ pub(super) fn with_archive(topology: &mut Topology, _: &mut Workload) {
 /// Waiting, popped and lite messages would keep log files that the event deletes.
 pub(super) fn without_pending_messages(topology: &mut Topology, workload: &mut Workload) {
     with_archive(topology, workload);
-    workload.topics.truncate(1);
-    workload.topics[0].kind = MessageKind::Plain;
-    workload.consumers.retain(|consumer| consumer.topic == 0);
-    for consumer in &mut workload.consumers {
-        (consumer.mode, consumer.path, consumer.has_failures) = (Mode::Pull, Path::Direct, false);
-    }
+    workload.keep_one_pulled_topic();
 }
 
 /// In place of the master, first an empty store runs without the bucket, and then a restored copy with it.

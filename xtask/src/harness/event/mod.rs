@@ -1,5 +1,6 @@
 //! The events: faults of [`process`]es, the [`network`], [`disk`]s, [`clock`]s and [`controller`]s, and an [`operator`]'s
 //! commands, also in a member's [`absence`], changes of the [`retention`], the [`upgrade`], and servers that are [`degraded`].
+//! Two presets have their own events: [`deployments`] of Java consumers, and changes with [`previews`].
 //! The other modules have the [`MISHAPS`].
 //!
 //! An event starts when every server runs and every slave has caught up. It first declares what the documentation
@@ -14,6 +15,7 @@ mod clock;
 mod controlled_mishaps;
 mod controller;
 mod degraded;
+mod deployments;
 mod disk;
 mod grpc_clients;
 mod lite;
@@ -21,6 +23,7 @@ mod lmqs;
 mod membership;
 mod network;
 mod operator;
+mod previews;
 mod process;
 mod rehearsal;
 mod restore;
@@ -80,17 +83,17 @@ const ELECTING: &[Shape] = &[Group, Controlled];
 const CONTROLLED: &[Shape] = &[Controlled];
 
 pub(super) static EVENTS: [Event; 45] = [
-    event("the master is killed", ANY, 3, process::kill_master),
-    event("the master is paused", ANY, 1, process::pause_master),
+    KILL_MASTER,
+    PAUSE_MASTER,
     event("all are killed", ANY, 1, process::kill_all),
-    event("each is stopped in turn", ANY, 4, process::rolling_restart),
-    event("all are stopped at once", ANY, 3, process::stop_all),
-    event("random servers are killed, stopped, paused or cut off", ANY, 3, process::disturb_any),
+    ROLLING_RESTART,
+    STOP_ALL,
+    DISTURB_ANY,
     event("a slave is killed, then the master", REPLICATED, 1, process::kill_two),
     event("three masters in a row are killed when elected", ELECTING, 1, process::kill_elected),
     event("a former master is killed while it rejoins", ELECTING, 1, process::kill_rejoining),
     event("a slave and a name server are paused", REPLICATED, 1, process::pause_others),
-    event("the master is cut off with its clients", REPLICATED, 2, network::isolate_master),
+    ISOLATE_MASTER,
     event("links fail in one direction or both", REPLICATED, 1, network::lose_links),
     event("a link is slow and flaps", ANY, 1, network::flap),
     event("large packets of the master are dropped", ELECTING, 1, network::drop_large_packets),
@@ -107,7 +110,7 @@ pub(super) static EVENTS: [Event; 45] = [
     event("a disk dies", ANY, 1, disk::kill_disk).on_device(),
     event("the power fails", ANY, 1, disk::lose_power).on_device(),
     event("syncs are slow, then fail", ELECTING, 1, disk::fail_syncs),
-    event("the slave is promoted", &[Pair], 10, operator::promote),
+    PROMOTE,
     event("a topic is deleted and created again", ANY, 2, operator::recreate_topic),
     event("a group is deleted and created again", ANY, 1, operator::recreate_group),
     event("queues are added", ANY, 2, operator::add_queues),
@@ -144,7 +147,7 @@ pub(super) static RETENTION: [Event; 5] = [
     event("the retention is wrong, and is corrected", ANY, 0, retention::correct_mistake),
     event("log files expire while messages in them are pending", ANY, 0, retention::shorten_local_retention),
     event("the master starts on an empty volume, and is restored", &[Single, Pair], 0, retention::lose_volume),
-    event("all volumes are lost, and the master is restored", &[Single, Pair], 0, retention::restore),
+    RESTORE,
 ];
 pub(super) const OTHER_RETENTION: &str = "a replica with another retention becomes the master";
 
@@ -157,6 +160,47 @@ pub(super) static DEGRADED: [Event; 6] = [
     event("the controllers' leader misses brokers or its disk hangs", CONTROLLED, 1, degraded::impair_leader),
     event("servers move while DNS has their old addresses", CONTROLLED, 1, degraded::roll_out),
 ];
+
+/// The events of the preset `java`.
+pub(super) static DEPLOYMENTS: [Event; 6] = [
+    event("Java consumers change their filter while they run", ANY, 1, deployments::change_filter),
+    event("a canary with another filter joins, and is removed", ANY, 1, deployments::remove_canary),
+    event("Java consumers join and leave", ANY, 1, deployments::scale),
+    event("another filter is rolled out", ANY, 1, deployments::roll_out_filter),
+    event("the topic of the Java consumers is deleted and created again", ANY, 1, deployments::recreate_topic),
+    event("Java consumers change their filter one after the other", ANY, 1, deployments::change_filter_in_turn),
+];
+
+/// The events of the preset `previews`. Each can happen once in a schedule.
+pub(super) static PREVIEWS: [Event; 4] = [
+    event("offsets are reset after a preview", ANY, 1, previews::reset),
+    event("backlogs are skipped after a preview", ANY, 1, previews::skip),
+    event("a retention is shortened after a preview", ANY, 1, previews::shorten_retention),
+    event("dead letters are resent after a preview", ANY, 1, previews::resend),
+];
+
+/// Faults that may lose no acknowledged message. They happen between [`DEPLOYMENTS`], and between [`PREVIEWS`].
+pub(super) static OUTAGES: [Event; 8] = [
+    KILL_MASTER,
+    PAUSE_MASTER,
+    ROLLING_RESTART,
+    STOP_ALL,
+    DISTURB_ANY,
+    ISOLATE_MASTER,
+    PROMOTE,
+    event("the proxy is killed or stopped", ANY, 1, process::restart_proxy),
+];
+
+// These events are in several lists.
+const KILL_MASTER: Event = event("the master is killed", ANY, 3, process::kill_master);
+const PAUSE_MASTER: Event = event("the master is paused", ANY, 1, process::pause_master);
+const ROLLING_RESTART: Event = event("each is stopped in turn", ANY, 4, process::rolling_restart);
+const STOP_ALL: Event = event("all are stopped at once", ANY, 3, process::stop_all);
+const DISTURB_ANY: Event = event("random servers are killed, stopped, paused or cut off", ANY, 3, process::disturb_any);
+const ISOLATE_MASTER: Event = event("the master is cut off with its clients", REPLICATED, 2, network::isolate_master);
+const PROMOTE: Event = event("the slave is promoted", &[Pair], 10, operator::promote);
+pub(super) const RESTORE: Event =
+    event("all volumes are lost, and the master is restored", &[Single, Pair], 0, retention::restore);
 
 /// The events of the preset `mishaps`: procedures of the manual in which one thing goes wrong.
 pub(super) static MISHAPS: &[Mishap] = &[

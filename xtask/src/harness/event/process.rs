@@ -96,6 +96,16 @@ pub(super) fn stop_together(scene: &mut Scene<'_>) -> Result<()> {
     Ok(())
 }
 
+pub(super) fn restart_proxy(scene: &mut Scene<'_>) -> Result<()> {
+    for broker in 0..scene.stage.brokers.len() {
+        scene.allow(scene.crash(broker));
+    }
+    let fault = scene.random.pick(&[Fault::Kill, Fault::Stop]);
+    fault.inflict(scene.proxy()?)?;
+    scene.wait(0..4_000);
+    Ok(())
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Fault {
     Kill,

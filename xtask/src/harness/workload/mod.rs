@@ -239,6 +239,18 @@ impl Workload {
         }
     }
 
+    /// Leaves one topic of plain messages, whose consumers pull directly and never fail.
+    pub(super) fn keep_one_pulled_topic(&mut self) {
+        self.topics.truncate(1);
+        self.topics[0].kind = MessageKind::Plain;
+        self.consumers.retain(|consumer| consumer.topic == 0);
+        for consumer in &mut self.consumers {
+            consumer.mode = Mode::Pull;
+            consumer.path = Path::Direct;
+            consumer.has_failures = false;
+        }
+    }
+
     pub(super) fn lite_parent(&self) -> Option<usize> {
         self.topics.iter().position(|topic| topic.kind == MessageKind::Lite)
     }
@@ -340,7 +352,7 @@ impl Load {
         self.is_calm.load(Ordering::Relaxed)
     }
 
-    fn user(&self) -> Option<(&'static str, &'static str)> {
+    pub(super) fn user(&self) -> Option<(&'static str, &'static str)> {
         self.has_access_control.then_some(APPLICATION)
     }
 

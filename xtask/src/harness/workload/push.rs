@@ -6,7 +6,7 @@
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::consumer::Client;
 use super::{Load, Received, position_of};
+use crate::harness::{JVM_OPTIONS, ci_cache};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::harness) enum PushClient {
@@ -23,7 +24,7 @@ pub(in crate::harness) enum PushClient {
 
 impl PushClient {
     fn command(self, home: &Path) -> Result<Command> {
-        let cache = std::env::var_os("RAPTORMQ_CI_CACHE").map_or("/var/cache/raptormq-ci".into(), PathBuf::from);
+        let cache = ci_cache();
         let (jars, python) = (cache.join("java-grpc/lib"), cache.join("python-grpc/bin/python"));
         ensure!(
             jars.exists() && python.exists(),
@@ -34,7 +35,7 @@ impl PushClient {
         let mut command = Command::new(if self == PushClient::Java { "java".into() } else { python });
         match self {
             PushClient::Java => command
-                .args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"])
+                .args(JVM_OPTIONS)
                 .args([format!("-Duser.home={}", home.display()), "-cp".to_owned(), format!("{}/*", jars.display())])
                 .arg(sources.join("java-grpc/PushRelay.java")),
             PushClient::Python => command.env("HOME", home).arg(sources.join("python-grpc/push_relay.py")),
