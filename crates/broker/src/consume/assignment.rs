@@ -24,7 +24,7 @@ pub(crate) fn assigned(
     request: &QueryAssignmentRequestBody,
     queues: Option<&[MessageQueue]>,
 ) -> QueryAssignmentResponseBody {
-    let pop_share = pop_share(&consumers.core, request);
+    let pop_share = pop_share(&consumers.core, &request.topic, &request.consumer_group);
     let mode = if pop_share.is_some() { MessageRequestMode::Pop } else { MessageRequestMode::Pull };
     let queues = queues.map(|queues| queues_for(mode, queues));
     let share = queues.as_deref().and_then(|queues| match request.message_model {
@@ -51,11 +51,11 @@ fn queues_for(mode: MessageRequestMode, queues: &[MessageQueue]) -> Cow<'_, [Mes
 }
 
 /// If the group pops the topic: the number of other members whose queues each member also pops; 0 for all.
-fn pop_share(core: &Core, request: &QueryAssignmentRequestBody) -> Option<usize> {
+pub(super) fn pop_share(core: &Core, topic: &str, group: &str) -> Option<usize> {
     let config = &core.settings().broker;
-    let (pops, count) = match core.request_modes.get(&request.topic, &request.consumer_group) {
+    let (pops, count) = match core.request_modes.get(topic, group) {
         Some(set) => (set.mode == MessageRequestMode::Pop, set.pop_share_queue_num),
-        None if request.topic.starts_with(names::RETRY_PREFIX) => return None,
+        None if topic.starts_with(names::RETRY_PREFIX) => return None,
         None => {
             (config.default_message_request_mode.trim().eq_ignore_ascii_case("POP"), config.default_pop_share_queue_num)
         }

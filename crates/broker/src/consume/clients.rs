@@ -5,14 +5,12 @@
 //! Java: `client/ConsumerManager.java`, `client/ConsumerGroupInfo.java`, `client/ProducerManager.java`.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
-use std::hash::BuildHasher;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use foldhash::quality::FixedState;
 use parking_lot::{Mutex, RwLock};
 use raptormq_auth::{Authority, Principal, Want};
 use raptormq_protocol::body::ClientOrigin;
@@ -21,7 +19,9 @@ use raptormq_protocol::command::{Language, Version};
 use raptormq_protocol::heartbeat::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageModel, SubscriptionData};
 use raptormq_remoting::Connection;
 
+use super::disagreements::Tracker;
 use super::filter::Subscription;
+use super::profile::{Profile, Profiles, SharedProfile};
 use crate::base::budget::{Budget, Exhausted, Reservation};
 
 /// Maximum number of groups that one connection may join.
@@ -64,21 +64,9 @@ pub(crate) struct Member {
     last_update_ms: AtomicI64,
     /// Who signed a producer's last heartbeat, if its permissions are checked.
     restricted: Mutex<Option<Box<Principal>>>,
-    /// The topics that a consumer last reported. Its group only has those of the latest heartbeat of any member.
-    topics: Mutex<Option<TopicHashes>>,
+    /// What a consumer last reported about itself.
+    profile: Mutex<Option<Arc<SharedProfile>>>,
     _reservation: Reservation,
-}
-
-/// Smaller than the names, which every member would repeat.
-#[derive(Debug)]
-struct TopicHashes {
-    /// Of each topic and of its [filter](filter_of), sorted.
-    hashes: Vec<u64>,
-    _reservation: Reservation,
-}
-
-fn hash_topic(topic: &str) -> u64 {
-    FixedState::default().hash_one(topic)
 }
 
 /// A subscription without its version.
@@ -86,29 +74,20 @@ fn filter_of(data: &SubscriptionData) -> [&str; 3] {
     [data.topic.as_str(), data.expression_type.as_str(), data.sub_string.as_str()]
 }
 
-fn hash_filter(data: &SubscriptionData) -> u64 {
-    FixedState::default().hash_one(filter_of(data))
-}
-
-impl TopicHashes {
-    fn contains(&self, hash: u64) -> bool {
-        self.hashes.binary_search(&hash).is_ok()
-    }
-}
-
 impl Member {
-    /// Whether this consumer subscribes to the topic, or its topics are unknown.
+    /// Whether this consumer subscribes to the topic, or its topics are unknown, as with manually assigned queues.
     pub(crate) fn may_read(&self, topic: &str) -> bool {
-        self.topics.lock().as_ref().is_none_or(|topics| topics.contains(hash_topic(topic)))
+        let Some(shared) = self.profile() else { return true };
+        shared.profile.filters.is_empty() || shared.profile.filters.contains_key(topic)
     }
 
-    /// The topics become unknown if the budget is exhausted, or if there are none, as with manually assigned queues.
-    fn set_topics(&self, data: &ConsumerData, budget: &Budget) {
-        let reported = data.subscription_data_set.iter();
-        let mut hashes: Vec<u64> = reported.flat_map(|one| [hash_topic(&one.topic), hash_filter(one)]).collect();
-        hashes.sort_unstable();
-        let reservation = budget.take(size_of_val(hashes.as_slice())).ok().filter(|_| !hashes.is_empty());
-        *self.topics.lock() = reservation.map(|reservation| TopicHashes { hashes, _reservation: reservation });
+    /// `None` before the consumer's first heartbeat with subscriptions, or if the budget was exhausted.
+    pub(super) fn profile(&self) -> Option<Arc<SharedProfile>> {
+        self.profile.lock().clone()
+    }
+
+    pub(super) fn is_proxied(&self) -> bool {
+        self.origin.is_some()
     }
 
     /// The time of its last heartbeat.
@@ -156,7 +135,7 @@ impl Caller<'_> {
             origin: self.origin.cloned().map(Box::new),
             last_update_ms: AtomicI64::new(self.now_ms),
             restricted: Mutex::new(self.restricted.cloned().map(Box::new)),
-            topics: Mutex::default(),
+            profile: Mutex::default(),
             _reservation: reservation,
         })
     }
@@ -238,6 +217,10 @@ impl From<&ConsumerData> for ConsumeMode {
 #[derive(Debug)]
 pub(crate) struct ConsumerGroup {
     members: Members,
+    profiles: Profiles,
+    /// Grows whenever a member joins, leaves or changes its profile.
+    revision: AtomicU64,
+    pub(super) disagreements: Tracker,
     mode: RwLock<ConsumeMode>,
     /// The fingerprint of the last heartbeat of any member.
     fingerprint: Mutex<Option<i32>>,
@@ -252,6 +235,9 @@ impl ConsumerGroup {
     fn new(mode: ConsumeMode, reservation: Reservation) -> ConsumerGroup {
         ConsumerGroup {
             members: Members::default(),
+            profiles: Profiles::default(),
+            revision: AtomicU64::new(0),
+            disagreements: Tracker::default(),
             mode: RwLock::new(mode),
             fingerprint: Mutex::default(),
             subscriptions: ArcSwap::default(),
@@ -292,9 +278,54 @@ impl ConsumerGroup {
         self.subscriptions.load().get(topic).cloned()
     }
 
-    /// Everything that the group subscribes to.
+    /// The subscriptions of the latest heartbeat.
     pub(crate) fn subscriptions(&self) -> Vec<Arc<Subscription>> {
         self.subscriptions.load().values().cloned().collect()
+    }
+
+    /// Whether any member subscribes to the topic.
+    pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
+        self.subscription(topic).is_some() || self.has_member(&|profile| profile.filters.contains_key(topic))
+    }
+
+    /// The topics that any member subscribes to.
+    pub(crate) fn topics(&self) -> BTreeSet<String> {
+        let mut topics: BTreeSet<String> = self.subscriptions.load().keys().map(ToString::to_string).collect_tree();
+        let profiles: Vec<_> = self.members().iter().filter_map(|member| member.profile()).collect();
+        let mut seen = HashSet::new();
+        for shared in &profiles {
+            if seen.insert(Arc::as_ptr(shared)) {
+                topics.extend(shared.profile.filters.keys().cloned());
+            }
+        }
+        topics
+    }
+
+    /// Whether a member reads topics without subscribing to them, as with manually assigned queues.
+    pub(crate) fn has_unknown_topics(&self) -> bool {
+        self.subscriptions.load().is_empty() || self.has_member(&|profile| profile.filters.is_empty())
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
+    }
+
+    fn has_member(&self, condition: &dyn Fn(&Profile) -> bool) -> bool {
+        let members = self.members.0.read();
+        members.values().filter_map(|member| member.profile()).any(|shared| condition(&shared.profile))
+    }
+
+    /// Records what the sender of a heartbeat subscribes to, and how it consumes.
+    fn set_profile(&self, data: &ConsumerData, caller: &Caller<'_>, budget: &Budget) {
+        let Some(member) = self.members.0.read().get(caller.key).cloned() else { return };
+        let profile = Profile::new(data, caller.origin.is_some_and(|origin| origin.grpc));
+        if member.profile().is_some_and(|shared| shared.profile == profile) {
+            return;
+        }
+
+        let shared = self.profiles.share(profile, budget);
+        *member.profile.lock() = shared;
+        self.revision.fetch_add(1, Ordering::Release);
     }
 
     /// Raises a heartbeat's versions above those of the filters that no member has any more. Otherwise the filter of a
@@ -312,9 +343,7 @@ impl ConsumerGroup {
     }
 
     fn is_abandoned(&self, subscription: &Subscription) -> bool {
-        let hash = hash_filter(&subscription.data);
-        let members = self.members.0.read();
-        !members.values().any(|member| member.topics.lock().as_ref().is_some_and(|topics| topics.contains(hash)))
+        !self.has_member(&|profile| profile.has(&subscription.data))
     }
 
     /// Replaces the subscriptions with a member's, keeping the newer version for each topic. Returns whether topics
@@ -442,7 +471,7 @@ impl Clients {
     /// Groups whose members subscribe to the topic.
     pub(crate) fn groups_of(&self, topic: &str) -> Vec<String> {
         let pin = self.consumers.pin();
-        let own = pin.iter().filter(|(_, group)| group.subscription(topic).is_some());
+        let own = pin.iter().filter(|(_, group)| group.is_subscribed(topic));
         own.map(|(name, _)| name.to_string()).collect()
     }
 
@@ -540,8 +569,8 @@ impl Clients {
             (group, is_new_member)
         };
         *group.mode.write() = mode;
-        if with_subscriptions && let Some(member) = group.members.0.read().get(caller.key) {
-            member.set_topics(&data, &self.budget);
+        if with_subscriptions {
+            group.set_profile(&data, caller, &self.budget);
         }
         let topics_changed = with_subscriptions && group.subscribe(data, &self.budget, &self.filter_changes)?;
         let before = group.fingerprint.lock().replace(caller.fingerprint);
@@ -621,6 +650,9 @@ impl Clients {
         let pin = self.consumers.pin();
         let Some(members) = pin.get(group) else { return false };
         let removed = members.members.remove(key).is_some();
+        if removed {
+            members.revision.fetch_add(1, Ordering::Release);
+        }
         if removed && members.members.is_empty() {
             pin.remove(group);
         }

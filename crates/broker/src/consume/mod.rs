@@ -2,16 +2,19 @@
 //! and [`locks`], message [`filter`]s, the [`reader`] of all consumers, and the execution of a [`pull`]. Requests
 //! wait for messages in [`long_polling`] and [`pop_polling`], and for the disk in the [`read_pools`]. [`start_offsets`], [`start_log`] and
 //! [`recreated_topics`] decide where a group starts, and [`reused_offsets`] where it continues after a loss.
+//! [`disagreements`] compares the [`profile`]s of a group's members.
 //!
 //! Layer: above `core`, `access` and `stats`. Its state is [`Consumers`].
 
 pub(crate) mod assignment;
 pub(crate) mod clients;
+pub(crate) mod disagreements;
 pub(crate) mod filter;
 pub(crate) mod lite_arrivals;
 pub(crate) mod locks;
 pub(crate) mod long_polling;
 pub(crate) mod pop_polling;
+mod profile;
 mod proxies;
 pub(crate) mod pull;
 pub(crate) mod read_pools;

@@ -25,8 +25,8 @@ const EXCLUDED_COUNT_MAX: i64 = 4096;
 /// disk.
 pub(crate) fn of_group(pops: &Pops, group: &str, is_visible: impl Fn(&str) -> bool) -> io::Result<GroupState> {
     let mut topics: BTreeSet<String> = pops.core.offsets.topics_of(group);
-    let subscriptions = pops.consumers.clients.consumer_group(group).map(|members| members.subscriptions());
-    topics.extend(subscriptions.iter().flatten().map(|subscription| subscription.data.topic.clone()));
+    let subscriptions = pops.consumers.clients.consumer_group(group).map(|members| members.topics());
+    topics.extend(subscriptions.iter().flatten().cloned());
     // A push consumer that has stopped soon after its start has no offset in its retry topic, but will read it.
     if subscriptions.is_none() && topics.iter().any(|topic| was_pushed(&pops.core, group, topic)) {
         topics.insert(names::retry_topic(group));

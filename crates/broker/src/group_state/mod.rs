@@ -35,15 +35,15 @@ use raptormq_store::Queue;
 use crate::metadata::{names, retry_topics};
 use crate::pop::Pops;
 
-/// Whether a topic counts towards the group's lag. For a connected group, only these do: its subscribed topics, their
-/// pop retry topics, and its pull retry topic if earlier members have left a backlog there.
+/// Whether a topic counts towards the group's lag. For a connected group, only these do: the topics of any member,
+/// their pop retry topics, and its pull retry topic if earlier members have left a backlog there.
 pub(crate) fn is_consumed(pops: &Pops, group: &str, topic: &str) -> bool {
     let Some(members) = pops.consumers.clients.consumer_group(group) else { return true };
     let has_backlog = |queue: &Arc<Queue>| {
         pops.core.offsets.get(group, topic, queue.queue_id).is_some_and(|offset| offset < queue.max_offset())
     };
-    [topic, retry_topics::origin(topic, group)].iter().any(|topic| members.subscription(topic).is_some())
-        || members.subscriptions().is_empty()
+    [topic, retry_topics::origin(topic, group)].iter().any(|topic| members.is_subscribed(topic))
+        || members.has_unknown_topics()
         || (names::group_of_retry_topic(topic) == Some(group)
             && pops.core.store.queues_of(topic).iter().any(has_backlog))
 }

@@ -3,14 +3,19 @@
 
 use raptormq_protocol::body::{KVTable, ProxyTable};
 use raptormq_protocol::header::ViewBrokerStatsDataRequestHeader;
+use raptormq_protocol::unstable::disagreement;
 use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};
 use super::pooled::{PoolCall, json_response};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::consume::disagreements;
 use crate::metrics::runtime::runtime_table;
 use crate::tables::peer::LAST_RECORD_FIELD;
+
+/// How many disagreements in consumer groups the status lists. The metrics have all of them.
+const DISAGREEMENTS_MAX: usize = 500;
 
 /// GET_BROKER_RUNTIME_INFO (28). With our own field `healthChecks=true`, the response includes the checks of `/readyz`.
 /// With `proxies=true`, it lists the proxies and their clients instead, and with `storageOfTopic=NAME` it has only that
@@ -28,6 +33,11 @@ pub(crate) fn runtime_info(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<R
         return json_response(&KVTable { table });
     }
     let mut table = runtime_table(broker);
+    let mut found = disagreements::reported(&broker.consumers);
+    if !found.is_empty() {
+        found.truncate(DISAGREEMENTS_MAX);
+        table.insert(disagreement::STATUS_KEY.to_owned(), serde_json::to_string(&found).map_err(Failure::encoding)?);
+    }
     if call.request.fields.get("healthChecks") == Some("true") {
         table.extend(crate::metrics::status::health_entries(broker));
     }

@@ -5,11 +5,24 @@ use raptormq_protocol::heartbeat::ConsumeType;
 
 use crate::broker::Broker;
 use crate::consume::clients::Member;
+use crate::consume::disagreements;
 use crate::metadata::names;
 use crate::stats::labels::flag;
 
 const PRODUCERS: Metric = Metric::gauge("rocketmq_producer_connections", "Producer connections, counted per group.");
 const CONSUMERS: Metric = Metric::gauge("rocketmq_consumer_connections", "Connections of a consumer group.");
+const DISAGREEMENT: Metric = Metric::gauge(
+    "raptormq_consumer_group_disagreement_seconds",
+    "How long the members of a consumer group have disagreed in a way that loses or repeats messages.",
+);
+
+pub(super) fn group_disagreements(broker: &Broker, out: &mut Snapshot) {
+    let now_ms = broker.core.now_ms();
+    for found in disagreements::reported(&broker.consumers) {
+        let labels = [("consumer_group", found.group.as_str()), ("kind", found.kind.label())];
+        out.add(DISAGREEMENT, &labels, ((now_ms - found.since_ms).max(0) / 1000) as f64);
+    }
+}
 
 pub(super) fn connections(broker: &Broker, out: &mut Snapshot) {
     let mut count = |metric: Metric, member: &Member, more: &[(&'static str, &str)]| {

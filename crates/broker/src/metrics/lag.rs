@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use raptormq_metrics::{Metric, Snapshot};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::SubscriptionGroupConfig;
+use raptormq_protocol::names::TOOLS_GROUP;
 
 use super::retry_labels;
 use super::store_times::StoreTimes;
@@ -103,6 +104,10 @@ fn is_consumed(broker: &Broker, group: &str, topic: &str) -> bool {
     let is_only_lite = |config: &SubscriptionGroupConfig| {
         LiteGroup::of(config).is_some_and(|lite| lite.parent == topic) && !broker.core.offsets.has_any(group, topic)
     };
+    // Tools such as `recv` read in this group without committing, so its series would always be 0.
+    if group == TOOLS_GROUP && !broker.core.offsets.has_any(group, topic) {
+        return false;
+    }
     ![transaction::GROUP, revive::GROUP].contains(&group)
         && !topic.starts_with(LMQ_PREFIX)
         && broker.core.groups.stored(group).is_some_and(|config| !is_only_lite(&config))

@@ -152,6 +152,7 @@ impl Source for Monitor {
             (config.enable_request_metrics, traffic::outgoing),
             (config.enable_request_metrics, traffic::failures),
             (config.enable_connection_metrics, clients::connections),
+            (true, clients::group_disagreements),
         ];
         parts.into_iter().filter(|(is_wanted, _)| *is_wanted).for_each(|(_, collect)| collect(&broker, out));
         if config.enable_transaction_metrics {

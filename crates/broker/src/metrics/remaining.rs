@@ -93,8 +93,8 @@ fn add_lite_groups(broker: &Broker, pending: &mut Findings) -> io::Result<BTreeS
 fn subscribers(broker: &Broker) -> BTreeMap<String, Vec<String>> {
     let mut subscribers = BTreeMap::<String, Vec<String>>::new();
     for (group, members) in broker.consumers.clients.all_consumers() {
-        for subscription in members.subscriptions() {
-            subscribers.entry(subscription.data.topic.clone()).or_default().push(group.to_string());
+        for topic in members.topics() {
+            subscribers.entry(topic).or_default().push(group.to_string());
         }
     }
     subscribers

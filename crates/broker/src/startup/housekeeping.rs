@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::broker::Broker;
 use crate::cluster::{address_server, membership, registration, routes, slave_lag, slave_reads, static_topics};
-use crate::consume::{long_polling, read_pools, rebalance, slow_groups};
+use crate::consume::{disagreements, long_polling, read_pools, rebalance, slow_groups};
 use crate::core::access_control;
 use crate::group_state::deletion;
 use crate::stats::SAMPLE_INTERVAL;
@@ -57,6 +57,9 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
             rebalance::notify_postponed(&broker.consumers)
         }));
         task::spawn(every(SLOW_INTERVAL, Arc::clone(&broker), |broker| slow_groups::disable_slow_groups(&broker.core)));
+        task::spawn(every(disagreements::INTERVAL, Arc::clone(&broker), |broker| {
+            disagreements::examine_groups(&broker.consumers)
+        }));
         task::spawn(read_pools::reject_overdue(Arc::clone(&broker.consumers)));
         if broker.core.access.control.plain.is_some() {
             task::spawn(every(ACL_INTERVAL, Arc::clone(&broker), |broker| {

@@ -82,7 +82,7 @@ async fn query(name: Arc<str>, group: Arc<ConsumerGroup>, member: Arc<Member>) -
     let request = request.field("clientId", &member.client_id).field("jstackEnable", "false");
     let response = member.connection.call(request, TIMEOUT).await.ok()?;
     let mut table = json::from_slice::<ConsumerRunningInfo>(&response.body).ok()?.status_table;
-    table.retain(|topic, _| topic.len() <= GROUP_TOPIC_BYTES_MAX && group.subscription(topic).is_some());
+    table.retain(|topic, _| topic.len() <= GROUP_TOPIC_BYTES_MAX && group.is_subscribed(topic));
     let address = member.connection.client_addr().to_string();
     let labels = |topic| {
         [
