@@ -26,6 +26,8 @@ mod messages;
 #[doc(hidden)]
 pub mod observer;
 mod options;
+#[doc(hidden)]
+pub mod unstable;
 mod worker;
 
 use std::net::SocketAddr;

@@ -6,6 +6,7 @@ use std::sync::{Arc, Once};
 use raptormq_auth::{AccessControl, AccessError, Credentials, PlainAcl};
 use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_remoting::RejectionLog;
+use raptormq_remoting::unstable::audit::audited_rejections;
 use raptormq_store::disk::Disk;
 
 use super::Core;
@@ -41,7 +42,7 @@ impl Access {
             is_on: broker.acl_enable || auth.authentication_enabled,
             control,
             file,
-            rejections: RejectionLog::default(),
+            rejections: audited_rejections("broker"),
             has_older_member: AtomicBool::new(false),
             unchecked_warning: Once::new(),
         })

@@ -139,7 +139,7 @@ pub(crate) fn on_io_thread(
             Ok(reply) => assert!(matches!(reply, Reply::Done), "a change of metadata must not stage a message"),
             Err(failure) => change.reject(call.responder(), &failure),
         }
-        relay(&change.stored.peer, &request, &mut out);
+        relay(&mut call);
     });
     Ok(Reply::Done)
 }
@@ -268,12 +268,13 @@ impl Change {
 
     /// Responds with the failure, or forwards the request if another broker is the master now.
     fn reject(&self, responder: Responder, failure: &Failure) {
+        if !failure.is_for_master {
+            return reject_pending(responder, failure);
+        }
+
         let request = self.stored.command();
-        if !forwarding::try_forward(
-            &self.broker.cluster,
-            Incoming { request: &request, peer: &self.stored.peer },
-            failure,
-        ) {
+        let incoming = Incoming { request: &request, peer: &self.stored.peer };
+        if let Err(responder) = forwarding::forward(&self.broker.cluster, incoming, responder) {
             reject_pending(responder, failure);
         }
     }
@@ -289,15 +290,15 @@ fn begun_term(core: &Core) -> Option<Arc<MasterTerm>> {
     core.role.master.get().filter(|term| term.has_served())
 }
 
-/// Sends the response in `out`, if there is one, in the form that the connection uses. It must have no body.
-fn relay(peer: &Connection, request: &Command<'_>, out: &mut Output) {
-    let bytes = out.buffer();
+/// Sends the response in the call's output, if there is one, in the form that the connection uses. It must have no body.
+fn relay(call: &mut Call<'_, '_>) {
+    let bytes = &std::mem::take(call.out.buffer());
     let mut scratch = Vec::new();
     let Ok(Some(frame)) = frame::split(bytes, usize::MAX) else { return };
     let Ok(written) = Command::decode(bytes, &frame, &mut scratch) else { return };
     let response = Response { remark: written.remark.map(str::to_owned), ..Response::new(ResponseCode(written.code)) };
     let response = written.fields.iter().fold(response, |response, (key, value)| response.field(key, value));
-    peer.responder(request).respond_with(&response);
+    call.responder().respond_with(&response);
 }
 
 /// The ticket is charged no memory, because a [`Change`] has its own reservation.

@@ -4,8 +4,8 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::{body_limit, header, send_back};
 
-use super::receiver;
 use super::unsupported::unsupported_failure;
+use super::{audit, receiver};
 use crate::access::{self, Requirement};
 use crate::base::failure::{self, Failure};
 use crate::broker::Broker;
@@ -31,8 +31,10 @@ pub(crate) enum RequestClass {
     Pop,
     /// Heartbeats, membership, offsets and locks of clients.
     Client,
-    /// Requests from admin tools.
+    /// Administrative changes. The audit log records each of them.
     Admin,
+    /// Queries from admin tools, and the routine requests of other servers. They share the limit of `Admin`.
+    Query,
 }
 
 /// Declares the table: request code, header type (if the handler needs one), handler, where it runs, request class, and
@@ -68,7 +70,8 @@ macro_rules! requests {
                     if let Err(obstacle) = admit(broker, call, RequestClass::$class, requirement) {
                         return obstacle.into_reply();
                     }
-                    requests!(@on $thread [$(Gate::$gate $(($change))?)?] broker, call, $($handler)::+, $($header)?)
+                    requests!(@audit $class broker, call,
+                        requests!(@on $thread [$(Gate::$gate $(($change))?)?] broker, call, $($handler)::+, $($header)?))
                 })*
                 code => {
                     authorize(broker, call, Requirement::Account)?;
@@ -76,6 +79,12 @@ macro_rules! requests {
                 }
             }
         }
+    };
+    (@audit Admin $broker:ident, $call:ident, $handle:expr) => {
+        audit::run($broker, $call, |$broker, $call| $handle)
+    };
+    (@audit $class:ident $broker:ident, $call:ident, $handle:expr) => {
+        $handle
     };
     (@on IoThenPool $($rest:tt)*) => {
         requests!(@on Io $($rest)*)
@@ -130,19 +139,19 @@ requests! {
     POP_LITE_MESSAGE(PopLiteMessageRequestHeader) => lite::pop on Io, Pop, Subscribe("topic", "consumerGroup");
     LITE_SUBSCRIPTION_CTL => lite::subscribe on Io, Client, LiteSubscriptions;
     TRIGGER_LITE_DISPATCH(TriggerLiteDispatchRequestHeader) => lite::trigger on Io, Admin, Group("group");
-    GET_BROKER_LITE_INFO => lite::info::of_broker on Tables, Admin, Account;
-    GET_PARENT_TOPIC_INFO(GetParentTopicInfoRequestHeader) => lite::info::of_parent on Tables, Admin, Account;
-    GET_LITE_TOPIC_INFO(GetLiteTopicInfoRequestHeader) => lite::info::of_lite_topic on Io, Admin, Account;
-    GET_LITE_CLIENT_INFO(GetLiteClientInfoRequestHeader) => lite::info::of_client on Tables, Admin, Account;
-    GET_LITE_GROUP_INFO(GetLiteGroupInfoRequestHeader) => lite::info::of_group on Tools, Admin, Account;
+    GET_BROKER_LITE_INFO => lite::info::of_broker on Tables, Query, Account;
+    GET_PARENT_TOPIC_INFO(GetParentTopicInfoRequestHeader) => lite::info::of_parent on Tables, Query, Account;
+    GET_LITE_TOPIC_INFO(GetLiteTopicInfoRequestHeader) => lite::info::of_lite_topic on Io, Query, Account;
+    GET_LITE_CLIENT_INFO(GetLiteClientInfoRequestHeader) => lite::info::of_client on Tables, Query, Account;
+    GET_LITE_GROUP_INFO(GetLiteGroupInfoRequestHeader) => lite::info::of_group on Tools, Query, Account;
     POP_ROLLBACK => admin::nothing_to_do on Io, Admin, Admin;
-    VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message on IoThenPool, Admin, Account;
-    QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message on IoThenPool, Admin, Subscribe("topic", "");
-    QUERY_CONSUME_QUEUE(QueryConsumeQueueRequestHeader) => query::query_consume_queue on IoThenPool, Admin, Subscribe("topic", "");
-    GET_COMPACTED_RECORDS(PullMessageRequestHeader) => compaction::records on IoThenPool, Admin, Subscribe("topic", "");
-    FIND_MESSAGES => state::find on Queries, Admin, Account;
-    QUERY_MESSAGE_STATE(MessageStateRequestHeader) => state::of_message on Queries, Admin, Subscribe("topic", "group");
-    QUERY_GROUP_STATE(GroupStateRequestHeader) => state::of_group on Tools, Admin, Group("group");
+    VIEW_MESSAGE_BY_ID(ViewMessageRequestHeader) => query::view_message on IoThenPool, Query, Account;
+    QUERY_MESSAGE(QueryMessageRequestHeader) => query::query_message on IoThenPool, Query, Subscribe("topic", "");
+    QUERY_CONSUME_QUEUE(QueryConsumeQueueRequestHeader) => query::query_consume_queue on IoThenPool, Query, Subscribe("topic", "");
+    GET_COMPACTED_RECORDS(PullMessageRequestHeader) => compaction::records on IoThenPool, Query, Subscribe("topic", "");
+    FIND_MESSAGES => state::find on Queries, Query, Account;
+    QUERY_MESSAGE_STATE(MessageStateRequestHeader) => state::of_message on Queries, Query, Subscribe("topic", "group");
+    QUERY_GROUP_STATE(GroupStateRequestHeader) => state::of_group on Tools, Query, Group("group");
     SKIP_MESSAGE(SkipMessageRequestHeader) => state::skip on IoThenPool, Admin, Subscribe("topic", "group"), AtMaster("skip a message");
     QUERY_CONSUMER_OFFSET(QueryConsumerOffsetRequestHeader) => offset::query_consumer_offset on Io, Client, Account;
     UPDATE_CONSUMER_OFFSET(UpdateConsumerOffsetRequestHeader) => offset::update_consumer_offset on Io, Client, Subscribe("topic", "consumerGroup");
@@ -150,36 +159,36 @@ requests! {
     GET_MAX_OFFSET(GetMaxOffsetRequestHeader) => offset::max_offset on Io, Client, Account;
     GET_MIN_OFFSET(GetMinOffsetRequestHeader) => offset::min_offset on Io, Client, Account;
     GET_EARLIEST_MSG_STORETIME(GetEarliestMsgStoretimeRequestHeader) => offset::earliest_time on IoThenPool, Client, Account;
-    GET_ALL_CONSUMER_OFFSET => all_offsets::all_consumer_offsets on Replicas, Admin, Account;
+    GET_ALL_CONSUMER_OFFSET => all_offsets::all_consumer_offsets on Replicas, Query, Account;
     INVOKE_BROKER_TO_RESET_OFFSET(ResetOffsetRequestHeader) => reset::reset on IoThenPool, Admin, Subscribe("topic", "group");
-    INVOKE_BROKER_TO_GET_CONSUMER_STATUS(GetConsumerStatusRequestHeader) => reset::status on Io, Admin, Account;
-    GET_CONSUME_STATS(GetConsumeStatsRequestHeader) => progress::consume_stats on Tools, Admin, Account;
-    GET_BROKER_CONSUME_STATS => progress::all_consume_stats on Tools, Admin, Account;
-    QUERY_TOPIC_CONSUME_BY_WHO(QueryTopicConsumeByWhoRequestHeader) => progress::groups_of_topic on Tables, Admin, Account;
-    QUERY_TOPICS_BY_CONSUMER(QueryTopicsByConsumerRequestHeader) => progress::topics_of_group on Tables, Admin, Account;
-    QUERY_SUBSCRIPTION_BY_CONSUMER(QuerySubscriptionByConsumerRequestHeader) => progress::subscription on Io, Admin, Account;
-    QUERY_CONSUME_TIME_SPAN(QueryConsumeTimeSpanRequestHeader) => progress::time_span on Tools, Admin, Account;
-    QUERY_CORRECTION_OFFSET(QueryCorrectionOffsetHeader) => progress::correction on Tables, Admin, Account;
+    INVOKE_BROKER_TO_GET_CONSUMER_STATUS(GetConsumerStatusRequestHeader) => reset::status on Io, Query, Account;
+    GET_CONSUME_STATS(GetConsumeStatsRequestHeader) => progress::consume_stats on Tools, Query, Account;
+    GET_BROKER_CONSUME_STATS => progress::all_consume_stats on Tools, Query, Account;
+    QUERY_TOPIC_CONSUME_BY_WHO(QueryTopicConsumeByWhoRequestHeader) => progress::groups_of_topic on Tables, Query, Account;
+    QUERY_TOPICS_BY_CONSUMER(QueryTopicsByConsumerRequestHeader) => progress::topics_of_group on Tables, Query, Account;
+    QUERY_SUBSCRIPTION_BY_CONSUMER(QuerySubscriptionByConsumerRequestHeader) => progress::subscription on Io, Query, Account;
+    QUERY_CONSUME_TIME_SPAN(QueryConsumeTimeSpanRequestHeader) => progress::time_span on Tools, Query, Account;
+    QUERY_CORRECTION_OFFSET(QueryCorrectionOffsetHeader) => progress::correction on Tables, Query, Account;
     CLONE_GROUP_OFFSET(CloneGroupOffsetRequestHeader) => progress::clone_offsets on Changes, Admin, Subscribe("topic", "destGroup"), AtMaster("clone offsets");
     DELETE_CONSUMER_OFFSETS => offset_deletion::delete on Changes, Admin, Subscribe("topic", "group"), AtMaster("delete offsets");
-    GET_TABLE_ROWS => all_offsets::table_rows on IoThenPool, Admin, Account;
-    GET_ALL_DELAY_OFFSET => offset::all_delay_offsets on Io, Admin, Account;
-    GET_TIMER_CHECK_POINT => timer::checkpoint on Tables, Admin, Account;
-    GET_TIMER_METRICS => timer::metrics on Tables, Admin, Account;
+    GET_TABLE_ROWS => all_offsets::table_rows on IoThenPool, Query, Account;
+    GET_ALL_DELAY_OFFSET => offset::all_delay_offsets on Io, Query, Account;
+    GET_TIMER_CHECK_POINT => timer::checkpoint on Tables, Query, Account;
+    GET_TIMER_METRICS => timer::metrics on Tables, Query, Account;
     SWITCH_TIMER_ENGINE(SwitchTimerEngineRequestHeader) => timer::switch_engine on Io, Admin, Admin;
     RECALL_MESSAGE(RecallMessageRequestHeader) => recall::recall on Io, Client, Publish("topic");
     HEART_BEAT => client::heartbeat on Io, Client, Heartbeat;
     UNREGISTER_CLIENT(UnregisterClientRequestHeader) => client::unregister on Io, Client, Group("consumerGroup");
     GET_CONSUMER_LIST_BY_GROUP(GetConsumerListByGroupRequestHeader) => client::consumer_list on Io, Client, Group("consumerGroup");
     CHECK_CLIENT_CONFIG => client::check_config on Io, Client, Account;
-    GET_CONSUMER_CONNECTION_LIST(GetConsumerConnectionListRequestHeader) => client::consumer_connections on Tables, Admin, Account;
-    GET_PRODUCER_CONNECTION_LIST(GetProducerConnectionListRequestHeader) => client::producer_connections on Tables, Admin, Account;
-    GET_ALL_PRODUCER_INFO => client::all_producers on Tables, Admin, Account;
-    GET_CONSUMER_RUNNING_INFO(GetConsumerRunningInfoRequestHeader) => relay::running_info on Io, Admin, Account;
+    GET_CONSUMER_CONNECTION_LIST(GetConsumerConnectionListRequestHeader) => client::consumer_connections on Tables, Query, Account;
+    GET_PRODUCER_CONNECTION_LIST(GetProducerConnectionListRequestHeader) => client::producer_connections on Tables, Query, Account;
+    GET_ALL_PRODUCER_INFO => client::all_producers on Tables, Query, Account;
+    GET_CONSUMER_RUNNING_INFO(GetConsumerRunningInfoRequestHeader) => relay::running_info on Io, Query, Account;
     CONSUME_MESSAGE_DIRECTLY(ConsumeMessageDirectlyResultRequestHeader) => relay::consume_directly on IoThenPool, Admin, Group("consumerGroup");
     QUERY_ASSIGNMENT => assignment::query on Io, Client, Account;
     SET_MESSAGE_REQUEST_MODE => assignment::set_mode on Changes, Admin, Admin, AtMaster("set the consume mode");
-    GET_ALL_MESSAGE_REQUEST_MODE => assignment::all_modes on Tables, Admin, Account;
+    GET_ALL_MESSAGE_REQUEST_MODE => assignment::all_modes on Tables, Query, Account;
     LOCK_BATCH_MQ => lock::lock on Io, Client, Locks;
     UNLOCK_BATCH_MQ => lock::unlock on Io, Client, Locks;
     UPDATE_AND_CREATE_TOPIC(CreateTopicRequestHeader) => topic::create on Changes, Admin, Admin, AtMaster("create or update a topic");
@@ -187,52 +196,52 @@ requests! {
     UPDATE_AND_CREATE_TOPIC_LIST => topic::create_list on Changes, Admin, Admin, AtMaster("create or update a topic");
     DELETE_TOPIC_IN_BROKER(DeleteTopicRequestHeader) => topic::delete on Changes, Admin, Admin, AtAnyMember;
     DELETE_TOPIC_IN_BROKER_LIST => batch_deletion::topics on Changes, Admin, Admin, AtAnyMember;
-    GET_ALL_TOPIC_CONFIG(GetAllTopicConfigRequestHeader) => topic::all on Tables, Admin, Account;
-    GET_TOPIC_CONFIG(GetTopicConfigRequestHeader) => topic::get on Io, Admin, Account;
-    GET_TOPIC_STATS_INFO(GetTopicStatsInfoRequestHeader) => topic::stats on Tools, Admin, Account;
-    GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topic::system_topics on Io, Admin, Account;
+    GET_ALL_TOPIC_CONFIG(GetAllTopicConfigRequestHeader) => topic::all on Tables, Query, Account;
+    GET_TOPIC_CONFIG(GetTopicConfigRequestHeader) => topic::get on Io, Query, Account;
+    GET_TOPIC_STATS_INFO(GetTopicStatsInfoRequestHeader) => topic::stats on Tools, Query, Account;
+    GET_SYSTEM_TOPIC_LIST_FROM_BROKER => topic::system_topics on Io, Query, Account;
     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => group::create on Changes, Admin, Admin, AtMaster("create or update a subscription group");
     UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => group::create_list on Changes, Admin, Admin, AtMaster("create or update a subscription group");
     UPDATE_AND_GET_GROUP_FORBIDDEN(UpdateGroupForbiddenRequestHeader) => group::forbidden on Io, Admin, Admin;
     DELETE_SUBSCRIPTIONGROUP(DeleteSubscriptionGroupRequestHeader) => group::delete on Changes, Admin, Admin, AtAnyMember;
     DELETE_SUBSCRIPTION_GROUP_LIST => batch_deletion::groups on Changes, Admin, Admin, AtAnyMember;
-    GET_ALL_SUBSCRIPTIONGROUP_CONFIG(GetAllSubscriptionGroupRequestHeader) => group::all on Tables, Admin, Account;
-    GET_SUBSCRIPTIONGROUP_CONFIG(GetSubscriptionGroupConfigRequestHeader) => group::get on Io, Admin, Account;
+    GET_ALL_SUBSCRIPTIONGROUP_CONFIG(GetAllSubscriptionGroupRequestHeader) => group::all on Tables, Query, Account;
+    GET_SUBSCRIPTIONGROUP_CONFIG(GetSubscriptionGroupConfigRequestHeader) => group::get on Io, Query, Account;
     CLEAN_EXPIRED_CONSUMEQUEUE => cleanup::expired_queues on IoThenPool, Admin, Admin;
     CLEAN_UNUSED_TOPIC => cleanup::unused_topics on IoThenPool, Admin, Admin;
     DELETE_EXPIRED_COMMITLOG => cleanup::expired_files on Io, Admin, Admin;
     UPDATE_BROKER_CONFIG => config::update on Io, Admin, Admin;
-    GET_BROKER_CONFIG => config::get on Io, Admin, Account;
+    GET_BROKER_CONFIG => config::get on Io, Query, Account;
     UPDATE_COLD_DATA_FLOW_CTR_CONFIG => cold_reads::update on Io, Admin, Admin;
     REMOVE_COLD_DATA_FLOW_CTR_CONFIG => cold_reads::remove on Io, Admin, Admin;
-    GET_COLD_DATA_FLOW_CTR_INFO => cold_reads::info on Tables, Admin, Account;
+    GET_COLD_DATA_FLOW_CTR_INFO => cold_reads::info on Tables, Query, Account;
     SET_COMMITLOG_READ_MODE => config::set_read_mode on Io, Admin, Admin;
-    GET_BROKER_RUNTIME_INFO => admin::runtime_info on Status, Admin, Account;
-    VIEW_BROKER_STATS_DATA(ViewBrokerStatsDataRequestHeader) => admin::stats on Tables, Admin, Account;
-    EXCHANGE_BROKER_HA_INFO(ExchangeHAInfoRequestHeader) => ha::exchange on Io, Admin, Replica("masterHaAddress");
-    GET_REPLICA_STATE => replica::state on Replicas, Admin, Account;
+    GET_BROKER_RUNTIME_INFO => admin::runtime_info on Status, Query, Account;
+    VIEW_BROKER_STATS_DATA(ViewBrokerStatsDataRequestHeader) => admin::stats on Tables, Query, Account;
+    EXCHANGE_BROKER_HA_INFO(ExchangeHAInfoRequestHeader) => ha::exchange on Io, Query, Replica("masterHaAddress");
+    GET_REPLICA_STATE => replica::state on Replicas, Query, Account;
     RESUME_REPLICA => replica::resume on Tools, Admin, Admin;
     DESIGNATE_MASTER => replica::designate on Io, Admin, Admin;
-    GET_BROKER_EPOCH_CACHE => ha::epochs on Io, Admin, Account;
+    GET_BROKER_EPOCH_CACHE => ha::epochs on Io, Query, Account;
     NOTIFY_BROKER_ROLE_CHANGED => ha::role_changed on Io, Client, Account;
-    GET_BROKER_HA_STATUS => ha::status on Io, Admin, Account;
-    NOTIFY_MIN_BROKER_ID_CHANGE(NotifyMinBrokerIdChangeRequestHeader) => ha::smallest_id on Io, Admin, Replica("minBrokerAddr");
+    GET_BROKER_HA_STATUS => ha::status on Io, Query, Account;
+    NOTIFY_MIN_BROKER_ID_CHANGE(NotifyMinBrokerIdChangeRequestHeader) => ha::smallest_id on Io, Query, Replica("minBrokerAddr");
     RESET_MASTER_FLUSH_OFFSET => admin::nothing_to_do on Io, Admin, Account;
     UPDATE_AND_CREATE_ACL_CONFIG(CreateAccessConfigRequestHeader) => acl::put on IoThenPool, Admin, Admin;
     DELETE_ACL_CONFIG(DeleteAccessConfigRequestHeader) => acl::delete on IoThenPool, Admin, Admin;
-    GET_BROKER_CLUSTER_ACL_INFO => acl::versions on Io, Admin, Account;
+    GET_BROKER_CLUSTER_ACL_INFO => acl::versions on Io, Query, Account;
     UPDATE_GLOBAL_WHITE_ADDRS_CONFIG(UpdateGlobalWhiteAddrsConfigRequestHeader) => acl::set_global_addresses on IoThenPool, Admin, Admin;
-    GET_BROKER_CLUSTER_ACL_CONFIG => acl::all on Io, Admin, Admin;
+    GET_BROKER_CLUSTER_ACL_CONFIG => acl::all on Io, Query, Admin;
     AUTH_CREATE_USER => user::create on Changes, Admin, Admin, AtAnyMember;
     AUTH_UPDATE_USER => user::update on Changes, Admin, Admin, AtAnyMember;
     AUTH_DELETE_USER => user::delete on Changes, Admin, Admin, AtAnyMember;
-    AUTH_GET_USER => user::get on IoThenPool, Admin, Admin;
-    AUTH_LIST_USER => user::list on IoThenPool, Admin, Admin;
+    AUTH_GET_USER => user::get on IoThenPool, Query, Admin;
+    AUTH_LIST_USER => user::list on IoThenPool, Query, Admin;
     AUTH_CREATE_ACL => user::put_acl on Changes, Admin, Admin, AtAnyMember;
     AUTH_UPDATE_ACL => user::put_acl on Changes, Admin, Admin, AtAnyMember;
     AUTH_DELETE_ACL => user::delete_acl on Changes, Admin, Admin, AtAnyMember;
-    AUTH_GET_ACL => user::get_acl on IoThenPool, Admin, Admin;
-    AUTH_LIST_ACL => user::list_acls on IoThenPool, Admin, Admin;
+    AUTH_GET_ACL => user::get_acl on IoThenPool, Query, Admin;
+    AUTH_LIST_ACL => user::list_acls on IoThenPool, Query, Admin;
 }
 
 /// Why a request is not admitted.
@@ -305,7 +314,7 @@ fn admit(broker: &Broker, call: &Call<'_, '_>, class: RequestClass, requirement:
         }
         RequestClass::Send if core.limits.sends.is_full() => Err(Failure::overload().into()),
         RequestClass::Reply if core.limits.replies.is_full() => Err(Failure::overload().into()),
-        RequestClass::Admin if core.limits.admin.is_full() => Err(Failure::overload().into()),
+        RequestClass::Admin | RequestClass::Query if core.limits.admin.is_full() => Err(Failure::overload().into()),
         RequestClass::Pull | RequestClass::Pop if call.peer.listener() == VIP_LISTENER => {
             Err(Failure::not_supported(call.request.code).into())
         }
@@ -329,6 +338,20 @@ mod tests {
                 .chain(UNSUPPORTED.iter().map(|(code, _)| code))
                 .filter(|known| *known == code);
             assert_eq!(rows.count(), 1, "{name}");
+        }
+    }
+
+    #[test]
+    fn every_administrative_change_is_audited() {
+        for (code, class, requirement, gate) in HANDLED {
+            let name = code.to_string();
+            let verbs = ["GET_", "QUERY_", "VIEW_", "FIND_", "AUTH_GET_", "AUTH_LIST_", "INVOKE_BROKER_TO_GET_"];
+            let is_query = gate.is_empty() && verbs.iter().any(|verb| name.starts_with(verb));
+            let is_administrative =
+                *class == RequestClass::Query || *requirement == Requirement::Admin || !gate.is_empty();
+            if is_administrative && !is_query && !matches!(requirement, Requirement::Replica(_)) {
+                assert_eq!(*class, RequestClass::Admin, "{name}");
+            }
         }
     }
 

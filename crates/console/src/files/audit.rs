@@ -62,19 +62,26 @@ pub(crate) fn entry(user: &str, address: String, name_server: &str, action: &str
 }
 
 pub(crate) fn append(directory: &Path, line: &str) -> io::Result<()> {
-    let path = directory.join(FILE);
+    append_line(&directory.join(FILE), line)?.sync_data()
+}
+
+/// Appends a line to an audit log, after rotating the file if it is full. Returns the file, which is not synced.
+///
+/// # Errors
+/// The file cannot be rotated, opened or written.
+pub fn append_line(path: &Path, line: &str) -> io::Result<File> {
     if path.metadata().is_ok_and(|file| file.len() > FILE_BYTES_MAX) {
-        let old = |number: usize| directory.join(format!("{FILE}.{number}"));
+        let old = |number: usize| path.with_added_extension(number.to_string());
         for number in (1..OLD_FILES).rev().filter(|number| old(*number).exists()) {
             std::fs::rename(old(number), old(number + 1))?;
         }
-        std::fs::rename(&path, old(1))?;
+        std::fs::rename(path, old(1))?;
     }
-    let mut file = super::open(&path)?;
+    let mut file = super::open(path)?;
     // A full disk may have truncated the last line, which must not corrupt this one.
     let gap = if matches!(end_of(&file, 1)?[..], [] | [b'\n']) { "" } else { "\n" };
     file.write_all(format!("{gap}{line}\n").as_bytes())?;
-    file.sync_data()
+    Ok(file)
 }
 
 /// The last entries, newest first.
@@ -119,12 +126,12 @@ fn hide(text: &str, secret: &str) -> String {
 }
 
 /// Removes secrets and message content from arguments.
-pub(crate) fn redacted(arguments: &Value) -> Value {
+pub fn redacted(arguments: &Value) -> Value {
     redact(arguments, &mut (0..VALUES_MAX))
 }
 
 /// Whether all values of these arguments fit into an entry.
-pub(crate) fn is_within_limit(arguments: &Value) -> bool {
+pub fn is_within_limit(arguments: &Value) -> bool {
     let mut budget = 0..VALUES_MAX + 1;
     redact(arguments, &mut budget);
     !budget.is_empty()

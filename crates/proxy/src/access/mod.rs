@@ -19,6 +19,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_remoting::RejectionLog;
 use raptormq_remoting::task;
+use raptormq_remoting::unstable::audit::audited_rejections;
 use tokio::time::sleep;
 
 pub use self::cluster::AskBrokers;
@@ -103,7 +104,7 @@ impl Access {
                  dead-letter topic; set authorizationEnabled or aclEnable in broker.conf"
             );
         }
-        let (following, rejections) = (Once::new(), RejectionLog::default());
+        let (following, rejections) = (Once::new(), audited_rejections("proxy"));
         Access(Some(Arc::new(Checker { source, own, signs, following, rejections })))
     }
 

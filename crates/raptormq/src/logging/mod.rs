@@ -5,6 +5,7 @@
 //! `ROCKETMQ_LOG_STDOUT=true` makes a role log to stdout. Warnings and errors with the target [`TERMINAL`] are also
 //! written to stderr, regardless of the level.
 
+pub(crate) mod audit;
 mod rolling;
 
 use std::fmt;

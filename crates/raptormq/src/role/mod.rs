@@ -92,6 +92,7 @@ fn run_logged(
     serve: impl FnOnce() -> anyhow::Result<()>,
 ) -> ExitCode {
     let served = logging::start(destination, "info").and_then(|_logging| {
+        let _audit_log = logging::audit::start(destination)?;
         warn(warnings);
         serve().inspect_err(|reason| tracing::error!("failed to start: {reason}"))
     });

@@ -9,7 +9,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{OffsetResponseHeader, QueryConsumerOffsetRequestHeader};
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::send_back;
-use raptormq_remoting::{Client, Request, Response};
+use raptormq_remoting::{Client, Request, Responder, Response};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::access::{self, Incoming};
@@ -44,10 +44,12 @@ pub(crate) fn is_for_master(core: &Core, code: i32) -> bool {
 /// failure.
 #[cold]
 pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &Failure) -> bool {
-    if !failure.is_for_master {
-        return false;
-    }
-    let Some(elected) = cluster.elected.clone() else { return false };
+    failure.is_for_master && forward(cluster, call, call.peer.responder(call.request)).is_ok()
+}
+
+/// Forwards a request, and relays the master's response. Returns the responder if this broker has no elections.
+pub(crate) fn forward(cluster: &Cluster, call: Incoming<'_, '_>, responder: Responder) -> Result<(), Responder> {
+    let Some(elected) = cluster.elected.clone() else { return Err(responder) };
     let code = RequestCode(call.request.code);
 
     // These handlers check the sender's permissions themselves, and the master may have this broker on its white list.
@@ -60,7 +62,6 @@ pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &F
     let bytes = call.request.body.len() + call.request.fields.iter().map(|(_, value)| value.len()).sum::<usize>();
     let capacity = Arc::clone(&elected.forwarder.capacity).try_acquire_many_owned(bytes.min(BYTES_MAX) as u32).ok();
     let request = signed.unwrap_or_else(|| copy_request(call));
-    let responder = call.peer.responder(call.request);
     let is_oneway = call.request.is_oneway();
     let permit = cluster.core.limits.sends.acquire();
     *elected.forwarder.last_request.lock() = Instant::now();
@@ -86,7 +87,7 @@ pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &F
         }
         drop((capacity, permit));
     });
-    true
+    Ok(())
 }
 
 fn copy_request(call: Incoming<'_, '_>) -> Request {

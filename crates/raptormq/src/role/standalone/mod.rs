@@ -156,6 +156,8 @@ impl Standalone {
             self.broker.broker.namesrv_addr,
         );
         let (file, warnings) = self.broker.read(&saved)?;
+        let _audit_log =
+            logging::audit::start(&Destination::File { directory: data.join("logs"), name: "standalone" })?;
         super::warn(&warnings);
         self.broker.load(&file)?;
         self.broker.load(&Properties::parse("the tool's addresses".as_ref(), addresses.as_bytes())?)?;
