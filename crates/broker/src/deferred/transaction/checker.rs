@@ -432,7 +432,10 @@ impl Checker {
         let topic = names::TRANS_CHECK_MAX_TIME_TOPIC;
         tracing::error!(
             offset = position,
-            topic,
+            topic = Properties(text).get(name::REAL_TOPIC),
+            group = Properties(text).get(name::PGROUP),
+            id = Properties(text).get(name::UNIQ_KEY),
+            moved_to = topic,
             "discarding an open transaction: it exceeded transactionCheckMax or fileReservedTime"
         );
         if let Err(failure) = core.group_topic(topic, 1, 0) {
