@@ -64,6 +64,8 @@ pub(crate) struct Cluster {
     pub(crate) lite: Arc<Lite>,
     pub(crate) terms: Terms,
     pub(crate) registrar: Registrar,
+    /// Read once, so that no registration waits for the disk.
+    store_identity: Option<String>,
     pub(crate) routes: Routes,
     pub(crate) static_peers: Peers,
     pub(crate) configured: Configured,
@@ -93,6 +95,7 @@ impl Cluster {
             consumers: Arc::clone(&pops.consumers),
             deferred: Arc::clone(&pops.deferred),
             following: registrar::following(&pops.core.settings()),
+            store_identity: registration::identity::of_store(&pops.core.settings()),
             terms: Terms::new(&lite),
             pops,
             lite,

@@ -5,6 +5,7 @@
 //! The list of name servers comes from the settings or from a [source](crate::peers::name_servers). Java:
 //! `out/BrokerOuterAPI.java`.
 
+pub(super) mod identity;
 mod requests;
 mod task;
 mod topics;

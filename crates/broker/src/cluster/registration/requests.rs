@@ -19,6 +19,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json::{self, JsonError};
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
 use raptormq_protocol::unstable::releases::{Feature, ServerKind};
+use raptormq_protocol::unstable::roster::IDENTITY_FIELD;
 use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
 use raptormq_remoting::{CallError, Client, Connection, Request, Response};
 use raptormq_remoting::{task, unstable};
@@ -238,6 +239,9 @@ fn registration(cluster: &Cluster, body: Bytes, compressed: bool) -> Request {
     };
 
     let mut request = Request::new(RequestCode::REGISTER_BROKER).header(&header).body(body);
+    if let Some(member) = super::identity::of_member(cluster) {
+        request = request.field(IDENTITY_FIELD, &member);
+    }
     if settings.auth.authentication_enabled {
         request = request.field(AUTHENTICATES_FIELD, "true");
     }
