@@ -3,6 +3,8 @@
 //! Each check returns warnings for the operator. If the current state cannot be read, there are no warnings: the change
 //! may still be allowed, and it reports its own errors.
 
+use std::time::Duration;
+
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetKVListByNamespaceRequestHeader;
@@ -11,6 +13,10 @@ use raptormq_remoting::Request;
 
 use super::{AclInfo, Admin};
 use crate::error::{Error, Result};
+use crate::join::join_all;
+
+/// How long a silent name server delays a change after another name server has responded.
+const OTHER_NAME_SERVERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Admin {
     /// The entries of a namespace at this name server, or else at any; none if it does not exist.
@@ -29,11 +35,11 @@ impl Admin {
     }
 
     /// The name of each broker with users that a change misses, and a warning about it. `is_missed` gets the cluster and
-    /// the name of each one that the name server remembers, whether it is running or not. A name server that does not
-    /// answer gets a warning itself.
+    /// the name of each broker that a name server remembers, whether it is running or not. If no name server responds,
+    /// the only warning says so.
     #[doc(hidden)]
     pub async fn check_missed_brokers(&self, is_missed: impl Fn(&str, &str) -> bool) -> Vec<(String, String)> {
-        let known = match self.kv_table(None, AUTHENTICATING_BROKERS).await {
+        let known = match self.authenticating_brokers().await {
             Ok(known) => known,
             Err(error) => {
                 let warning = format!("cannot tell whether a broker with users is down: {error}; repeat the change");
@@ -48,6 +54,27 @@ impl Admin {
             (name, warning)
         };
         known.table.into_iter().filter(|(name, cluster)| is_missed(cluster, name)).map(with_warning).collect()
+    }
+
+    /// The security records of all name servers that respond, because a name server may have lost its files.
+    async fn authenticating_brokers(&self) -> Result<KVTable> {
+        let mut known = self.kv_table(None, AUTHENTICATING_BROKERS).await?;
+
+        let current = self.client.name_servers().current_address();
+        let addresses = self.name_servers();
+        let admin = self.client.admin().with_timeout(OTHER_NAME_SERVERS_TIMEOUT);
+        let mut queries = Vec::new();
+        for address in &addresses {
+            if *address != current {
+                queries.push(admin.kv_table(Some(address), AUTHENTICATING_BROKERS));
+            }
+        }
+        for other in join_all(queries).await.into_iter().flatten() {
+            for (name, cluster) in other.table {
+                known.table.entry(name).or_insert(cluster);
+            }
+        }
+        Ok(known)
     }
 
     /// Warnings about [`Admin::delete_user`] with these arguments.
