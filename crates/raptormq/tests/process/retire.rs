@@ -3,6 +3,7 @@
 use std::net::TcpListener;
 
 use raptormq_client::Client;
+use raptormq_client::unstable::roster::{self, Topics};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::heartbeat::{HeartbeatData, MessageModel};
 use raptormq_protocol::message::sys_flag;
@@ -246,12 +247,16 @@ async fn a_paused_member_has_not_stopped() {
 
 async fn retire_members(cluster: &Cluster, members: &mut [Slave]) {
     shows(cluster, "retire broker-a --dry-run", &["waiting for: nothing"]).await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let listed = roster::read(&client, Topics::None).await;
+    assert!(listed.groups["broker-a"].master().unwrap().identity.is_some(), "{listed:?}");
     let command = watch(cluster);
     command.line_with("stop its brokers");
     for member in members {
         member.stop().await;
     }
     command.line_with("broker-a is retired");
+    assert!(!roster::read(&client, Topics::None).await.groups.contains_key("broker-a"));
 }
 
 #[tokio::test]
@@ -271,4 +276,91 @@ async fn the_controllers_forget_a_retired_group() {
     let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
     let known = client.admin().controllers(&controllers.addresses()).sync_state_sets(&["broker-a".to_owned()]).await;
     assert!(known.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn the_last_group_that_accepts_sends_is_not_retired() {
+    let (cluster, mut other) = two_groups(&[]).await;
+    check(&cluster, "admin wipeWritePerm -b broker-b", 0, "");
+    check(&cluster, "retire broker-a --dry-run", 0, "queues of T, which no remaining");
+    check(&cluster, &format!("{RETIRE} --drain-only"), 1, "the routes of broker-b are read-only");
+    check(&cluster, &format!("{RETIRE} --drain-only --allow-data-loss"), 1, "nothing was changed");
+    shows(&cluster, "retire --list", &["broker-a is serving", "broker-b is drained"]).await;
+    check(&cluster, "admin addWritePerm -b broker-b", 0, "");
+    check(&cluster, "retire broker-a --dry-run", 0, "cannot be drained: nothing");
+
+    check(&cluster, &format!("admin updateBrokerConfig -b {} -k brokerPermission -v 4", other.broker_addr()), 0, "");
+    shows(&cluster, "retire broker-a --dry-run", &["the routes of broker-b are read-only"]).await;
+
+    other.stop_broker().await;
+    check(&cluster, &format!("{RETIRE} --drain-only"), 1, "broker-b has been down for");
+    check(&cluster, "send T still-accepted", 0, "");
+}
+
+#[tokio::test]
+async fn an_empty_name_server_neither_adds_nor_hides_an_obstacle() {
+    let (cluster, other) = two_groups(&[]).await;
+    // No broker registers with the second cluster's own name server.
+    let both = format!("{};{}", other.namesrv_addr(), cluster.namesrv_addr());
+    let arguments = ["retire", "broker-a", "--dry-run", "-n", &both];
+    assert!(run(cluster.directory(), &arguments).stdout.contains("cannot be drained: nothing"));
+    check(&cluster, "admin wipeWritePerm -b broker-b", 0, "");
+    assert!(run(cluster.directory(), &arguments).stdout.contains("queues of T, which no remaining"));
+
+    check(&cluster, "admin updateKvConfig -s AUTHENTICATING_BROKERS -k absent -v DefaultCluster", 0, "");
+    let client = Client::connect(both.as_str()).await.unwrap();
+    assert_eq!(client.admin().check_missed_brokers(|_, name| name == "absent").await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_dry_run_names_the_settings_that_only_the_retiring_group_has() {
+    let (cluster, _other) = two_groups(&[]).await;
+    let changes = ["updateSubGroup -g g -o true", "updateTopic -t T -r 1 -w 1 -a +message.type=FIFO"];
+    for change in changes {
+        check(&cluster, &format!("admin {change} -b {}", cluster.broker_addr()), 0, "");
+    }
+    shows(&cluster, "retire broker-a --dry-run", &["g is ordered only at broker-a", "FIFO only at broker-a"]).await;
+
+    for change in changes {
+        check(&cluster, &format!("admin {change} -c DefaultCluster"), 0, "");
+    }
+    let (_, output) = call(&cluster, "retire broker-a --dry-run");
+    assert!(!output.contains("warning"), "{output}");
+}
+
+#[tokio::test]
+async fn a_roster_entry_ends_when_it_is_forgotten_or_retired() {
+    let (mut cluster, mut other) = two_groups(&[]).await;
+    let mut slave = cluster.slave(1, &[]).await.unwrap();
+    check(&cluster, "retire broker-a --forget", 1, "all members of broker-a are running");
+    check(&cluster, "retire brokera --forget", 1, "no broker group brokera");
+    slave.stop().await;
+    check(&cluster, "retire --list", 0, "was slave 1");
+    check(&cluster, "retire broker-a --forget --member nowhere:1", 1, "no stopped member at nowhere:1");
+    check(&cluster, "retire broker-a --dry-run --member nowhere:1", 2, "--member");
+    check(&cluster, &format!("retire broker-a --forget --member {}", slave.addr()), 0, "forgot the member");
+
+    other.stop_broker().await;
+    cluster.stop_broker().await;
+    cluster.start_name_server().await.unwrap();
+    let (_, output) = call(&cluster, "retire --list");
+    assert!(output.contains("broker-b has been down") && !output.contains("slave"), "{output}");
+    check(&cluster, "retire broker-b --forget", 0, "forgot broker-b");
+    check(&cluster, "retire broker-a --force", 0, "broker-a is retired");
+    check(&cluster, "retire --list", 0, "know no broker");
+}
+
+#[tokio::test]
+async fn a_configured_member_is_recognized_with_a_new_address_and_id() {
+    let cluster = Cluster::start().await.unwrap();
+    if cluster.directory().metadata().unwrap().created().is_err() {
+        eprintln!("SKIPPED: the system reports no creation times");
+        return;
+    }
+    let mut slave = cluster.slave(1, &[]).await.unwrap();
+    slave.stop().await;
+    let store = slave.store_directory();
+    let moved = cluster.slave(2, &[("storePathRootDir", store.to_str().unwrap())]).await.unwrap();
+    let (_, output) = call(&cluster, "retire --list");
+    assert!(output.contains(&moved.addr()) && !output.contains("down"), "{output}");
 }

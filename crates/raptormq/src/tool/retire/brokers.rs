@@ -5,17 +5,17 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use raptormq_client::unstable::roster;
 use raptormq_client::{Admin, unstable};
-use raptormq_protocol::body::{PERM_WRITE, TopicConfig, TopicConfigAndMappingSerializeWrapper as Topics};
+use raptormq_protocol::body::TopicConfigAndMappingSerializeWrapper as Topics;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::names;
 use raptormq_protocol::unstable::MASTER_ID;
 use raptormq_protocol::unstable::retirement::{Findings, REMAINING_FIELD, Remaining};
 use raptormq_remoting::Request;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::name_servers::{self, Groups, Record};
+use super::name_servers::{Groups, Record};
 
 /// The machine of a stopped broker may be gone, and then does not even reject a connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,7 +42,14 @@ pub(super) async fn running(admin: &Admin, groups: &Groups, name: &str, record: 
     if let Some(group) = groups.get(name) {
         return group.broker_addrs.values().next().cloned();
     }
-    for address in &record.addresses {
+
+    // A member may have moved since the record was saved.
+    let mut addresses = BTreeSet::from_iter(record.addresses.iter().cloned());
+    if let Some(group) = roster::read(admin.client(), roster::Topics::None).await.groups.remove(name) {
+        let unconfirmed = group.members.into_iter().filter(|member| member.is_presumed_down);
+        addresses.extend(unconfirmed.map(|member| member.address));
+    }
+    for address in &addresses {
         if may_be_member(admin, address, name).await {
             return Some(address.clone());
         }
@@ -60,54 +67,13 @@ async fn may_be_member(admin: &Admin, address: &str, name: &str) -> bool {
     }
 }
 
-/// Adds to the master's `findings` what only a comparison with the other groups shows.
-pub(super) async fn stranded(
-    admin: &Admin,
-    groups: &Groups,
-    name: &str,
-    mut findings: Findings,
-) -> anyhow::Result<Findings> {
-    let address = master(groups, name)?;
-    let own = admin.all_topics_with_mappings(address).await?;
-    let system = admin.system_topics(address).await?;
-    let mut only_here = BTreeSet::from_iter(own.topic_config_table.keys());
-    only_here
-        .retain(|topic| !(system.contains(*topic) || names::is_system_topic(topic) || names::is_group_topic(topic)));
-    add_segments(&own, groups, name, &mut findings);
-    for other in groups.keys().filter(|other| *other != name) {
-        let topics = match topics_of(admin, groups, other).await {
-            Ok(topics) => topics,
-            // Another cluster may have other accounts.
-            Err(_) if groups[other].cluster != groups[name].cluster => continue,
-            Err(error) => return Err(error),
-        };
-        add_segments(&topics, groups, name, &mut findings);
-        if name_servers::record(admin, other).await?.is_none() {
-            only_here.retain(|topic| {
-                let theirs = topics.topic_config_table.get(*topic);
-                theirs.is_none_or(|theirs| is_writable(&own.topic_config_table[*topic]) && !is_writable(theirs))
-            });
-        }
-    }
-    for topic in only_here {
-        let config = &own.topic_config_table[topic];
-        let count = config.read_queue_nums.max(config.write_queue_nums);
-        findings.add(count.into(), format_args!("queues of {topic}, which no remaining broker group can replace"));
-    }
-    Ok(findings)
-}
-
-fn is_writable(topic: &TopicConfig) -> bool {
-    topic.perm & PERM_WRITE != 0 && topic.write_queue_nums > 0
-}
-
-async fn topics_of(admin: &Admin, groups: &Groups, name: &str) -> anyhow::Result<Topics> {
+pub(super) async fn topics_of(admin: &Admin, groups: &Groups, name: &str) -> anyhow::Result<Topics> {
     Ok(admin.all_topics_with_mappings(master(groups, name)?).await?)
 }
 
 /// Adds the segments at the group `name` of the logical queues that a broker leads. Only a leader's list is current,
 /// but the group's own must do while the leader is down.
-fn add_segments(topics: &Topics, groups: &Groups, name: &str, findings: &mut Findings) {
+pub(super) fn add_segments(topics: &Topics, groups: &Groups, name: &str, findings: &mut Findings) {
     for (topic, detail) in &topics.topic_queue_mapping_detail_map {
         let is_own = detail.bname.as_deref() == Some(name);
         let led = detail.hosted_queues.values().filter(|items| {

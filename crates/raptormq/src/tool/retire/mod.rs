@@ -4,6 +4,8 @@
 
 mod brokers;
 mod name_servers;
+mod remaining_groups;
+mod roster;
 mod watch;
 
 use std::process::ExitCode;
@@ -15,6 +17,7 @@ use raptormq_protocol::unstable::BrokerMode;
 use raptormq_protocol::unstable::retirement::Findings;
 
 use self::name_servers::Record;
+use self::remaining_groups::Losses;
 use super::account::{self, AccountOption};
 use crate::argv::Invocation;
 
@@ -26,7 +29,18 @@ const STRANDED: &str = "cannot be drained";
 #[derive(clap::Parser)]
 struct Options {
     /// The group's brokerName
+    #[arg(required_unless_present = "list", default_value = "", hide_default_value = true)]
     name: String,
+    /// Only show all broker groups and their members, including those that are down
+    #[arg(long, group = "mode", conflicts_with = "name")]
+    list: bool,
+    /// Only remove the group's stopped members from that list, which ends the warnings about them
+    #[arg(long, group = "mode")]
+    forget: bool,
+    /// With --forget, the last address of the one member to remove
+    #[arg(long, value_name = "HOST:PORT", requires = "forget")]
+    #[arg(conflicts_with_all = ["list", "dry_run", "drain_only", "cancel", "force"])]
+    member: Option<String>,
     /// Only show what the group still holds
     #[arg(long, group = "mode")]
     dry_run: bool,
@@ -71,6 +85,13 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
 
 async fn retire(admin: &Admin, options: &Options) -> anyhow::Result<()> {
     let name = &options.name;
+    if options.list {
+        return roster::list(admin).await;
+    }
+    if options.forget {
+        return roster::forget(admin, name, options.member.as_deref()).await;
+    }
+
     let groups = name_servers::groups(admin).await?;
     let record = name_servers::record(admin, name).await?;
     let is_registered = groups.contains_key(name);
@@ -87,8 +108,12 @@ async fn retire(admin: &Admin, options: &Options) -> anyhow::Result<()> {
         say!("{name} is not being retired, and producers may use it");
     } else if options.dry_run {
         let remaining = brokers::remaining(admin, brokers::master(&groups, name)?).await?;
-        let stranded = brokers::stranded(admin, &groups, name, remaining.stranded).await?;
-        say!("{}\n{}", list("waiting for", &remaining.pending), list(STRANDED, &stranded));
+        let losses = remaining_groups::compare(admin, &groups, name, remaining.stranded).await?;
+        say!("{}\n{}", list("waiting for", &remaining.pending), list(STRANDED, &losses.stranded));
+        warn(admin, &losses).await;
+        if let Some(reason) = losses.outage() {
+            eprintln!("warning: {reason}");
+        }
     } else if options.force {
         let record = record.unwrap_or_default();
         if let Some(address) = brokers::running(admin, &groups, name, &record).await {
@@ -110,8 +135,14 @@ async fn begin(admin: &Admin, options: &Options, groups: &name_servers::Groups) 
     let name = &options.name;
     let master = brokers::master(groups, name)?;
     let remaining = brokers::remaining(admin, master).await?;
-    let stranded = brokers::stranded(admin, groups, name, remaining.stranded).await?;
-    ensure!(accepts(options, &stranded), "nothing was changed; move or delete these, or add --allow-data-loss");
+    let losses = remaining_groups::compare(admin, groups, name, remaining.stranded).await?;
+    warn(admin, &losses).await;
+    let is_accepted = accepts(options, &losses.stranded);
+    if let Some(reason) = losses.outage() {
+        bail!("nothing was changed: {reason}");
+    }
+    ensure!(is_accepted, "nothing was changed; move or delete these, or add --allow-data-loss");
+
     let mut settings = admin.broker_config(master).await?;
     let is_controlled = BrokerMode::parse(&settings) == Some(BrokerMode::Controller);
     let record = Record {
@@ -143,6 +174,14 @@ async fn remove(admin: &Admin, options: &Options, record: &Record) -> anyhow::Re
         say!("the name servers knew no broker group {name}; check the name. It is marked as retired for the consoles");
     }
     Ok(())
+}
+
+/// Prints the settings that would be lost, and the groups that the comparison could not include.
+async fn warn(admin: &Admin, losses: &Losses) {
+    for warning in &losses.settings {
+        eprintln!("warning: {warning}");
+    }
+    roster::warn_of_unavailable_groups(admin).await;
 }
 
 /// Prints what cannot be drained, and returns whether the retirement may continue.

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
+use raptormq_client::unstable::roster::{self, Topics};
 use raptormq_client::{Admin, unstable};
 use raptormq_protocol::body::PERM_WRITE;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::route::{
-    AUTHENTICATING_BROKERS, BrokerData, COMPACTED_TOPICS, TopicRouteData, parse_queue_counts, queue_counts_text,
+    AUTHENTICATING_BROKERS, BrokerData, COMPACTED_TOPICS, QueueData, TopicRouteData, parse_queue_counts,
+    queue_counts_text,
 };
 use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 use raptormq_protocol::unstable::retirement::{RETIRED_BROKERS, RETIRING_BROKERS, ROSTER_NAMESPACE, STATIC_TOPICS};
@@ -82,17 +84,22 @@ pub(super) async fn routing(admin: &Admin, name: &str) -> anyhow::Result<Routing
     let mut routing = Routing::default();
     for kv in Kv::all(admin) {
         routing.is_writable |= kv.table(ORDER_TOPIC_CONFIG).await?.values().any(|order| without(order, name).is_some());
-        let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", names::SELF_TEST_TOPIC);
-        let listed = match unstable::call(admin, &kv.address, request).await {
-            Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => Vec::new(),
-            response => json::from_slice::<TopicRouteData>(&response?.body)?.queue_datas,
-        };
+        let listed = queues(admin, &kv.address, names::SELF_TEST_TOPIC).await?;
         match listed.iter().find(|queues| queues.broker_name == name) {
             Some(queues) => routing.is_writable |= queues.perm & PERM_WRITE != 0,
             None => routing.unlisted_at = Some(kv.address),
         }
     }
     Ok(routing)
+}
+
+/// The queues in a topic's route at one name server.
+pub(super) async fn queues(admin: &Admin, address: &str, topic: &str) -> anyhow::Result<Vec<QueueData>> {
+    let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", topic);
+    match unstable::call(admin, address, request).await {
+        Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => Ok(Vec::new()),
+        response => Ok(json::from_slice::<TopicRouteData>(&response?.body)?.queue_datas),
+    }
 }
 
 /// Sends producers elsewhere. Those of a topic with an order configuration ignore permissions, so that changes too.
@@ -129,7 +136,7 @@ pub(super) async fn cancel(admin: &Admin, name: &str) -> anyhow::Result<()> {
 /// Removes all that is remembered of a stopped group, and tells the consoles. The record goes last.
 /// Returns whether any name server remembered the group.
 pub(super) async fn forget(admin: &Admin, name: &str) -> anyhow::Result<bool> {
-    let mut was_known = false;
+    let mut was_known = roster::read(admin.client(), Topics::None).await.groups.contains_key(name);
     for kv in Kv::all(admin) {
         was_known |= kv.table(RETIRING_BROKERS).await?.contains_key(name);
         for namespace in [ORDER_TOPIC_CONFIG, COMPACTED_TOPICS, STATIC_TOPICS] {
@@ -148,6 +155,7 @@ pub(super) async fn forget(admin: &Admin, name: &str) -> anyhow::Result<bool> {
         }
         // Otherwise a later group of this name would be read-only.
         admin.add_write_permission(&kv.address, name).await?;
+        // This entry also removes the group from the roster.
         kv.set(RETIRED_BROKERS, name, &SystemClock.now_ms().to_string()).await?;
     }
     admin.delete_kv_config(RETIRING_BROKERS, name).await?;

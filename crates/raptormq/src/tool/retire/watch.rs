@@ -8,7 +8,7 @@ use raptormq_client::Admin;
 use raptormq_protocol::unstable::retirement::{Findings, Remaining};
 
 use super::name_servers::{self, Groups, Record, Routing};
-use super::{Options, accepts, brokers, list, remove, stopped_early};
+use super::{Options, accepts, brokers, list, remaining_groups, remove, stopped_early};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -130,7 +130,11 @@ impl Watch<'_> {
                 options.quiet_seconds
             )));
         }
-        if !accepts(options, &brokers::stranded(admin, groups, name, stranded).await?) {
+        let losses = remaining_groups::compare(admin, groups, name, stranded).await?;
+        if let Some(reason) = losses.outage() {
+            return Ok(Outcome::Waiting(format!("{reason}. To keep {name} instead, use --cancel")));
+        }
+        if !accepts(options, &losses.stranded) {
             return Ok(Outcome::Stranded);
         }
         if name_servers::record(admin, name).await?.is_none() {

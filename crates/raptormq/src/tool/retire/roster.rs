@@ -1,0 +1,84 @@
+//! `--list` and `--forget`: shows the name servers' roster, and removes stopped brokers from it.
+
+use anyhow::{bail, ensure};
+use raptormq_client::Admin;
+use raptormq_client::unstable::roster::{self, Member, Roster, Topics, age_text};
+use raptormq_protocol::unstable::MASTER_ID;
+
+const NOT_KEPT: &str = "no name server that responds keeps a roster, which needs RaptorMQ 0.6.0";
+
+pub(super) async fn list(admin: &Admin) -> anyhow::Result<()> {
+    let roster = read(admin).await?;
+    if !roster.is_kept {
+        eprintln!("warning: {NOT_KEPT}; stopped brokers and drains are not shown");
+    }
+    if roster.groups.is_empty() {
+        say!("the name servers know no broker");
+    }
+
+    for group in roster.groups.values() {
+        let drain = if group.is_drained && group.master().is_none() { ", and is drained" } else { "" };
+        say!("{}: {}{drain}", group.cluster, group.describe(roster.now_ms));
+        let mut members = Vec::from_iter(&group.members);
+        members.sort_by_key(|member| (!member.is_running(), member.broker_id));
+        for member in members {
+            say!("  {:<21}  {}", member.address, describe(member, roster.now_ms));
+        }
+    }
+    Ok(())
+}
+
+/// Forgets the stopped members of a group, or only the member that had `address`.
+pub(super) async fn forget(admin: &Admin, name: &str, address: Option<&str>) -> anyhow::Result<()> {
+    let known = read(admin).await?;
+    ensure!(known.is_kept, NOT_KEPT);
+    let Some(group) = known.groups.get(name) else {
+        bail!("the roster has no broker group {name}; `raptormq retire --list` shows its entries");
+    };
+
+    let mut stopped = Vec::from_iter(group.members.iter().filter(|member| !member.is_running()));
+    if let Some(address) = address {
+        stopped.retain(|member| member.address == address);
+        ensure!(
+            !stopped.is_empty(),
+            "{name} has no stopped member at {address}; `raptormq retire --list` shows its members"
+        );
+    }
+    ensure!(!stopped.is_empty(), "all members of {name} are running; only a stopped broker can be forgotten");
+
+    // Forgetting the whole group also covers former addresses that only an outdated name server has.
+    if stopped.len() == group.members.len() {
+        roster::forget(admin, name, None).await?;
+        say!("forgot {name}; if it is gone for good, also run `raptormq retire {name} --force`");
+        return Ok(());
+    }
+    for member in stopped {
+        roster::forget(admin, name, Some(&member.address)).await?;
+        say!("forgot the member of {name} at {}", member.address);
+    }
+    Ok(())
+}
+
+pub(super) async fn warn_of_unavailable_groups(admin: &Admin) {
+    let roster = roster::read(admin.client(), Topics::None).await;
+    for group in roster.unavailable() {
+        eprintln!("warning: {}, so it does not count as a remaining group", group.describe(roster.now_ms));
+    }
+}
+
+async fn read(admin: &Admin) -> anyhow::Result<Roster> {
+    // Unlike the roster, this request explains why no name server responds.
+    admin.cluster_info().await?;
+    Ok(roster::read(admin.client(), Topics::None).await)
+}
+
+fn describe(member: &Member, now_ms: i64) -> String {
+    let role = if member.broker_id == MASTER_ID { "master".to_owned() } else { format!("slave {}", member.broker_id) };
+    let Some(since_ms) = member.down_since_ms else { return role };
+    let age = age_text(since_ms, now_ms);
+    if member.is_presumed_down {
+        format!("not registered since a name server started {age} ago, was {role}")
+    } else {
+        format!("down for {age}, was {role}")
+    }
+}
