@@ -32,4 +32,5 @@ mod scripts;
 mod signals;
 mod stalls;
 mod standalone;
+mod stopped_brokers;
 mod tools;

@@ -1,0 +1,297 @@
+//! Every tool names a broker group that its result lacks, and stays silent while the result is complete.
+
+use raptormq_client::Client;
+use raptormq_console::{Options, RunningConsole};
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
+use raptormq_testkit::process::Exit;
+use raptormq_testkit::{Cluster, ClusterBuilder, Peer, TIMEOUT, free_broker_port, until, until_blocking};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::common::run;
+
+/// Commands that need `broker-b`, and that succeed without it.
+const COMMANDS: &[&str] = &[
+    "recv Both --from first --no-follow",
+    "recv Far --from first --no-follow",
+    "definitions export",
+    "definitions diff empty.yaml",
+    "definitions apply empty.yaml",
+    "admin clusterList",
+    "admin topicList",
+    "admin topicStatus -t Both",
+    "admin statsAll",
+    "admin consumerProgress -g G",
+    "admin consumerProgress -g G -t Both",
+    "admin printMsg -t Both",
+    "admin getBrokerConfig -c DefaultCluster",
+    "admin exportMetadata -c DefaultCluster -f export",
+    "admin updateTopic -c DefaultCluster -t New",
+    "admin deleteTopic -c DefaultCluster -t New",
+    "admin updateSubGroup -c DefaultCluster -g Other",
+    "admin resetOffsetByTime -g G -t Both -s now --dry-run",
+];
+
+/// Commands that need only `broker-a`.
+const UNAFFECTED_COMMANDS: &[&str] = &[
+    "recv Near --from first --no-follow",
+    "admin topicStatus -t Near",
+    "admin queryMsgByOffset -t Both -b broker-a -i 0 -o 0",
+];
+
+/// Calls of the console's API that need `broker-b`.
+const PAGES: &[&str] = &[
+    "overview",
+    "topics",
+    "groups",
+    "topic?topic=Both",
+    "topic?topic=Far",
+    "group?group=G",
+    "definitions",
+    "messages/find?query=order-42",
+];
+
+#[tokio::test]
+async fn a_stopped_group_is_named_until_it_is_forgotten() {
+    let mut groups = Groups::start().await;
+    let early_console = Console::start(&groups.name_servers);
+    assert_eq!(early_console.get("overview")["lag"], 2);
+    groups.stop_far().await;
+    groups.check_tools(Expected::Incomplete);
+
+    let console = Console::start(&groups.name_servers);
+    console.check_pages(Expected::Incomplete);
+    assert_eq!(console.get("topic?topic=Near")["errors"], json!([]));
+    let legacy_list = console.text("consumer/groupList.query", None);
+    assert!(legacy_list.contains(r#""status":0"#), "{legacy_list}");
+
+    let forgotten = console.text("api/v1/broker/forget", Some(json!({ "address": groups.far.broker_addr() })));
+    assert!(forgotten.contains(r#""ok":true"#), "{forgotten}");
+    assert_eq!(groups.run("find order-42").status, Some(3));
+    for console in [console, early_console] {
+        until_blocking("the console has forgotten the broker", || console.get("overview")["lag"] == 1);
+    }
+}
+
+#[tokio::test]
+async fn a_drained_group_is_not_missing() {
+    let groups = Groups::start().await;
+    assert_eq!(groups.run("admin wipeWritePerm -b broker-b").status, Some(0));
+    groups.check_tools(Expected::Complete);
+    Console::start(&groups.name_servers).check_pages(Expected::Complete);
+}
+
+#[tokio::test]
+async fn a_group_with_a_new_address_is_not_missing() {
+    let mut groups = Groups::start().await;
+    let console = Console::start(&groups.name_servers);
+    console.check_pages(Expected::Complete);
+    groups.stop_far().await;
+
+    let store = groups.far.store_directory();
+    let moved = broker("broker-b", &groups.name_servers).set("storePathRootDir", store.to_str().unwrap());
+    let moved = moved.start().await.unwrap();
+    assert_ne!(moved.broker_addr(), groups.far.broker_addr());
+    groups.wait_for_brokers_of("Both", 2).await;
+    groups.check_tools(Expected::Complete);
+
+    until_blocking("the console has the new address", || {
+        console.get("overview")["brokers"][1]["address"] == moved.broker_addr()
+    });
+    console.check_pages(Expected::Complete);
+}
+
+#[tokio::test]
+async fn a_name_server_that_restarts_empty_does_not_hide_a_stopped_group() {
+    let mut groups = Groups::start().await;
+    let early_console = Console::start(groups.near.namesrv_addr());
+    early_console.check_pages(Expected::Complete);
+    groups.stop_far().await;
+
+    groups.near.stop_name_server().await;
+    std::fs::remove_dir_all(groups.near.directory().join("namesrv")).unwrap();
+    groups.near.start_name_server().await.unwrap();
+    groups.near.restart_broker().await.unwrap();
+    groups.wait_for_brokers_of("Both", 1).await;
+    groups.check_tools(Expected::Incomplete);
+    Console::start(&groups.name_servers).check_pages(Expected::Incomplete);
+
+    // With only the empty name server, nothing knows of the group but the console that has seen it.
+    groups.name_servers = groups.near.namesrv_addr().to_owned();
+    assert_eq!(groups.run("find order-42").status, Some(3));
+    until_blocking("the console reports the group", || {
+        early_console.get("overview")["errors"][0]["broker"] == "broker-b"
+    });
+}
+
+#[tokio::test]
+async fn a_reader_of_new_messages_skips_the_old_ones_of_a_broker_that_returns() {
+    let mut groups = Groups::start().await;
+    groups.stop_far().await;
+    let client = Client::connect(groups.name_servers.as_str()).await.unwrap();
+    let mut reader = client.reader("Far").open().await.unwrap();
+    assert_eq!(reader.missing_brokers(), ["broker-b"]);
+
+    groups.far.restart_broker().await.unwrap();
+    Peer::new(groups.far.broker_addr()).send("Far", 0, "new").await;
+    let message = tokio::time::timeout(TIMEOUT, reader.next()).await.unwrap().unwrap();
+    assert_eq!(message.queue_offset(), 1);
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Expected {
+    Complete,
+    Incomplete,
+}
+
+/// Two name servers, with `broker-a` and `broker-b`. Each topic has one message on each of its brokers, and the group G
+/// has consumed nothing of the topic Both.
+struct Groups {
+    /// Has the topics Both and Near.
+    near: Cluster,
+    /// Has the topics Both and Far.
+    far: Cluster,
+    name_servers: String,
+}
+
+fn broker(name: &str, name_servers: &str) -> ClusterBuilder {
+    Cluster::builder().set("brokerName", name).set("namesrvAddr", name_servers)
+}
+
+impl Groups {
+    async fn start() -> Groups {
+        let near_port = free_broker_port().to_string();
+        let far_port = free_broker_port().to_string();
+        let name_servers = format!("127.0.0.1:{near_port};127.0.0.1:{far_port}");
+        let mut near = broker("broker-a", &name_servers).set_namesrv("listenPort", &near_port).start().await.unwrap();
+        let far = broker("broker-b", &name_servers).set_namesrv("listenPort", &far_port).start().await.unwrap();
+        // The second name server was not running yet when this broker registered.
+        near.restart_broker().await.unwrap();
+
+        for (cluster, own_topic) in [(&near, "Near"), (&far, "Far")] {
+            let peer = Peer::new(cluster.broker_addr());
+            for topic in [own_topic, "Both"] {
+                peer.create_topic(topic, 1).await;
+                peer.send(topic, 0, "old").await;
+            }
+            peer.ok(Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(r#"{"groupName":"G"}"#)).await;
+            let commit = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).field("consumerGroup", "G");
+            peer.ok(commit.field("topic", "Both").field("queueId", "0").field("commitOffset", "0")).await;
+        }
+        std::fs::write(near.directory().join("empty.yaml"), "version: 1\ntopics: {}\n").unwrap();
+
+        let groups = Groups { near, far, name_servers };
+        for (topic, broker_count) in [("Both", 2), ("Near", 1), ("Far", 1)] {
+            groups.wait_for_brokers_of(topic, broker_count).await;
+        }
+        groups
+    }
+
+    async fn stop_far(&mut self) {
+        self.far.stop_broker().await;
+        self.wait_for_brokers_of("Both", 1).await;
+    }
+
+    async fn wait_for_brokers_of(&self, topic: &str, count: usize) {
+        for address in self.name_servers.split(';') {
+            let admin = Client::connect(address).await.unwrap().admin();
+            until("the route has its brokers", async || {
+                admin.topic_route(topic).await.is_ok_and(|route| route.broker_datas.len() == count)
+            })
+            .await;
+        }
+    }
+
+    fn run(&self, line: &str) -> Exit {
+        run(self.near.directory(), &Vec::from_iter(line.split(' ').chain(["-n", self.name_servers.as_str()])))
+    }
+
+    fn check_tools(&self, expected: Expected) {
+        let is_incomplete = expected == Expected::Incomplete;
+        let mut unexpected = Vec::new();
+        let mut check = |line: &'static str, status: i32, warns: bool| {
+            let exit = self.run(line);
+            let has_expected_warnings = if warns {
+                exit.stderr.matches("broker-b has been down").count() == 1 && !exit.stderr.contains("does not exist")
+            } else {
+                !exit.stderr.contains("broker-b")
+            };
+            if exit.status != Some(status) || !has_expected_warnings || exit.stdout.contains("has been down") {
+                unexpected.push((line, exit.status, exit.stderr));
+            }
+        };
+        for line in COMMANDS {
+            check(line, 0, is_incomplete);
+        }
+        for line in UNAFFECTED_COMMANDS {
+            check(line, 0, false);
+        }
+        for line in ["find order-42", "find order-42 -t Far"] {
+            check(line, if is_incomplete { 4 } else { 3 }, is_incomplete);
+        }
+        check("find order-42 -t Near", 3, false);
+        assert!(unexpected.is_empty(), "{unexpected:#?}");
+
+        let config = format!("brokerName=new\nbrokerIP1=127.0.0.1\nlistenPort={}\n", free_broker_port());
+        std::fs::write(self.near.directory().join("new.conf"), config).unwrap();
+        let report = self.run("doctor -c new.conf").stdout;
+        assert_eq!(report.contains("WARN  broker: broker-b at"), is_incomplete, "{report}");
+    }
+}
+
+struct Console {
+    running: RunningConsole,
+    _directory: TempDir,
+}
+
+impl Console {
+    fn start(name_servers: &str) -> Console {
+        let directory = tempfile::tempdir().unwrap();
+        let mut options = Options::default();
+        options.address = Some([127, 0, 0, 1].into());
+        options.port = 0;
+        options.data_dir = directory.path().into();
+        options.timeout = TIMEOUT;
+        options.name_servers = vec![name_servers.to_owned()];
+        Console { running: raptormq_console::start(options).unwrap(), _directory: directory }
+    }
+
+    fn text(&self, path: &str, body: Option<Value>) -> String {
+        let url = format!("{}{path}", self.running.url());
+        let request = match body {
+            Some(body) => minreq::post(url).with_header("x-xsrf-token", "1").with_body(body.to_string()),
+            None => minreq::get(url),
+        };
+        request.with_timeout(TIMEOUT.as_secs()).send().unwrap().as_str().unwrap().to_owned()
+    }
+
+    fn get(&self, path: &str) -> Value {
+        serde_json::from_str(&self.text(&format!("api/v1/{path}"), None)).unwrap()
+    }
+
+    fn check_pages(&self, expected: Expected) {
+        let is_incomplete = expected == Expected::Incomplete;
+        let missing = if is_incomplete { vec!["broker-b"] } else { Vec::new() };
+        for path in PAGES {
+            let page = self.get(path);
+            let errors = page["errors"].as_array().unwrap_or_else(|| panic!("{path}: {page}"));
+            let named: Vec<_> = errors.iter().map(|error| error["broker"].as_str().unwrap()).collect();
+            assert_eq!(named, missing, "{path}: {page}");
+        }
+
+        let events = self.text("api/v1/messages/search?topic=Both", None);
+        assert_eq!(events.contains("unregistered"), is_incomplete, "{events}");
+        let overview = self.get("overview");
+        assert_eq!(overview["findings"].to_string().contains("brokerDown"), is_incomplete, "{overview}");
+
+        for totals in [&overview, &self.get("group?group=G")["group"], &self.get("topic?topic=Both")["topic"]] {
+            if is_incomplete {
+                assert!(totals["lag"].is_null() && totals["atLeast"]["lag"] == 1, "{totals}");
+                assert_eq!(totals["atLeast"]["without"], json!(missing));
+            } else {
+                assert_eq!(totals["lag"], 2, "{totals}");
+            }
+        }
+    }
+}
