@@ -22,6 +22,8 @@ use crate::{Proxy, connection};
 
 /// Smaller bodies are copied into the output of their connection, which has its own limit.
 const CHARGED_BYTES_MIN: usize = 4096;
+/// The remark for a pop or pull that has waited in vain for its client to read.
+pub(super) const NO_SPACE: &str = "the proxy has too many unread messages; read them faster, or raise outboxBytesMax";
 
 /// Lives until its connection has ended and its last request has been forwarded. Then its broker connections close.
 pub(super) struct Client {
@@ -87,6 +89,14 @@ impl Client {
                 let body = self.account.unread(response.body.clone(), bytes);
                 response.body(body)
             }
+        }
+    }
+
+    /// Waits until the outbox can take a response with a body of this size. The body counts for the client meanwhile.
+    pub(super) async fn wait_for_outbox(&self, body_bytes: usize) {
+        if body_bytes > 0 && self.connection.is_congested() {
+            let _waiting = self.account.charge(connection::Use::Popped, body_bytes);
+            self.connection.wait_until_uncongested().await;
         }
     }
 

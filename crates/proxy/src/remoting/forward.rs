@@ -10,7 +10,7 @@ use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_remoting::Response;
 use tokio::time::Instant;
 
-use super::{Client, Failure, pop, target, transaction};
+use super::{Client, Failure, pop, pull, target, transaction};
 use crate::Proxy;
 use crate::access::Caller;
 use crate::brokers::{Attributed, TopicType};
@@ -50,6 +50,7 @@ pub(super) async fn poll(
         match request.code {
             // Boxed, so that the tasks of other requests stay small.
             Code::POP_MESSAGE => Box::pin(pop::call(client, broker, &mut request, time, TIMEOUT)).await,
+            Code::PULL_MESSAGE | Code::LITE_PULL_MESSAGE => pull::call(client, broker, &request, time + TIMEOUT).await,
             _ => client.brokers.call(broker, &request, time + TIMEOUT).await,
         }
     };

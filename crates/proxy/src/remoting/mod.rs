@@ -13,6 +13,7 @@ mod client;
 mod forward;
 mod limits;
 mod pop;
+mod pull;
 mod register;
 mod relay;
 mod route;

@@ -10,9 +10,9 @@ use raptormq_remoting::Response;
 use tokio::time::{Instant, timeout_at};
 
 use super::Client;
+use super::client::NO_SPACE;
 use crate::brokers::fields::{UNRESERVED_BYTES, needed_bytes, set_field, with_reservation};
 use crate::brokers::{Attributed, BrokerError};
-use crate::connection::Use;
 
 /// The broker has `timeout` in addition to `poll_time`. The caller must queue the response at once.
 pub(super) async fn call(
@@ -39,15 +39,11 @@ pub(super) async fn call(
         response = client.brokers.call(broker, &with_reservation(request, bytes), poll_time + timeout).await?;
     }
     // Many small responses, or those of a broker that knows no reservations, could still overflow the outbox.
-    if !response.body.is_empty() && client.connection.is_congested() {
-        let _waiting = account.charge(Use::Popped, response.body.len());
-        client.connection.wait_until_uncongested().await;
-    }
+    client.wait_for_outbox(response.body.len()).await;
     Ok(response)
 }
 
 /// Clients pop again after this response.
 fn no_space() -> Response {
-    let remark = "the proxy has too many unread messages; read them faster, or raise outboxBytesMax";
-    Response::new(ResponseCode::POLLING_TIMEOUT).remark(remark).with_header(&PopMessageResponseHeader::default())
+    Response::new(ResponseCode::POLLING_TIMEOUT).remark(NO_SPACE).with_header(&PopMessageResponseHeader::default())
 }

@@ -3,6 +3,7 @@
 mod failover;
 mod old_clients;
 mod pops;
+mod pulls;
 mod rust_client;
 mod tables;
 
