@@ -11,6 +11,7 @@ use crate::brokers::Brokers;
 use crate::connection::Memory;
 use crate::consume::Consumers;
 use crate::lite;
+use crate::local_proxies::LocalProxies;
 use crate::session::Sessions;
 use crate::trace::Tracer;
 
@@ -24,6 +25,7 @@ pub(crate) struct Proxy {
     pub(crate) consumers: Consumers,
     pub(crate) auto_create: AutoCreate,
     pub(crate) lite_limits: lite::Limits,
+    pub(crate) local_proxies: LocalProxies,
     pub(crate) tracer: Tracer,
 }
 
@@ -33,8 +35,9 @@ impl Proxy {
         let (sessions, auto_create) = (Sessions::new(&config), AutoCreate::new(&config));
         let lite_limits = lite::Limits::new(&config);
         let consumers = Consumers::new();
+        let local_proxies = LocalProxies::default();
         let tracer = Tracer::default();
-        Proxy { sessions, consumers, auto_create, lite_limits, tracer, config, brokers, access, memory }
+        Proxy { sessions, consumers, auto_create, lite_limits, local_proxies, tracer, config, brokers, access, memory }
     }
 }
 

@@ -5,7 +5,8 @@
 //! with [`access`]. `connection` counts its memory. The handlers are in `route`, `produce`, `consume` and `session`. They send requests through
 //! `brokers`, convert messages with `message`, and report errors with `status`. A send to a missing topic goes through
 //! `auto_create`, and `lite` keeps the subscriptions to lite topics. The `remoting` module forwards the requests of
-//! remoting clients, and `trace` writes message traces for gRPC clients.
+//! remoting clients, and `trace` writes message traces for gRPC clients. `local_proxies` finds the proxies of other
+//! brokers.
 
 pub mod access;
 mod auto_create;
@@ -16,6 +17,7 @@ mod consume;
 mod context;
 mod health;
 mod lite;
+mod local_proxies;
 mod message;
 mod ports;
 mod produce;

@@ -1,17 +1,22 @@
 //! QueryRoute and QueryAssignment.
 //!
 //! Any proxy can serve every broker, so each queue is advertised at the endpoints that the client used. This also works
-//! behind port mappings and load balancers.
+//! behind port mappings and load balancers. With `grpcAdvertiseLocalProxies`, [`RouteEndpoints`] replaces those endpoints.
 
+use std::net::IpAddr;
+
+use raptormq_config::host_port;
 use raptormq_grpc::unstable::{self as pb, Code, MessageType, Permission};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
+use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::route::QueueData;
 
 use crate::access::Want;
 use crate::brokers::{QUEUES_MAX, TopicType};
 use crate::call::Call;
+use crate::local_proxies::RouteEndpoints;
 use crate::status::{RpcError, require};
 use crate::{Proxy, auto_create, validate};
 
@@ -51,6 +56,17 @@ pub(crate) async fn query_route(
             message_queues.extend((0..count).map(|id| queue(&template, queues, broker_id, id)));
         }
     }
+
+    let endpoints = RouteEndpoints::find(proxy, &route).await;
+    if !endpoints.is_empty() {
+        for queue in &mut message_queues {
+            endpoints.apply(queue);
+        }
+        // Some clients retry a send at the next queue, so the brokers alternate. Clients also hash message groups to
+        // positions in this list, so every proxy must return the same order.
+        message_queues
+            .dyn_sort_by_cached_key(|queue| (queue.id, queue.broker.as_ref().map(|broker| broker.name.clone())));
+    }
     Ok(pb::QueryRouteResponse { status: Some(pb::Status::ok()), message_queues })
 }
 
@@ -76,7 +92,24 @@ pub(crate) async fn query_assignment(
         check_copies(&template, assignments.len() + ids.len())?;
         assignments.extend(ids.map(|id| pb::Assignment { message_queue: Some(queue(&template, queues, 0, id)) }));
     }
+
+    let endpoints = RouteEndpoints::find(proxy, &route).await;
+    for queue in assignments.iter_mut().flat_map(|assignment| &mut assignment.message_queue) {
+        endpoints.apply(queue);
+    }
     Ok(pb::QueryAssignmentResponse { status: Some(pb::Status::ok()), assignments })
+}
+
+/// Parses `host:port`.
+pub(crate) fn parse_endpoints(address: &str) -> Option<pb::Endpoints> {
+    let (host, port) = host_port::split(address)?;
+    let host = host_port::unbracketed(host).to_owned();
+    let scheme = match host.parse() {
+        Ok(IpAddr::V4(_)) => pb::AddressScheme::IPv4,
+        Ok(IpAddr::V6(_)) => pb::AddressScheme::IPv6,
+        Err(_) => pb::AddressScheme::DomainName,
+    };
+    Some(pb::Endpoints { scheme: scheme.into(), addresses: vec![pb::Address { host, port: port.into() }] })
 }
 
 /// The fields that all queues of a response have in common.

@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raptormq_auth::{AccessControl, Credentials, PlainAcl};
+use raptormq_auth::{AccessControl, Authority, Credentials, PlainAcl};
 use raptormq_config::{ConfigError, MetricCollectorMode, ProxySettings, TERMINAL};
 use raptormq_metrics::{Exporter, Source};
 use raptormq_remoting::StartError::{Thread, Tls};
@@ -22,7 +22,7 @@ use crate::brokers::{Brokers, BrokersOptions, CacheLimits, LocalBroker};
 use crate::health::{self, Readiness};
 use crate::ports::{Port, Ports, Services};
 use crate::remoting::{self, RequestLimits};
-use crate::{Proxy, auto_create, consume, session, trace};
+use crate::{Proxy, auto_create, consume, local_proxies, session, trace};
 
 /// How often the address server is polled, normally and after a failure.
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(120);
@@ -210,6 +210,7 @@ impl Serving {
         task::spawn(proxy.brokers.clone().watch_masters());
         task::spawn(proxy.memory.clone().watch());
         task::spawn(session::run(proxy.clone(), from_brokers));
+        task::spawn(local_proxies::run(proxy.clone(), settings.ports_tls()));
         let renewal_task = task::spawn(consume::renew(proxy.clone()));
         if proxy.config.grpc_auto_create_topic_enable {
             task::spawn(auto_create::run(proxy.clone()));
@@ -286,8 +287,17 @@ fn exporter(settings: &ProxySettings) -> Result<Option<Exporter>, StartError> {
 
 fn context(settings: &ProxySettings, local: Option<Local>, inbound: Arc<dyn Inbound>) -> Result<Proxy, StartError> {
     let config = &settings.proxy;
+    let mut options = brokers_options(settings)?;
+    if config.grpc_advertise_local_proxies
+        && options.credentials.is_none()
+        && let Some(local) = &local
+        && !matches!(local.access.authority(), Authority::Open)
+    {
+        options.confined_to = Some(local.broker.name.clone());
+    }
+
     let (local, broker_access) = local.map(|local| (local.broker, local.access)).unzip();
-    let brokers = Brokers::new(BrokersOptions { local, ..brokers_options(settings)? }, inbound);
+    let brokers = Brokers::new(BrokersOptions { local, ..options }, inbound);
     let home = &settings.environment().rocketmq_home;
     let plain = config.enable_acl.then(|| PlainAcl::open(home.as_ref(), "conf/plain_acl.yml".as_ref(), 0));
     let plain = plain.transpose().map_err(|error| StartError::setting("enableACL", error))?;
@@ -310,6 +320,7 @@ fn brokers_options(settings: &ProxySettings) -> Result<BrokersOptions, StartErro
     Ok(BrokersOptions {
         name_servers: settings.name_servers()?,
         local: None,
+        confined_to: None,
         client: ClientOptions {
             tls: ClientTls::of(&settings.client, &settings.tls).map_err(Tls)?,
             frame_bytes_max: settings.server.frame_bytes_max as usize,

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 #[doc(hidden)]
 pub use raptormq_auth::AccessError as Refused;
+use raptormq_auth::unstable::describe_checks;
 use raptormq_auth::{AccessControl, Authority, Checking, PlainAcl, Principal, Receiver};
 pub use raptormq_auth::{AccessError, Origin, Want};
 use raptormq_config::AuthConfig;
@@ -164,6 +165,15 @@ impl Access {
         if let Source::Cluster(cluster) = &checker.source {
             cluster.follow();
             cluster.refresh().await;
+        }
+    }
+
+    /// Describes which checks the proxy makes, for a comparison with other proxies.
+    pub(crate) fn describe_checks(&self) -> String {
+        let Some(checker) = &self.0 else { return describe_checks(&Authority::Open) };
+        match checker.authority() {
+            Ok((authority, _)) => describe_checks(&authority),
+            Err(_) => "unavailable".to_owned(),
         }
     }
 

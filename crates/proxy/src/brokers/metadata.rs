@@ -282,6 +282,11 @@ impl Brokers {
         old: Option<Arc<SubscriptionGroupConfig>>,
         has_setting: fn(&SubscriptionGroupConfig) -> bool,
     ) -> Option<Arc<SubscriptionGroupConfig>> {
+        // The caller has already queried the only broker of a confined proxy.
+        if self.confined_to().is_some() {
+            return None;
+        }
+
         let mut calls = FuturesUnordered::new();
         for name in names.iter().filter(|name| !self.shared.masters.is_hung(name)) {
             let (brokers, name, request) = (self.clone(), name.clone(), Attributed::to_proxy(request.clone()));
@@ -305,7 +310,7 @@ impl Brokers {
     }
 
     /// Like [`Brokers::cluster`], but no older than `age`.
-    pub(super) async fn refresh_cluster(&self, age: Duration) -> Result<Arc<ClusterInfo>, BrokerError> {
+    pub(crate) async fn refresh_cluster(&self, age: Duration) -> Result<Arc<ClusterInfo>, BrokerError> {
         self.shared.metadata.cluster.expire_after(age);
         self.cluster().await
     }
@@ -390,6 +395,12 @@ impl Brokers {
             }
             None => self.masters().await?,
         };
+        if let Some(own) = self.confined_to()
+            && request.code == RequestCode::GET_SUBSCRIPTIONGROUP_CONFIG
+        {
+            // Consumers query their endpoint for assignments, even if its broker lacks their topic.
+            names = vec![own.to_owned()];
+        }
         names.dyn_sort_by_cached_key(|name| {
             (self.is_failing(name), self.local().is_none_or(|local| local.name != *name))
         });

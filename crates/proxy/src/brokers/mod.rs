@@ -7,6 +7,7 @@
 
 mod attributed;
 mod cache;
+mod confinement;
 mod error;
 mod failover;
 pub(crate) mod fields;
@@ -73,6 +74,8 @@ pub(crate) struct BrokersOptions {
     pub(crate) name_servers: Vec<String>,
     /// Only in local mode.
     pub(crate) local: Option<LocalBroker>,
+    /// The name of the local broker, if the proxy is [confined](confinement) to that broker.
+    pub(crate) confined_to: Option<String>,
     /// For connections over sockets.
     pub(crate) client: ClientOptions,
     /// Used to sign requests that are sent over sockets.
@@ -98,6 +101,7 @@ pub(crate) struct Brokers {
 struct Shared {
     options: ClientOptions,
     local: Option<LocalBroker>,
+    confined_to: Option<String>,
     signing: Option<Arc<Signing>>,
     to_name_servers: Client,
     name_servers: Mutex<Vec<String>>,
@@ -114,7 +118,7 @@ impl Brokers {
     /// Does not connect yet. `inbound` receives the requests that brokers send to the proxy.
     pub(crate) fn new(options: BrokersOptions, inbound: Arc<dyn Inbound>) -> Brokers {
         let metadata = Metadata::new(&options);
-        let BrokersOptions { name_servers, local, mut client, credentials, .. } = options;
+        let BrokersOptions { name_servers, local, confined_to, mut client, credentials, .. } = options;
         let masters = Masters::new(local.as_ref());
         let signing = credentials.map(|credentials| Arc::new(Signing::new(credentials)));
         if let Some(signing) = &signing {
@@ -126,6 +130,7 @@ impl Brokers {
         let shared = Shared {
             options: client,
             local,
+            confined_to,
             signing,
             to_name_servers,
             name_servers,
@@ -197,6 +202,15 @@ impl Brokers {
         Ok(self.shared.name_server_failover.call(&addresses, attempt).await.ok_or(BrokerError::NoNameServer)??)
     }
 
+    /// Sends a request to one name server, without failover.
+    pub(crate) async fn call_name_server_at(&self, address: &str, request: Request) -> Result<Response, BrokerError> {
+        Ok(self.shared.to_name_servers.call(address, request, self.extended_timeout(TIMEOUT)).await?)
+    }
+
+    pub(crate) fn name_server_addresses(&self) -> Vec<String> {
+        self.shared.name_servers.lock().clone()
+    }
+
     /// Replaces the name servers with those from the address server.
     pub(crate) fn set_name_servers(&self, addresses: Vec<String>) {
         *self.shared.name_servers.lock() = addresses;
@@ -249,6 +263,7 @@ impl Brokers {
     }
 
     async fn master(&self, broker: &str) -> Result<Arc<str>, BrokerError> {
+        self.check_confinement(broker)?;
         if let Ok(address) = self.shared.masters.address(broker) {
             return Ok(address);
         }

@@ -113,7 +113,7 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
         route => route?,
     };
     // A push consumer has a receive for each broker. A simple consumer has one for all.
-    let waits_at_all = !request.auto_renew && route.readable.len() > 1;
+    let waits_at_all = !request.auto_renew && route.readable.len() > 1 && proxy.brokers.confined_to().is_none();
     require!(!route.readable.is_empty(), Code::Forbidden, "no readable queue");
     let group_config = proxy.brokers.group(group, Some(topic)).await?.ok_or_else(|| {
         let text = format!("subscription group [{group}] does not exist; create it with mqadmin updateSubGroup");
@@ -205,7 +205,8 @@ fn choose_broker(proxy: &Proxy, route: &Route, named: Option<&pb::Broker>, turn:
     let all = &route.readable;
     let rotated = || all.iter().cycle().skip(turn % all.len()).take(all.len());
     let named = named.and_then(|named| all.iter().find(|name| ***name == *named.name));
-    let chosen = named.or_else(|| rotated().min_by_key(|name| proxy.brokers.is_failing(name)));
+    let chosen =
+        named.or_else(|| rotated().min_by_key(|name| (!proxy.brokers.may_use(name), proxy.brokers.is_failing(name))));
     chosen.unwrap_or(&all[0]).clone()
 }
 

@@ -61,6 +61,7 @@ async fn master_addresses(brokers: &Brokers, cluster_name: &str) -> Vec<String> 
     let local = brokers.local().filter(|local| master_of(&local.name).is_none()).map(|local| local.address.as_str());
     let own = cluster.cluster_addr_table.get(cluster_name);
     let names = cluster.broker_addr_table.keys().filter(|name| own.is_none_or(|own| own.contains(*name)));
+    let names = names.filter(|name| brokers.may_use(name));
     names.filter_map(master_of).chain(local).map(str::to_owned).collect()
 }
 

@@ -12,7 +12,7 @@ use raptormq_protocol::names;
 use raptormq_remoting::{Request, Response};
 
 use super::trace::{self, SendAttempt};
-use super::{TIMEOUT, TransactionId, check_lite_parent, check_type, compacted, queue, static_topic};
+use super::{TIMEOUT, TransactionId, check_lite_parent, check_type, compacted, confined, queue, static_topic};
 use crate::access::Want;
 use crate::brokers::{BrokerError, Queue, Route, TopicType, is_master_failure, success};
 use crate::call::Call;
@@ -103,6 +103,10 @@ async fn store(
         }
     }
     require!(!route.writable.is_empty(), Code::Forbidden, "no writable queue");
+    let confined_to = proxy.brokers.confined_to();
+    if let Some(broker) = confined_to {
+        confined::check_writable(&route, broker)?;
+    }
     if messages.iter().any(|message| message.kind == TopicType::Transaction) {
         // Transaction checks must find this producer, even if its settings do not list the topic.
         proxy.sessions.record_publish(call, topic)?;
@@ -117,6 +121,13 @@ async fn store(
             None if places_by_id => Box::pin(send_by_id(proxy, call, topic, &route, batch)).await,
             Some(hash) if is_compacted && !route.key_queues.is_empty() => {
                 Box::pin(send_by_key(proxy, call, topic, &route, (hash, batch))).await
+            }
+            _ if let Some(broker) = confined_to
+                && !is_compacted
+                && confined::client_chooses_broker(&route, &batch[0]) =>
+            {
+                let queue = confined::choose(&route, broker, batch[0].group_hash);
+                (queue, Box::pin(send_to(proxy, call, topic, queue, batch)).await)
             }
             _ => send_batch(proxy, call, topic, &route, batch).await,
         };
@@ -182,6 +193,17 @@ async fn send_batch<'r>(
     }
 }
 
+async fn send_to(
+    proxy: &Proxy,
+    call: &Call,
+    topic: &str,
+    queue: &Queue,
+    batch: &[PreparedMessage<'_>],
+) -> Result<Response, BrokerError> {
+    let request = call.on_behalf(send_request(topic, queue, batch));
+    proxy.brokers.call(&queue.broker, &request, call.timeout(TIMEOUT)).await
+}
+
 /// Sends to a compacted topic of which some queue is unavailable. The message group with this hash does not move.
 async fn send_by_key<'r>(
     proxy: &Proxy,
@@ -196,8 +218,7 @@ async fn send_by_key<'r>(
         proxy.brokers.expire_topic(topic);
         return (queue, Err(error));
     }
-    let request = call.on_behalf(send_request(topic, queue, batch));
-    (queue, proxy.brokers.call(&queue.broker, &request, call.timeout(TIMEOUT)).await)
+    (queue, send_to(proxy, call, topic, queue, batch).await)
 }
 
 /// Sends to a topic with a deduplication window. The message id selects the queue, so that a client's retry reaches
@@ -219,8 +240,7 @@ async fn send_by_id<'r>(
     let working: Vec<_> = others.iter().copied().filter(|queue| !brokers.is_failing(&queue.broker)).collect();
     let choices = if working.is_empty() { others } else { working };
     let queue = (hash.unsigned_abs() as usize).checked_rem(choices.len()).map_or(own, |index| choices[index]);
-    let request = call.on_behalf(send_request(topic, queue, batch));
-    (queue, brokers.call(&queue.broker, &request, call.timeout(TIMEOUT)).await)
+    (queue, send_to(proxy, call, topic, queue, batch).await)
 }
 
 /// The leading messages that fit into one request, at least one. A batch has one queue, no system flag and no delay.

@@ -14,6 +14,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{ProxiedClientHeader, ProxiedHeartbeatResponseHeader, UnregisterClientRequestHeader};
 use raptormq_protocol::heartbeat::{HeartbeatData, ProducerData};
 use raptormq_protocol::json;
+use raptormq_protocol::route::BrokerData;
 use raptormq_remoting::task;
 use raptormq_remoting::{Request, Response};
 use tokio::sync::{Notify, watch};
@@ -142,12 +143,32 @@ async fn members_by_broker(
     for (client, has_stream) in &clients {
         for (topic, group) in groups(client, *has_stream) {
             for broker in routes[topic].iter().flat_map(|route| &route.data.broker_datas) {
+                if !is_responsible(proxy, broker, &group) {
+                    continue;
+                }
                 let members = desired.entry(broker.broker_name.clone()).or_default();
                 members.insert((Some(Arc::clone(&client.id)), group.clone()), Arc::clone(client));
             }
         }
     }
     desired
+}
+
+/// Whether this proxy registers its members of the group with the broker.
+fn is_responsible(proxy: &Proxy, broker: &BrokerData, group: &Group) -> bool {
+    if !proxy.brokers.may_use(&broker.broker_name) {
+        return false;
+    }
+
+    match group {
+        // The proxy that has stored a half message must be able to relay its check.
+        Group::Producers(_) => true,
+        // A consumer has a session at each advertised proxy, and tools should list the consumer only once.
+        Group::Consumers(_) => {
+            let is_local = proxy.brokers.local().is_some_and(|local| local.name == broker.broker_name);
+            is_local || !proxy.local_proxies.has_proxy(broker)
+        }
+    }
 }
 
 /// A client's topics, each with the group in which it uses it. Without a stream it does not count as a producer: it would

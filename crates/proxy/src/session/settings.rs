@@ -1,12 +1,11 @@
 //! The exchange of settings: a client sends its roles, and gets them back with limits and retry policy filled in.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
-use raptormq_config::{MetricCollectorMode, ProxyConfig, host_port};
+use raptormq_config::{MetricCollectorMode, ProxyConfig};
 use raptormq_grpc::unstable::retry_policy::Strategy;
 use raptormq_grpc::unstable::settings::PubSub;
-use raptormq_grpc::unstable::{self as pb, AddressScheme, ClientType, Code};
+use raptormq_grpc::unstable::{self as pb, ClientType, Code};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
 use raptormq_protocol::collections::DynSort;
@@ -14,6 +13,7 @@ use raptormq_protocol::collections::DynSort;
 use super::table::{self, Roles};
 use crate::brokers::BrokerError;
 use crate::call::Call;
+use crate::route::parse_endpoints;
 use crate::status::{RpcError, require};
 use crate::{Proxy, auto_create, lite, validate};
 
@@ -59,7 +59,7 @@ pub(super) async fn exchange(proxy: &Proxy, call: &Call, mut settings: pb::Setti
     let endpoints = match config.metric_collector_mode {
         // A proxy has no collector, so every export to it would fail.
         MetricCollectorMode::Off | MetricCollectorMode::Proxy => None,
-        MetricCollectorMode::On => endpoints(&config.metric_collector_address),
+        MetricCollectorMode::On => parse_endpoints(&config.metric_collector_address),
     };
     settings.metric = Some(pb::Metric { on: endpoints.is_some(), endpoints });
     Ok(settings)
@@ -157,16 +157,4 @@ fn consumer_retries(group: &SubscriptionGroupConfig) -> pb::RetryPolicy {
 fn exponential(initial_ms: i64, max_ms: i64, multiplier: i64) -> Strategy {
     let (initial, max) = (Some(pb::duration(initial_ms)), Some(pb::duration(max_ms)));
     Strategy::ExponentialBackoff(pb::ExponentialBackoff { initial, max, multiplier: multiplier as f32 })
-}
-
-/// Parses `host:port`.
-fn endpoints(address: &str) -> Option<pb::Endpoints> {
-    let (host, port) = host_port::split(address)?;
-    let host = host_port::unbracketed(host).to_owned();
-    let scheme = match host.parse() {
-        Ok(IpAddr::V4(_)) => AddressScheme::IPv4,
-        Ok(IpAddr::V6(_)) => AddressScheme::IPv6,
-        Err(_) => AddressScheme::DomainName,
-    };
-    Some(pb::Endpoints { scheme: scheme.into(), addresses: vec![pb::Address { host, port: port.into() }] })
 }

@@ -119,7 +119,8 @@ impl Writer {
 
     /// A random queue of the brokers that have worked the longest.
     fn choose(&self, route: &Route) -> Result<Queue, RpcError> {
-        let best = route.writable.iter().min_by_key(|queue| {
+        let usable = route.writable.iter().filter(|queue| self.brokers.may_use(&queue.broker));
+        let best = usable.min_by_key(|queue| {
             (self.failures.get(&queue.broker).copied(), self.brokers.is_failing(&queue.broker), fastrand::u32(..))
         });
         best.cloned().ok_or_else(|| RpcError::new(Code::Forbidden, "no writable queue"))

@@ -25,7 +25,7 @@ use crate::support::*;
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
 /// An ordered group with one retry that is bound to `T`.
-fn group_request(attributes: Pairs<'_>) -> Request {
+pub(crate) fn group_request(attributes: Pairs<'_>) -> Request {
     let attributes = [("lite.bind.topic", "T")].iter().chain(attributes);
     let config = SubscriptionGroupConfig {
         group_name: "G".into(),

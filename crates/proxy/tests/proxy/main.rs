@@ -11,6 +11,7 @@ mod failover;
 mod flow_control;
 mod health;
 mod lite;
+mod local_proxies;
 mod memory;
 mod permissions;
 mod ports;

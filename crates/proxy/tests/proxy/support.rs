@@ -87,6 +87,15 @@ pub(crate) fn as_operator(request: Request) -> Request {
 }
 
 pub(crate) fn proxy(cluster: &Cluster, mode: Mode, keys: Keys<'_>) -> RunningProxy {
+    let local = cluster.broker().filter(|_| mode == Mode::Local).map(|running| {
+        let (name, address) = (cluster.broker_name().to_owned(), running.broker_addr().to_owned());
+        Local { broker: LocalBroker { door: running.in_process(), name, address }, access: running.access_control() }
+    });
+    proxy_with(cluster, local, keys)
+}
+
+/// Starts a proxy at the cluster's name server, in local mode if there is a `local` broker.
+pub(crate) fn proxy_with(cluster: &Cluster, local: Option<Local>, keys: Keys<'_>) -> RunningProxy {
     let defaults = [
         ("bindAddress", "127.0.0.1"),
         ("grpcServerPort", "0"),
@@ -100,10 +109,6 @@ pub(crate) fn proxy(cluster: &Cluster, mode: Mode, keys: Keys<'_>) -> RunningPro
     let mut settings = ProxySettings::new(&Environment::default());
     let remarks = settings.load(&Properties::from_pairs("test", defaults.iter().chain(keys).copied())).unwrap();
     assert_eq!(remarks.unknown, "");
-    let local = cluster.broker().filter(|_| mode == Mode::Local).map(|running| {
-        let (name, address) = (cluster.broker_name().to_owned(), running.broker_addr().to_owned());
-        Local { broker: LocalBroker { door: running.in_process(), name, address }, access: running.access_control() }
-    });
     raptormq_proxy::start(settings, local).unwrap()
 }
 

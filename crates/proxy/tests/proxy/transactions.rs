@@ -11,7 +11,7 @@ use raptormq_remoting::Request;
 use crate::support::{Client, Fixture, Mode, call, code, message, now_ms, producer, proxy, until};
 
 /// Sends a half message and returns its transaction id. The producer's clock is an hour behind.
-async fn begin(client: &Client, id: &str) -> String {
+pub(crate) async fn begin(client: &Client, id: &str) -> String {
     let half = message("T", id, |system| {
         system.set_message_type(MessageType::Transaction);
         system.born_timestamp = Some(pb::timestamp(now_ms() - 3_600_000));
@@ -19,7 +19,7 @@ async fn begin(client: &Client, id: &str) -> String {
     client.sent(half).await.transaction_id
 }
 
-async fn end(client: &Client, topic: &str, id: &str, resolution: TransactionResolution) -> i32 {
+pub(crate) async fn end(client: &Client, topic: &str, id: &str, resolution: TransactionResolution) -> i32 {
     let (topic, transaction_id, resolution) = (pb::resource(topic), id.to_owned(), resolution.into());
     let request = pb::EndTransactionRequest { topic, transaction_id, resolution, ..Default::default() };
     code(call!(client.end_transaction(request)).status)

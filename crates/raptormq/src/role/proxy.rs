@@ -24,7 +24,7 @@ const CLIENT_AUTH: &str = "tls.server.need.client.auth";
 /// RocketMQ's local mode needs no credentials, because it serves only its own broker.
 const UNSIGNED_WARNING: &str = "the proxy also calls the other brokers of a topic, which reject its unsigned requests \
     unless they allowlist its address; with several brokers, set innerClientAuthenticationCredentials to a Super user or \
-    an admin account";
+    an admin account, or set grpcAdvertiseLocalProxies in the proxy's config file (-pc)";
 
 /// Command-line options.
 #[derive(clap::Parser)]
@@ -141,7 +141,8 @@ fn settings(
     }
     let has_access_control =
         |settings: &BrokerSettings| settings.broker.acl_enable || settings.auth.authentication_enabled;
-    if credentials.is_empty() && broker.as_ref().is_some_and(has_access_control) {
+    let calls_unsigned = credentials.is_empty() && !proxy.proxy.grpc_advertise_local_proxies;
+    if calls_unsigned && broker.as_ref().is_some_and(has_access_control) {
         warnings.push(UNSIGNED_WARNING.into());
     }
     Ok((Settings { proxy, broker }, warnings))
