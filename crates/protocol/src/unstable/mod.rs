@@ -4,6 +4,7 @@ mod broker_status;
 pub mod disagreement;
 pub mod group_names;
 pub mod inner_batch;
+pub mod key_placement;
 pub mod pop_space;
 pub mod releases;
 pub mod remarks;
