@@ -1,18 +1,20 @@
 //! Route and cluster queries, which every client sends.
 
+use raptormq_protocol::body::PERM_WRITE;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{Language, Version};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::route::{KEY_QUEUES_FIELD, TopicRouteData};
 use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
+use raptormq_protocol::unstable::key_placement::{OUTAGES_FIELD, Outage, OutagePhase};
 use raptormq_remoting::Response;
 
 use super::addresses::Adapter;
 use super::{Call, Failure, Reply};
 use crate::key_queues;
 use crate::name_server::NameServer;
-use crate::routes::filter_by_zone;
+use crate::routes::{Routes, filter_by_zone};
 
 /// The field in which brokers and clients send their zone. Java: `MixAll.ZONE_NAME`.
 pub(super) const ZONE_NAME: &str = "__ZONE_NAME";
@@ -29,7 +31,14 @@ pub(super) fn route(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, 
     }
     let header: GetRouteInfoRequestHeader<'_> = call.request.header()?;
     let settings = namesrv.settings();
-    let route = namesrv.routes.read().route(header.topic, settings.namesrv.support_acting_master);
+
+    // The route and its outages are read under one lock. Otherwise a broker that returns could be missing from both.
+    let routes = namesrv.routes.read();
+    let route = routes.route(header.topic, settings.namesrv.support_acting_master);
+    let outages =
+        if asks_for_key_queues(call) { outages_of(&routes, header.topic, namesrv.now_ms()) } else { Vec::new() };
+    drop(routes);
+
     let Some(mut route) = route else { return without_route(namesrv, call, &header) };
     if settings.namesrv.order_message_enable {
         route.order_topic_conf = namesrv.kv_config.read().get(ORDER_TOPIC_CONFIG, header.topic).map(str::to_owned);
@@ -51,7 +60,28 @@ pub(super) fn route(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, 
         key_queues::add_placeholders(&mut route, &order);
     }
     let body = encode(&route, call.request.version, header.accept_standard_json_only == Some(true))?;
-    Ok(Reply::Now(Response::new(ResponseCode::SUCCESS).body(body)))
+
+    let mut response = Response::new(ResponseCode::SUCCESS).body(body);
+    if zone.is_none()
+        && let Some(outages) = Outage::encode(&outages)
+    {
+        response = response.field(OUTAGES_FIELD, &outages);
+    }
+    Ok(Reply::Now(response))
+}
+
+/// The broker groups without a master whose queues still count when a sender places the topic's keys.
+fn outages_of(routes: &Routes, topic: &str, now_ms: i64) -> Vec<Outage> {
+    let mut outages = Vec::new();
+    for (queues, since_ms) in routes.masterless(topic) {
+        // If the clock was set back, keys must not wait until it has caught up.
+        let elapsed_ms = now_ms.abs_diff(since_ms);
+        let outage = Outage { broker_name: queues.broker_name, queue_count: queues.write_queue_nums, elapsed_ms };
+        if queues.perm & PERM_WRITE != 0 && outage.phase() != OutagePhase::Removed {
+            outages.push(outage);
+        }
+    }
+    outages
 }
 
 /// A producer that finds no route creates an ordinary topic at any broker. That must not happen to a compacted topic whose

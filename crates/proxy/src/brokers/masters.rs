@@ -8,15 +8,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::{BrokerData, ClusterInfo};
+use raptormq_protocol::unstable::key_placement::KEY_WAIT;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::cache::SHORT_REFRESH;
 use super::{BrokerError, LocalBroker};
 
-/// How long an outage is hidden from clients: calls are suspended, and routes keep the last master. An election or a
-/// restart usually takes less.
-pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(10);
+/// How long an outage is hidden from clients: calls are suspended, and routes keep the last master.
+pub(super) const OUTAGE_MAX: Duration = KEY_WAIT;
 /// How long other brokers are preferred after a failure.
 const AVOID_TIME: Duration = Duration::from_secs(10);
 

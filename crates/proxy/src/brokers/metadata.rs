@@ -17,6 +17,7 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::json;
 use raptormq_protocol::route::{BrokerData, ClusterInfo, KEY_QUEUES_FIELD, QueueData, TopicRouteData};
+use raptormq_protocol::unstable::key_placement::{OUTAGES_FIELD, Outage, RESERVED_MAX};
 use raptormq_remoting::task;
 use raptormq_remoting::{Request, Response};
 use serde::de::DeserializeOwned;
@@ -24,7 +25,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::cache::{Cache, CacheLimits, SHORT_REFRESH};
 use super::masters::master_of;
-use super::route::RESERVED_MAX;
 use super::{Attributed, BrokerError, Brokers, BrokersOptions, LocalBroker, Route, TIMEOUT, success};
 
 /// How long one broker of a topic has to respond before the next one is queried too.
@@ -102,7 +102,8 @@ impl Brokers {
             topic_sys_flag: 0,
         };
         let queue_datas = broker_datas.iter().map(queues).collect();
-        Route::new(TopicRouteData { broker_datas, queue_datas, ..Default::default() }, None, &self.shared.masters)
+        let data = TopicRouteData { broker_datas, queue_datas, ..Default::default() };
+        Route::new(data, Vec::new(), None, &self.shared.masters)
     }
 
     /// Marks the cached route and type of a topic as stale.
@@ -338,6 +339,7 @@ impl Brokers {
         let header = GetRouteInfoRequestHeader { topic: &topic, accept_standard_json_only: None };
         let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).header(&header).field(KEY_QUEUES_FIELD, "true");
         let result = self.call_name_server(request).await;
+        let outages = Outage::decode(result.as_ref().ok().and_then(|response| response.fields.get(OUTAGES_FIELD)));
         let registered = result.and_then(body).inspect(|data: &TopicRouteData| {
             self.shared.signing.iter().for_each(|signing| signing.learn(&data.broker_datas));
             self.shared.masters.learn(&data.broker_datas);
@@ -357,7 +359,7 @@ impl Brokers {
             // state decides.
             drop(self.refresh_cluster(Duration::ZERO).await);
         }
-        let route = Route::new(data, old.as_deref(), &self.shared.masters);
+        let route = Route::new(data, outages, old.as_deref(), &self.shared.masters);
         if route.data.broker_datas.is_empty() { Err(BrokerError::NoRoute(topic)) } else { Ok(Arc::new(route)) }
     }
 

@@ -4,32 +4,32 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::time::Duration;
 
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
 use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::route::{BrokerData, TopicRouteData};
+use raptormq_protocol::unstable::key_placement::{Outage, OutagePhase};
 use tokio::time::Instant;
 
-use super::masters::{Masters, OUTAGE_MAX, master_of};
+use super::masters::{Masters, master_of};
 
 /// The maximum number of queues of a topic on one broker that the proxy uses, regardless of the route.
 pub(crate) const QUEUES_MAX: i32 = 1 << 16;
-/// How long a broker that accepts no messages keeps its slots. After that it counts as removed.
-pub(super) const RESERVED_MAX: Duration = Duration::from_hours(1);
 
 /// The brokers and queues of a topic.
 #[derive(Debug)]
 pub(crate) struct Route {
     /// The name server's data, but with the last master of a broker that has only just lost it.
     pub(crate) data: TopicRouteData,
+    /// The outages that the name server reported with `data`.
+    pub(crate) outages: Vec<Outage>,
     /// The writable queues on masters, sorted by broker name and id. For a static topic: all its logical queues, by id.
     pub(crate) writable: Vec<Queue>,
     /// The queues that message groups are hashed to, with `None` for each queue of a broker that temporarily accepts no
     /// messages. This keeps the message groups of other brokers on their queues.
     pub(crate) slots: Vec<Option<Queue>>,
-    /// The `slots`, including the queues of those unavailable brokers that the topic's order configuration lists. Sends
-    /// to them fail instead of moving their message groups. Empty if there is no such broker.
+    /// The `slots`, including the queues of those unavailable brokers whose keys still wait, or that the topic's
+    /// order configuration lists. Sends to them fail instead of moving their message groups. Empty if there is no such broker.
     pub(crate) pinned_slots: Vec<Option<Queue>>,
     /// The queues that the keys of a compacted topic are hashed to, whether they are available or not. Empty while they
     /// equal `slots`.
@@ -63,7 +63,7 @@ struct Share {
 }
 
 impl Route {
-    pub(super) fn new(mut data: TopicRouteData, old: Option<&Route>, masters: &Masters) -> Route {
+    pub(super) fn new(mut data: TopicRouteData, outages: Vec<Outage>, old: Option<&Route>, masters: &Masters) -> Route {
         let has_retained_master = keep_last_masters(&mut data, old, masters);
         data.broker_datas.dyn_sort_by(|one, other| one.broker_name.cmp(&other.broker_name));
         let (mut shares, mut readable) = (BTreeMap::new(), Vec::new());
@@ -82,11 +82,17 @@ impl Route {
                 readable.push(name);
             }
         }
+        for outage in &outages {
+            // The outage may have begun before this proxy first used the topic.
+            let since = Instant::now().checked_sub(outage.elapsed()).unwrap_or_else(Instant::now);
+            let share = Share { count: outage.queue_count, reserved_since: Some(since) };
+            shares.entry(Arc::from(outage.broker_name.as_str())).or_insert(share);
+        }
         for (name, share) in old.iter().flat_map(|old| &old.shares) {
             let since = share.reserved_since.unwrap_or_else(Instant::now);
             // Otherwise the topic was deleted from a running broker.
             let may_return = has_broker(&data, name) || masters.absence(name).is_some();
-            if may_return && since.elapsed() < RESERVED_MAX {
+            if may_return && OutagePhase::read_only(since.elapsed()) != OutagePhase::Removed {
                 shares.entry(name.clone()).or_insert(Share { reserved_since: Some(since), ..*share });
             }
         }
@@ -95,7 +101,7 @@ impl Route {
             shares.entry(Arc::from(*name)).or_insert(Share { count: *count, reserved_since: Some(Instant::now()) });
         }
         let (mut slots, key_counts) = (slots_of(&shares, |_| false), key_counts(&data, old, masters));
-        let mut pinned_slots = slots_of(&shares, |name| pinned.contains_key(name));
+        let mut pinned_slots = slots_of(&shares, |name| pinned.contains_key(name) || is_awaited(&outages, name));
         if pinned_slots == slots {
             pinned_slots = Vec::new();
         }
@@ -111,6 +117,7 @@ impl Route {
         let sends = AtomicUsize::new(RandomState::new().hash_one(()) as usize);
         Route {
             data,
+            outages,
             writable,
             slots,
             pinned_slots,
@@ -146,6 +153,11 @@ impl Route {
             || self.writable.len() < self.slots.len()
             || self.data.broker_datas.iter().any(is_doubtful)
     }
+}
+
+/// Whether the keys of a broker still wait for its master.
+fn is_awaited(outages: &[Outage], broker: &str) -> bool {
+    outages.iter().any(|outage| outage.broker_name == broker && outage.phase() == OutagePhase::Waiting)
 }
 
 fn queues_of(broker: &Arc<str>, count: i32) -> impl Iterator<Item = Queue> {
@@ -204,7 +216,7 @@ fn logical_queues(data: &TopicRouteData, old: Option<&Route>, any: &Queue) -> Op
 /// Restores the masters that have been absent for less time than an election or a restart may take. Returns whether
 /// there were any.
 fn keep_last_masters(data: &mut TopicRouteData, old: Option<&Route>, masters: &Masters) -> bool {
-    let is_recent = |name: &str| masters.absence(name).is_some_and(|absence| absence < OUTAGE_MAX);
+    let is_recent = |name: &str| masters.absence(name).map(OutagePhase::without_master) == Some(OutagePhase::Waiting);
     let mut has_retained_master = false;
     if let Some(Route { data: old, .. }) = old {
         for broker in &old.broker_datas {
@@ -240,7 +252,10 @@ fn has_broker(data: &TopicRouteData, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use raptormq_protocol::route::{ClusterInfo, QueueData};
+    use raptormq_protocol::unstable::key_placement::{KEY_WAIT, RESERVED_MAX};
     use tokio::time::sleep;
 
     use super::*;
@@ -262,7 +277,21 @@ mod tests {
             });
         }
         masters.learn_all(&cluster);
-        Route::new(data, old, masters)
+        Route::new(data, Vec::new(), old, masters)
+    }
+
+    #[test]
+    fn a_proxy_that_starts_during_an_outage_places_keys_as_a_running_proxy_does() {
+        let masters = Masters::new(None);
+        let data = refresh(&masters, None, &[("b", 0)]).data;
+
+        for (elapsed_ms, pinned_count) in [(100, 4), (10_000, 0)] {
+            let outage = Outage { broker_name: "a".to_owned(), queue_count: 2, elapsed_ms };
+            let route = Route::new(data.clone(), vec![outage], None, &masters);
+
+            assert_eq!(route.slots.iter().map(Option::is_some).collect::<Vec<_>>(), [false, false, true, true]);
+            assert_eq!(route.pinned_slots.iter().flatten().count(), pinned_count);
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -272,7 +301,7 @@ mod tests {
             let mut route = refresh(&masters, None, &[("a", 0), ("b", 0)]);
             for (pause, slots) in [
                 (Duration::ZERO, &[Some(0), Some(1), Some(2), Some(3)][..]),
-                (OUTAGE_MAX, &[None, None, Some(0), Some(1)]),
+                (KEY_WAIT, &[None, None, Some(0), Some(1)]),
                 (RESERVED_MAX / 2, &[None, None, Some(0), Some(1)]),
                 (RESERVED_MAX / 2, &[Some(0), Some(1)]),
             ] {

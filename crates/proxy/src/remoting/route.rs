@@ -9,14 +9,16 @@ use raptormq_protocol::command::Version;
 use raptormq_protocol::header::{GetRouteInfoRequestHeader, Header as _};
 use raptormq_protocol::json;
 use raptormq_protocol::names::group_of_retry_topic;
-use raptormq_protocol::route::TopicRouteData;
+use raptormq_protocol::route::{KEY_QUEUES_FIELD, TopicRouteData};
+use raptormq_protocol::unstable::key_placement::{OUTAGES_FIELD, Outage};
 use raptormq_remoting::{Request, Response};
 
 use super::{Client, Failure, target};
 
 pub(super) async fn serve(client: &Client, request: &Request, version: Version) -> Result<Response, Failure> {
     let header = GetRouteInfoRequestHeader::decode(request.fields.iter()).map_err(Failure::system)?;
-    let mut route = client.proxy.brokers.route(header.topic).await?.data.clone();
+    let cached = client.proxy.brokers.route(header.topic).await?;
+    let mut route = cached.data.clone();
     if version <= Version::V4_9_4 || version == Version::V5_0_0 {
         narrow_retry_route(client, header.topic, &mut route).await?;
     }
@@ -28,7 +30,14 @@ pub(super) async fn serve(client: &Client, request: &Request, version: Version) 
     }
     let is_standard = version >= Version::V4_9_4 || header.accept_standard_json_only == Some(true);
     let body = if is_standard { json::to_vec_strict(&route) } else { json::to_vec(&route) };
-    Ok(Response::new(ResponseCode::SUCCESS).body(body.map_err(Failure::system)?))
+
+    let mut response = Response::new(ResponseCode::SUCCESS).body(body.map_err(Failure::system)?);
+    if request.fields.get(KEY_QUEUES_FIELD) == Some("true")
+        && let Some(outages) = Outage::encode(&cached.outages)
+    {
+        response = response.field(OUTAGES_FIELD, &outages);
+    }
+    Ok(response)
 }
 
 /// A client that names no broker would read the same retry queue once for each broker in the route. So it sees only the
