@@ -95,6 +95,7 @@ mod clock;
 mod consumer;
 mod error;
 mod join;
+mod key_shares;
 mod message;
 mod name_server;
 pub mod names;

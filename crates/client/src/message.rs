@@ -175,7 +175,7 @@ impl Message {
         DELAYS.iter().any(|name| self.get(name).is_some())
     }
 
-    fn put(mut self, name: &str, value: String) -> Message {
+    pub(crate) fn put(mut self, name: &str, value: String) -> Message {
         match self.properties.iter_mut().find(|(known, _)| known == name) {
             Some((_, known)) => *known = value,
             None => self.properties.push((name.to_owned(), value)),

@@ -8,6 +8,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::route::{BrokerData, ClusterInfo, KEY_OUTAGE_ADVICE, KEY_QUEUES_FIELD, TopicRouteData};
+use raptormq_protocol::unstable::key_placement::{OUTAGES_FIELD, Outage};
 use raptormq_remoting::{NameServerFailover, Request, Response, parse_addresses, query_address_server};
 
 use crate::client::Signing;
@@ -27,6 +28,12 @@ pub(crate) struct NameServers {
     source: Option<String>,
     /// The client's signer, which needs the broker name of each address.
     pub(crate) signing: Option<Arc<Signing>>,
+}
+
+/// A name server's response to a route query.
+pub(crate) struct RouteReport {
+    pub(crate) data: TopicRouteData,
+    pub(crate) outages: Vec<Outage>,
 }
 
 impl NameServers {
@@ -113,6 +120,15 @@ impl NameServers {
         remoting: &raptormq_remoting::Client,
         topic: &str,
     ) -> Result<Option<TopicRouteData>> {
+        Ok(self.route_report(remoting, topic).await?.map(|report| report.data))
+    }
+
+    /// Like [`NameServers::route`], with the topic's outages.
+    pub(crate) async fn route_report(
+        &self,
+        remoting: &raptormq_remoting::Client,
+        topic: &str,
+    ) -> Result<Option<RouteReport>> {
         self.read_route(&self.call(remoting, route_request(topic)).await?)
     }
 
@@ -122,7 +138,7 @@ impl NameServers {
         &self,
         remoting: &raptormq_remoting::Client,
         topic: &str,
-    ) -> Result<Option<TopicRouteData>> {
+    ) -> Result<Option<RouteReport>> {
         let response = self.call(remoting, route_request(topic)).await?;
         if let Some(queues) = response.fields.get(KEY_QUEUES_FIELD) {
             let text = format!("the compacted topic {topic} has the queues {queues}, and none has a writable master");
@@ -131,13 +147,13 @@ impl NameServers {
         self.read_route(&response)
     }
 
-    fn read_route(&self, response: &Response) -> Result<Option<TopicRouteData>> {
+    fn read_route(&self, response: &Response) -> Result<Option<RouteReport>> {
         if response.code == ResponseCode::TOPIC_NOT_EXIST {
             return Ok(None);
         }
         let route: TopicRouteData = read_body(response, &self.current_address(), "a route")?;
         self.learn(&route.broker_datas);
-        Ok(Some(route))
+        Ok(Some(RouteReport { data: route, outages: Outage::decode(response.fields.get(OUTAGES_FIELD)) }))
     }
 
     /// All registered brokers.

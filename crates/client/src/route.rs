@@ -10,8 +10,10 @@ use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::route::{KEY_OUTAGE_ADVICE, TopicRouteData, queue_counts_text};
 pub(crate) use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::unstable::key_placement::{Outage, OutagePhase};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::key_shares::{self, KeyShares, Share};
 use crate::names;
 
 /// Permission bit: consumers may read.
@@ -19,7 +21,7 @@ const PERM_READ: i32 = 4;
 /// Permission bit: producers may write.
 const PERM_WRITE: i32 = 2;
 /// Caps the queue count per broker, so that an invalid response cannot exhaust memory.
-const QUEUES_MAX: i32 = 65_536;
+pub(crate) const QUEUES_MAX: i32 = 65_536;
 
 /// A queue to send to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,8 +48,12 @@ pub(crate) struct Route {
     key_counts: Vec<(String, i32)>,
     /// Whether `key_counts` is the name server's order configuration.
     pub(crate) is_ordered: bool,
-    /// Whether `publish` lacks some of the [`Route::key_queues`].
+    /// Whether `publish` lacks some of the [`Route::key_queues`], or the queues of one of the `shares`.
     pub(crate) lacks_key_queues: bool,
+    /// Empty for a static topic, and for a topic that does not exist yet.
+    pub(crate) shares: KeyShares,
+    /// The broker groups that were expected in the route, but have a master without the topic. No key waits for them.
+    pub(crate) running_without_topic: BTreeSet<String>,
 }
 
 impl Route {
@@ -102,14 +108,48 @@ impl Route {
         route
     }
 
+    /// Adds the shares that a name server has reported.
+    pub(crate) fn with_shares(mut self, data: &TopicRouteData, outages: &[Outage]) -> Route {
+        if self.leaders.is_empty() {
+            self.shares = key_shares::reported(data, outages);
+        }
+        self
+    }
+
+    /// Whether the keys of this broker group wait for its master.
+    pub(crate) fn awaits(&self, broker_name: &str) -> bool {
+        self.shares.get(broker_name).and_then(Share::phase) == Some(OutagePhase::Waiting)
+    }
+
+    /// Whether the keys of any broker group wait for its master.
+    pub(crate) fn awaits_any(&self) -> bool {
+        self.shares.keys().any(|name| self.awaits(name))
+    }
+
+    /// Whether a broker group of the topic has no master.
+    pub(crate) fn lacks_master(&self) -> bool {
+        let mut absences = self.shares.values().filter_map(|share| share.absence);
+        absences.any(|absence| !absence.is_read_only) || self.brokers.keys().any(|name| self.master(name).is_none())
+    }
+
     /// Keeps the key queues of the brokers that have left since the `old` route.
     fn with_keys_of(mut self, old: Option<&Route>) -> Route {
-        if let Some(old) = old.filter(|_| !self.is_ordered && self.leaders.is_empty()) {
-            let counts: BTreeMap<_, _> = old.key_counts.iter().cloned().chain(self.key_counts).collect_tree();
-            self.key_counts = counts.into_iter().collect();
+        if let Some(old) = old
+            && self.leaders.is_empty()
+        {
+            // A topic that does not exist yet has no key counts, and no shares either.
+            if !self.key_counts.is_empty() {
+                key_shares::inherit(&mut self, &old.shares);
+            }
+            if !self.is_ordered {
+                let counts: BTreeMap<_, _> = old.key_counts.iter().cloned().chain(self.key_counts).collect_tree();
+                self.key_counts = counts.into_iter().collect();
+            }
         }
+
+        let key_queue_count: usize = self.key_counts.iter().map(|(_, count)| *count as usize).sum();
         self.lacks_key_queues =
-            self.key_counts.iter().map(|(_, count)| *count as usize).sum::<usize>() > self.publish.len();
+            key_queue_count > self.publish.len() || self.shares.values().any(|share| share.absence.is_some());
         self
     }
 

@@ -6,6 +6,8 @@ pub mod enforcement;
 
 pub mod offset_deletion;
 
+pub mod ordering;
+
 pub mod plan;
 
 pub mod roster;

@@ -12,6 +12,8 @@ use raptormq_protocol::header::QueryMessageRequestHeader;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::route::TopicRouteData;
+use raptormq_protocol::unstable::key_placement::{KEY_WAIT, OutagePhase};
+use tokio::time::Instant;
 
 use super::{Admin, PullFrom, PullResult, PullStatus, any_member};
 use crate::error::{Error, ErrorKind, Result};
@@ -26,6 +28,8 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(20);
 const SCANS_MAX: usize = 16;
 /// The number of messages that one query or pull requests.
 const MESSAGES_MAX: i32 = 256;
+/// The pause between searches while a broker group waits for a master.
+const ELECTION_PAUSE: Duration = Duration::from_millis(500);
 
 /// The result of [`Admin::key_queue`].
 #[derive(Clone, Debug)]
@@ -42,7 +46,8 @@ pub struct KeyQueue {
 impl Admin {
     /// The queue of a compacted topic that has the message's key, or else the one to which the proxy sends
     /// `message_group`, which defaults to the key. `None` if the message has no key, or the topic is not known to be
-    /// compacted. Fails if that queue is unavailable, or if a queue that is down may have the key.
+    /// compacted. Fails if that queue is unavailable, or if a queue that is down may have the key. If a broker
+    /// group has only just lost its master, the search is first repeated for as long as keys wait.
     ///
     /// An account that may not read the queues can search only the index. If that fails, a message group yields `None`,
     /// so that the caller places it as it does for an account that cannot tell that the topic is compacted.
@@ -50,16 +55,36 @@ impl Admin {
     pub async fn key_queue(&self, message: &Message, message_group: Option<&str>) -> Result<Option<KeyQueue>> {
         let Some(key) = message.get(name::KEYS) else { return Ok(None) };
         let topic = &*self.client.with_namespace(message.topic());
-        let data = match self.topic_route(topic).await {
-            Err(error) if error.kind() == ErrorKind::TopicNotExist => return Ok(None),
-            data => data?,
-        };
-        let route = Route::of_keys(topic, &data);
+        let deadline = Instant::now() + KEY_WAIT;
+
+        loop {
+            let Some(report) = self.client.name_servers().route_report(self.client.remoting(), topic).await? else {
+                return Ok(None);
+            };
+            let result = self.key_queue_in(&report.data, topic, key, message_group).await;
+
+            let lacks_master = result.as_ref().is_err_and(|error| error.kind() == ErrorKind::NoRoute);
+            let keys_wait = report.outages.iter().any(|outage| outage.phase() == OutagePhase::Waiting);
+            if !lacks_master || !keys_wait || Instant::now() >= deadline {
+                return result;
+            }
+            tokio::time::sleep(ELECTION_PAUSE).await;
+        }
+    }
+
+    async fn key_queue_in(
+        &self,
+        data: &TopicRouteData,
+        topic: &str,
+        key: &str,
+        message_group: Option<&str>,
+    ) -> Result<Option<KeyQueue>> {
+        let route = Route::of_keys(topic, data);
         let queues = route.key_queues(topic);
-        if queues.is_empty() || !self.is_compacted(topic, &data).await? {
+        if queues.is_empty() || !self.is_compacted(topic, data).await? {
             return Ok(None);
         }
-        let found = if queues.len() == 1 { Ok(None) } else { self.find_key(&data, &route, &queues, key).await };
+        let found = if queues.len() == 1 { Ok(None) } else { self.find_key(data, &route, &queues, key).await };
         let found = match found {
             Err(error) if error.kind() == ErrorKind::NotPermitted && message_group.is_some() => return Ok(None),
             Err(error) if error.kind() == ErrorKind::NotPermitted => None,

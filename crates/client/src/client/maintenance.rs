@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::backoff::Backoff;
+use raptormq_protocol::unstable::key_placement::KEY_WAIT;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Shared;
-use crate::route::MASTER_ID;
+use crate::route::{MASTER_ID, Route};
 
 /// The interval between route refreshes and heartbeats (Java: `pollNameServerInterval`, `heartbeatBrokerInterval`).
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -18,6 +19,8 @@ const INTERVAL: Duration = Duration::from_secs(30);
 const NAME_SERVERS_INTERVAL: Duration = Duration::from_secs(120);
 /// The pause between refreshes of a route whose broker is unreachable.
 const REFRESH_BACKOFF: Backoff = Backoff { min: Duration::from_millis(50), max: Duration::from_secs(8) };
+/// The longest pause between refreshes of a route while keys wait for a master.
+const ELECTION_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Signals that wake the task before its next tick.
 #[derive(Default)]
@@ -26,6 +29,8 @@ pub(super) struct Wakeups {
     pub(super) register: Notify,
     /// A transactional producer must register with all masters.
     pub(super) find_masters: Notify,
+    /// A route has changed, and lacks a master.
+    pub(super) master_missing: Notify,
     /// Notified when one of `suspects` is due for a refresh.
     refresh: Notify,
     /// Keyed by topic, so bounded by the topics that the application uses.
@@ -78,7 +83,41 @@ pub(super) async fn run(shared: Weak<Shared>, wakeups: Arc<Wakeups>, closed: wat
     tokio::select! {
         () = refresh_loop(&shared, &wakeups, closed) => {}
         () = refresh_suspects(&shared, &wakeups) => {}
+        () = refresh_masterless(&shared, &wakeups) => {}
     }
+}
+
+/// Refreshes each route that lacks a master until it has one. No failure would trigger that: sends succeed at other broker
+/// groups, and pulls succeed at slaves.
+async fn refresh_masterless(shared: &Weak<Shared>, wakeups: &Wakeups) {
+    let mut pause = REFRESH_BACKOFF.min;
+    loop {
+        if tokio::time::timeout(pause, wakeups.master_missing.notified()).await.is_ok() {
+            pause = REFRESH_BACKOFF.min;
+            tokio::time::sleep(pause).await;
+        }
+
+        let Some(shared) = shared.upgrade() else { return };
+        let topics = shared.topics_where(Route::lacks_master);
+        if topics.is_empty() {
+            pause = INTERVAL;
+            continue;
+        }
+        if shared.refresh_routes(topics).await {
+            wakeups.register.notify_one();
+        }
+
+        pause = REFRESH_BACKOFF.after(pause);
+        if !shared.topics_where(has_recent_outage).is_empty() {
+            pause = pause.min(ELECTION_PAUSE_MAX);
+        }
+    }
+}
+
+/// Whether the time for which keys wait is still running, or has only just ended.
+fn has_recent_outage(route: &Route) -> bool {
+    let mut absences = route.shares.values().filter_map(|share| share.absence);
+    absences.any(|absence| absence.since.elapsed() < KEY_WAIT + ELECTION_PAUSE_MAX)
 }
 
 async fn refresh_suspects(shared: &Weak<Shared>, wakeups: &Wakeups) {
@@ -126,14 +165,22 @@ async fn refresh_loop(shared: &Weak<Shared>, wakeups: &Wakeups, mut closed: watc
 }
 
 impl Shared {
+    /// The topics whose cached routes meet a condition.
+    fn topics_where(&self, condition: fn(&Route) -> bool) -> Vec<String> {
+        let mut topics = self.routes.topics();
+        topics.retain(|topic| self.routes.get(topic).is_some_and(|route| condition(&route)));
+        topics
+    }
+
     /// Refreshes the routes of these topics and returns whether any changed. Routes that cannot be fetched are kept.
     async fn refresh_routes(&self, topics: Vec<String>) -> bool {
         let mut changed = false;
         for topic in topics {
-            match self.name_servers.route(&self.remoting, &topic).await {
-                Ok(Some(data)) => {
+            match self.name_servers.route_report(&self.remoting, &topic).await {
+                Ok(Some(report)) => {
+                    let route = self.route_of(&topic, report).await;
                     let before = self.routes.get(&topic);
-                    let now = self.routes.put(&topic, self.route_of(&topic, &data));
+                    let now = self.store_route(&topic, route);
                     changed |= before.is_none_or(|before| !Arc::ptr_eq(&before, &now));
                 }
                 Ok(None) => {}

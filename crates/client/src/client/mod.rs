@@ -5,6 +5,7 @@ mod builder;
 mod heartbeat;
 mod maintenance;
 mod notices;
+mod route_updates;
 mod signing;
 
 use std::borrow::Cow;
@@ -278,16 +279,23 @@ impl Client {
         }
         let (servers, remoting) = (&self.shared.name_servers, &self.shared.remoting);
         let (route, data) = match servers.route_to_send(remoting, topic).await? {
-            Some(data) => (self.shared.route_of(topic, &data), data),
+            Some(report) => {
+                let data = report.data.clone();
+                (Box::pin(self.shared.route_of(topic, report)).await, data)
+            }
             None => match servers.route(remoting, AUTO_CREATE_TOPIC).await? {
                 Some(data) => (self.shared.with_send_addresses(Route::of_default(topic, &data, queue_count_max)), data),
                 None => return Err(self.no_route(topic).await),
             },
         };
         if route.publish.is_empty() {
+            if route.awaits_any() {
+                // A send by key waits for this route to get a master.
+                self.shared.store_route(topic, route);
+            }
             return Err(not_writable(topic, &data));
         }
-        let route = self.shared.routes.put(topic, route);
+        let route = self.shared.store_route(topic, route);
         self.shared.wakeups.register.notify_one();
         Ok(route)
     }
@@ -299,9 +307,11 @@ impl Client {
             return Ok(Some(route));
         }
         let _lookup = self.shared.route_lookup.lock().await;
-        let Some(data) = self.shared.name_servers.route(&self.shared.remoting, topic).await? else { return Ok(None) };
-        let route = self.shared.routes.put(topic, self.shared.route_of(topic, &data));
-        Ok(Some(route))
+        let Some(report) = self.shared.name_servers.route_report(&self.shared.remoting, topic).await? else {
+            return Ok(None);
+        };
+        let route = Box::pin(self.shared.route_of(topic, report)).await;
+        Ok(Some(self.shared.store_route(topic, route)))
     }
 
     /// The cached route.
@@ -350,11 +360,6 @@ fn not_writable(topic: &str, route: &TopicRouteData) -> Error {
 }
 
 impl Shared {
-    /// Builds a route from a name server's response.
-    fn route_of(&self, topic: &str, data: &TopicRouteData) -> Route {
-        self.with_send_addresses(Route::of(topic, data))
-    }
-
     fn with_send_addresses(&self, route: Route) -> Route {
         if self.vip_channel { route.with_vip_addresses() } else { route }
     }

@@ -10,8 +10,8 @@ use raptormq_protocol::attributes::dedup_window_seconds;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
-use raptormq_protocol::hash::jump_hash;
 use raptormq_protocol::header::Header;
+use raptormq_protocol::unstable::key_placement::KeyHash;
 use raptormq_remoting::{CallError, CallbackRequest, NoResponse};
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
@@ -53,7 +53,7 @@ const RATE_LIMIT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a send waits for a master to be elected if the route has none.
 const ELECTION_WAIT: Duration = Duration::from_millis(1500);
 /// How often the cached route is checked during that wait.
-const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const ROUTE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a retry waits to learn whether its topic has a deduplication window.
 const DEDUP_QUERY_WAIT: Duration = Duration::from_secs(1);
@@ -136,10 +136,16 @@ impl Producer {
 
     async fn write_oneway(&self, outgoing: &Outgoing, target: Target, deadline: Instant) -> Result<()> {
         let Shared { client, settings, .. } = &*self.shared;
-        let route = client.publish_route(&outgoing.topic, settings.default_topic_queues).await?;
-        let to = match route.lacks_key_queues {
-            true => self.shared.select_during_outage(&outgoing.topic, &route, target, deadline).await?,
-            false => self.shared.select_queue(&route, target)?,
+        let to = match self.shared.complete_route(&outgoing.topic, &target) {
+            Some(route) => self.shared.select_queue(&route, target)?,
+            None if !target.is_bound() => {
+                let route = client.publish_route(&outgoing.topic, settings.default_topic_queues).await?;
+                self.shared.select_queue(&route, target)?
+            }
+            None => {
+                let mut timing = Timing::start(settings, deadline.saturating_duration_since(Instant::now()));
+                Box::pin(self.shared.wait_for_queue(&outgoing.topic, target, &mut timing)).await?
+            }
         };
         let request = outgoing.request(settings, &to.queue);
         loop {
@@ -189,17 +195,21 @@ impl Shared {
         &self,
         topic: &str,
         target: Target,
-        timing: &Timing,
+        timing: &mut Timing,
     ) -> Result<Arc<PublishQueue>> {
-        let route = self.route(topic, timing).await?;
-        match route.lacks_key_queues {
-            true => self.select_during_outage(topic, &route, target, timing.deadline).await,
-            false => self.select_queue(&route, target),
+        if target.is_bound() {
+            let to = self.wait_for_bound_queue(topic, target, timing).await?;
+            // The wait for a master must not use up the timeout of the attempt.
+            timing.attempt_began = Instant::now();
+            return Ok(to);
         }
+
+        let route = self.route(topic, timing).await?;
+        self.select_queue(&route, target)
     }
 
     /// The route of a topic. If the cached one has no master, waits briefly for an election and then queries a name server.
-    async fn route(&self, topic: &str, timing: &Timing) -> Result<Arc<Route>> {
+    pub(super) async fn route(&self, topic: &str, timing: &Timing) -> Result<Arc<Route>> {
         let Shared { client, settings, .. } = self;
         let is_masterless = |route: Arc<Route>| {
             route.publish.is_empty() && route.subscribe.iter().any(|queue| route.master(&queue.broker_name).is_none())
@@ -236,10 +246,9 @@ impl Shared {
     ) -> usize {
         let count = queues.len();
         match target {
-            // Matches Java's `%` and `abs`, so that a key selects the same queue.
-            Target::Key(hash) => (hash % count as i32).unsigned_abs() as usize,
+            Target::Key(hash) => KeyHash::Remoting.index(hash, count),
             // Proxies and RocketMQ's brokers expect a lite topic in this queue.
-            Target::LiteTopic(hash) => jump_hash(hash, count),
+            Target::LiteTopic(hash) | Target::MessageGroup(hash) => KeyHash::Grpc.index(hash, count),
             Target::Choice(choose) => {
                 choose(&queues.map(|queue| self.client.queue_without_namespace(queue)).collect::<Vec<_>>()) % count
             }

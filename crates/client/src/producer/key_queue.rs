@@ -1,39 +1,137 @@
 //! Keeps a key in its queue while some queues of its topic are unavailable.
 //!
-//! Hashing over the remaining queues would move most keys. That is not acceptable for a compacted topic, where a value
-//! in another queue outlives every later value and tombstone.
+//! Hashing over the remaining queues would move most keys, and break their order. So keys first wait for a new master, by
+//! the [rules](raptormq_protocol::unstable::key_placement) that the proxy follows too. The keys of a topic with an order
+//! configuration never move. Neither do those of a compacted topic, where a value in another queue would outlive every
+//! later value and tombstone.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::attributes::is_compacted;
+use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::collections::DynSort;
+use raptormq_protocol::hash::java_hash;
+use raptormq_protocol::unstable::key_placement::{KEY_WAIT, KeyHash, OutagePhase};
 use tokio::time::Instant;
 
-use super::Shared;
+use super::dispatch::ROUTE_POLL_INTERVAL;
 use super::send::Target;
-use crate::error::Result;
+use super::timing::Timing;
+use super::{Producer, Shared};
+use crate::error::{Error, ErrorKind, Result};
+use crate::key_shares::Share;
 use crate::route::{PublishQueue, Route};
 
 /// How long one broker has to report whether a topic is compacted.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// A send stops waiting for a master this long before its deadline. A later attempt could time out with an unknown result.
+const ATTEMPT_MIN: Duration = Duration::from_millis(250);
+
+impl Producer {
+    /// The queue of a key. Unlike a send, this waits for as long as the key stays in a queue that has no master.
+    pub(crate) async fn queue_of_key(&self, topic: &str, key: &str, hash: KeyHash) -> Result<MessageQueue> {
+        let Shared { client, settings, .. } = &*self.shared;
+        let target = match hash {
+            KeyHash::Remoting => Target::Key(java_hash(key)),
+            KeyHash::Grpc => Target::MessageGroup(java_hash(key)),
+        };
+
+        let timing = Timing::start(settings, KEY_WAIT + settings.timeout);
+        let to = self.shared.wait_for_bound_queue(&client.with_namespace(topic), target, &timing).await?;
+        Ok(client.queue_without_namespace(&to.queue))
+    }
+}
 
 impl Shared {
-    /// Like [`Shared::select_queue`], for a route that [lacks key queues](Route::lacks_key_queues).
-    pub(super) async fn select_during_outage(
+    /// Resolves a [bound](Target::is_bound) target, and waits if its broker group has just lost its master.
+    pub(super) async fn wait_for_bound_queue(
         &self,
         topic: &str,
-        route: &Route,
-        target: Target,
-        deadline: Instant,
+        mut target: Target,
+        timing: &Timing,
     ) -> Result<Arc<PublishQueue>> {
-        let is_by_key = matches!(target, Target::Key(_) | Target::Choice(_));
-        // An order configuration decides only in doubt: that of an ordinary topic may name a broker that was retired.
-        if !(is_by_key && self.is_compacted(topic, route, deadline).await?.unwrap_or(route.is_ordered)) {
-            return self.select_queue(route, target);
+        let mut route = match self.route(topic, timing).await {
+            Ok(route) => route,
+            Err(error) => self.client.known_route(topic).filter(|route| route.awaits_any()).ok_or(error)?,
+        };
+        if let Target::Queue(queue) = target {
+            let route = self.wait_for_master(topic, route, &queue, timing).await?;
+            return self.named(&route, queue);
         }
-        let queues = route.key_queues(topic);
+
+        // The loop repeats when the wait for a broker group has ended without a master.
+        loop {
+            let needs_proxy_order =
+                route.is_ordered && !route.shares.is_empty() && matches!(target, Target::MessageGroup(_));
+            if !route.lacks_key_queues && !route.publish.is_empty() && !needs_proxy_order {
+                return self.select_queue(&route, target);
+            }
+
+            let is_by_key = matches!(target, Target::Key(_) | Target::Choice(_));
+            let is_compacted =
+                is_by_key && self.is_compacted(topic, &route, timing.deadline).await?.unwrap_or(route.is_ordered);
+            let is_pinned = is_compacted || route.is_ordered;
+            let counts_absent_queues =
+                if is_by_key { route.awaits_any() } else { route.shares.values().any(|share| share.absence.is_some()) };
+            if !is_pinned && !counts_absent_queues && !route.publish.is_empty() {
+                return self.select_queue(&route, target);
+            }
+
+            let repeated = copy_of_hashed(&target);
+            let queue = self.place(topic, &route, target, is_compacted)?;
+            let was_awaited = route.awaits(&queue.broker_name);
+            route = self.wait_for_master(topic, route, &queue, timing).await?;
+            if is_available(&route, &queue) {
+                return self.named(&route, queue);
+            }
+
+            self.client.suspect_route(topic);
+            if is_pinned {
+                return route.publish_queue_of_key(&queue).cloned();
+            }
+            match repeated {
+                Some(repeated) if was_awaited => target = repeated,
+                _ => return Err(no_master(topic, &queue)),
+            }
+        }
+    }
+
+    /// Selects a queue among the available queues and those that still have keys.
+    fn place(&self, topic: &str, route: &Route, target: Target, is_compacted: bool) -> Result<MessageQueue> {
+        let queues = match target {
+            _ if is_compacted => route.key_queues(topic),
+            Target::MessageGroup(_) if route.is_ordered => configured_queues_of_proxy(topic, route),
+            _ if route.is_ordered => configured_queues(topic, route),
+            Target::LiteTopic(hash) | Target::MessageGroup(hash) => queues_for_grpc_hash(topic, route, hash),
+            _ => undiverted_queues(topic, route),
+        };
+        if queues.is_empty() {
+            return Err(Error::new(ErrorKind::NoRoute, format!("topic {topic} has no writable master")));
+        }
+
         let index = self.index_among(queues.iter(), target);
-        route.publish_queue_of_key(&queues[index]).cloned().inspect_err(|_| self.client.suspect_route(topic))
+        Ok(queues[index].clone())
+    }
+
+    /// Returns the first route in which the keys of the queue's broker group do not wait. The client's background task
+    /// refreshes the route in the meantime.
+    async fn wait_for_master(
+        &self,
+        topic: &str,
+        mut route: Arc<Route>,
+        queue: &MessageQueue,
+        timing: &Timing,
+    ) -> Result<Arc<Route>> {
+        while route.awaits(&queue.broker_name) {
+            if Instant::now() + ATTEMPT_MIN >= timing.deadline || self.client.is_closed() {
+                return Err(no_master(topic, queue));
+            }
+
+            tokio::time::sleep(ROUTE_POLL_INTERVAL).await;
+            route = self.client.known_route(topic).unwrap_or(route);
+        }
+        Ok(route)
     }
 
     /// Queries the writable brokers in turn. `None` if they do not reveal it. Fails if none responds.
@@ -50,4 +148,73 @@ impl Shared {
         }
         result
     }
+}
+
+/// A copy of a target that selects by a hash. An application's function can be called only once.
+fn copy_of_hashed(target: &Target) -> Option<Target> {
+    match *target {
+        Target::Key(hash) => Some(Target::Key(hash)),
+        Target::LiteTopic(hash) => Some(Target::LiteTopic(hash)),
+        Target::MessageGroup(hash) => Some(Target::MessageGroup(hash)),
+        Target::RoundRobin | Target::Queue(_) | Target::Choice(_) => None,
+    }
+}
+
+fn is_available(route: &Route, queue: &MessageQueue) -> bool {
+    let share = route.shares.get(&queue.broker_name);
+    share.is_some_and(|share| share.absence.is_none() && queue.queue_id < share.queue_count)
+        || route.publish.iter().any(|to| to.queue == *queue)
+}
+
+/// The queues of the order configuration. That configuration can still list a broker from which the topic was deleted.
+fn configured_queues(topic: &str, route: &Route) -> Vec<MessageQueue> {
+    let mut queues = route.key_queues(topic);
+    queues.retain(|queue| !route.running_without_topic.contains(&queue.broker_name));
+    queues
+}
+
+/// The proxy sorts the brokers by name, and takes only the missing brokers from an order configuration.
+fn configured_queues_of_proxy(topic: &str, route: &Route) -> Vec<MessageQueue> {
+    let mut queues = configured_queues(topic, route);
+    queues.retain(|queue| !route.shares.contains_key(&queue.broker_name));
+    queues.extend(queues_of_shares(topic, route));
+    queues.dyn_sort();
+    queues
+}
+
+/// As in the proxy, a key is hashed over fewer queues only if its own broker group is diverted.
+fn queues_for_grpc_hash(topic: &str, route: &Route, hash: i32) -> Vec<MessageQueue> {
+    let all = queues_of_shares(topic, route);
+    if all.is_empty() || is_diverted(route, &all[KeyHash::Grpc.index(hash, all.len())]) {
+        return undiverted_queues(topic, route);
+    }
+    all
+}
+
+/// The queues that accept messages, and those whose keys wait for a master.
+fn undiverted_queues(topic: &str, route: &Route) -> Vec<MessageQueue> {
+    let mut queues = queues_of_shares(topic, route);
+    queues.retain(|queue| !is_diverted(route, queue));
+    queues
+}
+
+fn is_diverted(route: &Route, queue: &MessageQueue) -> bool {
+    route.shares.get(&queue.broker_name).and_then(Share::phase).is_some_and(|phase| phase != OutagePhase::Waiting)
+}
+
+fn queues_of_shares(topic: &str, route: &Route) -> Vec<MessageQueue> {
+    let mut queues = Vec::new();
+    for (name, share) in &route.shares {
+        for queue_id in 0..share.queue_count {
+            queues.push(MessageQueue { topic: topic.to_owned(), broker_name: name.clone(), queue_id });
+        }
+    }
+    queues
+}
+
+fn no_master(topic: &str, queue: &MessageQueue) -> Error {
+    let MessageQueue { broker_name, queue_id, .. } = queue;
+    let text =
+        format!("the message belongs in queue {queue_id} of topic {topic} on {broker_name}, which has no master");
+    Error::new(ErrorKind::NoRoute, text).with_advice("send it again; an election or a restart may be in progress")
 }

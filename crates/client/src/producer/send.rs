@@ -43,6 +43,8 @@ pub(super) enum Target {
     Key(i32),
     /// By the hash of a lite topic's name.
     LiteTopic(i32),
+    /// By the hash of a message group, over the queues in the proxy's order.
+    MessageGroup(i32),
     /// By a function of the application.
     Choice(Box<Choose>),
 }
@@ -105,6 +107,9 @@ impl<'a> Send<'a> {
     ///
     /// A key maps to the same queue as long as the topic's queues do not change, and to the same queue as with Java's
     /// `SelectMessageQueueByHash`. To preserve the order, the send is not retried.
+    ///
+    /// If the key's broker group loses its master, the key stays in its queue for 10 s. A send waits for the new master
+    /// within its timeout, or fails. After those 10 s, keys are hashed over the remaining queues.
     ///
     /// If the topic is compacted or has an order configuration, a key never moves: while its queue is unavailable, the
     /// send fails with [`ErrorKind::NoRoute`](crate::ErrorKind::NoRoute). The proxy hashes message groups differently.
