@@ -9,8 +9,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use raptormq_client::{Ack, Client, Error, ErrorKind, Message, MessageQueue, Producer, SendReceipt};
+use raptormq_client::unstable::ordering::{KeyHash, OrderingKey};
+use raptormq_client::{Ack, Client, Error, ErrorKind, Message, MessageQueue, Producer, SendReceipt, SendStatus};
+use raptormq_config::backoff::Backoff;
+use raptormq_protocol::code::ResponseCode;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::account::{self, AccountOption};
 use super::cluster::{self, TopicName};
@@ -22,6 +26,10 @@ use crate::argv::Invocation;
 const IN_FLIGHT_MAX: usize = 512;
 /// Maximum number of lines to read ahead.
 const LINES_MAX: usize = 1024;
+/// The pause before a message that exceeded a rate limit is sent again.
+const RATE_LIMIT_BACKOFF: Backoff = Backoff { min: Duration::from_millis(5), max: Duration::from_secs(1) };
+/// How long messages are sent again while the brokers accept none.
+const RATE_LIMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends messages from the command line, from files, or from the lines of files or stdin.
 #[derive(clap::Parser)]
@@ -58,6 +66,9 @@ struct Options {
     /// Send all messages to the queue that this key hashes to
     #[arg(short, long, value_name = "KEY")]
     ordering_key: Option<String>,
+    /// Hash the ordering key as the producers of this protocol do [default: remoting]
+    #[arg(long, value_name = "PROTOCOL", requires = "ordering_key")]
+    hash: Option<Protocol>,
     /// Number of times to send each body or file
     #[arg(short, long, default_value_t = 1)]
     count: u64,
@@ -72,9 +83,25 @@ struct Options {
     /// Write message traces to RMQ_SYS_TRACE_TOPIC
     #[arg(long)]
     trace: bool,
-    /// Print only errors
+    /// Print only errors and warnings
     #[arg(short, long)]
     quiet: bool,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Protocol {
+    Remoting,
+    Grpc,
+}
+
+impl Options {
+    fn ordering(&self) -> Option<OrderingKey<'_>> {
+        let hash = self.hash.map(|protocol| match protocol {
+            Protocol::Remoting => KeyHash::Remoting,
+            Protocol::Grpc => KeyHash::Grpc,
+        });
+        Some(OrderingKey { key: self.ordering_key.as_deref()?, hash })
+    }
 }
 
 fn seconds(text: &str) -> Result<Duration, String> {
@@ -121,33 +148,36 @@ async fn send_all(
     mut bodies: mpsc::Receiver<std::io::Result<Bytes>>,
     name: &TopicName,
 ) -> anyhow::Result<u64> {
-    // All messages have the same key.
-    let key_queue = client.admin().key_queue(&message(options, Bytes::new()), options.ordering_key.as_deref()).await?;
-    let queue = key_queue.as_ref().map(|found| &found.queue);
+    let queue = compacted_queue(client, options).await?;
+    let has_warned = queue.is_none() && warn_of_other_queue(client, options).await;
+
     let producer = client.producer(&options.group).accept_weak_ack();
     let producer = if options.trace { producer.trace() } else { producer };
     let producer = producer.start().await?;
+    let mut sender = Sender { producer: &producer, options, queue, window: IN_FLIGHT_MAX, limited_since: None };
+
     let bar = progress_bar(options);
-    let mut outcome = Outcome { printer: Printer::start()?, options, name, bar, sent: 0, failed: 0 };
-    let mut acks: VecDeque<Ack> = VecDeque::new();
+    let mut outcome = Outcome { printer: Printer::start()?, options, name, bar, sent: 0, unconfirmed: 0, failed: 0 };
+    let mut acks: VecDeque<(Ack, Bytes)> = VecDeque::new();
     let mut more = true;
     while more || !acks.is_empty() {
-        let wanted = more && acks.len() < IN_FLIGHT_MAX;
+        let wanted = more && acks.len() < sender.in_flight_max();
         let first_ack = async {
             match acks.front_mut() {
-                Some(ack) => ack.await,
+                Some((ack, _)) => ack.await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
             biased;
             receipt = first_ack => {
-                acks.pop_front();
-                outcome.record(receipt);
+                if let Some((_, body)) = acks.pop_front() {
+                    outcome.record(sender.repeat_while_limited(body, receipt).await);
+                }
             }
             body = bodies.recv(), if wanted => match body {
-                Some(body) => match begin(&producer, options, queue, body?).await {
-                    Ok(ack) => acks.push_back(ack),
+                Some(body) => match sender.begin(body?).await {
+                    Ok(begun) => acks.push_back(begun),
                     Err(error) => {
                         // A missing topic or route would fail every remaining message too.
                         more = !matches!(error.kind(), ErrorKind::TopicNotExist | ErrorKind::NoRoute);
@@ -159,22 +189,102 @@ async fn send_all(
         }
     }
     outcome.bar.finish_and_clear();
+    if !has_warned && sender.queue.is_none() && outcome.sent > 0 {
+        // The wait for a master may have ended in the meantime, which moves the key.
+        warn_of_other_queue(client, options).await;
+    }
+    if outcome.unconfirmed > 1 {
+        eprintln!(
+            "warning: {} of {} stored messages had a status other than SEND_OK",
+            outcome.unconfirmed, outcome.sent
+        );
+    }
     producer.shutdown().await;
     Ok(outcome.failed)
 }
 
-async fn begin(
-    producer: &Producer,
-    options: &Options,
-    queue: Option<&MessageQueue>,
-    body: Bytes,
-) -> raptormq_client::Result<Ack> {
-    let send = producer.send(message(options, body));
-    match (queue, &options.ordering_key) {
-        (Some(queue), _) => send.to_queue(queue.clone()).enqueue().await,
-        (None, Some(key)) => send.ordering_key(key).enqueue().await,
-        (None, None) => send.enqueue().await,
+/// Warns if the topic's producers may put the ordering key into another queue. Returns whether a warning was printed.
+async fn warn_of_other_queue(client: &Client, options: &Options) -> bool {
+    let Some(ordering) = options.ordering() else { return false };
+    let Some(warning) = ordering.warning(client, &options.topic, "--hash").await else { return false };
+
+    eprintln!("warning: {warning}");
+    true
+}
+
+/// The queue to which the messages must go because their topic is compacted. All messages have the same key.
+async fn compacted_queue(client: &Client, options: &Options) -> raptormq_client::Result<Option<MessageQueue>> {
+    let sample = message(options, Bytes::new());
+    let Some(found) = client.admin().key_queue(&sample, options.ordering_key.as_deref()).await? else {
+        return Ok(None);
+    };
+    if options.ordering().is_some_and(|ordering| ordering.overrides(&found)) {
+        return Ok(None);
     }
+
+    Ok(Some(found.queue))
+}
+
+/// Starts sends, and slows them down to a broker's rate limit.
+struct Sender<'a> {
+    producer: &'a Producer,
+    options: &'a Options,
+    /// See [`compacted_queue`].
+    queue: Option<MessageQueue>,
+    /// How many unordered messages may be in flight. A rate limit resets the number, and each other result raises it.
+    window: usize,
+    /// Since when every send has exceeded a rate limit.
+    limited_since: Option<Instant>,
+}
+
+impl Sender<'_> {
+    fn in_flight_max(&self) -> usize {
+        // Later messages would overtake a message that has to be sent again.
+        let is_ordered = self.queue.is_some() || self.options.ordering_key.is_some();
+        if is_ordered { 1 } else { self.window }
+    }
+
+    /// Starts a send. Returns the body too, because the message may have to be sent again.
+    async fn begin(&self, body: Bytes) -> raptormq_client::Result<(Ack, Bytes)> {
+        let message = message(self.options, body.clone());
+        let ack = match (self.options.ordering(), self.queue.clone()) {
+            (Some(ordering), queue) => ordering.enqueue(self.producer, message, queue).await?,
+            (None, Some(queue)) => self.producer.send(message).to_queue(queue).enqueue().await?,
+            (None, None) => self.producer.send(message).enqueue().await?,
+        };
+        Ok((ack, body))
+    }
+
+    /// Sends a message again for as long as a rate limit rejects it, and returns the last result.
+    async fn repeat_while_limited(
+        &mut self,
+        body: Bytes,
+        mut result: raptormq_client::Result<SendReceipt>,
+    ) -> raptormq_client::Result<SendReceipt> {
+        let mut pause = RATE_LIMIT_BACKOFF.min;
+        while result.as_ref().is_err_and(is_rate_limited) {
+            if self.limited_since.get_or_insert_with(Instant::now).elapsed() >= RATE_LIMIT_TIMEOUT {
+                // The remaining messages should fail quickly too.
+                self.window = IN_FLIGHT_MAX;
+                return result;
+            }
+
+            self.window = 1;
+            tokio::time::sleep(pause).await;
+            pause = RATE_LIMIT_BACKOFF.after(pause);
+            let (ack, _) = self.begin(body.clone()).await?;
+            result = ack.await;
+        }
+
+        self.limited_since = None;
+        self.window = IN_FLIGHT_MAX.min(self.window + 1);
+        result
+    }
+}
+
+/// Whether a rate limit has rejected the message, and no earlier attempt can have stored it.
+fn is_rate_limited(error: &Error) -> bool {
+    error.code() == Some(ResponseCode::FLOW_CONTROL) && !error.outcome_unknown()
 }
 
 /// Returns a progress bar that is visible only if stderr is a terminal and stdout is redirected.
@@ -214,6 +324,8 @@ struct Outcome<'a> {
     name: &'a TopicName,
     bar: ProgressBar,
     sent: u64,
+    /// How many of the sent messages were not flushed or replicated as the broker is configured to.
+    unconfirmed: u64,
     failed: u64,
 }
 
@@ -223,6 +335,9 @@ impl Outcome<'_> {
         match receipt {
             Ok(receipt) => {
                 self.sent += 1;
+                if receipt.status != SendStatus::SendOk {
+                    self.record_unconfirmed(&receipt);
+                }
                 if self.sent == 1 && *self.name != TopicName::Known && !self.options.quiet {
                     eprintln!("topic {} did not exist{}; it has been created", self.options.topic, self.name.guess());
                 }
@@ -234,6 +349,18 @@ impl Outcome<'_> {
                 self.failed += 1;
                 eprintln!("{}{}", account::describe(&error), self.name.guess());
             }
+        }
+    }
+
+    /// Such a send does not count as failed, because a script that repeats failed sends would store the message twice.
+    fn record_unconfirmed(&mut self, receipt: &SendReceipt) {
+        self.unconfirmed += 1;
+        if self.unconfirmed == 1 {
+            eprintln!(
+                "warning: {} has stored message {} with the status {}, so a crash of that broker can lose the \
+                 message; check the broker's slaves and disk",
+                receipt.queue.broker_name, receipt.message_id, receipt.status
+            );
         }
     }
 }

@@ -29,6 +29,7 @@ mod replicas;
 mod retire;
 mod roles;
 mod scripts;
+mod send;
 mod signals;
 mod stalls;
 mod standalone;

@@ -1,0 +1,60 @@
+//! `raptormq send` with ordering keys, rate limits and a missing slave.
+
+use raptormq_testkit::process::Exit;
+use raptormq_testkit::until_blocking;
+
+use crate::common::{run, standalone_with};
+
+/// Starts a broker with this configuration, and gives the test a function that runs a command line against the broker.
+fn with_broker(config: &str, test: impl FnOnce(&dyn Fn(&str) -> Exit)) {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::write(home.path().join("broker.conf"), config).unwrap();
+    let (_server, namesrv) = standalone_with(home.path(), &["-c", "broker.conf"]);
+
+    test(&|line| {
+        let words: Vec<&str> = line.split(' ').chain(["-n", namesrv.as_str()]).collect();
+        run(home.path(), &words)
+    });
+}
+
+#[test]
+fn the_hash_of_an_ordering_key_can_be_chosen_and_a_doubtful_default_is_reported() {
+    with_broker("", |tool| {
+        for (topic, kind) in [("Fifo", "FIFO"), ("Plain", "NORMAL")] {
+            tool(&format!("admin updateTopic -c DefaultCluster -t {topic} -r 8 -w 8 -a +message.type={kind}"));
+            until_blocking("the route", || tool(&format!("admin topicRoute -t {topic}")).status == Some(0));
+        }
+
+        // Among 8 queues, Java's remoting client puts the key "a" into queue 1, and RocketMQ's proxy into queue 0.
+        for (line, queue_id, warns) in [
+            ("send Fifo x -o a", 1, true),
+            ("send Fifo x -o a --hash remoting", 1, false),
+            ("send Fifo x -o a --hash grpc", 0, false),
+            ("send Plain x -o a", 1, false),
+        ] {
+            let sent = tool(line);
+            assert!(sent.stdout.contains(&format!("queueId={queue_id}]")), "{line}: {sent:?}");
+            assert_eq!(sent.stderr.contains("--hash"), warns, "{line}: {sent:?}");
+        }
+        assert!(tool("send Fifo x --hash grpc").stderr.contains("--ordering-key"));
+    });
+}
+
+#[test]
+fn sends_slow_down_to_a_rate_limit() {
+    with_broker("topicRateLimits=T:sendMessages=100\nrateLimitBurstMillis=100\n", |tool| {
+        for line in ["send T x -c 150", "send T x -c 150 -o key"] {
+            let sent = tool(line);
+            assert_eq!((sent.status, sent.stdout.lines().count()), (Some(0), 150), "{}", sent.stderr);
+        }
+    });
+}
+
+#[test]
+fn a_message_that_no_slave_has_is_reported_even_with_quiet() {
+    with_broker("brokerRole=SYNC_MASTER\n", |tool| {
+        let sent = tool("send T x -c 3 --quiet");
+        assert_eq!((sent.status, sent.stdout.as_str()), (Some(0), ""), "{sent:?}");
+        assert!(sent.stderr.contains("SLAVE_NOT_AVAILABLE") && sent.stderr.contains("3 of 3"), "{sent:?}");
+    });
+}
