@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
+use raptormq_client::unstable::ordering::{KeyHash, OrderingKey};
 use raptormq_client::{Message, TransactionState};
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +36,8 @@ pub(super) struct SendRequest {
     delay_level: Option<Integer<0, 1000>>,
     deliver_at: Option<Natural>,
     order_key: Option<String>,
+    /// Hashes `orderKey` as the producers of this protocol do. Defaults to `remoting`.
+    order_hash: Option<OrderHash>,
     /// Sends the message in a transaction with this outcome.
     transaction: Option<TransactionOutcome>,
     priority: Option<Integer<0, { u16::MAX as i64 }>>,
@@ -43,6 +46,14 @@ pub(super) struct SendRequest {
     /// Whether to write a message trace.
     #[serde(default)]
     trace: Flag,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+enum OrderHash {
+    Remoting,
+    Grpc,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -59,6 +70,8 @@ pub(super) struct SendResult {
     rows: Vec<SentMessage>,
     /// Why the remaining copies were not sent.
     error: Option<String>,
+    /// Why the messages may overtake other messages with their `orderKey`.
+    warning: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -92,6 +105,15 @@ pub(super) async fn send(call: &Call, request: SendRequest) -> Result<Partial<Se
             "a message can have only one of delayLevel, deliverAt, orderKey, transaction, priority and liteTopic",
         ));
     }
+    if request.order_hash.is_some() && order_key.is_none() {
+        return Err(Code::Invalid.because("orderHash has no effect without orderKey; set both or neither"));
+    }
+
+    let hash = request.order_hash.map(|hash| match hash {
+        OrderHash::Remoting => KeyHash::Remoting,
+        OrderHash::Grpc => KeyHash::Grpc,
+    });
+    let ordering = order_key.as_deref().map(|key| OrderingKey { key, hash });
     if let Some(Integer(level)) = level {
         message = message.delay_level(level as u32);
     }
@@ -111,11 +133,11 @@ pub(super) async fn send(call: &Call, request: SendRequest) -> Result<Partial<Se
     let copies = request.copies.map_or(1, |copies| copies.0 as usize);
     // The topic must exist: a broker might create it automatically, and only admins may create topics.
     call.cluster.brokers_of(&topic).await?;
-    let queue = messages::send::key_queue(&call.cluster, &message, order_key.as_deref()).await?;
+    let queue = messages::send::key_queue(&call.cluster, &message, ordering).await?;
     let sender = Sender::start(call, SendOptions { is_traced: request.trace.0, transaction }).await?;
     let (mut rows, mut failure) = (Vec::new(), None);
     while rows.len() < copies && failure.is_none() {
-        match sender.send(message.clone(), queue.clone(), order_key.as_deref()).await {
+        match sender.send(message.clone(), queue.clone(), ordering).await {
             Ok(sent) => rows.push(SentMessage {
                 topic: topic.clone(),
                 broker: sent.queue.broker_name,
@@ -127,12 +149,16 @@ pub(super) async fn send(call: &Call, request: SendRequest) -> Result<Partial<Se
             Err(error) => failure = Some(error),
         }
     }
+    let warning = match ordering {
+        Some(key) if queue.is_none() => sender.order_warning(&topic, key).await,
+        _ => None,
+    };
     sender.close();
     let failure = match failure {
         Some(failure) if rows.is_empty() => return Err(failure),
         failure => failure.map(|failure| failure.message),
     };
-    Ok(Partial { body: SendResult { rows, error: failure.clone() }, failure })
+    Ok(Partial { body: SendResult { rows, error: failure.clone(), warning }, failure })
 }
 
 #[derive(Deserialize)]

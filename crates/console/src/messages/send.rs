@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raptormq_client::unstable::ordering::OrderingKey;
 use raptormq_client::{
     Client, Message, MessageExt, MessageQueue, Producer, SendReceipt, TransactionProducer, TransactionState,
 };
@@ -59,11 +60,11 @@ impl Sender {
         &self,
         message: Message,
         queue: Option<MessageQueue>,
-        order_key: Option<&str>,
+        order_key: Option<OrderingKey<'_>>,
     ) -> Result<SendReceipt> {
         Ok(match (&self.kind, queue, order_key) {
-            (Kind::Plain(producer), Some(queue), _) => producer.send(message).to_queue(queue).await?,
-            (Kind::Plain(producer), None, Some(key)) => producer.send(message).ordering_key(key).await?,
+            (Kind::Plain(producer), Some(queue), None) => producer.send(message).to_queue(queue).await?,
+            (Kind::Plain(producer), queue, Some(key)) => key.enqueue(producer, message, queue).await?.await?,
             (Kind::Plain(producer), None, None) => producer.send(message).await?,
             (Kind::Transactional(producer, end), queue, _) => {
                 let transaction = producer.begin_in(message, queue).await?;
@@ -76,6 +77,11 @@ impl Sender {
                 receipt
             }
         })
+    }
+
+    /// A warning if the topic's producers may put the key into another queue.
+    pub(crate) async fn order_warning(&self, topic: &str, key: OrderingKey<'_>) -> Option<String> {
+        key.warning(&self.client, topic, "the key's hash (orderHash)").await
     }
 
     /// Flushes the traces and unregisters in the background.
@@ -94,9 +100,11 @@ impl Sender {
 pub(crate) async fn key_queue(
     cluster: &Arc<Cluster>,
     message: &Message,
-    order_key: Option<&str>,
+    order_key: Option<OrderingKey<'_>>,
 ) -> Result<Option<MessageQueue>> {
-    let Some(found) = cluster.admin.key_queue(message, order_key).await? else { return Ok(None) };
+    let Some(found) = cluster.admin.key_queue(message, order_key.map(|order| order.key)).await? else {
+        return Ok(None);
+    };
     if !found.has_key {
         // A broker that is down has left the route, and only the surveys remember it.
         let route = cluster.brokers_of(message.topic()).await?;
@@ -107,6 +115,10 @@ pub(crate) async fn key_queue(
             )));
         }
     }
+    if order_key.is_some_and(|order| order.overrides(&found)) {
+        return Ok(None);
+    }
+
     Ok(Some(found.queue))
 }
 

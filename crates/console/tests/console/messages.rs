@@ -217,3 +217,18 @@ async fn a_message_is_sent_in_each_delivery_mode() {
     assert_eq!(column(&sent["rows"], "queueId"), vec![sent["rows"][0]["queueId"].clone(); 4]);
     assert_eq!(caller.post("message/send", json!({ "topic": "Typo", "body": "x" })).await["error"]["code"], "notFound");
 }
+
+#[tokio::test]
+async fn an_order_key_is_hashed_as_the_chosen_protocol_does() {
+    let (_cluster, _site, caller) = with_topic().await;
+    let topic = json!({ "topic": "F", "readQueues": 8, "writeQueues": 8, "perm": 6, "messageType": "FIFO" });
+    caller.done("topic/save", topic).await;
+    caller.until("topic?topic=F", |detail| detail["queues"].is_array()).await;
+
+    for (hash, queue_id) in [(None, 1), (Some("remoting"), 1), (Some("grpc"), 0)] {
+        let request = json!({ "topic": "F", "body": "x", "orderKey": "a", "orderHash": hash });
+        let sent = caller.done("message/send", request).await;
+        assert_eq!(sent["rows"][0]["queueId"], queue_id, "{sent}");
+        assert_eq!(sent["warning"].is_string(), hash.is_none(), "{sent}");
+    }
+}

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use raptormq_client::state::GroupState;
+use raptormq_client::unstable::ordering::OrderingKey;
 use raptormq_client::{ErrorKind, Message, MessageExt, MessageQueue, ResponseCode};
 use raptormq_protocol::body::CMResult;
 use raptormq_protocol::heartbeat::ConsumeType;
@@ -270,6 +271,7 @@ impl<'c> Resender<'c> {
             none => none.insert(Sender::start(self.call, SendOptions::default()).await?),
         };
         let order_key = stored.property(name::SHARDING_KEY).filter(|_| !copy.topic().starts_with(names::RETRY_PREFIX));
+        let order_key = order_key.map(|key| OrderingKey { key, hash: None });
         let queue = match super::send::key_queue(&self.call.cluster, &copy, order_key).await? {
             None if order_key.is_some() => original_queue(self.call, stored, copy.topic()).await?,
             queue => queue,

@@ -17,7 +17,9 @@ import { locationLabel, locationOf } from "./location";
 export { ResendMessages } from "./resend";
 
 const DELIVERIES = ["now", "ordered", "level", "at", "commit", "rollback", "priority", "lite"] as const;
+const ORDER_HASHES = ["unknown", "grpc", "remoting"] as const;
 const USUAL_DELIVERY: Partial<Record<Topic["type"], (typeof DELIVERIES)[number]>> = {
+  FIFO: "ordered",
   PRIORITY: "priority",
   LITE: "lite",
 };
@@ -57,6 +59,7 @@ export function SendMessage({
 }) {
   const { fields, content } = useContent(like);
   const [delivery, setDelivery] = useState(USUAL_DELIVERY[type] ?? "now");
+  const [orderHash, setOrderHash] = useState<(typeof ORDER_HASHES)[number]>("unknown");
   const [{ orderKey, delayLevel, deliverAt, priority, liteTopic, ...form }, bind] = useForm({
     topic,
     copies: 1,
@@ -70,7 +73,7 @@ export function SendMessage({
   const how = (
     {
       now: {},
-      ordered: { orderKey },
+      ordered: { orderKey, orderHash: orderHash === "unknown" ? null : orderHash },
       level: { delayLevel },
       at: { deliverAt },
       commit: { transaction: "commit" },
@@ -93,8 +96,9 @@ export function SendMessage({
           ? [mqadmin("sendMessage", { t: form.topic, p: content.body, c: content.tag, k: content.keys, m: form.trace })]
           : []
       }
-      outcomes={({ rows, error }) => [
+      outcomes={({ rows, error, warning }) => [
         ...(error ? [{ target: form.topic, ok: false, detail: error }] : []),
+        ...(warning ? [{ target: form.topic, ok: true, detail: warning }] : []),
         ...rows.map((row) => ({
           target: row.id,
           href: href("message", row.id, { topic: form.topic }),
@@ -114,6 +118,16 @@ export function SendMessage({
           onChange={setDelivery}
         />
         {delivery === "ordered" && <Text label="orderKey" required {...bind("orderKey")} />}
+        {delivery === "ordered" && (
+          <Select
+            label="orderHash"
+            hint="orderHash.hint"
+            options={ORDER_HASHES}
+            name={(name) => t(`orderHash.${name}`)}
+            value={orderHash}
+            onChange={setOrderHash}
+          />
+        )}
         {delivery === "level" && <Integer label="delayLevel" hint="delayLevel.hint" min={1} {...bind("delayLevel")} />}
         {delivery === "at" && <Moment label="time" required {...bind("deliverAt")} />}
         {delivery === "priority" && <Integer label="priority" {...bind("priority")} />}
