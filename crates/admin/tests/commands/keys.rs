@@ -1,6 +1,8 @@
 //! What keeps a key in its queue: queue counts that survive an update, the commands that send, and the Rust client.
 
-use raptormq_client::{Client, ErrorKind, Message};
+use std::time::Duration;
+
+use raptormq_client::{Client, ErrorKind, Message, Producer};
 use raptormq_protocol::hash::{java_hash, jump_hash};
 use raptormq_testkit::{Cluster, TIMEOUT, until};
 
@@ -91,16 +93,18 @@ async fn the_rust_client_fails_rather_than_move_a_key() {
         &format!("-t Ordered {COMPACTED}"),
         "-t Ordered -o true",
         "-t Plain",
-        "-t Stale -o true",
+        "-t Strict -o true",
     ] {
         ok(&cluster, &format!("updateTopic -c DefaultCluster -r 1 -w 1 {options}")).await;
     }
+    // updateTopic lists the brokers of an ordinary topic in the order of a Java map.
+    ok(&cluster, "updateOrderConf -m put -t Strict -v broker-a:1;broker-b:1").await;
     let start = async || {
         let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
         client.producer("writers").timeout(TIMEOUT).start().await.unwrap()
     };
     // The key "b" hashes to broker-a, and "a" to broker-b.
-    let broker_of = async |producer: &raptormq_client::Producer, topic, key| {
+    let broker_of = async |producer: &Producer, topic, key| {
         let sent = producer.send(Message::new(topic, "value").key(key)).ordering_key(key).await;
         sent.map(|receipt| receipt.queue.broker_name).map_err(|error| error.kind())
     };
@@ -123,8 +127,8 @@ async fn the_rust_client_fails_rather_than_move_a_key() {
     })
     .await;
     let fresh = start().await;
-    assert_eq!(broker_of(&fresh, "Stale", "a").await.unwrap(), "broker-a");
-    for (producer, topic) in [(&running, "Table"), (&fresh, "Table"), (&fresh, "Ordered")] {
+    assert_eq!(broker_of(&fresh, "Plain", "a").await.unwrap(), "broker-a");
+    for (producer, topic) in [(&running, "Table"), (&fresh, "Table"), (&fresh, "Ordered"), (&fresh, "Strict")] {
         assert_eq!(broker_of(producer, topic, "a").await, Err(ErrorKind::NoRoute));
         assert_eq!(broker_of(producer, topic, "b").await.unwrap(), "broker-a");
     }
@@ -226,4 +230,46 @@ async fn an_account_needs_no_permission_for_preliminary_queries() {
         call_as("root-user", &format!("createAcl -c DefaultCluster -s User:app-user -r {permission} -d Allow")).await;
         assert!(call_as("app-user", &format!("{line} -b {}", cluster.broker_addr())).await.contains("success"));
     }
+}
+
+/// A producer that knows nothing about the cluster's past, like that of a tool.
+async fn new_producer(cluster: &Cluster) -> Producer {
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    client.producer("writers").timeout(TIMEOUT).start().await.unwrap()
+}
+
+/// Sends the key "a", which belongs on broker-b if the topic T has one queue on each of two brokers.
+async fn send_key(producer: &Producer, timeout: Duration) -> Result<String, ErrorKind> {
+    let sent = producer.send(Message::new("T", "x")).ordering_key("a").timeout(timeout).await;
+    sent.map(|receipt| receipt.queue.broker_name).map_err(|error| error.kind())
+}
+
+async fn wait_for_queues(cluster: &Cluster, count: usize) {
+    let admin = Client::connect(cluster.namesrv_addr()).await.unwrap().admin();
+    until("the route", async || admin.topic_route("T").await.is_ok_and(|route| route.queue_datas.len() == count)).await;
+}
+
+#[tokio::test]
+async fn a_producer_that_starts_during_an_outage_keeps_a_key_in_its_queue() {
+    let (cluster, mut second) = two_brokers().await;
+    ok(&cluster, "updateTopic -c DefaultCluster -t T -r 1 -w 1").await;
+    wait_for_queues(&cluster, 2).await;
+    second.stop_broker().await;
+    wait_for_queues(&cluster, 1).await;
+
+    let producer = new_producer(&cluster).await;
+    assert!(send_key(&producer, Duration::from_millis(500)).await.is_err());
+
+    second.restart_broker().await.unwrap();
+    assert_eq!(send_key(&producer, TIMEOUT).await.unwrap(), "broker-b");
+}
+
+#[tokio::test]
+async fn no_key_waits_for_a_running_broker_that_only_an_order_configuration_lists() {
+    let (cluster, _second) = two_brokers().await;
+    ok(&cluster, &format!("updateTopic -b {} -t T -r 1 -w 1", cluster.broker_addr())).await;
+    ok(&cluster, "updateOrderConf -m put -t T -v broker-a:1;broker-b:1").await;
+    wait_for_queues(&cluster, 1).await;
+
+    assert_eq!(send_key(&new_producer(&cluster).await, TIMEOUT).await.unwrap(), "broker-a");
 }

@@ -78,3 +78,22 @@ async fn without_a_master_offsets_go_to_a_slave() {
     consumer.commit_offsets([(queue("T", 0), 1)]).await.unwrap();
     assert_eq!(consumer.committed(&queue("T", 0)).await.unwrap(), Some(1));
 }
+
+#[tokio::test]
+async fn a_commit_that_a_crash_has_lost_is_repeated_even_for_a_paused_queue() {
+    let cluster = Cluster::start(1).with_topics(&["T"]);
+    cluster.put("T", 0, &["a", "b"]);
+    let consumer = polled(&cluster).await.commit_interval(Duration::from_millis(100)).start().await.unwrap();
+    assert_eq!(poll(&consumer).await, 2);
+    consumer.commit().await.unwrap();
+    consumer.pause(&[queue("T", 0)]);
+
+    // The first crash ends the pull that was in flight. During the second crash, the queue has no pull that could fail.
+    for _ in 0..2 {
+        until("a heartbeat", async || cluster.state.lock().members.contains_key("g")).await;
+        let members = cluster.state.lock().members.remove("g").unwrap();
+        cluster.state.lock().offsets.clear();
+        members.values().for_each(|connection| connection.close("the broker has crashed"));
+        until("the repeated commit", async || offset(&cluster, 0) == Some(2)).await;
+    }
+}

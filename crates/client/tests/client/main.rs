@@ -4,6 +4,7 @@
 mod batching;
 mod commits;
 mod consumer;
+mod elections;
 mod limits;
 mod outages;
 mod producer;
