@@ -13,7 +13,9 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.IntStream;
 
 import org.apache.rocketmq.client.apis.ClientConfiguration;
+import org.apache.rocketmq.client.apis.ClientConfigurationBuilder;
 import org.apache.rocketmq.client.apis.ClientException;
+import org.apache.rocketmq.client.apis.StaticSessionCredentialsProvider;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.MessageView;
@@ -63,8 +65,13 @@ public final class Endpoints {
     }
 
     private void run() throws ClientException {
-        ClientConfiguration config = ClientConfiguration.newBuilder().setEndpoints(endpoints).enableSsl(name.endsWith("-tls"))
-            .setRequestTimeout(Duration.ofSeconds(20)).build();
+        ClientConfigurationBuilder builder = ClientConfiguration.newBuilder().setEndpoints(endpoints)
+            .enableSsl(name.endsWith("-tls")).setRequestTimeout(Duration.ofSeconds(20));
+        String user = System.getenv("ACCESS_KEY");
+        if (user != null) {
+            builder.setCredentialProvider(new StaticSessionCredentialsProvider(user, System.getenv("SECRET_KEY")));
+        }
+        ClientConfiguration config = builder.build();
         Producer producer;
         SimpleConsumer consumer;
         synchronized (Endpoints.class) { // a start has a short time limit, which many at once would exceed

@@ -26,7 +26,8 @@ class Form:
         self.sent, self.acknowledged, self.error = 0, set(), None
 
     def run(self):
-        config, tls = ClientConfiguration(self.endpoints, Credentials(), request_timeout=20), self.name.endswith("-tls")
+        credentials = Credentials(os.environ.get("ACCESS_KEY", ""), os.environ.get("SECRET_KEY", ""))
+        config, tls = ClientConfiguration(self.endpoints, credentials, request_timeout=20), self.name.endswith("-tls")
         producer = Producer(config, (self.name,), tls_enable=tls)
         consumer = SimpleConsumer(config, self.name, {self.name: FilterExpression()}, await_duration=5, tls_enable=tls)
         producer.startup()

@@ -36,9 +36,8 @@ type form struct {
 func main() {
 	forms := os.Args[1:]
 	mq.EnableSsl = strings.Contains(forms[0], "-tls=")
-	connect := mq.NewRpcClient // no option of a client changes its dial timeout of 5 s, which is short on a busy machine
-	mq.NewRpcClient = func(target string, options ...mq.RpcClientOption) (mq.RpcClient, error) {
-		return connect(target, append(options, mq.WithRpcClientConnOption(mq.WithDialTimeout(20*time.Second)))...)
+	if os.Getenv("KIT_DEFAULT_DIAL_TIMEOUT") == "" {
+		extendDialTimeout()
 	}
 	results := make(chan bool)
 	for _, word := range forms {
@@ -54,6 +53,13 @@ func main() {
 	os.Exit(status)
 }
 
+func extendDialTimeout() {
+	connect := mq.NewRpcClient // no option of a client changes its dial timeout of 5 s, which is short on a busy machine
+	mq.NewRpcClient = func(target string, options ...mq.RpcClientOption) (mq.RpcClient, error) {
+		return connect(target, append(options, mq.WithRpcClientConnOption(mq.WithDialTimeout(20*time.Second)))...)
+	}
+}
+
 func (f *form) passes() bool {
 	if err := f.run(); err != nil {
 		fmt.Println("FAIL", f.name, err)
@@ -64,7 +70,8 @@ func (f *form) passes() bool {
 }
 
 func (f *form) run() error {
-	config := mq.Config{Endpoint: f.endpoints, ConsumerGroup: f.name, Credentials: &credentials.SessionCredentials{}}
+	user := credentials.SessionCredentials{AccessKey: os.Getenv("ACCESS_KEY"), AccessSecret: os.Getenv("SECRET_KEY")}
+	config := mq.Config{Endpoint: f.endpoints, ConsumerGroup: f.name, Credentials: &user}
 	producer, err := started(mq.NewProducer(&config, mq.WithTopics(f.name)))
 	if err != nil {
 		return err
