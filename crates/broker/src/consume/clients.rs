@@ -315,17 +315,19 @@ impl ConsumerGroup {
         members.values().filter_map(|member| member.profile()).any(|shared| condition(&shared.profile))
     }
 
-    /// Records what the sender of a heartbeat subscribes to, and how it consumes.
-    fn set_profile(&self, data: &ConsumerData, caller: &Caller<'_>, budget: &Budget) {
-        let Some(member) = self.members.0.read().get(caller.key).cloned() else { return };
+    /// Records what the sender of a heartbeat subscribes to, and how it consumes. Returns the member's previous profile
+    /// if that was different.
+    fn set_profile(&self, data: &ConsumerData, caller: &Caller<'_>, budget: &Budget) -> Option<Arc<SharedProfile>> {
+        let member = self.members.0.read().get(caller.key).cloned()?;
         let profile = Profile::new(data, caller.origin.is_some_and(|origin| origin.grpc));
         if member.profile().is_some_and(|shared| shared.profile == profile) {
-            return;
+            return None;
         }
 
         let shared = self.profiles.share(profile, budget);
-        *member.profile.lock() = shared;
+        let previous = std::mem::replace(&mut *member.profile.lock(), shared);
         self.revision.fetch_add(1, Ordering::Release);
+        previous
     }
 
     /// Raises a heartbeat's versions above those of the filters that no member has any more. Otherwise the filter of a
@@ -348,7 +350,16 @@ impl ConsumerGroup {
 
     /// Replaces the subscriptions with a member's, keeping the newer version for each topic. Returns whether topics
     /// were added or removed. Nothing changes if the budget is exhausted.
-    fn subscribe(&self, data: ConsumerData, budget: &Budget, filter_changes: &AtomicU64) -> Result<bool, Exhausted> {
+    ///
+    /// If the member had another filter in its `previous` profile, the group gets a new instance of its subscription, even
+    /// with the same content. That makes suspended pulls start again.
+    fn subscribe(
+        &self,
+        data: ConsumerData,
+        previous: Option<&SharedProfile>,
+        budget: &Budget,
+        filter_changes: &AtomicU64,
+    ) -> Result<bool, Exhausted> {
         let mut reservation = self.subscriptions_reservation.lock();
         let known = self.subscriptions.load_full();
         let mut next: HashMap<Box<str>, Arc<Subscription>> = HashMap::with_capacity(data.subscription_data_set.len());
@@ -357,9 +368,16 @@ impl ConsumerGroup {
         let mut filters_changed = false;
         for reported in data.subscription_data_set.into_iter().take(SUBSCRIPTIONS_MAX) {
             let topic: Box<str> = reported.topic.as_str().into();
+            let is_resubscribed = previous.is_some_and(|previous| previous.profile.has_other_filter(&reported));
+            filters_changed |= is_resubscribed;
             match known.get(&topic) {
                 Some(existing) if reported.sub_version <= existing.data.sub_version => {
-                    next.insert(topic, Arc::clone(existing));
+                    if is_resubscribed {
+                        is_other = true;
+                        next.insert(topic, Arc::new(Subscription::new(existing.data.clone())));
+                    } else {
+                        next.insert(topic, Arc::clone(existing));
+                    }
                 }
                 existing => {
                     is_other = true;
@@ -458,7 +476,7 @@ impl Clients {
         }
     }
 
-    /// How often any group has replaced a filter with another one.
+    /// How often any group or member has replaced a filter with another one.
     pub(crate) fn filter_changes(&self) -> u64 {
         self.filter_changes.load(Ordering::Acquire)
     }
@@ -569,10 +587,11 @@ impl Clients {
             (group, is_new_member)
         };
         *group.mode.write() = mode;
+        let mut topics_changed = false;
         if with_subscriptions {
-            group.set_profile(&data, caller, &self.budget);
+            let previous = group.set_profile(&data, caller, &self.budget);
+            topics_changed = group.subscribe(data, previous.as_deref(), &self.budget, &self.filter_changes)?;
         }
-        let topics_changed = with_subscriptions && group.subscribe(data, &self.budget, &self.filter_changes)?;
         let before = group.fingerprint.lock().replace(caller.fingerprint);
         let needs_subscriptions = before.is_some_and(|before| before != caller.fingerprint)
             || (!with_subscriptions && group.subscriptions.load().values().any(|known| group.is_abandoned(known)));

@@ -82,6 +82,11 @@ impl Profile {
         filter.kind == subscription.expression_type && filter.expression == subscription.sub_string
     }
 
+    /// Whether the member subscribes to the same topic with another filter.
+    pub(super) fn has_other_filter(&self, subscription: &SubscriptionData) -> bool {
+        self.filters.contains_key(&subscription.topic) && !self.has(subscription)
+    }
+
     fn bytes(&self) -> usize {
         let mut bytes = ENTRY_BYTES;
         for (topic, filter) in &self.filters {

@@ -130,6 +130,32 @@ async fn a_suspended_pull_follows_a_change_of_its_groups_filter() {
 }
 
 #[tokio::test]
+async fn a_suspended_pull_starts_again_when_its_member_adopts_the_groups_tags() {
+    let by_tag =
+        |tag, sub_version| vec![SubscriptionData { sub_version, ..SubscriptionData::parse("T", tag).unwrap() }];
+    // The second member's clock is behind or ahead of the first member's.
+    for version in [8, 10] {
+        let rig = rig();
+        let first = rig.peer();
+        let second = rig.peer();
+        send_tagged(&first, "first").await;
+        join(&second, "g", by_tag("old", 7)).await;
+        join(&first, "g", by_tag("new", 9)).await;
+
+        let suspended = second.try_pull(Pull { flags: SUSPEND, suspend_ms: 60_000, ..of_group("T", 1, 7) });
+        let changing = async {
+            first.wait_for_suspended(1).await;
+            join(&second, "g", by_tag("new", version)).await;
+            send_tagged(&first, "new").await;
+        };
+        let (pulled, ()) = tokio::join!(suspended, changing);
+        assert_eq!(pulled.code, ResponseCode::PULL_RETRY_IMMEDIATELY);
+        assert_eq!(next_offset(&pulled), 1);
+        assert_eq!(bodies(&second.try_pull(of_group("T", 1, version)).await), ["new"]);
+    }
+}
+
+#[tokio::test]
 async fn pulls_are_rejected_with_rocketmq_remarks() {
     let rig = rig();
     let peer = rig.peer();

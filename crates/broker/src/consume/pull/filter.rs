@@ -53,12 +53,17 @@ impl PullFilter {
         }
     }
 
-    /// The tags, if they come from the group's subscription.
-    pub(super) fn group_tags(&self) -> Option<&TagFilter> {
+    /// The group's subscription, if the pull filters by its tags.
+    pub(super) fn group_tags(&self) -> Option<&Arc<Subscription>> {
         match self {
-            PullFilter::Of(subscription) => Some(&subscription.filter),
+            PullFilter::Of(subscription) => Some(subscription),
             _ => None,
         }
+    }
+
+    /// Whether the pull filters by this very instance of the group's subscription.
+    pub(super) fn is_from(&self, subscription: &Arc<Subscription>) -> bool {
+        self.group_tags().is_some_and(|own| Arc::ptr_eq(own, subscription))
     }
 
     pub(super) fn wants_all(&self) -> bool {

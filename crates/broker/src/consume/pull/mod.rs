@@ -127,8 +127,9 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
         let response = to_start(consumers, &pull, responder.connection());
         return responder.write_response(|to, out| response.write(to, out));
     }
-    // The client filters the response again, by the tags that it had when it sent the pull.
-    if old_tags.is_some_and(|old| pull.filter.group_tags() != Some(&old)) && !pull.progress.is_reset() {
+    // The client filters the response again, by the tags that it had when it sent the pull. Those can be outdated
+    // even if the group's tags are unchanged, because another member may have subscribed to the new tags first.
+    if old_tags.is_some_and(|old| !pull.filter.is_from(&old)) && !pull.progress.is_reset() {
         let response = redirect(consumers, &pull, pull.queue_offset);
         return responder.write_response(|to, out| response.write(to, out));
     }
