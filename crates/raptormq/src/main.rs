@@ -12,6 +12,7 @@ mod logging;
 mod machine;
 mod readiness;
 mod role;
+mod stdout;
 mod stop;
 mod time_zone;
 mod tool;
@@ -137,6 +138,10 @@ const COMMANDS: &[Command] = &[
 ];
 
 fn main() -> ExitCode {
+    stdout::exit_status(run_command_line())
+}
+
+fn run_command_line() -> ExitCode {
     release::set_commit(env!("BUILD_COMMIT"));
     let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let called = words.next().unwrap_or_default();
@@ -148,7 +153,7 @@ fn main() -> ExitCode {
     // System properties may appear anywhere, including before the command.
     let at = words.iter().position(|word| !word.starts_with("-D")).unwrap_or(words.len());
     let Some(name) = words.get(at).cloned() else {
-        print!("{}", usage());
+        stdout::print(usage());
         return ExitCode::SUCCESS;
     };
     let mut rest = words;
@@ -175,8 +180,8 @@ fn run(command: &Command, mut invocation: Invocation) -> ExitCode {
 /// Handles the usual spellings of help and version, and rejects anything else.
 fn handle_other_argument(name: &str) -> ExitCode {
     match name {
-        "help" | "-h" | "--help" => print!("{}", usage()),
-        "version" | "-V" | "--version" => println!("{}", build_info::version()),
+        "help" | "-h" | "--help" => stdout::print(usage()),
+        "version" | "-V" | "--version" => stdout::print(format_args!("{}\n", build_info::version())),
         // tools.sh passes on a class that is not RocketMQ's.
         _ if is_java_class(name) => {
             eprintln!(

@@ -41,7 +41,7 @@ fn options<O: clap::Parser>(invocation: &Invocation) -> Result<O, ExitCode> {
         ExitCode::from(EXIT_USAGE)
     })?;
     if words.iter().any(|word| word == "--help") {
-        print(&argv::usage(&invocation.program, &command));
+        crate::stdout::print(argv::usage(&invocation.program, &command));
         return Err(ExitCode::SUCCESS);
     }
     O::try_parse_from(std::iter::once(invocation.program.clone()).chain(words)).map_err(|error| {
@@ -50,7 +50,7 @@ fn options<O: clap::Parser>(invocation: &Invocation) -> Result<O, ExitCode> {
     })
 }
 
-/// Prints to stdout, ignoring errors such as a closed pipe.
+/// Prints to stdout, ignoring errors. A server does not depend on its standard output.
 fn print(text: &str) {
     let mut stdout = std::io::stdout().lock();
     let _ = stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush());
@@ -64,7 +64,7 @@ fn announce(line: String) {
 
 /// Prints `key=value` lines.
 fn print_pairs(pairs: &[(&'static str, String)]) {
-    print(&pairs.iter().map(|(key, value)| format!("{key}={value}\n")).collect::<String>());
+    crate::stdout::print(pairs.iter().map(|(key, value)| format!("{key}={value}\n")).collect::<String>());
 }
 
 /// Prints a startup error to stderr and returns the exit status.

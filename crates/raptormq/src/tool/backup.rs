@@ -46,9 +46,8 @@ impl BackUp {
         for warning in &backup.warnings {
             eprintln!("warning: {warning}");
         }
-        // The exit status describes the backup, even if nobody reads the output.
-        let _ = findings.finish();
-        let _ = print_summary(&backup, &settings.store.store_path_root_dir, &mut out);
+        crate::stdout::check(findings.finish());
+        crate::stdout::check(print_summary(&backup, &settings.store.store_path_root_dir, &mut out));
         Ok(if backup.summary.violation_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 

@@ -92,7 +92,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     };
     match if options.upgrade { upgrade(&options.directory) } else { create(&options.directory) } {
         Ok(report) => {
-            println!("{report}");
+            say!("{report}");
             ExitCode::SUCCESS
         }
         Err(reason) => {

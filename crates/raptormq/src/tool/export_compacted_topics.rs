@@ -26,13 +26,11 @@ pub(super) struct ExportCompactedTopics {
 impl ExportCompactedTopics {
     pub(super) fn run(&self, invocation: &Invocation) -> ExitCode {
         match self.export(invocation) {
-            Ok((0, _)) => println!("result    no compacted topic has a queue; there is nothing to export"),
+            Ok((0, _)) => say!("result    no compacted topic has a queue; there is nothing to export"),
             Ok((queue_count, message_count)) => {
-                println!("queues    {queue_count}");
-                println!("messages  {message_count}");
-                println!(
-                    "result    start RocketMQ with the same configuration file; repeat this if RaptorMQ runs first"
-                );
+                say!("queues    {queue_count}");
+                say!("messages  {message_count}");
+                say!("result    start RocketMQ with the same configuration file; repeat this if RaptorMQ runs first");
             }
             Err(error) => {
                 eprintln!("{}: {error:#}", invocation.program);

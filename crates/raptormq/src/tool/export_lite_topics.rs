@@ -28,9 +28,9 @@ impl ExportLiteTopics {
     pub(super) fn run(&self, invocation: &Invocation) -> ExitCode {
         match self.export() {
             Ok((lite_topic_count, offset_count)) => {
-                println!("queues    {lite_topic_count} lite topics");
-                println!("offsets   {offset_count}");
-                println!("result    start RocketMQ with enableLmq=true and enableMultiDispatch=true");
+                say!("queues    {lite_topic_count} lite topics");
+                say!("offsets   {offset_count}");
+                say!("result    start RocketMQ with enableLmq=true and enableMultiDispatch=true");
                 ExitCode::SUCCESS
             }
             Err(error) => {

@@ -43,7 +43,7 @@ impl Import {
     pub(super) fn run(&self, invocation: &Invocation) -> ExitCode {
         match self.import(invocation) {
             Ok(report) => {
-                print!("{report}");
+                crate::stdout::print(report);
                 ExitCode::SUCCESS
             }
             Err(error) => {

@@ -4,7 +4,7 @@
 //! The tools use the public client API, like any application. Results go to stdout and everything else to stderr. A
 //! failure prints one line with advice and exits with a non-zero status.
 
-/// Prints a line to stdout, ignoring errors such as a closed pipe.
+/// Prints a line to stdout. See [`crate::stdout`] for what a failed write does.
 macro_rules! say {
     ($($text:tt)*) => {
         $crate::tool::print_line(format_args!($($text)*))
@@ -61,9 +61,12 @@ pub(crate) fn options<O: clap::Parser>(invocation: &Invocation) -> Result<O, Exi
     let command = O::command().bin_name(&invocation.program).no_binary_name(false);
     let parsed = command.try_get_matches_from(words).and_then(|matches| O::from_arg_matches(&matches));
     parsed.map_err(|error| {
-        // There is nowhere to report a failure to print.
-        let _ = error.print();
-        if error.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS }
+        let printed = error.print();
+        if error.use_stderr() {
+            return ExitCode::from(EXIT_USAGE);
+        }
+        crate::stdout::check(printed);
+        ExitCode::SUCCESS
     })
 }
 
@@ -93,9 +96,7 @@ fn run_with_log(program: &str, work: impl Future<Output = anyhow::Result<ExitCod
 
 /// Implements `say!`.
 fn print_line(line: std::fmt::Arguments<'_>) {
-    use std::io::Write as _;
-    // Like Java programs, keep running if stdout is closed.
-    let _ = writeln!(std::io::stdout(), "{line}");
+    crate::stdout::print(format_args!("{line}\n"));
 }
 
 /// Prints the error and returns the exit status.

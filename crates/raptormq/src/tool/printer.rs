@@ -25,7 +25,8 @@ impl Printer {
     /// Starts the printing thread.
     pub(super) fn start() -> std::io::Result<Printer> {
         let (commands, waiting) = sync_channel(BUFFERED_LINES_MAX);
-        let thread = std::thread::Builder::new().name("printer".into()).spawn(move || print(&waiting))?;
+        let thread =
+            std::thread::Builder::new().name("printer".into()).spawn(move || crate::stdout::check(print(&waiting)))?;
         Ok(Printer { commands: Some(commands), thread: Some(thread) })
     }
 
@@ -34,12 +35,12 @@ impl Printer {
         self.send(Command::Print(line));
     }
 
-    /// Returns false once a write has failed because stdout is closed.
+    /// Returns false once a write has failed.
     pub(super) fn is_open(&self) -> bool {
         self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
-    /// Waits until all lines are written. Returns false if stdout is closed.
+    /// Waits until all lines are written. Returns false if a write has failed.
     pub(super) async fn flush(&self) -> bool {
         let (out, flushed) = oneshot::channel();
         self.send(Command::Flush(out));
@@ -64,26 +65,23 @@ impl Drop for Printer {
     }
 }
 
-/// Prints until the last sender is dropped or stdout is closed. Flushes whenever the queue is empty.
-fn print(waiting: &Receiver<Command>) {
+/// Prints until the last sender is dropped or a write fails. Flushes whenever the queue is empty.
+fn print(waiting: &Receiver<Command>) -> std::io::Result<()> {
     let mut stdout = BufWriter::new(std::io::stdout().lock());
     while let Ok(command) = waiting.recv() {
         let mut next = Some(command);
         while let Some(command) = next {
-            let done = match command {
-                Command::Print(line) => stdout.write_all(line.as_bytes()).and_then(|()| stdout.write_all(b"\n")),
-                Command::Flush(out) => stdout.flush().map(|()| {
+            match command {
+                Command::Print(line) => writeln!(stdout, "{line}")?,
+                Command::Flush(out) => {
+                    stdout.flush()?;
                     // The caller may have stopped waiting.
                     let _ = out.send(());
-                }),
-            };
-            if done.is_err() {
-                return;
+                }
             }
             next = waiting.try_recv().ok();
         }
-        if stdout.flush().is_err() {
-            return;
-        }
+        stdout.flush()?;
     }
+    Ok(())
 }

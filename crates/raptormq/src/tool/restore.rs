@@ -43,7 +43,7 @@ impl Restore {
         broker::load(&mut settings, invocation.system_properties.clone(), Some(&self.config_file), None)?;
         let restored = raptormq_broker::restore_store(&settings, Arc::new(RealDisk))?;
         for (label, text) in summary(&restored, &settings.store.store_path_root_dir) {
-            println!("{label:<14}{text}");
+            say!("{label:<14}{text}");
         }
         Ok(())
     }

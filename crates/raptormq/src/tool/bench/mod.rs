@@ -12,7 +12,7 @@ mod numbers;
 mod produce;
 mod report;
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -316,7 +316,7 @@ fn measure(invocation: &Invocation, namesrv: &str, options: &Options) -> anyhow:
     report.client_cpu_micros_per_message =
         cpu.filter(|_| options.namesrv.is_some()).map(|cpu| cpu.as_secs_f64() * 1e6 / report.messages.max(1) as f64);
     // A closed stdout must not prevent the data directory from being removed.
-    let _ = write!(std::io::stdout(), "{report}");
+    crate::stdout::print(&report);
     if let Some(reason) = &total.failure {
         eprintln!("first failure: {reason}");
     } else if report.messages == 0 && plan.has_sent_all() {

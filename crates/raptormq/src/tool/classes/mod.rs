@@ -70,7 +70,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 pub(crate) fn run(mut invocation: Invocation) -> ExitCode {
     let is_help = |word: &str| matches!(word, "-h" | "--help" | "help");
     if invocation.words.first().is_none_or(|word| is_help(word)) {
-        print!("{}", list());
+        crate::stdout::print(list());
         return ExitCode::SUCCESS;
     }
     let word = invocation.words.remove(0);

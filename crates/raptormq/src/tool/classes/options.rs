@@ -59,7 +59,7 @@ pub(super) fn read(invocation: &Invocation, program: &str, own: &[Known]) -> Res
     match parsed {
         Ok((false, parsed)) => Ok(Args(parsed)),
         Ok((true, _)) => {
-            print!("{}", commons_cli::usage(program, &known));
+            crate::stdout::print(commons_cli::usage(program, &known));
             Err(ExitCode::SUCCESS)
         }
         Err(error) => {
