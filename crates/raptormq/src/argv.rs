@@ -4,6 +4,7 @@
 //! them to `--long=value`. The clap command is the only definition of the options.
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 
 use raptormq_admin::commons_cli::{self, Known, OptionError};
 
@@ -51,6 +52,14 @@ pub(crate) fn normalise(command: &clap::Command, words: &[String]) -> Result<Vec
         None => format!("--{}", option.long),
     };
     Ok(parsed.into_iter().map(line).collect())
+}
+
+/// Warns of the stray words and the repeated options that [`normalise`] drops.
+pub(crate) fn warn_of_dropped_words(command: &clap::Command, words: &[String]) {
+    for warning in raptormq_admin::unstable::dropped_word_warnings(&known(command), words) {
+        // A server must start even if standard error cannot be written.
+        let _ = writeln!(std::io::stderr(), "warning: {warning}");
+    }
 }
 
 /// The usage text as commons-cli prints it, followed by the command's `after_help`.

@@ -165,7 +165,15 @@ fn run_command_line() -> ExitCode {
             let shown = if is_tool { format!("raptormq {name}") } else { command.script.into() };
             run(command, Invocation::new(&shown, rest))
         }
-        None => handle_other_argument(&name),
+        None => {
+            let status = handle_other_argument(&name);
+            if status == ExitCode::SUCCESS && rest.iter().any(|word| !word.starts_with("-D")) {
+                eprintln!(
+                    "warning: the words after {name} are ignored; `raptormq COMMAND -h` shows a command's options"
+                );
+            }
+            status
+        }
     }
 }
 

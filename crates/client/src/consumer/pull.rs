@@ -131,7 +131,10 @@ impl Puller {
             }
             PullOutcome::Nothing => drop(self.queue.add([], next_offset)),
             PullOutcome::OffsetIllegal => {
-                tracing::warn!(queue = %self.queue.queue, from = self.offset, to = next_offset, "offset out of range; resetting it");
+                // A broker also announces a reset in this way, even to a consumer that has started at the new offset.
+                if next_offset != self.offset {
+                    tracing::warn!(queue = %self.queue.queue, from = self.offset, to = next_offset, "offset out of range; resetting it");
+                }
                 self.queue.reset(next_offset);
                 self.shared.auto_commit(std::slice::from_ref(&self.queue)).await;
             }

@@ -17,6 +17,7 @@ use super::load::SystemProperties;
 use crate::argv::Invocation;
 use crate::logging::{self, Destination};
 use crate::stop::Stop;
+use crate::tool::ignored::Ignored;
 
 /// Runs the web console. RocketMQ Dashboard's keys are also accepted, such as --rocketmq.config.namesrvAddr=HOST:PORT
 #[derive(clap::Parser)]
@@ -70,6 +71,11 @@ struct Flags {
     resources: Vec<String>,
 }
 
+const IGNORED: &[Ignored] = &[
+    Ignored::With(&["port", "bind", "login", "insecure", "allow_host", "base_path", "tls_cert", "ui_dir"], "add_user"),
+    Ignored::With(&["insecure", "allow_host"], "login"),
+];
+
 type Pairs = Vec<(String, String)>;
 
 /// The port to use if none is configured and a proxy has the default one. The sample file and `standalone` use it too.
@@ -83,7 +89,7 @@ pub(crate) fn run(mut invocation: Invocation) -> ExitCode {
     let mut keys: Pairs = invocation.system_properties.clone().into_iter().collect();
     keys.extend(invocation.words.iter().filter_map(|word| key_of(word)));
     invocation.words.retain(|word| key_of(word).is_none());
-    match crate::tool::options(&invocation).map(|flags| serve(&flags, keys, &invocation)) {
+    match crate::tool::options_with(&invocation, IGNORED).map(|flags| serve(&flags, keys, &invocation)) {
         Ok(Ok(())) => ExitCode::SUCCESS,
         Ok(Err(reason)) => super::fail(&invocation.program, &format_args!("{reason:#}")),
         Err(status) => status,

@@ -44,6 +44,8 @@ fn options<O: clap::Parser>(invocation: &Invocation) -> Result<O, ExitCode> {
         crate::stdout::print(argv::usage(&invocation.program, &command));
         return Err(ExitCode::SUCCESS);
     }
+
+    argv::warn_of_dropped_words(&command, &invocation.words);
     O::try_parse_from(std::iter::once(invocation.program.clone()).chain(words)).map_err(|error| {
         eprint!("{error}");
         ExitCode::from(EXIT_USAGE)

@@ -106,12 +106,20 @@ fn settings(
     let namesrv_addr = options.namesrv_addr.as_deref().or(file.get("namesrvAddr")).filter(|named| !named.is_empty());
     let broker = match mode(options, &file)? {
         ProxyMode::Cluster => {
+            if options.broker_file.is_some() || options.config_file.is_some() {
+                warnings.push(
+                    "-bc and -c are ignored in cluster mode; add -pm local, or give the proxy's file with -pc".into(),
+                );
+            }
             warnings.extend(load::proxy(&mut proxy, properties, &file)?);
             namesrv_addr.unwrap_or(&environment.namesrv_addr).clone_into(&mut proxy.proxy.namesrv_addr);
             proxy.proxy.proxy_mode = ProxyMode::Cluster;
             None
         }
         ProxyMode::Local => {
+            if options.broker_file.is_some() && options.config_file.is_some() {
+                warnings.push("-c is ignored because of -bc".into());
+            }
             let default_path = Some(Path::new(&proxy.proxy.broker_config_path)).filter(|path| path.exists());
             let named = options.broker_file.as_deref().or(options.config_file.as_deref());
             let path = named.or(file.get("brokerConfigPath").map(Path::new)).or(default_path);

@@ -28,6 +28,7 @@ mod export_compacted_topics;
 mod export_lite_topics;
 pub(crate) mod find;
 pub(crate) mod health;
+pub(crate) mod ignored;
 mod import;
 mod lines;
 mod printer;
@@ -46,6 +47,7 @@ use std::process::ExitCode;
 use futures_util::FutureExt;
 use raptormq_client::{Client, ClientBuilder, ErrorKind};
 
+use self::ignored::Ignored;
 use crate::argv::Invocation;
 use crate::logging::{self, Destination, Logging};
 
@@ -57,9 +59,19 @@ const EXIT_USAGE: u8 = 2;
 
 /// Parses a tool's options. `Err` is the exit status; the help text or error has already been printed.
 pub(crate) fn options<O: clap::Parser>(invocation: &Invocation) -> Result<O, ExitCode> {
+    options_with(invocation, &[])
+}
+
+/// Like [`options`], and warns of the options that have no effect.
+pub(crate) fn options_with<O: clap::Parser>(invocation: &Invocation, ignored: &[Ignored]) -> Result<O, ExitCode> {
     let words = std::iter::once(&invocation.program).chain(&invocation.words);
-    let command = O::command().bin_name(&invocation.program).no_binary_name(false);
-    let parsed = command.try_get_matches_from(words).and_then(|matches| O::from_arg_matches(&matches));
+    let mut command = O::command().bin_name(&invocation.program).no_binary_name(false);
+    let parsed = command.try_get_matches_from_mut(words).and_then(|matches| {
+        for rule in ignored {
+            rule.warn(&command, &matches);
+        }
+        O::from_arg_matches(&matches)
+    });
     parsed.map_err(|error| {
         let printed = error.print();
         if error.use_stderr() {

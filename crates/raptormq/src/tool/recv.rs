@@ -25,9 +25,10 @@ struct Options {
     /// Consume as a member of this group and commit its offsets; without a group, nothing is stored on the broker
     #[arg(short, long)]
     group: Option<String>,
-    /// Start position: first, last, a time (2026-01-31T12:00:00, optionally with a zone) or an age (10m, 2h)
-    #[arg(long, value_name = "first|last|TIME", default_value = "last", value_parser = from)]
-    from: ConsumeFrom,
+    /// Start position: first, last, a time (2026-01-31T12:00:00, optionally with a zone) or an age (10m, 2h). A group
+    /// uses it only in queues where it has no offset [default: last]
+    #[arg(long, value_name = "first|last|TIME", value_parser = from)]
+    from: Option<ConsumeFrom>,
     /// Only messages with one of these tags: TagA || TagB
     #[arg(short, long, value_name = "TAGS", default_value = "*")]
     tag: String,
@@ -89,8 +90,16 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     let name = cluster::look_up(&client, &options.topic).await;
     let mut signals = Signals::catch()?;
     if name != TopicName::Known {
+        anyhow::ensure!(!options.no_follow, "topic {} does not exist{}", options.topic, name.guess());
         eprintln!("topic {} does not exist yet{}; waiting for it", options.topic, name.guess());
     }
+    signals
+        .starting(async {
+            warn_of_start_position(&client, options).await;
+            anyhow::Ok(())
+        })
+        .await?;
+
     let mut messages = match &options.group {
         Some(_) if options.no_follow && !options.no_commit => {
             anyhow::bail!("--no-follow with --group requires --no-commit; to stop a group member, use -c instead")
@@ -113,6 +122,31 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     messages.end(unread).await;
     client.shutdown().await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Warns if the messages will not start where `--from` says.
+async fn warn_of_start_position(client: &Client, options: &Options) {
+    let Some(from) = options.from else { return };
+    if matches!(from, ConsumeFrom::Time(time) if time > SystemTime::now()) {
+        eprintln!("warning: --from is in the future, so reading starts at the end of the topic; check the time zone");
+    }
+
+    if let Some(group) = &options.group
+        && has_progress(client, group, &options.topic).await
+    {
+        eprintln!(
+            "warning: --from is ignored in the queues where group {group} has offsets; omit -g, or move the group with \
+             mqadmin resetOffsetByTime"
+        );
+    }
+}
+
+/// Whether the group is known to have passed a message of the topic.
+async fn has_progress(client: &Client, group: &str, topic: &str) -> bool {
+    let admin = client.admin();
+    let Ok(route) = admin.topic_route(topic).await else { return false };
+    let Ok(progress) = admin.topic_progress(group, topic, &route).await else { return false };
+    progress.offset_table.values().any(|queue| queue.consumer_offset > 0)
 }
 
 /// A message and, for a group member, the channel that confirms that it was printed.
@@ -141,7 +175,8 @@ enum Source {
 
 impl Source {
     async fn reader(client: &Client, options: &Options) -> anyhow::Result<Source> {
-        let mut reader = client.reader(&options.topic).tags(&options.tag).from(options.from);
+        let mut reader =
+            client.reader(&options.topic).tags(&options.tag).from(options.from.unwrap_or(ConsumeFrom::Last));
         if let Some(condition) = &options.sql {
             reader = reader.sql(condition);
         }
@@ -166,7 +201,7 @@ impl Source {
                 printed.await.map_err(Retry::from)
             }
         };
-        let consumer = client.consumer(group).from(options.from);
+        let consumer = client.consumer(group).from(options.from.unwrap_or(ConsumeFrom::Last));
         let consumer = match &options.sql {
             Some(condition) => consumer.subscribe_sql(&options.topic, condition),
             None => consumer.subscribe(&options.topic, &options.tag),

@@ -21,6 +21,7 @@ use super::cluster::{self, TopicName};
 use super::lines;
 use super::printer::Printer;
 use crate::argv::Invocation;
+use crate::tool::ignored::Ignored;
 
 /// Maximum number of messages in flight.
 const IN_FLIGHT_MAX: usize = 512;
@@ -88,6 +89,8 @@ struct Options {
     quiet: bool,
 }
 
+const IGNORED: &[Ignored] = &[Ignored::Without("count", &["bodies", "files"])];
+
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Protocol {
     Remoting,
@@ -116,7 +119,7 @@ fn pair(text: &str) -> Result<(String, String), String> {
 
 /// Sends the messages.
 pub(crate) fn run(invocation: Invocation) -> ExitCode {
-    let options: Options = match super::options(&invocation) {
+    let options: Options = match super::options_with(&invocation, IGNORED) {
         Ok(options) => options,
         Err(status) => return status,
     };

@@ -12,7 +12,7 @@ mod numbers;
 mod produce;
 mod report;
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,6 +34,7 @@ use super::account::{self, Account, AccountOption};
 use super::embedded::{self, Embedded};
 use crate::argv::Invocation;
 use crate::logging::{self, Destination};
+use crate::tool::ignored::Ignored;
 
 /// Commit log file size of the embedded cluster.
 const COMMIT_LOG_FILE_BYTES: u64 = 256 << 20;
@@ -106,9 +107,15 @@ struct Options {
     account: AccountOption,
 }
 
+const IGNORED: &[Ignored] = &[
+    Ignored::With(&["data"], "namesrv"),
+    Ignored::IfZero(&["fetch"], "consumers"),
+    Ignored::IfZero(&["depth", "linger", "size"], "producers"),
+];
+
 /// Runs the benchmark.
 pub(crate) fn run(invocation: Invocation) -> ExitCode {
-    let options: Options = match super::options(&invocation) {
+    let options: Options = match super::options_with(&invocation, IGNORED) {
         Ok(options) => options,
         Err(status) => return status,
     };

@@ -57,7 +57,12 @@ pub(super) fn read(invocation: &Invocation, program: &str, own: &[Known]) -> Res
         Ok((wants_help, parsed.into_iter().map(|(option, value)| (option.short.clone(), value)).collect()))
     });
     match parsed {
-        Ok((false, parsed)) => Ok(Args(parsed)),
+        Ok((false, parsed)) => {
+            for warning in raptormq_admin::unstable::dropped_word_warnings(&known, &invocation.words) {
+                eprintln!("warning: {warning}");
+            }
+            Ok(Args(parsed))
+        }
         Ok((true, _)) => {
             crate::stdout::print(commons_cli::usage(program, &known));
             Err(ExitCode::SUCCESS)

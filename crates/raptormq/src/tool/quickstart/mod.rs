@@ -23,6 +23,7 @@ use super::signals::Signals;
 use crate::argv::Invocation;
 use crate::logging::{self, Destination};
 use crate::role::standalone;
+use crate::tool::ignored::Ignored;
 
 /// The example's names (Java: `example/…/example/quickstart/{Producer,Consumer}.java`).
 const TOPIC: &str = "TopicTest";
@@ -60,6 +61,8 @@ struct Options {
     brief: bool,
 }
 
+const IGNORED: &[Ignored] = &[Ignored::With(&["data"], "namesrv"), Ignored::With(&["data"], "role")];
+
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Role {
     Producer,
@@ -68,7 +71,7 @@ enum Role {
 
 /// Runs the example to completion.
 pub(crate) fn run(invocation: Invocation) -> ExitCode {
-    let options: Options = match super::options(&invocation) {
+    let options: Options = match super::options_with(&invocation, IGNORED) {
         Ok(options) => options,
         Err(status) => return status,
     };

@@ -20,6 +20,7 @@ use self::name_servers::Record;
 use self::remaining_groups::Losses;
 use super::account::{self, AccountOption};
 use crate::argv::Invocation;
+use crate::tool::ignored::Ignored;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const STRANDED: &str = "cannot be drained";
@@ -69,8 +70,13 @@ struct Options {
     account: AccountOption,
 }
 
+const IGNORED: &[Ignored] = &[
+    Ignored::With(&["allow_data_loss", "quiet_seconds", "controllers"], "cancel"),
+    Ignored::With(&["quiet_seconds"], "force"),
+];
+
 pub(crate) fn run(invocation: Invocation) -> ExitCode {
-    let options: Options = match super::options(&invocation) {
+    let options: Options = match super::options_with(&invocation, IGNORED) {
         Ok(options) => options,
         Err(status) => return status,
     };

@@ -57,6 +57,12 @@ impl Plan {
             group = format!("{group}_{}", Timestamp::now().as_millisecond() % 100);
         }
         let (kind, file) = (args.text("f"), args.text("e"));
+        if kind.is_some() != file.is_some() {
+            eprintln!("warning: -f and -e are ignored unless both are given");
+        }
+        if args.text("c").is_some() && !args.is_true("c") {
+            eprintln!("warning: -c is ignored; this consumer always assigns its queues itself");
+        }
         let report_interval = super::report_interval(args)?;
         anyhow::ensure!(threads > 0, "-w must be at least 1");
         say!(

@@ -82,11 +82,30 @@ const COMMON: &[Row] = &[
     ("ri", "reportInterval", "The number of ms between reports, Default: 10000"),
 ];
 
+/// Options that have an effect only if a switch is true, as the option's long name and the switch's short name.
+const SWITCHED: &[(&str, &str)] = &[
+    ("accessKey", "a"),
+    ("secretKey", "a"),
+    ("compressType", "c"),
+    ("compressLevel", "c"),
+    ("compressOverHowMuch", "c"),
+    ("delayLevel", "d"),
+];
+
 /// Parses options. `Err` is the exit status; the help text or error has already been printed.
 fn read(invocation: &Invocation, usage: &str, rows: &[&[Row]]) -> Result<Args, ExitCode> {
     let known = |(short, long, about): &Row| with_value(short, long, about);
     let all: Vec<Known> = rows.iter().copied().flatten().map(known).collect();
-    options::read(invocation, usage, &all)
+    let args = options::read(invocation, usage, &all)?;
+
+    for option in all.iter().filter(|option| args.text(&option.short).is_some()) {
+        if let Some((_, switch)) = SWITCHED.iter().find(|(long, _)| *long == option.long)
+            && !args.is_true(switch)
+        {
+            eprintln!("warning: -{} is ignored unless -{switch} is true", option.short);
+        }
+    }
+    Ok(args)
 }
 
 /// The topic selected by `-t`.
