@@ -82,6 +82,9 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
 async fn examine(report: &mut Report, options: &Options, invocation: &Invocation) {
     let mut settings = BrokerSettings::new(&machine::environment(&invocation.system_properties));
     let loaded = read(&mut settings, options, invocation);
+    if options.config_file.is_none() {
+        running::adopt_identity(&mut settings, invocation).await;
+    }
     let target = Target { settings, file: options.config_file.as_ref().map(|file| quoted(file.display())) };
     let settings = &target.settings;
     let warnings = match loaded {

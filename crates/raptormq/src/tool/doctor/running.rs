@@ -27,6 +27,48 @@ const RESOURCE_KEYS: [&str; 9] = [
     "metricsPromExporterPort",
 ];
 
+/// The keys that say which broker this is, and where clients find it.
+const IDENTITY_KEYS: [&str; 8] = [
+    "brokerClusterName",
+    "brokerName",
+    "brokerId",
+    "brokerRole",
+    "brokerIP1",
+    "bindAddress",
+    "namesrvAddr",
+    "storePathRootDir",
+];
+
+/// Replaces defaults with the identity of the broker that runs on the configured port, such as that of `standalone`.
+/// Without a configuration file, that is the broker which the operator means.
+pub(super) async fn adopt_identity(settings: &mut BrokerSettings, invocation: &Invocation) {
+    let Some(address) = occupied_address(settings) else { return };
+    let Ok(builder) = network::client_builder(settings, invocation) else { return };
+    let Ok(client) = builder.connect().await else { return };
+    let config = client.admin().broker_config(&address.to_string()).await;
+    client.shutdown().await;
+    let Ok(mut config) = config else { return };
+
+    config.retain(|key, _| IDENTITY_KEYS.contains(&key.as_str()) && settings.origin(key).is_none());
+    if !settings.broker.namesrv_addr.is_empty() {
+        config.remove("namesrvAddr");
+    }
+    let pairs = config.iter().map(|(key, value)| (key.as_str(), value));
+    // Nothing changes if another version reports a value that this one cannot read.
+    let _ = settings.load(&Properties::from_pairs("the running broker", pairs));
+}
+
+/// The local address of the broker's port, if a process listens there.
+fn occupied_address(settings: &BrokerSettings) -> Option<SocketAddr> {
+    let ip = bound_ip(settings);
+    let port = settings.server.listen_port;
+    let error = raptormq_remoting::listen(SocketAddr::new(ip, port)).err()?;
+    if error.kind() != ErrorKind::AddrInUse {
+        return None;
+    }
+    Some(SocketAddr::new(if ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { ip }, port))
+}
+
 pub(super) struct Running {
     /// The examined settings, with the [`RESOURCE_KEYS`] that the broker reports.
     pub(super) settings: BrokerSettings,
@@ -38,11 +80,7 @@ pub(super) struct Running {
 impl Running {
     /// `None` unless a broker of this name listens on the configured port.
     pub(super) async fn find(settings: &BrokerSettings, invocation: &Invocation) -> Option<Running> {
-        let (ip, port) = (bound_ip(settings), settings.server.listen_port);
-        raptormq_remoting::listen(SocketAddr::new(ip, port))
-            .err()
-            .filter(|error| error.kind() == ErrorKind::AddrInUse)?;
-        let address = SocketAddr::new(if ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { ip }, port);
+        let address = occupied_address(settings)?;
         // The certificate names the address that clients use, which need not be this one.
         let mut local = settings.clone();
         local.tls.client_verify_hostname = false;
