@@ -62,6 +62,7 @@ def guarded(job, cluster):
     elsewhere = {"brokerIP1": "127.0.0.2", "bindAddress": "127.0.0.1", "listenPort": PORT_B}
     cluster.broker("b", brokerName="broker-gone", brokerClusterName="Gone", **elsewhere)
     users = {"authenticationEnabled": "true", "initAuthenticationUser": '{"username":"rocketmq2","password":"12345678"}'}
+    users["authorizationEnabled"] = "true"
     cluster.broker("u", brokerName="broker-users", brokerClusterName="Users", listenPort=PORT_SLAVE, **users)
     home = cluster.home("console")
     logins = {role: f"secret,{role}" for role in ["admin", "operator", "viewer"]}

@@ -2,6 +2,7 @@
 //! slaves.
 
 use futures_util::future::BoxFuture;
+use raptormq_client::unstable::enforcement::Unenforced;
 use raptormq_client::{AccountConfig, AclInfo, Admin, Error, PolicyEntryInfo, PolicyInfo, ResponseCode, UserInfo};
 use serde::{Deserialize, Serialize};
 
@@ -78,7 +79,7 @@ async fn change_members_checked<'c>(
             let warnings = warnings?;
             change(admin, address.clone()).await?;
             match servers.iter().any(|server| server.name == *name && server.id == 0) {
-                true => Ok(warnings.join("; ")),
+                true => Ok(with_enforcement(admin, address, warnings.join("; ")).await),
                 false => Err(Code::Cluster.because(format!(
                     "changed, but {name} has no master now, and a RaptorMQ slave replaces its users and policies with \
                      its master's; repeat the change when a master is available"
@@ -88,6 +89,15 @@ async fn change_members_checked<'c>(
         (format!("{name} {address}"), outcome.await)
     });
     Ok(with_missed_brokers(admin, targets, servers, Outcomes(outcomes.await)).await)
+}
+
+/// Appends a warning to the detail of a change if the broker does not enforce permissions.
+pub(super) async fn with_enforcement(admin: &Admin, address: &str, detail: String) -> String {
+    match Unenforced::read(admin, address).await {
+        None => detail,
+        Some(unenforced) if detail.is_empty() => unenforced.to_string(),
+        Some(unenforced) => format!("{detail}; {unenforced}"),
+    }
 }
 
 /// Adds a failure for each selected broker with users that has no member among `servers`.
@@ -134,6 +144,8 @@ pub(super) struct Acl {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 struct AclV2 {
+    /// False if the broker is known not to check permissions.
+    enforced: bool,
     users: Vec<AclUser>,
     policies: Vec<PolicyEntry>,
 }
@@ -189,7 +201,9 @@ struct Account {
 pub(super) async fn show(call: &Call, request: AclRequest) -> Result<Json<Acl>> {
     let server = call.cluster.first(&Targets::of(request.cluster.as_deref(), request.broker.as_deref())).await?;
     let admin = call.cluster.fail_fast_admin();
+    let enforced = Unenforced::read(&admin, &server.address).await.is_none();
     let v2 = users_and_acls(&admin, &server.address).await.map(|(users, acls)| AclV2 {
+        enforced,
         users: users.into_iter().map(without_password).collect(),
         policies: acls.iter().flat_map(policy_entries).collect(),
     });
@@ -460,7 +474,8 @@ pub(super) async fn copy(call: &Call, request: CopyAclRequest) -> Result<Outcome
         (Err(error), Err(_)) => return Err(error.into()),
         (v2, v1) => (v2.unwrap_or_default(), v1.unwrap_or_default()),
     };
-    change_members(call, &targets(request.clusters, request.brokers)?, &|admin, address| {
+    let targets = targets(request.clusters, request.brokers)?;
+    let mut outcomes = change_members(call, &targets, &|admin, address| {
         Box::pin(async move {
             for user in users {
                 put_user(admin, &address, user).await?;
@@ -479,5 +494,13 @@ pub(super) async fn copy(call: &Call, request: CopyAclRequest) -> Result<Outcome
             Ok(())
         })
     })
-    .await
+    .await?;
+
+    for Server { name, address, .. } in call.cluster.members(&targets).await.unwrap_or_default() {
+        let target = format!("{name} {address}");
+        if let Some((_, Ok(detail))) = outcomes.0.iter_mut().find(|(changed, _)| *changed == target) {
+            *detail = with_enforcement(&call.cluster.admin, &address, String::new()).await;
+        }
+    }
+    Ok(outcomes)
 }

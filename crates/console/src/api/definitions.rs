@@ -31,6 +31,8 @@ pub(super) struct DefinitionsFile {
     text: String,
     /// The brokers that the file lacks because they are down.
     errors: Errors,
+    /// The brokers that do not enforce their policies.
+    unenforced: Vec<String>,
 }
 
 pub(super) async fn export(call: &Call, request: ExportDefinitionsRequest) -> Result<Json<DefinitionsFile>> {
@@ -38,9 +40,10 @@ pub(super) async fn export(call: &Call, request: ExportDefinitionsRequest) -> Re
     let known = snapshot.nodes.iter().filter(|node| !node.is_roster_only).map(|node| &node.server);
     let known = known.filter(|server| name.is_none_or(|name| server.cluster == name));
     let expected = known.map(|server| server.name.clone()).collect_tree();
-    let text = definitions::export(&call.cluster, name, expected, "or forget it on its page if it is retired").await?;
+    let definitions::Export { text, unenforced } =
+        definitions::export(&call.cluster, name, expected, "or forget it on its page if it is retired").await?;
     let errors = call.cluster.unregistered_groups(name).await;
-    Ok(Json(DefinitionsFile { text, errors }))
+    Ok(Json(DefinitionsFile { text, errors, unenforced }))
 }
 
 #[derive(Deserialize)]

@@ -6,7 +6,7 @@ use raptormq_protocol::route::BrokerData;
 use serde::Deserialize;
 
 use super::BATCH_MAX;
-use super::acl::with_missed_brokers;
+use super::acl::{with_enforcement, with_missed_brokers};
 use crate::cluster::concurrently;
 use crate::failure::{Code, Outcomes, Result};
 use crate::http::call::{Call, expected};
@@ -97,7 +97,8 @@ async fn change_role(call: &Call, change: RoleChange, request: GrantRoleRequest)
                 if !is_dry_run {
                     admin.apply_role(&address, username, &plan).await?;
                 }
-                detail(plan)
+                let detail = detail(plan)?;
+                Result::<String>::Ok(with_enforcement(admin, &address, detail).await)
             };
             outcomes.push((format!("{} {address}", broker.broker_name), outcome.await));
         }

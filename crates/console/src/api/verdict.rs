@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use raptormq_client::unstable::enforcement::Unenforced;
 use serde::{Deserialize, Serialize};
 
 use super::acl::{self, PolicyEntry};
@@ -41,7 +42,10 @@ enum Action {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct Verdict {
+    /// What the user's policies say.
     allowed: bool,
+    /// False if the broker is known not to check permissions. It then accepts requests that the policies deny.
+    enforced: bool,
     reason: VerdictReason,
     /// The deciding entry if `reason` is `policy`.
     policy: Option<PolicyEntry>,
@@ -75,5 +79,6 @@ pub(super) async fn check(call: &Call, request: CheckAccessRequest) -> Result<Js
         (_, Some((allowed, entry))) => (allowed, VerdictReason::Policy, Some(entry)),
         (_, None) => (false, VerdictReason::NoPolicy, None),
     };
-    Ok(Json(Verdict { allowed, reason, policy }))
+    let enforced = Unenforced::read(admin, &address).await.is_none();
+    Ok(Json(Verdict { allowed, enforced, reason, policy }))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use raptormq_client::Admin;
+use raptormq_client::unstable::enforcement::Unenforced;
 use raptormq_client::unstable::kv_table;
 use raptormq_client::unstable::plan::{self, Cause, Ignored, Layout, Plan};
 use raptormq_protocol::collections::CollectTree;
@@ -13,6 +14,7 @@ use serde::Serialize;
 use super::fields::{self, STATIC};
 use super::item::{Key, Kind, Settings, grouped};
 use super::parse::{Definitions, Variant, wanted};
+use super::plan::Change;
 use super::state::{Member, is_internal_group};
 use super::yaml;
 use crate::failure::Result;
@@ -111,6 +113,23 @@ pub(super) fn warnings(members: &[Member], file: &Definitions) -> Vec<Warning> {
         warnings.extend(own);
     }
     warnings
+}
+
+/// The brokers that store policies without enforcing them.
+pub(super) fn unenforced(members: &[Member]) -> Vec<String> {
+    members.iter().filter(|member| Unenforced::of(&member.broker.config).is_some()).map(Member::label).collect()
+}
+
+/// The ordered topics whose keys these updates move to other queues.
+pub(super) fn reordered(members: &[Member], updates: &[Change]) -> Vec<String> {
+    let mut topics = Vec::new();
+    for Change { key, after, targets, .. } in updates {
+        if targets.iter().any(|at| of_update(&members[*at], key, Layout::default(), after).reorders) {
+            topics.push(key.name.clone());
+        }
+    }
+    topics.dedup();
+    topics
 }
 
 /// Whether this is a limit for a topic or group that neither the file nor a broker has. A client may still create it.

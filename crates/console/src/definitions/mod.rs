@@ -50,9 +50,7 @@ impl Tool {
     /// # Errors
     /// A broker has no master, its master cannot be read, or `replaced` lists a broker that the file would lack.
     pub async fn export(&self, cluster: Option<&str>, replaced: &[u8]) -> anyhow::Result<String> {
-        let expected = parse(replaced).ok().and_then(|file| file.brokers).unwrap_or_default();
-        let remedy = "export to another file, or remove it from the brokers at the top of this one";
-        export(&self.0, cluster, expected, remedy).await.map_err(for_terminal)
+        unstable::export(self, cluster, replaced).await.map(|(text, _)| text)
     }
 
     /// Returns a description of what [`Tool::apply`] would change, and whether that is anything.
@@ -72,13 +70,20 @@ impl Tool {
     }
 }
 
+/// An exported file.
+pub(crate) struct Export {
+    pub(crate) text: String,
+    /// The brokers that do not enforce their policies.
+    pub(crate) unenforced: Vec<String>,
+}
+
 /// Fails if one of the `expected` brokers is not registered.
 pub(crate) async fn export(
     cluster: &Cluster,
     name: Option<&str>,
     mut expected: BTreeSet<String>,
     remedy: &str,
-) -> Result<String> {
+) -> Result<Export> {
     let masters = cluster.brokers(&Targets::of(name, None)).await?;
     expected.retain(|name| masters.iter().all(|master| master.name != *name));
     if let Some(missing) = expected.first() {
@@ -87,7 +92,9 @@ pub(crate) async fn export(
             "{missing} is not registered {place}, so the export would lack its definitions; start it, {remedy}"
         )));
     }
-    Ok(print::file(&state::read(cluster, masters, &Kind::ALL.into()).await?))
+
+    let members = state::read(cluster, masters, &Kind::ALL.into()).await?;
+    Ok(Export { text: print::file(&members), unenforced: effects::unenforced(&members) })
 }
 
 /// Keeps the client's error if access was denied, so that the command can explain how to sign.

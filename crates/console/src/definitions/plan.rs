@@ -48,6 +48,10 @@ pub(crate) struct Plan {
     /// The deletions that were not requested.
     kept: Vec<Change>,
     pub(super) warnings: Vec<Warning>,
+    /// The ordered topics whose keys move to other queues.
+    pub(super) reordered: Vec<String>,
+    /// The brokers that do not enforce the file's policies.
+    pub(super) unenforced: Vec<String>,
     /// What brokers said of the changes that were made, such as that a limit is not saved.
     pub(super) remarks: BTreeSet<String>,
     /// Why applying the changes stopped, or did not have its effect.
@@ -141,6 +145,10 @@ impl Plan {
         }
         reject(problems)?;
         plan.warnings = effects::warnings(&plan.members, file);
+        plan.reordered = effects::reordered(&plan.members, &updates);
+        if file.kinds.contains(&Kind::Policy) || file.kinds.contains(&Kind::DefaultPolicy) {
+            plan.unenforced = effects::unenforced(&plan.members);
+        }
         // Deletions come last, so that none is made if anything else fails, and that of a topic after all others.
         deletions.dyn_sort_by_key(|(order, _)| *order);
         plan.changes = updates;

@@ -1,5 +1,7 @@
 //! For `raptormq definitions`. Any release may change this module.
 
+use raptormq_client::unstable::plan::REORDERING;
+
 use super::plan::Plan;
 use super::{Consent, Tool, for_terminal, parse};
 
@@ -13,6 +15,17 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// The error that stopped the changes.
     pub error: Option<String>,
+}
+
+/// Like [`Tool::export`], with the warnings.
+///
+/// # Errors
+/// As for [`Tool::export`].
+pub async fn export(tool: &Tool, cluster: Option<&str>, replaced: &[u8]) -> anyhow::Result<(String, Vec<String>)> {
+    let expected = parse(replaced).ok().and_then(|file| file.brokers).unwrap_or_default();
+    let remedy = "export to another file, or remove it from the brokers at the top of this one";
+    let export = super::export(&tool.0, cluster, expected, remedy).await.map_err(for_terminal)?;
+    Ok((export.text, export.unenforced.iter().map(|broker| unenforced_warning(broker)).collect()))
 }
 
 /// Like [`Tool::diff`], with the warnings.
@@ -32,10 +45,17 @@ pub async fn apply(tool: &Tool, file: &[u8], consent: &Consent) -> anyhow::Resul
 }
 
 fn report(plan: Plan) -> Report {
-    Report {
-        text: plan.to_string(),
-        differs: !plan.changes.is_empty(),
-        warnings: plan.warnings.iter().map(ToString::to_string).chain(plan.remarks).collect(),
-        error: plan.error,
-    }
+    let mut warnings: Vec<String> = plan.warnings.iter().map(ToString::to_string).collect();
+    warnings.extend(plan.reordered.iter().map(|topic| format!("topic {topic}: {REORDERING}")));
+    warnings.extend(plan.unenforced.iter().map(|broker| unenforced_warning(broker)));
+    warnings.extend(plan.remarks.iter().cloned());
+
+    Report { text: plan.to_string(), differs: !plan.changes.is_empty(), warnings, error: plan.error }
+}
+
+fn unenforced_warning(broker: &str) -> String {
+    format!(
+        "permissions are not enforced by {broker}, which needs both authenticationEnabled=true and \
+         authorizationEnabled=true. A proxy with those keys checks only its own clients"
+    )
 }

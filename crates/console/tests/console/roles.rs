@@ -18,8 +18,10 @@ async fn resources(caller: &Caller) -> Vec<Value> {
     column(&caller.get("acl").await["v2"]["policies"], "resource")
 }
 
+/// The detail of a change, without the warning that every change gets at the broker of these tests.
 fn detail(response: &Value) -> &str {
-    response["results"][0]["detail"].as_str().unwrap()
+    let detail = response["results"][0]["detail"].as_str().unwrap();
+    detail.split("permissions are not enforced").next().unwrap().trim_end_matches("; ")
 }
 
 #[tokio::test]
@@ -52,7 +54,10 @@ async fn the_access_check_treats_a_retry_topic_as_its_group() {
     };
     let verdict = check("g").await;
     assert_eq!((&verdict["allowed"], &verdict["policy"]["resource"]), (&json!(true), &json!("Group:g")));
-    assert_eq!(check("other").await, json!({ "allowed": false, "reason": "noPolicy", "policy": null }));
+    assert_eq!(
+        check("other").await,
+        json!({ "allowed": false, "enforced": false, "reason": "noPolicy", "policy": null })
+    );
 }
 
 #[tokio::test]
@@ -86,4 +91,21 @@ async fn a_change_fails_for_a_broker_that_is_down() {
         assert_eq!(column(&response["results"], "ok"), [true, false], "{response}");
     }
     caller.done("acl/user/delete", json!({ "username": "app", "brokers": [cluster.broker_name()] })).await;
+}
+
+#[tokio::test]
+async fn calls_say_that_permissions_are_not_enforced() {
+    let (cluster, _site, caller) = with_user().await;
+    assert_eq!(caller.get("acl").await["v2"]["enforced"], false);
+    assert_eq!(caller.get("acl/check?username=app&resource=Topic:T&action=Pub").await["enforced"], false);
+    assert_eq!(caller.get("definitions").await["unenforced"], json!([cluster.broker_name()]));
+
+    for (path, body) in [
+        ("acl/role/grant", json!({ "username": "app", "role": "producer", "topics": ["T"] })),
+        ("acl/copy", json!({ "fromBroker": cluster.broker_name() })),
+        ("acl/policy/delete", json!({ "subject": "User:app" })),
+    ] {
+        let response = caller.done(path, body).await;
+        assert!(response.to_string().contains("permissions are not enforced"), "{response}");
+    }
 }

@@ -74,6 +74,7 @@ export const outages: Cases = {
       cluster.run("mqadmin updateKvConfig -s AUTHENTICATING_BROKERS -k broker-b -v DefaultCluster");
       await cluster.returns("brokers", '"broker-a"');
       await visit("acl", cluster.url);
+      await sees("Permissions are not enforced by broker-a");
       await press("user.create");
       await fill({ user: "alice", password: "12345678" });
       await press("save");

@@ -32,6 +32,9 @@ const FILE_INTERVAL: Duration = Duration::from_secs(1);
 const NO_USERS: &str =
     "the proxy has authenticationEnabled, but its broker has no user store; set that key in broker.conf too";
 
+const UNENFORCED: &str = "permissions are not enforced by this proxy or by its brokers, so any user can use any topic; \
+    set authorizationEnabled=true in broker.conf";
+
 /// The proxy's access control. The default admits everyone.
 #[derive(Clone, Default)]
 pub struct Access(Option<Arc<Checker>>);
@@ -52,6 +55,7 @@ struct Checker {
     /// Whether the proxy signs its requests, and therefore has permissions that its clients lack.
     signs: bool,
     following: Once,
+    unenforced_warning: Once,
     rejections: RejectionLog,
 }
 
@@ -106,7 +110,7 @@ impl Access {
             );
         }
         let (following, rejections) = (Once::new(), audited_rejections("proxy"));
-        Access(Some(Arc::new(Checker { source, own, signs, following, rejections })))
+        Access(Some(Arc::new(Checker { source, own, signs, following, unenforced_warning: Once::new(), rejections })))
     }
 
     /// Authenticates a gRPC call by its `authorization` and `x-mq-date-time` headers. `request` is the name of the
@@ -165,6 +169,7 @@ impl Access {
         if let Source::Cluster(cluster) = &checker.source {
             cluster.follow();
             cluster.refresh().await;
+            checker.warn_if_unenforced();
         }
     }
 
@@ -226,6 +231,13 @@ impl Checks {
 }
 
 impl Checker {
+    /// Warns once if neither the proxy nor its brokers check the permissions of users. In local mode, the broker warns.
+    fn warn_if_unenforced(&self) {
+        if matches!(self.authority(), Ok((Authority::Users(_, checking), _)) if !checking.has_rights) {
+            self.unenforced_warning.call_once(|| tracing::warn!(target: raptormq_config::TERMINAL, "{UNENFORCED}"));
+        }
+    }
+
     /// The current authority, and whether it comes from the proxy's own file, which is unknown to brokers.
     fn authority(&self) -> Result<(Authority, bool), AccessError> {
         let own = &self.own.auth;

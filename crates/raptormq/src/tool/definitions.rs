@@ -78,8 +78,9 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
     match options {
         Options::Export { connection, cluster, output } => {
             let replaced = output.as_deref().filter(|path| path.is_file()).map_or(Ok(Vec::new()), read)?;
-            let text =
-                connection.open(invocation, cluster.as_deref()).await?.export(cluster.as_deref(), &replaced).await?;
+            let tool = connection.open(invocation, cluster.as_deref()).await?;
+            let (text, warnings) = unstable::export(&tool, cluster.as_deref(), &replaced).await?;
+            warn(&warnings);
             match output {
                 Some(path) => std::fs::write(&path, text).map_err(|error| cannot("write", &path, &error))?,
                 // A file that was cut short must not look like a success.
@@ -109,7 +110,11 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
 
 fn print(report: &Report) {
     say!("{}", report.text);
-    for warning in &report.warnings {
+    warn(&report.warnings);
+}
+
+fn warn(warnings: &[String]) {
+    for warning in warnings {
         // A failure to write to standard error cannot be reported.
         drop(writeln!(std::io::stderr(), "warning: {warning}"));
     }

@@ -10,6 +10,7 @@ mod controllers;
 mod findings;
 mod host;
 mod network;
+mod permissions;
 mod preflight;
 mod report;
 mod running;

@@ -14,7 +14,7 @@ use raptormq_protocol::unstable::BrokerStatus;
 
 use super::host::{CLOCK_SKEW_MAX, SET_CLOCK};
 use super::report::{Finding, Report};
-use super::{Target, compacted, controllers, findings, stopped};
+use super::{Target, compacted, controllers, findings, permissions, stopped};
 use crate::argv::Invocation;
 use crate::role::{cautions, start};
 use crate::tool::shell::quoted;
@@ -65,6 +65,7 @@ pub(super) async fn examine(report: &mut Report, target: &Target, invocation: &I
     }
     if let Some(cluster) = responses.iter().flatten().next() {
         stopped::examine(report, target, &admin).await;
+        permissions::examine(report, &admin, cluster).await;
         let topics = compacted::on_several_brokers(&admin, cluster).await;
         for address in name_servers.iter().filter(|_| !topics.is_empty()) {
             let Ok(builder) = client_builder(&target.settings, invocation) else { continue };

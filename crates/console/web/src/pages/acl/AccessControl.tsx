@@ -10,6 +10,7 @@ import { Picker, Select, useForm } from "../../ui/form";
 import { Page, Tabs } from "../../ui/layout";
 import { Empty, Loaded } from "../../ui/status";
 import { useTargets } from "../../ui/targets";
+import { Unenforced } from "../../ui/Unenforced";
 import { Accounts, WhiteList } from "./accounts";
 import { CheckAccess, Policies } from "./policies";
 import type { Scope } from "./scope";
@@ -54,15 +55,18 @@ function Rules({ broker, brokers }: Scope & { broker: string }) {
     <Loaded from={{ data: data && { ...data, errors }, error }}>
       {({ v1, v2 }) =>
         v1 || v2 ? (
-          <Tabs
-            of={{
-              users: v2 && <AclUsers rows={v2.users} brokers={brokers} />,
-              policies: v2 && <Policies rows={v2.policies} users={v2.users} brokers={brokers} />,
-              check: v2 && <CheckAccess broker={broker} users={v2.users} />,
-              accounts: v1 && <Accounts rows={v1.accounts} brokers={brokers} />,
-              whiteList: v1 && <WhiteList rows={v1.whiteList} brokers={brokers} />,
-            }}
-          />
+          <>
+            {v2 && !v2.enforced && <Unenforced brokers={[broker]} />}
+            <Tabs
+              of={{
+                users: v2 && <AclUsers rows={v2.users} brokers={brokers} />,
+                policies: v2 && <Policies rows={v2.policies} users={v2.users} brokers={brokers} />,
+                check: v2 && <CheckAccess broker={broker} users={v2.users} />,
+                accounts: v1 && <Accounts rows={v1.accounts} brokers={brokers} />,
+                whiteList: v1 && <WhiteList rows={v1.whiteList} brokers={brokers} />,
+              }}
+            />
+          </>
         ) : (
           <div class="card">
             <Empty icon={ShieldOff} text="acl.off" />

@@ -124,7 +124,10 @@ function Decision({ params }: { params: Params }) {
     <Loaded from={useLive("acl/check", params)}>
       {(verdict) => (
         <>
-          <Notice tone={verdict.allowed ? "good" : "bad"} title={t(verdict.allowed ? "allowed" : "denied")}>
+          <Notice
+            tone={verdict.allowed ? "good" : "bad"}
+            title={t(verdict.allowed ? "allowed" : verdict.enforced ? "denied" : "verdict.unenforced")}
+          >
             {t(`verdict.${verdict.reason}`)}
           </Notice>
           {verdict.policy && <Table titled name="policies" rows={[verdict.policy]} columns={COLUMNS} />}

@@ -6,6 +6,7 @@ import { t } from "../../lib/texts";
 import { Button } from "../../ui/Button";
 import { ignoredText } from "../../ui/PlannedAction";
 import { Badge, Lines, Notice, ServerErrors } from "../../ui/status";
+import { Unenforced } from "../../ui/Unenforced";
 
 const SHOWN_MAX = 200;
 const TONES = { create: "good", update: "info", delete: "bad", done: "good", failed: "bad", skipped: "warn" } as const;
@@ -18,6 +19,7 @@ export function Changes({ plan, isApplied }: { plan: DefinitionsPlan; isApplied:
       ({ kind, name, brokers, ignored }) =>
         `${t(`definitions.kind.${kind}`)} ${name} (${brokers.join(", ")}): ${ignoredText(ignored)}`,
     ),
+    ...plan.reordered.map((topic) => t("definitions.reordered", { topic })),
     ...plan.remarks,
   ];
   return (
@@ -30,6 +32,7 @@ export function Changes({ plan, isApplied }: { plan: DefinitionsPlan; isApplied:
         </Notice>
       )}
       <ServerErrors errors={plan.errors} />
+      <Unenforced brokers={plan.unenforced} />
       {unlisted.length > 0 && (
         <Notice tone="warn">{t("definitions.unlisted", { brokers: unlisted.join(", ") })}</Notice>
       )}

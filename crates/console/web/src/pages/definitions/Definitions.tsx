@@ -13,6 +13,7 @@ import { Code } from "../../ui/Code";
 import { Check } from "../../ui/form";
 import { Card, Page } from "../../ui/layout";
 import { Notice, ServerErrors, Spinner, toastError } from "../../ui/status";
+import { Unenforced } from "../../ui/Unenforced";
 import { Changes } from "./Changes";
 
 const FILE_BYTES_MAX = 8 << 20;
@@ -38,6 +39,7 @@ export function Definitions() {
   const [isBusy, setBusy] = useState(false);
   const [acceptsLoss, setAcceptsLoss] = useState(false);
   const [unexported, setUnexported] = useState<ServerError[]>([]);
+  const [unenforced, setUnenforced] = useState<string[]>([]);
   const chooser = useRef<HTMLInputElement>(null);
 
   async function request(next: Review, plan?: string) {
@@ -66,9 +68,10 @@ export function Definitions() {
   }
 
   async function save() {
-    const { text, errors } = await get("definitions");
-    setUnexported(errors);
-    download(FILE_NAME, text);
+    const file = await get("definitions");
+    setUnexported(file.errors);
+    setUnenforced(file.unenforced);
+    download(FILE_NAME, file.text);
   }
 
   const { plan, isApplied } = review ?? {};
@@ -82,6 +85,7 @@ export function Definitions() {
       >
         <p>{t("definitions.export.hint")}</p>
         <ServerErrors errors={unexported} />
+        <Unenforced brokers={unenforced} />
         <Code text={`raptormq definitions export -n '${nameServer()}' -o ${FILE_NAME}`} />
       </Card>
       <Card
