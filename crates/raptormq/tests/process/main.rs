@@ -18,6 +18,7 @@ mod ha_tls;
 mod installation;
 mod lag;
 mod migration;
+mod options;
 mod plans;
 mod preflight;
 mod producers;
