@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use jiff::{Span, Timestamp, Zoned, civil};
+use raptormq_client::unstable::roster::{self, Topics};
 use raptormq_client::{Client, ConsumeFrom, MessageView, Retry};
 use tokio::sync::{mpsc, oneshot};
 
@@ -87,7 +88,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
 async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {
     let builder = super::client(options.namesrv.as_deref(), invocation);
     let client = options.account.find(invocation)?.connect(builder, invocation).await?;
-    let name = cluster::look_up(&client, &options.topic).await;
+    let name = look_up(&client, &options.topic).await;
     let mut signals = Signals::catch()?;
     if name != TopicName::Known {
         anyhow::ensure!(!options.no_follow, "topic {} does not exist{}", options.topic, name.guess());
@@ -122,6 +123,17 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     messages.end(unread).await;
     client.shutdown().await;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Like [`cluster::look_up`], but a topic also exists while all its brokers are down.
+async fn look_up(client: &Client, topic: &str) -> TopicName {
+    let name = cluster::look_up(client, topic).await;
+    if name == TopicName::Known {
+        return name;
+    }
+
+    let roster = roster::read(client, Topics::One(topic)).await;
+    if roster.unavailable_for(topic).is_empty() { name } else { TopicName::Known }
 }
 
 /// Warns if the messages will not start where `--from` says.
@@ -192,6 +204,13 @@ impl Source {
     /// Consumes one message at a time, so that none is acknowledged before it is printed.
     async fn member(client: &Client, group: &str, options: &Options) -> anyhow::Result<Source> {
         account::check(client, &options.topic).await?;
+
+        // A reader logs this warning by itself.
+        let roster = roster::read(client, Topics::One(&options.topic)).await;
+        for broker in roster.unavailable_for(&options.topic) {
+            eprintln!("warning: {}, so messages of {} may be missing", broker.describe(roster.now_ms), options.topic);
+        }
+
         let (sender, receiver) = mpsc::channel(1);
         let hand_over = move |message: MessageView| {
             let sender = sender.clone();
