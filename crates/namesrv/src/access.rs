@@ -6,8 +6,11 @@ use raptormq_auth::{Credentials, Receiver};
 use raptormq_config::{BadValue, ConfigError, NamesrvSettings, TERMINAL};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
-use raptormq_remoting::RejectionLog;
+use raptormq_remoting::unstable::audit::{Recording, audited_rejections};
+use raptormq_remoting::{Connection, Output, RejectionLog};
 
+/// The name server in the audit log.
+const SERVER: &str = "namesrv";
 const KEY: &str = "namesrvWriteCredentials";
 
 /// Checks the signatures of write requests.
@@ -43,13 +46,23 @@ impl WriteAccess {
             tracing::error!(target: TERMINAL, "rejecting all writes: {error}");
             Some(Vec::new())
         });
-        WriteAccess { writers, rejections: RejectionLog::default() }
+        WriteAccess { writers, rejections: audited_rejections(SERVER) }
+    }
+
+    /// Begins the audit log's entry for a change. Returns `None` for a request that [`WriteAccess::check`] will reject,
+    /// because denials are rate-limited.
+    pub(crate) fn record(&self, peer: &Connection, request: &Command<'_>, out: &Output) -> Option<Recording> {
+        let user = match &self.writers {
+            Some(writers) => Some(signer(writers, request)?.access_key()),
+            None => None,
+        };
+        Recording::begin(SERVER, user, peer, request, out)
     }
 
     /// Logs a rejection, and returns its reason. `from` is the peer's address and the client's.
     pub(crate) fn check(&self, request: &Command<'_>, from: (IpAddr, IpAddr)) -> Result<(), String> {
         let Some(writers) = &self.writers else { return Ok(()) };
-        if writers.iter().any(|writer| writer.has_signed(request, Receiver::NameServer)) {
+        if signer(writers, request).is_some() {
             return Ok(());
         }
         let user = request.fields.get("AccessKey");
@@ -58,4 +71,8 @@ impl WriteAccess {
         self.rejections.record(from, user, RequestCode(request.code), &reason);
         Err(reason)
     }
+}
+
+fn signer<'w>(writers: &'w [Credentials], request: &Command<'_>) -> Option<&'w Credentials> {
+    writers.iter().find(|writer| writer.has_signed(request, Receiver::NameServer))
 }

@@ -187,6 +187,24 @@ struct Requests {
 }
 
 impl Requests {
+    fn serve(&self, peer: &Connection, request: &Command<'_>, out: &mut Output) {
+        if request.code == RequestCode::REGISTER_BROKER.0 {
+            self.brokers.insert(peer);
+        }
+        let is_large = request.body.len() > INLINE_BYTES_MAX;
+        if (is_large || self.writer.is_busy()) && handlers::is_ordered(RequestCode(request.code)) {
+            self.pass_to_writer(peer, request);
+            return;
+        }
+        match dispatch(&self.namesrv, peer, request) {
+            Reply::Now(response) if returns_table(RequestCode(request.code)) => {
+                table_responder(peer, request).respond_with(&response);
+            }
+            Reply::Now(response) => out.respond_with(request, &response),
+            Reply::Persist(change) => self.persister.put(change, peer.responder(request)),
+        }
+    }
+
     fn pass_to_writer(&self, peer: &Connection, request: &Command<'_>) {
         let namesrv = Arc::clone(&self.namesrv);
         let persister = self.persister.clone();
@@ -210,20 +228,11 @@ impl Service for Requests {
     type Ticket = ();
 
     fn handle(&self, peer: &Connection, request: &Command<'_>, out: &mut Output) -> Outcome<()> {
-        if request.code == RequestCode::REGISTER_BROKER.0 {
-            self.brokers.insert(peer);
-        }
-        let is_large = request.body.len() > INLINE_BYTES_MAX;
-        if (is_large || self.writer.is_busy()) && handlers::is_ordered(RequestCode(request.code)) {
-            self.pass_to_writer(peer, request);
-            return Outcome::Done;
-        }
-        match dispatch(&self.namesrv, peer, request) {
-            Reply::Now(response) if returns_table(RequestCode(request.code)) => {
-                table_responder(peer, request).respond_with(&response);
-            }
-            Reply::Now(response) => out.respond_with(request, &response),
-            Reply::Persist(change) => self.persister.put(change, peer.responder(request)),
+        let is_audited = handlers::is_audited(RequestCode(request.code));
+        let recording = if is_audited { self.namesrv.write_access.record(peer, request, out) } else { None };
+        self.serve(peer, request, out);
+        if let Some(recording) = recording {
+            recording.end(out);
         }
         Outcome::Done
     }

@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn every_administrative_change_is_audited() {
         for (code, class, requirement, gate) in HANDLED {
-            let name = code.to_string();
+            let (_, name) = request_table::codes().find(|(known, _)| known == code).unwrap();
             let verbs = ["GET_", "QUERY_", "VIEW_", "FIND_", "AUTH_GET_", "AUTH_LIST_", "INVOKE_BROKER_TO_GET_"];
             let is_query = gate.is_empty() && verbs.iter().any(|verb| name.starts_with(verb));
             let is_administrative =

@@ -22,7 +22,7 @@ use raptormq_protocol::json::{self, JsonError};
 use raptormq_remoting::Response;
 use serde::Serialize;
 
-use self::Access::{Read, Write};
+use self::Access::{Read, Registration, Write};
 use crate::name_server::NameServer;
 use crate::networks::Endpoints;
 use crate::persister::Change;
@@ -56,18 +56,21 @@ pub(crate) struct Failure {
 
 type Handler = fn(&NameServer, &Call<'_, '_>) -> Result<Reply, Failure>;
 
-/// Whether a request modifies state. Requests that keep a broker registered count as writes.
+/// Whether a request modifies state. All but reads need `namesrvWriteCredentials`.
 enum Access {
     Read,
+    /// A routine request that keeps a broker registered.
+    Registration,
+    /// An administrative change. The audit log records each of them.
     Write,
 }
 
 /// All supported requests.
 const REQUESTS: &[(RequestCode, Access, Handler)] = &[
     (RequestCode::GET_ROUTEINFO_BY_TOPIC, Read, route::route),
-    (RequestCode::BROKER_HEARTBEAT, Write, broker::heartbeat),
-    (RequestCode::QUERY_DATA_VERSION, Write, broker::query_data_version),
-    (RequestCode::REGISTER_BROKER, Write, broker::register),
+    (RequestCode::BROKER_HEARTBEAT, Registration, broker::heartbeat),
+    (RequestCode::QUERY_DATA_VERSION, Registration, broker::query_data_version),
+    (RequestCode::REGISTER_BROKER, Registration, broker::register),
     (RequestCode::UNREGISTER_BROKER, Write, broker::unregister),
     (RequestCode::GET_BROKER_CLUSTER_INFO, Read, roster::brokers),
     (RequestCode::GET_BROKER_MEMBER_GROUP, Read, broker::member_group),
@@ -89,9 +92,14 @@ const REQUESTS: &[(RequestCode, Access, Handler)] = &[
     (RequestCode::UPDATE_NAMESRV_CONFIG, Write, config::update),
 ];
 
+/// Whether the audit log records a request.
+pub(crate) fn is_audited(code: RequestCode) -> bool {
+    matches!(REQUESTS.iter().find(|(known, ..)| *known == code), Some((_, Write, _)))
+}
+
 /// Whether a request must not overtake a registration.
 pub(crate) fn is_ordered(code: RequestCode) -> bool {
-    let is_write = REQUESTS.iter().any(|(known, access, _)| *known == code && matches!(access, Write));
+    let is_write = REQUESTS.iter().any(|(known, access, _)| *known == code && !matches!(access, Read));
     is_write && code != RequestCode::BROKER_HEARTBEAT
 }
 
@@ -102,7 +110,7 @@ pub(crate) fn dispatch(namesrv: &NameServer, call: &Call<'_, '_>) -> Reply {
     }
     let result = match REQUESTS.iter().find(|(code, ..)| code.0 == call.request.code) {
         Some((_, Read, handler)) => handler(namesrv, call),
-        Some((_, Write, handler)) => match namesrv.write_access.check(call.request, call.from) {
+        Some((_, Registration | Write, handler)) => match namesrv.write_access.check(call.request, call.from) {
             Ok(()) => handler(namesrv, call),
             Err(remark) => Err(Failure { code: ResponseCode::NO_PERMISSION, remark }),
         },

@@ -50,7 +50,7 @@ fn describe(change: &Change) -> Value {
     };
     let mut fields = fields_of(change);
     let mut has_hidden = mask_secrets(&mut fields);
-    let mut line = json!({ "request": change.code.to_string(), "result": result, "fields": redacted(&fields) });
+    let mut line = json!({ "request": name_of(change.code), "result": result, "fields": redacted(&fields) });
 
     if change.body_bytes > 0 {
         line["bodyBytes"] = change.body_bytes.into();
@@ -70,6 +70,18 @@ fn describe(change: &Change) -> Value {
         line["detail"] = if has_hidden { MASK.into() } else { change.remark.as_str().into() };
     }
     line
+}
+
+/// [`RequestCode`] displays only the names of RocketMQ's requests, so this adds those of RaptorMQ's own changes.
+fn name_of(code: RequestCode) -> String {
+    let name = match code {
+        RequestCode::SKIP_MESSAGE => "SKIP_MESSAGE",
+        RequestCode::DELETE_CONSUMER_OFFSETS => "DELETE_CONSUMER_OFFSETS",
+        RequestCode::RESUME_REPLICA => "RESUME_REPLICA",
+        RequestCode::DESIGNATE_MASTER => "DESIGNATE_MASTER",
+        _ => return code.to_string(),
+    };
+    format!("{name} ({})", code.0)
 }
 
 fn fields_of(change: &Change) -> Value {
