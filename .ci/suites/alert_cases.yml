@@ -16,6 +16,16 @@ tests:
         eval_time: 12m
         exp_samples: [{labels: '{consumer_group="stuck"}', value: 1}]
 
+  - name: members that keep disagreeing fire, a deployment that paused does not
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_consumer_group_disagreement_seconds{consumer_group="lasting"}', values: 60+60x6}
+      - {series: 'raptormq_consumer_group_disagreement_seconds{consumer_group="deployed"}', values: 60+60x2 stale}
+    promql_expr_test:
+      - expr: count by (consumer_group) (ALERTS{alertname="RaptorMQGroupMembersDisagree", alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{consumer_group="lasting"}', value: 1}]
+
   - name: unconfirmed sends fire if they go on, not for one timeout
     interval: 1m
     input_series:

@@ -176,6 +176,17 @@ groups:
         annotations:
           summary: "{{ $labels.consumer_group }} is {{ $value | humanizeDuration }} behind in {{ $labels.topic }}"
 
+      # The series exists only after groupDisagreementGraceMillis, so a rolling deployment does not fire this.
+      - alert: RaptorMQGroupMembersDisagree
+        expr: max by (cluster, consumer_group, kind) (raptormq_consumer_group_disagreement_seconds) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.consumer_group }} misses or repeats messages, because its members disagree: {{ $labels.kind }}"
+          description: >-
+            Give all members the same subscriptions, the same way of consuming and distinct client ids, or split the group.
+            The console and raptormq doctor name the members.
+
       # The oldest unacknowledged message is much older than the next one to deliver, so a backlog alone does not fire it.
       # A FIFO message that blocks its queue shows as RaptorMQConsumerLag.
       - alert: RaptorMQMessagesStuckInFlight

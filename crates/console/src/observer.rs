@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raptormq_client::Admin;
+use raptormq_protocol::unstable::disagreement::DisagreementKind;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -134,6 +135,11 @@ fn report(snapshot: &Snapshot, verdicts: &BTreeMap<String, Verdict>) -> Report {
     Report { problems: problems.collect(), is_complete: snapshot.errors.is_empty() }
 }
 
+fn describe_disagreement(kind: DisagreementKind, group: &str, since_ms: &Value, detail: &str) -> String {
+    let seconds = crate::now_ms().saturating_sub(since_ms.as_i64().unwrap_or_default()).max(0) / 1000;
+    format!("group {group}: {} (for {seconds} s, in topic {detail}); {}", kind.problem(), kind.remedy())
+}
+
 /// `None` for what `doctor` checks itself, and for what needs the console's settings or is only information.
 fn describe(Finding { kind, subject, value, detail, .. }: &Finding) -> Option<(String, Vec<&str>)> {
     let broker = |text: String| (format!("broker {subject} {text}"), vec!["clusterList"]);
@@ -143,7 +149,15 @@ fn describe(Finding { kind, subject, value, detail, .. }: &Finding) -> Option<(S
     let reopen = |text: String, name| {
         (format!("{text}; if that is not from wipeWritePerm, see brokerPermission"), vec!["addWritePerm", "-b", name])
     };
+    let members =
+        |kind| (describe_disagreement(kind, subject, value, detail), vec!["consumerConnection", "-g", subject]);
     Some(match kind {
+        Kind::DifferentFilters => members(DisagreementKind::DifferentFilters),
+        Kind::DifferentTopics => members(DisagreementKind::DifferentTopics),
+        Kind::RepeatedClientId => members(DisagreementKind::RepeatedClientId),
+        Kind::MixedMessageModels => members(DisagreementKind::MixedMessageModels),
+        Kind::MixedPullAndPop => members(DisagreementKind::MixedPullAndPop),
+        Kind::MixedPushAndPull => members(DisagreementKind::MixedPushAndPull),
         Kind::NoWritableBroker => reopen(format!("no broker accepts sends ({detail})"), detail.split(", ").next()?),
         Kind::BrokerNotWritable => reopen(format!("broker {subject} accepts no sends"), subject),
         Kind::BrokerNotReadable => broker("is not readable; see brokerPermission".into()),

@@ -20,6 +20,7 @@ mod delay;
 mod delay_load;
 mod delay_times;
 mod denied;
+mod disagreements;
 mod dledger;
 mod dledger_stops;
 mod failover;

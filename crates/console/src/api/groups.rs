@@ -8,10 +8,11 @@ use serde_json::{Map, Value};
 use super::clients::{self, Client, Subscription};
 use super::preview::ChangePreview;
 use super::{BATCH_MAX, Rows};
-use crate::cluster::Server;
 use crate::cluster::groups::{self, QueueProgress};
+use crate::cluster::health::{self, Finding};
 use crate::cluster::plans::{self, Steps};
 use crate::cluster::snapshot::Group;
+use crate::cluster::{Server, disagreements};
 use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::files::settings::Monitor;
 use crate::http::call::{self, Call};
@@ -45,6 +46,8 @@ pub(super) struct GroupRequest {
 pub(super) struct GroupDetail {
     group: Group,
     diagnosis: Diagnosis,
+    /// How the group's members disagree, as on the dashboard.
+    findings: Vec<Finding>,
     queues: Vec<QueueProgress>,
     clients: Vec<Client>,
     subscriptions: Vec<Subscription>,
@@ -80,6 +83,9 @@ pub(super) async fn show(call: &Call, request: GroupRequest) -> Result<Json<Grou
     let mut inspection = groups::inspect(&call.cluster, &group.servers(), proxy.as_ref(), name, None).await;
     let subject = Subject { cluster: &call.cluster, snapshot: &snapshot, group: &group };
     let diagnosis = subject.diagnose(proxy.as_ref(), &mut inspection).await;
+    let mut found = disagreements::all(&snapshot);
+    found.retain(|one| one.group == *name);
+    disagreements::list_repeated_id(&mut inspection.members, &found);
     group.update(&inspection);
     group.in_flight = group.lag.and(inspection.queues.values().map(|queue| queue.in_flight).sum());
     let by_client = inspection.reports.into_iter().map(|(client_id, report)| ClientSubscriptions {
@@ -96,6 +102,7 @@ pub(super) async fn show(call: &Call, request: GroupRequest) -> Result<Json<Grou
     });
     Ok(Json(GroupDetail {
         diagnosis,
+        findings: found.iter().map(health::of_disagreement).collect(),
         queues: inspection.queues.into_values().collect(),
         clients: clients::consumers(&group).collect(),
         subscriptions: clients::subscriptions(group.members.subscription_table.values()),

@@ -198,14 +198,20 @@ pub(crate) async fn inspect_servers(
 pub(crate) type ClientsByFilter = BTreeMap<Option<String>, Vec<String>>;
 
 /// The first topic about which clients disagree. Retry topics do not count, because only some clients list them.
-pub(crate) fn first_difference(reports: &BTreeMap<String, ConsumerRunningInfo>) -> Option<(String, ClientsByFilter)> {
+/// In a group that pops, clients may subscribe to different topics.
+pub(crate) fn first_difference(
+    reports: &BTreeMap<String, ConsumerRunningInfo>,
+    is_popping: bool,
+) -> Option<(String, ClientsByFilter)> {
     let topics: BTreeSet<_> =
         reports.values().flat_map(|report| &report.subscription_set).map(|one| &one.topic).collect_tree();
     topics.into_iter().filter(|topic| !topic.starts_with(names::RETRY_PREFIX)).find_map(|topic| {
         let mut clients = ClientsByFilter::new();
         for (client, report) in reports {
             let subscription = report.subscription_set.iter().find(|one| one.topic == *topic);
-            clients.entry(subscription.map(filter_of)).or_default().push(client.clone());
+            if subscription.is_some() || !is_popping {
+                clients.entry(subscription.map(filter_of)).or_default().push(client.clone());
+            }
         }
         (clients.len() > 1).then(|| (topic.clone(), clients))
     })

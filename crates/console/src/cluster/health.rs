@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
 use raptormq_protocol::collections::{CollectTree, DynSort};
+use raptormq_protocol::unstable::disagreement::{Disagreement, DisagreementKind};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::controllers::{self, ControlledGroup, ControllerGroup};
+use super::disagreements;
 use super::node::Node;
 use super::replicas::{AckSettings, ReplicaGroup, State};
 use super::snapshot::{Group, Snapshot, Topic};
@@ -84,6 +86,12 @@ pub(crate) enum Kind {
     TopicNotReadable,
     ConsumeDisabled,
     GroupCannotRead,
+    DifferentFilters,
+    DifferentTopics,
+    RepeatedClientId,
+    MixedMessageModels,
+    MixedPullAndPop,
+    MixedPushAndPull,
 }
 
 #[derive(Serialize)]
@@ -163,6 +171,7 @@ pub(crate) fn findings(
         all.push(Level::Info.with_detail(Kind::VersionSkew, "", &Vec::from_iter(versions).join(", ")));
     }
     all.extend(of_single_brokers(snapshot));
+    all.extend(disagreements::all(snapshot).iter().map(of_disagreement));
     let mut groups: Vec<_> = snapshot.user_groups().collect();
     groups.dyn_sort_by_key(|group| std::cmp::Reverse(group.known_lag()));
     for group in groups {
@@ -355,6 +364,21 @@ fn of_topic(topic: &Topic) -> Option<Finding> {
 fn about_group(group: &Group, level: Level, kind: Kind, value: Option<i64>) -> Finding {
     let without = group.at_least.as_ref().map(|at_least| at_least.without.clone()).unwrap_or_default();
     Finding { without, ..level.with_value(kind, &group.name, value) }
+}
+
+/// The value is the time when the disagreement began. The detail has the topic and two members.
+pub(crate) fn of_disagreement(found: &Disagreement) -> Finding {
+    let kind = match found.kind {
+        DisagreementKind::DifferentFilters => Kind::DifferentFilters,
+        DisagreementKind::DifferentTopics => Kind::DifferentTopics,
+        DisagreementKind::RepeatedClientId => Kind::RepeatedClientId,
+        DisagreementKind::MixedMessageModels => Kind::MixedMessageModels,
+        DisagreementKind::MixedPullAndPop => Kind::MixedPullAndPop,
+        DisagreementKind::MixedPushAndPull => Kind::MixedPushAndPull,
+    };
+    let members: Vec<String> = found.members.iter().map(ToString::to_string).collect();
+    let detail = format!("{}: {}", found.topic, members.join("; "));
+    Finding { detail, ..Level::Warning.with_value(kind, &found.group, found.since_ms) }
 }
 
 pub(crate) fn of_lag(group: &Group, Verdict { cause, stuck_count }: &Verdict) -> Option<Finding> {

@@ -10,6 +10,7 @@
 mod cache;
 mod configs;
 pub(crate) mod controllers;
+pub(crate) mod disagreements;
 pub(crate) mod flow;
 pub(crate) mod groups;
 pub(crate) mod health;

@@ -108,11 +108,12 @@ impl Subject<'_> {
             }
             true => Listing::Complete,
         };
+        let is_popping = matches!(mode, Some(Mode::Pop | Mode::PopOrderly | Mode::LitePop));
         let facts = GroupFacts {
             lag: heads.clone().map(|head| head.lag).sum(),
             disabled_on: self.disabled_on(),
             unreadable: self.unreadable(inspection),
-            difference: groups::first_difference(&inspection.reports),
+            difference: groups::first_difference(&inspection.reports, is_popping),
             uncovered: self.uncovered(&inspection.members, &inspection.static_topics),
             has_members: !inspection.members.connection_set.is_empty(),
             is_idle: inspection.rate == 0.0,

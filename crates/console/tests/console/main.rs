@@ -9,6 +9,7 @@ mod dead_letters;
 mod deduplication;
 mod definitions;
 mod diagnosis;
+mod disagreements;
 mod find;
 mod findings;
 mod impostor;

@@ -7,7 +7,7 @@ use raptormq_remoting::Request;
 use raptormq_testkit::{Peer, free_broker_port};
 use serde_json::Value;
 
-use crate::common::{run, start_role};
+use crate::common::{raptormq, start_role};
 
 const PASSWORD: &str = "correct-horse";
 const CREDENTIALS: &str = r#"{"accessKey":"operator","secretKey":"correct-horse"}"#;
@@ -54,8 +54,8 @@ async fn changes_and_denials_are_recorded_without_secrets() {
         "updateKvConfig -s space -k color -v blue".to_owned(),
     ] {
         let line = format!("admin {command} -n 127.0.0.1:{namesrv_port}");
-        let ended = run(home, &Vec::from_iter(line.split(' ')));
-        assert!(ended.status == Some(0) || command.ends_with("soon"), "{ended:?}");
+        let ended = raptormq(home).env("ROCKETMQ_HOME", home).args(line.split(' ')).output().unwrap();
+        assert!(ended.status.success() || command.ends_with("soon"), "{ended:?}");
     }
     for (port, code) in
         [(port, RequestCode::DELETE_TOPIC_IN_BROKER), (namesrv_port, RequestCode::DELETE_TOPIC_IN_NAMESRV)]

@@ -141,8 +141,9 @@ fn add(conflicts: &mut Conflicts, kind: Kind, topic: &str, sides: [(&Participant
     });
 }
 
+/// Also replaces control characters, because tools print the text.
 fn truncated(text: &str) -> String {
-    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].replace(char::is_control, " ")
 }
 
 impl<'a> Participant<'a> {

@@ -14,6 +14,7 @@ import { Card, Facts, Page, Stat, Tabs } from "../../ui/layout";
 import { atLeast, Badge, Empty, Loaded } from "../../ui/status";
 import { Table } from "../../ui/Table";
 import { CLIENT_COLUMNS, runningInfoButton, Subscriptions } from "../Clients";
+import { Findings } from "../dashboard/Health";
 import { Limits } from "../Limits";
 import { DeadLetterSearch } from "../message/DeadLetters";
 import { attributeFacts, settingsOf } from "./attributes";
@@ -46,6 +47,7 @@ export function GroupPage({ name }: { name: string }) {
       <Loaded from={load}>
         {(detail) => (
           <>
+            {detail.findings.length > 0 && <Findings of={detail.findings} />}
             <Diagnosis of={detail} />
             <Tabs
               of={{

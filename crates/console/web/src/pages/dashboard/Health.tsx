@@ -1,5 +1,5 @@
 import type { Broker, Finding, Overview } from "../../api/types";
-import { bytes, count, percent } from "../../lib/format";
+import { bytes, count, percent, time } from "../../lib/format";
 import { href } from "../../lib/router";
 import { t } from "../../lib/texts";
 import { Cause, Lines, Notice } from "../../ui/status";
@@ -52,6 +52,12 @@ const KINDS: Record<Finding["kind"], [page: string, format?: typeof count]> = {
   lagGrowing: ["consumer"],
   stuckQueue: ["consumer"],
   subscriptionsDiffer: ["consumer"],
+  differentFilters: ["consumer", time],
+  differentTopics: ["consumer", time],
+  repeatedClientId: ["consumer", time],
+  mixedMessageModels: ["consumer", time],
+  mixedPullAndPop: ["consumer", time],
+  mixedPushAndPull: ["consumer", time],
   tooFewConsumers: ["consumer"],
   lagOverLimit: ["consumer"],
   deadLetters: ["dlqMessage"],
