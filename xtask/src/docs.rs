@@ -54,8 +54,8 @@ create topic to 127.0.0.1:10911 success.
 TopicConfig [topicName=Orders, readQueueNums=8, writeQueueNums=8, perm=RW-, topicFilterType=SINGLE_TAG, topicSysFlag=0, order=false, attributes={}]
 ```
 
-- `mqadmin` alone prints RocketMQ's list of commands. That list omits the old command `getConsumerStatus`, and RaptorMQ's own
-  commands `bundle`, `deleteGroupOffset`, `grantRole` and `revokeRole`.
+- `mqadmin` alone lists the commands, except for the old command `getConsumerStatus`.
+- Stray words, options without effect and implausible times get [an error or a warning](command-lines.md).
 - `mqadmin help COMMAND` and `mqadmin COMMAND -h` show the options of a command. Command names are case-insensitive.
 - Every command takes the name servers as `-n HOST:PORT;HOST:PORT`. Otherwise they come from `-Drocketmq.namesrv.addr=`,
   `NAMESRV_ADDR`, or the address server in `-Drocketmq.namesrv.domain=`. Commands that only address a broker with
