@@ -44,22 +44,22 @@ config! {
         pub trace_topic_enable: bool = "traceTopicEnable" => false, important, dynamic;
         /// Threads for messages that are sent back for retry and must be read from disk. Sends from producers are
         /// appended on the I/O threads.
-        pub send_message_thread_pool_nums: u32 = "sendMessageThreadPoolNums" (env) => env.cores.min(4);
+        pub send_message_thread_pool_nums: u32 = "sendMessageThreadPoolNums" {AtLeast(1)} (env) => env.cores.min(4);
         /// Threads that respond to completed sends. RaptorMQ responds on its I/O threads.
         pub put_message_future_thread_pool_nums: u32 = "putMessageFutureThreadPoolNums" (env) => env.cores.min(4), no_effect;
         /// Threads for pulls that must read from disk. Messages in memory are read on the I/O threads.
-        pub pull_message_thread_pool_nums: u32 = "pullMessageThreadPoolNums" (env) => 16 + 2 * env.cores;
+        pub pull_message_thread_pool_nums: u32 = "pullMessageThreadPoolNums" {AtLeast(1)} (env) => 16 + 2 * env.cores;
         /// Threads for pulls by lite consumers that must read from disk.
-        pub lite_pull_message_thread_pool_nums: u32 = "litePullMessageThreadPoolNums" (env) => 16 + 2 * env.cores;
+        pub lite_pull_message_thread_pool_nums: u32 = "litePullMessageThreadPoolNums" {AtLeast(1)} (env) => 16 + 2 * env.cores;
         /// Threads for acknowledgements of pop consumers.
         pub ack_message_thread_pool_nums: u32 = "ackMessageThreadPoolNums" => 16, no_effect;
         /// Threads for reply messages. RaptorMQ forwards them on its I/O threads.
         pub process_reply_message_thread_pool_nums: u32 = "processReplyMessageThreadPoolNums" (env) => 16 + 2 * env.cores, no_effect;
         /// Threads for message queries.
-        pub query_message_thread_pool_nums: u32 = "queryMessageThreadPoolNums" (env) => 8 + env.cores;
+        pub query_message_thread_pool_nums: u32 = "queryMessageThreadPoolNums" {AtLeast(1)} (env) => 8 + env.cores;
         /// Threads for admin requests that may read from disk, and separately for those that change topics, groups or
         /// users.
-        pub admin_broker_thread_pool_nums: u32 = "adminBrokerThreadPoolNums" => 16;
+        pub admin_broker_thread_pool_nums: u32 = "adminBrokerThreadPoolNums" {AtLeast(1)} => 16;
         /// Threads for client management. RaptorMQ does this on its I/O threads.
         pub client_manage_thread_pool_nums: u32 = "clientManageThreadPoolNums" => 32, no_effect;
         /// Threads for consumer management. RaptorMQ does this on its I/O threads.
@@ -72,9 +72,9 @@ config! {
         pub recover_thread_pool_nums: u32 = "recoverThreadPoolNums" => 32, no_effect;
         /// Threads for commits and rollbacks whose half message must be read from disk. The others are handled on the
         /// I/O threads.
-        pub end_transaction_thread_pool_nums: u32 = "endTransactionThreadPoolNums" (env) => (8 + 2 * env.cores).max(4 * env.cores.min(4));
+        pub end_transaction_thread_pool_nums: u32 = "endTransactionThreadPoolNums" {AtLeast(1)} (env) => (8 + 2 * env.cores).max(4 * env.cores.min(4));
         /// Interval in milliseconds at which consumer offsets are written to disk.
-        pub flush_consumer_offset_interval: u64 = "flushConsumerOffsetInterval" in Milliseconds [1..=9223372036854775807] => 5000, dynamic;
+        pub flush_consumer_offset_interval: u64 = "flushConsumerOffsetInterval" in Milliseconds [1..=9223372036854775807] {AtMost(31_536_000_000)} => 5000, dynamic;
         /// Interval in milliseconds at which the consumer offset history is written.
         pub flush_consumer_offset_history_interval: u64 = "flushConsumerOffsetHistoryInterval" in Milliseconds => 60_000, no_effect;
         /// Reject transactional messages.
@@ -85,19 +85,19 @@ config! {
         pub fetch_namesrv_addr_by_address_server: bool = "fetchNamesrvAddrByAddressServer" => false, important, dynamic;
         /// Maximum number of sends waiting for the disk, slaves or name servers; further sends are rejected. Also
         /// limits the messages sent back for retry that wait for a thread.
-        pub send_thread_pool_queue_capacity: u32 = "sendThreadPoolQueueCapacity" => 10_000;
+        pub send_thread_pool_queue_capacity: u32 = "sendThreadPoolQueueCapacity" {AtLeast(1)} => 10_000;
         /// Maximum number of completed sends waiting for a thread. RaptorMQ does not queue them.
         pub put_thread_pool_queue_capacity: u32 = "putThreadPoolQueueCapacity" => 10_000, no_effect;
         /// Maximum number of pulls waiting for a thread; further pulls are rejected.
-        pub pull_thread_pool_queue_capacity: u32 = "pullThreadPoolQueueCapacity" => 100_000;
+        pub pull_thread_pool_queue_capacity: u32 = "pullThreadPoolQueueCapacity" {AtLeast(1)} => 100_000;
         /// Maximum number of pulls by lite consumers waiting for a thread; further pulls are rejected.
-        pub lite_pull_thread_pool_queue_capacity: u32 = "litePullThreadPoolQueueCapacity" => 100_000;
+        pub lite_pull_thread_pool_queue_capacity: u32 = "litePullThreadPoolQueueCapacity" {AtLeast(1)} => 100_000;
         /// Maximum number of acks waiting for a thread. RaptorMQ has no such queue.
         pub ack_thread_pool_queue_capacity: u32 = "ackThreadPoolQueueCapacity" => 100_000, no_effect;
         /// Maximum number of replies waiting for the requester to accept them; further replies are rejected.
-        pub reply_thread_pool_queue_capacity: u32 = "replyThreadPoolQueueCapacity" => 10_000;
+        pub reply_thread_pool_queue_capacity: u32 = "replyThreadPoolQueueCapacity" {AtLeast(1)} => 10_000;
         /// Maximum number of queries waiting for a thread; further queries are rejected.
-        pub query_thread_pool_queue_capacity: u32 = "queryThreadPoolQueueCapacity" => 20_000;
+        pub query_thread_pool_queue_capacity: u32 = "queryThreadPoolQueueCapacity" {AtLeast(1)} => 20_000;
         /// Maximum number of client management requests waiting for a thread. RaptorMQ does not queue them.
         pub client_manager_thread_pool_queue_capacity: u32 = "clientManagerThreadPoolQueueCapacity" => 1_000_000, no_effect;
         /// Maximum number of consumer management requests waiting for a thread. RaptorMQ does not queue them.
@@ -105,16 +105,16 @@ config! {
         /// Maximum number of heartbeats waiting for a thread. RaptorMQ does not queue them.
         pub heartbeat_thread_pool_queue_capacity: u32 = "heartbeatThreadPoolQueueCapacity" => 50_000, no_effect;
         /// Maximum number of commits and rollbacks waiting for a thread; further ones are rejected.
-        pub end_transaction_pool_queue_capacity: u32 = "endTransactionPoolQueueCapacity" => 100_000;
+        pub end_transaction_pool_queue_capacity: u32 = "endTransactionPoolQueueCapacity" {AtLeast(1)} => 100_000;
         /// Maximum number of admin requests waiting for a thread, and separately of those waiting for a file or a
         /// client; further requests are rejected.
-        pub admin_broker_thread_pool_queue_capacity: u32 = "adminBrokerThreadPoolQueueCapacity" => 10_000;
+        pub admin_broker_thread_pool_queue_capacity: u32 = "adminBrokerThreadPoolQueueCapacity" {AtLeast(1)} => 10_000;
         /// Maximum number of queue assignment requests waiting for a name server.
         pub load_balance_thread_pool_queue_capacity: u32 = "loadBalanceThreadPoolQueueCapacity" => 100_000;
         /// Suspend a pull that finds no messages until one arrives or the pull times out.
         pub long_polling_enable: bool = "longPollingEnable" => true, dynamic;
         /// Milliseconds for which a pull is suspended when long polling is off.
-        pub short_polling_time_mills: u64 = "shortPollingTimeMills" in Milliseconds => 1000, dynamic;
+        pub short_polling_time_mills: u64 = "shortPollingTimeMills" in Milliseconds {AtMost(90_000)} => 1000, dynamic;
         /// Notify the members of a consumer group when its membership changes.
         pub notify_consumer_ids_changed_enable: bool = "notifyConsumerIdsChangedEnable" => true, dynamic;
         /// Unused in RocketMQ too.
@@ -172,9 +172,9 @@ config! {
         /// Reject pull consumers.
         pub reject_pull_consumer_enable: bool = "rejectPullConsumerEnable" => false, dynamic;
         /// Expected number of groups with SQL filters per topic, for sizing the filter bitmap.
-        pub expect_consumer_num_use_filter: u32 = "expectConsumerNumUseFilter" => 32;
+        pub expect_consumer_num_use_filter: u32 = "expectConsumerNumUseFilter" {Between(1, 10_000)} => 32;
         /// False positive rate of the filter bitmap, in percent.
-        pub max_error_rate_of_bloom_filter: u32 = "maxErrorRateOfBloomFilter" => 20;
+        pub max_error_rate_of_bloom_filter: u32 = "maxErrorRateOfBloomFilter" {Between(1, 99)} => 20;
         /// Milliseconds after which the filter of an offline group is deleted.
         pub filter_data_clean_time_span: u64 = "filterDataCleanTimeSpan" in Milliseconds => 86_400_000, dynamic;
         /// Apply SQL filters to retry topics too.
@@ -185,12 +185,12 @@ config! {
         pub compressed_register: bool = "compressedRegister" => false, dynamic;
         /// Register in every period, even if nothing has changed.
         pub force_register: bool = "forceRegister" => true, dynamic;
-        /// Milliseconds between registrations, from 10,000 to 60,000.
-        pub register_name_server_period: u64 = "registerNameServerPeriod" in Milliseconds [1..=3600000] => 30_000;
+        /// Milliseconds between registrations.
+        pub register_name_server_period: u64 = "registerNameServerPeriod" in Milliseconds [1..=3600000] {Between(10_000, 60_000)} => 30_000;
         /// Interval in milliseconds between DNS lookups for fetchNameSrvAddrByDnsLookup, from 1,000 to 10,000.
         pub update_name_server_addr_period: u64 = "updateNameServerAddrPeriod" in Milliseconds => 120_000;
         /// Interval in milliseconds between heartbeats to the controllers, and to the name servers if those are enabled.
-        pub broker_heartbeat_interval: u64 = "brokerHeartbeatInterval" in Milliseconds => 1000;
+        pub broker_heartbeat_interval: u64 = "brokerHeartbeatInterval" in Milliseconds {AtLeast(10)} => 1000;
         /// Milliseconds without a heartbeat after which a name server considers this broker offline.
         pub broker_not_active_timeout_millis: u64 = "brokerNotActiveTimeoutMillis" in Milliseconds => 10_000;
         /// Throttle network traffic based on machine load.
@@ -208,9 +208,9 @@ config! {
         /// Maximum total number of suspended pops.
         pub max_pop_polling_size: u32 = "maxPopPollingSize" => 100_000, dynamic;
         /// Number of queues of the revive topic, which is used to redeliver unacknowledged messages.
-        pub revive_queue_num: u32 = "reviveQueueNum" => 8;
+        pub revive_queue_num: u32 = "reviveQueueNum" {Between(1, 999)} => 8;
         /// Interval in milliseconds between revive passes, which redeliver unacknowledged messages.
-        pub revive_interval: u64 = "reviveInterval" in Milliseconds => 1000, dynamic;
+        pub revive_interval: u64 = "reviveInterval" in Milliseconds {AtLeast(1)} => 1000, dynamic;
         /// Number of slow revive passes that are tolerated.
         pub revive_max_slow: u32 = "reviveMaxSlow" => 3, dynamic, no_effect;
         /// Milliseconds that one revive pass may spend reading.
@@ -229,7 +229,7 @@ config! {
         pub pop_ck_stay_buffer_time_out: u64 = "popCkStayBufferTimeOut" in Milliseconds => 3000, dynamic, no_effect;
         /// Maximum number of checkpoints in memory. From half this number they are written early; at the limit, pops
         /// return no messages.
-        pub pop_ck_max_buffer_size: u32 = "popCkMaxBufferSize" => 200_000, dynamic;
+        pub pop_ck_max_buffer_size: u32 = "popCkMaxBufferSize" {AtLeast(1)} => 200_000, dynamic;
         /// Maximum number of checkpoints in memory per queue.
         pub pop_ck_offset_max_queue_size: u32 = "popCkOffsetMaxQueueSize" => 20_000, dynamic, no_effect;
         /// Write the acks of a batch as one record.
@@ -247,7 +247,7 @@ config! {
         /// Use V2 names for pop retry topics.
         pub enable_retry_topic_v2: bool = "enableRetryTopicV2" => false, dynamic;
         /// Percentage of pops that read the retry topic first.
-        pub pop_from_retry_probability: u32 = "popFromRetryProbability" => 20, dynamic;
+        pub pop_from_retry_probability: u32 = "popFromRetryProbability" {AtMost(100)} => 20, dynamic;
         /// Initialize the file-based pop consumer service.
         pub pop_consumer_fs_service_init: bool = "popConsumerFSServiceInit" => true, no_effect;
         /// Log the RocksDB variant of the pop consumer service.
@@ -265,15 +265,15 @@ config! {
         /// Accept pulls from lite consumers.
         pub lite_pull_message_enable: bool = "litePullMessageEnable" => true, dynamic;
         /// Interval in milliseconds at which the members of this broker group are fetched from the name servers.
-        pub sync_broker_member_group_period: u64 = "syncBrokerMemberGroupPeriod" in Milliseconds => 1000;
+        pub sync_broker_member_group_period: u64 = "syncBrokerMemberGroupPeriod" in Milliseconds {AtLeast(100)} => 1000;
         /// Interval in milliseconds at which routes are fetched for load balancing.
-        pub load_balance_poll_name_server_interval: u64 = "loadBalancePollNameServerInterval" in Milliseconds => 30_000, dynamic;
+        pub load_balance_poll_name_server_interval: u64 = "loadBalancePollNameServerInterval" in Milliseconds {AtLeast(1000)} => 30_000, dynamic;
         /// Interval in milliseconds at which offline brokers are removed.
         pub clean_offline_broker_interval: u64 = "cleanOfflineBrokerInterval" in Milliseconds => 30_000, no_effect;
         /// Assign queues on the broker for clients that request it.
         pub server_load_balancer_enable: bool = "serverLoadBalancerEnable" => true, dynamic;
         /// Default consumption mode of groups: PULL or POP.
-        pub default_message_request_mode: String = "defaultMessageRequestMode" => "PULL", dynamic;
+        pub default_message_request_mode: String = "defaultMessageRequestMode" {Words(&["PULL", "POP"])} => "PULL", dynamic;
         /// Number of queues that pop consumers share; -1 for all.
         pub default_pop_share_queue_num: i32 = "defaultPopShareQueueNum" => -1, dynamic;
         /// Milliseconds after which an open transaction is first checked with its producer.
@@ -281,7 +281,7 @@ config! {
         /// Maximum number of times that an open transaction is checked.
         pub transaction_check_max: u32 = "transactionCheckMax" => 15, important, dynamic;
         /// Interval in milliseconds between transaction checks.
-        pub transaction_check_interval: u64 = "transactionCheckInterval" in Milliseconds => 30_000, important, dynamic;
+        pub transaction_check_interval: u64 = "transactionCheckInterval" in Milliseconds {AtLeast(1)} => 30_000, important, dynamic;
         /// Milliseconds between writes of the transaction statistics.
         pub transaction_metric_flush_interval: u64 = "transactionMetricFlushInterval" in Milliseconds => 3000, no_effect;
         /// Maximum size in bytes of an op message, which records finished transactions.
@@ -315,9 +315,9 @@ config! {
         /// Reset offsets on the broker as well as in the clients.
         pub use_server_side_reset_offset: bool = "useServerSideResetOffset" => true, dynamic;
         /// Number of consumer offset updates after which the data version is incremented.
-        pub consumer_offset_update_version_step: u64 = "consumerOffsetUpdateVersionStep" => 500, dynamic;
+        pub consumer_offset_update_version_step: u64 = "consumerOffsetUpdateVersionStep" {AtLeast(1)} => 500, dynamic;
         /// Number of delay offset updates after which the data version is incremented.
-        pub delay_offset_update_version_step: u64 = "delayOffsetUpdateVersionStep" => 200;
+        pub delay_offset_update_version_step: u64 = "delayOffsetUpdateVersionStep" {AtLeast(1)} => 200;
         /// Lock a queue only when enough replicas agree.
         pub lock_in_strict_mode: bool = "lockInStrictMode" => false, dynamic, no_effect;
         /// Fetch the members of a broker group in a way that name servers before 5.0 support.
@@ -336,11 +336,11 @@ config! {
         pub sync_controller_metadata_period: u64 = "syncControllerMetadataPeriod" in Milliseconds => 10_000, no_effect;
         /// Milliseconds without a heartbeat after which the controller considers this broker offline. If the key is not
         /// set, RaptorMQ uses three times brokerHeartbeatInterval.
-        pub controller_heart_beat_timeout_mills: u64 = "controllerHeartBeatTimeoutMills" in Milliseconds => 10_000;
+        pub controller_heart_beat_timeout_mills: u64 = "controllerHeartBeatTimeoutMills" in Milliseconds {Between(100, 86_400_000)} => 10_000;
         /// Reject changes to system topics.
         pub validate_system_topic_when_update_topic: bool = "validateSystemTopicWhenUpdateTopic" => true, dynamic;
         /// Priority in elections; lower values are preferred.
-        pub broker_election_priority: u32 = "brokerElectionPriority" => 2_147_483_647;
+        pub broker_election_priority: u32 = "brokerElectionPriority" {AtMost(2_147_483_647)} => 2_147_483_647;
         /// Use the subscriptions in a group's configuration instead of those in heartbeats.
         pub use_static_subscription: bool = "useStaticSubscription" => false, no_effect;
         /// Metrics exporter: DISABLE, OTLP_GRPC, PROM or LOG.
@@ -402,7 +402,8 @@ config! {
         /// Minimum number of groups for printChannelGroups.
         pub print_channel_groups_min_num: u32 = "printChannelGroupsMinNum" => 5, no_effect;
         /// Number of topics per request with enableSplitRegistration.
-        pub split_registration_size: u32 = "splitRegistrationSize" => 800, dynamic;
+        /// Name servers reject a first registration with only one topic.
+        pub split_registration_size: u32 = "splitRegistrationSize" {AtLeast(2)} => 800, dynamic;
         /// Semicolon-separated keys that cannot be changed at runtime.
         pub config_black_list: String = "configBlackList" => "configBlackList;brokerConfigPath", fixed;
         /// Drop a checkpoint that has been rewritten too many times.

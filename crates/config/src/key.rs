@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use crate::error::{BadValue, ConfigError};
+use crate::limits::Limit;
 use crate::properties::Properties;
 use crate::{Environment, Unit};
 
@@ -119,6 +120,10 @@ pub trait Family: Clone {
     /// The keys in the order in which `-p` prints them.
     const KEYS: &'static [Key];
 
+    /// The keys that were declared with a limit.
+    #[doc(hidden)]
+    const LIMITS: &'static [(&'static str, Limit)] = &[];
+
     /// The defaults on this machine.
     fn new(environment: &Environment) -> Self;
 
@@ -174,6 +179,7 @@ pub trait Family: Clone {
 /// An object-safe view of [`Family`], for code that iterates over several families.
 pub(crate) trait AnyFamily {
     fn keys(&self) -> &'static [Key];
+    fn limits(&self) -> &'static [(&'static str, Limit)];
     fn set_text(&mut self, key: &str, text: &str) -> Result<bool, BadValue>;
     fn text_of(&self, key: &str) -> Option<String>;
     fn range_of(&self, key: &str) -> Option<RangeInclusive<i64>>;
@@ -184,6 +190,10 @@ pub(crate) trait AnyFamily {
 impl<F: Family> AnyFamily for F {
     fn keys(&self) -> &'static [Key] {
         F::KEYS
+    }
+
+    fn limits(&self) -> &'static [(&'static str, Limit)] {
+        F::LIMITS
     }
 
     fn set_text(&mut self, key: &str, text: &str) -> Result<bool, BadValue> {

@@ -28,6 +28,7 @@ mod file_sizes;
 pub mod host_port;
 mod key;
 mod lenient;
+mod limits;
 mod literal;
 mod macros;
 mod namesrv;

@@ -13,14 +13,18 @@ use crate::value::{Value, expected_between};
 ///     /// What the family is for.
 ///     pub struct BrokerConfig {
 ///         /// Doc sentence, with the unit.
-///         pub timeout_ms: u16 = "timeout" in Milliseconds [1..=65535] (environment) => default, important, no_effect;
+///         pub timeout_ms: u16 = "timeout" in Milliseconds [1..=65535] {AtLeast(10)} (environment) => default, important, no_effect;
 ///     }
 /// }
 /// ```
 ///
-/// The [`Unit`], the range, the binding for the [`Environment`](crate::Environment) and the flags are optional. Flags are the builder
-/// methods of [`Flags`](crate::Flags). The type `Secret` declares a `String` that is never displayed. The macro
-/// generates the struct with public fields, `Default`, and the implementation of [`Family`](crate::Family).
+/// A value outside the range is invalid. A valid value outside the [limit](crate::limits) in braces is replaced, with a
+/// warning.
+///
+/// The [`Unit`], the range, the limit, the binding for the [`Environment`](crate::Environment) and the flags are
+/// optional. Flags are the builder methods of [`Flags`](crate::Flags). The type `Secret` declares a `String` that is
+/// never displayed. The macro generates the struct with public fields, `Default`, and the implementation of
+/// [`Family`](crate::Family).
 macro_rules! config {
     (
         $(#[$meta:meta])*
@@ -28,8 +32,8 @@ macro_rules! config {
             $(
                 #[doc = $first_line:literal]
                 $(#[doc = $more_lines:literal])*
-                pub $field:ident: $type:ident = $key:literal $(in $unit:ident)? $([$min:literal..=$max:literal])? $(($environment:ident))?
-                    => $default:expr $(, $flag:ident)*;
+                pub $field:ident: $type:ident = $key:literal $(in $unit:ident)? $([$min:literal..=$max:literal])?
+                    $({$limit:ident $bounds:tt})? $(($environment:ident))? => $default:expr $(, $flag:ident)*;
             )+
         }
     ) => {
@@ -54,6 +58,9 @@ macro_rules! config {
                 default_from: config!(@from $(($environment))? $default),
                 flags: $crate::Flags::NONE $(.$flag())*,
             }),+];
+
+            const LIMITS: &'static [(&'static str, $crate::limits::Limit)] =
+                &[$($(($key, $crate::limits::Limit::$limit $bounds),)?)+];
 
             #[allow(unused_variables)] // families whose defaults do not depend on the machine
             fn new(environment: &$crate::Environment) -> $name {
@@ -146,6 +153,8 @@ pub(crate) fn read<T: Value>(
     let value = T::read(plain.as_deref().unwrap_or(text)).ok_or_else(|| bad(expected()))?;
     match (&range, value.whole()) {
         (Some(range), Some(number)) if !range.contains(&number) => Err(bad(expected())),
+        // The number is above `i64::MAX`.
+        (Some(_), None) => Err(bad(expected())),
         _ => Ok(value),
     }
 }

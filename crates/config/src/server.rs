@@ -52,7 +52,7 @@ config! {
         pub connections_max: u32 = "connectionsMax" [1..=10000000] => 65_536, own;
         /// Maximum number of bytes read from one connection before other connections are served. As many again may be
         /// read to complete a large request.
-        pub turn_bytes_max: u32 = "turnBytesMax" in Bytes [1024..=1073741824] => 256 * 1024, own;
+        pub turn_bytes_max: u32 = "turnBytesMax" in Bytes [1024..=1073741824] {AtLeast(4096)} => 256 * 1024, own;
         /// Maximum number of requests read from one connection before other connections are served.
         pub turn_frames_max: u32 = "turnFramesMax" [1..=1000000] => 1024, own;
         /// Total memory in bytes for partially received frames. Near the limit, large frames are read one at a time.

@@ -49,10 +49,10 @@ config! {
         pub compaction_mapped_file_size: u64 = "compactionMappedFileSize" in Bytes => 104_857_600;
         /// Size in bytes of RocketMQ's queue files of a compacted topic, for `raptormq store export-compacted-topics`.
         pub compaction_cq_mapped_file_size: u64 = "compactionCqMappedFileSize" in Bytes => 10_485_760;
-        /// Milliseconds between compactions of the compacted topics; at least 100 are used.
-        pub compaction_schedule_internal: u64 = "compactionScheduleInternal" in Milliseconds => 900_000, dynamic;
-        /// Bytes of memory for the keys of a compaction; at least 1 MiB is used. More keys take several passes.
-        pub max_offset_map_size: u64 = "maxOffsetMapSize" in Bytes => 104_857_600, dynamic;
+        /// Milliseconds between compactions of the compacted topics.
+        pub compaction_schedule_internal: u64 = "compactionScheduleInternal" in Milliseconds {AtLeast(100)} => 900_000, dynamic;
+        /// Bytes of memory for the keys of a compaction. More keys take several passes.
+        pub max_offset_map_size: u64 = "maxOffsetMapSize" in Bytes {AtLeast(1_048_576)} => 104_857_600, dynamic;
         /// Threads for compactions.
         pub compaction_thread_num: u32 = "compactionThreadNum" => 6, no_effect;
         /// Compact topics with `cleanup.policy=COMPACTION` periodically. If false, they are compacted only when their
@@ -65,13 +65,13 @@ config! {
         /// A compacted queue is rewritten once this percentage of its bytes is new, or after a day.
         pub compaction_min_dirty_percent: u32 = "compactionMinDirtyPercent" [0..=100] => 50, dynamic, hidden, own;
         /// Size of a timer log file in bytes.
-        pub mapped_file_size_timer_log: u64 = "mappedFileSizeTimerLog" => 104_857_600;
-        /// Width of a timer wheel slot in milliseconds: 100, 200, 500 or 1000.
-        pub timer_precision_ms: u64 = "timerPrecisionMs" => 1000;
+        pub mapped_file_size_timer_log: u64 = "mappedFileSizeTimerLog" {Between(104, 2_147_483_647)} => 104_857_600;
+        /// Width of a timer wheel slot in milliseconds.
+        pub timer_precision_ms: u64 = "timerPrecisionMs" {Steps(&[100, 200, 500, 1000])} => 1000;
         /// Number of slots after which a timer message that is not due yet is stored again.
-        pub timer_roll_window_slot: u32 = "timerRollWindowSlot" => 172_800;
+        pub timer_roll_window_slot: u32 = "timerRollWindowSlot" {BetweenOrMax(2, 604_740)} => 172_800;
         /// Milliseconds between flushes of the timer files.
-        pub timer_flush_interval_ms: u64 = "timerFlushIntervalMs" in Milliseconds => 1000, dynamic;
+        pub timer_flush_interval_ms: u64 = "timerFlushIntervalMs" in Milliseconds {AtLeast(10)} => 1000, dynamic;
         /// Threads that read due messages.
         pub timer_get_message_thread_num: u32 = "timerGetMessageThreadNum" => 3, no_effect;
         /// Threads that write due messages.
@@ -110,13 +110,13 @@ config! {
         /// Store type. Only `default` is supported; `raptormq store import` converts a RocksDB store.
         pub store_type: String = "storeType" => "default", important;
         /// Size of a consume queue file in bytes, rounded up to a multiple of the 20-byte entry size.
-        pub mapped_file_size_consume_queue: u64 = "mappedFileSizeConsumeQueue" [20..=2147483647] => 6_000_000;
+        pub mapped_file_size_consume_queue: u64 = "mappedFileSizeConsumeQueue" [20..=2147483640] {MultipleOf(20)} => 6_000_000;
         /// Write consume queue extension files.
         pub enable_consume_queue_ext: bool = "enableConsumeQueueExt" => false;
         /// Size of a consume queue extension file in bytes.
         pub mapped_file_size_consume_queue_ext: u64 = "mappedFileSizeConsumeQueueExt" [64..=2147483647] => 50_331_648;
         /// Size of a batch consume queue file in bytes, rounded up to a multiple of the 46-byte entry size.
-        pub mapper_file_size_batch_consume_queue: u64 = "mapperFileSizeBatchConsumeQueue" [46..=2147483647] => 13_800_000;
+        pub mapper_file_size_batch_consume_queue: u64 = "mapperFileSizeBatchConsumeQueue" [46..=2147483642] {MultipleOf(46)} => 13_800_000;
         /// Length of a filter bitmap in bits.
         pub bit_map_length_consume_queue_ext: u32 = "bitMapLengthConsumeQueueExt" => 64, no_effect;
         /// Interval in milliseconds between commit log flushes with ASYNC_FLUSH. Each flush writes all pending data.
@@ -125,11 +125,12 @@ config! {
         pub commit_interval_commit_log: u64 = "commitIntervalCommitLog" in Milliseconds => 200, important, no_effect;
         /// Maximum number of commit log files read after a crash.
         pub max_recovery_commitlog_files: u32 = "maxRecoveryCommitlogFiles" => 30, no_effect;
-        /// Disk usage in percent above which the store rejects messages. Clamped to the range 35 to 90.
-        pub disk_space_warning_level_ratio: u32 = "diskSpaceWarningLevelRatio" [1..=100] => 90, dynamic;
-        /// Disk usage in percent above which the oldest files are deleted regardless of their age. Clamped to the range
-        /// 30 to 85.
-        pub disk_space_clean_forcibly_ratio: u32 = "diskSpaceCleanForciblyRatio" [1..=100] => 85, dynamic;
+        /// Disk usage in percent above which the store rejects messages. The rest of the disk is left for
+        /// consumer offsets, votes and other metadata.
+        pub disk_space_warning_level_ratio: u32 = "diskSpaceWarningLevelRatio" [1..=100] {Between(35, 98)} => 90, dynamic;
+        /// Disk usage in percent above which the oldest files are deleted regardless of their age. It is kept below
+        /// diskSpaceWarningLevelRatio.
+        pub disk_space_clean_forcibly_ratio: u32 = "diskSpaceCleanForciblyRatio" [1..=100] {Between(30, 97)} => 85, dynamic;
         /// Use a reentrant lock instead of a spin lock for appends.
         pub use_reentrant_lock_when_put_message: bool = "useReentrantLockWhenPutMessage" => true, no_effect;
         /// Flush at fixed intervals instead of on demand.
@@ -149,12 +150,12 @@ config! {
         pub redelete_hanged_file_interval: u64 = "redeleteHangedFileInterval" in Milliseconds => 120_000, dynamic;
         /// Hours of the day at which expired files are deleted, as two digits each, separated by semicolons.
         pub delete_when: String = "deleteWhen" => "04", important, dynamic;
-        /// Disk usage in percent above which expired files are deleted at any hour. Clamped to the range 10 to 95.
-        pub disk_max_used_space_ratio: u32 = "diskMaxUsedSpaceRatio" [0..=100] => 75, dynamic;
+        /// Disk usage in percent above which expired files are deleted at any hour.
+        pub disk_max_used_space_ratio: u32 = "diskMaxUsedSpaceRatio" [0..=100] {AtLeast(10)} => 75, dynamic;
         /// Retention time of a commit log file, in hours since its last write.
         pub file_reserved_time: u32 = "fileReservedTime" in Hours => 72, important, dynamic;
         /// Maximum number of commit log files deleted per check.
-        pub delete_file_batch_max: u32 = "deleteFileBatchMax" => 10, important, dynamic;
+        pub delete_file_batch_max: u32 = "deleteFileBatchMax" {AtLeast(1)} => 10, important, dynamic;
         /// Maximum number of pending index entries. Unused in RocketMQ too.
         pub put_msg_index_hight_water: u32 = "putMsgIndexHightWater" => 600_000, no_effect;
         /// Maximum size of a message body in bytes.
@@ -173,7 +174,7 @@ config! {
         pub flush_consume_queue_least_pages: u32 = "flushConsumeQueueLeastPages" => 2;
         /// Maximum interval in milliseconds between commit log flushes. Applies only if it is less than
         /// flushIntervalCommitLog.
-        pub flush_commit_log_thorough_interval: u64 = "flushCommitLogThoroughInterval" in Milliseconds => 10_000;
+        pub flush_commit_log_thorough_interval: u64 = "flushCommitLogThoroughInterval" in Milliseconds {AtLeast(1)} => 10_000;
         /// Milliseconds after which everything in the transient store pool is committed.
         pub commit_commit_log_thorough_interval: u64 = "commitCommitLogThoroughInterval" in Milliseconds => 200, no_effect;
         /// Milliseconds after which consume queues are flushed regardless of flushConsumeQueueLeastPages.
@@ -202,13 +203,13 @@ config! {
         /// Port that slaves replicate from; 0 for listenPort plus 1.
         pub ha_listen_port: u16 = "haListenPort" => 0;
         /// Milliseconds between heartbeats to slaves.
-        pub ha_send_heartbeat_interval: u64 = "haSendHeartbeatInterval" in Milliseconds => 5000;
+        pub ha_send_heartbeat_interval: u64 = "haSendHeartbeatInterval" in Milliseconds {AtLeast(10)} => 5000;
         /// Milliseconds of inactivity after which a replication connection is closed.
-        pub ha_housekeeping_interval: u64 = "haHousekeepingInterval" in Milliseconds => 20_000;
+        pub ha_housekeeping_interval: u64 = "haHousekeepingInterval" in Milliseconds {AtLeast(10)} => 20_000;
         /// Maximum size of a replication frame in bytes.
-        pub ha_transfer_batch_size: u32 = "haTransferBatchSize" in Bytes => 32_768, dynamic;
+        pub ha_transfer_batch_size: u32 = "haTransferBatchSize" in Bytes {Between(1024, 2_097_152)} => 32_768, dynamic;
         /// Address to replicate from; empty means the address that the name server returns.
-        pub ha_master_address: String = "haMasterAddress" => "", important;
+        pub ha_master_address: String = "haMasterAddress" {LengthAtLeast(6)} => "", important;
         /// Maximum lag in bytes at which a slave still counts as in sync.
         pub ha_max_gap_not_in_sync: u64 = "haMaxGapNotInSync" in Bytes => 268_435_456, dynamic;
         /// ASYNC_MASTER, SYNC_MASTER or SLAVE.
@@ -224,7 +225,7 @@ config! {
         /// The delay of each level, starting with level 1, as numbers with the suffix s, m, h or d.
         pub message_delay_level: String = "messageDelayLevel" => "1s 5s 10s 30s 1m 2m 3m 4m 5m 6m 7m 8m 9m 10m 20m 30m 1h 2h";
         /// Milliseconds between writes of the delay offsets.
-        pub flush_delay_offset_interval: u64 = "flushDelayOffsetInterval" in Milliseconds [1..=9223372036854775807] => 10_000, dynamic;
+        pub flush_delay_offset_interval: u64 = "flushDelayOffsetInterval" in Milliseconds [1..=9223372036854775807] {AtMost(31_536_000_000)} => 10_000, dynamic;
         /// Allow files to be deleted early when the disk is too full.
         pub clean_file_forcibly_enable: bool = "cleanFileForciblyEnable" => true, important, dynamic;
         /// Touch every page of a new file.

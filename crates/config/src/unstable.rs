@@ -2,6 +2,9 @@
 
 use crate::file::{join_notices, persist_changes};
 use crate::key::AnyFamily;
+pub use crate::limits::Limit;
+use crate::limits::dependent::FORCED_DELETION;
+pub use crate::limits::dependent::{DLEDGER_HEARTBEAT_MS, DLEDGER_HOUSEKEEPING_MS};
 use crate::{
     BrokerSettings, ControllerConfig, ControllerSettings, Entry, Environment, Key, NamesrvConfig, NamesrvSettings,
     Properties, unset,
@@ -56,6 +59,35 @@ pub fn mark_overridden(settings: &mut BrokerSettings, key: &str, option: &str) {
 pub fn override_notice(settings: &BrokerSettings, changes: &Properties) -> Option<String> {
     let undone = settings.overrides.iter().filter(|(key, _)| changes.get(key).is_some());
     join_notices(undone.map(|(key, option)| format!("{option} overrides {key} at the next start, so change it too")))
+}
+
+/// Replaces each value that is beyond its limit. [`BrokerSettings::settle`] includes this step.
+pub fn apply_limits(settings: &mut BrokerSettings) {
+    settings.apply_limits();
+}
+
+/// A warning for each configured value that [`BrokerSettings::settle`] has replaced.
+pub fn adjustment_warnings(settings: &BrokerSettings) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for adjustment in &settings.adjustments.0 {
+        if let Some(origin) = settings.origin(adjustment.key) {
+            warnings.push(format!("{origin}: {adjustment}"));
+        } else if adjustment.key == FORCED_DELETION {
+            warnings.push(format!("the default {adjustment}"));
+        }
+    }
+    warnings
+}
+
+/// A notice for each value that was replaced as a result of `changes`.
+pub fn adjustment_notices(before: &BrokerSettings, after: &BrokerSettings, changes: &Properties) -> Vec<String> {
+    let mut notices = Vec::new();
+    for adjustment in &after.adjustments.0 {
+        if changes.get(adjustment.key).is_some() || !before.adjustments.0.contains(adjustment) {
+            notices.push(adjustment.to_string());
+        }
+    }
+    notices
 }
 
 /// The broker's key of that name.

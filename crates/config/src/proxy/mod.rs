@@ -8,6 +8,7 @@ use std::path::Path;
 pub use self::keys::{MetricCollectorMode, ProxyConfig, ProxyMode};
 use crate::key::{AnyFamily, Family as _};
 use crate::lenient::{combinations, repair};
+use crate::limits::{self, dependent};
 use crate::settings::{self, LoadWarnings};
 use crate::{AuthConfig, ClientNetConfig, ConfigError, Environment, Properties, ServerConfig, TlsConfig};
 
@@ -79,12 +80,15 @@ impl ProxySettings {
     pub fn load(&mut self, properties: &Properties) -> Result<LoadWarnings, ConfigError> {
         let mut loaded = self.clone();
         let unknown = settings::load(&mut loaded.families_mut(), properties)?;
-        let warnings = settings::collect_warnings(&loaded.families_mut(), properties, &unknown, &self.environment);
+        let mut warnings = settings::collect_warnings(&loaded.families_mut(), properties, &unknown, &self.environment);
         settings::derive_use_tls(&loaded.tls, &mut loaded.client, properties);
         let names_certificate = properties.get("tlsCertPath").is_some_and(|path| !path.is_empty());
         if names_certificate && properties.get("tlsTestModeEnable").is_none() {
             loaded.proxy.tls_test_mode_enable = false;
         }
+
+        let rules = dependent::of_proxy(&loaded);
+        warnings.taken = limits::apply_to_file(&mut loaded.families_mut(), &rules, properties);
         *self = loaded;
         Ok(warnings)
     }
@@ -127,7 +131,7 @@ impl ProxySettings {
         self.proxy.pairs(|flags| !flags.is_hidden)
     }
 
-    fn families_mut(&mut self) -> [&mut dyn AnyFamily; 5] {
+    pub(crate) fn families_mut(&mut self) -> [&mut dyn AnyFamily; 5] {
         [&mut self.proxy, &mut self.server, &mut self.client, &mut self.tls, &mut self.auth]
     }
 }

@@ -9,6 +9,7 @@ use super::print::print;
 use super::update::update;
 use super::warnings::{LoadWarnings, collect_warnings};
 use crate::key::{AnyFamily, Family, Flags, Key};
+use crate::limits::{Adjustments, dependent};
 use crate::{
     AuthConfig, BrokerConfig, BrokerRole, ClientNetConfig, ConfigError, Entry, Environment, Properties, ServerConfig,
     StoreConfig, SystemConfig, TierConfig, TlsConfig, deletion, file_sizes, tier, unset,
@@ -60,6 +61,8 @@ pub struct BrokerSettings {
     pending: BTreeSet<&'static str>,
     /// The keys that a start does not take from the file, each with the option that sets it.
     pub(crate) overrides: BTreeMap<String, String>,
+    /// The values that were replaced because of a limit.
+    pub(crate) adjustments: Adjustments,
     environment: Environment,
 }
 
@@ -81,6 +84,7 @@ impl BrokerSettings {
             invalid: BTreeMap::new(),
             pending: BTreeSet::new(),
             overrides: BTreeMap::new(),
+            adjustments: Adjustments::default(),
             environment: environment.clone(),
         }
     }
@@ -114,6 +118,7 @@ impl BrokerSettings {
     }
 
     fn record_origins(&mut self, properties: &Properties) {
+        self.adjustments.0.retain(|adjustment| properties.get(adjustment.key).is_none());
         for entry in &properties.entries {
             match unset::is_unsetting(entry) {
                 true => self.origins.remove(&entry.key),
@@ -215,7 +220,8 @@ impl BrokerSettings {
     }
 
     /// Validates the settings and derives dependent values, once all keys are set: masters get id 0, `haListenPort`
-    /// defaults to `listenPort` plus 1, and `namesrvAddr` and `controllerAddr` are normalized.
+    /// defaults to `listenPort` plus 1, and `namesrvAddr` and `controllerAddr` are normalized. A value beyond its
+    /// limit is replaced with the value that takes effect.
     ///
     /// # Errors
     /// The settings conflict, or enable an unsupported feature that is unsafe to ignore.
@@ -253,7 +259,21 @@ impl BrokerSettings {
         if self.store.ha_listen_port == 0 && self.server.listen_port > 0 {
             self.store.ha_listen_port = self.server.listen_port.saturating_add(1);
         }
+        self.apply_limits();
         Ok(())
+    }
+
+    /// Replaces each value that is beyond its limit.
+    pub(crate) fn apply_limits(&mut self) {
+        std::mem::take(&mut self.adjustments).undo(&mut self.families_mut());
+
+        let mut adjustments = Adjustments::apply_declared(&mut self.families_mut());
+        for rule in dependent::of_broker(self) {
+            for family in self.families_mut() {
+                adjustments.apply(family, &rule);
+            }
+        }
+        self.adjustments = adjustments;
     }
 
     /// Replaces the defaults with which RocketMQ's controller mode loses messages, or stops sends for 10 to 15 s.

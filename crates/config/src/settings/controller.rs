@@ -7,6 +7,7 @@ use super::print::print;
 use super::update::update;
 use super::warnings::{LoadWarnings, collect_warnings};
 use crate::key::{AnyFamily, Family as _, Key};
+use crate::limits::{self, dependent};
 use crate::{ClientNetConfig, ConfigError, ControllerConfig, Environment, Properties, ServerConfig, TlsConfig};
 
 /// The complete configuration of a controller.
@@ -48,8 +49,11 @@ impl ControllerSettings {
     pub fn load(&mut self, properties: &Properties) -> Result<LoadWarnings, ConfigError> {
         let mut loaded = self.clone();
         let unknown = load(&mut loaded.families_mut(), properties)?;
-        let warnings = collect_warnings(&loaded.families_mut(), properties, &unknown, &self.environment);
+        let mut warnings = collect_warnings(&loaded.families_mut(), properties, &unknown, &self.environment);
         derive_use_tls(&loaded.tls, &mut loaded.client, properties);
+
+        let rules = [dependent::unfinished_bytes(&loaded.server)];
+        warnings.taken = limits::apply_to_file(&mut loaded.families_mut(), &rules, properties);
         *self = loaded;
         Ok(warnings)
     }
@@ -79,6 +83,10 @@ impl ControllerSettings {
         let mut pending = self.pending.clone();
         let changed = update(&mut updated.families_mut(), changes, black_list, &self.environment, &mut pending)?;
         updated.pending = pending;
+
+        // The keys with limits take effect at the next start, which prints the warnings.
+        let rules = [dependent::unfinished_bytes(&updated.server)];
+        limits::apply_to_file(&mut updated.families_mut(), &rules, changes);
         *self = updated;
         Ok(changed)
     }

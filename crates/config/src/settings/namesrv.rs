@@ -7,6 +7,7 @@ use super::print::print;
 use super::update::update;
 use super::warnings::{LoadWarnings, collect_warnings};
 use crate::key::{AnyFamily, Family as _, Key};
+use crate::limits::{self, dependent};
 use crate::{
     ClientNetConfig, ConfigError, ControllerConfig, ControllerSettings, Environment, NamesrvConfig, Properties,
     ServerConfig, TlsConfig,
@@ -61,9 +62,12 @@ impl NamesrvSettings {
             families.push(&mut controller);
             unknown = load(&mut families, properties)?;
         }
-        let warnings = collect_warnings(&families, properties, &unknown, &self.environment);
+        let mut warnings = collect_warnings(&families, properties, &unknown, &self.environment);
         loaded.controller = controller;
         derive_use_tls(&loaded.tls, &mut loaded.client, properties);
+
+        let rules = [dependent::unfinished_bytes(&loaded.server)];
+        warnings.taken = limits::apply_to_file(&mut loaded.families_mut(), &rules, properties);
         *self = loaded;
         Ok(warnings)
     }
@@ -116,11 +120,15 @@ impl NamesrvSettings {
         let mut pending = self.pending.clone();
         let changed = update(&mut updated.families_mut(), changes, &black_list, &self.environment, &mut pending)?;
         updated.pending = pending;
+
+        // The keys with limits take effect at the next start, which prints the warnings.
+        let rules = [dependent::unfinished_bytes(&updated.server)];
+        limits::apply_to_file(&mut updated.families_mut(), &rules, changes);
         *self = updated;
         Ok(changed)
     }
 
-    fn families_mut(&mut self) -> [&mut dyn AnyFamily; 4] {
+    pub(crate) fn families_mut(&mut self) -> [&mut dyn AnyFamily; 4] {
         [&mut self.namesrv, &mut self.server, &mut self.client, &mut self.tls]
     }
 }

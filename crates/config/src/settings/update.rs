@@ -26,6 +26,12 @@ pub(super) fn update(
         let mut is_known = false;
         for family in families.iter_mut() {
             let Some(key) = family.keys().iter().find(|known| known.name == entry.key) else { continue };
+            if key.name == "brokerName" {
+                return rejected(
+                    "this key can only be set in the config file, because routes, receipts and replicas identify a \
+                     running broker by its name. Set it there, and restart the broker",
+                );
+            }
             if key.flags.is_fixed {
                 return rejected("this key can only be set in the config file");
             }

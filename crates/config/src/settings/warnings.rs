@@ -34,7 +34,8 @@ pub struct LoadWarnings {
     pub unknown: String,
     /// Lists the keys that differ from their defaults but have no effect.
     pub no_effect: String,
-    /// Lists the sizes that were adopted from existing store files.
+    /// Lists the sizes that were adopted from existing store files. For servers other than the broker, lists the
+    /// values that were replaced because of a limit.
     pub taken: String,
     /// Lists the keys whose values are Windows paths.
     pub foreign_paths: String,

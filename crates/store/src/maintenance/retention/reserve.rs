@@ -43,8 +43,10 @@ impl Shared {
     /// Adjusts the reserve to what the deletion of the oldest log file needs.
     pub(super) fn keep_reserve(&self, options: &CleanOptions, now_ms: i64) {
         if self.clean.is_full() {
+            // Below a raised limit, a new log file can take the space that offsets and votes need.
+            let is_limit_raised = options.full_ratio > CleanOptions::default().full_ratio;
             // An upload counts only once it is recorded on this disk.
-            if self.clean.limit.is_waiting() {
+            if is_limit_raised || self.clean.limit.is_waiting() {
                 self.release_reserve_if_needed();
             }
             return;
