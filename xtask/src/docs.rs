@@ -239,14 +239,18 @@ fn section<F: Family>(title: &str, defaults: &F, include: fn(&Key) -> bool) -> S
     format!("\n## {title}\n\n`{}`\n\n| Key | Type | Default | Meaning |\n|---|---|---|---|\n{rows}", F::NAME)
 }
 
-fn row(key: &Key, defaults: &impl Family) -> String {
+fn row<F: Family>(key: &Key, defaults: &F) -> String {
     let default = match defaults.get(key.name).unwrap_or_default() {
         empty if empty.is_empty() => String::new(),
         text => format!("`{text}`"),
     };
+    let limit = match F::LIMITS.iter().find(|(name, _)| *name == key.name) {
+        Some((_, limit)) => format!(" [Limit](config-files.md#limits): {limit}."),
+        None => String::new(),
+    };
     let note = key.no_effect_note().map(|note| format!(" In RaptorMQ: {note}.")).unwrap_or_default();
     let marks: String = marks(key).into_iter().map(|mark| format!(" **{mark}**")).collect();
-    format!("| `{}` | {} | {default} | {}{note}{marks} |\n", key.name, key.kind, key.doc.trim())
+    format!("| `{}` | {} | {default} | {}{limit}{note}{marks} |\n", key.name, key.kind, key.doc.trim())
 }
 
 fn marks(key: &Key) -> Vec<&'static str> {

@@ -19,8 +19,8 @@ use raptormq_store::{
 use crate::error::StartError;
 use crate::metadata::persister::Intervals;
 
-/// The lower bound of `maxOffsetMapSize`.
-const OFFSET_MAP_BYTES_MIN: u64 = 1 << 20;
+/// `fileReservedTime` is in hours.
+const HOUR_MS: i64 = 3_600_000;
 
 /// How far below the broker's port its VIP port is.
 const VIP_PORT_BELOW: u16 = 2;
@@ -76,7 +76,7 @@ pub(crate) fn serialization(settings: &BrokerSettings) -> Serialization {
 /// The settings of a compaction.
 pub(crate) fn compaction_options(config: &StoreConfig) -> CompactionOptions {
     CompactionOptions {
-        map_bytes: usize::try_from(config.max_offset_map_size.max(OFFSET_MAP_BYTES_MIN)).unwrap_or(usize::MAX),
+        map_bytes: usize::try_from(config.max_offset_map_size).unwrap_or(usize::MAX),
         tombstone_retention_ms: config.compaction_delete_retention_ms,
         min_lag_ms: config.compaction_min_lag_ms,
         dirty_percent: config.compaction_min_dirty_percent.min(100) as u8,
@@ -148,7 +148,7 @@ pub(crate) fn store_options(settings: &BrokerSettings) -> Result<StoreOptions, O
 fn clean_options(settings: &BrokerSettings) -> Result<CleanOptions, OptionsError> {
     let (config, is_valid) = (&settings.store, |key: &str| settings.value_origin(key) != Origin::Invalid);
     let ms = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let options = CleanOptions {
+    Ok(CleanOptions {
         interval_ms: ms(config.clean_resource_interval),
         segment_interval_ms: ms(config.delete_commit_log_files_interval),
         queues_interval_ms: ms(config.delete_consume_queue_files_interval),
@@ -163,14 +163,11 @@ fn clean_options(settings: &BrokerSettings) -> Result<CleanOptions, OptionsError
             true => config.logical_disk_space_clean_forcibly_threshold,
             false => f64::INFINITY,
         },
-        ..CleanOptions::default()
-    };
-    Ok(options.with_limits(
-        config.file_reserved_time,
-        config.disk_max_used_space_ratio,
-        config.disk_space_clean_forcibly_ratio,
-        config.disk_space_warning_level_ratio,
-    ))
+        reserved_ms: i64::from(config.file_reserved_time) * HOUR_MS,
+        reclaim_ratio: f64::from(config.disk_max_used_space_ratio) / 100.0,
+        forcible_ratio: f64::from(config.disk_space_clean_forcibly_ratio) / 100.0,
+        full_ratio: f64::from(config.disk_space_warning_level_ratio) / 100.0,
+    })
 }
 
 /// The index of the VIP port among the server's listeners.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raptormq_config::unstable::{DLEDGER_HEARTBEAT_MS, DLEDGER_HOUSEKEEPING_MS};
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType, host_port};
 use raptormq_remoting::Client;
 use raptormq_remoting::task;
@@ -28,11 +29,6 @@ use crate::tables::peer;
 
 /// How long a master that is being demoted waits for its slaves to catch up, before and after its last records.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
-
-/// In DLedger mode: the heartbeat interval, at which idle slaves learn the confirm offset.
-const DLEDGER_HEARTBEAT_MS: u64 = 100;
-/// In DLedger mode: the idle timeout of a stream.
-const DLEDGER_HOUSEKEEPING_MS: u64 = 3_000;
 
 /// The settings of replication.
 pub(crate) fn options(settings: &BrokerSettings) -> Options {

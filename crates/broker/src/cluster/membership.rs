@@ -43,8 +43,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause between attempts to go online. Java: `BrokerPreOnlineService.run`.
 const RETRY: Duration = Duration::from_secs(1);
-/// The minimum period of heartbeats and membership queries.
-const PERIOD_MIN: Duration = Duration::from_millis(100);
 
 /// Why the group's members are unknown, or why a returning broker has not caught up with them.
 #[derive(Debug, thiserror::Error)]
@@ -117,7 +115,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
 
 /// Sends a heartbeat to every name server periodically.
 async fn send_heartbeats(cluster: &Cluster, client: &Client) {
-    let period = Duration::from_millis(cluster.core.settings().broker.broker_heartbeat_interval).max(PERIOD_MIN);
+    let period = Duration::from_millis(cluster.core.settings().broker.broker_heartbeat_interval);
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -147,7 +145,7 @@ async fn send_heartbeats(cluster: &Cluster, client: &Client) {
 
 /// Queries the group's members periodically.
 async fn poll_members(cluster: &Arc<Cluster>, client: &Client) {
-    let period = Duration::from_millis(cluster.core.settings().broker.sync_broker_member_group_period).max(PERIOD_MIN);
+    let period = Duration::from_millis(cluster.core.settings().broker.sync_broker_member_group_period);
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 

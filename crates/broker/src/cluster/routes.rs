@@ -27,13 +27,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const QUEUES_OF_TOPIC_MAX: usize = 1 << 20;
 /// A topic that was not queried for this many periods is evicted.
 const IDLE_PERIODS: i64 = 20;
-/// The minimum refresh period.
-const PERIOD_MIN_MS: u64 = 1_000;
 
 /// Serves queries and refreshes routes until the future is dropped.
 pub(crate) async fn run(cluster: Arc<Cluster>, client: Client) {
     loop {
-        let period_ms = cluster.core.settings().broker.load_balance_poll_name_server_interval.max(PERIOD_MIN_MS);
+        let period_ms = cluster.core.settings().broker.load_balance_poll_name_server_interval;
         if tokio::time::timeout(Duration::from_millis(period_ms), serve_queries(&cluster, &client)).await.is_ok() {
             continue;
         }

@@ -10,8 +10,6 @@ use raptormq_store::Queue;
 use super::Compaction;
 use crate::options::compaction_options;
 
-/// The lower bound of `compactionScheduleInternal`.
-const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// How often to check whether retention waits for a queue.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a queue is compacted again after a failure.
@@ -41,7 +39,7 @@ impl Schedule {
         }
         let (is_enabled, interval) = {
             let config = &core.settings().store;
-            (config.enable_compaction, Duration::from_millis(config.compaction_schedule_internal).max(INTERVAL_MIN))
+            (config.enable_compaction, Duration::from_millis(config.compaction_schedule_internal))
         };
         let polls_topics = core.is_slave() && !core.role.is_elected();
         if !is_enabled || polls_topics && core.deletions.may_have_old_settings(&core.store) {

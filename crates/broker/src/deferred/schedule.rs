@@ -198,7 +198,7 @@ impl Schedule {
             unconfigured: OnceLock::new(),
             version: Mutex::new(version),
             moves: AtomicU64::new(0),
-            version_step: settings.broker.delay_offset_update_version_step.max(1),
+            version_step: settings.broker.delay_offset_update_version_step,
             dirty: was_corrected.into(),
             others: persisted.offset_table.into_iter().filter(|(number, _)| is_other(*number)).collect(),
             pending: Mutex::default(),

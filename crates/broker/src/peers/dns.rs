@@ -8,9 +8,8 @@ use std::time::Duration;
 use raptormq_config::BrokerConfig;
 use raptormq_protocol::collections::CollectTree;
 
-/// Shortest and longest time between two lookups. A name server at a new address has no routes until the next one.
-const INTERVAL_MIN: Duration = Duration::from_secs(1);
-const INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The time until a failed lookup is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is looked up, and how often.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +27,7 @@ pub(crate) fn configured_names(config: &BrokerConfig) -> Vec<String> {
 impl Lookup {
     pub(crate) fn of(config: &BrokerConfig) -> Option<Lookup> {
         let names = configured_names(config);
-        let interval = Duration::from_millis(config.update_name_server_addr_period).clamp(INTERVAL_MIN, INTERVAL_MAX);
+        let interval = Duration::from_millis(config.update_name_server_addr_period);
         (config.fetch_name_srv_addr_by_dns_lookup && !names.is_empty()).then_some(Lookup { names, interval })
     }
 
@@ -42,7 +41,7 @@ impl Lookup {
             if take(resolved.list()) {
                 tracing::info!(list = resolved.list().join(";"), "name server list updated from DNS");
             }
-            tokio::time::sleep(if resolved.failing.is_empty() { self.interval } else { INTERVAL_MIN }).await;
+            tokio::time::sleep(if resolved.failing.is_empty() { self.interval } else { RETRY_INTERVAL }).await;
         }
     }
 }

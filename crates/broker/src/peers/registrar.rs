@@ -18,11 +18,7 @@ use super::name_servers::{NameServers, Source};
 use crate::metadata::listings::Listing;
 use crate::metadata::topics::Topic;
 
-/// The minimum length of a usable `haMasterAddress`. Java: `BrokerController.HA_ADDRESS_MIN_LENGTH`.
-const ADDRESS_LEN_MIN: usize = 6;
-
-/// Shortest and longest period between two registrations. Java: `BrokerController.start`.
-const PERIOD_MIN: Duration = Duration::from_secs(10);
+/// The longest period between two registrations. Java: `BrokerController.start`.
 pub(crate) const PERIOD_MAX: Duration = Duration::from_secs(60);
 /// How long a response waits for a topic to be registered. An unreachable name server must not block senders.
 const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -102,7 +98,7 @@ impl Registrar {
             other_master: Mutex::new(None),
             is_replaced: false.into(),
             learns_ha_address: !names_master(settings) && !settings.elects_master(),
-            period: Duration::from_millis(broker.register_name_server_period).clamp(PERIOD_MIN, PERIOD_MAX),
+            period: Duration::from_millis(broker.register_name_server_period),
             changes,
             attempts: watch::Sender::new(vec![0; name_servers.names.len()]),
             name_servers: watch::Sender::new(name_servers),
@@ -264,7 +260,7 @@ impl Registrar {
 
 /// Whether `haMasterAddress` is set.
 fn names_master(settings: &BrokerSettings) -> bool {
-    settings.store.ha_master_address.trim().len() >= ADDRESS_LEN_MIN
+    !settings.store.ha_master_address.trim().is_empty()
 }
 
 /// The initial replication state, with the master from `haMasterAddress` if set.

@@ -210,7 +210,7 @@ fn latest_visible_ms(core: &Core, config: &StoreConfig) -> i64 {
 
 /// Maps a number to a revive queue.
 fn revive_queue_id(core: &Core, number: u32) -> i32 {
-    (number % core.settings().broker.revive_queue_num.clamp(1, record::ORDER_QUEUE_ID as u32)) as i32
+    (number % core.settings().broker.revive_queue_num) as i32
 }
 
 /// Like [`not_master`], for acks. The other members of a group with elections forward those to the master, as they do
@@ -234,7 +234,7 @@ fn require_capacity(pops: &PopTerm) -> Result<(), Failure> {
     if count > max / 2 && !pops.is_crowded.swap(true, Ordering::AcqRel) {
         pops.deferred.alarm.ring(i64::MIN);
     }
-    if count < max.max(1) {
+    if count < max {
         return Ok(());
     }
     let remark = "too many pop checkpoints are waiting to be stored; check the broker's disk and popCkMaxBufferSize";

@@ -79,7 +79,7 @@ struct Commit {
 pub(crate) fn step(pops: &PopTerm) -> i64 {
     let core = &*pops.core;
     let mut worker = pops.worker.lock();
-    let interval = Duration::from_millis(core.settings().broker.revive_interval.max(1));
+    let interval = Duration::from_millis(core.settings().broker.revive_interval);
     let rest =
         |worker: &Worker| worker.rested_since.map_or(Duration::ZERO, |since| interval.saturating_sub(since.elapsed()));
     // While the log rejects writes, an early round would not help.

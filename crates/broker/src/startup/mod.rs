@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raptormq_config::BrokerSettings;
+use raptormq_config::unstable::apply_limits;
 use raptormq_metrics::{Exporter, Health};
 use raptormq_remoting::{InProcess, Server, Timed};
 use raptormq_store::disk::Disk;
@@ -80,6 +81,8 @@ pub fn start_with(
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
 ) -> Result<RunningBroker, StartError> {
+    // A program that embeds the broker may have assigned fields without settling the settings.
+    apply_limits(&mut settings);
     crate::rocketmq_store::rehearsal::isolate(&mut settings);
     saved_store::finish(&settings)?;
     let preflight = Preflight::run(&settings, &disk, clock.now_ms())?;
@@ -199,7 +202,9 @@ pub fn check(settings: &BrokerSettings) -> Result<StoreOptions, StartError> {
             SystemClock.now_ms(),
         )?;
     }
-    Ok(store_options(settings)?)
+    let mut settings = settings.clone();
+    apply_limits(&mut settings);
+    Ok(store_options(&settings)?)
 }
 
 impl RunningBroker {

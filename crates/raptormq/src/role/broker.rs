@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use raptormq_broker::{RunningBroker, unstable};
-use raptormq_config::unstable::mark_overridden;
+use raptormq_config::unstable::{adjustment_warnings, mark_overridden};
 use raptormq_config::{BrokerConfig, BrokerSettings, ConfigError, SerializeType, Value as _};
 use raptormq_proxy::RunningProxy;
 
@@ -76,7 +76,7 @@ pub(crate) fn load(
     file: Option<&Path>,
     namesrv_addr: Option<&str>,
 ) -> Result<Vec<String>, ConfigError> {
-    let warnings = load::broker(settings, properties, file.as_slice())?;
+    let mut warnings = load::broker(settings, properties, file.as_slice())?;
     if let Some(file) = file {
         settings.broker.broker_config_path = file.to_string_lossy().into_owned();
     }
@@ -85,6 +85,7 @@ pub(crate) fn load(
         mark_overridden(settings, "namesrvAddr", "-n");
     }
     settings.settle()?;
+    warnings.extend(adjustment_warnings(settings));
     Ok(warnings)
 }
 

@@ -45,7 +45,7 @@ pub(crate) fn broker(
     files: &[&Path],
 ) -> Result<Vec<String>, ConfigError> {
     let mut warnings = drop_bad_numbers(&mut properties);
-    take_frame_length(&mut settings.server, &mut properties);
+    take_frame_length(&mut settings.server, &mut properties, &mut warnings);
     for (property, value) in VARIABLES.iter().filter_map(|(property, name)| Some((property, std::env::var(name).ok()?)))
     {
         properties.entry((*property).to_owned()).or_insert(value);
@@ -82,7 +82,7 @@ pub(crate) fn namesrv(
     file: Option<&Path>,
 ) -> Result<Vec<String>, ConfigError> {
     let mut warnings = drop_bad_numbers(&mut properties);
-    take_frame_length(&mut settings.server, &mut properties);
+    take_frame_length(&mut settings.server, &mut properties, &mut warnings);
     let mut sources = vec![as_keys(&mut properties, &[], &mut warnings)];
     if let Some((file, file_warnings)) = file.map(|file| settings.read(file)).transpose()? {
         sources.push(file);
@@ -108,7 +108,7 @@ pub(crate) fn controller(
     file: Option<&Path>,
 ) -> Result<Vec<String>, ConfigError> {
     let mut warnings = drop_bad_numbers(&mut properties);
-    take_frame_length(&mut settings.server, &mut properties);
+    take_frame_length(&mut settings.server, &mut properties, &mut warnings);
     let mut sources = vec![as_keys(&mut properties, &[], &mut warnings)];
     if let Some((file, file_warnings)) = file.map(|file| settings.read(file)).transpose()? {
         sources.push(file);
@@ -133,7 +133,7 @@ pub(super) fn proxy(
     file: &Properties,
 ) -> Result<Vec<String>, ConfigError> {
     let mut warnings = drop_bad_numbers(&mut properties);
-    take_frame_length(&mut settings.server, &mut properties);
+    take_frame_length(&mut settings.server, &mut properties, &mut warnings);
     let sources = [as_keys(&mut properties, &[], &mut warnings), file.clone()];
     for source in &sources {
         warnings.extend(settings.load(source)?.lines().map(str::to_owned));
@@ -235,12 +235,16 @@ fn resolve_bind_address(server: &mut ServerConfig) -> Option<String> {
 }
 
 /// Sets `frameBytesMax` and raises the RaptorMQ-specific buffer limits to fit frames of that size.
-fn take_frame_length(server: &mut ServerConfig, properties: &mut SystemProperties) {
+fn take_frame_length(server: &mut ServerConfig, properties: &mut SystemProperties, warnings: &mut Vec<String>) {
     let Some(bytes) = properties.remove(FRAME_MAX_LENGTH).and_then(|text| text.trim().parse::<u32>().ok()) else {
         return;
     };
     // `Integer.MAX_VALUE` is commonly used to mean "no limit".
     server.frame_bytes_max = bytes.min(1 << 30);
+    if server.frame_bytes_max != bytes {
+        warnings.push(format!("-D{FRAME_MAX_LENGTH}={bytes} is read as {}, the maximum", server.frame_bytes_max));
+    }
+
     for limit in [&mut server.unfinished_bytes_max, &mut server.outbox_bytes_max] {
         *limit = (*limit).max(4 * u64::from(server.frame_bytes_max));
     }
@@ -272,7 +276,13 @@ fn take_overrides(
         let property = format!("rocketmq.broker.{key}");
         let Some(text) = properties.remove(&property) else { continue };
         let (percent, outcome) = match text.trim().parse::<f64>() {
-            Ok(ratio) if (0.0..=1.0).contains(&ratio) => (Some((ratio * 100.0).round().max(1.0).to_string()), None),
+            Ok(ratio) if (0.0..=1.0).contains(&ratio) => {
+                let percent = (ratio * 100.0).round().max(1.0);
+                if percent / 100.0 != ratio {
+                    warnings.push(format!("-D{property}={text} is read as {percent} %; expected a whole percentage"));
+                }
+                (Some(percent.to_string()), None)
+            }
             // RocketMQ caps the ratio. Reading 80 as 0.8 would delete or reject messages sooner than it does.
             Ok(ratio) if ratio > 1.0 => {
                 (Some("100".to_owned()), Some("is read as the highest ratio that the broker allows"))
@@ -363,9 +373,16 @@ mod tests {
 
     #[test]
     fn thresholds_come_from_system_properties_too() {
-        for (value, percent, warning_count) in
-            [("0.8", 80, 0), ("1", 100, 0), ("80", 100, 1), ("", 90, 1), ("x", 90, 1), ("-0.1", 90, 1), ("NaN", 90, 1)]
-        {
+        for (value, percent, warning_count) in [
+            ("0.8", 80, 0),
+            ("0.974", 97, 1),
+            ("1", 100, 0),
+            ("80", 100, 1),
+            ("", 90, 1),
+            ("x", 90, 1),
+            ("-0.1", 90, 1),
+            ("NaN", 90, 1),
+        ] {
             let (settings, warnings) =
                 loaded(&format!("-Drocketmq.broker.diskSpaceWarningLevelRatio={value}"), "").unwrap();
             assert_eq!(

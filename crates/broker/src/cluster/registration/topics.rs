@@ -23,8 +23,6 @@ use crate::metadata::topics;
 use crate::peers::client::frame_bytes_max;
 use crate::peers::registrar::{Addresses, TopicTable};
 
-/// The minimum number of topics in a part: name servers reject a first registration with only one.
-const PART_TOPICS_MIN: usize = 2;
 /// The space in a frame that is left for the header.
 const HEADER_BYTES_MAX: usize = 16 << 10;
 /// A compressed table with more topics may fit into a frame, and yet exceed what a name server decompresses.
@@ -255,7 +253,7 @@ impl TopicTable {
 
 /// The maximum number of topics in a part.
 fn part_size(core: &Core) -> usize {
-    (core.settings().broker.split_registration_size as usize).max(PART_TOPICS_MIN)
+    core.settings().broker.split_registration_size as usize
 }
 
 /// A version that the table never has, unless `offset` is 0.

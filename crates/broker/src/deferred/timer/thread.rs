@@ -193,7 +193,7 @@ impl Shared<'_> {
                 return;
             }
             let interval = Duration::from_millis(deferred.core.settings().store.timer_flush_interval_ms);
-            self.flusher.wait(0, interval.max(WAIT_BUSY));
+            self.flusher.wait(0, interval);
         }
     }
 

@@ -124,9 +124,10 @@ impl Standalone {
             // created them.
             self.broker.load(&Properties::default())?;
         }
-        let warnings = super::load::broker(&mut self.broker, properties, &config_files(&saved, given))?;
+        let mut warnings = super::load::broker(&mut self.broker, properties, &config_files(&saved, given))?;
         self.broker.broker.broker_config_path = given.unwrap_or(&saved).to_string_lossy().into_owned();
         self.broker.settle()?;
+        warnings.extend(raptormq_config::unstable::adjustment_warnings(&self.broker));
         self.namesrv.tls = self.broker.tls.clone();
         self.namesrv.client.use_tls = self.broker.client.use_tls;
         let longest = &mut self.namesrv.server.frame_bytes_max;
@@ -156,8 +157,6 @@ impl Standalone {
             self.broker.broker.namesrv_addr,
         );
         let (file, warnings) = self.broker.read(&saved)?;
-        let _audit_log =
-            logging::audit::start(&Destination::File { directory: data.join("logs"), name: "standalone" })?;
         super::warn(&warnings);
         self.broker.load(&file)?;
         self.broker.load(&Properties::parse("the tool's addresses".as_ref(), addresses.as_bytes())?)?;
@@ -298,6 +297,8 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     warnings.extend(data::unused_store_warning(&data, &settings.broker));
     let hint = settings.settings_hint();
     let served = logging::start(&Destination::Stdout, "info").and_then(|_logging| {
+        let audit_destination = Destination::File { directory: data.join("logs"), name: "standalone" };
+        let _audit_log = logging::audit::start(&audit_destination)?;
         super::warn(&warnings);
         let bind = network::configure(&mut settings, &options, &environment);
         super::warn(&settings.load_namesrv(options.namesrv_file.as_deref())?);
