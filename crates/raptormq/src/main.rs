@@ -8,6 +8,7 @@
 mod allocator;
 mod argv;
 mod build_info;
+mod jvm;
 mod logging;
 mod machine;
 mod readiness;
@@ -17,9 +18,11 @@ mod stop;
 mod time_zone;
 mod tool;
 
+use std::io::Write as _;
 use std::process::ExitCode;
 
 use argv::Invocation;
+use jvm::Program;
 use raptormq_protocol::release;
 
 /// A command of the binary.
@@ -179,8 +182,23 @@ fn run_command_line() -> ExitCode {
 
 /// Prepares the process as a JVM would, and runs a command.
 fn run(command: &Command, mut invocation: Invocation) -> ExitCode {
-    role::home::image::choose_home(&mut invocation);
+    let program = match command.name {
+        "broker" | "store" => Some(Program::Broker),
+        "namesrv" => Some(Program::Namesrv),
+        "controller" => Some(Program::Controller),
+        "proxy" => Some(Program::Proxy),
+        ADMIN | "tools" => Some(Program::Tools),
+        "doctor" => tool::doctor::examined_program(&invocation),
+        _ => None,
+    };
+    let warnings = jvm::prepare(program, &mut invocation);
+    // This may start the process again, so the warnings are printed afterwards.
     time_zone::follow(&invocation);
+    for warning in warnings {
+        // A server must start even if standard error cannot be written.
+        let _ = writeln!(std::io::stderr(), "warning: {warning}");
+    }
+
     machine::raise_open_files();
     (command.run)(invocation)
 }

@@ -34,7 +34,7 @@ const DEFAULTS: &[(&str, &str)] = &[
 const VARIABLES: [(&str, &str); 2] = [("rocketmq.zone", "ROCKETMQ_ZONE"), (SERIALIZE_TYPE, "ROCKETMQ_SERIALIZE_TYPE")];
 
 /// Prefixes of properties that only tune a JVM or its libraries. They are common in start scripts and cause no warning.
-const JVM_PREFIXES: &[&str] =
+pub(crate) const JVM_PREFIXES: &[&str] =
     &["java.", "jdk.", "sun.", "com.sun.", "file.encoding", "io.netty.", "log4j", "logback.", "rmq.logback."];
 
 /// Loads a broker's settings and returns the warnings. A later file overrides an earlier one. The caller must still

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::{CommandFactory as _, Parser as _};
 use raptormq_broker::{RunningBroker, unstable};
 use raptormq_config::unstable::mark_overridden;
 use raptormq_config::{
@@ -11,7 +12,7 @@ use raptormq_config::{
 use raptormq_proxy::{Local, LocalBroker, RunningProxy};
 
 use super::{broker, home, load};
-use crate::argv::Invocation;
+use crate::argv::{self, Invocation};
 use crate::logging::Destination;
 use crate::stop::{Stop, finish};
 
@@ -54,10 +55,10 @@ struct Options {
 }
 
 /// Settings of the servers in this process.
-struct Settings {
-    proxy: ProxySettings,
+pub(crate) struct Settings {
+    pub(crate) proxy: ProxySettings,
     /// Present only in local mode.
-    broker: Option<BrokerSettings>,
+    pub(crate) broker: Option<BrokerSettings>,
 }
 
 /// Runs a proxy until it receives a shutdown signal.
@@ -83,6 +84,13 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     let destination = Destination::of_role("proxy", &environment.home);
     let status = super::run_logged(program, &destination, &warnings, || serve(settings));
     if status == ExitCode::SUCCESS { status } else { EXIT_FAILED }
+}
+
+/// The settings and warnings that a start with this command line would have.
+pub(crate) fn inspect(invocation: &Invocation) -> anyhow::Result<(Settings, Vec<String>)> {
+    let words = argv::normalise(&Options::command(), &invocation.words).map_err(|error| anyhow::anyhow!("{error}"))?;
+    let options = Options::try_parse_from(std::iter::once(invocation.program.clone()).chain(words))?;
+    settings(&options, invocation, &super::environment(invocation))
 }
 
 fn settings(

@@ -9,6 +9,8 @@ use raptormq_admin::Shell;
 use raptormq_config::replacement::Replacement;
 
 use crate::argv::Invocation;
+use crate::jvm::Program;
+use crate::jvm::script::Script;
 
 /// Creates an installation directory with scripts, sample configurations and this binary.
 #[derive(clap::Parser)]
@@ -128,6 +130,16 @@ fn upgrade(directory: &Path) -> anyhow::Result<String> {
         !file.path.starts_with("conf/")
             && !std::fs::read(directory.join(file.path)).is_ok_and(|old| old == file.contents)
     });
+
+    // Replacing such a script would drop its options, such as the one that requires TLS.
+    let mut kept = String::new();
+    for path in [Program::Broker, Program::Namesrv, Program::Tools].map(Program::script) {
+        if !Script::read(&directory.join(path)).options.is_empty() {
+            outdated.retain(|file| file.path != path);
+            kept.push_str(&format!("kept {path}, because it has -D options\n"));
+        }
+    }
+
     if outdated.is_empty() {
         return Ok(format!("{shown} already has this version; nothing was changed"));
     }
@@ -145,7 +157,7 @@ fn upgrade(directory: &Path) -> anyhow::Result<String> {
     }
     let list: String = replaced.iter().flat_map(|path| ["replaced ", path, "\n"]).collect();
     Ok(format!(
-        "{list}upgraded {shown}, except conf/; the replaced files are in {}. Repeat any changes that you made to them, \
+        "{kept}{list}upgraded {shown}, except conf/; the replaced files are in {}. Repeat any changes that you made to them, \
          then restart the servers",
         backup.display()
     ))
@@ -297,6 +309,9 @@ mod tests {
         assert!(report.starts_with("replaced bin/run.sh\nreplaced bin/raptormq\nupgraded "), "{report}");
         let backup = report.split(['/', '.']).find(|word| word.starts_with("backup-")).unwrap();
         assert!(is_old(&format!("{backup}/{BINARY}")) && is_old(&format!("{backup}/bin/run.sh")));
+
+        std::fs::write(at("bin/runbroker.sh"), "JAVA_OPT=-Dtls.server.mode=enforcing").unwrap();
+        assert!(upgrade(installation.path()).unwrap().contains("nothing was changed"));
     }
 
     #[test]

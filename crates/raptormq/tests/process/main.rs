@@ -17,6 +17,7 @@ mod find;
 mod first_hour;
 mod ha_tls;
 mod installation;
+mod jvm;
 mod lag;
 mod migration;
 mod options;

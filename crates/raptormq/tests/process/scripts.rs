@@ -59,7 +59,7 @@ fn a_role_started_by_its_script_has_rocketmqs_names_in_the_process_list() {
     let server = Server::start(command);
     let line = std::fs::read_to_string(format!("/proc/{}/cmdline", server.id())).unwrap().replace('\0', " ");
     assert!(
-        line.ends_with("raptormq namesrv -c n.conf -- mqnamesrv org.apache.rocketmq.namesrv.NamesrvStartup "),
+        line.ends_with("raptormq namesrv -c n.conf -- mqnamesrv java org.apache.rocketmq.namesrv.NamesrvStartup "),
         "{line}"
     );
 }

@@ -4,11 +4,14 @@
 //! It loads the settings and runs the [`preflight`] checks as `mqbroker` does, inspects the [`host`], and queries the
 //! [`running`] broker, the [`network`] and the bucket of the [`tier`]. [`controllers`] has the checks of controller mode,
 //! and examines a controller's file. [`findings`] adds those of the console's dashboard. Nothing is changed.
+//!
+//! With `--rocketmq`, it checks a RocketMQ [`installation`] before a move instead.
 
 mod compacted;
 mod controllers;
 mod findings;
 mod host;
+mod installation;
 mod network;
 mod permissions;
 mod preflight;
@@ -25,6 +28,7 @@ use raptormq_config::{BrokerSettings, ConfigError};
 use self::report::{Finding, Report};
 use self::running::Running;
 use crate::argv::Invocation;
+use crate::jvm::{self, Program};
 use crate::machine;
 use crate::role::{broker, home};
 use crate::tool::shell::quoted;
@@ -40,6 +44,9 @@ struct Options {
     /// Name servers, separated by semicolons [default: from the configuration file or NAMESRV_ADDR]
     #[arg(short = 'n', long = "namesrvAddr", value_name = "HOST:PORT")]
     namesrv_addr: Option<String>,
+    /// List the steps that the RocketMQ installation in this directory needs before a move. Runs none of its scripts
+    #[arg(long, value_name = "DIR")]
+    rocketmq: Option<PathBuf>,
 }
 
 /// The broker that is examined.
@@ -72,12 +79,29 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     };
     super::run_to_end(&invocation.program, async {
         let mut report = Report::default();
+        if let Some(directory) = &options.rocketmq {
+            installation::examine(&mut report, directory, &options, &invocation).await;
+            return Ok(report.end());
+        }
+
         match options.config_file.as_deref().filter(|file| controllers::is_controller_file(file)) {
             Some(file) => controllers::examine_controller(&mut report, file, &invocation).await,
             None => examine(&mut report, &options, &invocation).await,
         }
         Ok(report.end())
     })
+}
+
+/// The server whose start script applies to this check. A RocketMQ installation has its own scripts.
+pub(crate) fn examined_program(invocation: &Invocation) -> Option<Program> {
+    if invocation.words.iter().any(|word| word.starts_with("--rocketmq")) {
+        return None;
+    }
+
+    match jvm::config_file(&invocation.words) {
+        Some(file) if controllers::is_controller_file(file) => Some(Program::Controller),
+        _ => Some(Program::Broker),
+    }
 }
 
 async fn examine(report: &mut Report, options: &Options, invocation: &Invocation) {

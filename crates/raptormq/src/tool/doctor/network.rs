@@ -19,7 +19,7 @@ use crate::argv::Invocation;
 use crate::role::{cautions, start};
 use crate::tool::shell::quoted;
 
-const BROKERS_AT_ONCE: usize = 32;
+pub(super) const BROKERS_AT_ONCE: usize = 32;
 pub(super) const EDIT_ACCOUNT: &str =
     "${EDITOR:-vi} \"$ROCKETMQ_HOME/conf/tools.yml\"  # accessKey and secretKey of an administrator";
 
@@ -82,7 +82,7 @@ pub(super) async fn examine(report: &mut Report, target: &Target, invocation: &I
     client.shutdown().await;
 }
 
-async fn client(settings: &BrokerSettings, invocation: &Invocation) -> anyhow::Result<Client> {
+pub(super) async fn client(settings: &BrokerSettings, invocation: &Invocation) -> anyhow::Result<Client> {
     let mut builder = client_builder(settings, invocation)?;
     if let Some(url) = settings.address_server() {
         builder = builder.address_server(url);
@@ -189,7 +189,7 @@ async fn broker(admin: &Admin, address: &str, is_slave: bool) -> (Finding, Optio
 }
 
 /// Warns of the RocketMQ release that stops copying the table of topics at the first one with an attribute.
-fn check_slave(address: &str, status: &BrokerStatus) -> Option<Finding> {
+pub(super) fn check_slave(address: &str, status: &BrokerStatus) -> Option<Finding> {
     let is_affected = !status.is_raptormq() && status.rocketmq_version == Some(Version::release(5, 3, 3));
     is_affected.then(|| {
         let text = format!(

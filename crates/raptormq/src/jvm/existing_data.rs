@@ -1,0 +1,146 @@
+//! Rejects the options of a start script that would abandon or delete existing data.
+//!
+//! Releases up to 0.5.0 ignored these options, so a server may have run without them for a long time.
+
+use std::path::{Path, PathBuf};
+
+use raptormq_config::{BrokerSettings, ControllerSettings, NamesrvSettings, StoreConfig};
+
+use super::{Program, config_file};
+use crate::argv::Invocation;
+use crate::machine;
+use crate::role::{load, proxy};
+
+/// The system properties that the location of data can depend on.
+const LOCATING_PROPERTIES: [&str; 5] = [
+    "user.home",
+    "rocketmq.home.dir",
+    "rocketmq.broker.multiPathSplitter",
+    "com.rocketmq.proxy.configPath",
+    "RMQ_PROXY_HOME",
+];
+
+/// A file or directory of a server's data, and the key that sets it.
+struct Location {
+    key: &'static str,
+    path: PathBuf,
+}
+
+impl Location {
+    fn new(key: &'static str, path: impl Into<PathBuf>) -> Location {
+        let path: PathBuf = path.into();
+        Location { key, path: path.canonicalize().unwrap_or(path) }
+    }
+
+    fn has_data(&self) -> bool {
+        match self.path.read_dir() {
+            Ok(entries) => entries.flatten().any(|entry| entry.file_name() != "lost+found"),
+            Err(_) => self.path.exists(),
+        }
+    }
+}
+
+/// Fails if the option is a disk limit with which unexpired files are deleted earlier than by default.
+pub(super) fn check_disk_limit(name: &str, value: &str) -> Result<(), String> {
+    let Some(key @ ("diskSpaceWarningLevelRatio" | "diskSpaceCleanForciblyRatio")) =
+        name.strip_prefix("rocketmq.broker.")
+    else {
+        return Ok(());
+    };
+
+    let default_percent = StoreConfig::default().disk_space_clean_forcibly_ratio;
+    if value.parse().is_ok_and(|ratio: f64| ratio < f64::from(default_percent) / 100.0) {
+        return Err(format!(
+            "it would delete unexpired messages below {default_percent} % of disk usage. If that is intended, set {key} \
+             in the configuration file instead"
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if the property `name`, in which the two invocations differ, moves a server away from its data.
+pub(super) fn check_location(
+    program: Program,
+    name: &str,
+    before: &Invocation,
+    after: &Invocation,
+) -> Result<(), String> {
+    if !LOCATING_PROPERTIES.contains(&name) {
+        return Ok(());
+    }
+
+    let selected = locations(program, after);
+    for previous in locations(program, before) {
+        if previous.has_data() && !selected.iter().any(|location| location.path == previous.path) {
+            return Err(format!(
+                "{} has data, and the option would select another location. Set {} in the configuration file to the \
+                 location that you want",
+                previous.path.display(),
+                previous.key
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Where a server keeps its data. Errors in its settings are ignored here, because the start reports them.
+fn locations(program: Program, invocation: &Invocation) -> Vec<Location> {
+    let properties = invocation.system_properties.clone();
+    let environment = machine::environment(&properties);
+    let file = config_file(&invocation.words);
+
+    match program {
+        Program::Broker if invocation.words.iter().any(|word| word == "--enable-proxy") => {
+            let mut local = invocation.clone();
+            local.words.retain(|word| word != "--enable-proxy");
+            local.words.insert(0, "--proxyMode=local".to_owned());
+            locations(Program::Proxy, &local)
+        }
+        Program::Broker => {
+            let mut settings = BrokerSettings::new(&environment);
+            let _ = load::broker(&mut settings, properties, file.as_slice());
+            of_store(&settings.store)
+        }
+        Program::Proxy => match proxy::inspect(invocation) {
+            Ok((proxy::Settings { broker: Some(broker), .. }, _)) => of_store(&broker.store),
+            _ => Vec::new(),
+        },
+        Program::Namesrv => {
+            let mut settings = NamesrvSettings::new(&environment);
+            let _ = load::namesrv(&mut settings, properties, file);
+            let mut locations = settings.embedded_controller().as_ref().map(of_controller).unwrap_or_default();
+            // The name server keeps its other files beside this one.
+            let kv_config = Path::new(&settings.namesrv.kv_config_path);
+            locations.push(Location::new("kvConfigPath", kv_config.parent().unwrap_or(kv_config)));
+            locations
+        }
+        Program::Controller => {
+            let mut settings = ControllerSettings::new(&environment);
+            let _ = load::controller(&mut settings, properties, file);
+            of_controller(&settings)
+        }
+        Program::Tools => Vec::new(),
+    }
+}
+
+fn of_store(store: &StoreConfig) -> Vec<Location> {
+    let mut locations = vec![Location::new("storePathRootDir", &store.store_path_root_dir)];
+    for (key, paths) in [
+        ("storePathCommitLog", &store.store_path_commit_log),
+        ("readOnlyCommitLogStorePaths", &store.read_only_commit_log_store_paths),
+        ("storePathEpochFile", &store.store_path_epoch_file),
+        ("storePathBrokerIdentity", &store.store_path_broker_identity),
+    ] {
+        locations.extend(paths.split_terminator(',').map(|path| Location::new(key, path.trim())));
+    }
+    locations
+}
+
+fn of_controller(settings: &ControllerSettings) -> Vec<Location> {
+    let config = &settings.controller;
+    let path = match config.controller_store_path.trim() {
+        "" => Path::new(&settings.environment().home).join(format!("{}Controller", config.controller_type)),
+        path => path.into(),
+    };
+    vec![Location::new("controllerStorePath", path)]
+}

@@ -1,0 +1,182 @@
+//! What RocketMQ's programs get from their JVM and their start scripts.
+//!
+//! RocketMQ's guides add `-D` options to `runbroker.sh`, `runserver.sh` and `tools.sh`. The binary reads such a
+//! [`script`] instead of running it. The options therefore also apply under systemd, to the tools that open a broker's
+//! store, and if the file is RocketMQ's own, which would start a JVM. No such option may abandon [`existing_data`].
+//! A [`logback`] file is only reported.
+
+mod existing_data;
+pub(crate) mod logback;
+pub(crate) mod script;
+mod shell;
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use self::script::{Script, ScriptOption};
+use crate::argv::Invocation;
+use crate::role::home::image;
+
+/// Set by `runbroker.sh`, `runserver.sh` and `tools.sh` to their own path, because each of them can start any program.
+const SCRIPT_VARIABLE: &str = "RAPTORMQ_START_SCRIPT";
+
+/// The largest script or logback file that is read.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// One of RocketMQ's programs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Program {
+    Broker,
+    Namesrv,
+    Controller,
+    Proxy,
+    Tools,
+}
+
+impl Program {
+    /// The name in RocketMQ's file names.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Program::Broker => "broker",
+            Program::Namesrv => "namesrv",
+            Program::Controller => "controller",
+            Program::Proxy => "proxy",
+            Program::Tools => "tools",
+        }
+    }
+
+    /// The script that has the program's options, relative to an installation.
+    pub(crate) fn script(self) -> &'static str {
+        match self {
+            Program::Broker => "bin/runbroker.sh",
+            Program::Namesrv | Program::Controller | Program::Proxy => "bin/runserver.sh",
+            Program::Tools => "bin/tools.sh",
+        }
+    }
+}
+
+/// Completes the system properties of a command that stands for `program`, and returns the warnings.
+pub(crate) fn prepare(program: Option<Program>, invocation: &mut Invocation) -> Vec<String> {
+    let given = invocation.system_properties.clone();
+    image::choose_home(invocation);
+    let Some(program) = program else { return Vec::new() };
+
+    let installations = installations(invocation);
+    let scripts: Vec<PathBuf> = match std::env::var_os(SCRIPT_VARIABLE) {
+        Some(script) => vec![script.into()],
+        None => installations.iter().map(|directory| directory.join(program.script())).collect(),
+    };
+
+    let mut warnings = Vec::new();
+    let mut options = BTreeMap::new();
+    for path in &scripts {
+        let script = Script::read(path);
+        warnings.extend(script.problems);
+        options.extend(script.options);
+    }
+
+    for (name, ScriptOption { value, origin }) in options {
+        if let Some(given_value) = given.get(&name) {
+            // For a tool, overriding an option is the usual way to address another cluster.
+            if program != Program::Tools && value.is_some_and(|value| value != *given_value) {
+                warnings
+                    .push(format!("{origin}: -D{name} is overridden by the command line, JAVA_OPT or JAVA_OPT_EXT"));
+            }
+        } else if let Err(reason) = add_option(program, invocation, &name, value) {
+            warnings.push(format!("{origin}: -D{name} is ignored, because {reason}"));
+        }
+    }
+
+    if program != Program::Tools {
+        for path in logback::files(program, &installations, &invocation.system_properties) {
+            warnings.push(format!("{} has no effect. {}, and remove that file", path.display(), logback::ADVICE));
+        }
+    }
+    warnings
+}
+
+/// Adds an option of a script to the system properties, or returns why it cannot apply.
+pub(crate) fn add_option(
+    program: Program,
+    invocation: &mut Invocation,
+    name: &str,
+    value: Option<String>,
+) -> Result<(), String> {
+    let Some(value) = value else { return Err(script::NOT_PLAIN.to_owned()) };
+    existing_data::check_disk_limit(name, &value)?;
+
+    let mut changed = invocation.clone();
+    changed.system_properties.insert(name.to_owned(), value);
+    existing_data::check_location(program, name, invocation, &changed)?;
+    *invocation = changed;
+    Ok(())
+}
+
+/// `ROCKETMQ_HOME`, and the installation of this binary. During a migration, the two can differ.
+fn installations(invocation: &Invocation) -> Vec<PathBuf> {
+    let property = invocation.system_properties.get("rocketmq.home.dir").map(PathBuf::from);
+    let home = property.or_else(|| std::env::var_os("ROCKETMQ_HOME").map(PathBuf::from));
+    let named = [home, own_installation()].into_iter().flatten();
+
+    let mut directories: Vec<PathBuf> = named.filter_map(|directory| directory.canonicalize().ok()).collect();
+    directories.dedup();
+    directories
+}
+
+fn own_installation() -> Option<PathBuf> {
+    let binary = std::env::current_exe().ok()?;
+    let directory = binary.parent()?.parent()?;
+    directory.join("bin/run.sh").is_file().then(|| directory.to_owned())
+}
+
+/// The value of an option in any form that RocketMQ accepts, on a command line whose other options are not known.
+pub(crate) fn option_value<'a>(words: &'a [String], short: &str, long: &str) -> Option<&'a str> {
+    for (index, word) in words.iter().enumerate() {
+        let Some(option) = word.strip_prefix('-') else { continue };
+        let (name, attached) = match option.split_once('=') {
+            Some((name, value)) => (name, Some(value)),
+            None => (option, None),
+        };
+
+        let long_name = name.trim_start_matches('-');
+        if name == short || (!long_name.is_empty() && long.starts_with(long_name)) {
+            return attached.or(words.get(index + 1).map(String::as_str));
+        }
+        if let Some(value) = option.strip_prefix(short) {
+            return Some(value);
+        }
+    }
+    None
+}
+
+/// The file that a command line names with `-c`, unless it is a pipe, which can be read only once.
+pub(crate) fn config_file(words: &[String]) -> Option<&Path> {
+    option_value(words, "c", "configFile").map(Path::new).filter(|path| path.is_file())
+}
+
+/// Reads a small text file. Comments in another encoding are tolerated.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    let metadata = path.metadata()?;
+    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("expected a regular file of at most {FILE_BYTES_MAX} bytes")));
+    }
+
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).replace("\r\n", "\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_is_found_in_each_of_its_forms() {
+        for line in ["-n a:1 -c b.conf", "-c=b.conf", "-cb.conf", "--commitlog x --config b.conf", "-configFile=b.conf"]
+        {
+            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            assert_eq!(option_value(&words, "c", "configFile"), Some("b.conf"), "{line}");
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Finds the `-D` options that a start script passes to its JVM.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::Path;
+
+use super::logback;
+use super::shell::{Command, Reader, UNKNOWN, is_name};
+use crate::role::load::JVM_PREFIXES;
+use crate::time_zone;
+
+/// Why an option has no value, and what to do.
+pub(crate) const NOT_PLAIN: &str = "it depends on a condition, a command or an unset variable, or is not added to \
+    JAVA_OPT. Write it as a plain line JAVA_OPT=\"${JAVA_OPT} -DNAME=VALUE\", or export it in JAVA_OPT_EXT";
+
+/// The variables whose words RocketMQ's scripts pass to the JVM, in that order.
+const OPTION_VARIABLES: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
+
+/// Environment variables that scripts set, and the system properties with the same effect.
+const EQUIVALENTS: [(&str, &str); 2] = [("TZ", time_zone::PROPERTY), ("NAMESRV_ADDR", "rocketmq.namesrv.addr")];
+
+/// What was found in a script.
+#[derive(Default)]
+pub(crate) struct Script {
+    /// The options by name, except those that only tune a JVM.
+    pub(crate) options: BTreeMap<String, ScriptOption>,
+    /// A sentence for each place that may add further options.
+    pub(crate) problems: Vec<String>,
+}
+
+/// A `-D` option of a script.
+pub(crate) struct ScriptOption {
+    /// `None` if only running the script would show whether and how the option applies.
+    pub(crate) value: Option<String>,
+    /// The file, and the line in which the option first appears.
+    pub(crate) origin: String,
+}
+
+impl Script {
+    /// Reads a script. A missing script has no options.
+    pub(crate) fn read(path: &Path) -> Script {
+        match super::read_text(path) {
+            Ok(text) => Script::parse(path, &text),
+            Err(error) if error.kind() == ErrorKind::NotFound => Script::default(),
+            Err(error) => {
+                let problem = format!("cannot read the options in {}: {error}", path.display());
+                Script { problems: vec![problem], ..Script::default() }
+            }
+        }
+    }
+
+    fn parse(path: &Path, text: &str) -> Script {
+        let mut reader = reader(path, text);
+        let mut script = Script::default();
+        let mut arguments = Vec::new();
+        let mut depth = 0;
+
+        while let Some(command) = reader.next_command() {
+            let origin = format!("{} line {}", path.display(), command.line);
+            let words = skip_keywords(&command, &mut depth);
+            let is_conditional = depth > 0 || command.follows_operator;
+            for (name, _) in words.iter().flat_map(|word| options_in(word)) {
+                script.mention(name, &origin);
+            }
+
+            if matches!(words.first().map(String::as_str), Some("." | "source")) {
+                let advice = "export its options in JAVA_OPT_EXT";
+                script.problems.push(format!("{origin}: the included file is not read; {advice}"));
+            }
+            if !is_conditional && words.iter().any(|word| word == "$@") {
+                arguments = words.to_vec();
+            }
+            for (name, value) in words.iter().map_while(|word| assignment(word)) {
+                if let Some((_, property)) = EQUIVALENTS.iter().find(|(variable, _)| *variable == name) {
+                    script.mention(property, &origin);
+                }
+                let variable = reader.variables.entry(name.to_owned()).or_default();
+                *variable = if is_conditional { either(variable, value) } else { value.to_owned() };
+            }
+        }
+
+        for (variable, property) in EQUIVALENTS {
+            if let Some(value) = reader.variables.get(variable) {
+                script.set_values(&format!("-D{property}={value}"));
+            }
+        }
+        for argument in &arguments {
+            script.set_values(argument);
+        }
+        for variable in OPTION_VARIABLES {
+            let value = &reader.variables[variable];
+            script.set_values(value);
+            if has_unknown_options(value) {
+                script.problems.push(format!(
+                    "{}: a part of {variable} comes from a command or an unset variable, and is ignored; export its \
+                     options in JAVA_OPT_EXT",
+                    path.display()
+                ));
+            }
+        }
+        script
+    }
+
+    /// Records that an option appears in the script. It has no value until it is known to reach the JVM.
+    fn mention(&mut self, name: &str, origin: &str) {
+        let is_for_jvm = JVM_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+        if !is_for_jvm || logback::PROPERTIES.contains(&name) {
+            let option = ScriptOption { value: None, origin: origin.to_owned() };
+            self.options.entry(name.replace(UNKNOWN, "?")).or_insert(option);
+        }
+    }
+
+    fn set_values(&mut self, arguments: &str) {
+        for (name, value) in options_in(arguments) {
+            if let Some(option) = self.options.get_mut(name) {
+                option.value = (!value.contains(UNKNOWN)).then(|| value.to_owned());
+            }
+        }
+    }
+}
+
+/// A reader with the variables that RocketMQ's scripts begin with.
+fn reader<'a>(path: &Path, text: &'a str) -> Reader<'a> {
+    let directory = path.parent().unwrap_or(path);
+    let installation = directory.parent().unwrap_or(directory);
+
+    let mut reader = Reader::new(text, directory.display().to_string());
+    for name in ["ROCKETMQ_HOME", "BASE_DIR"] {
+        reader.variables.insert(name.to_owned(), installation.display().to_string());
+    }
+    // The options that the script inherits are already on the command line.
+    for name in OPTION_VARIABLES {
+        reader.variables.insert(name.to_owned(), String::new());
+    }
+    reader
+}
+
+/// The words of a command after its keywords. `depth` counts the enclosing conditions, loops and functions.
+fn skip_keywords<'a>(command: &'a Command, depth: &mut usize) -> &'a [String] {
+    let mut words = command.words.as_slice();
+    while let [first, rest @ ..] = words {
+        match first.as_str() {
+            "if" | "case" | "for" | "while" | "until" | "{" => *depth += 1,
+            "fi" | "esac" | "done" | "}" => *depth = depth.saturating_sub(1),
+            "then" | "else" | "elif" | "do" | "export" | "local" | "readonly" => {}
+            "function" if !rest.is_empty() => {
+                words = &rest[1..];
+                continue;
+            }
+            _ => break,
+        }
+        words = rest;
+    }
+    words
+}
+
+fn assignment(word: &str) -> Option<(&str, &str)> {
+    word.split_once('=').filter(|(name, _)| is_name(name))
+}
+
+/// The names and values of the `-D` options in a word, which may be an assignment.
+fn options_in(word: &str) -> impl Iterator<Item = (&str, &str)> {
+    let text = assignment(word).map_or(word, |(_, value)| value);
+    text.split_whitespace().filter_map(|argument| argument.strip_prefix("-D")?.split_once('='))
+}
+
+/// The value of a variable that has one of two values. Only the words that both have are certain.
+fn either(one: &str, other: &str) -> String {
+    let in_one: BTreeSet<&str> = one.split_whitespace().collect();
+    let in_other: BTreeSet<&str> = other.split_whitespace().collect();
+    let added = other.split_whitespace().filter(|word| !in_one.contains(word));
+
+    let mut words = Vec::new();
+    for word in one.split_whitespace().chain(added) {
+        if word.contains(UNKNOWN) || (in_one.contains(word) && in_other.contains(word)) {
+            words.push(word.to_owned());
+        } else {
+            words.push(format!("{word}{UNKNOWN}"));
+        }
+    }
+    words.join(" ")
+}
+
+/// Whether a whole argument is unknown, other than the class path.
+fn has_unknown_options(arguments: &str) -> bool {
+    let mut previous = "";
+    for argument in arguments.split_whitespace() {
+        if argument.starts_with(UNKNOWN) && !matches!(previous, "-cp" | "-classpath") {
+            return true;
+        }
+        previous = argument;
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Script {
+        Script::parse(Path::new("/mq/bin/runbroker.sh"), text)
+    }
+
+    #[test]
+    fn an_option_has_a_value_only_if_it_certainly_reaches_the_jvm() {
+        for (text, expected) in [
+            (r#"JAVA_OPT="${JAVA_OPT} -Xmx8g -Da=1 -Djava.ext.dirs=x" # -Db=2"#, "a=1"),
+            ("JAVA_OPT='-Da=$x;y'\nexport JAVA_OPT=\"$JAVA_OPT \\\n -Db=2\"", "a=$x;y b=2"),
+            ("JAVA_OPT_EXT=-Da=2; JAVA_OPT=-Da=1", "a=2"),
+            ("D=$(dirname $0)/..\nJAVA_OPT=\"-Da=$D/x -Db=${BASE_DIR} -Dc=${NO_SUCH:-3}\"", "a=/mq/bin/../x b=/mq c=3"),
+            ("exec sh \"$(dirname \"$(readlink -f \"$0\")\")/run.sh\" -Da=1 \"$@\"\nJAVA_OPT=-Db=2", "a=1 b=2"),
+            ("export TZ=Asia/Tokyo", "user.timezone=Asia/Tokyo"),
+            ("JAVA_OPT=\"-Da=`hostname` -Db=$NO_SUCH/x\"; JAVA_OPTS=-Dc=1", "a=? b=? c=?"),
+            ("JAVA_OPT=-Da=1\nif true; then JAVA_OPT=\"$JAVA_OPT -Db=2\"; fi", "a=1 b=?"),
+            ("D=/a\n[ -d /b ] && \\\n D=/b\nJAVA_OPT=-Da=$D", "a=?"),
+            ("f() {\n case $1 in\n x) JAVA_OPT=-Da=1 ;;\n esac\n}\nJAVA_OPT=\"$JAVA_OPT -Db=2\"", "a=? b=2"),
+        ] {
+            let script = parse(text);
+            let mut found = Vec::new();
+            for (name, option) in &script.options {
+                found.push(format!("{name}={}", option.value.as_deref().unwrap_or("?")));
+            }
+            assert_eq!(found.join(" "), expected, "{text}");
+            assert_eq!(script.problems, [""; 0], "{text}");
+
+            for end in 0..text.len() {
+                parse(&text[..end]);
+            }
+        }
+    }
+
+    #[test]
+    fn options_that_cannot_be_seen_are_reported() {
+        let doubling = format!("A=x\n{}JAVA_OPT=$A", "A=$A$A\n".repeat(100));
+        for text in [". /etc/mq.env", "JAVA_OPT=\"$JAVA_OPT $(cat options)\"", doubling.as_str()] {
+            assert_eq!(parse(text).problems.len(), 1, "{text}");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! What RocketMQ's JVM and scripts supplied, and the check of a RocketMQ installation.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use raptormq_config::file::rewrite;
+use raptormq_testkit::free_broker_port;
+use raptormq_testkit::process::{self, Exit, Process, Server};
+
+use crate::common::{launcher, raptormq, run, script, start_role};
+
+fn write(home: &Path, path: &str, text: &str) {
+    rewrite(&home.join(path), text.as_bytes()).unwrap();
+}
+
+/// Writes a script of the installation `mq` that adds `options`, and leaves a file if it is run.
+fn add_options(home: &Path, name: &str, options: &str) {
+    let text = format!("touch {}/has-run\nJAVA_OPT=\"${{JAVA_OPT}} -Xmx8g {options}\"\n", home.display());
+    write(home, &format!("mq/bin/{name}"), &text);
+}
+
+fn run_script(home: &Path, name: &str, words: &[&str]) -> Exit {
+    process::run(script(home, name).args(words).env("ROCKETMQ_HOME", home.join("mq")))
+}
+
+fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part} is not in:\n{text}");
+    }
+}
+
+fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = BTreeMap::new();
+    for entry in directory.read_dir().unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            files.extend(contents(&path));
+        }
+        files.insert(path.clone(), std::fs::read(path).unwrap_or_default());
+    }
+    files
+}
+
+#[test]
+fn options_in_the_scripts_apply_or_are_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    let limits = "-Drocketmq.broker.diskSpaceWarningLevelRatio=0.99 -Drocketmq.broker.diskSpaceCleanForciblyRatio=0.5";
+    add_options(home, "runbroker.sh", &format!("-Dtls.server.mode=enforcing -Drocketmq.zone=$(hostname) {limits}"));
+    write(home, "mq/conf/logback_broker.xml", "<configuration/>");
+
+    let broker = run_script(home, "mqbroker", &["-p"]);
+    assert_contains(&broker.stdout, &["useTLS=true", "WarningLevelRatio=98", "CleanForciblyRatio=85"]);
+    assert_contains(
+        &broker.stderr,
+        &[
+            "runbroker.sh line 2: -Drocketmq.zone is ignored",
+            "diskSpaceWarningLevelRatio=99 is read as 98",
+            "CleanForciblyRatio is ignored, because it would delete",
+            "logback_broker.xml has no effect",
+        ],
+    );
+
+    let overridden = run_script(home, "mqbroker", &["-p", "-Dtls.server.mode=permissive"]);
+    assert_contains(&overridden.stdout, &["useTLS=false"]);
+    assert_contains(&overridden.stderr, &["-Dtls.server.mode is overridden"]);
+
+    let address = format!("127.0.0.1:{}", free_broker_port());
+    add_options(home, "tools.sh", &format!("-Drocketmq.namesrv.addr={address}"));
+    assert_contains(&run_script(home, "mqadmin", &["topicList"]).stderr, &[&address]);
+}
+
+#[test]
+fn an_option_in_a_script_does_not_move_a_server_away_from_its_data() {
+    for (name, words, config, data) in [
+        ("mqbroker", "-p", "", "store/config/topics.json"),
+        ("mqbroker", "-p -c s.conf", "storePathRootDir=~/data", "data/config/topics.json"),
+        ("mqbroker", "-p --enable-proxy", "", "store/config/topics.json"),
+        ("mqnamesrv", "-p", "", "namesrv/kvConfig.json"),
+        ("mqcontroller", "-p", "", "DLedgerController/raptormq-n0/log"),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let home = directory.path();
+        let words: Vec<&str> = words.split(' ').collect();
+        write(home, "s.conf", config);
+        add_options(home, "runbroker.sh", "-Duser.home=$HOME/elsewhere");
+        add_options(home, "runserver.sh", "-Duser.home=$HOME/elsewhere");
+        assert_contains(&run_script(home, name, &words).stdout, &["/elsewhere/"]);
+
+        write(home, data, "{}");
+        let kept = run_script(home, name, &words);
+        assert!(kept.status == Some(0) && !kept.stdout.contains("/elsewhere/"), "{kept:?}");
+        assert_contains(&kept.stderr, &["-Duser.home is ignored", "has data"]);
+    }
+}
+
+#[test]
+fn an_offset_in_tz_is_east_of_greenwich() {
+    let home = tempfile::tempdir().unwrap();
+    let mut command = launcher(home.path()).role("namesrv", &format!("listenPort={}", free_broker_port())).unwrap();
+    command.env("TZ", "GMT+8");
+    let before = jiff::Timestamp::now().as_second();
+    Server::start(command).stop("TERM");
+
+    let log = std::fs::read_to_string(home.path().join("logs/rocketmqlogs/namesrv.log")).unwrap();
+    let logged: jiff::Timestamp = format!("{}+08:00", &log[..19]).parse().unwrap();
+    assert!((before..=jiff::Timestamp::now().as_second()).contains(&logged.as_second()), "{logged}");
+}
+
+#[test]
+fn the_check_of_an_installation_lists_its_steps_and_changes_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    add_options(home, "runbroker.sh", "-Dtls.server.keyPassword=hidden -javaagent:a.jar");
+    let keys = "storePathRootDir=~/data\nbrokerRole=SYNC_MASTER\nslaveReadEnable=false\nmessageStorePlugIn=a.B\naclEnable=true";
+    write(home, "mq/conf/broker.conf", keys);
+    write(home, "mq/conf/plain_acl.yml", "accounts: []");
+    write(home, "mq/conf/rmq-proxy.json", "{}");
+    write(home, "mq/conf/logback_namesrv.xml", "<file>/data/logs/namesrv.log</file>");
+    write(home, "mq/lib/rocketmq-broker-4.7.1.jar", "META-INF/service/org.apache.rocketmq.acl.AccessValidator");
+    write(home, "mq/lib/ldap.jar", "META-INF/service/org.apache.rocketmq.acl.AccessValidator");
+
+    let before = contents(home);
+    let checked = run(home, &["doctor", "--rocketmq", "mq"]);
+    assert_eq!(contents(home), before);
+    assert_eq!(checked.status, Some(1));
+    assert_contains(
+        &checked.stdout,
+        &[
+            "runbroker.sh line 2 sets -Dtls.server.keyPassword;",
+            "line 2 loads a Java agent",
+            "ldap.jar registers a plugin",
+            "messageStorePlugIn (Java classes",
+            "# set storePathCommitLog=",
+            "inSyncReplicas=1",
+            "slaveReadEnable=false",
+            "transactionOpMsgMaxSize=1",
+            "conf/plain_acl.yml from its own",
+            "writes to /data/logs",
+            "grpcAdvertiseLocalProxies",
+        ],
+    );
+    assert!(!checked.stdout.contains("hidden") && !checked.stdout.contains("4.7.1.jar"), "{}", checked.stdout);
+    assert_eq!(run(home, &["doctor", "--rocketmq", "."]).status, Some(1));
+}
+
+#[test]
+fn the_check_follows_a_running_server_to_an_unreachable_port() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    let port = free_broker_port();
+    let _namesrv = start_role(home, "namesrv", &format!("listenPort={port}"));
+    let group = format!("namesrvAddr=127.0.0.1:{port}\nbrokerName=a\nbrokerIP1=127.0.0.1\n");
+    let closed = "brokerIP2=127.0.0.2\nhaBindAddress=127.0.0.1\nmappedFileSizeCommitLog=1048576";
+    let _master = start_role(home, "broker", &format!("{group}{closed}\nlistenPort={}", free_broker_port()));
+
+    add_options(home, "runbroker.sh", "");
+    write(home, "mq/conf/slave.conf", &format!("{group}brokerId=1\nbrokerRole=SLAVE\nstorePathRootDir=~/slave"));
+    // A shell that waits for input stands in for the JVM.
+    let arguments = "java -Drocketmq.zone=z -cp .:conf org.apache.rocketmq.broker.BrokerStartup -c conf/slave.conf";
+    let (input, _writer) = std::io::pipe().unwrap();
+    let mut jvm = Command::new("sh");
+    jvm.args(["-c", "read line"]).args(arguments.split(' ')).current_dir(home.join("mq"));
+    let _jvm = Process::start(jvm.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()));
+
+    let checked = process::run(raptormq(home).args(["doctor", "--rocketmq", "mq"]));
+    assert_contains(
+        &checked.stdout,
+        &[
+            "is its broker",
+            "runs with -Drocketmq.zone",
+            "(listenPort of a) is reachable",
+            "(haListenPort) is unreachable",
+        ],
+    );
+}
