@@ -174,7 +174,7 @@ A controller ignores `listenPort`: it listens on the port of its own entry in th
 | `ROCKETMQ_HOME`, `-Drocketmq.home.dir=` | default of `rocketmqHome`; never required |
 | `-Duser.home=` | overrides `${user.home}` |
 | `-Dtls.KEY=` | TLS keys, as in RocketMQ. The configuration file overrides them, and `tls.config.file` overrides both |
-| `TZ`, `-Duser.timezone=` | time zone of `deleteWhen`, logs and printed times, as `Asia/Shanghai`; the property also takes `GMT+8` |
+| `TZ`, `-Duser.timezone=` | time zone of `deleteWhen`, logs and printed times, as `Asia/Shanghai` or [`GMT+8`](jvm.md#time-zone) |
 | `-Dcom.rocketmq.remoting.frameMaxLength=` | default of `frameBytesMax`, at most 1 GiB; those of `unfinishedBytesMax` and `outboxBytesMax` grow to four such frames |
 | `-Dcom.rocketmq.remoting.client.connect.timeout=` | default of `connectTimeoutMillis` |
 | `-Dcom.rocketmq.remoting.client.channel.maxIdleTimeSeconds=` | default of `clientChannelMaxIdleTimeSeconds` |
