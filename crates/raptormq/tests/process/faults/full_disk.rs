@@ -441,3 +441,38 @@ async fn a_dledger_group_with_completely_full_disks_elects_masters_that_serve_co
     }
     until("sends resume", async || peers[master].call(send("resumed".to_owned(), 0)).await.is_success()).await;
 }
+
+#[tokio::test]
+async fn a_raised_limit_accepts_sends_and_leaves_space_for_metadata() {
+    let home = tempfile::tempdir().unwrap();
+    let disk = match Disk::mount_in_memory(home.path()) {
+        Ok(disk) => disk,
+        Err(reason) => return skip(&format!("cannot mount a file system: {reason}")),
+    };
+    // 91 % of the disk.
+    std::fs::write(disk.directory.join("other"), vec![1_u8; 29 << 20]).unwrap();
+    let store = disk.directory.join("store");
+    let keys = format!(
+        "{BROKER}storePathRootDir={}\nmappedFileSizeCommitLog=131072\nmessageIndexEnable=false\n\
+         cleanResourceInterval=100\ncleanFileForciblyEnable=false\ndiskSpaceWarningLevelRatio=98",
+        store.display()
+    );
+    let (broker, address) = super::start(home.path(), "broker", &keys);
+    let peer = Peer::new(&address);
+    peer.create_topic(TOPIC, QUEUES).await;
+    for _ in 0..3 {
+        peer.ok(send("x".repeat(BODY_BYTES), 0)).await;
+    }
+
+    let reserve = store.join("raptormq.reserve");
+    until("space is reserved", async || reserve.metadata().is_ok_and(|file| file.len() > 0)).await;
+    signal(broker.id(), "STOP").unwrap();
+    disk.exhaust();
+    signal(broker.id(), "CONT").unwrap();
+    until("the reserve is released", async || !reserve.exists()).await;
+
+    assert_disk_full(&peer.call(send("x".to_owned(), 0)).await);
+    peer.create_topic("Another", 1).await;
+    assert_eq!(broker.stop("TERM").status, Some(0));
+    assert!(std::fs::read_to_string(store.join("config/topics.json")).unwrap().contains("Another"));
+}
