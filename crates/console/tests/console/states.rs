@@ -270,9 +270,13 @@ async fn only_the_routes_that_reach_a_group_are_offered_for_a_resend() {
         .await
         .unwrap();
     scene.peer.join("client", "push", "T", "*").await;
-    for (group, routes) in
-        [("lite", &["topic"][..]), ("offline", &["retry", "topic"]), ("push", &["retry", "topic", "direct"])]
-    {
+    scene.peer.join("client", "elsewhere", "Other", "*").await;
+    for (group, routes) in [
+        ("lite", &["topic"][..]),
+        ("elsewhere", &["topic", "direct"]),
+        ("offline", &["retry", "topic"]),
+        ("push", &["retry", "topic", "direct"]),
+    ] {
         let path = format!("message/routes?group={}&topic=T&broker=broker-a&queueId=0&offset=0", group);
         assert_eq!(scene.caller.get(&path).await["routes"], json!(routes), "{group}");
     }

@@ -124,8 +124,8 @@ pub(crate) async fn routes(call: &Call, group: &str, stored: &MessageExt) -> Vec
         has_listener(call, group, stored)
     );
     let is_unread = matches!(
-        retry,
-        Err(Rejection { reason: Some(Reason::RetriesNotRead | Reason::OrderlyConsumer | Reason::LmqConsumer), .. })
+        retry.err().and_then(|rejection| rejection.reason),
+        Some(Reason::RetriesNotRead | Reason::NotConsumed | Reason::OrderlyConsumer | Reason::LmqConsumer)
     );
     let routes = [
         (ResendRoute::Retry, !is_unread),
