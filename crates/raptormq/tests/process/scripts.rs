@@ -19,6 +19,7 @@ fn jvm_flags_are_ignored_and_system_properties_kept() {
     let ended = run(command);
     assert!(ended.stdout.contains("kvConfigPath=/elsewhere/namesrv/kvConfig.json\n"), "{ended:?}");
     assert_eq!(ended.status, Some(0));
+    assert_eq!(ended.stderr, "");
 }
 
 #[test]
