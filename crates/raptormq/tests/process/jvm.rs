@@ -112,7 +112,7 @@ fn an_offset_in_tz_is_east_of_greenwich() {
 fn the_check_of_an_installation_lists_its_steps_and_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path();
-    add_options(home, "runbroker.sh", "-Dtls.server.keyPassword=hidden -javaagent:a.jar");
+    add_options(home, "runbroker.sh", "-Dtls.server.keyPassword=hidden -javaagent:a.jar -Dplace=$BASE_DIR/x");
     let keys = "storePathRootDir=~/data\nbrokerRole=SYNC_MASTER\nslaveReadEnable=false\nmessageStorePlugIn=a.B\naclEnable=true";
     write(home, "mq/conf/broker.conf", keys);
     write(home, "mq/conf/plain_acl.yml", "accounts: []");
@@ -130,6 +130,7 @@ fn the_check_of_an_installation_lists_its_steps_and_changes_nothing() {
         &[
             "runbroker.sh line 2 sets -Dtls.server.keyPassword;",
             "line 2 loads a Java agent",
+            "/mq/x; add that option",
             "ldap.jar registers a plugin",
             "messageStorePlugIn (Java classes",
             "# set storePathCommitLog=",

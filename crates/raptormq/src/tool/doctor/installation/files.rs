@@ -55,13 +55,13 @@ pub(super) fn examine(report: &mut Report, installation: &Installation) {
     report.add("installation", finding);
 
     for (name, program) in SCRIPTS {
-        script(report, &directory.join("bin").join(name), program);
+        script(report, directory, &directory.join("bin").join(name), program);
     }
     plugins(report, directory);
 }
 
-/// Lists the options of a script. Their values are omitted, because they may be secrets.
-fn script(report: &mut Report, path: &Path, program: Program) {
+/// Lists the options of a script. Values other than its own paths are omitted, because they may be secrets.
+fn script(report: &mut Report, installation: &Path, path: &Path, program: Program) {
     let script = Script::read(path);
     let own_script = format!("{}  # in RaptorMQ's directory", edit(program.script()));
 
@@ -72,7 +72,12 @@ fn script(report: &mut Report, path: &Path, program: Program) {
         if logback::PROPERTIES.contains(&name.as_str()) {
             continue;
         }
-        let text = match option.value {
+        let text = match &option.value {
+            // In RaptorMQ's script, $BASE_DIR and $ROCKETMQ_HOME name another directory.
+            Some(value) if Path::new(value).starts_with(installation) => format!(
+                "{} sets -D{name}={value}; add that option to RaptorMQ's script with this full path, and keep those files",
+                option.origin
+            ),
             Some(_) => format!("{} sets -D{name}; add that option to RaptorMQ's script", option.origin),
             None => format!("{}: RaptorMQ cannot read -D{name}, because {NOT_PLAIN}", option.origin),
         };
