@@ -12,9 +12,13 @@ use crate::static_topics::two_brokers;
 
 const COMPACTED: &str = "-a +cleanup.policy=COMPACTION";
 
-async fn moves_keys(cluster: &Cluster, line: &str) {
+async fn warns(cluster: &Cluster, line: &str, warning: &str) {
     let outcome = call(cluster, line).await;
-    assert!(outcome.status == 0 && outcome.errors.contains("keys move to other queues"), "{line}: {outcome:?}");
+    assert!(outcome.status == 0 && outcome.errors.contains(warning), "{line}: {outcome:?}");
+}
+
+async fn moves_keys(cluster: &Cluster, line: &str) {
+    warns(cluster, line, "keys move to other queues").await;
 }
 
 #[tokio::test]
@@ -30,7 +34,7 @@ async fn an_update_keeps_the_queues_that_it_does_not_name() {
     let printed = ok(&cluster, "updateTopic -c DefaultCluster -t Plain -o true").await;
     assert!(printed.contains("broker-a:18") && printed.contains("broker-b:8"), "{printed}");
     assert_eq!([counts(a, "Plain").await, counts(b, "Plain").await], [Some((20, 18)), Some((8, 8))]);
-    ok(&cluster, &format!("updateTopic -b {a} -t Plain -w 3")).await;
+    warns(&cluster, &format!("updateTopic -b {a} -t Plain -w 3"), "moves ordering keys").await;
     assert_eq!(counts(a, "Plain").await, Some((20, 3)));
 
     ok(&cluster, &format!("updateTopic -b {a} -t Table -r 2 -w 2 {COMPACTED}")).await;
@@ -40,7 +44,7 @@ async fn an_update_keeps_the_queues_that_it_does_not_name() {
 
     let file = cluster.directory().join("topics.json");
     std::fs::write(&file, r#"[{"topicName":"Plain","writeQueueNums":4},{"topicName":"Table"}]"#).unwrap();
-    ok(&cluster, &format!("updateTopicList -b {a} -f {}", file.display())).await;
+    warns(&cluster, &format!("updateTopicList -b {a} -f {}", file.display()), "moves ordering keys").await;
     assert_eq!([counts(a, "Plain").await, counts(a, "Table").await], [Some((20, 4)), Some((2, 2))]);
 }
 
@@ -175,8 +179,13 @@ async fn a_name_server_remembers_the_brokers_of_a_compacted_topic_until_they_are
     ok(&cluster, &remedy.replace("-k TOPIC", "-k Retired")).await;
     order_is("Retired", 1, None).await;
 
-    ok(&cluster, "deleteTopic -c DefaultCluster -t Deleted").await;
-    ok(&cluster, &format!("updateTopic -c DefaultCluster -t Deleted -r 2 -w 2 {COMPACTED}")).await;
+    warns(&cluster, "deleteTopic -c DefaultCluster -t Deleted", "broker-b has been down").await;
+    warns(
+        &cluster,
+        &format!("updateTopic -c DefaultCluster -t Deleted -r 2 -w 2 {COMPACTED}"),
+        "broker-b has been down",
+    )
+    .await;
     order_is("Deleted", 1, None).await;
 }
 
