@@ -78,7 +78,7 @@ impl Group {
     /// The position of the entry that `member` continues.
     ///
     /// A member is recognized by its identity, then by its address, and then by its broker id. Without identities, an
-    /// unknown slave is finally taken for the former master.
+    /// unknown broker is finally taken for the former master, or for a member that is only presumed down.
     pub fn position_of(&self, member: &Member) -> Option<usize> {
         position_among(&self.members, member, self.master().is_some())
     }
@@ -120,6 +120,8 @@ impl Group {
 /// Why two entries are taken for the same member, from the weakest reason to the strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Match {
+    /// A member without an identity may have changed its address and its id while a name server was down.
+    MissedChange,
     FormerMaster,
     BrokerId,
     Address,
@@ -155,12 +157,18 @@ fn compare(known: &Member, member: &Member, has_master: bool) -> Option<Match> {
         Some(Match::BrokerId)
     } else if has_master && !both_have_identities && (known.is_stopped_master() || member.is_stopped_master()) {
         Some(Match::FormerMaster)
+    } else if !both_have_identities && (known.may_have_become(member) || member.may_have_become(known)) {
+        Some(Match::MissedChange)
     } else {
         None
     }
 }
 
 impl Member {
+    fn may_have_become(&self, other: &Member) -> bool {
+        self.is_presumed_down && other.is_running()
+    }
+
     fn is_stopped_master(&self) -> bool {
         !self.is_running() && self.broker_id == MASTER_ID
     }

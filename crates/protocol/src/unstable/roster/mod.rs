@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{HOUR_MS, MASTER_ID};
-use crate::route::TopicRouteData;
 
 /// The field of GET_BROKER_CLUSTER_INFO that asks for a [`Roster`]. A response that contains one has the field too.
 pub const ROSTER_FIELD: &str = "roster";
@@ -131,27 +130,9 @@ impl Roster {
         self.groups.values().filter(|group| group.master().is_none() && !group.has_alarm_ended(self.now_ms))
     }
 
-    /// The [unavailable](Roster::unavailable) groups of a cluster.
-    pub fn unavailable_in(&self, cluster: &str) -> Vec<&Group> {
-        self.unavailable().filter(|group| group.cluster == cluster).collect()
-    }
-
     /// The [unavailable](Roster::unavailable) groups that have a topic. The request must have selected the topic.
     pub fn unavailable_for(&self, topic: &str) -> Vec<&Group> {
         self.unavailable().filter(|group| group.may_hold(topic)).collect()
-    }
-
-    /// The groups that have a topic but are not in its route. After a request with [`Topics::One`], this includes running
-    /// groups that have not yet registered with the name server that supplied the route.
-    pub fn missing_from(&self, topic: &str, route: &TopicRouteData) -> Vec<&Group> {
-        let mut missing = Vec::new();
-        for group in self.groups.values() {
-            let is_routed = route.broker_datas.iter().any(|routed| routed.broker_name == group.name);
-            if group.may_hold(topic) && !is_routed && !group.has_alarm_ended(self.now_ms) {
-                missing.push(group);
-            }
-        }
-        missing
     }
 }
 
