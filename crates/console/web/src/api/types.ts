@@ -105,7 +105,13 @@ export type FindingKind =
   | "topicNotWritable"
   | "topicNotReadable"
   | "consumeDisabled"
-  | "groupCannotRead";
+  | "groupCannotRead"
+  | "differentFilters"
+  | "differentTopics"
+  | "repeatedClientId"
+  | "mixedMessageModels"
+  | "mixedPullAndPop"
+  | "mixedPushAndPull";
 export type FindingLevel = "critical" | "warning" | "info";
 export type ResendRoute = "retry" | "topic" | "direct";
 export type DeadLetterState = "open" | "resent" | "dismissed";
@@ -238,6 +244,7 @@ export type LimitScope = "topic" | "group" | "user";
  */
 export type MessageType = "UNSPECIFIED" | "NORMAL" | "DELAY" | "FIFO" | "TRANSACTION" | "MIXED" | "PRIORITY" | "LITE";
 export type Order = "newest" | "oldest";
+export type OrderHash = "remoting" | "grpc";
 export type ReplicaRole = "master" | "slave" | "actingMaster" | "leader" | "follower";
 export type ResendReason =
   "alreadyResent" | "unconfirmed" | "notConsumed" | "retriesNotRead" | "orderlyConsumer" | "lmqConsumer";
@@ -403,6 +410,7 @@ export interface Schemas {
   OffsetReset: OffsetReset;
   OffsetResetList: OffsetResetList;
   Order: Order;
+  OrderHash: OrderHash;
   Overview: Overview;
   ParentTopic: ParentTopic;
   PolicyEntry: PolicyEntry;
@@ -535,6 +543,10 @@ export interface AclV1 {
   whiteList: string[];
 }
 export interface AclV2 {
+  /**
+   * False if the broker is known not to check permissions.
+   */
+  enforced: boolean;
   policies: PolicyEntry[];
   users: AclUser[];
 }
@@ -672,6 +684,9 @@ export interface Broker {
    * False once the name servers have dropped it. It can then be forgotten.
    */
   registered: boolean;
+  /**
+   * Whether the broker stopped before the console started, or over an hour ago. Only the name servers remember it.
+   */
   rosterOnly: boolean;
   /**
    * The RocketMQ version that the broker announces (`brokerVersionDesc`).
@@ -1591,12 +1606,15 @@ export interface DefinitionsFile {
    */
   errors: ServerError[];
   text: string;
+  /**
+   * The brokers that do not enforce their policies.
+   */
+  unenforced: string[];
 }
 /**
  * The changes that make the brokers match a file.
  */
 export interface DefinitionsPlan {
-  errors: ServerError[];
   /**
    * The brokers that were compared.
    */
@@ -1606,6 +1624,10 @@ export interface DefinitionsPlan {
    * Why applying the changes stopped, or did not have its effect.
    */
   error: string | null;
+  /**
+   * The brokers that were not compared because they are down.
+   */
+  errors: ServerError[];
   /**
    * A digest of the changes, with the values that they replace.
    */
@@ -1618,6 +1640,14 @@ export interface DefinitionsPlan {
    * What brokers said of the changes that were made, such as that a limit is not saved.
    */
   remarks: string[];
+  /**
+   * The ordered topics whose keys move to other queues.
+   */
+  reordered: string[];
+  /**
+   * The brokers that do not enforce the file's policies.
+   */
+  unenforced: string[];
   /**
    * Registered brokers that the file does not list.
    */
@@ -2056,6 +2086,10 @@ export interface GroupDetail {
    * The servers that could not be queried, each with its first error.
    */
   errors: ServerError[];
+  /**
+   * How the group's members disagree, as on the dashboard.
+   */
+  findings: Finding[];
   group: Group;
   /**
    * Each client's subscriptions if they differ; otherwise empty.
@@ -2844,6 +2878,10 @@ export interface SendRequest {
    */
   keys?: string | null;
   liteTopic?: string | null;
+  /**
+   * Hashes `orderKey` as the producers of this protocol do. Defaults to `remoting`.
+   */
+  orderHash?: OrderHash | null;
   orderKey?: string | null;
   priority?: number | null;
   properties?: {
@@ -2866,6 +2904,10 @@ export interface SendResult {
    */
   error: string | null;
   rows: SentMessage[];
+  /**
+   * Why the messages may overtake other messages with their `orderKey`.
+   */
+  warning: string | null;
 }
 export interface SentMessage {
   broker: string;
@@ -3105,7 +3147,14 @@ export interface Trace {
   spans: Span[];
 }
 export interface Verdict {
+  /**
+   * What the user's policies say.
+   */
   allowed: boolean;
+  /**
+   * False if the broker is known not to check permissions. It then accepts requests that the policies deny.
+   */
+  enforced: boolean;
   /**
    * The deciding entry if `reason` is `policy`.
    */
