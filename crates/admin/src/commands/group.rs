@@ -250,7 +250,7 @@ fn inherit_attributes(group: &mut SubscriptionGroupConfig, elsewhere: &Subscript
 
 /// Applies the command line to a group's settings.
 fn with_options(old: SubscriptionGroupConfig, arguments: &Arguments) -> Result<SubscriptionGroupConfig> {
-    let policy = arguments.get("p").map(|text| {
+    let policy = arguments.get("p").filter(|text| !text.is_empty()).map(|text| {
         let wrong = |error| Failure::argument(format!("-p {text}: {error}"));
         json::from_slice::<GroupRetryPolicy>(text.as_bytes()).map_err(wrong)
     });

@@ -152,7 +152,7 @@ async fn all_groups(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
         "#Model",
         "#TPS"
     );
-    let route = &match arguments.get("t") {
+    let route = &match arguments.get("t").filter(|topic| !topic.is_empty()) {
         Some(topic) => Some((topic, session.admin.topic_route(topic).await?)),
         None => None,
     };
