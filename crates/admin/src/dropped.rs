@@ -6,6 +6,8 @@ use crate::commons_cli::{self, Known};
 
 /// The long names of the options whose value can be a secret. A stray word after such a value may be its second half.
 const SECRET_OPTIONS: [&str; 3] = ["password", "secretKey", "value"];
+/// What web pages and word processors make of an option's hyphen.
+const TYPOGRAPHIC_DASHES: [char; 3] = ['\u{2013}', '\u{2014}', '\u{ff0d}'];
 
 /// A part of a command line that has no effect.
 #[derive(Debug)]
@@ -41,17 +43,21 @@ impl Dropped {
         }
     }
 
-    /// The text for a command that fails.
-    pub(crate) fn error(&self) -> String {
-        let remedy = match self {
-            Dropped::Stray { previous: None, .. } => "remove the word, or put its option before it",
-            Dropped::Stray { previous: Some(option), .. } if option.takes_value => {
-                "quote a value that has spaces, and write a list without spaces"
-            }
-            Dropped::Stray { .. } => "that option takes no value, so omit the option to turn it off",
-            Dropped::Repetition(_) => "give the option once",
+    /// The error of a command that changes something. Returns `None` if the command may still do what was meant.
+    pub(crate) fn error(&self) -> Option<String> {
+        // Wrapper scripts append their defaults, and rely on the first value of a repeated option being used.
+        let Dropped::Stray { word, previous } = self else { return None };
+
+        let remedy = match previous {
+            _ if word.starts_with(TYPOGRAPHIC_DASHES) => "begin an option with a plain hyphen (-)",
+            None if word.starts_with('-') => "options have no effect after --",
+            None => return None,
+            // The name servers of a list all lead to the same cluster.
+            Some(option) if option.short == "n" => return None,
+            Some(option) if option.takes_value => "quote a value that has spaces, and write a list without spaces",
+            Some(_) => "that option takes no value, so omit the option to turn it off",
         };
-        format!("{self}; {remedy}")
+        Some(format!("{self}; {remedy}"))
     }
 }
 

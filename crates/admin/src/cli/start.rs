@@ -244,8 +244,10 @@ pub(crate) fn run_with(
         );
         return Ending::InvalidOptions;
     }
-    if let Some(dropped) = arguments.dropped.iter().find(|dropped| is_fatal(command, dropped)) {
-        let failure = Failure::argument(format!("{}. Nothing was changed", dropped.error()));
+    if command.kind.changes_cluster()
+        && let Some(error) = arguments.dropped.iter().find_map(Dropped::error)
+    {
+        let failure = Failure::argument(format!("{error}. Nothing was changed"));
         let _ = writeln!(errors, "mqadmin {}: {}", command.name, failure.line());
         return Ending::InvalidOptions;
     }
@@ -262,13 +264,6 @@ pub(crate) fn run_with(
             Ending::Failed
         }
     }
-}
-
-/// Whether the command must not run without this part of its command line.
-fn is_fatal(command: &Command, dropped: &Dropped) -> bool {
-    // Wrapper scripts append their default name servers, and rely on the first value being used.
-    let repeats_name_servers = matches!(dropped, Dropped::Repetition(option) if option.short == "n");
-    command.kind.changes_cluster() && !repeats_name_servers
 }
 
 /// The subcommand that prints a completion script.

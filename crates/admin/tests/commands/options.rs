@@ -50,7 +50,8 @@ async fn a_command_that_would_do_something_else_changes_nothing() {
         (format!("{RESET} -s {now_s}"), "times are in milliseconds"),
         (format!("{RESET} -s 20260131120000"), "in the future"),
         (format!("{RESET} -s now -f false"), "would skip 2 messages"),
-        (format!("{RESET} -s now -t Bills"), "-t is given with different values"),
+        (format!("{RESET} -s now \u{2013}q 0"), "plain hyphen"),
+        (format!("{RESET} -s now -- -q 0"), "no effect after --"),
         ("deleteGroupOffset -g billing -t Orders -f false".to_owned(), "takes no value"),
         ("sendMessage -t Orders -p two words".to_owned(), "'words' after -p"),
         (format!("updateTopic {ALL} -t Orders -a +a=1 +b=2"), "'+b=...' after -a"),
@@ -77,6 +78,21 @@ async fn unambiguous_command_lines_still_work() {
     ] {
         let outcome = call(&cluster, line).await;
         assert!(outcome.status == 0 && outcome.errors.contains(warning), "{line}: {outcome:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_change_with_a_doubtful_intent_is_made_with_a_warning() {
+    let cluster = with_backlog().await;
+    for (line, warning) in [
+        (format!("{RESET} -s now -s 0"), "only the first value is used"),
+        (format!("{RESET} -s now -n {0} {0}", cluster.namesrv_addr()), "after -n is ignored"),
+        (format!("resetOffsetByTime {RESET} -s now"), "'resetOffsetByTime' is ignored"),
+    ] {
+        ok(&cluster, &format!("{RESET} -s 0")).await;
+        let outcome = call(&cluster, &line).await;
+        assert!(outcome.status == 0 && outcome.errors.contains(warning), "{line}: {outcome:?}");
+        assert!(ok(&cluster, "consumerProgress -g billing -t Orders").await.contains("Diff Total: 0\n"), "{line}");
     }
 }
 

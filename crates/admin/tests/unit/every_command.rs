@@ -337,14 +337,14 @@ fn an_unreachable_name_server_is_reported() {
 }
 
 #[test]
-fn a_stray_word_stops_a_change_and_is_reported_by_other_commands() {
+fn a_mistyped_option_stops_a_change_and_is_reported_by_other_commands() {
     let fixture = Fixture::new(UNREACHABLE, UNREACHABLE);
     for command in working() {
         let mut words = fixture.line(command, None);
-        words.push("stray".to_owned());
+        words.push("\u{2013}x".to_owned());
 
         let result = call(words);
-        assert!(result.errors.contains("unexpected word 'stray' after -n"), "{result:?}");
+        assert!(result.errors.contains("unexpected word '\u{2013}x' after -n"), "{result:?}");
         assert_eq!(result.ending == Ending::InvalidOptions, command.kind.changes_cluster(), "{result:?}");
     }
 }
