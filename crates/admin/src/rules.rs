@@ -16,6 +16,10 @@ const TIMES_IN_SECONDS: Range<i64> = 1_000_000_000..10_000_000_000;
 const IMPLAUSIBLE_TIMES_MS: Range<i64> = 1_000_000..1_000_000_000_000;
 /// How far the clock that a time was taken from may be ahead of this machine's.
 const CLOCK_SKEW_MAX_MS: i64 = 60_000;
+/// Two years. A wrong time zone, or a year that is off by one, does not put a time further ahead than this.
+const MISTAKEN_LEAD_MAX_MS: i64 = 2 * 365 * 24 * 3_600_000;
+/// The number of digits of a current time in milliseconds.
+const TIME_DIGITS: usize = 13;
 
 /// A rule that applies when its option is given. Other options are named by their keys.
 #[derive(Clone, Copy)]
@@ -38,6 +42,8 @@ pub(crate) enum Rule {
     IgnoredUnless(&'static str, &'static str),
     /// The option is required even though the other option replaces it. The rules after this one then do not apply.
     ReplacedBy(&'static str),
+    /// This value is the same as omitting the option. The rules after this one then do not apply.
+    Default(&'static str),
     /// This value has this surprising meaning. An empty value often comes from a variable that is not set.
     Means(&'static str, &'static str),
     /// The value is a point in time.
@@ -65,8 +71,10 @@ pub(crate) fn check(session: &Session<'_>, command: &Command, arguments: &Argume
         let name = known.dashed();
 
         for rule in option.rules {
-            if matches!(rule, Rule::ReplacedBy(other) if arguments.has(other)) {
-                break;
+            match *rule {
+                Rule::ReplacedBy(other) if arguments.has(other) => break,
+                Rule::Default(default) if value == default => break,
+                _ => {}
             }
             let Some(violation) = rule.violation(command, arguments, value) else { continue };
             if let Rule::NeedsOrPrints(_, output) = rule {
@@ -140,14 +148,26 @@ fn implausible_time(value: &str) -> Option<Violation> {
 
 fn future_time(value: &str) -> Option<Violation> {
     let now_ms = text::now_ms();
-    if text::timestamp(value)? <= now_ms + CLOCK_SKEW_MAX_MS {
+    let time_ms = text::timestamp(value)?;
+    if time_ms <= now_ms + CLOCK_SKEW_MAX_MS {
         return None;
+    }
+
+    // Scripts use a time such as the year 2099 to mean the end of a queue.
+    if time_ms > now_ms + MISTAKEN_LEAD_MAX_MS && !has_wrong_unit(value) {
+        return Some(Violation::Warning(format!("{value} is in the future, so it means the end of each queue")));
     }
 
     let now = text::time(now_ms);
     Some(Violation::Mistake(format!(
         "{value} is in the future, after all stored messages; it is now {now} ({now_ms}), so check the unit and the time zone"
     )))
+}
+
+/// Whether a number looks like a current time in microseconds or nanoseconds, or like the date 20260131120000.
+fn has_wrong_unit(value: &str) -> bool {
+    let is_long_number = value.len() > TIME_DIGITS && value.bytes().all(|byte| byte.is_ascii_digit());
+    is_long_number && (value.starts_with('1') || value.starts_with("20"))
 }
 
 fn is_earlier(time: &str, other: &str) -> bool {
@@ -181,7 +201,7 @@ mod tests {
                     | Rule::IgnoredUnless(other, _)
                     | Rule::ReplacedBy(other)
                     | Rule::NotBefore(other) => other,
-                    Rule::Ignored | Rule::Means(..) | Rule::Time | Rule::Past => continue,
+                    Rule::Ignored | Rule::Default(_) | Rule::Means(..) | Rule::Time | Rule::Past => continue,
                 };
                 assert!(command.known().iter().any(|option| option.key() == other), "{} -{other}", command.name);
             }

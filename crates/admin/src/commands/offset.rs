@@ -38,10 +38,10 @@ pub(crate) const RESET: Command = Command {
         Opt::timestamp("s", "timestamp", "now, milliseconds since 1970, or yyyy-MM-dd#HH:mm:ss:SSS")
             .required()
             .with(&[Rule::ReplacedBy("o"), Rule::Time, Rule::Past]),
-        FORCE.with(&[Rule::IgnoredWith("q")]),
+        FORCE.with(&[Rule::IgnoredWith("b")]),
         CLUSTER.with(&[Rule::IgnoredWith("b")]),
         Opt::value("b", "broker", "With -q: only a queue of this broker, host:port").with(&[Rule::Needs("q")]),
-        Opt::number("q", "queue", "With -b: only this queue").with(&[Rule::Needs("b")]),
+        Opt::number("q", "queue", "With -b: only this queue").with(&[Rule::Default("-1"), Rule::Needs("b")]),
         Opt::number("o", "offset", "With -b and -q: to this offset instead of the time")
             .with(&[Rule::Needs("b"), Rule::Needs("q")]),
     ],
@@ -91,9 +91,10 @@ async fn reset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         "now" => text::now_ms(),
         _ => arguments.timestamp("s")?.unwrap_or_default(),
     };
-    let queue_id: Option<i32> = arguments.number_at_least("q", 0)?;
     let offset: Option<i64> = arguments.number_at_least("o", 0)?;
-    if let (Some(address), Some(queue_id)) = (arguments.get("b"), queue_id) {
+    if let Some(address) = arguments.get("b")
+        && let Some(queue_id) = arguments.number_at_least("q", 0_i32)?
+    {
         line!(
             session,
             "start reset consumer offset by specified, group[{group}], topic[{topic}], queueId[{queue_id}], \

@@ -49,6 +49,8 @@ async fn a_command_that_would_do_something_else_changes_nothing() {
         (format!("{RESET} -s now -b {} -q -1", cluster.broker_addr()), "at least 0"),
         (format!("{RESET} -s {now_s}"), "times are in milliseconds"),
         (format!("{RESET} -s 20260131120000"), "in the future"),
+        (format!("{RESET} -s {now_s}000000"), "in the future"),
+        (format!("{RESET} -s {}000", now_s + 8 * 3600), "time zone"),
         (format!("{RESET} -s now -f false"), "would skip 2 messages"),
         (format!("{RESET} -s now \u{2013}q 0"), "plain hyphen"),
         (format!("{RESET} -s now -- -q 0"), "no effect after --"),
@@ -68,6 +70,7 @@ async fn unambiguous_command_lines_still_work() {
     let cluster = with_backlog().await;
     ok(&cluster, &format!("{RESET} -s 1700000000 -b {} -q 0 -o 2", cluster.broker_addr())).await;
     ok(&cluster, &format!("{RESET} -s 0 -f false -t Orders")).await;
+    ok(&cluster, &format!("{RESET} -s 0 -q -1")).await;
     ok(&cluster, "deleteGroupOffset -g billing -t Orders -f true").await;
 
     for (line, warning) in [
@@ -88,6 +91,8 @@ async fn a_change_with_a_doubtful_intent_is_made_with_a_warning() {
         (format!("{RESET} -s now -s 0"), "only the first value is used"),
         (format!("{RESET} -s now -n {0} {0}", cluster.namesrv_addr()), "after -n is ignored"),
         (format!("resetOffsetByTime {RESET} -s now"), "'resetOffsetByTime' is ignored"),
+        (format!("{RESET} -s 2099-01-01#00:00:00:000"), "the end of each queue"),
+        (format!("{RESET} -s {}", i64::MAX), "the end of each queue"),
     ] {
         ok(&cluster, &format!("{RESET} -s 0")).await;
         let outcome = call(&cluster, &line).await;
