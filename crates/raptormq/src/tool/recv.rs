@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use jiff::{Span, Timestamp, Zoned, civil};
 use raptormq_client::unstable::roster::{self, Topics};
 use raptormq_client::{Client, ConsumeFrom, MessageView, Retry};
+use raptormq_protocol::names::{DEAD_LETTER_PREFIX, group_of_retry_topic};
 use tokio::sync::{mpsc, oneshot};
 
 use super::account::{self, AccountOption};
@@ -91,8 +92,7 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     let name = look_up(&client, &options.topic).await;
     let mut signals = Signals::catch()?;
     if name != TopicName::Known {
-        anyhow::ensure!(!options.no_follow, "topic {} does not exist{}", options.topic, name.guess());
-        eprintln!("topic {} does not exist yet{}; waiting for it", options.topic, name.guess());
+        report_missing_topic(options, &name)?;
     }
     signals
         .starting(async {
@@ -134,6 +134,21 @@ async fn look_up(client: &Client, topic: &str) -> TopicName {
 
     let roster = roster::read(client, Topics::One(topic)).await;
     if roster.unavailable_for(topic).is_empty() { name } else { TopicName::Known }
+}
+
+/// Says that the topic does not exist. That is an error if the command would otherwise look like a complete export.
+fn report_missing_topic(options: &Options, name: &TopicName) -> anyhow::Result<()> {
+    let topic = &options.topic;
+    if !options.no_follow {
+        eprintln!("topic {topic} does not exist yet{}; waiting for it", name.guess());
+        return Ok(());
+    }
+
+    // Brokers create these topics on demand, so a healthy group may lack them.
+    let belongs_to_group = topic.starts_with(DEAD_LETTER_PREFIX) || group_of_retry_topic(topic).is_some();
+    anyhow::ensure!(belongs_to_group, "topic {topic} does not exist{}", name.guess());
+    eprintln!("warning: topic {topic} does not exist yet{}, so it has no messages", name.guess());
+    Ok(())
 }
 
 /// Warns if the messages will not start where `--from` says.

@@ -71,6 +71,7 @@ fn what_has_no_effect_is_named() {
         ("recv Orders -g billing --from first --no-commit --no-follow", 0, "--from is ignored"),
         ("recv Orders --from 2999-01-01T00:00:00 --no-follow", 0, "in the future"),
         ("recv Ordres --no-follow", 1, "does not exist (did you mean Orders?)"),
+        ("recv %DLQ%billing --from first --no-follow", 0, "has no messages"),
         ("send Orders -c 2", 0, "--count is ignored without"),
         ("retire broker-a --cancel --allow-data-loss", 0, "--allow-data-loss is ignored because of --cancel"),
         ("broker -p autoCreateTopicEnable=true", 0, "'autoCreateTopicEnable=...' after -p is ignored"),
