@@ -10,6 +10,9 @@ use super::roster::{self, Group, GroupState, Roster, Topics};
 use crate::state::BrokerFailure;
 use crate::{Admin, Client, Error, ErrorKind};
 
+/// How many groups [`Coverage::long_outages`] names. Containers with changing names can leave thousands.
+const LONG_OUTAGES_MAX: usize = 3;
+
 /// The brokers that an operation needed, and those that it found.
 #[derive(Clone, Debug, Default)]
 pub struct Coverage {
@@ -66,15 +69,19 @@ impl Coverage {
         Coverage { routes: [(topic.to_owned(), brokers)].into(), ..Coverage::default() }
     }
 
+    /// The coverage of a search at these brokers. An empty list of topics means all topics.
+    pub fn of_search(topics: &[String], searched: BTreeSet<String>) -> Coverage {
+        let mut coverage = Coverage { needs_all_brokers: topics.is_empty(), ..Coverage::default() };
+        for topic in topics {
+            coverage.routes.insert(topic.clone(), searched.clone());
+        }
+        coverage.listed = Some(searched);
+        coverage
+    }
+
     /// The groups that were missed, sorted by name. There are none if no name server keeps a roster.
     pub async fn gaps(mut self, client: &Client) -> Vec<Gap> {
-        let topics = match self.routes.keys().next() {
-            None if !self.needs_all_brokers => return Vec::new(),
-            None => Topics::None,
-            Some(topic) if self.routes.len() == 1 => Topics::One(topic),
-            Some(_) => Topics::OfUnavailableGroups,
-        };
-        let roster = roster::read(client, topics).await;
+        let roster = self.read_roster(client).await;
         if !roster.is_kept {
             return Vec::new();
         }
@@ -85,6 +92,38 @@ impl Coverage {
             self.listed = Some(cluster.broker_addr_table.into_keys().collect());
         }
         self.gaps_in(&roster)
+    }
+
+    /// One clause about the needed groups that have been down so long that their alarm has ended.
+    ///
+    /// These groups are not [gaps](Coverage::gaps), and must not change an exit status. Their data may still exist, so
+    /// an export or an empty search mentions them.
+    pub async fn long_outages(&self, client: &Client) -> Option<String> {
+        let roster = self.read_roster(client).await;
+        let mut groups = Vec::from_iter(roster.groups.values());
+        groups.retain(|group| self.needs(group) && group.has_alarm_ended(roster.now_ms));
+        if groups.is_empty() {
+            return None;
+        }
+
+        let mut clauses = Vec::new();
+        for group in groups.iter().take(LONG_OUTAGES_MAX) {
+            clauses.push(group.describe(roster.now_ms));
+        }
+        if groups.len() > LONG_OUTAGES_MAX {
+            clauses.push(format!("and `raptormq retire --list` shows {} more", groups.len() - LONG_OUTAGES_MAX));
+        }
+        Some(clauses.join(", "))
+    }
+
+    async fn read_roster(&self, client: &Client) -> Roster {
+        let topics = match self.routes.keys().next() {
+            None if !self.needs_all_brokers => return Roster::default(),
+            None => Topics::None,
+            Some(topic) if self.routes.len() == 1 => Topics::One(topic),
+            Some(_) => Topics::OfUnavailableGroups,
+        };
+        roster::read(client, topics).await
     }
 
     fn gaps_in(&self, roster: &Roster) -> Vec<Gap> {

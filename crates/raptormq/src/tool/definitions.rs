@@ -128,6 +128,10 @@ impl Connection {
 
         let clusters = cluster.into_iter().map(str::to_owned).collect();
         let coverage = Coverage { needs_all_brokers: true, clusters, ..Coverage::default() };
+        if let Some(outages) = coverage.long_outages(&client).await {
+            // A failure to write to standard error cannot be reported.
+            drop(writeln!(std::io::stderr(), "note: only running brokers are included; {outages}"));
+        }
         for gap in coverage.gaps(&client).await {
             // A failure to write to standard error cannot be reported.
             drop(writeln!(std::io::stderr(), "warning: {gap}, so its definitions cannot be read or changed"));

@@ -1,6 +1,6 @@
 //! `raptormq find`: finds messages by key or id, and shows what each consumer group has done with them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use jiff::Timestamp;
@@ -9,6 +9,7 @@ use raptormq_client::state::{
     BrokerFailure, DeliveryState, Event, EventKind, FoundMessage, GroupDelivery, MessageSearch, MessageState,
     MessageStatus, Reason,
 };
+use raptormq_client::unstable::coverage::Coverage;
 use raptormq_console::observer::{Explanation, Observer};
 
 use super::account::{self, AccountOption};
@@ -91,10 +92,14 @@ async fn find(invocation: &Invocation, options: &Options) -> anyhow::Result<Exit
     }
     if found.messages.is_empty() {
         eprintln!("no message with the key or id {} was found", options.text.escape_debug());
+        let long_outages = Coverage::of_search(&options.topic, BTreeSet::new()).long_outages(&client).await;
+        if let Some(outages) = &long_outages {
+            eprintln!("note: only running brokers were searched; {outages}");
+        }
         for topic in &options.topic {
             let name = cluster::look_up(&client, topic).await;
             // A topic has no route while all its brokers are down.
-            if name != TopicName::Known && failures.is_empty() {
+            if name != TopicName::Known && failures.is_empty() && long_outages.is_none() {
                 eprintln!("topic {topic} does not exist{}", name.guess());
             }
         }

@@ -1,10 +1,12 @@
 //! `raptormq recv`: prints messages as they arrive, with or without a consumer group.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::process::ExitCode;
 use std::time::SystemTime;
 
 use jiff::{Span, Timestamp, Zoned, civil};
+use raptormq_client::unstable::coverage::Coverage;
 use raptormq_client::unstable::roster::{self, Topics};
 use raptormq_client::{Client, ConsumeFrom, MessageView, Retry};
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, group_of_retry_topic};
@@ -90,8 +92,15 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     let builder = super::client(options.namesrv.as_deref(), invocation);
     let client = options.account.find(invocation)?.connect(builder, invocation).await?;
     let name = look_up(&client, &options.topic).await;
+    let mut long_outages = None;
+    if options.no_follow || name != TopicName::Known {
+        long_outages = Coverage::of_topic(&options.topic, BTreeSet::new()).long_outages(&client).await;
+    }
+
     let mut signals = Signals::catch()?;
-    if name != TopicName::Known {
+    if let Some(outages) = long_outages {
+        eprintln!("note: only running brokers are read; {outages}");
+    } else if name != TopicName::Known {
         report_missing_topic(options, &name)?;
     }
     signals

@@ -139,6 +139,36 @@ async fn a_reader_of_new_messages_skips_the_old_ones_of_a_broker_that_returns() 
     assert_eq!(message.queue_offset(), 1);
 }
 
+#[tokio::test]
+async fn an_export_or_empty_search_names_a_group_whose_alarm_has_ended() {
+    let mut groups = Groups::start().await;
+    groups.stop_far().await;
+    groups.near.stop_name_server().await;
+    let path = groups.near.directory().join("namesrv/namesrv/kvConfig.json.roster");
+    let mut roster: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    roster["groups"]["broker-b"]["members"][0]["downSinceMs"] = json!(1);
+    std::fs::write(path, roster.to_string()).unwrap();
+    groups.near.start_name_server().await.unwrap();
+    groups.near.restart_broker().await.unwrap();
+    groups.name_servers = groups.near.namesrv_addr().to_owned();
+    groups.wait_for_brokers_of("Both", 1).await;
+
+    for (line, status, has_note) in [
+        ("find order-42", 3, true),
+        ("find order-42 -t Far", 3, true),
+        ("recv Far --from first --no-follow", 0, true),
+        ("recv Both --from first --no-follow", 0, true),
+        ("definitions export", 0, true),
+        ("find order-42 -t Near", 3, false),
+        ("admin clusterList", 0, false),
+    ] {
+        let exit = groups.run(line);
+        assert_eq!(exit.status, Some(status), "{line}: {exit:?}");
+        assert_eq!(exit.stderr.contains("broker-b has been down"), has_note, "{line}: {exit:?}");
+        assert!(!exit.stderr.contains("does not exist"), "{line}: {exit:?}");
+    }
+}
+
 #[derive(Clone, Copy, PartialEq)]
 enum Expected {
     Complete,

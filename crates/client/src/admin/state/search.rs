@@ -172,12 +172,7 @@ impl Admin {
     /// The groups that a search at `servers` misses. An empty list of topics means all topics.
     async fn unsearched(&self, servers: &[Server], topics: &[String]) -> Vec<Gap> {
         let searched: BTreeSet<String> = servers.iter().map(|server| server.name.clone()).collect_tree();
-        let mut coverage = Coverage { needs_all_brokers: topics.is_empty(), ..Coverage::default() };
-        for topic in topics {
-            coverage.routes.insert(topic.clone(), searched.clone());
-        }
-        coverage.listed = Some(searched);
-        coverage.gaps(self.client()).await
+        Coverage::of_search(topics, searched).gaps(self.client()).await
     }
 
     /// Also returns the brokers that have searched only their index.
