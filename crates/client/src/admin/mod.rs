@@ -42,7 +42,7 @@ use crate::client::{Client, for_broker};
 use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::read_body;
 use crate::names;
-use crate::unstable::coverage::Coverage;
+use crate::unstable::coverage::{Coverage, Gap};
 
 pub use self::acl::{AclConfig, AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 pub use self::broker::{HealthCheck, TopicStorage};
@@ -61,6 +61,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The default timeout for requests that make a broker read from disk for each queue (Java: three times as long).
 const SLOW_TIMEOUT: Duration = Duration::from_secs(15);
 
+type KnownGaps = BTreeMap<Coverage, Vec<Gap>>;
+
 /// Administers topics, groups, brokers, name servers and messages. Created by [`Client::admin`], and cheap to clone. It
 /// sends no heartbeats, so brokers do not list it as a producer or consumer.
 ///
@@ -73,6 +75,9 @@ pub struct Admin {
     /// In fail-fast mode, the error of each address that was unreachable or timed out. Bounded by the brokers of a
     /// cluster.
     failed: Option<Arc<Mutex<BTreeMap<String, Error>>>>,
+    /// In fail-fast mode, what earlier searches have missed, so that a silent name server does not delay each message.
+    /// Bounded by the topics that an operation searches.
+    known_gaps: Option<Arc<Mutex<KnownGaps>>>,
     counts_unacked: bool,
     is_lag_only: bool,
     /// The record of lookups at name servers, if one is kept. Bounded by the topics that a command looks up.
@@ -81,7 +86,15 @@ pub struct Admin {
 
 impl Admin {
     pub(crate) fn new(client: Client) -> Admin {
-        Admin { client, timeout: TIMEOUT, failed: None, counts_unacked: false, is_lag_only: false, coverage: None }
+        Admin {
+            client,
+            timeout: TIMEOUT,
+            failed: None,
+            known_gaps: None,
+            counts_unacked: false,
+            is_lag_only: false,
+            coverage: None,
+        }
     }
 
     /// Returns a copy that fails fast. Once a server is unreachable or times out, further requests to it return the
@@ -89,19 +102,22 @@ impl Admin {
     ///
     /// [`Admin::ask_again`] clears these errors. Pulls and sends are always attempted.
     pub fn giving_up(&self) -> Admin {
-        Admin { failed: Some(Arc::default()), ..self.clone() }
+        Admin { failed: Some(Arc::default()), known_gaps: Some(Arc::default()), ..self.clone() }
     }
 
     /// Like [`Admin::giving_up`], with the servers of these errors already marked as failed.
     pub fn giving_up_after(&self, errors: Vec<Error>) -> Admin {
         let failed = errors.into_iter().filter_map(|error| Some((error.broker()?.to_owned(), error))).collect_tree();
-        Admin { failed: Some(Arc::new(Mutex::new(failed))), ..self.clone() }
+        Admin { failed: Some(Arc::new(Mutex::new(failed))), ..self.giving_up() }
     }
 
     /// Clears the errors that [`Admin::giving_up`] has recorded, so that every server is tried again.
     pub fn ask_again(&self) {
         if let Some(failed) = &self.failed {
             failed.lock().clear();
+        }
+        if let Some(known_gaps) = &self.known_gaps {
+            known_gaps.lock().clear();
         }
     }
 

@@ -14,7 +14,7 @@ use crate::{Admin, Client, Error, ErrorKind};
 const LONG_OUTAGES_MAX: usize = 3;
 
 /// The brokers that an operation needed, and those that it found.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Coverage {
     /// Whether the operation concerns all brokers, whatever their topics.
     pub needs_all_brokers: bool,

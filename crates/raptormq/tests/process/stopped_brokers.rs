@@ -1,8 +1,12 @@
 //! Every tool names a broker group that its result lacks, and stays silent while the result is complete.
 
+use std::io::Read as _;
+use std::net::TcpListener;
+
 use raptormq_client::Client;
 use raptormq_console::{Options, RunningConsole};
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::unstable::roster::TOPIC_FIELD;
 use raptormq_remoting::Request;
 use raptormq_testkit::process::Exit;
 use raptormq_testkit::{Cluster, ClusterBuilder, Peer, TIMEOUT, free_broker_port, until, until_blocking};
@@ -167,6 +171,43 @@ async fn an_export_or_empty_search_names_a_group_whose_alarm_has_ended() {
         assert_eq!(exit.stderr.contains("broker-b has been down"), has_note, "{line}: {exit:?}");
         assert!(!exit.stderr.contains("does not exist"), "{line}: {exit:?}");
     }
+}
+
+#[tokio::test]
+async fn an_id_that_is_found_needs_only_the_brokers_of_its_topic() {
+    let mut groups = Groups::start().await;
+    groups.stop_far().await;
+    for (topic, status) in [("Near", 0), ("Both", 4)] {
+        let sent = groups.run(&format!("send {topic} body -k order-42")).stdout;
+        for label in ["msgId=", "offsetMsgId="] {
+            let id = sent.split([' ', ',']).find_map(|word| word.strip_prefix(label)).unwrap();
+            let line = format!("find {id}");
+            until_blocking("the message is indexed", || !groups.run(&line).stdout.is_empty());
+            assert_eq!(groups.run(&line).status, Some(status), "{topic} {label}");
+        }
+    }
+    assert_eq!(groups.run("find order-42").status, Some(4), "any topic can have more messages with a key");
+}
+
+#[tokio::test]
+async fn a_search_does_not_wait_for_a_silent_name_server_for_each_message() {
+    let mut groups = Groups::start().await;
+    for _ in 0..3 {
+        groups.run("send Near body -k order-42");
+    }
+    let line = "find order-42 -t Near --json";
+    until_blocking("the messages are indexed", || groups.run(line).stdout.lines().count() == 3);
+
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    groups.name_servers = format!("{};{}", groups.name_servers, silent.local_addr().unwrap());
+    assert_eq!(groups.run(line).status, Some(0));
+
+    let mut requests = Vec::new();
+    silent.set_nonblocking(true).unwrap();
+    while let Ok((mut connection, _)) = silent.accept() {
+        connection.read_to_end(&mut requests).unwrap();
+    }
+    assert_eq!(String::from_utf8_lossy(&requests).matches(TOPIC_FIELD).count(), 1);
 }
 
 #[derive(Clone, Copy, PartialEq)]

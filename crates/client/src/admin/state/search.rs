@@ -75,7 +75,13 @@ impl Admin {
             let gaps = index_only.into_iter().map(|server| self.compaction_gap(server, &request.topics));
             result.failures.extend(join_all(gaps).await.into_iter().flatten());
         }
-        for gap in self.unsearched(&servers, &request.topics).await {
+        // An id names one message. Once that message is found, only the brokers of its topic can add to the result.
+        let identified = result
+            .messages
+            .iter()
+            .find(|found| found.id == text || found.location.offset_id.eq_ignore_ascii_case(text));
+        let topics = identified.map_or(request.topics, |found| vec![found.topic.clone()]);
+        for gap in self.unsearched(&servers, &topics).await {
             // A slave may lack its master's last messages, so it cannot show that a message does not exist.
             if gap.cause != Cause::NoMaster || result.messages.is_empty() {
                 add_gap(&mut result.failures, gap);
@@ -172,7 +178,17 @@ impl Admin {
     /// The groups that a search at `servers` misses. An empty list of topics means all topics.
     async fn unsearched(&self, servers: &[Server], topics: &[String]) -> Vec<Gap> {
         let searched: BTreeSet<String> = servers.iter().map(|server| server.name.clone()).collect_tree();
-        Coverage::of_search(topics, searched).gaps(self.client()).await
+        let coverage = Coverage::of_search(topics, searched);
+        let Some(known_gaps) = &self.known_gaps else { return coverage.gaps(self.client()).await };
+
+        // The key includes the searched brokers, so a group that stops or returns causes a new query.
+        let known = known_gaps.lock().get(&coverage).cloned();
+        if let Some(gaps) = known {
+            return gaps;
+        }
+        let gaps = coverage.clone().gaps(self.client()).await;
+        known_gaps.lock().insert(coverage, gaps.clone());
+        gaps
     }
 
     /// Also returns the brokers that have searched only their index.
