@@ -38,8 +38,6 @@ pub(super) struct ForgetBrokerRequest {
 }
 
 pub(super) async fn forget(call: &Call, request: ForgetBrokerRequest) -> Result<Outcomes> {
-    let mut outcomes = Outcomes::default();
-    call.cluster.forget(&request.address).await?;
-    outcomes.add(&request.address, Ok(()));
-    Ok(outcomes)
+    let detail = call.cluster.forget(&request.address).await?;
+    Ok(Outcomes(vec![(request.address, Ok(detail))]))
 }

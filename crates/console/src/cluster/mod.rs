@@ -190,7 +190,8 @@ impl Cluster {
     }
 
     /// Makes the console and the name servers forget a broker that is no longer registered, until it registers again.
-    pub(crate) async fn forget(self: &Arc<Self>, address: &str) -> Result<()> {
+    /// Returns a notice if the name servers have kept the broker, and otherwise an empty text.
+    pub(crate) async fn forget(self: &Arc<Self>, address: &str) -> Result<String> {
         survey::forget(self, address).await
     }
 

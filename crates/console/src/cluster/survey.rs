@@ -12,6 +12,7 @@ use raptormq_client::Error;
 use raptormq_client::unstable::roster::{self, Roster, Topics};
 use raptormq_protocol::collections::{CollectTree, DynSort};
 use raptormq_protocol::unstable::retirement::RETIRED_BROKERS;
+use raptormq_protocol::unstable::roster::{ALARM_MS, Forgotten};
 use raptormq_remoting::task;
 
 use super::configs::Configs;
@@ -48,6 +49,8 @@ struct SurveyState {
     /// As of the last survey in which a name server responded.
     roster: Roster,
     sightings: Sightings,
+    /// The removals that the name servers have rejected. They apply only to this console, until it restarts.
+    forgotten_here: Vec<Forgotten>,
     /// By broker name.
     tables: BTreeMap<String, Tables>,
     configs: Configs,
@@ -97,7 +100,7 @@ pub(super) async fn fresh(cluster: Arc<Cluster>) -> Arc<Snapshot> {
     snapshot
 }
 
-pub(super) async fn forget(cluster: &Arc<Cluster>, address: &str) -> Result<()> {
+pub(super) async fn forget(cluster: &Arc<Cluster>, address: &str) -> Result<String> {
     let snapshot = cluster.uncached_snapshot().await;
     let node = snapshot.node(address)?;
     if node.is_registered {
@@ -108,16 +111,26 @@ pub(super) async fn forget(cluster: &Arc<Cluster>, address: &str) -> Result<()> 
     }
 
     let mut state = cluster.surveys.state.lock().await;
+    let mut detail = String::new();
     if state.roster.is_kept {
         // Several groups may have used the address, one after the other.
         for node in &snapshot.nodes {
-            if node.server.address == address {
-                roster::forget(&cluster.admin, &node.server.name, Some(address)).await?;
+            let name = &node.server.name;
+            if node.server.address == address
+                && let Err(error) = roster::forget(&cluster.admin, name, Some(address)).await
+            {
+                let record =
+                    Forgotten { group: name.clone(), address: Some(address.to_owned()), at_ms: crate::now_ms() };
+                state.forgotten_here.push(record);
+                detail = format!(
+                    "Only this console has forgotten the broker: {error}. To remove it from the roster, run \
+                     raptormq retire {name} --forget --member {address}"
+                );
             }
         }
     }
     state.sightings.retain(|server| server.address != address);
-    Ok(())
+    Ok(detail)
 }
 
 async fn survey(cluster: &Arc<Cluster>, state: &mut SurveyState) -> Snapshot {
@@ -177,7 +190,11 @@ async fn survey(cluster: &Arc<Cluster>, state: &mut SurveyState) -> Snapshot {
 }
 
 async fn update_membership(cluster: &Cluster, state: &mut SurveyState, registered: &[Server]) {
-    state.roster = roster::read(cluster.admin.client(), Topics::OfUnavailableGroups).await;
+    let shared = roster::read(cluster.admin.client(), Topics::OfUnavailableGroups).await;
+    state.forgotten_here.retain(|record| shared.now_ms - record.at_ms <= ALARM_MS);
+    let local = Roster { forgotten: state.forgotten_here.clone(), ..Roster::default() };
+    state.roster = Roster::merge(vec![shared, local]);
+
     state.sightings.update(registered, &state.roster);
     if state.sightings.servers().len() > registered.len() {
         let retired = recently_retired(cluster).await;

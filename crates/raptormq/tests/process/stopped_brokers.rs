@@ -210,6 +210,26 @@ async fn a_search_does_not_wait_for_a_silent_name_server_for_each_message() {
     assert_eq!(String::from_utf8_lossy(&requests).matches(TOPIC_FIELD).count(), 1);
 }
 
+#[tokio::test]
+async fn a_console_that_may_not_change_the_roster_forgets_a_broker_by_itself() {
+    let writers = r#"{"accessKey":"servers","secretKey":"12345678"}"#;
+    let builder = Cluster::builder().set("innerClientAuthenticationCredentials", writers);
+    let mut cluster = builder.set_namesrv("namesrvWriteCredentials", writers).start().await.unwrap();
+    let console = Console::start(cluster.namesrv_addr());
+
+    // The broker is reported again when it stops for the second time.
+    for _ in 0..2 {
+        until_blocking("the broker is running", || console.get("overview")["brokers"][0]["registered"] == true);
+        cluster.stop_broker().await;
+        until_blocking("the broker is down", || console.get("overview")["brokers"][0]["registered"] == false);
+
+        let result = console.text("api/v1/broker/forget", Some(json!({ "address": cluster.broker_addr() })));
+        assert!(result.contains(r#""ok":true"#) && result.contains("Only this console"), "{result}");
+        until_blocking("the broker is forgotten", || console.get("overview")["brokers"] == json!([]));
+        cluster.restart_broker().await.unwrap();
+    }
+}
+
 #[derive(Clone, Copy, PartialEq)]
 enum Expected {
     Complete,

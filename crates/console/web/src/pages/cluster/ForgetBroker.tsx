@@ -26,7 +26,14 @@ export function ForgetButton({ quiet, ...props }: Props & { quiet?: boolean }) {
 
 function ForgetBroker({ of: { name, address }, onDone }: Props) {
   return (
-    <Action title="forget" verb="forget.confirm" path="broker/forget" bodies={[{ address }]} onDone={onDone}>
+    <Action
+      title="forget"
+      verb="forget.confirm"
+      path="broker/forget"
+      bodies={[{ address }]}
+      showsDetails
+      onDone={onDone}
+    >
       <Facts of={{ broker: name, address }} />
       <p>{t("forget.hint")}</p>
     </Action>
