@@ -130,7 +130,9 @@ pub(super) async fn preview(call: &Call, request: SaveGroupRequest) -> Result<Js
 }
 
 pub(super) async fn save(call: &Call, request: SaveGroupRequest) -> Result<Outcomes> {
-    steps(call, request).await?.apply(&call.cluster).await
+    let targets = super::targets(request.clusters.clone(), request.brokers.clone())?;
+    let outcomes = steps(call, request).await?.apply(&call.cluster).await?;
+    Ok(call.cluster.note_missed(outcomes, &targets).await)
 }
 
 async fn steps(call: &Call, request: SaveGroupRequest) -> Result<Steps> {
@@ -183,7 +185,7 @@ pub(super) async fn delete(call: &Call, request: DeleteGroupsRequest) -> Result<
         let deleted = groups::delete(&call.cluster, &servers, name).await;
         outcomes.add(name, deleted.and_then(|()| snapshot.check_deleted(owners, &targets, &servers)));
     }
-    Ok(outcomes)
+    Ok(call.cluster.note_missed(outcomes, &targets).await)
 }
 
 #[derive(Deserialize)]

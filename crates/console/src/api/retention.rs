@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::Rows;
 use crate::cluster::retention::{self, OldMessages};
 use crate::cluster::snapshot::Snapshot;
-use crate::cluster::{Cluster, Server, concurrently, groups, topics};
+use crate::cluster::{Cluster, Server, Targets, concurrently, groups, topics};
 use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::http::call::Call;
 use crate::http::reply::Json;
@@ -69,7 +69,11 @@ fn is_system(snapshot: &Snapshot, topic: &str) -> bool {
 }
 
 pub(super) async fn show(call: &Call, request: RetentionRequest) -> Result<Json<Rows<BrokerRetention>>> {
-    let (all, errors) = query(call, &*call.cluster.snapshot().await, &request.topic).await?;
+    let snapshot = call.cluster.snapshot().await;
+    let (all, mut errors) = query(call, &snapshot, &request.topic).await?;
+    let servers: Vec<_> = all.iter().map(|(server, _)| server.clone()).collect();
+    errors.add_all(snapshot.gaps_in(&request.topic, &servers));
+
     let rows = all.into_iter().map(|(server, rules)| {
         let reserve_hours = reserve_hours(&rules.topic);
         BrokerRetention {
@@ -245,7 +249,11 @@ pub(super) async fn save(call: &Call, request: ChangeRetentionRequest) -> Result
         }
     }
     let results = concurrently(&all, |(server, rules)| save_at(cluster, &snapshot, server, rules, request.hours()));
-    Ok(Outcomes(servers.into_iter().map(|server| server.name).zip(results.await).collect()))
+    let mut results = results.await;
+    for result in &mut results {
+        snapshot.note_missed(result, &Targets::default(), &request.topic);
+    }
+    Ok(Outcomes(servers.into_iter().map(|server| server.name).zip(results).collect()))
 }
 
 /// Returns the broker's remark, which says until when a shortening can be undone.

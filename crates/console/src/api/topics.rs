@@ -274,7 +274,9 @@ pub(super) async fn preview(call: &Call, request: SaveTopicRequest) -> Result<Js
 }
 
 pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outcomes> {
-    steps(call, request).await?.apply(&call.cluster).await
+    let targets = super::targets(request.clusters.clone(), request.brokers.clone())?;
+    let outcomes = steps(call, request).await?.apply(&call.cluster).await?;
+    Ok(call.cluster.note_missed(outcomes, &targets).await)
 }
 
 async fn steps(call: &Call, request: SaveTopicRequest) -> Result<Steps> {
@@ -335,6 +337,9 @@ pub(super) async fn delete(call: &Call, request: DeleteTopicsRequest) -> Result<
         let owners = snapshot.topics.get(name).map(|topic| topic.brokers.as_slice()).unwrap_or_default();
         let deleted = topics::delete(&call.cluster, &servers, name).await;
         outcomes.add(name, deleted.and_then(|()| snapshot.check_deleted(owners, &targets, &servers)));
+    }
+    for (name, outcome) in &mut outcomes.0 {
+        snapshot.note_missed(outcome, &targets, name);
     }
     Ok(outcomes)
 }

@@ -18,6 +18,9 @@ use super::tables::Tables;
 pub(crate) struct AtLeast {
     /// The names of the brokers that are not counted.
     pub(crate) without: BTreeSet<String>,
+    /// Whether all those brokers are [roster-only](super::stopped).
+    #[serde(skip)]
+    pub(crate) is_roster_only: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) in_rate: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -46,6 +49,13 @@ pub(crate) struct AtLeast {
     pub(crate) group_count: Option<usize>,
 }
 
+/// The bounds that stand in for unknown totals in charts and in the legacy API, which cannot express a lower bound.
+///
+/// A roster-only broker may have been removed on purpose, and must not hide the lag of the running brokers for days.
+pub(crate) fn stand_in(bounds: Option<&AtLeast>) -> Option<&AtLeast> {
+    bounds.filter(|bounds| bounds.is_roster_only)
+}
+
 /// Aggregates the responding brokers once more, and stores the result beside the unknown totals.
 pub(super) fn add_lower_bounds(snapshot: &mut Snapshot, brokers: &[(Node, Tables)]) {
     let (responding, failed): (Vec<_>, Vec<_>) = brokers.iter().partition(|(_, tables)| tables.failure.is_none());
@@ -60,7 +70,8 @@ pub(super) fn add_lower_bounds(snapshot: &mut Snapshot, brokers: &[(Node, Tables
     let nodes = snapshot.nodes.iter().filter(|node| node.runtime.is_ok()).cloned().collect();
     let mut known = Snapshot { nodes, ..Snapshot::default() };
     known.aggregate(&responding);
-    snapshot.at_least = Some(AtLeast::of_cluster(&known, without));
+    let is_roster_only = without.len() == snapshot.roster_only.len();
+    snapshot.at_least = Some(AtLeast { is_roster_only, ..AtLeast::of_cluster(&known, without) });
 
     // The failed brokers that have, or may have, a topic or group of these brokers.
     let uncounted = |hosts: &[String]| {
@@ -88,7 +99,7 @@ pub(super) fn add_lower_bounds(snapshot: &mut Snapshot, brokers: &[(Node, Tables
 pub(super) fn add_roster_only_bounds(snapshot: &mut Snapshot) {
     for broker in &snapshot.roster_only {
         for topic in snapshot.topics.values_mut().filter(|topic| broker.may_hold(&topic.name)) {
-            let known = AtLeast::of_topic(topic, BTreeSet::new());
+            let known = AtLeast { is_roster_only: true, ..AtLeast::of_topic(topic, BTreeSet::new()) };
             topic.at_least.get_or_insert_with(|| Box::new(known)).without.insert(broker.name.clone());
             topic.lag = None;
             topic.messages = None;
@@ -102,7 +113,7 @@ pub(super) fn add_roster_only_bounds(snapshot: &mut Snapshot) {
                 continue;
             }
 
-            let known = AtLeast::of_group(group, BTreeSet::new());
+            let known = AtLeast { is_roster_only: true, ..AtLeast::of_group(group, BTreeSet::new()) };
             group.at_least.get_or_insert_with(|| Box::new(known)).without.insert(broker.name.clone());
             group.lag = None;
             group.lag_seconds = None;

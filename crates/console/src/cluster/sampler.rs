@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use raptormq_protocol::collections::DynSort;
 use serde::Deserialize;
 
+use super::partial::stand_in;
 use super::snapshot::Snapshot;
 use super::{Cluster, survey};
 use crate::console::Console;
@@ -64,7 +65,10 @@ pub(crate) async fn run(console: Arc<Console>, cluster: Weak<Cluster>) {
 fn frame(snapshot: &Snapshot, now_ms: i64) -> Frame {
     let rate = |rate: Option<f64>| rate.map_or(f32::NAN, |rate| rate as f32);
     let count = |count: Option<i64>| count.map_or(f32::NAN, |count| count as f32);
-    let (in_rate, out_rate, lag) = snapshot.totals();
+    let (in_rate, out_rate, lag) = match stand_in(snapshot.at_least.as_ref()) {
+        Some(bounds) => (bounds.in_rate, bounds.out_rate, bounds.lag),
+        None => snapshot.totals(),
+    };
     let mut series = vec![(SeriesKind::Cluster.key(""), [rate(in_rate), rate(out_rate), count(lag)])];
     for node in &snapshot.nodes {
         series.push((
@@ -72,14 +76,16 @@ fn frame(snapshot: &Snapshot, now_ms: i64) -> Frame {
             [node.in_rate(), node.out_rate(), node.disk_ratio()].map(rate),
         ));
     }
-    let topics = snapshot
-        .topics
-        .values()
-        .map(|one| (SeriesKind::Topic, &one.name, [rate(one.in_rate), rate(one.out_rate), count(one.lag)]));
-    let groups = snapshot
-        .groups
-        .values()
-        .map(|one| (SeriesKind::Group, &one.name, [rate(one.out_rate), count(one.lag), count(one.lag_seconds)]));
+    let topics = snapshot.topics.values().map(|one| {
+        let lag = one.lag.or_else(|| stand_in(one.at_least.as_deref())?.lag);
+        (SeriesKind::Topic, &one.name, [rate(one.in_rate), rate(one.out_rate), count(lag)])
+    });
+    let groups = snapshot.groups.values().map(|one| {
+        let bounds = stand_in(one.at_least.as_deref());
+        let lag = one.lag.or_else(|| bounds?.lag);
+        let lag_seconds = one.lag_seconds.or_else(|| bounds?.lag_seconds);
+        (SeriesKind::Group, &one.name, [rate(one.out_rate), count(lag), count(lag_seconds)])
+    });
     let mut busy: Vec<_> = topics.chain(groups).filter(|(.., sample)| *sample != [0.0; 3]).collect();
     // Topics are ranked by their two rates, and groups by rate and lag.
     let weight = |sample: &Sample| sample[0].max(0.0) + sample[1].max(0.0);

@@ -12,8 +12,8 @@ use raptormq_client::unstable::coverage::{Cause, Coverage};
 use raptormq_client::unstable::roster::{ALARM_MS, Member, Roster};
 
 use super::snapshot::Snapshot;
-use super::{Cluster, Server};
-use crate::failure::{Code, Errors, Failure, Reason, ServerError};
+use super::{Cluster, Server, Targets};
+use crate::failure::{Code, Errors, Failure, Outcomes, Reason, ServerError};
 
 /// How long the console remembers by itself that a broker was registered.
 pub(super) const SIGHTING_RETENTION: Duration = Duration::from_secs(3600);
@@ -108,7 +108,26 @@ pub(super) fn unregistered(message: String) -> Failure {
     Failure { reason: Some(Reason::Unregistered), ..Code::Cluster.because(message) }
 }
 
+/// Adds to the detail of a successful change that it has not reached a broker.
+fn note_missed(outcome: &mut Result<String, Failure>, broker: &str) {
+    let Ok(detail) = outcome else { return };
+    let note = format!("{broker} is not registered and was not changed; repeat the change when it is back");
+    if !detail.is_empty() {
+        detail.push_str("; ");
+    }
+    detail.push_str(&note);
+}
+
 impl Snapshot {
+    /// Names the selected roster-only groups that have `topic` in the outcome of a change to that topic.
+    pub(crate) fn note_missed(&self, outcome: &mut Result<String, Failure>, targets: &Targets, topic: &str) {
+        for group in &self.roster_only {
+            if targets.has(&group.cluster, &group.name) && group.may_hold(topic) {
+                note_missed(outcome, &group.name);
+            }
+        }
+    }
+
     /// All brokers that have a topic but are not in its route. Use this to say that a response is incomplete. Only
     /// [`Snapshot::missing_from`], which omits roster-only groups, may make a call fail.
     pub(crate) fn gaps_in(&self, topic: &str, route: &[Server]) -> Errors {
@@ -153,6 +172,19 @@ impl Cluster {
         };
         let gaps = snapshot.gaps_in(topic, &route);
         Ok((route, gaps))
+    }
+
+    /// Names the groups that a change at whole clusters has missed in its outcomes.
+    pub(crate) async fn note_missed(&self, mut outcomes: Outcomes, targets: &Targets) -> Outcomes {
+        let needs_all_brokers = targets.brokers.is_empty() || !targets.clusters.is_empty();
+        let coverage = Coverage { needs_all_brokers, clusters: targets.clusters.clone(), ..Coverage::default() };
+        let gaps = coverage.gaps(self.admin.client()).await;
+        for gap in gaps.iter().filter(|gap| gap.cause != Cause::NoMaster) {
+            for (_, outcome) in &mut outcomes.0 {
+                note_missed(outcome, &gap.broker);
+            }
+        }
+        outcomes
     }
 
     /// The groups of one cluster, or of all, that are not registered. This needs no survey.

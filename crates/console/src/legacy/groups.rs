@@ -14,11 +14,16 @@ use super::{SYSTEM_MARK, add_nulls, by_queue, each, message_with_code};
 use crate::api::{self, BATCH_MAX};
 use crate::cluster::Server;
 use crate::cluster::groups::{self, Inspection};
+use crate::cluster::partial::stand_in;
 use crate::cluster::plans;
 use crate::cluster::snapshot::Group;
 use crate::failure::{Code, Errors, Result};
 use crate::http::call::{self, Call};
 use crate::http::reply::Reply;
+
+fn lag_of(group: &Group) -> Option<i64> {
+    group.lag.or_else(|| stand_in(group.at_least.as_deref())?.lag)
+}
 
 /// An unknown lag is reported as -1.
 fn row(group: &Group) -> Value {
@@ -28,7 +33,7 @@ fn row(group: &Group) -> Value {
         "version": Some(&group.version).filter(|version| !version.is_empty()),
         "consumeType": group.members.consume_type, "messageModel": group.members.message_model,
         "address": Value::from_iter(group.servers().into_iter().map(|server| server.address)),
-        "consumeTps": group.out_rate.map(|rate| rate as i64), "diffTotal": group.lag.filter(|_| group.has_offsets).unwrap_or(-1),
+        "consumeTps": group.out_rate.map(|rate| rate as i64), "diffTotal": lag_of(group).filter(|_| group.has_offsets).unwrap_or(-1),
         "updateTime": updated.strftime("%FT%T%.3f+00:00").to_string(),
     })
 }
@@ -37,7 +42,7 @@ pub(super) async fn list(call: &Call) -> Result<Value> {
     let snapshot = call.cluster.snapshot().await;
     snapshot.check_complete()?;
     let mut all: Vec<_> = snapshot.groups.values().collect();
-    all.dyn_sort_by_key(|group| Reverse((group.consumers, group.lag)));
+    all.dyn_sort_by_key(|group| Reverse((group.consumers, lag_of(group))));
     let marked = |group: &Group| match group.kind {
         "SYSTEM" => row(&Group { name: format!("{SYSTEM_MARK}{}", group.name), ..group.clone() }),
         _ => row(group),

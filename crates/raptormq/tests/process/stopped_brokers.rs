@@ -51,6 +51,7 @@ const PAGES: &[&str] = &[
     "groups",
     "topic?topic=Both",
     "topic?topic=Far",
+    "topic/retention?topic=Both",
     "group?group=G",
     "definitions",
     "messages/find?query=order-42",
@@ -68,7 +69,12 @@ async fn a_stopped_group_is_named_until_it_is_forgotten() {
     console.check_pages(Expected::Incomplete);
     assert_eq!(console.get("topic?topic=Near")["errors"], json!([]));
     let legacy_list = console.text("consumer/groupList.query", None);
-    assert!(legacy_list.contains(r#""status":0"#), "{legacy_list}");
+    assert!(legacy_list.contains(r#""diffTotal":1,"#), "{legacy_list}");
+    for series in ["series?kind=cluster", "series?kind=topic&name=Both", "series?kind=group&name=G"] {
+        until_blocking("the chart has the lag of the running broker", || {
+            console.get(series)["columns"]["lag"].as_array().unwrap().contains(&json!(1.0))
+        });
+    }
 
     let forgotten = console.text("api/v1/broker/forget", Some(json!({ "address": groups.far.broker_addr() })));
     assert!(forgotten.contains(r#""ok":true"#), "{forgotten}");
@@ -227,6 +233,26 @@ async fn a_console_that_may_not_change_the_roster_forgets_a_broker_by_itself() {
         assert!(result.contains(r#""ok":true"#) && result.contains("Only this console"), "{result}");
         until_blocking("the broker is forgotten", || console.get("overview")["brokers"] == json!([]));
         cluster.restart_broker().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_change_in_the_console_names_the_group_that_it_has_missed() {
+    let mut groups = Groups::start().await;
+    groups.stop_far().await;
+    let console = Console::start(&groups.name_servers);
+    for (path, body, is_missed) in [
+        ("topic/save", json!({ "topic": "New", "readQueues": 1, "writeQueues": 1, "perm": 6 }), true),
+        ("topic/retention/save", json!({ "topic": "Both", "hours": 0 }), true),
+        ("group/save", json!({ "group": "G", "clusters": ["DefaultCluster"] }), true),
+        ("group/save", json!({ "group": "G", "brokers": ["broker-a"] }), false),
+        ("group/delete", json!({ "groups": ["G"] }), true),
+        ("topic/delete", json!({ "topics": ["Both"] }), true),
+        ("topic/delete", json!({ "topics": ["Near"] }), false),
+    ] {
+        let result = console.text(&format!("api/v1/{path}"), Some(body));
+        assert!(result.contains(r#""ok":true"#) && !result.contains(r#""ok":false"#), "{path}: {result}");
+        assert_eq!(result.contains("broker-b"), is_missed, "{path}: {result}");
     }
 }
 
