@@ -69,8 +69,8 @@ pub(crate) fn reported(data: &TopicRouteData, outages: &[Outage]) -> KeyShares {
 
 /// Adds the outages that the client has observed itself. RocketMQ's name servers report no outages, and neither does a
 /// name server that has just started.
-pub(crate) fn inherit(route: &mut Route, previous: &KeyShares) {
-    for (name, share) in previous {
+pub(crate) fn inherit(route: &mut Route, previous: &Route) {
+    for (name, share) in &previous.shares {
         let reported = match route.shares.get(name) {
             Some(Share { absence: None, .. }) => continue,
             Some(current) => current.absence,
@@ -79,9 +79,12 @@ pub(crate) fn inherit(route: &mut Route, previous: &KeyShares) {
         };
 
         let since = share.absence.or(reported).map_or_else(Instant::now, |absence| absence.since);
-        let was_read_only = share.absence.is_some_and(|absence| absence.is_read_only);
-        let is_read_only = reported.is_none() && (was_read_only || route.master(name).is_some());
-        let absence = Absence::new(since, is_read_only);
+        let seems_drained = match share.absence {
+            Some(absence) => absence.is_read_only,
+            // A drained group keeps its master. A read-only master at another address is a slave that acts as master.
+            None => route.master(name) == previous.master(name),
+        };
+        let absence = Absence::new(since, seems_drained && reported.is_none());
         if absence.phase != OutagePhase::Removed {
             route.shares.insert(name.clone(), Share { absence: Some(absence), ..*share });
         }

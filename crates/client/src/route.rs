@@ -139,7 +139,7 @@ impl Route {
         {
             // A topic that does not exist yet has no key counts, and no shares either.
             if !self.key_counts.is_empty() {
-                key_shares::inherit(&mut self, &old.shares);
+                key_shares::inherit(&mut self, old);
             }
             if !self.is_ordered {
                 let counts: BTreeMap<_, _> = old.key_counts.iter().cloned().chain(self.key_counts).collect_tree();

@@ -30,6 +30,11 @@ async fn broker_of(producer: &Producer, key: &str) -> String {
 /// Takes broker-0 out of the routes, and lets the producer find that out through a failed send.
 async fn lose_first_broker(cluster: &Cluster, producer: &Producer) {
     cluster.state.lock().addresses.remove("broker-0");
+    fail_at_first_broker(cluster, producer).await;
+}
+
+/// Makes the producer refresh its route, in which broker-0 must no longer be writable.
+async fn fail_at_first_broker(cluster: &Cluster, producer: &Producer) {
     cluster.script_responses(0, RequestCode::SEND_MESSAGE_V2, &[ResponseCode::SERVICE_NOT_AVAILABLE]);
     producer.send(Message::new("T", "x")).ordering_key(KEY_OF_FIRST).await.unwrap_err();
     until("the shorter route", async || producer.queues("T").await.unwrap().len() == 4).await;
@@ -48,6 +53,35 @@ async fn keys_stay_in_their_queues_until_a_master_has_a_new_address() {
 
     cluster.state.lock().addresses.insert("broker-0".to_owned(), successor);
     assert_eq!(broker_of(&producer, KEY_OF_FIRST).await, "broker-0");
+}
+
+#[tokio::test]
+async fn keys_stay_while_a_slave_acts_as_master() {
+    let cluster = Cluster::start(4).with_topics(&["T"]);
+    let slave = cluster.state.lock().addresses.remove("broker-3").unwrap();
+    let producer = producer_of(&cluster).await;
+
+    let master = cluster.state.lock().addresses.insert("broker-0".to_owned(), slave).unwrap();
+    cluster.state.lock().read_only = Some("broker-0");
+    fail_at_first_broker(&cluster, &producer).await;
+    let hasty = producer.send(Message::new("T", "x")).ordering_key(KEY_OF_FIRST).timeout(Duration::from_millis(600));
+    assert_eq!(hasty.await.unwrap_err().kind(), ErrorKind::NoRoute);
+
+    cluster.state.lock().addresses.insert("broker-0".to_owned(), master);
+    cluster.state.lock().read_only = None;
+    assert_eq!(broker_of(&producer, KEY_OF_FIRST).await, "broker-0");
+}
+
+#[tokio::test]
+async fn keys_do_not_wait_for_a_drained_master() {
+    let cluster = Cluster::start(3).with_topics(&["T"]);
+    let producer = producer_of(&cluster).await;
+
+    cluster.state.lock().read_only = Some("broker-0");
+    fail_at_first_broker(&cluster, &producer).await;
+
+    let sent = producer.send(Message::new("T", "x")).ordering_key(KEY_OF_FIRST).timeout(KEY_WAIT / 2).await;
+    assert_eq!(sent.unwrap().queue.broker_name, "broker-1");
 }
 
 #[tokio::test]

@@ -83,6 +83,8 @@ pub struct State {
     pub pending: Vec<Responder>,
     /// The id that all brokers have in routes: not 0 for slaves without a master.
     pub broker_id: i64,
+    /// The broker group whose queues are not writable in routes.
+    pub read_only: Option<&'static str>,
     /// Whether each member is listed twice, as with an old and a new connection.
     pub lists_twice: bool,
     /// Whether the topics have a deduplication window.
@@ -241,7 +243,7 @@ impl State {
         };
         let queue_data = |name: &String| QueueData {
             broker_name: name.clone(),
-            perm: 6,
+            perm: if self.read_only == Some(name.as_str()) { 4 } else { 6 },
             read_queue_nums: queues,
             write_queue_nums: queues,
             topic_sys_flag: 0,
