@@ -103,11 +103,13 @@ impl Shared {
             _ if is_compacted => route.key_queues(topic),
             Target::MessageGroup(_) if route.is_ordered => configured_queues_of_proxy(topic, route),
             _ if route.is_ordered => configured_queues(topic, route),
-            Target::LiteTopic(hash) | Target::MessageGroup(hash) => queues_for_grpc_hash(topic, route, hash),
+            Target::LiteTopic(hash) | Target::MessageGroup(hash) => {
+                return queue_for_grpc_hash(topic, route, hash).ok_or_else(|| no_writable_master(topic));
+            }
             _ => undiverted_queues(topic, route),
         };
         if queues.is_empty() {
-            return Err(Error::new(ErrorKind::NoRoute, format!("topic {topic} has no writable master")));
+            return Err(no_writable_master(topic));
         }
 
         let index = self.index_among(queues.iter(), target);
@@ -183,23 +185,47 @@ fn configured_queues_of_proxy(topic: &str, route: &Route) -> Vec<MessageQueue> {
 }
 
 /// As in the proxy, a key is hashed over fewer queues only if its own broker group is diverted.
-fn queues_for_grpc_hash(topic: &str, route: &Route, hash: i32) -> Vec<MessageQueue> {
-    let all = queues_of_shares(topic, route);
-    if all.is_empty() || is_diverted(route, &all[KeyHash::Grpc.index(hash, all.len())]) {
-        return undiverted_queues(topic, route);
+fn queue_for_grpc_hash(topic: &str, route: &Route, hash: i32) -> Option<MessageQueue> {
+    let own = hash_over_shares(topic, route.shares.iter(), hash)?;
+    if !is_diverted(&route.shares[&own.broker_name]) {
+        return Some(own);
     }
-    all
+
+    let undiverted = route.shares.iter().filter(|(_, share)| !is_diverted(share));
+    hash_over_shares(topic, undiverted, hash)
+}
+
+/// Applies [`KeyHash::Grpc`] without listing the queues. This runs for each send during an outage of up to an hour.
+fn hash_over_shares<'s>(
+    topic: &str,
+    shares: impl Iterator<Item = (&'s String, &'s Share)> + Clone,
+    hash: i32,
+) -> Option<MessageQueue> {
+    let total: usize = shares.clone().map(|(_, share)| share.queue_count as usize).sum();
+    if total == 0 {
+        return None;
+    }
+
+    let mut index = KeyHash::Grpc.index(hash, total);
+    for (name, share) in shares {
+        let count = share.queue_count as usize;
+        if index < count {
+            return Some(MessageQueue { topic: topic.to_owned(), broker_name: name.clone(), queue_id: index as i32 });
+        }
+        index -= count;
+    }
+    None
 }
 
 /// The queues that accept messages, and those whose keys wait for a master.
 fn undiverted_queues(topic: &str, route: &Route) -> Vec<MessageQueue> {
     let mut queues = queues_of_shares(topic, route);
-    queues.retain(|queue| !is_diverted(route, queue));
+    queues.retain(|queue| !is_diverted(&route.shares[&queue.broker_name]));
     queues
 }
 
-fn is_diverted(route: &Route, queue: &MessageQueue) -> bool {
-    route.shares.get(&queue.broker_name).and_then(Share::phase).is_some_and(|phase| phase != OutagePhase::Waiting)
+fn is_diverted(share: &Share) -> bool {
+    share.phase().is_some_and(|phase| phase != OutagePhase::Waiting)
 }
 
 fn queues_of_shares(topic: &str, route: &Route) -> Vec<MessageQueue> {
@@ -210,6 +236,10 @@ fn queues_of_shares(topic: &str, route: &Route) -> Vec<MessageQueue> {
         }
     }
     queues
+}
+
+fn no_writable_master(topic: &str) -> Error {
+    Error::new(ErrorKind::NoRoute, format!("topic {topic} has no writable master"))
 }
 
 fn no_master(topic: &str, queue: &MessageQueue) -> Error {
