@@ -2,12 +2,13 @@
 //!
 //! Such a message has to join the queue in which the topic's producers put the key, and that depends on their protocol.
 
+use raptormq_config::{RateLimits, Value as _};
 use raptormq_protocol::attributes::MESSAGE_TYPE;
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::properties::name;
 pub use raptormq_protocol::unstable::key_placement::KeyHash;
 
-use crate::route::Route;
+use crate::route::{MASTER_ID, Route};
 use crate::{Ack, Client, KeyQueue, Message, MessageQueue, Producer, Result};
 
 /// An ordering key, and how to map it to a queue.
@@ -69,6 +70,21 @@ impl OrderingKey<'_> {
              queue, and this message can overtake them"
         ))
     }
+}
+
+/// Whether a rate limit may reject sends to a queue that the client has already used. `true` if the settings of the
+/// queue's broker cannot be read.
+pub async fn may_be_rate_limited(client: &Client, queue: &MessageQueue) -> bool {
+    let topic = client.with_namespace(&queue.topic);
+    let Some(route) = client.known_route(&topic) else { return true };
+    let Some((_, address)) = route.member_for(queue, MASTER_ID) else { return true };
+    let Ok(settings) = client.admin().broker_config(address).await else { return true };
+
+    // RocketMQ's brokers have neither key.
+    let read = |key: &str| RateLimits::read(settings.get(key).map_or("none", String::as_str));
+    let limits_topic = read("topicRateLimits").is_none_or(|limits| limits.send(&topic) != [None; 2]);
+    let limits_users = read("userRateLimits").is_none_or(|limits| limits.limits_sends());
+    limits_topic || limits_users
 }
 
 fn hashes_may_differ(route: &Route, key: &str) -> bool {

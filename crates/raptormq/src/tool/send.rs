@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use raptormq_client::unstable::ordering::{KeyHash, OrderingKey};
+use raptormq_client::unstable::ordering::{KeyHash, OrderingKey, may_be_rate_limited};
 use raptormq_client::{Ack, Client, Error, ErrorKind, Message, MessageQueue, Producer, SendReceipt, SendStatus};
 use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::ResponseCode;
@@ -27,6 +27,8 @@ use crate::tool::ignored::Ignored;
 const IN_FLIGHT_MAX: usize = 512;
 /// Maximum number of lines to read ahead.
 const LINES_MAX: usize = 1024;
+/// How many ordered messages are sent before the broker's rate limits are queried. A shorter run needs no query.
+const SENDS_BEFORE_LIMIT_QUERY: u64 = 16;
 /// The pause before a message that exceeded a rate limit is sent again.
 const RATE_LIMIT_BACKOFF: Backoff = Backoff { min: Duration::from_millis(5), max: Duration::from_secs(1) };
 /// How long messages are sent again while the brokers accept none.
@@ -157,7 +159,9 @@ async fn send_all(
     let producer = client.producer(&options.group).accept_weak_ack();
     let producer = if options.trace { producer.trace() } else { producer };
     let producer = producer.start().await?;
-    let mut sender = Sender { producer: &producer, options, queue, window: IN_FLIGHT_MAX, limited_since: None };
+    let is_ordered = queue.is_some() || options.ordering_key.is_some();
+    let pace = if is_ordered { Pace::OneByOne } else { Pace::Unordered };
+    let mut sender = Sender { producer: &producer, options, queue, pace, window: IN_FLIGHT_MAX, limited_since: None };
 
     let bar = progress_bar(options);
     let mut outcome = Outcome { printer: Printer::start()?, options, name, bar, sent: 0, unconfirmed: 0, failed: 0 };
@@ -175,7 +179,11 @@ async fn send_all(
             biased;
             receipt = first_ack => {
                 if let Some((_, body)) = acks.pop_front() {
-                    outcome.record(sender.repeat_while_limited(body, receipt).await);
+                    let result = sender.repeat_while_limited(body, receipt).await;
+                    if outcome.sent + 1 == SENDS_BEFORE_LIMIT_QUERY && let Ok(receipt) = &result {
+                        sender.pipeline_if_unlimited(client, &receipt.queue).await;
+                    }
+                    outcome.record(result);
                 }
             }
             body = bodies.recv(), if wanted => match body {
@@ -228,12 +236,25 @@ async fn compacted_queue(client: &Client, options: &Options) -> raptormq_client:
     Ok(Some(found.queue))
 }
 
+/// How many messages are in flight, and what happens to a message that a rate limit rejects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pace {
+    /// Many messages are in flight, and a rejected message is sent again.
+    Unordered,
+    /// One ordered message is in flight, so no message can overtake a message that is sent again.
+    OneByOne,
+    /// Many ordered messages are in flight, because the broker has no limit. If a limit is set later, rejected messages
+    /// fail, because their successors may already be stored.
+    Pipelined,
+}
+
 /// Starts sends, and slows them down to a broker's rate limit.
 struct Sender<'a> {
     producer: &'a Producer,
     options: &'a Options,
     /// See [`compacted_queue`].
     queue: Option<MessageQueue>,
+    pace: Pace,
     /// How many unordered messages may be in flight. A rate limit resets the number, and each other result raises it.
     window: usize,
     /// Since when every send has exceeded a rate limit.
@@ -242,9 +263,17 @@ struct Sender<'a> {
 
 impl Sender<'_> {
     fn in_flight_max(&self) -> usize {
-        // Later messages would overtake a message that has to be sent again.
-        let is_ordered = self.queue.is_some() || self.options.ordering_key.is_some();
-        if is_ordered { 1 } else { self.window }
+        match self.pace {
+            Pace::Unordered => self.window,
+            Pace::OneByOne => 1,
+            Pace::Pipelined => IN_FLIGHT_MAX,
+        }
+    }
+
+    async fn pipeline_if_unlimited(&mut self, client: &Client, queue: &MessageQueue) {
+        if self.pace == Pace::OneByOne && !may_be_rate_limited(client, queue).await {
+            self.pace = Pace::Pipelined;
+        }
     }
 
     /// Starts a send. Returns the body too, because the message may have to be sent again.
@@ -264,6 +293,10 @@ impl Sender<'_> {
         body: Bytes,
         mut result: raptormq_client::Result<SendReceipt>,
     ) -> raptormq_client::Result<SendReceipt> {
+        if self.pace == Pace::Pipelined {
+            return result;
+        }
+
         let mut pause = RATE_LIMIT_BACKOFF.min;
         while result.as_ref().is_err_and(is_rate_limited) {
             if self.limited_since.get_or_insert_with(Instant::now).elapsed() >= RATE_LIMIT_TIMEOUT {

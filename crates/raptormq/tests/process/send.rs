@@ -51,6 +51,19 @@ fn sends_slow_down_to_a_rate_limit() {
 }
 
 #[test]
+fn ordered_messages_keep_their_order_with_and_without_a_rate_limit() {
+    with_broker("topicRateLimits=Limited:sendMessages=100\nrateLimitBurstMillis=100\n", |tool| {
+        for topic in ["Limited", "Unlimited"] {
+            let sent = tool(&format!("send {topic} x -o key -c 100"));
+            assert_eq!((sent.status, sent.stdout.lines().count()), (Some(0), 100), "{}", sent.stderr);
+            for (offset, line) in sent.stdout.lines().enumerate() {
+                assert!(line.contains(&format!("queueOffset={offset}")), "{line}");
+            }
+        }
+    });
+}
+
+#[test]
 fn a_message_that_no_slave_has_is_reported_even_with_quiet() {
     with_broker("brokerRole=SYNC_MASTER\n", |tool| {
         let sent = tool("send T x -c 3 --quiet");
