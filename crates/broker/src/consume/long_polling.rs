@@ -185,6 +185,14 @@ impl SuspendedPulls {
         queues.iter().any(|queue| !self.table.lock().keys_of(queue, group).is_empty())
     }
 
+    /// Like [`SuspendedPulls::has_any`], for the pulls that rely on the group's subscription for their filter.
+    pub(super) fn has_any_with_group_filter(&self, group: &str, queues: &[Arc<Queue>]) -> bool {
+        queues.iter().any(|queue| {
+            let table = self.table.lock();
+            table.keys_of(queue, group).iter().any(|key| !table.holds[key].pull.has_own_filter)
+        })
+    }
+
     /// Removes and returns a group's suspended pulls on a queue.
     fn take_of(&self, queue: &Arc<Queue>, group: &str) -> Vec<SuspendedPull> {
         let mut table = self.table.lock();

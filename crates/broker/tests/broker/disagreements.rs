@@ -2,6 +2,7 @@
 
 use raptormq_protocol::body::ConsumeStats;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::heartbeat::{ConsumeType, ConsumerData, HeartbeatData, MessageModel};
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
 
@@ -53,6 +54,62 @@ async fn a_repeated_client_id_has_a_series_and_a_reconnection_has_none() {
 
     other.disconnect();
     until("the series ends", async || values(&rig, DISAGREEMENT).is_empty()).await;
+}
+
+/// Two members join each of the groups `faulty` and `sound`. Each of `pulls` is the group and the flags of a pull
+/// that stays suspended. Asserts that only `faulty` is reported.
+async fn assert_reported(kind: &str, members: [ConsumerData; 2], pulls: &[(&str, i32)]) {
+    let rig = Rig::with(|settings| {
+        serve(settings);
+        settings.broker.group_disagreement_grace_millis = 500;
+        settings.broker.default_message_request_mode = "POP".into();
+    });
+    let peers = [rig.peer(), rig.peer()];
+    peers[0].create_topic("T", 1).await;
+    send_heartbeats(&peers, &members).await;
+
+    for (group, flags) in pulls {
+        let mut header = raptormq_testkit::peer::long_poll_header(group, "T", 60_000);
+        header.sys_flag = *flags;
+        let request = Request::new(RequestCode::PULL_MESSAGE).header(&header);
+        let puller = rig.peer();
+        tokio::spawn(async move { puller.call(request).await });
+    }
+    peers[0].wait_for_suspended(pulls.len()).await;
+
+    until("a group has been reported for a while", async || {
+        send_heartbeats(&peers, &members).await;
+        values(&rig, DISAGREEMENT).iter().any(|seconds| *seconds >= 3)
+    })
+    .await;
+    let page = get(&rig, &format!("/metrics?name[]={DISAGREEMENT}")).1;
+    assert!(page.contains("faulty") && page.contains(kind) && !page.contains("sound"), "{page}");
+}
+
+async fn send_heartbeats(peers: &[Peer], members: &[ConsumerData]) {
+    for (index, (peer, member)) in peers.iter().zip(members).enumerate() {
+        let groups = ["faulty", "sound"].map(|group| ConsumerData { group_name: group.into(), ..member.clone() });
+        let data = HeartbeatData {
+            client_id: index.to_string(),
+            consumer_data_set: groups.to_vec(),
+            ..HeartbeatData::default()
+        };
+        peer.ok(heartbeat_request(&data)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_push_consumer_that_ignores_the_pop_mode_is_reported() {
+    let push = consumer("", &[("T", "*")]);
+    let pop = ConsumerData { consume_type: ConsumeType::ConsumePop, ..push.clone() };
+    assert_reported("mixed_pull_and_pop", [push, pop], &[("faulty", SUSPEND)]).await;
+}
+
+#[tokio::test]
+async fn broadcasters_with_different_tags_are_reported_unless_their_pulls_carry_the_tags() {
+    let members =
+        ["a", "b"].map(|tag| ConsumerData { message_model: MessageModel::Broadcasting, ..consumer("", &[("T", tag)]) });
+    assert_reported("different_filters", members, &[("faulty", SUSPEND), ("sound", SUSPEND | SUBSCRIPTION)]).await;
 }
 
 #[tokio::test]

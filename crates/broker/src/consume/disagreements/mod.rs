@@ -15,7 +15,6 @@ use raptormq_protocol::unstable::disagreement::{Disagreement, DisagreementKind};
 use self::rules::{Conflict, Participant, TopicMode};
 use super::clients::ConsumerGroup;
 use super::{Consumers, assignment};
-use crate::core::Core;
 use crate::metadata::names;
 
 /// How often [`examine_groups`] runs.
@@ -78,13 +77,13 @@ pub(crate) fn examine_groups(consumers: &Consumers) {
 
         let mut state = group.disagreements.0.lock().clone();
         state.note_revision(revision, now_ms);
-        state.update(&name, now_ms, grace_ms, &|heard_ms| conflicts(core, &name, &group, heard_ms));
+        state.update(&name, now_ms, grace_ms, &|heard_ms| conflicts(consumers, &name, &group, heard_ms));
         *group.disagreements.0.lock() = state;
     }
 }
 
 /// Compares the members that have sent a heartbeat since `heard_ms`.
-fn conflicts(core: &Core, name: &str, group: &ConsumerGroup, heard_ms: i64) -> rules::Conflicts {
+fn conflicts(consumers: &Consumers, name: &str, group: &ConsumerGroup, heard_ms: i64) -> rules::Conflicts {
     let mut members = group.members();
     members.retain(|member| member.last_update_ms() >= heard_ms);
     if members.len() < 2 {
@@ -102,13 +101,24 @@ fn conflicts(core: &Core, name: &str, group: &ConsumerGroup, heard_ms: i64) -> r
             profile: &shared.profile,
         });
     }
-    rules::find(&participants, &|topic| topic_mode(core, name, topic))
+
+    let mut conflicts = rules::find(&participants, &|topic| topic_mode(consumers, name, topic));
+    rules::find_among_broadcasters(&participants, &|topic| uses_group_filter(consumers, name, topic), &mut conflicts);
+    conflicts
 }
 
-fn topic_mode(core: &Core, group: &str, topic: &str) -> TopicMode {
+fn uses_group_filter(consumers: &Consumers, group: &str, topic: &str) -> bool {
+    consumers.suspended_pulls.has_any_with_group_filter(group, &consumers.core.store.queues_of(topic))
+}
+
+/// The group's consume mode is not enough, because most push consumers never ask for that mode and keep pulling.
+fn topic_mode(consumers: &Consumers, group: &str, topic: &str) -> TopicMode {
+    let core = &*consumers.core;
     if core.topics.get(topic).is_none() {
         TopicMode::Absent
-    } else if assignment::pop_share(core, topic, group).is_some() {
+    } else if assignment::pop_share(core, topic, group).is_some()
+        && !consumers.suspended_pulls.has_any(group, &core.store.queues_of(topic))
+    {
         TopicMode::Pop
     } else {
         TopicMode::Pull

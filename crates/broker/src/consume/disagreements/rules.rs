@@ -33,7 +33,7 @@ pub(super) struct Participant<'a> {
     pub(super) profile: &'a Profile,
 }
 
-/// How this broker tells the group's push consumers to read a topic.
+/// How the group's push consumers read a topic at this broker.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum TopicMode {
     Pull,
@@ -46,24 +46,15 @@ pub(super) fn find(members: &[Participant<'_>], mode_of: &dyn Fn(&str) -> TopicM
     let mut conflicts = Conflicts::new();
     find_repeated_id(members, mode_of, &mut conflicts);
 
-    // Members with equal profiles share one copy, and one of those members stands for all.
-    let mut seen = HashSet::new();
-    let mut distinct = members.to_vec();
-    distinct.retain(|member| seen.insert(std::ptr::from_ref(member.profile)));
+    let distinct = with_distinct_profiles(members);
     if distinct.len() < 2 {
         return conflicts;
     }
 
     let (broadcasting, clustering): (Vec<_>, Vec<_>) =
         distinct.into_iter().partition(|member| member.profile.is_broadcasting);
-    let mut subscribers = BTreeMap::<&str, Vec<Participant<'_>>>::new();
-    for member in &clustering {
-        for topic in member.topics() {
-            subscribers.entry(topic).or_default().push(*member);
-        }
-    }
 
-    for (topic, subscribers) in subscribers {
+    for (topic, subscribers) in by_topic(&clustering) {
         let mode = mode_of(topic);
         if mode == TopicMode::Absent {
             continue;
@@ -87,6 +78,41 @@ pub(super) fn find(members: &[Participant<'_>], mode_of: &dyn Fn(&str) -> TopicM
 
     find_unread_retries(&clustering, &mut conflicts);
     conflicts
+}
+
+/// Broadcasting members have their own offsets. Their filters conflict only if pulls of the topic carry no filter,
+/// because the broker then applies the group's newest subscription to every member.
+pub(super) fn find_among_broadcasters(
+    members: &[Participant<'_>],
+    uses_group_filter: &dyn Fn(&str) -> bool,
+    conflicts: &mut Conflicts,
+) {
+    let mut broadcasting = with_distinct_profiles(members);
+    broadcasting.retain(|member| member.profile.is_broadcasting);
+
+    for (topic, subscribers) in by_topic(&broadcasting) {
+        if subscribers.len() > 1 && uses_group_filter(topic) {
+            find_different_filters(topic, &subscribers, conflicts);
+        }
+    }
+}
+
+/// Members with equal profiles share one copy, and one of those members stands for all.
+fn with_distinct_profiles<'a>(members: &[Participant<'a>]) -> Vec<Participant<'a>> {
+    let mut seen = HashSet::new();
+    let mut distinct = members.to_vec();
+    distinct.retain(|member| seen.insert(std::ptr::from_ref(member.profile)));
+    distinct
+}
+
+fn by_topic<'a>(members: &[Participant<'a>]) -> BTreeMap<&'a str, Vec<Participant<'a>>> {
+    let mut subscribers = BTreeMap::<_, Vec<_>>::new();
+    for member in members {
+        for topic in member.topics() {
+            subscribers.entry(topic).or_default().push(*member);
+        }
+    }
+    subscribers
 }
 
 fn find_repeated_id(members: &[Participant<'_>], mode_of: &dyn Fn(&str) -> TopicMode, conflicts: &mut Conflicts) {

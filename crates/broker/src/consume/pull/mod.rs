@@ -42,7 +42,7 @@ pub(crate) struct Pull {
     limits: GetLimits,
     is_lite: bool,
     /// The filter came with the request.
-    has_own_filter: bool,
+    pub(super) has_own_filter: bool,
     /// The queue may also hold the retries of other groups.
     is_shared: bool,
     /// The [`rules_version`] under which it was validated.
