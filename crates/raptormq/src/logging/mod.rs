@@ -59,6 +59,8 @@ impl Destination {
 #[must_use]
 pub(crate) struct Logging {
     _worker: WorkerGuard,
+    /// The log file is not writable, so the log goes to stderr.
+    pub(crate) is_fallback: bool,
 }
 
 /// Starts logging to `destination`, or to stderr if the log file is not writable.
@@ -80,7 +82,7 @@ pub(crate) fn start(destination: &Destination, default_level: &str) -> anyhow::R
                          writable, or set ROCKETMQ_LOG_STDOUT=true",
                         directory.display()
                     );
-                    return Ok(logging);
+                    return Ok(Logging { is_fallback: true, ..logging });
                 }
             }
         }
@@ -100,7 +102,7 @@ pub(crate) fn start(destination: &Destination, default_level: &str) -> anyhow::R
         .with_writer(Lines(writer))
         .finish();
     tracing::subscriber::set_global_default(subscriber)?;
-    Ok(Logging { _worker: worker })
+    Ok(Logging { _worker: worker, is_fallback: false })
 }
 
 /// Builds the log level filter.

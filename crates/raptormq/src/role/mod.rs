@@ -93,8 +93,9 @@ fn run_logged(
     warnings: &[String],
     serve: impl FnOnce() -> anyhow::Result<()>,
 ) -> ExitCode {
-    let served = logging::start(destination, "info").and_then(|_logging| {
-        let _audit_log = logging::audit::start(destination)?;
+    let served = logging::start(destination, "info").and_then(|log| {
+        let audit_destination = if log.is_fallback { &Destination::Stderr } else { destination };
+        let _audit_log = logging::audit::start(audit_destination)?;
         warn(warnings);
         serve().inspect_err(|reason| tracing::error!("failed to start: {reason}"))
     });

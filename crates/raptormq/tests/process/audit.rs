@@ -106,3 +106,16 @@ async fn an_audit_log_that_hangs_delays_no_request() {
     assert_eq!(broker.stop("TERM").status, Some(0));
     assert!(!logs.join("broker_audit.log").exists());
 }
+
+#[tokio::test]
+async fn without_a_writable_log_directory_changes_are_recorded_on_stderr() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("logs"), "a file where the directory should be").unwrap();
+
+    let port = free_broker_port();
+    let broker = start_role(directory.path(), "broker", &broker_config(port));
+    Peer::new(format!("127.0.0.1:{port}")).create_topic("Orders", 1).await;
+
+    let stderr = broker.stop("TERM").stderr;
+    assert!(stderr.lines().any(|line| line.starts_with('{') && line.contains(r#""topic":"Orders""#)), "{stderr}");
+}

@@ -42,9 +42,15 @@ struct Backlog {
     lost_count: AtomicU64,
 }
 
+#[derive(Debug)]
+enum Output {
+    File(PathBuf),
+    Stdout,
+    Stderr,
+}
+
 struct Writer {
-    /// `None` for standard output.
-    path: Option<PathBuf>,
+    output: Output,
     /// The name of this broker, if other brokers may write to the same file.
     owner: Option<String>,
     backlog: Arc<Backlog>,
@@ -53,10 +59,11 @@ struct Writer {
 
 /// Starts the audit log next to the ordinary log at `destination`. The first line creates the file `NAME_audit.log`.
 pub(crate) fn start(destination: &Destination) -> io::Result<AuditLog> {
-    let path = match destination {
-        Destination::Stdout | Destination::Stderr => None,
+    let output = match destination {
+        Destination::Stdout => Output::Stdout,
+        Destination::Stderr => Output::Stderr,
         Destination::File { directory, name } | Destination::SharedFile { directory, name, .. } => {
-            Some(directory.join(format!("{name}_audit.log")))
+            Output::File(directory.join(format!("{name}_audit.log")))
         }
     };
     let owner = match destination {
@@ -65,7 +72,7 @@ pub(crate) fn start(destination: &Destination) -> io::Result<AuditLog> {
     };
 
     let backlog = Arc::new(Backlog::default());
-    let writer = Writer { path, owner, backlog: Arc::clone(&backlog), is_failing: false };
+    let writer = Writer { output, owner, backlog: Arc::clone(&backlog), is_failing: false };
     let (queue, jobs) = mpsc::channel();
     std::thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run(jobs))?;
 
@@ -122,15 +129,16 @@ impl Writer {
         let lost_count = self.backlog.lost_count.swap(0, Ordering::Relaxed);
         let text = line::format(event, self.owner.as_deref(), lost_count);
 
-        let written = match &self.path {
-            Some(path) => append(path, &text),
-            None => io::stdout().write_all(format!("{text}\n").as_bytes()),
+        let written = match &self.output {
+            Output::File(path) => append(path, &text),
+            Output::Stdout => io::stdout().write_all(format!("{text}\n").as_bytes()),
+            Output::Stderr => io::stderr().write_all(format!("{text}\n").as_bytes()),
         };
         if let Err(error) = &written {
             self.backlog.lost_count.fetch_add(lost_count + 1, Ordering::Relaxed);
             if !self.is_failing {
-                let path = self.path.as_deref().unwrap_or(Path::new("stdout")).display();
-                tracing::error!(%path, %error, "cannot write the audit log; requests go unrecorded until it is writable");
+                let output = &self.output;
+                tracing::error!(?output, %error, "cannot write the audit log; requests go unrecorded until it is writable");
             }
         }
         self.is_failing = written.is_err();
@@ -162,7 +170,8 @@ mod tests {
     fn lines_that_a_full_queue_or_a_full_disk_loses_are_counted_in_the_next_line() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("broker_audit.log");
-        let mut writer = Writer { path: Some(path.clone()), owner: None, backlog: Arc::default(), is_failing: false };
+        let mut writer =
+            Writer { output: Output::File(path.clone()), owner: None, backlog: Arc::default(), is_failing: false };
         while writer.backlog.reserve(&denial()) {}
 
         std::os::unix::fs::symlink("/dev/full", &path).unwrap();
