@@ -7,7 +7,7 @@ use std::path::Path;
 
 use raptormq_config::{Properties, is_declared, may_be_secret, may_reveal_secret};
 use raptormq_console::unstable::audit::{is_within_limit, redacted};
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json::parse_value;
 use raptormq_remoting::unstable::audit::{Action, Change, Event};
 use serde_json::{Map, Value, json};
@@ -45,7 +45,7 @@ pub(super) fn format(event: &Event, owner: Option<&str>, lost_count: u64) -> Str
 
 fn describe(change: &Change) -> Value {
     let result = match change.response {
-        Some(code) => code.name().map_or_else(|| code.to_string(), str::to_owned),
+        Some(code) => result_of(change.code, code),
         None => "UNKNOWN".to_owned(),
     };
     let mut fields = fields_of(change);
@@ -84,6 +84,21 @@ fn name_of(code: RequestCode) -> String {
     format!("{name} ({})", code.0)
 }
 
+/// The errors of access control 1.0 share their numbers with other errors, so their names depend on the request.
+fn result_of(request: RequestCode, response: ResponseCode) -> String {
+    let name = match (request, response) {
+        (RequestCode::UPDATE_AND_CREATE_ACL_CONFIG, ResponseCode::UPDATE_AND_CREATE_ACL_CONFIG_FAILED) => {
+            Some("UPDATE_AND_CREATE_ACL_CONFIG_FAILED")
+        }
+        (RequestCode::DELETE_ACL_CONFIG, ResponseCode::DELETE_ACL_CONFIG_FAILED) => Some("DELETE_ACL_CONFIG_FAILED"),
+        (RequestCode::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG, ResponseCode::UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED) => {
+            Some("UPDATE_GLOBAL_WHITE_ADDRS_CONFIG_FAILED")
+        }
+        _ => response.name(),
+    };
+    name.map_or_else(|| response.to_string(), str::to_owned)
+}
+
 fn fields_of(change: &Change) -> Value {
     // PUT_KV_CONFIG has the name of its value in another field.
     let is_value_secret = change.fields.iter().any(|(name, value)| name == "key" && may_be_secret(value));
@@ -103,6 +118,7 @@ fn body_of(change: &Change) -> Option<Value> {
 
     match change.code {
         RequestCode::UPDATE_BROKER_CONFIG | RequestCode::UPDATE_NAMESRV_CONFIG => settings_of(&change.body),
+        RequestCode::AUTH_CREATE_USER | RequestCode::AUTH_UPDATE_USER => user_of(&change.body),
         // These bodies have only groups and numbers.
         RequestCode::UPDATE_COLD_DATA_FLOW_CTR_CONFIG | RequestCode::REMOVE_COLD_DATA_FLOW_CTR_CONFIG => {
             Some(String::from_utf8_lossy(&change.body).into())
@@ -111,6 +127,17 @@ fn body_of(change: &Change) -> Option<Value> {
         RequestCode::CONSUME_MESSAGE_DIRECTLY => None,
         _ => parse_value(&change.body).ok().filter(Value::is_object),
     }
+}
+
+/// An unknown member is masked, because it may be the password under a wrong name.
+fn user_of(body: &[u8]) -> Option<Value> {
+    let mut user = parse_value(body).ok()?;
+    for (name, value) in user.as_object_mut()? {
+        if !matches!(name.as_str(), "username" | "userType" | "userStatus") {
+            *value = MASK.into();
+        }
+    }
+    Some(user)
 }
 
 /// An unknown key is not shown. It may be a secret key that is misspelled, or the second line of a secret value.
@@ -154,13 +181,15 @@ fn mask_secrets(value: &mut Value) -> bool {
 fn is_secret(name: &str, value: &Value) -> bool {
     // Like RocketMQ, the servers read a JSON member `pass_word` as `password`.
     may_be_secret(&name.replace(['_', '-', ' '], ""))
-        || value.as_str().is_some_and(|text| may_reveal_secret(name, text))
+        || value.as_str().is_some_and(|text| may_reveal_secret(name, text) || is_url_with_user(text))
+}
+
+fn is_url_with_user(text: &str) -> bool {
+    text.split_once("://").is_some_and(|(_, rest)| rest.contains('@'))
 }
 
 #[cfg(test)]
 mod tests {
-    use raptormq_protocol::code::ResponseCode;
-
     use super::*;
 
     /// The line of a request whose error quotes the text `hunter2`.
@@ -180,6 +209,8 @@ mod tests {
         let mut lines = vec![
             rejected(RequestCode::UPDATE_AND_CREATE_ACL_CONFIG, &[("secretKey", "hunter2")], ""),
             rejected(RequestCode::PUT_KV_CONFIG, &[("key", "db.password"), ("value", "hunter2")], ""),
+            rejected(RequestCode::AUTH_UPDATE_USER, &[], r#"{"passwd":"hunter2"}"#),
+            rejected(RequestCode::UPDATE_BROKER_CONFIG, &[], "metricsGrpcExporterTarget=https://a:hunter2@b"),
         ];
         for body in [r#"{"password":"hunter2"}"#, r#"{"Pass_word":["hunter2"]}"#, r#"{"password":"hunter2"#] {
             lines.push(rejected(RequestCode::AUTH_CREATE_USER, &[], body));
@@ -194,6 +225,12 @@ mod tests {
         for line in lines {
             assert!(!line.to_string().contains("hunter2"), "{line}");
         }
+    }
+
+    #[test]
+    fn a_rejected_account_is_not_named_like_an_error_of_pop() {
+        let result = result_of(RequestCode::UPDATE_AND_CREATE_ACL_CONFIG, ResponseCode::POLLING_FULL);
+        assert_eq!(result, "UPDATE_AND_CREATE_ACL_CONFIG_FAILED");
     }
 
     #[test]
