@@ -28,6 +28,8 @@ size_kib=$(du -sk --apparent-size "$root" | cut -f1)
 
 install -D -t "$root/DEBIAN" "$checkout"/packaging/scripts/*
 (cd "$root" && find etc -type f -printf '/%p\n' | sort > DEBIAN/conffiles)
+# These scripts may have the operator's -D options, such as the one that requires TLS.
+printf '/usr/lib/raptormq/bin/%s\n' runbroker.sh runserver.sh tools.sh >> "$root/DEBIAN/conffiles"
 cat > "$root/DEBIAN/control" <<EOF
 Package: raptormq
 Version: $version-${REVISION:-1}

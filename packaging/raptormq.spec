@@ -20,6 +20,9 @@ and stores of Apache RocketMQ.
 '%{checkout}/packaging/install-files.sh' '%{binary}' '%{buildroot}'
 # rpm expects relative links, Debian absolute ones.
 ln -sfn ../../../etc/raptormq '%{buildroot}/usr/lib/raptormq/conf'
+# Three scripts may have the operator's -D options, such as the one that requires TLS.
+find '%{buildroot}/usr/lib/raptormq/bin' -type f -printf '/usr/lib/raptormq/bin/%%P\n' |
+  sed -E '/(runbroker|runserver|tools)[.]sh$/s/^/%%config(noreplace) /' > '%{_builddir}/scripts.list'
 
 %post -f %{checkout}/packaging/scripts/postinst
 
@@ -27,9 +30,12 @@ ln -sfn ../../../etc/raptormq '%{buildroot}/usr/lib/raptormq/conf'
 
 %postun -f %{checkout}/packaging/scripts/postrm
 
-%files
+%files -f %{_builddir}/scripts.list
 /usr/bin/raptormq
-/usr/lib/raptormq
+%dir /usr/lib/raptormq
+%dir /usr/lib/raptormq/bin
+/usr/lib/raptormq/benchmark
+/usr/lib/raptormq/conf
 /usr/lib/systemd/system/raptormq-*
 /usr/lib/sysusers.d/raptormq.conf
 /usr/lib/tmpfiles.d/raptormq.conf

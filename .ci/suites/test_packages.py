@@ -136,7 +136,10 @@ def controller(system, _):
 def upgrade(system, kind):
     state = f"systemctl show -p MainPID -p UnitFileState {UNITS} {ELECTED_UNITS}; cat /etc/raptormq/broker.conf"
     before = system.sh(state)
+    system.sh("echo JAVA_OPT=-Dtls.server.mode=enforcing >> /usr/lib/raptormq/bin/runbroker.sh")
     system.sh(INSTALL[kind].format(2))
+    system.sh("raptormq broker -p | grep -x useTLS=true")
+    system.sh("sed -i '$d' /usr/lib/raptormq/bin/runbroker.sh")
     assert system.sh(state) == before
     system.sh("grep '# new' /etc/raptormq/broker.conf.*")
     system.sh(f"systemctl restart {UNITS} {ELECTED_UNITS}")

@@ -127,7 +127,9 @@ fn installations(invocation: &Invocation) -> Vec<PathBuf> {
 fn own_installation() -> Option<PathBuf> {
     let binary = std::env::current_exe().ok()?;
     let directory = binary.parent()?.parent()?;
-    directory.join("bin/run.sh").is_file().then(|| directory.to_owned())
+    // A package has its binary in /usr/bin, and its scripts in /usr/lib/raptormq/bin.
+    let candidates = [directory.to_owned(), directory.join("lib/raptormq")];
+    candidates.into_iter().find(|candidate| candidate.join("bin/run.sh").is_file())
 }
 
 /// The value of an option in any form that RocketMQ accepts, on a command line whose other options are not known.
