@@ -21,6 +21,12 @@ use crate::role::home::image;
 /// Set by `runbroker.sh`, `runserver.sh` and `tools.sh` to their own path, because each of them can start any program.
 const SCRIPT_VARIABLE: &str = "RAPTORMQ_START_SCRIPT";
 
+/// Environment variables with options for a JVM. `run.sh` passes on those in the first two.
+const JVM_VARIABLES: [&str; 5] = ["JAVA_OPT", "JAVA_OPT_EXT", "JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS"];
+
+/// The prefixes of the system properties that change RocketMQ's behavior.
+const ROCKETMQ_PREFIXES: [&str; 5] = ["tls.", "rocketmq.", "com.rocketmq.", "user.home", "user.timezone"];
+
 /// The largest script or logback file that is read.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -88,12 +94,35 @@ pub(crate) fn prepare(program: Option<Program>, invocation: &mut Invocation) -> 
         }
     }
 
+    warnings.extend(unused_variables(program, invocation));
     if program != Program::Tools {
         for path in logback::files(program, &installations, &invocation.system_properties) {
             warnings.push(format!("{} has no effect. {}, and remove that file", path.display(), logback::ADVICE));
         }
     }
     warnings
+}
+
+/// A warning for each option in the environment that would reach a JVM, but has not reached this process.
+fn unused_variables(program: Program, invocation: &Invocation) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for variable in JVM_VARIABLES {
+        let options = std::env::var(variable).unwrap_or_default();
+        for name in rocketmq_options_in(&options) {
+            if !invocation.system_properties.contains_key(name) {
+                let script = program.script();
+                warnings.push(format!("-D{name} in {variable} is ignored; add it to the command line or to {script}"));
+            }
+        }
+    }
+    warnings
+}
+
+/// The names of RocketMQ's `-D` options in a text, whatever quotes or dashes surround them.
+fn rocketmq_options_in(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|character: char| !character.is_ascii_alphanumeric() && !"._".contains(character));
+    let names = words.filter_map(|word| word.strip_prefix('D'));
+    names.filter(|name| ROCKETMQ_PREFIXES.iter().any(|prefix| name.starts_with(prefix)))
 }
 
 /// Adds an option of a script to the system properties, or returns why it cannot apply.
@@ -157,7 +186,7 @@ pub(crate) fn config_file(words: &[String]) -> Option<&Path> {
     option_value(words, "c", "configFile").map(Path::new).filter(|path| path.is_file())
 }
 
-/// Reads a small text file. Comments in another encoding are tolerated.
+/// Reads a small text file. A byte order mark, any line endings, and comments in another encoding are tolerated.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     let metadata = path.metadata()?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
@@ -166,7 +195,8 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
 
     let mut bytes = Vec::new();
     std::fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).replace("\r\n", "\n"))
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 #[cfg(test)]

@@ -10,14 +10,19 @@ use crate::role::load::JVM_PREFIXES;
 use crate::time_zone;
 
 /// Why an option has no value, and what to do.
-pub(crate) const NOT_PLAIN: &str = "it depends on a condition, a command or an unset variable, or is not added to \
-    JAVA_OPT. Write it as a plain line JAVA_OPT=\"${JAVA_OPT} -DNAME=VALUE\", or export it in JAVA_OPT_EXT";
+pub(crate) const NOT_PLAIN: &str = "it depends on a condition, a command or an unset variable, has unusual quotes \
+    or dashes, or is not added to JAVA_OPT. Write it as a plain line JAVA_OPT=\"${JAVA_OPT} -DNAME=VALUE\", or export \
+    it in JAVA_OPT_EXT";
 
 /// The variables whose words RocketMQ's scripts pass to the JVM, in that order.
 const OPTION_VARIABLES: [&str; 2] = ["JAVA_OPT", "JAVA_OPT_EXT"];
 
 /// Environment variables that scripts set, and the system properties with the same effect.
 const EQUIVALENTS: [(&str, &str); 2] = [("TZ", time_zone::PROPERTY), ("NAMESRV_ADDR", "rocketmq.namesrv.addr")];
+
+/// Environment variables that RaptorMQ reads, but not from a script.
+const UNREAD_VARIABLES: [&str; 5] =
+    ["ROCKETMQ_ZONE", "ROCKETMQ_SERIALIZE_TYPE", "ROCKETMQ_LOG_LEVEL", "ROCKETMQ_LOG_STDOUT", "RMQ_PROXY_HOME"];
 
 /// What was found in a script.
 #[derive(Default)]
@@ -74,6 +79,10 @@ impl Script {
                 if let Some((_, property)) = EQUIVALENTS.iter().find(|(variable, _)| *variable == name) {
                     script.mention(property, &origin);
                 }
+                if UNREAD_VARIABLES.contains(&name) && std::env::var(name).as_deref() != Ok(value) {
+                    let advice = "set it in the environment of the process";
+                    script.problems.push(format!("{origin}: {name} has no effect in this script; {advice}"));
+                }
                 let variable = reader.variables.entry(name.to_owned()).or_default();
                 *variable = if is_conditional { either(variable, value) } else { value.to_owned() };
             }
@@ -98,7 +107,19 @@ impl Script {
                 ));
             }
         }
+
+        script.mention_unparsed(path, text);
         script
+    }
+
+    /// Searches the plain text, so that an option is reported even if the reader does not understand its line.
+    fn mention_unparsed(&mut self, path: &Path, text: &str) {
+        for (index, line) in text.lines().enumerate() {
+            let code = line.split('#').next().unwrap_or_default();
+            for name in super::rocketmq_options_in(code) {
+                self.mention(name, &format!("{} line {}", path.display(), index + 1));
+            }
+        }
     }
 
     /// Records that an option appears in the script. It has no value until it is known to reach the JVM.
@@ -209,6 +230,10 @@ mod tests {
             ("JAVA_OPT_EXT=-Da=2; JAVA_OPT=-Da=1", "a=2"),
             ("D=$(dirname $0)/..\nJAVA_OPT=\"-Da=$D/x -Db=${BASE_DIR} -Dc=${NO_SUCH:-3}\"", "a=/mq/bin/../x b=/mq c=3"),
             ("exec sh \"$(dirname \"$(readlink -f \"$0\")\")/run.sh\" -Da=1 \"$@\"\nJAVA_OPT=-Db=2", "a=1 b=2"),
+            ("JAVA_OPT+=-Da=1; JAVA_OPT+=' -Db=x+=2'", "a=1 b=x+=2"),
+            (": ${JAVA_OPT_EXT:=-Dtls.enable=true} # -Dtls.a=1", "tls.enable=?"),
+            ("cat <<END\ndon't\nEND\nJAVA_OPT=-Duser.home=/a", "user.home=?"),
+            ("JAVA_OPT=“-Dtls.a=1 –Dtls.b=2”", "tls.a=? tls.b=?"),
             ("export TZ=Asia/Tokyo", "user.timezone=Asia/Tokyo"),
             ("JAVA_OPT=\"-Da=`hostname` -Db=$NO_SUCH/x\"; JAVA_OPTS=-Dc=1", "a=? b=? c=?"),
             ("JAVA_OPT=-Da=1\nif true; then JAVA_OPT=\"$JAVA_OPT -Db=2\"; fi", "a=1 b=?"),
@@ -223,7 +248,7 @@ mod tests {
             assert_eq!(found.join(" "), expected, "{text}");
             assert_eq!(script.problems, [""; 0], "{text}");
 
-            for end in 0..text.len() {
+            for (end, _) in text.char_indices() {
                 parse(&text[..end]);
             }
         }
@@ -232,7 +257,9 @@ mod tests {
     #[test]
     fn options_that_cannot_be_seen_are_reported() {
         let doubling = format!("A=x\n{}JAVA_OPT=$A", "A=$A$A\n".repeat(100));
-        for text in [". /etc/mq.env", "JAVA_OPT=\"$JAVA_OPT $(cat options)\"", doubling.as_str()] {
+        for text in
+            [". /etc/mq.env", "export ROCKETMQ_ZONE=a", "JAVA_OPT=\"$JAVA_OPT $(cat options)\"", doubling.as_str()]
+        {
             assert_eq!(parse(text).problems.len(), 1, "{text}");
         }
     }

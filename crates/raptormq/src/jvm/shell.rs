@@ -87,6 +87,12 @@ impl<'a> Reader<'a> {
                 '`' => word.push_str(&self.command_output('`', '`')),
                 '$' => word.push_str(&self.expansion()),
                 '~' if !is_quoted && word.strip_suffix('=').is_some_and(is_name) => word.push_str(&self.value("HOME")),
+                // `NAME+=TEXT` is read as `NAME=${NAME}TEXT`.
+                '=' if !is_quoted && word.strip_suffix('+').is_some_and(is_name) => {
+                    word.pop();
+                    let previous = self.value(&format!("{word}:-"));
+                    word = format!("{word}={previous}");
+                }
                 plain => word.push(plain),
             }
         }
