@@ -17,6 +17,8 @@ pub(crate) struct Invocation {
     pub(crate) words: Vec<String>,
     /// JVM-style `-Dkey=value` arguments.
     pub(crate) system_properties: BTreeMap<String, String>,
+    /// The warnings about start scripts and the time zone. They are printed before a server has opened its log.
+    pub(crate) printed_warnings: Vec<String>,
 }
 
 impl Invocation {
@@ -35,7 +37,7 @@ impl Invocation {
                 _ => remaining.push(word),
             }
         }
-        Invocation { program: program.to_owned(), words: remaining, system_properties }
+        Invocation { program: program.to_owned(), words: remaining, system_properties, printed_warnings: Vec::new() }
     }
 }
 

@@ -191,13 +191,16 @@ fn run(command: &Command, mut invocation: Invocation) -> ExitCode {
         "doctor" => tool::doctor::examined_program(&invocation),
         _ => None,
     };
-    let warnings = jvm::prepare(program, &mut invocation);
+    let mut warnings = jvm::prepare(program, &mut invocation);
     // This may start the process again, so the warnings are printed afterwards.
-    time_zone::follow(&invocation);
-    for warning in warnings {
+    if let Err(warning) = time_zone::follow(&invocation) {
+        warnings.push(warning);
+    }
+    for warning in &warnings {
         // A server must start even if standard error cannot be written.
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }
+    invocation.printed_warnings = warnings;
 
     machine::raise_open_files();
     (command.run)(invocation)

@@ -4,7 +4,6 @@
 //! Every crate uses the system time zone, which follows `TZ`. Safe code cannot set an environment variable in its own
 //! process, so the process re-executes itself with `TZ` set.
 
-use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
@@ -19,30 +18,31 @@ pub(crate) const PROPERTY: &str = "user.timezone";
 /// Names the machine's zone on Debian. Older JVMs prefer it to `/etc/localtime`, which every other program uses.
 const NAME_FILE: &str = "/etc/timezone";
 
-/// Applies the time zone that a JVM would use, or prints a warning. Must be called before any other work.
-pub(crate) fn follow(invocation: &Invocation) {
+/// Applies the time zone that a JVM would use, or returns a warning. Must be called before any other work.
+pub(crate) fn follow(invocation: &Invocation) -> Result<(), String> {
     let current = std::env::var("TZ").ok();
     let property = invocation.system_properties.get(PROPERTY).filter(|name| !name.is_empty());
     let (source, wanted) = match (property, &current) {
+        // After the restart, a script's `-Duser.timezone=$TZ` has the converted value.
+        (Some(name), Some(zone)) if name == zone && zone.starts_with("<GMT>") => return Ok(()),
         (Some(name), _) => {
             let expected = "expected a name such as Asia/Shanghai or an offset such as GMT+08:00";
             (format!("-D{PROPERTY}={name}"), variable(name).map(Some).ok_or(expected))
         }
         (None, Some(name)) if name.starts_with("GMT") => (format!("Java's meaning of TZ={name}"), Ok(variable(name))),
-        (None, Some(_)) => return,
+        (None, Some(_)) => return Ok(()),
         (None, None) => {
-            let Some(name) = name_in_file() else { return };
+            let Some(name) = name_in_file() else { return Ok(()) };
             (format!("{name} in {NAME_FILE}"), choose_machine_zone(&name, &TimeZone::system()))
         }
     };
 
     let reason = match wanted {
         Ok(Some(zone)) if current.as_ref() != Some(&zone) => format!("{}; set TZ='{zone}' instead", restart_in(&zone)),
-        Ok(_) => return,
+        Ok(_) => return Ok(()),
         Err(reason) => reason.to_owned(),
     };
-    // A server must start even if standard error cannot be written.
-    let _ = writeln!(std::io::stderr(), "warning: {source} is ignored: {reason}");
+    Err(format!("{source} is ignored: {reason}"))
 }
 
 /// The name in [`NAME_FILE`], unless `/etc/localtime` is a link to that zone.

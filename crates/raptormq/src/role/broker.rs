@@ -66,7 +66,7 @@ pub(crate) fn run(mut invocation: Invocation) -> ExitCode {
     warnings.extend(home::STORE.misplaced_warning(&invocation, &environment.home, &settings.store.store_path_root_dir));
     let destination = Destination::of_role("broker", &environment.home)
         .with_owner(format!("{}:{}", settings.broker.broker_name, settings.server.listen_port));
-    super::run_logged(program, &destination, &warnings, || serve(settings))
+    super::run_logged(&invocation, &destination, &warnings, || serve(settings))
 }
 
 /// Loads and validates the settings, and returns the warnings.

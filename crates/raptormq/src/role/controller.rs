@@ -58,7 +58,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let destination = Destination::of_role("controller", &environment.home).with_owner(own_id(&settings).to_owned());
-    super::run_logged(program, &destination, &warnings, || serve(settings))
+    super::run_logged(&invocation, &destination, &warnings, || serve(settings))
 }
 
 /// Whether the `jRaft…` keys describe the group, rather than the `controllerDLeger…` keys.

@@ -88,7 +88,7 @@ fn reject_config(program: &str, reason: &ConfigError) -> ExitCode {
 
 /// Starts logging, runs a role and returns the exit status.
 fn run_logged(
-    program: &str,
+    invocation: &Invocation,
     destination: &Destination,
     warnings: &[String],
     serve: impl FnOnce() -> anyhow::Result<()>,
@@ -96,12 +96,15 @@ fn run_logged(
     let served = logging::start(destination, "info").and_then(|log| {
         let audit_destination = if log.is_fallback { &Destination::Stderr } else { destination };
         let _audit_log = logging::audit::start(audit_destination)?;
+        for warning in &invocation.printed_warnings {
+            tracing::warn!("{warning}");
+        }
         warn(warnings);
         serve().inspect_err(|reason| tracing::error!("failed to start: {reason}"))
     });
     match served {
         Ok(()) => ExitCode::SUCCESS,
-        Err(reason) => fail(program, &reason),
+        Err(reason) => fail(&invocation.program, &reason),
     }
 }
 

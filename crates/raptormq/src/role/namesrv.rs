@@ -58,7 +58,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         &settings.namesrv.kv_config_path,
     ));
     let destination = Destination::of_role("namesrv", &environment.home);
-    super::run_logged(program, &destination, &warnings, || serve(settings))
+    super::run_logged(&invocation, &destination, &warnings, || serve(settings))
 }
 
 fn load(

@@ -82,7 +82,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let destination = Destination::of_role("proxy", &environment.home);
-    let status = super::run_logged(program, &destination, &warnings, || serve(settings));
+    let status = super::run_logged(&invocation, &destination, &warnings, || serve(settings));
     if status == ExitCode::SUCCESS { status } else { EXIT_FAILED }
 }
 

@@ -96,6 +96,21 @@ fn an_option_in_a_script_does_not_move_a_server_away_from_its_data() {
 }
 
 #[test]
+fn ignored_options_are_named_in_the_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    write(home, "mq/bin/runserver.sh", "\u{feff}JAVA_OPT=-Duser.timezone=$TZ\r\nJAVA_OPT+=\" -Dtls.enable=$(cat x)\"");
+    let mut command = launcher(home).role("namesrv", &format!("listenPort={}", free_broker_port())).unwrap();
+    command.env("ROCKETMQ_HOME", home.join("mq")).env("TZ", "GMT+8");
+    command.env("JAVA_TOOL_OPTIONS", "-Dfile.encoding=UTF-8 -Dtls.server.mode=enforcing");
+    Server::start(command).stop("TERM");
+
+    let log = std::fs::read_to_string(home.join("logs/rocketmqlogs/namesrv.log")).unwrap();
+    assert_contains(&log, &["line 2: -Dtls.enable is ignored", "-Dtls.server.mode in JAVA_TOOL_OPTIONS is ignored"]);
+    assert!(!log.contains("user.timezone") && !log.contains("file.encoding"), "{log}");
+}
+
+#[test]
 fn an_offset_in_tz_is_east_of_greenwich() {
     let home = tempfile::tempdir().unwrap();
     let mut command = launcher(home.path()).role("namesrv", &format!("listenPort={}", free_broker_port())).unwrap();
