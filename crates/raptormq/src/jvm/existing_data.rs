@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use raptormq_config::{BrokerSettings, ControllerSettings, NamesrvSettings, StoreConfig};
+use raptormq_config::{BrokerSettings, ControllerSettings, NamesrvSettings, Origin, StoreConfig};
 
 use super::{Program, config_file};
 use crate::argv::Invocation;
@@ -31,17 +31,23 @@ impl Location {
         let path: PathBuf = path.into();
         Location { key, path: path.canonicalize().unwrap_or(path) }
     }
-
-    fn has_data(&self) -> bool {
-        match self.path.read_dir() {
-            Ok(entries) => entries.flatten().any(|entry| entry.file_name() != "lost+found"),
-            Err(_) => self.path.exists(),
-        }
-    }
 }
 
-/// Fails if the option is a disk limit with which unexpired files are deleted earlier than by default.
-pub(super) fn check_disk_limit(name: &str, value: &str) -> Result<(), String> {
+/// Whether a path is a file or contains one. Images and installation guides create empty directories in advance.
+fn has_data(path: &Path) -> bool {
+    let Ok(entries) = path.read_dir() else { return path.exists() };
+    let mut entries = entries.flatten().filter(|entry| entry.file_name() != "lost+found");
+    // A link may lead to a disk that is not mounted at present.
+    entries.any(|entry| entry.path().is_symlink() || has_data(&entry.path()))
+}
+
+/// Fails if the option is a disk limit with which unexpired files are deleted earlier than in 0.5.0.
+pub(super) fn check_disk_limit(
+    program: Program,
+    invocation: &Invocation,
+    name: &str,
+    value: &str,
+) -> Result<(), String> {
     let Some(key @ ("diskSpaceWarningLevelRatio" | "diskSpaceCleanForciblyRatio")) =
         name.strip_prefix("rocketmq.broker.")
     else {
@@ -53,6 +59,13 @@ pub(super) fn check_disk_limit(name: &str, value: &str) -> Result<(), String> {
         return Err(format!(
             "it would delete unexpired messages below {default_percent} % of disk usage. If that is intended, set {key} \
              in the configuration file instead"
+        ));
+    }
+
+    if broker_settings(program, invocation).is_some_and(|settings| settings.value_origin(key) == Origin::Invalid) {
+        return Err(format!(
+            "it would resume the deletion of unexpired messages, which the invalid {key} in the configuration file \
+             suspends. Correct or remove that key"
         ));
     }
     Ok(())
@@ -71,7 +84,7 @@ pub(super) fn check_location(
 
     let selected = locations(program, after);
     for previous in locations(program, before) {
-        if previous.has_data() && !selected.iter().any(|location| location.path == previous.path) {
+        if has_data(&previous.path) && !selected.iter().any(|location| location.path == previous.path) {
             return Err(format!(
                 "{} has data, and the option would select another location. Set {} in the configuration file to the \
                  location that you want",
@@ -90,20 +103,9 @@ fn locations(program: Program, invocation: &Invocation) -> Vec<Location> {
     let file = config_file(&invocation.words);
 
     match program {
-        Program::Broker if invocation.words.iter().any(|word| word == "--enable-proxy") => {
-            let mut local = invocation.clone();
-            local.words.retain(|word| word != "--enable-proxy");
-            local.words.insert(0, "--proxyMode=local".to_owned());
-            locations(Program::Proxy, &local)
-        }
-        Program::Broker => {
-            let mut settings = BrokerSettings::new(&environment);
-            let _ = load::broker(&mut settings, properties, file.as_slice());
-            of_store(&settings.store)
-        }
-        Program::Proxy => match proxy::inspect(invocation) {
-            Ok((proxy::Settings { broker: Some(broker), .. }, _)) => of_store(&broker.store),
-            _ => Vec::new(),
+        Program::Broker | Program::Proxy => match broker_settings(program, invocation) {
+            Some(settings) => of_store(&settings.store),
+            None => Vec::new(),
         },
         Program::Namesrv => {
             let mut settings = NamesrvSettings::new(&environment);
@@ -120,6 +122,26 @@ fn locations(program: Program, invocation: &Invocation) -> Vec<Location> {
             of_controller(&settings)
         }
         Program::Tools => Vec::new(),
+    }
+}
+
+/// The settings of the broker that the program runs, if it runs a broker.
+fn broker_settings(program: Program, invocation: &Invocation) -> Option<BrokerSettings> {
+    match program {
+        Program::Broker if invocation.words.iter().any(|word| word == "--enable-proxy") => {
+            let mut local = invocation.clone();
+            local.words.retain(|word| word != "--enable-proxy");
+            local.words.insert(0, "--proxyMode=local".to_owned());
+            broker_settings(Program::Proxy, &local)
+        }
+        Program::Broker => {
+            let properties = invocation.system_properties.clone();
+            let mut settings = BrokerSettings::new(&machine::environment(&properties));
+            let _ = load::broker(&mut settings, properties, config_file(&invocation.words).as_slice());
+            Some(settings)
+        }
+        Program::Proxy => proxy::inspect(invocation).ok().and_then(|(settings, _)| settings.broker),
+        Program::Namesrv | Program::Controller | Program::Tools => None,
     }
 }
 

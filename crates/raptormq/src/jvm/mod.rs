@@ -133,7 +133,7 @@ pub(crate) fn add_option(
     value: Option<String>,
 ) -> Result<(), String> {
     let Some(value) = value else { return Err(script::NOT_PLAIN.to_owned()) };
-    existing_data::check_disk_limit(name, &value)?;
+    existing_data::check_disk_limit(program, invocation, name, &value)?;
 
     let mut changed = invocation.clone();
     changed.system_properties.insert(name.to_owned(), value);

@@ -84,6 +84,7 @@ fn an_option_in_a_script_does_not_move_a_server_away_from_its_data() {
         let home = directory.path();
         let words: Vec<&str> = words.split(' ').collect();
         write(home, "s.conf", config);
+        std::fs::create_dir_all(home.join(data).parent().unwrap()).unwrap();
         add_options(home, "runbroker.sh", "-Duser.home=$HOME/elsewhere");
         add_options(home, "runserver.sh", "-Duser.home=$HOME/elsewhere");
         assert_contains(&run_script(home, name, &words).stdout, &["/elsewhere/"]);
@@ -108,6 +109,18 @@ fn ignored_options_are_named_in_the_log() {
     let log = std::fs::read_to_string(home.join("logs/rocketmqlogs/namesrv.log")).unwrap();
     assert_contains(&log, &["line 2: -Dtls.enable is ignored", "-Dtls.server.mode in JAVA_TOOL_OPTIONS is ignored"]);
     assert!(!log.contains("user.timezone") && !log.contains("file.encoding"), "{log}");
+}
+
+#[test]
+fn an_option_in_a_script_does_not_resume_a_suspended_deletion() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    write(home, "s.conf", "diskSpaceCleanForciblyRatio=0");
+    add_options(home, "runbroker.sh", "-Drocketmq.broker.diskSpaceCleanForciblyRatio=0.88");
+
+    let broker = run_script(home, "mqbroker", &["-p", "-c", "s.conf"]);
+    assert_contains(&broker.stdout, &["CleanForciblyRatio=85"]);
+    assert_contains(&broker.stderr, &["it would resume the deletion"]);
 }
 
 #[test]
