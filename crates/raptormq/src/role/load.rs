@@ -383,8 +383,11 @@ mod tests {
             ("-0.1", 90, 1),
             ("NaN", 90, 1),
         ] {
-            let (settings, warnings) =
-                loaded(&format!("-Drocketmq.broker.diskSpaceWarningLevelRatio={value}"), "").unwrap();
+            let (settings, warnings) = loaded(
+                &format!("-Drocketmq.broker.diskSpaceWarningLevelRatio={value}"),
+                "diskSpaceCleanForciblyRatio=85",
+            )
+            .unwrap();
             assert_eq!(
                 (settings.store.disk_space_warning_level_ratio, warnings.len()),
                 (percent, warning_count),

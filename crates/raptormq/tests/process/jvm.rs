@@ -58,6 +58,7 @@ fn options_in_the_scripts_apply_or_are_reported() {
             "runbroker.sh line 2: -Drocketmq.zone is ignored",
             "diskSpaceWarningLevelRatio=99 is read as 98",
             "CleanForciblyRatio is ignored, because it would delete",
+            "is raised, but diskSpaceCleanForciblyRatio is not",
             "logback_broker.xml has no effect",
         ],
     );
