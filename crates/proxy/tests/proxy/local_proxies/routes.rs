@@ -6,6 +6,7 @@ use raptormq_protocol::json;
 use raptormq_testkit::Impostor;
 
 use super::*;
+use crate::failover::{dledger_group, master};
 use crate::receiving::take;
 
 const NAMESPACE: &str = "RAPTORMQ_LOCAL_PROXIES";
@@ -106,6 +107,37 @@ async fn clients_continue_while_a_group_is_stopped_and_find_its_new_address() {
         moved.start_proxy(&cluster, keys);
         b.wait_for_ports(&[moved.port(), b.port()]).await;
     }
+}
+
+#[tokio::test]
+async fn every_member_advertises_the_proxy_of_the_elected_master() {
+    let (cluster, members) = dledger_group().await;
+    let mut nodes = Vec::new();
+    for broker in members {
+        let mut node = Node { name: "broker-a", proxy: None, broker, _home: tempfile::tempdir().unwrap() };
+        node.start_proxy(&cluster, &[ADVERTISE]);
+        nodes.push(node);
+    }
+    let address = master(&cluster).await;
+    let mut former = nodes.remove(nodes.iter().position(|node| node.broker.addr() == address).unwrap());
+    for node in &nodes {
+        node.wait_for_ports(&[former.port()]).await;
+    }
+
+    former.stop().await;
+    let mut successor = None;
+    until("a successor's announcement", async || {
+        let announced = announcements(&cluster).await;
+        successor = nodes.iter().position(|node| announced["broker-a"].contains(&node.broker.addr()));
+        successor.is_some()
+    })
+    .await;
+
+    let successor = &nodes[successor.unwrap()];
+    for node in &nodes {
+        node.wait_for_ports(&[successor.port()]).await;
+    }
+    successor.client().sent(plain("T", "after")).await;
 }
 
 #[tokio::test]
