@@ -339,7 +339,7 @@ impl Shared {
                 removed: (may_start_earlier && keeps_checkpointed_entries).then_some(&removed),
             };
             let (walked, end) = self.walk_on(from, mode, recovered, &progress)?;
-            if is_from_snapshot && walked.was_stopped {
+            if is_from_snapshot && (walked.was_stopped || self.has_entries_from(walked.end)?) {
                 return Ok(None);
             }
             match earlier {
@@ -474,6 +474,13 @@ impl Shared {
     /// The log offset after the last record in any queue, if the log has that record.
     pub(crate) fn queues_log_end(&self) -> io::Result<Option<i64>> {
         Ok(self.last_entry()?.filter(|entry| self.log.probe(entry.log_offset).is_some()).map(|entry| entry.log_end()))
+    }
+
+    /// Whether a queue refers to a record at `log_offset` or later.
+    ///
+    /// A periodic snapshot lists such entries past its own end. They are invalid if the log has lost its last files.
+    fn has_entries_from(&self, log_offset: i64) -> io::Result<bool> {
+        Ok(self.last_entry()?.is_some_and(|entry| entry.log_offset >= log_offset))
     }
 
     /// The entry of the last record in any queue.

@@ -203,6 +203,38 @@ fn what_was_snapshotted_before_a_crash_is_not_trusted_after_external_changes() {
     }
 }
 
+/// A crashed store whose snapshot was taken during appends: the queue ends are far past the snapshot's log offset.
+fn crashed_with_a_lagging_snapshot() -> Stopped {
+    let store = stopped(false);
+    let complete_until = store.places[10].to_be_bytes();
+
+    store.disk.damage(Path::new(TAILS), |bytes| {
+        bytes[48..56].copy_from_slice(&complete_until);
+        bytes[56..64].copy_from_slice(&complete_until);
+        let crc = crc32fast::hash(&bytes[40..]);
+        bytes[12..16].copy_from_slice(&crc.to_be_bytes());
+    });
+    store
+}
+
+#[test]
+fn a_snapshot_is_not_trusted_if_its_queues_are_ahead_of_the_log() {
+    let intact = crashed_with_a_lagging_snapshot();
+    assert_eq!(intact.holds(all).case, "crash, queues' ends written down");
+
+    let store = crashed_with_a_lagging_snapshot();
+    let log_end = 2 * 4096;
+    for file in store.disk.list(Path::new(LOG)).unwrap() {
+        if file.name.parse().is_ok_and(|start: i64| start >= log_end) {
+            store.disk.remove(&Path::new(LOG).join(file.name)).unwrap();
+        }
+    }
+
+    let recovered = store.holds(|number| store.places[number] < log_end);
+    assert_eq!((recovered.case, recovered.log_end), ("crash", log_end));
+    assert!(recovered.lost_count > 0, "{recovered:?}");
+}
+
 #[test]
 fn what_was_snapshotted_before_a_deletion_counts_only_with_the_list_of_removed_queues() {
     let (disk, clock) = (MemoryDisk::default(), clock());
