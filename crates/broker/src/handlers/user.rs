@@ -147,7 +147,7 @@ fn users(core: &Core, call: Incoming<'_, '_>) -> Result<Arc<Users>, Failure> {
     core.access.control.users().ok_or_else(|| {
         let code = call.request.code;
         let remark =
-            format!(" request type {code} not supported: user management is disabled on this broker; set authenticationEnabled=true");
+            format!(" request type {code} not supported: user management is disabled on this broker; set authenticationEnabled=true and authorizationEnabled=true");
         Failure::new(ResponseCode::REQUEST_CODE_NOT_SUPPORTED, remark)
     })
 }
