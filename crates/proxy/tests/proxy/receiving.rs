@@ -321,7 +321,10 @@ async fn a_dead_letter_is_the_message_of_its_handle_or_id() {
 
 #[tokio::test]
 async fn bad_requests_get_their_codes() {
-    let keys = [("grpcClientConsumerMinLongPollingTimeoutMillis", "100000")];
+    let keys = [
+        ("grpcClientConsumerMinLongPollingTimeoutMillis", "100000"),
+        ("grpcClientConsumerMaxLongPollingTimeoutMillis", "100000"),
+    ];
     let fixture = Fixture::with(Mode::Cluster, &[("autoCreateSubscriptionGroup", "false")], &keys).await;
     let client = fixture.client("c");
     fixture.topic("WriteOnly", "NORMAL", Queues { read: 1, write: 1, perm: 2 }).await;
