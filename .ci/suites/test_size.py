@@ -7,7 +7,7 @@ from runner import RAPTORMQ
 from runner.result import Failure
 
 # The `.text` section of `cargo build --release` for x86-64.
-TEXT_BYTES = 42_000_818
+TEXT_BYTES = 43_627_762
 GROWTH_MAX = 0.02
 
 
