@@ -129,6 +129,11 @@ impl CheckpointFile {
         *self.written.lock()
     }
 
+    /// The log offset before which the queues are durable. Waits for an update that is in progress.
+    pub(crate) fn queues_offset(&self) -> i64 {
+        *self.queues_offset.lock()
+    }
+
     /// Applies `change`, and writes the checkpoint if it changed.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Checkpoint)) -> io::Result<()> {
         self.update_with_offset(|checkpoint, _| change(checkpoint))

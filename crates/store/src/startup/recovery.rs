@@ -339,7 +339,7 @@ impl Shared {
                 removed: (may_start_earlier && keeps_checkpointed_entries).then_some(&removed),
             };
             let (walked, end) = self.walk_on(from, mode, recovered, &progress)?;
-            if is_from_snapshot && (walked.was_stopped || self.has_entries_from(walked.end)?) {
+            if is_from_snapshot && (walked.was_stopped || self.may_have_entries_from(walked.end)?) {
                 return Ok(None);
             }
             match earlier {
@@ -476,11 +476,18 @@ impl Shared {
         Ok(self.last_entry()?.filter(|entry| self.log.probe(entry.log_offset).is_some()).map(|entry| entry.log_end()))
     }
 
-    /// Whether a queue refers to a record at `log_offset` or later.
-    ///
-    /// A periodic snapshot lists such entries past its own end. They are invalid if the log has lost its last files.
-    fn has_entries_from(&self, log_offset: i64) -> io::Result<bool> {
-        Ok(self.last_entry()?.is_some_and(|entry| entry.log_offset >= log_offset))
+    /// Whether the queues of a snapshot, or their files, may refer to records at `log_end` or later. That happens if
+    /// the log has lost durable records.
+    fn may_have_entries_from(&self, log_end: i64) -> io::Result<bool> {
+        // The queues' files are written after the snapshot too. The checkpoint shows how far, but it lags behind them.
+        let is_before_checkpoint = log_end < self.checkpoint.queues_offset();
+        let lacks_next_file = self.log.segment(log_end).is_none();
+        if is_before_checkpoint || lacks_next_file {
+            return Ok(true);
+        }
+
+        // A periodic snapshot lists entries past its own end.
+        Ok(self.last_entry()?.is_some_and(|entry| entry.log_offset >= log_end))
     }
 
     /// The entry of the last record in any queue.

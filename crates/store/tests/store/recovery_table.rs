@@ -235,6 +235,66 @@ fn a_snapshot_is_not_trusted_if_its_queues_are_ahead_of_the_log() {
     assert!(recovered.lost_count > 0, "{recovered:?}");
 }
 
+/// A crashed store whose snapshot covers the first ten messages, while the queues' files have the entries of all.
+fn crashed_with_an_old_snapshot() -> Stopped {
+    let disk = MemoryDisk::default();
+    let clock = clock();
+    let store = open(&disk, &clock);
+    let mut places = Vec::new();
+    let mut snapshot = Vec::new();
+    for number in 0..COUNT {
+        let keys = format!("KEYS\u{1}k{number}\u{2}");
+        places.push(put(&store, "T", (number % 2) as i32, &message(&body(number), &[&keys])).log_offset);
+        clock.advance(1_000);
+        if number == 9 {
+            store.step(START_MS + 200_000);
+            snapshot = disk.read(Path::new(TAILS), 4096).unwrap();
+        }
+    }
+    store.step(START_MS + 400_000);
+
+    let end = store.log_max_offset();
+    let disk = disk.after_kill();
+    drop(store);
+    disk.damage(Path::new(TAILS), |bytes| *bytes = snapshot);
+    Stopped { disk, clock, places, end }
+}
+
+#[test]
+fn queue_files_keep_no_entry_of_a_record_that_was_lost_after_the_snapshot() {
+    assert_eq!(crashed_with_an_old_snapshot().holds(all).case, "crash, queues' ends written down");
+
+    for loses_whole_file in [true, false] {
+        let stopped = crashed_with_an_old_snapshot();
+        let first_lost = stopped.places.iter().position(|place| *place >= 3 * 4096).unwrap();
+        let first_lost = if loses_whole_file { first_lost } else { first_lost + 1 };
+        if loses_whole_file {
+            // Without the queues' log offset, only the missing file shows the loss.
+            stopped.disk.damage(Path::new("/store/checkpoint"), |bytes| bytes[40..48].fill(0));
+            for file in stopped.disk.list(Path::new(LOG)).unwrap() {
+                if file.name.parse().is_ok_and(|start: i64| start >= 3 * 4096) {
+                    stopped.disk.remove(&Path::new(LOG).join(file.name)).unwrap();
+                }
+            }
+        } else {
+            let from = stopped.places[first_lost];
+            stopped.damage_log(from, &vec![0; (stopped.end - from) as usize]);
+        }
+
+        // Another queue takes the lost offsets. The next start reads the queues' files, as RocketMQ does.
+        let store = open(&stopped.disk, &stopped.clock);
+        while store.log_max_offset() <= stopped.end {
+            assert_eq!(put(&store, "Other", 0, &message(b"later", &[])).status, PutStatus::PutOk);
+        }
+        store.close().unwrap();
+        let disk = stopped.disk.after_kill();
+        drop(store);
+        disk.remove(Path::new(TAILS)).unwrap();
+
+        stopped.check(&open(&disk, &stopped.clock), &|number| number < first_lost);
+    }
+}
+
 #[test]
 fn what_was_snapshotted_before_a_deletion_counts_only_with_the_list_of_removed_queues() {
     let (disk, clock) = (MemoryDisk::default(), clock());
