@@ -129,7 +129,7 @@ config! {
         /// consumer offsets, votes and other metadata.
         pub disk_space_warning_level_ratio: u32 = "diskSpaceWarningLevelRatio" [1..=100] {Between(35, 98)} => 90, dynamic;
         /// Disk usage in percent above which the oldest files are deleted regardless of their age. It is kept below
-        /// diskSpaceWarningLevelRatio.
+        /// diskSpaceWarningLevelRatio. Unless it is set, it rises with that key.
         pub disk_space_clean_forcibly_ratio: u32 = "diskSpaceCleanForciblyRatio" [1..=100] {Between(30, 97)} => 85, dynamic;
         /// Use a reentrant lock instead of a spin lock for appends.
         pub use_reentrant_lock_when_put_message: bool = "useReentrantLockWhenPutMessage" => true, no_effect;

@@ -2,7 +2,7 @@
 
 use super::Limit::{AtLeast, AtMost, Between};
 use super::{Limit, Rule};
-use crate::{BrokerSettings, ProxySettings, ServerConfig, StoreConfig, file_sizes};
+use crate::{BrokerSettings, Origin, ProxySettings, ServerConfig, StoreConfig, file_sizes};
 
 /// In DLedger mode: the heartbeat interval, at which idle slaves learn the confirm offset.
 pub const DLEDGER_HEARTBEAT_MS: u64 = 100;
@@ -40,6 +40,7 @@ pub(crate) fn of_broker(settings: &BrokerSettings) -> Vec<Rule> {
     // The keys above are listed with their usual defaults unless the operator has set them.
     rules.retain(|rule| settings.origin(rule.key).is_some());
 
+    rules.extend(unset_forced_deletion(settings));
     rules.push(forced_deletion(store));
     rules.push(rule(
         "flushIntervalCommitLog",
@@ -61,6 +62,24 @@ pub(crate) fn of_broker(settings: &BrokerSettings) -> Vec<Rule> {
         ));
     }
     rules
+}
+
+/// If only the limit for sends is raised, forced deletion keeps its usual distance from that limit. Otherwise a broker
+/// on a nearly full disk would accept messages, and delete them with the next commit log file.
+fn unset_forced_deletion(settings: &BrokerSettings) -> Option<Rule> {
+    let store = &settings.store;
+    let defaults = StoreConfig::default();
+    let is_unset = settings.value_origin(FORCED_DELETION) == Origin::Default
+        && store.disk_space_clean_forcibly_ratio == defaults.disk_space_clean_forcibly_ratio;
+    if !is_unset {
+        return None;
+    }
+
+    let increase = store.disk_space_warning_level_ratio.checked_sub(defaults.disk_space_warning_level_ratio)?;
+    let min = defaults.disk_space_clean_forcibly_ratio + increase;
+    let cause = "because diskSpaceWarningLevelRatio is raised. Above this usage, the oldest files are deleted even if \
+                 they are not consumed";
+    Some(rule(FORCED_DELETION, AtLeast(min.into()), cause))
 }
 
 /// Forced deletion begins before sends are rejected, but never earlier than with RocketMQ 5's limits.

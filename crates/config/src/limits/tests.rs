@@ -135,8 +135,9 @@ fn no_default_is_adjusted() {
 fn the_effective_value_is_listed() {
     let controlled = "enableControllerMode=true controllerAddr=a:1 controllerHeartBeatTimeoutMills=3000";
     for (others, key, written, effective) in [
-        ("", "diskSpaceWarningLevelRatio", "98", "98"),
-        ("", "diskSpaceWarningLevelRatio", "99", "98"),
+        ("diskSpaceCleanForciblyRatio=85", "diskSpaceWarningLevelRatio", "98", "98"),
+        ("diskSpaceCleanForciblyRatio=85", "diskSpaceWarningLevelRatio", "99", "98"),
+        ("diskSpaceWarningLevelRatio=98", "diskSpaceCleanForciblyRatio", "85", "85"),
         ("", "diskSpaceCleanForciblyRatio", "100", "89"),
         ("diskSpaceWarningLevelRatio=98", "diskSpaceCleanForciblyRatio", "95", "95"),
         ("diskSpaceWarningLevelRatio=60", "diskSpaceCleanForciblyRatio", "80", "60"),
@@ -170,6 +171,18 @@ fn no_disk_limits_delete_earlier_than_those_of_rocketmq_5() {
             let allowed = earliest..=settings.store.disk_space_warning_level_ratio;
             assert!(allowed.contains(&settings.store.disk_space_clean_forcibly_ratio), "{rejection} {deletion}");
         }
+    }
+}
+
+#[test]
+fn an_unset_limit_of_forced_deletion_follows_the_limit_for_sends() {
+    let mut settings = broker("");
+    for (rejection, deletion, warning_count) in [("98", 93, 1), ("91", 86, 1), ("90", 85, 0), ("88", 85, 0)] {
+        settings.update(&Properties::from_pairs("the request", [("diskSpaceWarningLevelRatio", rejection)])).unwrap();
+        settings.settle().unwrap();
+
+        assert_eq!(settings.store.disk_space_clean_forcibly_ratio, deletion, "{rejection}");
+        assert_eq!(adjustment_warnings(&settings).len(), warning_count, "{rejection}");
     }
 }
 

@@ -3,9 +3,7 @@
 use std::path::Path;
 
 use raptormq_client::unstable::enforcement::Unenforced;
-use raptormq_config::{
-    BrokerRole, BrokerSettings, ControllerSettings, Family as _, FlushDiskType, Origin, StoreConfig,
-};
+use raptormq_config::{BrokerRole, BrokerSettings, ControllerSettings, Family as _, FlushDiskType};
 
 /// Directories that systemd empties at boot, or from which it deletes old files.
 const TEMPORARY_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
@@ -37,14 +35,6 @@ pub(super) fn warnings(settings: &BrokerSettings) -> Vec<String> {
         };
         warnings.push(unenforced.to_string());
     }
-    if raises_only_send_limit(settings) {
-        warnings.push(format!(
-            "diskSpaceWarningLevelRatio is raised, but diskSpaceCleanForciblyRatio is not: above {} % of disk usage, \
-             this broker accepts messages and deletes its oldest files, even if they are not consumed; set that key \
-             too, or cleanFileForciblyEnable=false",
-            store.disk_space_clean_forcibly_ratio
-        ));
-    }
     if !store.timer_wheel_enable {
         warnings.push(
             "timerWheelEnable=false: timer messages are rejected, and gRPC consumers and other groups that pop receive \
@@ -56,14 +46,6 @@ pub(super) fn warnings(settings: &BrokerSettings) -> Vec<String> {
     let paths = [("storePathRootDir", store.store_path_root_dir.as_str())].into_iter().chain(commit_logs);
     warnings.extend(paths.filter_map(|(key, path)| temporary_data(key, Path::new(path))));
     warnings
-}
-
-/// Whether the limit that rejects sends is raised, while forced deletion begins at its default.
-fn raises_only_send_limit(settings: &BrokerSettings) -> bool {
-    let store = &settings.store;
-    store.clean_file_forcibly_enable
-        && store.disk_space_warning_level_ratio > StoreConfig::default().disk_space_warning_level_ratio
-        && settings.value_origin("diskSpaceCleanForciblyRatio") == Origin::Default
 }
 
 /// Says that sends fail without a slave, if that follows from `brokerRole` alone. RocketMQ 5 then waits for no slave, so

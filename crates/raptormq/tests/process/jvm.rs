@@ -51,14 +51,14 @@ fn options_in_the_scripts_apply_or_are_reported() {
     write(home, "mq/conf/logback_broker.xml", "<configuration/>");
 
     let broker = run_script(home, "mqbroker", &["-p"]);
-    assert_contains(&broker.stdout, &["useTLS=true", "WarningLevelRatio=98", "CleanForciblyRatio=85"]);
+    assert_contains(&broker.stdout, &["useTLS=true", "WarningLevelRatio=98", "CleanForciblyRatio=93"]);
     assert_contains(
         &broker.stderr,
         &[
             "runbroker.sh line 2: -Drocketmq.zone is ignored",
             "diskSpaceWarningLevelRatio=99 is read as 98",
             "CleanForciblyRatio is ignored, because it would delete",
-            "is raised, but diskSpaceCleanForciblyRatio is not",
+            "the default diskSpaceCleanForciblyRatio=85 is read as 93",
             "logback_broker.xml has no effect",
         ],
     );
