@@ -5,9 +5,8 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use raptormq_config::{
-    BrokerConfig, BrokerRole, BrokerSettings, FlushDiskType, Origin, SerializeType, StoreConfig, host_port,
-};
+use raptormq_config::unstable::in_memory_ratio;
+use raptormq_config::{BrokerConfig, BrokerSettings, FlushDiskType, Origin, SerializeType, StoreConfig, host_port};
 use raptormq_metrics::Options;
 use raptormq_protocol::frame::Serialization;
 use raptormq_remoting::{Listen, ServerOptions};
@@ -24,10 +23,6 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// How far below the broker's port its VIP port is.
 const VIP_PORT_BELOW: u16 = 2;
-
-/// A slave assumes this many percentage points less of the machine's memory than a master. Java:
-/// `BrokerStartup.buildBrokerController`.
-const SLAVE_RATIO_LESS: u32 = 10;
 
 /// Parses a bind address.
 pub(crate) fn parse_address(key: &'static str, text: &str) -> Result<IpAddr, StartError> {
@@ -131,11 +126,7 @@ pub(crate) fn store_options(settings: &BrokerSettings) -> Result<StoreOptions, O
             config.max_transfer_count_on_message_in_memory,
         ),
         on_disk: limits(config.max_transfer_bytes_on_message_in_disk, config.max_transfer_count_on_message_in_disk),
-        // A slave assumes that less of the log is cached for its readers. Java: `BrokerStartup`.
-        in_memory_bytes: in_memory_bytes(match config.broker_role {
-            BrokerRole::Slave => config.access_message_in_memory_max_ratio.saturating_sub(SLAVE_RATIO_LESS).into(),
-            BrokerRole::AsyncMaster | BrokerRole::SyncMaster => config.access_message_in_memory_max_ratio.into(),
-        }),
+        in_memory_bytes: in_memory_bytes(in_memory_ratio(config).into()),
         query_count_max: config.max_msgs_num_batch as usize,
         delay_levels_ms: parse_delay_levels(&config.message_delay_level)?,
         clean: clean_options(settings)?,

@@ -6,12 +6,19 @@ pub use crate::limits::Limit;
 use crate::limits::dependent::FORCED_DELETION;
 pub use crate::limits::dependent::{DLEDGER_HEARTBEAT_MS, DLEDGER_HOUSEKEEPING_MS};
 use crate::{
-    BrokerSettings, ControllerConfig, ControllerSettings, Entry, Environment, Key, NamesrvConfig, NamesrvSettings,
-    Properties, unset,
+    BrokerRole, BrokerSettings, ControllerConfig, ControllerSettings, Entry, Environment, Key, NamesrvConfig,
+    NamesrvSettings, Properties, StoreConfig, unset,
 };
 
 /// Follows the name of a key that is accepted only for compatibility.
 pub const NO_EFFECT: &str = "is stored, but has no effect in RaptorMQ";
+
+/// A slave assumes this many percentage points less of the machine's memory than a master. Java:
+/// `BrokerStartup.buildBrokerController`.
+const SLAVE_RATIO_LESS: u32 = 10;
+
+/// The longest time for which a proxy in local mode caches topics and groups. Querying its own broker costs almost nothing.
+pub const LOCAL_REFRESH_SECONDS_MAX: u64 = 1;
 
 /// Settings that are saved in `configStorePath`. As in RocketMQ, a start reads that file only if `-c` names it.
 pub trait ConfigStore {
@@ -76,7 +83,25 @@ pub fn adjustment_warnings(settings: &BrokerSettings) -> Vec<String> {
             warnings.push(format!("the default {adjustment}"));
         }
     }
+
+    // The settings keep the written value of this key, because the broker's role can change.
+    let key = "accessMessageInMemoryMaxRatio";
+    let written = settings.store.access_message_in_memory_max_ratio;
+    let effective = in_memory_ratio(&settings.store);
+    if effective != written
+        && let Some(origin) = settings.origin(key)
+    {
+        warnings.push(format!("{origin}: {key}={written} is read as {effective} at a slave, as in RocketMQ"));
+    }
     warnings
+}
+
+/// The percentage of the machine's memory that is assumed to cache the newest messages.
+pub fn in_memory_ratio(store: &StoreConfig) -> u32 {
+    match store.broker_role {
+        BrokerRole::Slave => store.access_message_in_memory_max_ratio.saturating_sub(SLAVE_RATIO_LESS),
+        BrokerRole::AsyncMaster | BrokerRole::SyncMaster => store.access_message_in_memory_max_ratio,
+    }
 }
 
 /// A notice for each value that was replaced as a result of `changes`.

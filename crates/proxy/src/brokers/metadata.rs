@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use raptormq_config::unstable::LOCAL_REFRESH_SECONDS_MAX;
 use raptormq_protocol::attributes::{LiteGroup, MESSAGE_TYPE, dedup_window_seconds, is_compacted};
 use raptormq_protocol::body::{
     PERM_READ, PERM_WRITE, SubscriptionGroupConfig, TopicConfig, TopicConfigAndQueueMapping, TopicList,
@@ -23,7 +24,7 @@ use raptormq_remoting::{Request, Response};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::cache::{Cache, CacheLimits, SHORT_REFRESH};
+use super::cache::{Cache, CacheLimits};
 use super::masters::master_of;
 use super::{Attributed, BrokerError, Brokers, BrokersOptions, LocalBroker, Route, TIMEOUT, success};
 
@@ -71,9 +72,9 @@ pub(super) struct Metadata {
 
 impl Metadata {
     pub(super) fn new(options: &BrokersOptions) -> Metadata {
-        // Querying the in-process broker costs almost nothing.
+        let local_refresh = Duration::from_secs(LOCAL_REFRESH_SECONDS_MAX);
         let broker_limits = |limits: CacheLimits| match options.local {
-            Some(_) => CacheLimits { refresh: limits.refresh.min(SHORT_REFRESH), ..limits },
+            Some(_) => CacheLimits { refresh: limits.refresh.min(local_refresh), ..limits },
             None => limits,
         };
         Metadata {

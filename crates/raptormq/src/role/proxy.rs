@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 use raptormq_broker::{RunningBroker, unstable};
-use raptormq_config::unstable::mark_overridden;
+use raptormq_config::unstable::{LOCAL_REFRESH_SECONDS_MAX, mark_overridden};
 use raptormq_config::{
     BrokerSettings, ConfigError, Environment, Properties, ProxyMode, ProxySettings, TlsClientAuth, Value as _,
 };
@@ -203,6 +203,16 @@ pub(super) fn load_local(
     if broker_settings.address_server().is_some() {
         proxy.namesrv_domain = broker.rmq_address_server_domain;
         proxy.namesrv_domain_subgroup = broker.rmq_address_server_sub_group;
+    }
+
+    for (key, seconds) in [
+        ("topicConfigCacheRefreshSeconds", &mut proxy.topic_config_cache_refresh_seconds),
+        ("subscriptionGroupConfigCacheRefreshSeconds", &mut proxy.subscription_group_config_cache_refresh_seconds),
+    ] {
+        if file.get(key).is_some() && *seconds > LOCAL_REFRESH_SECONDS_MAX {
+            warnings.push(format!("{key}={seconds} is read as {LOCAL_REFRESH_SECONDS_MAX}, the maximum in local mode"));
+            *seconds = LOCAL_REFRESH_SECONDS_MAX;
+        }
     }
     Ok(warnings)
 }

@@ -66,6 +66,9 @@ fn what_has_no_effect_is_named() {
     send_order(home.path(), &namesrv);
     let first = run(home.path(), &namesrv, "recv Orders -g billing --from first -c 1");
     assert!(first.status == Some(0) && !first.stderr.contains("--from"), "{first:?}");
+    let slave = "brokerRole=SLAVE\nbrokerId=1\naccessMessageInMemoryMaxRatio=25";
+    std::fs::write(home.path().join("slave.conf"), slave).unwrap();
+    std::fs::write(home.path().join("proxy.json"), r#"{"topicConfigCacheRefreshSeconds": 60}"#).unwrap();
 
     for (line, status, text) in [
         ("recv Orders -g billing --from first --no-commit --no-follow", 0, "--from is ignored"),
@@ -76,6 +79,8 @@ fn what_has_no_effect_is_named() {
         ("retire broker-a --cancel --allow-data-loss", 0, "--allow-data-loss is ignored because of --cancel"),
         ("broker -p autoCreateTopicEnable=true", 0, "'autoCreateTopicEnable=...' after -p is ignored"),
         ("proxy -p -c broker.conf", 0, "ignored in cluster mode"),
+        ("broker -p -c slave.conf", 0, "accessMessageInMemoryMaxRatio=25 is read as 15 at a slave"),
+        ("proxy -p -pm local -pc proxy.json", 0, "topicConfigCacheRefreshSeconds=60 is read as 1,"),
     ] {
         let ended = run(home.path(), &namesrv, line);
         assert!(ended.status == Some(status) && ended.stderr.contains(text), "{line}: {ended:?}");
