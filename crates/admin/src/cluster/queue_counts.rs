@@ -4,19 +4,20 @@
 use raptormq_client::unstable::plan::Layout;
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_protocol::attributes::{CLEANUP_POLICY, MESSAGE_TYPE, is_compacted};
-use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use raptormq_protocol::route::{COMPACTED_TOPICS, QueueData, TopicRouteData};
 
 use super::targets::MASTER_ID;
 use crate::failure::{Failure, Result};
 use crate::session::Session;
 
-/// Which queue counts the operator has given.
+/// Which options of `updateTopic` the operator has given.
 #[derive(Clone, Copy)]
-pub(crate) struct GivenCounts {
+pub(crate) struct GivenOptions {
     pub(crate) read: bool,
     pub(crate) write: bool,
-    /// Whether they are for a named broker, and not for a whole cluster.
+    pub(crate) perm: bool,
+    /// Whether the update is for a named broker, and not for a whole cluster.
     pub(crate) broker: bool,
 }
 
@@ -48,6 +49,7 @@ impl ExistingTopic {
         session: &Session<'_>,
         address: &str,
         name: &str,
+        given: GivenOptions,
     ) -> Result<Option<TopicConfig>> {
         let error = match session.admin.topic_config(address, name).await {
             Ok(current) => return Ok(Some(current)),
@@ -62,7 +64,24 @@ impl ExistingTopic {
             )));
         };
 
-        let largest = queues_at(route, address).into_iter().max_by_key(|queues| queues.read_queue_nums);
+        // A drain or `brokerPermission` restricts the route too, and must not become the topic's own permission. The
+        // first broker of a cluster is checked for all, so that the command fails before it changes anything.
+        let own = queues_at(route, address);
+        let affected = if given.broker { own.clone() } else { Vec::from_iter(&route.queue_datas) };
+        let read_write = PERM_READ | PERM_WRITE;
+        if !given.perm
+            && let Some(restricted) = affected.iter().find(|queues| queues.perm & read_write != read_write)
+        {
+            return Err(Failure::argument(format!(
+                "cannot read the settings of topic {name} on {address}: {}; its route has the permission {} at {}, which \
+                 may come from a drain. Give the topic's permission with -p",
+                error.text(),
+                restricted.perm,
+                restricted.broker_name
+            )));
+        }
+
+        let largest = own.into_iter().max_by_key(|queues| queues.read_queue_nums);
         Ok(largest.map(|queues| TopicConfig {
             topic_name: name.to_owned(),
             read_queue_nums: queues.read_queue_nums,
@@ -86,7 +105,7 @@ impl ExistingTopic {
         session: &Session<'_>,
         address: &str,
         wanted: &TopicConfig,
-        given: GivenCounts,
+        given: GivenOptions,
     ) -> Result<Option<TopicConfig>> {
         let (name, mut topic) = (&wanted.topic_name, wanted.clone());
         if given.read && given.write && !self.layout.is_compacted {

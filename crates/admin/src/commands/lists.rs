@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::cluster::queue_counts::{ExistingTopic, GivenCounts, sets_policy};
+use crate::cluster::queue_counts::{ExistingTopic, GivenOptions, sets_policy};
 use crate::cluster::{plans, settings, targets};
 use crate::command::{Arguments, Command, Kind, Opt, Run};
 use crate::commons_cli;
@@ -52,9 +52,10 @@ async fn topics(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     }
     let (addresses, wanted, mut existing) = (targets_of(session, arguments).await?, topics, Vec::new());
     for (topic, written) in wanted.iter().zip(&written) {
-        let given = GivenCounts {
+        let given = GivenOptions {
             read: written.contains_key("readQueueNums"),
             write: written.contains_key("writeQueueNums"),
+            perm: written.contains_key("perm"),
             broker: arguments.has("b"),
         };
         // A complete entry needs no query, which matters for a list of thousands.

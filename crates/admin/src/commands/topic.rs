@@ -13,7 +13,7 @@ use raptormq_protocol::route::{ClusterInfo, TopicRouteData, parse_queue_counts, 
 use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
 
 use crate::cluster::plans;
-use crate::cluster::queue_counts::{ExistingTopic, GivenCounts, sets_type};
+use crate::cluster::queue_counts::{ExistingTopic, GivenOptions, sets_type};
 use crate::cluster::settings;
 use crate::cluster::static_topics;
 use crate::cluster::targets::{self, MASTER_ID};
@@ -211,13 +211,13 @@ async fn request_for(
     address: &str,
     wanted: &TopicConfig,
 ) -> Result<Option<TopicConfig>> {
-    let given = GivenCounts { read: arguments.has("r"), write: arguments.has("w"), broker: arguments.has("b") };
+    let given = given_options(arguments);
     if wanted.attributes.is_empty() {
         return existing.update_for(session, address, wanted, given).await;
     }
 
     let name = &wanted.topic_name;
-    if let Some(current) = existing.settings_at(session, address, name).await? {
+    if let Some(current) = existing.settings_at(session, address, name, given).await? {
         return Ok(Some(with_given_settings(current, arguments, wanted)));
     }
 
@@ -234,6 +234,15 @@ async fn request_for(
     }
     session.report(&format!("{address} does not have topic {name} and was skipped; give -r and -w to add it there"));
     Ok(None)
+}
+
+fn given_options(arguments: &Arguments) -> GivenOptions {
+    GivenOptions {
+        read: arguments.has("r"),
+        write: arguments.has("w"),
+        perm: arguments.has("p"),
+        broker: arguments.has("b"),
+    }
 }
 
 /// Replaces only those of a topic's current settings that the command line gives.
@@ -290,7 +299,7 @@ async fn update_static(
         };
         let mut request = TopicConfig { read_queue_nums, write_queue_nums, ..topic.clone() };
         if !topic.attributes.is_empty()
-            && let Some(current) = existing.settings_at(session, &address, name).await?
+            && let Some(current) = existing.settings_at(session, &address, name, given_options(arguments)).await?
         {
             request = with_given_settings(current, arguments, &topic);
         }
