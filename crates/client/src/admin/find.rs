@@ -10,6 +10,7 @@ use raptormq_protocol::unstable::inner_batch;
 use super::{Admin, IndexType, any_member};
 use crate::error::{Error, Result};
 use crate::join::join_all;
+use crate::unstable::coverage::{Cause, Coverage};
 
 /// A query for messages by key.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +30,8 @@ pub struct KeyQuery<'a> {
 pub struct KeyQueryResult {
     /// The messages from the brokers that responded.
     pub messages: Vec<MessageExt>,
-    /// The errors of the other brokers, and of those that could not search all of their tiered storage.
+    /// The errors of the other brokers, including stopped brokers that a name server remembers, and of those that
+    /// could not search all of their tiered storage.
     pub failures: Vec<Error>,
 }
 
@@ -96,16 +98,37 @@ impl Admin {
         query: &KeyQuery<'_>,
         unique: bool,
     ) -> Result<KeyQueryResult> {
-        self.query_index(cluster, query, IndexType::of_key(unique), None).await
+        self.query_all_brokers(cluster, query, IndexType::of_key(unique)).await
     }
 
     /// Like [`Admin::query_messages`], for the messages whose tag is the query's key. It finds only messages that were
     /// stored while their broker indexed tags: RaptorMQ does with `indexTagsEnable=true`, and RocketMQ since 5.4.
     pub async fn query_messages_by_tag(&self, cluster: Option<&str>, query: &KeyQuery<'_>) -> Result<KeyQueryResult> {
-        self.query_index(cluster, query, IndexType::Tag, None).await
+        self.query_all_brokers(cluster, query, IndexType::Tag).await
     }
 
-    /// Queries any index. RocketMQ's RocksDB index continues after the entry `last_key`.
+    /// Queries the brokers of the topic's route, and reports the topic's other brokers as failures.
+    async fn query_all_brokers(
+        &self,
+        cluster: Option<&str>,
+        query: &KeyQuery<'_>,
+        index: IndexType,
+    ) -> Result<KeyQueryResult> {
+        let brokers = self.topic_route(query.topic).await?.broker_datas;
+        let routed = brokers.iter().map(|broker| broker.broker_name.clone()).collect();
+        let mut found = self.query_brokers(brokers, cluster, query, index, None).await?;
+
+        for gap in self.gaps(Coverage::of_topic(query.topic, routed)).await {
+            let is_selected = cluster.is_none_or(|cluster| cluster == gap.cluster);
+            // A slave may lack its master's last messages, so it cannot show that a message does not exist.
+            if is_selected && (gap.cause != Cause::NoMaster || found.messages.is_empty()) {
+                found.failures.push(gap.into_failure().error);
+            }
+        }
+        Ok(found)
+    }
+
+    /// Queries any index, at the registered brokers only. RocketMQ's RocksDB index continues after the entry `last_key`.
     #[doc(hidden)]
     pub async fn query_index(
         &self,
@@ -114,7 +137,18 @@ impl Admin {
         index: IndexType,
         last_key: Option<&str>,
     ) -> Result<KeyQueryResult> {
-        let mut brokers = self.topic_route(query.topic).await?.broker_datas;
+        let brokers = self.topic_route(query.topic).await?.broker_datas;
+        self.query_brokers(brokers, cluster, query, index, last_key).await
+    }
+
+    async fn query_brokers(
+        &self,
+        mut brokers: Vec<BrokerData>,
+        cluster: Option<&str>,
+        query: &KeyQuery<'_>,
+        index: IndexType,
+        last_key: Option<&str>,
+    ) -> Result<KeyQueryResult> {
         brokers.retain(|broker| cluster.is_none_or(|cluster| cluster == broker.cluster));
         if let (Some(cluster), true) = (cluster, brokers.is_empty()) {
             return Err(Error::invalid(format!("topic {} does not exist in cluster {cluster}", query.topic)));

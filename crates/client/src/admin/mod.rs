@@ -150,6 +150,20 @@ impl Admin {
         }
     }
 
+    /// The groups that an operation has missed. In fail-fast mode, the roster is read only once for equal operations.
+    async fn gaps(&self, coverage: Coverage) -> Vec<Gap> {
+        let Some(known_gaps) = &self.known_gaps else { return coverage.gaps(self.client()).await };
+
+        // The key includes the brokers that were found, so a group that stops or returns causes a new query.
+        let known = known_gaps.lock().get(&coverage).cloned();
+        if let Some(gaps) = known {
+            return gaps;
+        }
+        let gaps = coverage.clone().gaps(self.client()).await;
+        known_gaps.lock().insert(coverage, gaps.clone());
+        gaps
+    }
+
     fn lag_request(&self, request: Request) -> Request {
         if self.is_lag_only { request.field("lagOnly", "true") } else { request }
     }

@@ -16,6 +16,7 @@ use super::{Admin, any_member};
 use crate::error::{Error, ErrorKind, Result};
 use crate::join::join_all;
 use crate::names;
+use crate::unstable::coverage::Coverage;
 
 /// The number of concurrent offset lookups.
 const QUEUES_AT_ONCE: usize = 32;
@@ -36,6 +37,8 @@ pub struct QueueReset {
 impl Admin {
     /// A group's progress in all its topics. The brokers of its retry topic must respond, and other brokers in their
     /// clusters are included if they do. If the group has no retry topic, all brokers must respond.
+    ///
+    /// The result lacks the queues of a stopped broker. If a name server remembers that broker, a warning is logged.
     #[doc(alias = "examineConsumeStats")]
     pub async fn group_progress(&self, group: &str) -> Result<ConsumeStats> {
         let all: Vec<_> = self.cluster_info().await?.broker_addr_table.into_values().collect();
@@ -50,13 +53,37 @@ impl Admin {
                 targets.extend(any_member(broker).map(|address| (address, is_needed)));
             }
         }
-        self.sum(group, None, &targets).await
+        let progress = self.sum(group, None, &targets).await?;
+
+        let coverage = Coverage {
+            needs_all_brokers: true,
+            clusters: own.iter().map(|broker| broker.cluster.clone()).collect(),
+            listed: Some(all.iter().map(|broker| broker.broker_name.clone()).collect()),
+            ..Coverage::default()
+        };
+        self.warn_of_gaps(coverage, group).await;
+        Ok(progress)
     }
 
-    /// A group's progress in one topic, on the brokers of its route.
+    /// A group's progress in one topic, on the brokers of its route. Like [`Admin::group_progress`], it warns of a
+    /// stopped broker.
     pub async fn topic_progress(&self, group: &str, topic: &str, route: &TopicRouteData) -> Result<ConsumeStats> {
         let targets: Vec<_> = route.broker_datas.iter().filter_map(any_member).map(|address| (address, true)).collect();
-        self.sum(group, Some(topic), &targets).await
+        let progress = self.sum(group, Some(topic), &targets).await?;
+
+        let routed = route.broker_datas.iter().map(|broker| broker.broker_name.clone()).collect();
+        self.warn_of_gaps(Coverage::of_topic(topic, routed), group).await;
+        Ok(progress)
+    }
+
+    async fn warn_of_gaps(&self, coverage: Coverage, group: &str) {
+        // A tool that records its lookups reports all gaps itself, once.
+        if self.coverage.is_some() {
+            return;
+        }
+        for gap in self.gaps(coverage).await {
+            tracing::warn!("{gap}, so the progress of group {group} may be incomplete");
+        }
     }
 
     /// Merges the statistics of `targets`: pairs of an address and whether it is required to respond.

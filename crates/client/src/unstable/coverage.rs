@@ -31,6 +31,8 @@ pub struct Coverage {
 pub struct Gap {
     /// The broker name.
     pub broker: String,
+    /// The group's cluster.
+    pub cluster: String,
     /// The address of the member that registered last.
     pub address: String,
     /// Why the group was missed.
@@ -173,7 +175,7 @@ impl Gap {
         };
         let latest = group.members.iter().max_by_key(|member| member.registered_ms);
         let address = latest.map(|member| member.address.clone()).unwrap_or_default();
-        Gap { broker, address, cause, description }
+        Gap { broker, cluster: group.cluster.clone(), address, cause, description }
     }
 
     pub(crate) fn into_failure(self) -> BrokerFailure {

@@ -16,7 +16,7 @@ pub(crate) mod traces;
 pub(crate) mod view;
 
 use raptormq_client::state::Location;
-use raptormq_client::{KeyQuery, KeyQueryResult, MessageExt, MessageQueue};
+use raptormq_client::{IndexType, KeyQuery, KeyQueryResult, MessageExt, MessageQueue};
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::unstable::inner_batch;
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,9 @@ pub(crate) async fn by_key(
     unique: bool,
 ) -> Result<KeyQueryResult> {
     let query = KeyQuery { topic, key, max: INDEX_HITS_MAX as i32, span };
-    let mut found = cluster.fail_fast_admin().query_messages(None, &query, unique).await?;
+    let index = if unique { IndexType::UniqueKey } else { IndexType::Key };
+    // The callers take the stopped brokers from the console's survey.
+    let mut found = cluster.fail_fast_admin().query_index(None, &query, index, None).await?;
     // The index stores only hashes of topic and key, and returns a message once for each occurrence of the key.
     found.messages.retain(|message| message.topic == topic);
     found

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use jiff::{Span, Timestamp, Zoned, civil};
-use raptormq_client::unstable::coverage::Coverage;
+use raptormq_client::unstable::coverage::{self, Coverage};
 use raptormq_client::unstable::roster::{self, Topics};
 use raptormq_client::{Client, ConsumeFrom, MessageView, Retry};
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, group_of_retry_topic};
@@ -179,7 +179,8 @@ async fn warn_of_start_position(client: &Client, options: &Options) {
 
 /// Whether the group is known to have passed a message of the topic.
 async fn has_progress(client: &Client, group: &str, topic: &str) -> bool {
-    let admin = client.admin();
+    // A recording client does not warn of stopped brokers, which `recv` names itself.
+    let admin = coverage::recording(&client.admin());
     let Ok(route) = admin.topic_route(topic).await else { return false };
     let Ok(progress) = admin.topic_progress(group, topic, &route).await else { return false };
     progress.offset_table.values().any(|queue| queue.consumer_offset > 0)

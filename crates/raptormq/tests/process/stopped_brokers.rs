@@ -3,7 +3,7 @@
 use std::io::Read as _;
 use std::net::TcpListener;
 
-use raptormq_client::Client;
+use raptormq_client::{Client, KeyQuery};
 use raptormq_console::{Options, RunningConsole};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::unstable::roster::TOPIC_FIELD;
@@ -147,6 +147,30 @@ async fn a_reader_of_new_messages_skips_the_old_ones_of_a_broker_that_returns() 
     Peer::new(groups.far.broker_addr()).send("Far", 0, "new").await;
     let message = tokio::time::timeout(TIMEOUT, reader.next()).await.unwrap().unwrap();
     assert_eq!(message.queue_offset(), 1);
+}
+
+#[tokio::test]
+async fn the_rust_client_names_a_stopped_group_in_searches_and_progress() {
+    let mut groups = Groups::start().await;
+    groups.stop_far().await;
+    let admin = Client::connect(groups.name_servers.as_str()).await.unwrap().admin();
+
+    for (topic, failure_count) in [("Both", 1), ("Near", 0)] {
+        let query = KeyQuery { topic, key: "order-42", max: 32, span: (0, i64::MAX) };
+        let failures = admin.query_messages(None, &query, false).await.unwrap().failures;
+        assert_eq!(failures.len(), failure_count, "{failures:?}");
+        assert!(failures.iter().all(|error| error.text().contains("broker-b has been down")), "{failures:?}");
+    }
+
+    let log_path = groups.near.directory().join("client.log");
+    let subscriber = tracing_subscriber::fmt().with_writer(std::fs::File::create(&log_path).unwrap()).finish();
+    let _logging = tracing::subscriber::set_default(subscriber);
+    admin.group_progress("G").await.unwrap();
+    for topic in ["Both", "Near"] {
+        admin.topic_progress("G", topic, &admin.topic_route(topic).await.unwrap()).await.unwrap();
+    }
+    let log = std::fs::read_to_string(log_path).unwrap();
+    assert_eq!(log.matches("so the progress of group G may be incomplete").count(), 2, "{log}");
 }
 
 #[tokio::test]

@@ -178,17 +178,7 @@ impl Admin {
     /// The groups that a search at `servers` misses. An empty list of topics means all topics.
     async fn unsearched(&self, servers: &[Server], topics: &[String]) -> Vec<Gap> {
         let searched: BTreeSet<String> = servers.iter().map(|server| server.name.clone()).collect_tree();
-        let coverage = Coverage::of_search(topics, searched);
-        let Some(known_gaps) = &self.known_gaps else { return coverage.gaps(self.client()).await };
-
-        // The key includes the searched brokers, so a group that stops or returns causes a new query.
-        let known = known_gaps.lock().get(&coverage).cloned();
-        if let Some(gaps) = known {
-            return gaps;
-        }
-        let gaps = coverage.clone().gaps(self.client()).await;
-        known_gaps.lock().insert(coverage, gaps.clone());
-        gaps
+        self.gaps(Coverage::of_search(topics, searched)).await
     }
 
     /// Also returns the brokers that have searched only their index.
