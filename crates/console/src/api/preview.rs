@@ -31,8 +31,9 @@ impl ChangePreview {
         ChangePreview { target, exists: true, settings, ignored, losses, rejection }
     }
 
-    pub(super) fn of_steps(steps: Steps) -> Rows<ChangePreview> {
-        let mut all = Rows { rows: Vec::new(), errors: Errors::default() };
+    /// `missed` has the stopped brokers that the change would not reach.
+    pub(super) fn of_steps(steps: Steps, missed: Errors) -> Rows<ChangePreview> {
+        let mut all = Rows { rows: Vec::new(), errors: missed };
         for (server, step) in steps.0 {
             match step {
                 Ok(Step { exists, plan, .. }) => {

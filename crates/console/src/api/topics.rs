@@ -270,7 +270,9 @@ pub(super) struct SaveTopicRequest {
 }
 
 pub(super) async fn preview(call: &Call, request: SaveTopicRequest) -> Result<Json<Rows<ChangePreview>>> {
-    Ok(Json(ChangePreview::of_steps(steps(call, request).await?)))
+    let targets = super::targets(request.clusters.clone(), request.brokers.clone())?;
+    let steps = steps(call, request).await?;
+    Ok(Json(ChangePreview::of_steps(steps, call.cluster.missed_by(&targets).await)))
 }
 
 pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outcomes> {

@@ -26,7 +26,7 @@ pub(crate) mod sampler;
 pub(crate) mod sizes;
 pub(crate) mod snapshot;
 pub(crate) mod static_topics;
-mod stopped;
+pub(crate) mod stopped;
 mod survey;
 mod tables;
 pub(crate) mod tier;

@@ -111,11 +111,21 @@ pub(super) fn unregistered(message: String) -> Failure {
 /// Adds to the detail of a successful change that it has not reached a broker.
 fn note_missed(outcome: &mut Result<String, Failure>, broker: &str) {
     let Ok(detail) = outcome else { return };
-    let note = format!("{broker} is not registered and was not changed; repeat the change when it is back");
     if !detail.is_empty() {
         detail.push_str("; ");
     }
-    detail.push_str(&note);
+    detail.push_str(&missed_text(broker));
+}
+
+/// Logs the brokers that a change of the topic or group `name` has not reached.
+pub(crate) fn log_missed(missed: &Errors, name: &str) {
+    for broker in missed.brokers() {
+        tracing::warn!(name, "{}", missed_text(&broker));
+    }
+}
+
+fn missed_text(broker: &str) -> String {
+    format!("{broker} is not registered and was not changed; repeat the change when it is back")
 }
 
 impl Snapshot {
@@ -176,20 +186,34 @@ impl Cluster {
 
     /// Names the groups that a change at whole clusters has missed in its outcomes.
     pub(crate) async fn note_missed(&self, mut outcomes: Outcomes, targets: &Targets) -> Outcomes {
-        let needs_all_brokers = targets.brokers.is_empty() || !targets.clusters.is_empty();
-        let coverage = Coverage { needs_all_brokers, clusters: targets.clusters.clone(), ..Coverage::default() };
-        let gaps = coverage.gaps(self.admin.client()).await;
-        for gap in gaps.iter().filter(|gap| gap.cause != Cause::NoMaster) {
+        for broker in self.missed_by(targets).await.brokers() {
             for (_, outcome) in &mut outcomes.0 {
-                note_missed(outcome, &gap.broker);
+                note_missed(outcome, &broker);
             }
         }
         outcomes
     }
 
+    /// Like [`Cluster::note_missed`], for the API of RocketMQ's dashboard, whose responses have no place for a note.
+    pub(crate) async fn log_missed(&self, targets: &Targets, name: &str) {
+        log_missed(&self.missed_by(targets).await, name);
+    }
+
+    /// The groups that a change at whole clusters misses. A change at named brokers fails for an unregistered one.
+    pub(crate) async fn missed_by(&self, targets: &Targets) -> Errors {
+        if targets.clusters.is_empty() && !targets.brokers.is_empty() {
+            return Errors::default();
+        }
+        self.unregistered_in(targets.clusters.clone()).await
+    }
+
     /// The groups of one cluster, or of all, that are not registered. This needs no survey.
     pub(crate) async fn unregistered_groups(&self, cluster: Option<&str>) -> Errors {
-        let clusters = cluster.into_iter().map(str::to_owned).collect();
+        self.unregistered_in(cluster.into_iter().map(str::to_owned).collect()).await
+    }
+
+    /// An empty list means all clusters.
+    async fn unregistered_in(&self, clusters: Vec<String>) -> Errors {
         let coverage = Coverage { needs_all_brokers: true, clusters, ..Coverage::default() };
         let mut errors = Errors::default();
         for gap in coverage.gaps(self.admin.client()).await {

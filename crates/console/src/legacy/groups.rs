@@ -15,8 +15,8 @@ use crate::api::{self, BATCH_MAX};
 use crate::cluster::Server;
 use crate::cluster::groups::{self, Inspection};
 use crate::cluster::partial::stand_in;
-use crate::cluster::plans;
 use crate::cluster::snapshot::Group;
+use crate::cluster::{plans, stopped};
 use crate::failure::{Code, Errors, Result};
 use crate::http::call::{self, Call};
 use crate::http::reply::Reply;
@@ -230,6 +230,8 @@ async fn reset_one(call: &Call, to: &ResetOffsetRequestHeader<'_>) -> Result<Vec
     let plans =
         cluster.query_each(&servers, &mut errors, |address| groups::reset_at(&cluster.slow_admin, address, to)).await;
     errors.check_empty()?;
+    stopped::log_missed(&cluster.snapshot().await.gaps_in(to.topic, &servers), to.group);
+
     // The dashboard fills in the new offset only.
     let rows = plans.iter().flat_map(|(_, plan)| plan).map(|row| {
         json!({
@@ -246,12 +248,21 @@ pub(super) async fn save(call: &Call) -> Result<()> {
     let config: SubscriptionGroupConfig = call::parse("subscriptionGroupConfig", &fields.into())?;
     call.permit(&config.group_name)?;
     check_broker_group(&config.group_name)?;
-    let steps =
-        plans::group(&call.cluster, &super::targets(call)?, &config.group_name, &|_| Ok(config.clone())).await?;
-    steps.apply(&call.cluster).await?.into_result()
+
+    let targets = super::targets(call)?;
+    let steps = plans::group(&call.cluster, &targets, &config.group_name, &|_| Ok(config.clone())).await?;
+    steps.apply(&call.cluster).await?.into_result()?;
+
+    call.cluster.log_missed(&targets, &config.group_name).await;
+    Ok(())
 }
 
 pub(super) async fn delete(call: &Call) -> Result<()> {
-    let servers = call.cluster.brokers(&super::targets(call)?).await?;
-    groups::delete(&call.cluster, &servers, call.resource("groupName")?).await
+    let targets = super::targets(call)?;
+    let servers = call.cluster.brokers(&targets).await?;
+    let name = call.resource("groupName")?;
+    groups::delete(&call.cluster, &servers, name).await?;
+
+    call.cluster.log_missed(&targets, name).await;
+    Ok(())
 }

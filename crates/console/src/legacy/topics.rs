@@ -106,12 +106,20 @@ pub(super) async fn save(call: &Call) -> Result<()> {
     let targets = super::targets(call)?;
     let saved =
         async { plans::topic(&call.cluster, &targets, &config).await?.apply(&call.cluster).await?.into_result() };
-    saved.await.map_err(|failure| client_exception(&message_with_code(&failure)))
+    saved.await.map_err(|failure| client_exception(&message_with_code(&failure)))?;
+
+    call.cluster.log_missed(&targets, name).await;
+    Ok(())
 }
 
 pub(super) async fn delete(call: &Call) -> Result<()> {
-    let servers = call.cluster.brokers(&Targets::of(call.arguments.optional_text("clusterName")?, None)).await?;
-    topics::delete(&call.cluster, &servers, call.resource("topic")?).await
+    let targets = Targets::of(call.arguments.optional_text("clusterName")?, None);
+    let servers = call.cluster.brokers(&targets).await?;
+    let name = call.resource("topic")?;
+    topics::delete(&call.cluster, &servers, name).await?;
+
+    call.cluster.log_missed(&targets, name).await;
+    Ok(())
 }
 
 /// As the dashboard does, this leaves the route as it is.

@@ -8,12 +8,12 @@ use raptormq_console::{Options, RunningConsole};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::unstable::roster::TOPIC_FIELD;
 use raptormq_remoting::Request;
-use raptormq_testkit::process::Exit;
+use raptormq_testkit::process::{Exit, Server};
 use raptormq_testkit::{Cluster, ClusterBuilder, Peer, TIMEOUT, free_broker_port, until, until_blocking};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::common::run;
+use crate::common::{raptormq, run};
 
 /// Commands that need `broker-b`, and that succeed without it.
 const COMMANDS: &[&str] = &[
@@ -274,9 +274,41 @@ async fn a_change_in_the_console_names_the_group_that_it_has_missed() {
         ("topic/delete", json!({ "topics": ["Both"] }), true),
         ("topic/delete", json!({ "topics": ["Near"] }), false),
     ] {
+        if ["topic/save", "group/save"].contains(&path) {
+            let preview = console.text(&format!("api/v1/{path}/preview"), Some(body.clone()));
+            assert_eq!(preview.contains("broker-b has been down"), is_missed, "{path}: {preview}");
+        }
+
         let result = console.text(&format!("api/v1/{path}"), Some(body));
         assert!(result.contains(r#""ok":true"#) && !result.contains(r#""ok":false"#), "{path}: {result}");
         assert_eq!(result.contains("broker-b"), is_missed, "{path}: {result}");
+    }
+}
+
+#[tokio::test]
+async fn a_change_with_the_dashboards_api_logs_the_group_that_it_has_missed() {
+    let mut groups = Groups::start().await;
+    groups.stop_far().await;
+    let mut command = raptormq(groups.near.directory());
+    command.args(["console", "--server.port=0", "-n", &groups.name_servers]);
+    let console = Server::start(command);
+    let url = console.boot_line.rsplit(' ').next().unwrap();
+
+    let topic = json!({ "topicName": "New", "readQueueNums": 1, "writeQueueNums": 1, "perm": 6, "clusterNameList": ["DefaultCluster"] });
+    let group = json!({ "subscriptionGroupConfig": { "groupName": "Other" }, "clusterNameList": ["DefaultCluster"] });
+    for (path, body, name) in [
+        ("topic/createOrUpdate.do", topic, "New"),
+        ("consumer/createOrUpdate.do", group, "Other"),
+        ("consumer/resetOffset.do", json!({ "topic": "Both", "resetTime": 0, "consumerGroupList": ["G"] }), "G"),
+        ("consumer/deleteSubGroup.do", json!({ "groupName": "Other", "clusterNameList": ["DefaultCluster"] }), "Other"),
+        ("topic/deleteTopic.do", json!({ "topic": "Both" }), "Both"),
+    ] {
+        let request = minreq::post(format!("{url}{path}")).with_header("content-type", "application/json");
+        let response = request.with_body(body.to_string()).with_timeout(TIMEOUT.as_secs()).send().unwrap();
+        assert!(response.as_str().unwrap().starts_with(r#"{"status":0,"#), "{path}: {response:?}");
+
+        let warning = console.line_with("broker-b is not registered and was not changed");
+        assert!(warning.contains(name), "{path}: {warning}");
     }
 }
 
