@@ -88,6 +88,11 @@ pub(super) async fn show(call: &Call, request: GroupRequest) -> Result<Json<Grou
     disagreements::list_repeated_id(&mut inspection.members, &found);
     group.update(&inspection);
     group.in_flight = group.lag.and(inspection.queues.values().map(|queue| queue.in_flight).sum());
+
+    // A broker lists only the subscriptions of the latest heartbeat. Those come last, so that they win for their topics.
+    let reported = inspection.reports.values().flat_map(|report| &report.subscription_set);
+    let subscriptions = clients::subscriptions(reported.chain(group.members.subscription_table.values()));
+
     let by_client = inspection.reports.into_iter().map(|(client_id, report)| ClientSubscriptions {
         client_id,
         subscriptions: clients::subscriptions(&report.subscription_set),
@@ -105,7 +110,7 @@ pub(super) async fn show(call: &Call, request: GroupRequest) -> Result<Json<Grou
         findings: found.iter().map(health::of_disagreement).collect(),
         queues: inspection.queues.into_values().collect(),
         clients: clients::consumers(&group).collect(),
-        subscriptions: clients::subscriptions(group.members.subscription_table.values()),
+        subscriptions,
         inconsistent,
         configs: configs.collect(),
         monitor: call.console.settings().monitors.get(name).copied(),

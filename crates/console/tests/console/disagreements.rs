@@ -1,10 +1,10 @@
 //! Groups whose members disagree, on the dashboard, on the group's page and in `doctor`.
 
-use raptormq_client::Client;
+use raptormq_client::{Client, Retry};
 use raptormq_console::observer::Observer;
 use raptormq_testkit::{Cluster, Peer, until};
 
-use crate::support::{TestConsole, column, findings_of};
+use crate::support::{TestConsole, column, findings_of, with_topic};
 
 #[tokio::test]
 async fn members_that_disagree_are_reported_without_lag() {
@@ -37,4 +37,23 @@ async fn members_that_disagree_are_reported_without_lag() {
 
     members[1].0.disconnect();
     caller.until("overview", |overview| findings_of(overview)[0].is_null()).await;
+}
+
+#[tokio::test]
+async fn the_page_of_a_group_lists_the_topics_of_all_members() {
+    let (cluster, _site, caller) = with_topic().await;
+    Peer::new(cluster.broker_addr()).create_topic("U", 1).await;
+    let mut consumers = Vec::new();
+    for topic in ["T", "U"] {
+        let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+        let consumer = client.consumer("g").subscribe(topic, "*").start(|_| async { Ok::<_, Retry>(()) });
+        consumers.push(consumer.await.unwrap());
+    }
+
+    let page = caller.until("group?group=g", |page| page["inconsistent"][1].is_object()).await;
+    assert_eq!(column(&page["subscriptions"], "topic"), ["%RETRY%g", "T", "U"]);
+
+    for consumer in consumers {
+        consumer.shutdown().await;
+    }
 }
