@@ -60,6 +60,20 @@ struct Share {
     count: i32,
     /// Since when the broker has accepted no messages.
     reserved_since: Option<Instant>,
+    /// Whether a slave acts as the broker's master. Otherwise a read-only broker is drained.
+    has_acting_master: bool,
+}
+
+impl Share {
+    fn new(count: i32, reserved_since: Option<Instant>) -> Share {
+        Share { count, reserved_since, has_acting_master: false }
+    }
+
+    /// Whether the keys still wait for a master to replace the slave that acts as one.
+    fn awaits_master(&self) -> bool {
+        let phase = self.reserved_since.map(|since| OutagePhase::without_master(since.elapsed()));
+        self.has_acting_master && phase == Some(OutagePhase::Waiting)
+    }
 }
 
 impl Route {
@@ -73,10 +87,7 @@ impl Route {
             };
             let name = Arc::<str>::from(broker.broker_name.as_str());
             if queues.perm & PERM_WRITE != 0 {
-                shares.insert(
-                    name.clone(),
-                    Share { count: queues.write_queue_nums.min(QUEUES_MAX), reserved_since: None },
-                );
+                shares.insert(name.clone(), Share::new(queues.write_queue_nums.min(QUEUES_MAX), None));
             }
             if queues.perm & PERM_READ != 0 && queues.read_queue_nums > 0 {
                 readable.push(name);
@@ -85,7 +96,7 @@ impl Route {
         for outage in &outages {
             // The outage may have begun before this proxy first used the topic.
             let since = Instant::now().checked_sub(outage.elapsed()).unwrap_or_else(Instant::now);
-            let share = Share { count: outage.queue_count, reserved_since: Some(since) };
+            let share = Share::new(outage.queue_count, Some(since));
             shares.entry(Arc::from(outage.broker_name.as_str())).or_insert(share);
         }
         for (name, share) in old.iter().flat_map(|old| &old.shares) {
@@ -93,15 +104,22 @@ impl Route {
             // Otherwise the topic was deleted from a running broker.
             let may_return = has_broker(&data, name) || masters.absence(name).is_some();
             if may_return && OutagePhase::read_only(since.elapsed()) != OutagePhase::Removed {
-                shares.entry(name.clone()).or_insert(Share { reserved_since: Some(since), ..*share });
+                // Name servers that report no outages list an acting slave as a read-only master. A drained broker
+                // keeps its address.
+                let has_acting_master = share.has_acting_master
+                    || share.reserved_since.is_none() && old.is_some_and(|old| has_new_master(&old.data, &data, name));
+                let reserved = Share { count: share.count, reserved_since: Some(since), has_acting_master };
+                shares.entry(name.clone()).or_insert(reserved);
             }
         }
         let pinned = pinned_counts(&data, masters);
         for (name, count) in &pinned {
-            shares.entry(Arc::from(*name)).or_insert(Share { count: *count, reserved_since: Some(Instant::now()) });
+            shares.entry(Arc::from(*name)).or_insert(Share::new(*count, Some(Instant::now())));
         }
-        let (mut slots, key_counts) = (slots_of(&shares, |_| false), key_counts(&data, old, masters));
-        let mut pinned_slots = slots_of(&shares, |name| pinned.contains_key(name) || is_awaited(&outages, name));
+        let (mut slots, key_counts) = (slots_of(&shares, |_, _| false), key_counts(&data, old, masters));
+        let mut pinned_slots = slots_of(&shares, |name, share| {
+            pinned.contains_key(name) || is_awaited(&outages, name) || share.awaits_master()
+        });
         if pinned_slots == slots {
             pinned_slots = Vec::new();
         }
@@ -164,10 +182,10 @@ fn queues_of(broker: &Arc<str>, count: i32) -> impl Iterator<Item = Queue> {
     (0..count.min(QUEUES_MAX)).map(|id| Queue { broker: broker.clone(), id })
 }
 
-fn slots_of(shares: &BTreeMap<Arc<str>, Share>, is_pinned: impl Fn(&str) -> bool) -> Vec<Option<Queue>> {
+fn slots_of(shares: &BTreeMap<Arc<str>, Share>, is_pinned: impl Fn(&str, &Share) -> bool) -> Vec<Option<Queue>> {
     let mut slots = Vec::new();
     for (name, share) in shares {
-        let is_used = share.reserved_since.is_none() || is_pinned(name);
+        let is_used = share.reserved_since.is_none() || is_pinned(name, share);
         slots.extend(queues_of(name, share.count).map(|queue| is_used.then_some(queue)));
     }
     slots
@@ -246,6 +264,13 @@ fn keep_last_masters(data: &mut TopicRouteData, old: Option<&Route>, masters: &M
     has_retained_master
 }
 
+/// Whether `new` lists a master of this broker at another address than `old`.
+fn has_new_master(old: &TopicRouteData, new: &TopicRouteData, name: &str) -> bool {
+    let [old_master, new_master] =
+        [old, new].map(|data| data.broker_datas.iter().find(|broker| broker.broker_name == name).and_then(master_of));
+    new_master.is_some() && new_master != old_master
+}
+
 fn has_broker(data: &TopicRouteData, name: &str) -> bool {
     data.broker_datas.iter().any(|broker| broker.broker_name == name)
 }
@@ -291,6 +316,27 @@ mod tests {
 
             assert_eq!(route.slots.iter().map(Option::is_some).collect::<Vec<_>>(), [false, false, true, true]);
             assert_eq!(route.pinned_slots.iter().flatten().count(), pinned_count);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn keys_wait_for_a_read_only_master_only_if_it_is_an_acting_slave() {
+        for (address, waiting_count) in [("a:0", 0), ("a:1", 4)] {
+            let masters = Masters::new(None);
+            let mut route = refresh(&masters, None, &[("a", 0), ("b", 0)]);
+            let mut data = route.data.clone();
+            data.broker_datas[0].broker_addrs.insert(0, address.to_owned());
+            data.queue_datas[0].perm = PERM_READ;
+
+            for (pause, pinned_count) in
+                [(Duration::ZERO, waiting_count), (KEY_WAIT / 2, waiting_count), (KEY_WAIT / 2, 0)]
+            {
+                sleep(pause).await;
+                route = Route::new(data.clone(), Vec::new(), Some(&route), &masters);
+
+                assert_eq!(route.slots.iter().flatten().count(), 2);
+                assert_eq!(route.pinned_slots.iter().flatten().count(), pinned_count, "{address}");
+            }
         }
     }
 
