@@ -18,27 +18,29 @@ pub(super) fn client_chooses_broker(route: &Route, message: &PreparedMessage<'_>
     !message.has_lite_topic && !needs_logical_queue
 }
 
-/// Checks that the proxy's broker accepts messages. After this error, the client retries at another broker's proxy.
-pub(super) fn check_writable(route: &Route, broker: &str) -> Result<(), RpcError> {
-    require!(
-        queues_at(route, broker).next().is_some(),
-        Code::Forbidden,
-        "no writable queue at {broker}, whose proxy cannot use other brokers without \
-         innerClientAuthenticationCredentials; retry after the client has refreshed its route"
-    );
-    Ok(())
-}
+/// The writable queues of the proxy's own broker. There is at least one.
+pub(super) struct OwnQueues<'r>(Vec<&'r Queue>);
 
-/// Chooses among the queues of one broker, with the same hash as RocketMQ's local proxy.
-pub(super) fn choose<'r>(route: &'r Route, broker: &str, group_hash: Option<i32>) -> &'r Queue {
-    let count = queues_at(route, broker).count();
-    let index = match group_hash {
-        Some(hash) => jump_hash(hash, count),
-        None => route.sends.fetch_add(1, Ordering::Relaxed) % count,
-    };
-    queues_at(route, broker).nth(index).expect("check_writable has found a queue")
-}
+impl<'r> OwnQueues<'r> {
+    /// Fails if the broker accepts no messages. After this error, the client retries at another broker's proxy.
+    pub(super) fn find(route: &'r Route, broker: &str) -> Result<OwnQueues<'r>, RpcError> {
+        let queues: Vec<_> = route.writable.iter().filter(|queue| *queue.broker == *broker).collect();
+        require!(
+            !queues.is_empty(),
+            Code::Forbidden,
+            "no writable queue at {broker}, whose proxy cannot use other brokers without \
+             innerClientAuthenticationCredentials; retry after the client has refreshed its route"
+        );
+        Ok(OwnQueues(queues))
+    }
 
-fn queues_at<'r>(route: &'r Route, broker: &str) -> impl Iterator<Item = &'r Queue> {
-    route.writable.iter().filter(move |queue| *queue.broker == *broker)
+    /// Chooses a queue with the same hash as RocketMQ's local proxy.
+    pub(super) fn choose(&self, route: &Route, group_hash: Option<i32>) -> &'r Queue {
+        let count = self.0.len();
+        let index = match group_hash {
+            Some(hash) => jump_hash(hash, count),
+            None => route.sends.fetch_add(1, Ordering::Relaxed) % count,
+        };
+        self.0[index]
+    }
 }

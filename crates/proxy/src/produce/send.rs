@@ -103,10 +103,7 @@ async fn store(
         }
     }
     require!(!route.writable.is_empty(), Code::Forbidden, "no writable queue");
-    let confined_to = proxy.brokers.confined_to();
-    if let Some(broker) = confined_to {
-        confined::check_writable(&route, broker)?;
-    }
+    let own_queues = proxy.brokers.confined_to().map(|broker| confined::OwnQueues::find(&route, broker)).transpose()?;
     if messages.iter().any(|message| message.kind == TopicType::Transaction) {
         // Transaction checks must find this producer, even if its settings do not list the topic.
         proxy.sessions.record_publish(call, topic)?;
@@ -122,11 +119,11 @@ async fn store(
             Some(hash) if is_compacted && !route.key_queues.is_empty() => {
                 Box::pin(send_by_key(proxy, call, topic, &route, (hash, batch))).await
             }
-            _ if let Some(broker) = confined_to
+            _ if let Some(own_queues) = &own_queues
                 && !is_compacted
                 && confined::client_chooses_broker(&route, &batch[0]) =>
             {
-                let queue = confined::choose(&route, broker, batch[0].group_hash);
+                let queue = own_queues.choose(&route, batch[0].group_hash);
                 (queue, Box::pin(send_to(proxy, call, topic, queue, batch)).await)
             }
             _ => send_batch(proxy, call, topic, &route, batch).await,
