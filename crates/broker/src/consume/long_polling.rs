@@ -182,14 +182,18 @@ impl SuspendedPulls {
 
     /// Whether the group has a suspended pull on one of the queues.
     pub(crate) fn has_any(&self, group: &str, queues: &[Arc<Queue>]) -> bool {
-        queues.iter().any(|queue| !self.table.lock().keys_of(queue, group).is_empty())
+        self.has_matching(group, queues, |_| true)
     }
 
     /// Like [`SuspendedPulls::has_any`], for the pulls that rely on the group's subscription for their filter.
     pub(super) fn has_any_with_group_filter(&self, group: &str, queues: &[Arc<Queue>]) -> bool {
+        self.has_matching(group, queues, |suspended| !suspended.pull.has_own_filter)
+    }
+
+    fn has_matching(&self, group: &str, queues: &[Arc<Queue>], matches: fn(&SuspendedPull) -> bool) -> bool {
         queues.iter().any(|queue| {
             let table = self.table.lock();
-            table.keys_of(queue, group).iter().any(|key| !table.holds[key].pull.has_own_filter)
+            table.keys_of(queue, group).iter().any(|key| matches(&table.holds[key]))
         })
     }
 
