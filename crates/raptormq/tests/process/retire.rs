@@ -351,6 +351,23 @@ async fn a_roster_entry_ends_when_it_is_forgotten_or_retired() {
 }
 
 #[tokio::test]
+async fn a_name_that_was_used_again_does_not_count_as_retired() {
+    // Like RocketMQ's, this name server keeps the mark, because the new group does not register there.
+    let outdated = Cluster::builder().set("brokerName", "other").start().await.unwrap();
+    check(&outdated, "retire broker-b --force", 0, "marked as retired");
+    let (cluster, mut second) = two_groups(&[]).await;
+    second.stop_broker().await;
+    shows(&cluster, "retire --list", &["broker-b has been down"]).await;
+
+    let name_servers = format!("{};{}", outdated.namesrv_addr(), cluster.namesrv_addr());
+    let retire = |options: &[&str]| run(cluster.directory(), &[&["retire", "-n", &name_servers], options].concat());
+    assert!(retire(&["broker-b"]).stderr.contains("add --force"));
+    assert!(retire(&["broker-b", "--force"]).stdout.contains("broker-b is retired"));
+    assert!(retire(&["broker-b"]).stdout.contains("broker-b is retired"));
+    assert!(!retire(&["--list"]).stdout.contains("broker-b"));
+}
+
+#[tokio::test]
 async fn a_configured_member_is_recognized_with_a_new_address_and_id() {
     let cluster = Cluster::start().await.unwrap();
     if cluster.directory().metadata().unwrap().created().is_err() {

@@ -75,8 +75,15 @@ pub(super) async fn save(admin: &Admin, name: &str, record: &Record) -> anyhow::
     Ok(admin.put_kv_config(RETIRING_BROKERS, name, &serde_json::to_string(record)?).await?)
 }
 
+/// Whether a group that is not registered has been retired. RocketMQ's name servers keep the mark when the name is used
+/// again, so an entry in the roster overrules the mark.
 pub(super) async fn is_retired(admin: &Admin, name: &str) -> anyhow::Result<bool> {
-    Ok(unstable::kv_table(admin, RETIRED_BROKERS).await?.table.contains_key(name))
+    let is_marked = unstable::kv_table(admin, RETIRED_BROKERS).await?.table.contains_key(name);
+    Ok(is_marked && !is_in_roster(admin, name).await)
+}
+
+async fn is_in_roster(admin: &Admin, name: &str) -> bool {
+    roster::read(admin.client(), Topics::None).await.groups.contains_key(name)
 }
 
 /// Reads the order configurations, and the route of a topic that every broker has.
@@ -136,7 +143,7 @@ pub(super) async fn cancel(admin: &Admin, name: &str) -> anyhow::Result<()> {
 /// Removes all that is remembered of a stopped group, and tells the consoles. The record goes last.
 /// Returns whether any name server remembered the group.
 pub(super) async fn forget(admin: &Admin, name: &str) -> anyhow::Result<bool> {
-    let mut was_known = roster::read(admin.client(), Topics::None).await.groups.contains_key(name);
+    let mut was_known = is_in_roster(admin, name).await;
     for kv in Kv::all(admin) {
         was_known |= kv.table(RETIRING_BROKERS).await?.contains_key(name);
         for namespace in [ORDER_TOPIC_CONFIG, COMPACTED_TOPICS, STATIC_TOPICS] {
