@@ -41,6 +41,7 @@ pub(crate) mod send;
 mod shell;
 mod signals;
 pub(crate) mod store;
+mod time;
 
 use std::process::ExitCode;
 

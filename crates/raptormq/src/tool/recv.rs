@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 use std::process::ExitCode;
 use std::time::SystemTime;
 
-use jiff::{Span, Timestamp, Zoned, civil};
 use raptormq_client::unstable::coverage::{self, Coverage};
 use raptormq_client::unstable::roster::{self, Topics};
 use raptormq_client::{Client, ConsumeFrom, MessageView, Retry};
@@ -31,7 +30,7 @@ struct Options {
     group: Option<String>,
     /// Start position: first, last, a time (2026-01-31T12:00:00, optionally with a zone) or an age (10m, 2h). A group
     /// uses it only in queues where it has no offset [default: last]
-    #[arg(long, value_name = "first|last|TIME", value_parser = from)]
+    #[arg(long, value_name = "first|last|TIME", value_parser = super::time::position)]
     from: Option<ConsumeFrom>,
     /// Only messages with one of these tags: TagA || TagB
     #[arg(short, long, value_name = "TAGS", default_value = "*")]
@@ -60,23 +59,6 @@ enum Format {
     Text,
     Json,
     Hex,
-}
-
-/// Parses the value of `--from`.
-fn from(text: &str) -> Result<ConsumeFrom, String> {
-    match text {
-        "first" => return Ok(ConsumeFrom::First),
-        "last" => return Ok(ConsumeFrom::Last),
-        _ => {}
-    }
-    let moment = text
-        .parse::<Timestamp>()
-        .or_else(|_| text.parse::<Zoned>().map(|zoned| zoned.timestamp()))
-        .or_else(|_| text.parse::<civil::DateTime>()?.to_zoned(jiff::tz::TimeZone::system()).map(|z| z.timestamp()))
-        .or_else(|_| Zoned::now().checked_sub(text.parse::<Span>()?.abs()).map(|zoned| zoned.timestamp()));
-    let moment =
-        moment.map_err(|_| "expected first, last, a time such as 2026-01-31T12:00:00, or an age such as 10m")?;
-    Ok(ConsumeFrom::Time(SystemTime::from(moment)))
 }
 
 /// Prints messages until `--count` is reached or Ctrl-C is pressed.
@@ -318,17 +300,6 @@ fn json(message: &MessageView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn start_positions_are_keywords_times_or_ages() {
-        assert_eq!(from("first"), Ok(ConsumeFrom::First));
-        assert_eq!(from("last"), Ok(ConsumeFrom::Last));
-        for text in ["2026-01-31T12:00:00Z", "2026-01-31T12:00:00", "2026-01-31 12:00:00", "10m", "2h 30m", "-1h"] {
-            let Ok(ConsumeFrom::Time(time)) = from(text) else { panic!("{text}") };
-            assert!(time != SystemTime::UNIX_EPOCH, "{text}");
-        }
-        assert!(from("yesterday").is_err());
-    }
 
     #[test]
     fn bytes_are_printed_in_hexadecimal() {
