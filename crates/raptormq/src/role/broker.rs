@@ -17,7 +17,10 @@ use crate::stop::{Stop, finish};
 const NOTES: &str = "\
 --enable-proxy also runs a proxy in this process; add -h for its options.
 -p omits secrets, the keys of TLS and access control, RocketMQ's keys of
-tiered storage, and those that RocketMQ added after 5.3.3.";
+tiered storage, and those that RocketMQ added after 5.3.3.
+
+Example:
+  raptormq broker -n 127.0.0.1:9876 -c conf/broker.conf";
 
 /// Command-line options.
 #[derive(clap::Parser)]

@@ -21,6 +21,7 @@ use crate::tool::ignored::Ignored;
 
 /// Runs the web console. RocketMQ Dashboard's keys are also accepted, such as --rocketmq.config.namesrvAddr=HOST:PORT
 #[derive(clap::Parser)]
+#[command(after_help = "Example:\n  raptormq console -n 127.0.0.1:9876 --port 8082")]
 struct Flags {
     /// Name servers of one cluster, separated by semicolons; repeat for more clusters [default: NAMESRV_ADDR or
     /// 127.0.0.1:9876]

@@ -17,6 +17,7 @@ const BOOT_LINE: &str = "The Controller Server boot success. serializeType=JSON"
 /// Command-line options.
 #[derive(clap::Parser)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
+#[command(after_help = "Example:\n  raptormq controller -c conf/controller/controller-standalone.conf")]
 struct Options {
     /// Controller config properties file
     #[arg(short = 'c', long = "configFile")]

@@ -19,6 +19,7 @@ const CONTROLLER_BOOT_LINE: &str = "The ControllerManager boot success. serializ
 /// Command-line options.
 #[derive(clap::Parser)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
+#[command(after_help = "Example:\n  raptormq namesrv -c conf/namesrv.conf")]
 struct Options {
     /// Name server config properties file
     #[arg(short = 'c', long = "configFile")]

@@ -30,6 +30,7 @@ const UNSIGNED_WARNING: &str = "the proxy also calls the other brokers of a topi
 /// Command-line options.
 #[derive(clap::Parser)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
+#[command(after_help = "Example:\n  raptormq proxy -n 127.0.0.1:9876")]
 struct Options {
     /// Proxy config file (default: conf/rmq-proxy.json)
     #[arg(alias = "pc", long = "proxyConfigPath")]

@@ -26,9 +26,11 @@ type Causes = BTreeMap<String, Option<Explanation>>;
 
 /// Finds messages by key or id, and shows their state in each consumer group.
 #[derive(clap::Parser)]
-#[command(
-    after_help = "Exit status: 0 found, 1 error, 2 invalid options, 3 not found, 4 the result may be incomplete."
-)]
+#[command(after_help = "\
+Exit status: 0 found, 1 error, 2 invalid options, 3 not found, 4 the result may be incomplete.
+
+Example:
+  raptormq find order-42 --topic Orders")]
 struct Options {
     /// A message key such as an order number, a message id, or an offset message id
     #[arg(value_name = "KEY|ID")]

@@ -11,6 +11,7 @@ use crate::readiness::{self, READY};
 
 /// Checks the servers on this machine or container. Exits with 0 if at least one runs and all are ready, otherwise 1.
 #[derive(clap::Parser)]
+#[command(after_help = "Example:\n  raptormq health --timeout 2")]
 struct Options {
     /// Check only this process
     pid: Option<u32>,

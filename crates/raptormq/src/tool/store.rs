@@ -22,6 +22,7 @@ pub(super) const FINDINGS_MAX: u64 = 1_000;
 
 /// Inspects, backs up or converts the store directory of a stopped broker.
 #[derive(clap::Parser)]
+#[command(after_help = "Example:\n  raptormq store check ~/store")]
 struct Options {
     #[command(subcommand)]
     action: Action,
@@ -30,9 +31,11 @@ struct Options {
 #[derive(clap::Subcommand)]
 enum Action {
     /// Copy a stopped store and verify the copy; exit with 1 if the store has violations
+    #[command(after_help = "Example:\n  raptormq store backup -c conf/broker.conf --to /backup/broker-a")]
     Backup(super::backup::BackUp),
     /// Check every record, queue entry and index entry, or a bucket; exit with 1 if there are violations
     #[command(mut_arg("path", |path| path.required(false).required_unless_present("source")))]
+    #[command(after_help = "Example:\n  raptormq store check ~/store")]
     Check {
         #[command(flatten)]
         store: Option<StoreLocation>,
@@ -40,6 +43,7 @@ enum Action {
         bucket: CheckBucket,
     },
     /// Convert a RocketMQ DLedger store into a new, regular store
+    #[command(after_help = "Example:\n  raptormq store convert ~/store --to ~/converted")]
     Convert {
         #[command(flatten)]
         store: StoreLocation,
@@ -47,6 +51,7 @@ enum Action {
         convert: super::convert::Conversion,
     },
     /// Print the messages of a topic
+    #[command(after_help = "Example:\n  raptormq store dump ~/store --topic Orders --count 10")]
     Dump {
         #[command(flatten)]
         store: StoreLocation,
@@ -64,12 +69,16 @@ enum Action {
         count: i64,
     },
     /// Write compacted topics in RocketMQ's format, before going back to RocketMQ
+    #[command(after_help = "Example:\n  raptormq store export-compacted-topics -c conf/broker.conf")]
     ExportCompactedTopics(super::export_compacted_topics::ExportCompactedTopics),
     /// Write lite topics and their offsets in RocketMQ's format, before going back to RocketMQ 5.5
+    #[command(after_help = "Example:\n  raptormq store export-lite-topics ~/store")]
     ExportLiteTopics(super::export_lite_topics::ExportLiteTopics),
     /// Convert RocketMQ's state in RocksDB and its tiered messages; its files stay in place
+    #[command(after_help = "Example:\n  raptormq store import -c conf/broker.conf --dry-run")]
     Import(super::import::Import),
     /// Create a broker's store from its tiered storage; the bucket is only read
+    #[command(after_help = "Example:\n  raptormq store restore -c conf/broker.conf")]
     Restore(super::restore::Restore),
 }
 

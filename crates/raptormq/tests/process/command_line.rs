@@ -1,6 +1,6 @@
 //! Help, printed settings and startup errors of the roles. Streams, text and exit codes match mqbroker and mqnamesrv of
-//! RocketMQ 5.3.3, except that an error in a file is reported in one line instead of being ignored, and that the broker's
-//! help ends with notes.
+//! RocketMQ 5.3.3, except that an error in a file is reported in one line instead of being ignored, and that the help ends
+//! with notes and an example.
 
 use crate::common::run;
 
@@ -15,6 +15,9 @@ usage: mqbroker [-c <arg>] [-h] [-m] [-n <arg>] [-p]
 --enable-proxy also runs a proxy in this process; add -h for its options.
 -p omits secrets, the keys of TLS and access control, RocketMQ's keys of
 tiered storage, and those that RocketMQ added after 5.3.3.
+
+Example:
+  raptormq broker -n 127.0.0.1:9876 -c conf/broker.conf
 ";
 
 const NAMESRV_USAGE: &str = "\
@@ -23,6 +26,9 @@ usage: mqnamesrv [-c <arg>] [-h] [-n <arg>] [-p]
  -h,--help
  -n,--namesrvAddr <arg>
  -p,--printConfigItem
+
+Example:
+  raptormq namesrv -c conf/namesrv.conf
 ";
 
 /// The usage without the descriptions of the options.

@@ -40,6 +40,7 @@ const SETTINGS_HINT: &str = "in standalone mode, use -o to change the ports and 
 /// Command-line options. Any unique prefix of a name is accepted, so new names must not start with c, d, h or p.
 #[derive(clap::Parser)]
 #[command(disable_help_flag = true, disable_version_flag = true)]
+#[command(after_help = "Example:\n  raptormq standalone --data my-data")]
 struct Options {
     /// Broker config properties file; overrides the standalone defaults
     #[arg(short = 'c', long = "configFile")]

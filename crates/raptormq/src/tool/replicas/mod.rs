@@ -19,8 +19,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Switches a group's master, ends a broker's wait, or resends the messages that a slave has saved.
 #[derive(clap::Parser)]
+#[command(after_help = "Example:\n  raptormq replicas switch -b 10.0.0.2:10911")]
 enum Options {
     /// Make a slave the master, and its running master a slave, without losing a message or a change
+    #[command(after_help = "Example:\n  raptormq replicas switch -b 10.0.0.2:10911")]
     Switch {
         /// The slave
         #[arg(short, long = "brokerAddr", value_name = "HOST:PORT")]
@@ -29,6 +31,7 @@ enum Options {
         connection: Connection,
     },
     /// Show what a broker waits for, and what would be lost without it. Exits with 1 while it waits
+    #[command(after_help = "Example:\n  raptormq replicas resume -b 10.0.0.1:10911")]
     Resume {
         /// The broker
         #[arg(short, long = "brokerAddr", value_name = "HOST:PORT")]
@@ -40,6 +43,7 @@ enum Options {
         connection: Connection,
     },
     /// Print the messages that a slave has saved because its master lacked them
+    #[command(after_help = "Example:\n  raptormq replicas tail ~/store/raptormq.saved/tail-NAME --topic Orders")]
     Tail {
         /// A directory tail-… in the store's raptormq.saved
         directory: PathBuf,
