@@ -9,6 +9,7 @@ use anyhow::{anyhow, bail};
 use raptormq_client::unstable::coverage::Coverage;
 use raptormq_console::definitions::unstable::{self, Report};
 use raptormq_console::definitions::{Consent, FILE_BYTES_MAX, Tool};
+use serde_json::json;
 
 use super::account::{self, AccountOption};
 use crate::argv::Invocation;
@@ -18,8 +19,14 @@ const EXIT_DIFFERENT: u8 = 3;
 
 /// Keeps topics, groups, limits and policies in a YAML file.
 #[derive(clap::Parser)]
+#[command(after_help = "\
+Examples:
+  raptormq definitions export -o definitions.yaml
+  raptormq definitions diff definitions.yaml
+  raptormq definitions apply definitions.yaml")]
 enum Options {
     /// Print the definitions of the brokers, without secrets
+    #[command(after_help = "Example:\n  raptormq definitions export -o definitions.yaml")]
     Export {
         #[command(flatten)]
         connection: Connection,
@@ -31,8 +38,16 @@ enum Options {
         output: Option<PathBuf>,
     },
     /// Show what apply would change. Exits with 0 if that is nothing, with 3 if it is something, and with 1 on an error
-    Diff(Input),
+    #[command(after_help = "Example:\n  raptormq definitions diff definitions.yaml --delete")]
+    Diff {
+        #[command(flatten)]
+        input: Input,
+        /// Print one JSON object
+        #[arg(long)]
+        json: bool,
+    },
     /// Make the brokers match a file. Changes nothing if the file is invalid
+    #[command(after_help = "Example:\n  raptormq definitions apply definitions.yaml")]
     Apply {
         #[command(flatten)]
         input: Input,
@@ -87,10 +102,15 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
                 None => std::io::stdout().write_all(text.as_bytes())?,
             }
         }
-        Options::Diff(Input { file, connection, delete }) => {
+        Options::Diff { input: Input { file, connection, delete }, json } => {
             let (file, consent) = (read(&file)?, Consent { delete, ..Consent::default() });
             let report = unstable::diff(&connection.open(invocation, None).await?, &file, &consent).await?;
-            print(&report);
+            if json {
+                print_json(&report);
+            } else {
+                print(&report);
+            }
+
             if report.differs {
                 return Ok(ExitCode::from(EXIT_DIFFERENT));
             }
@@ -111,6 +131,17 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
 fn print(report: &Report) {
     say!("{}", report.text);
     warn(&report.warnings);
+}
+
+fn print_json(report: &Report) {
+    let Report { differs, text, warnings, .. } = report;
+    say!("{}", json!({ "differs": differs, "id": plan_id(report), "text": text, "warnings": warnings }));
+}
+
+/// The ID for `apply --plan`, if there are changes. A report has it only in its last line, `Plan ID: …`.
+fn plan_id(report: &Report) -> Option<&str> {
+    let (id, _counts) = report.text.lines().last()?.strip_prefix("Plan ")?.split_once(':')?;
+    Some(id)
 }
 
 fn warn(warnings: &[String]) {

@@ -17,6 +17,7 @@ mod find;
 mod first_hour;
 mod ha_tls;
 mod installation;
+mod json_output;
 mod jvm;
 mod lag;
 mod migration;

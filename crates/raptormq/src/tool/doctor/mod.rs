@@ -37,6 +37,10 @@ use crate::tool::shell::quoted;
 /// findings about the running cluster. Exits with 1 if a check fails. Run it as the broker's user, either before the
 /// broker starts or while it is running. With a controller's file, checks that controller and its group.
 #[derive(clap::Parser)]
+#[command(after_help = "\
+Examples:
+  raptormq doctor -c conf/broker.conf
+  raptormq doctor --rocketmq /opt/rocketmq")]
 struct Options {
     /// The configuration file of the broker or controller
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
@@ -47,6 +51,9 @@ struct Options {
     /// List the steps that the RocketMQ installation in this directory needs before a move. Runs none of its scripts
     #[arg(long, value_name = "DIR")]
     rocketmq: Option<PathBuf>,
+    /// Print each finding as one line of JSON
+    #[arg(long)]
+    json: bool,
 }
 
 /// The broker that is examined.
@@ -78,7 +85,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Err(status) => return status,
     };
     super::run_to_end(&invocation.program, async {
-        let mut report = Report::default();
+        let mut report = Report::new(options.json);
         if let Some(directory) = &options.rocketmq {
             installation::examine(&mut report, directory, &options, &invocation).await;
             return Ok(report.end());

@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use serde_json::json;
+
 /// The result of a check: a description and, for a problem, a command that helps to fix it.
 #[derive(Debug)]
 pub(super) enum Finding {
@@ -12,21 +14,31 @@ pub(super) enum Finding {
     Failure(String, String),
 }
 
-#[derive(Default)]
 pub(super) struct Report {
+    is_json: bool,
     warnings: usize,
     failures: usize,
 }
 
 impl Report {
+    pub(super) fn new(is_json: bool) -> Report {
+        Report { is_json, warnings: 0, failures: 0 }
+    }
+
     pub(super) fn add(&mut self, subject: &str, finding: Finding) {
         self.warnings += usize::from(matches!(finding, Finding::Warning(..)));
         self.failures += usize::from(matches!(finding, Finding::Failure(..)));
-        let (word, text, command) = match finding {
-            Finding::Ok(text) => ("ok", text, None),
-            Finding::Warning(text, command) => ("WARN", text, Some(command)),
-            Finding::Failure(text, command) => ("FAIL", text, Some(command)),
+        let (word, status, text, command) = match finding {
+            Finding::Ok(text) => ("ok", "ok", text, None),
+            Finding::Warning(text, command) => ("WARN", "warning", text, Some(command)),
+            Finding::Failure(text, command) => ("FAIL", "failure", text, Some(command)),
         };
+
+        if self.is_json {
+            say!("{}", json!({ "status": status, "subject": subject, "text": text, "command": command }));
+            return;
+        }
+
         // Replace control characters so that text from a server cannot forge a line of the report.
         say!("{word:5} {subject}: {}", text.replace(char::is_control, " "));
         if let Some(command) = command {
@@ -35,7 +47,9 @@ impl Report {
     }
 
     pub(super) fn end(self) -> ExitCode {
-        say!("failures: {}, warnings: {}", self.failures, self.warnings);
+        if !self.is_json {
+            say!("failures: {}, warnings: {}", self.failures, self.warnings);
+        }
         ExitCode::from(u8::from(self.failures > 0))
     }
 }

@@ -4,6 +4,7 @@
 
 mod brokers;
 mod name_servers;
+mod output;
 mod remaining_groups;
 mod roster;
 mod watch;
@@ -17,17 +18,21 @@ use raptormq_protocol::unstable::BrokerMode;
 use raptormq_protocol::unstable::retirement::Findings;
 
 use self::name_servers::Record;
+use self::output::{State, Step, report};
 use self::remaining_groups::Losses;
 use super::account::{self, AccountOption};
 use crate::argv::Invocation;
 use crate::tool::ignored::Ignored;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const STRANDED: &str = "cannot be drained";
 
 /// Drains a broker group, waits until you have stopped it, and removes it from name servers, controllers and consoles.
 /// Deletes no store. After an interruption, run it again.
 #[derive(clap::Parser)]
+#[command(after_help = "\
+Examples:
+  raptormq retire broker-b --dry-run
+  raptormq retire broker-b")]
 struct Options {
     /// The group's brokerName
     #[arg(required_unless_present = "list", default_value = "", hide_default_value = true)]
@@ -66,6 +71,9 @@ struct Options {
     /// All name servers, separated by semicolons [default: NAMESRV_ADDR, or else 127.0.0.1:9876]
     #[arg(short = 'n', long = "namesrvAddr", value_name = "HOST:PORT")]
     namesrv_addr: Option<String>,
+    /// Print each step, or with --list each group, as one line of JSON
+    #[arg(long)]
+    json: bool,
     #[command(flatten)]
     account: AccountOption,
 }
@@ -92,10 +100,10 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
 async fn retire(admin: &Admin, options: &Options) -> anyhow::Result<()> {
     let name = &options.name;
     if options.list {
-        return roster::list(admin).await;
+        return roster::list(admin, options).await;
     }
     if options.forget {
-        return roster::forget(admin, name, options.member.as_deref()).await;
+        return roster::forget(admin, options).await;
     }
 
     let groups = name_servers::groups(admin).await?;
@@ -108,14 +116,14 @@ async fn retire(admin: &Admin, options: &Options) -> anyhow::Result<()> {
             "no broker group {name} is registered (there are: {known}); start it, or add --force if it is gone for good"
         );
         ensure!(!options.cancel, "{name} is already retired; start its brokers to use it again");
-        say!("{name} is retired");
+        report(options, State::Retired, format!("{name} is retired"));
     } else if options.cancel {
         name_servers::cancel(admin, name).await?;
-        say!("{name} is not being retired, and producers may use it");
+        report(options, State::Cancelled, format!("{name} is not being retired, and producers may use it"));
     } else if options.dry_run {
         let remaining = brokers::remaining(admin, brokers::master(&groups, name)?).await?;
         let losses = remaining_groups::compare(admin, &groups, name, remaining.stranded).await?;
-        say!("{}\n{}", list("waiting for", &remaining.pending), list(STRANDED, &losses.stranded));
+        Step::dry_run(&remaining.pending, &losses.stranded).print(options);
         warn(admin, &losses).await;
         if let Some(reason) = losses.outage() {
             eprintln!("warning: {reason}");
@@ -158,7 +166,9 @@ async fn begin(admin: &Admin, options: &Options, groups: &name_servers::Groups) 
         addresses: groups[name].broker_addrs.values().cloned().collect(),
     };
     name_servers::save(admin, name, &record).await?;
-    say!("draining {name}; keep consumers and transactional producers running. To undo this, use --cancel");
+    let text =
+        format!("draining {name}; keep consumers and transactional producers running. To undo this, use --cancel");
+    report(options, State::Draining, text);
     Ok(())
 }
 
@@ -175,9 +185,12 @@ async fn remove(admin: &Admin, options: &Options, record: &Record) -> anyhow::Re
     }
     // Even an unknown name is marked, because a console may be alone in remembering it.
     if name_servers::forget(admin, name).await? {
-        say!("{name} is retired");
+        report(options, State::Retired, format!("{name} is retired"));
     } else {
-        say!("the name servers knew no broker group {name}; check the name. It is marked as retired for the consoles");
+        let text = format!(
+            "the name servers knew no broker group {name}; check the name. It is marked as retired for the consoles"
+        );
+        report(options, State::Unknown, text);
     }
     Ok(())
 }
@@ -195,17 +208,8 @@ fn accepts(options: &Options, stranded: &Findings) -> bool {
     if stranded.lines.is_empty() {
         return true;
     }
-    say!("{}", list(STRANDED, stranded));
+    Step::stranded(stranded).print(options);
     options.allow_data_loss
-}
-
-fn list(heading: &str, findings: &Findings) -> String {
-    let lines = findings.lines.join("\n  ");
-    match findings.omitted_count {
-        0 if lines.is_empty() => format!("{heading}: nothing"),
-        0 => format!("{heading}:\n  {lines}"),
-        count => format!("{heading}:\n  {lines}\n  and {count} more"),
-    }
 }
 
 fn stopped_early(name: &str) -> String {

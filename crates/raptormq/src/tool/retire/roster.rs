@@ -2,16 +2,28 @@
 
 use anyhow::{bail, ensure};
 use raptormq_client::Admin;
-use raptormq_client::unstable::roster::{self, Member, Roster, Topics, age_text};
+use raptormq_client::unstable::roster::{self, Group, GroupState, Member, Roster, Topics, age_text};
 use raptormq_protocol::unstable::MASTER_ID;
+use serde_json::{Value, json};
+
+use super::Options;
+use super::output::{State, report};
 
 const NOT_KEPT: &str = "no name server that responds keeps a roster, which needs RaptorMQ 0.6.0";
 
-pub(super) async fn list(admin: &Admin) -> anyhow::Result<()> {
+pub(super) async fn list(admin: &Admin, options: &Options) -> anyhow::Result<()> {
     let roster = read(admin).await?;
     if !roster.is_kept {
         eprintln!("warning: {NOT_KEPT}; stopped brokers and drains are not shown");
     }
+
+    if options.json {
+        for group in roster.groups.values() {
+            say!("{}", to_json(group));
+        }
+        return Ok(());
+    }
+
     if roster.groups.is_empty() {
         say!("the name servers know no broker");
     }
@@ -28,8 +40,9 @@ pub(super) async fn list(admin: &Admin) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Forgets the stopped members of a group, or only the member that had `address`.
-pub(super) async fn forget(admin: &Admin, name: &str, address: Option<&str>) -> anyhow::Result<()> {
+/// Forgets the stopped members of a group, or only the one that `--member` names.
+pub(super) async fn forget(admin: &Admin, options: &Options) -> anyhow::Result<()> {
+    let name = options.name.as_str();
     let known = read(admin).await?;
     ensure!(known.is_kept, NOT_KEPT);
     let Some(group) = known.groups.get(name) else {
@@ -37,7 +50,7 @@ pub(super) async fn forget(admin: &Admin, name: &str, address: Option<&str>) -> 
     };
 
     let mut stopped = Vec::from_iter(group.members.iter().filter(|member| !member.is_running()));
-    if let Some(address) = address {
+    if let Some(address) = options.member.as_deref() {
         stopped.retain(|member| member.address == address);
         ensure!(
             !stopped.is_empty(),
@@ -49,12 +62,13 @@ pub(super) async fn forget(admin: &Admin, name: &str, address: Option<&str>) -> 
     // Forgetting the whole group also covers former addresses that only an outdated name server has.
     if stopped.len() == group.members.len() {
         roster::forget(admin, name, None).await?;
-        say!("forgot {name}; if it is gone for good, also run `raptormq retire {name} --force`");
+        let text = format!("forgot {name}; if it is gone for good, also run `raptormq retire {name} --force`");
+        report(options, State::Forgotten, text);
         return Ok(());
     }
     for member in stopped {
         roster::forget(admin, name, Some(&member.address)).await?;
-        say!("forgot the member of {name} at {}", member.address);
+        report(options, State::Forgotten, format!("forgot the member of {name} at {}", member.address));
     }
     Ok(())
 }
@@ -70,6 +84,20 @@ async fn read(admin: &Admin) -> anyhow::Result<Roster> {
     // Unlike the roster, this request explains why no name server responds.
     admin.cluster_info().await?;
     Ok(roster::read(admin.client(), Topics::None).await)
+}
+
+/// Scripts depend on these names, so they do not follow the roster's own format.
+fn to_json(group: &Group) -> Value {
+    let state = match group.state() {
+        GroupState::Serving => "serving",
+        GroupState::Drained => "drained",
+        GroupState::NoMaster { .. } => "noMaster",
+        GroupState::Down { .. } => "down",
+    };
+    let members = Vec::from_iter(group.members.iter().map(|member| {
+        json!({ "address": member.address, "brokerId": member.broker_id, "downSinceMs": member.down_since_ms })
+    }));
+    json!({ "group": group.name, "cluster": group.cluster, "state": state, "drained": group.is_drained, "members": members })
 }
 
 fn describe(member: &Member, now_ms: i64) -> String {

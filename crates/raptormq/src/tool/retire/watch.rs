@@ -8,7 +8,8 @@ use raptormq_client::Admin;
 use raptormq_protocol::unstable::retirement::{Findings, Remaining};
 
 use super::name_servers::{self, Groups, Record, Routing};
-use super::{Options, accepts, brokers, list, remaining_groups, remove, stopped_early};
+use super::output::{State, Step, report};
+use super::{Options, accepts, brokers, remaining_groups, remove, stopped_early};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -28,6 +29,7 @@ struct Watch<'a> {
 
 enum Outcome {
     Waiting(String),
+    Pending(Findings),
     Drained,
     Stranded,
     Cancelled,
@@ -41,19 +43,23 @@ pub(super) async fn run(admin: &Admin, options: &Options) -> anyhow::Result<()> 
     loop {
         let began = Instant::now();
         let status = match watch.round().await {
-            Ok(Outcome::Waiting(status)) => status,
+            Ok(Outcome::Waiting(text)) => Step::new(State::Waiting, text).render(options),
+            Ok(Outcome::Pending(pending)) => Step::pending(&pending).render(options),
             Ok(Outcome::Drained) if options.drain_only => {
-                say!("{name} is drained; stop its brokers, and then run `raptormq retire {name}`");
+                let text = format!("{name} is drained; stop its brokers, and then run `raptormq retire {name}`");
+                report(options, State::Drained, text);
                 return Ok(());
             }
-            Ok(Outcome::Drained) => format!("{name} is drained; stop its brokers"),
+            Ok(Outcome::Drained) => {
+                Step::new(State::Drained, format!("{name} is drained; stop its brokers")).render(options)
+            }
             Ok(Outcome::Stranded) => bail!("{name} stays read-only; move or delete these, or add --allow-data-loss"),
             Ok(Outcome::Cancelled) => {
                 bail!("the retirement of {name} was cancelled, finished elsewhere, or lost by the name servers")
             }
             Ok(Outcome::Retired) => return Ok(()),
             Err(error) if error.downcast_ref().is_some_and(is_rejected_account) => return Err(error),
-            Err(error) => format!("retrying: {error}"),
+            Err(error) => Step::new(State::Retrying, format!("retrying: {error}")).render(options),
         };
         if status != shown {
             say!("{status}");
@@ -106,7 +112,7 @@ impl Watch<'_> {
         let is_in_use = routing.is_writable || !pending.lines.is_empty();
         if record.drained_count.take_if(|count| is_in_use || *count != stored_count).is_some() {
             name_servers::save(admin, name, &record).await?;
-            say!("{name} is no longer drained; keep its brokers running");
+            report(options, State::Draining, format!("{name} is no longer drained; keep its brokers running"));
         }
         if routing.is_writable || self.activity != Some((started_ms, stored_count)) {
             name_servers::drain(admin, name).await?;
@@ -116,7 +122,7 @@ impl Watch<'_> {
         }
         let was_empty = std::mem::replace(&mut self.was_empty, pending.lines.is_empty());
         if !pending.lines.is_empty() {
-            return Ok(Outcome::Waiting(progress(pending)));
+            return Ok(Outcome::Pending(shortened(pending)));
         }
         if let Some(address) = routing.unlisted_at {
             return Ok(Outcome::Waiting(format!("waiting until the name server {address} lists {name}")));
@@ -148,8 +154,8 @@ impl Watch<'_> {
     }
 }
 
-fn progress(mut pending: Findings) -> String {
+fn shortened(mut pending: Findings) -> Findings {
     pending.omitted_count += pending.lines.len().saturating_sub(PROGRESS_LINES_MAX) as u64;
     pending.lines.truncate(PROGRESS_LINES_MAX);
-    list("waiting for", &pending)
+    pending
 }
