@@ -5,8 +5,12 @@
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::process::ExitCode;
+use std::sync::{OnceLock, mpsc};
 
 use raptormq_admin::commons_cli::{self, Known, OptionError};
+
+use crate::tool::context::Context;
 
 /// The name and arguments that a command was invoked with.
 #[derive(Clone, Default)]
@@ -19,6 +23,10 @@ pub(crate) struct Invocation {
     pub(crate) system_properties: BTreeMap<String, String>,
     /// The warnings about start scripts and the time zone. They are printed before a server has opened its log.
     pub(crate) printed_warnings: Vec<String>,
+    /// The saved context that the command connects with. Parsing the options decides whether there is one.
+    pub(crate) context: OnceLock<Context>,
+    /// Set if the command is only asked for its [`definition`].
+    pub(crate) definition_sender: Option<mpsc::Sender<clap::Command>>,
 }
 
 impl Invocation {
@@ -37,8 +45,23 @@ impl Invocation {
                 _ => remaining.push(word),
             }
         }
-        Invocation { program: program.to_owned(), words: remaining, system_properties, printed_warnings: Vec::new() }
+        Invocation { program: program.to_owned(), words: remaining, system_properties, ..Invocation::default() }
     }
+
+    /// Each command calls this with its options before it does anything else. `Err` ends a command that was only asked
+    /// for its [`definition`].
+    pub(crate) fn declare(&self, command: clap::Command) -> Result<clap::Command, ExitCode> {
+        let Some(sender) = &self.definition_sender else { return Ok(command) };
+        Err(sender.send(command).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS))
+    }
+}
+
+/// The options and subcommands that an entry point [declares](Invocation::declare). They are private to its module.
+pub(crate) fn definition(run: fn(Invocation) -> ExitCode) -> Option<clap::Command> {
+    let (sender, receiver) = mpsc::channel();
+    // With `-h`, even a command that declares nothing does no work.
+    run(Invocation { words: vec!["-h".to_owned()], definition_sender: Some(sender), ..Invocation::default() });
+    receiver.try_recv().ok()
 }
 
 /// Rewrites arguments to `--long` and `--long=value`. If an option is repeated, the first occurrence wins. Stray

@@ -34,7 +34,7 @@ const EXIT_USAGE: u8 = 1;
 
 /// Parses a role's options. `Err` is the exit status; the help text or error has already been printed.
 fn options<O: clap::Parser>(invocation: &Invocation) -> Result<O, ExitCode> {
-    let command = O::command();
+    let command = invocation.declare(O::command())?;
     let words = argv::normalise(&command, &invocation.words).map_err(|error| {
         print(&argv::usage(&invocation.program, &command));
         eprintln!("{error}");

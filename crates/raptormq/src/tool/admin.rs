@@ -2,13 +2,56 @@
 
 use std::process::ExitCode;
 
-use raptormq_admin::Style;
+use raptormq_admin::{Shell, Style};
 
+use super::completions;
+use super::context::rocketmq_tools::{self, TemporaryHome};
 use crate::argv::Invocation;
+
+/// Follows the list of commands in `raptormq admin -h`. The list of `mqadmin` stays as RocketMQ prints it.
+const EXAMPLES: &str = "\
+Examples:
+  raptormq admin clusterList -n 127.0.0.1:9876
+  raptormq admin consumerProgress -g billing --context staging";
 
 /// Runs a command of `mqadmin`.
 pub(crate) fn run(invocation: Invocation) -> ExitCode {
+    // The admin crate parses and completes the options.
+    if let Err(status) = invocation.declare(clap::Command::default().disable_help_flag(true).after_help(EXAMPLES)) {
+        return status;
+    }
+
     let style = if invocation.program.ends_with("mqadmin") { Style::Mqadmin } else { Style::Raptormq };
+    let words = Vec::from_iter(invocation.words.iter().map(String::as_str));
+    // The admin crate's own script would end the completion of raptormq's other commands.
+    if let ["completions", shell] = words[..]
+        && let Some(shell) = Shell::find(shell)
+    {
+        return completions::print(shell);
+    }
+
+    match words[..] {
+        [] | ["help" | "-h" | "--help"] if style == Style::Raptormq => {
+            let status = execute(style, invocation);
+            say!("\n{EXAMPLES}");
+            status
+        }
+        // These reach no server, so they must work even if the context is unusable.
+        [] | ["help" | "man", ..] => execute(style, invocation),
+        _ => {
+            let program = invocation.program.clone();
+            execute_in_context(style, invocation).unwrap_or_else(|error| super::fail(&program, &error))
+        }
+    }
+}
+
+fn execute_in_context(style: Style, mut invocation: Invocation) -> anyhow::Result<ExitCode> {
+    rocketmq_tools::apply_requested(&mut invocation)?;
+    let _home = TemporaryHome::for_context(&mut invocation)?;
+    Ok(execute(style, invocation))
+}
+
+fn execute(style: Style, invocation: Invocation) -> ExitCode {
     let Invocation { words, system_properties, .. } = invocation;
     raptormq_admin::run(raptormq_admin::Invocation { style, words, system_properties })
 }

@@ -8,12 +8,17 @@ use anyhow::{Context as _, ensure};
 use raptormq_admin::Shell;
 use raptormq_config::replacement::Replacement;
 
+use super::completions;
 use crate::argv::Invocation;
 use crate::jvm::Program;
 use crate::jvm::script::Script;
 
 /// Creates an installation directory with scripts, sample configurations and this binary.
 #[derive(clap::Parser)]
+#[command(after_help = "\
+Examples:
+  raptormq dist /opt/raptormq
+  raptormq dist /opt/raptormq --upgrade")]
 struct Options {
     /// Directory to create
     #[arg(value_name = "DIR")]
@@ -212,15 +217,15 @@ fn create_parent(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), std::fs::create_dir_all)
 }
 
-/// The manual page and shell completions generated from `mqadmin`'s declarations, with their conventional paths.
+/// The manual page and shell completions generated from the commands' declarations, with their conventional paths.
 fn generated_files() -> [(&'static str, String); 6] {
     [
         ("share/man/man1/mqadmin.1", raptormq_admin::manual()),
-        ("share/bash-completion/completions/mqadmin", raptormq_admin::completions(Shell::Bash)),
-        ("share/bash-completion/completions/raptormq", raptormq_admin::completions(Shell::Bash)),
-        ("share/zsh/site-functions/_mqadmin", raptormq_admin::completions(Shell::Zsh)),
-        ("share/fish/vendor_completions.d/mqadmin.fish", raptormq_admin::completions(Shell::Fish)),
-        ("share/fish/vendor_completions.d/raptormq.fish", raptormq_admin::completions(Shell::Fish)),
+        ("share/bash-completion/completions/mqadmin", completions::script(Shell::Bash)),
+        ("share/bash-completion/completions/raptormq", completions::script(Shell::Bash)),
+        ("share/zsh/site-functions/_mqadmin", completions::script(Shell::Zsh)),
+        ("share/fish/vendor_completions.d/mqadmin.fish", completions::script(Shell::Fish)),
+        ("share/fish/vendor_completions.d/raptormq.fish", completions::script(Shell::Fish)),
     ]
 }
 

@@ -59,6 +59,15 @@ impl Drop for Embedded {
     }
 }
 
+/// The name servers to use instead of an embedded cluster: those of the context, or else the `given` ones.
+pub(super) fn external_cluster(invocation: &Invocation, given: Option<String>, data: Option<&Path>) -> Option<String> {
+    let Some(context) = invocation.context.get() else { return given };
+    if data.is_some() {
+        eprintln!("warning: --data is ignored because of the context {}", context.name);
+    }
+    Some(context.namesrv_addr.clone())
+}
+
 /// Whether all ports are free at an offset.
 fn is_free(offset: u16) -> bool {
     PORTS.iter().all(|port| TcpListener::bind(("127.0.0.1", port + offset)).is_ok())

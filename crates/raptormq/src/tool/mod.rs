@@ -18,6 +18,9 @@ pub(crate) mod bench;
 mod check_bucket;
 pub(crate) mod classes;
 mod cluster;
+pub(crate) mod completions;
+mod connection;
+pub(crate) mod context;
 pub(crate) mod controllers;
 mod convert;
 pub(crate) mod definitions;
@@ -64,28 +67,45 @@ pub(crate) fn options<O: clap::Parser>(invocation: &Invocation) -> Result<O, Exi
 }
 
 /// Like [`options`], and warns of the options that have no effect.
+///
+/// Both functions also load the context that `--context` or `RAPTORMQ_CONTEXT` requests, if the tool has that option.
 pub(crate) fn options_with<O: clap::Parser>(invocation: &Invocation, ignored: &[Ignored]) -> Result<O, ExitCode> {
     let words = std::iter::once(&invocation.program).chain(&invocation.words);
-    let mut command = O::command().bin_name(&invocation.program).no_binary_name(false);
-    let parsed = command.try_get_matches_from_mut(words).and_then(|matches| {
-        for rule in ignored {
-            rule.warn(&command, &matches);
-        }
-        O::from_arg_matches(&matches)
-    });
-    parsed.map_err(|error| {
-        let printed = error.print();
-        if error.use_stderr() {
-            return ExitCode::from(EXIT_USAGE);
-        }
-        crate::stdout::check(printed);
-        ExitCode::SUCCESS
-    })
+    let mut command = invocation.declare(O::command())?.bin_name(&invocation.program).no_binary_name(false);
+    let matches = command.try_get_matches_from_mut(words).map_err(print_usage)?;
+    for rule in ignored {
+        rule.warn(&command, &matches);
+    }
+
+    let options = O::from_arg_matches(&matches).map_err(print_usage)?;
+    context::choice::apply_requested(invocation, &command, &matches)
+        .map_err(|error| fail(&invocation.program, &error))?;
+    Ok(options)
 }
 
-/// Returns a client builder for `namesrv`, falling back to the environment and then to the local name server.
+/// Prints clap's help text or error, and returns the exit status.
+fn print_usage(error: clap::Error) -> ExitCode {
+    let printed = error.print();
+    if error.use_stderr() {
+        return ExitCode::from(EXIT_USAGE);
+    }
+
+    crate::stdout::check(printed);
+    ExitCode::SUCCESS
+}
+
+/// Returns a client builder for the invocation's context or for `namesrv`, falling back to the environment and then to
+/// the local name server.
 fn client(namesrv: Option<&str>, invocation: &Invocation) -> ClientBuilder {
-    raptormq_admin::connect::builder(namesrv, &invocation.system_properties, DEFAULT_NAMESRV)
+    client_or(namesrv, invocation, DEFAULT_NAMESRV)
+}
+
+/// Like [`client`], with another last resort.
+fn client_or(namesrv: Option<&str>, invocation: &Invocation, default: &str) -> ClientBuilder {
+    match invocation.context.get() {
+        Some(context) => context.builder(),
+        None => raptormq_admin::connect::builder(namesrv, &invocation.system_properties, default),
+    }
 }
 
 /// Runs a tool to completion and prints any error to stderr.
@@ -125,6 +145,17 @@ async fn connect(namesrv: Option<&str>, invocation: &Invocation) -> anyhow::Resu
 
 /// Like [`connect`], with a custom builder.
 async fn connect_with(builder: ClientBuilder, invocation: &Invocation) -> anyhow::Result<Client> {
+    if let Some(context) = invocation.context.get() {
+        return context.secure(builder)?.connect().await.map_err(|error| match error.kind() {
+            ErrorKind::Unreachable | ErrorKind::Timeout => anyhow::anyhow!(
+                "{}; check the addresses and TLS settings of the context {} with `raptormq context list`",
+                error.text(),
+                context.name
+            ),
+            _ => error.into(),
+        });
+    }
+
     let builder =
         raptormq_admin::connect::secure(builder, &invocation.system_properties).map_err(anyhow::Error::msg)?;
     builder.connect().await.map_err(|error| match error.kind() {

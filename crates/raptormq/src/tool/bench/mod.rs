@@ -52,6 +52,10 @@ const NANOS_BITS: u32 = 52;
 
 /// Sends messages at full speed or at a fixed rate, optionally consumes them, and prints throughput and latency.
 #[derive(clap::Parser)]
+#[command(after_help = "\
+Examples:
+  raptormq bench --seconds 5
+  raptormq bench -n 127.0.0.1:9876 --rate 10000 --consumers 1")]
 struct Options {
     /// Measure this cluster instead of an embedded one
     #[arg(short = 'n', long = "namesrvAddr", value_name = "HOST:PORT")]
@@ -115,10 +119,12 @@ const IGNORED: &[Ignored] = &[
 
 /// Runs the benchmark.
 pub(crate) fn run(invocation: Invocation) -> ExitCode {
-    let options: Options = match super::options_with(&invocation, IGNORED) {
+    let mut options: Options = match super::options_with(&invocation, IGNORED) {
         Ok(options) => options,
         Err(status) => return status,
     };
+    options.namesrv = embedded::external_cluster(&invocation, options.namesrv.take(), options.data.as_deref());
+
     let outcome = match &options.namesrv {
         Some(namesrv) => super::log_to_stderr().and_then(|_logging| measure(&invocation, namesrv, &options)),
         None => measure_embedded(&invocation, &options),

@@ -12,16 +12,20 @@ mod pulls;
 
 use std::process::ExitCode;
 
+use clap::builder::PossibleValuesParser;
 use raptormq_client::{Client, ClientBuilder};
 
 use crate::argv::Invocation;
 use crate::tool;
+use crate::tool::context::rocketmq_tools;
 
 /// The package prefix of the example classes.
 const PACKAGE: &str = "org.apache.rocketmq.example.";
 
 /// Maximum edit distance of a suggestion.
 const TYPOS_MAX: usize = 3;
+
+const EXAMPLE: &str = "Example:\n  raptormq tools quickstart.Producer -n 127.0.0.1:9876";
 
 /// One of RocketMQ's example programs.
 struct Class {
@@ -68,9 +72,14 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 
 /// Runs the class named by the first argument.
 pub(crate) fn run(mut invocation: Invocation) -> ExitCode {
+    let names = clap::Arg::new("class").value_parser(PossibleValuesParser::new(classes().map(|class| class.name)));
+    if let Err(status) = invocation.declare(clap::Command::default().arg(names).after_help(EXAMPLE)) {
+        return status;
+    }
+
     let is_help = |word: &str| matches!(word, "-h" | "--help" | "help");
     if invocation.words.first().is_none_or(|word| is_help(word)) {
-        crate::stdout::print(list());
+        say!("{}\n{EXAMPLE}", list());
         return ExitCode::SUCCESS;
     }
     let word = invocation.words.remove(0);
@@ -78,6 +87,9 @@ pub(crate) fn run(mut invocation: Invocation) -> ExitCode {
     match classes().find(|class| class.name == name) {
         Some(class) => {
             invocation.program = format!("{} {}", invocation.program, class.name);
+            if let Err(error) = rocketmq_tools::apply_requested(&mut invocation) {
+                return tool::fail(&invocation.program, &error);
+            }
             if class.name.starts_with("benchmark.") {
                 tool::warn_if_unoptimized();
             }

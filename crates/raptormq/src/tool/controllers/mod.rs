@@ -24,8 +24,10 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Shows and changes a group of controllers. For elections and settings, see `mqadmin`.
 #[derive(clap::Parser)]
+#[command(after_help = "Example:\n  raptormq controllers status -a 10.0.0.1:9878")]
 enum Options {
     /// Show the controllers, the broker groups and the recent elections. Exits with 1 if there is no leader
+    #[command(after_help = "Example:\n  raptormq controllers status -a 10.0.0.1:9878")]
     Status {
         #[command(flatten)]
         connection: Connection,
@@ -34,6 +36,7 @@ enum Options {
         json: bool,
     },
     /// Save the broker groups that RocketMQ's or RaptorMQ's controllers manage to a file
+    #[command(after_help = "Example:\n  raptormq controllers export -a 10.0.0.1:9878 -n 10.0.0.1:9876 -o groups.json")]
     Export {
         #[command(flatten)]
         connection: Connection,
@@ -44,6 +47,7 @@ enum Options {
         output: PathBuf,
     },
     /// Give RaptorMQ's controllers the broker groups of other controllers, so that no broker needs a restart
+    #[command(after_help = "Example:\n  raptormq controllers import -a 10.0.0.2:9878 --file groups.json --dry-run")]
     Import {
         #[command(flatten)]
         connection: Connection,
@@ -51,6 +55,7 @@ enum Options {
         options: import::Options,
     },
     /// Add a controller to the group. Start it first, with all members and itself in its file
+    #[command(after_help = "Example:\n  raptormq controllers add -a 10.0.0.1:9878 --id n3 --address 10.0.0.4:9878")]
     Add {
         #[command(flatten)]
         connection: Connection,
@@ -65,6 +70,7 @@ enum Options {
         peer_address: Option<String>,
     },
     /// Remove a controller from the group
+    #[command(after_help = "Example:\n  raptormq controllers remove -a 10.0.0.1:9878 --id n3")]
     Remove {
         #[command(flatten)]
         connection: Connection,
@@ -99,8 +105,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         | Options::Import { connection, .. }
         | Options::Add { connection, .. }
         | Options::Remove { connection, .. }) = &options;
-        let builder =
-            raptormq_admin::connect::builder(connection.namesrv_addr.as_deref(), &invocation.system_properties, "");
+        let builder = super::client_or(connection.namesrv_addr.as_deref(), &invocation, "");
         let client = connection.account.find(&invocation)?.connect(builder.lazy(), &invocation).await?;
         let outcome = execute(&client.admin(), &connection.controllers, &options).await;
         client.shutdown().await;

@@ -17,6 +17,7 @@ use raptormq_client::{Client, ConsumeFrom, Consumer, Message, MessageView};
 use tokio::sync::Notify;
 
 use self::output::{Cluster, Output};
+use super::context::choice::ContextOption;
 use super::embedded::{self, Embedded};
 use super::shell::quoted;
 use super::signals::Signals;
@@ -47,6 +48,10 @@ const DUPLICATES_WAIT: Duration = Duration::from_millis(300);
 
 /// Sends 1,000 messages and consumes them.
 #[derive(clap::Parser)]
+#[command(after_help = "\
+Examples:
+  raptormq quickstart --brief
+  raptormq quickstart producer -n 127.0.0.1:9876")]
 struct Options {
     /// Run only the producer or the consumer, against the cluster at -n, NAMESRV_ADDR or 127.0.0.1:9876
     role: Option<Role>,
@@ -59,6 +64,8 @@ struct Options {
     /// Print only the first messages, the result and the next step
     #[arg(long, conflicts_with = "role")]
     brief: bool,
+    #[command(flatten)]
+    _context: ContextOption,
 }
 
 const IGNORED: &[Ignored] = &[Ignored::With(&["data"], "namesrv"), Ignored::With(&["data"], "role")];
@@ -71,10 +78,12 @@ enum Role {
 
 /// Runs the example to completion.
 pub(crate) fn run(invocation: Invocation) -> ExitCode {
-    let options: Options = match super::options_with(&invocation, IGNORED) {
+    let mut options: Options = match super::options_with(&invocation, IGNORED) {
         Ok(options) => options,
         Err(status) => return status,
     };
+    options.namesrv = embedded::external_cluster(&invocation, options.namesrv.take(), options.data.as_deref());
+
     let program = invocation.program.as_str();
     let outcome = match (options.role, &options.namesrv) {
         (Some(role), namesrv) => run_role(&invocation, role, namesrv.as_deref()),

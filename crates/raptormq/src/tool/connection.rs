@@ -1,0 +1,52 @@
+//! How the commands that follow the current context connect to a cluster.
+
+use raptormq_client::Client;
+
+use super::account::Account;
+use super::context::Context;
+use super::context::choice::{self, CommandLine};
+use crate::argv::Invocation;
+
+/// The options that select a cluster and an account.
+#[derive(clap::Args)]
+pub(super) struct ConnectionOptions {
+    /// Name servers, separated by semicolons; no context is used [default: NAMESRV_ADDR, a context, or 127.0.0.1:9876]
+    #[arg(short = 'n', long = "namesrvAddr", value_name = "HOST:PORT", global = true)]
+    namesrv: Option<String>,
+    /// Access key; the secret key is read from the environment variable RAPTORMQ_SECRET_KEY [default: the account of
+    /// the context, or without a context that in conf/tools.yml]
+    #[arg(long, value_name = "KEY", global = true)]
+    access_key: Option<String>,
+    /// Connect with this saved context [default: RAPTORMQ_CONTEXT, or the current context]
+    #[arg(long, value_name = "NAME", global = true)]
+    context: Option<String>,
+}
+
+impl ConnectionOptions {
+    /// Connects to the cluster that the options, the environment or the current context select.
+    pub(super) async fn connect(&self, invocation: &Invocation) -> anyhow::Result<Client> {
+        let line = CommandLine {
+            context: self.context.as_deref(),
+            has_name_server: self.namesrv.is_some(),
+            has_other_server: false,
+        };
+        let invocation = match choice::requested_or_current(&line, invocation)? {
+            Some(context) => enter(context, invocation),
+            None => invocation.clone(),
+        };
+
+        let account = Account::find(self.access_key.as_deref(), &invocation)?;
+        account.connect(super::client(self.namesrv.as_deref(), &invocation), &invocation).await
+    }
+}
+
+/// Connects with the addresses, TLS settings and account of one context, whatever the command line selects.
+pub(super) async fn connect_to_context(name: &str, invocation: &Invocation) -> anyhow::Result<Client> {
+    super::connect(None, &enter(choice::named(name)?, invocation)).await
+}
+
+/// Names the context, so that nobody changes a cluster unawares, and returns an invocation that uses it.
+fn enter(context: Context, invocation: &Invocation) -> Invocation {
+    eprintln!("using the context {} ({})", context.name, context.namesrv_addr);
+    Invocation { context: context.into(), ..invocation.clone() }
+}
