@@ -50,6 +50,12 @@ else
 fi
 "#;
 
+/// In fish, the condition that `clap_complete` generates for the argument of `help` is never true.
+const FISH_HELP: &str = r#"
+complete -c raptormq -f -n '__fish_raptormq_using_subcommand help; and test (count (commandline -opc)) -eq 2' \
+    -a '(complete -C "raptormq ")'
+"#;
+
 /// Starts the last statement of each zsh part, which runs or registers the part's function.
 const ZSH_REGISTRATION: &str = r#"if [ "$funcstack[1]" = "#;
 
@@ -70,7 +76,7 @@ pub(super) fn script(shell: Shell) -> String {
     match shell {
         Shell::Bash => mqadmin + &generate(clap_complete::Shell::Bash) + BASH_DISPATCH,
         // fish tests the condition of each line, so the parts need no function that chooses.
-        Shell::Fish => mqadmin + &generate(clap_complete::Shell::Fish),
+        Shell::Fish => mqadmin + &generate(clap_complete::Shell::Fish) + FISH_HELP,
         Shell::Zsh => {
             let mqadmin = without_registration(&mqadmin).replacen("_mqadmin() {", "_mqadmin_commands() {", 1);
             mqadmin + without_registration(&generate(clap_complete::Shell::Zsh)) + ZSH_DISPATCH

@@ -118,7 +118,8 @@ fn zsh_completes_both_tools() {
         for line in "$@"; do
             zpty -w -n editor "$line"$'\t\C-t'
             zpty -r editor output '*<<*>>*'
-            print -r -- ${${output##*<<}%%>>*}
+            # zsh adds = to an option that takes a value.
+            print -r -- ${${${output##*<<}%%>>*}%=}
         done
         zpty -d editor"#;
     check_completions("zsh", "_mqadmin", driver);
