@@ -23,6 +23,39 @@ pub(super) fn position(text: &str) -> Result<ConsumeFrom, String> {
     Ok(ConsumeFrom::Time(SystemTime::from(moment)))
 }
 
+/// The end of a range of messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// After the messages that exist when the command starts.
+    Last,
+    /// Before the first message that was stored at or after this time, in milliseconds since the Unix epoch.
+    Before(i64),
+}
+
+impl End {
+    /// The warning for an `--until` that promises more than the existing messages.
+    pub(super) fn warn_if_future(self) {
+        if matches!(self, End::Before(end_ms) if end_ms > milliseconds(SystemTime::now())) {
+            eprintln!("warning: --until is in the future, so only the existing messages are read; check the time zone");
+        }
+    }
+}
+
+/// Parses the end of a range: `last`, a time or an age.
+pub(super) fn end(text: &str) -> Result<End, String> {
+    match position(text) {
+        Ok(ConsumeFrom::Last) => Ok(End::Last),
+        Ok(ConsumeFrom::Time(time)) => Ok(End::Before(milliseconds(time))),
+        _ => Err("expected last, a time such as 2026-01-31T12:00:00, or an age such as 10m".to_owned()),
+    }
+}
+
+/// Milliseconds since the Unix epoch; 0 for an earlier time.
+pub(super) fn milliseconds(time: SystemTime) -> i64 {
+    let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -36,5 +69,12 @@ mod tests {
             assert!(time != SystemTime::UNIX_EPOCH, "{text}");
         }
         assert!(position("yesterday").is_err());
+    }
+
+    #[test]
+    fn a_range_cannot_end_at_the_first_message() {
+        assert_eq!(end("last"), Ok(End::Last));
+        assert_eq!(end("1970-01-01T00:00:01.5Z"), Ok(End::Before(1500)));
+        assert!(end("first").is_err());
     }
 }

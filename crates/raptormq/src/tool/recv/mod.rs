@@ -1,7 +1,8 @@
 //! `raptormq recv`: prints messages as they arrive, with or without a consumer group.
 
+mod until;
+
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::process::ExitCode;
 use std::time::SystemTime;
 
@@ -11,14 +12,23 @@ use raptormq_client::{Client, ConsumeFrom, MessageView, Retry};
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, group_of_retry_topic};
 use tokio::sync::{mpsc, oneshot};
 
+use self::until::Until;
 use super::account::{self, AccountOption};
 use super::cluster::{self, TopicName};
+use super::message_json;
 use super::printer::Printer;
 use super::signals::Signals;
+use super::time::{self, End};
 use crate::argv::Invocation;
+
+const EXAMPLES: &str = "\
+Examples:
+  raptormq recv Orders
+  raptormq recv Orders --from 2h --until 1h --format json > orders.jsonl";
 
 /// Prints the messages of a topic as they arrive.
 #[derive(clap::Parser)]
+#[command(after_help = EXAMPLES)]
 struct Options {
     /// Topic to read
     topic: String,
@@ -29,9 +39,12 @@ struct Options {
     #[arg(short, long)]
     group: Option<String>,
     /// Start position: first, last, a time (2026-01-31T12:00:00, optionally with a zone) or an age (10m, 2h). A group
-    /// uses it only in queues where it has no offset [default: last]
-    #[arg(long, value_name = "first|last|TIME", value_parser = super::time::position)]
+    /// uses it only in queues where it has no offset [default: last; with --until, first]
+    #[arg(long, value_name = "first|last|TIME", value_parser = time::position)]
     from: Option<ConsumeFrom>,
+    /// Only the existing messages that were stored before this time or age; with -g, requires --no-commit
+    #[arg(long, value_name = "last|TIME", value_parser = time::end)]
+    until: Option<End>,
     /// Only messages with one of these tags: TagA || TagB
     #[arg(short, long, value_name = "TAGS", default_value = "*")]
     tag: String,
@@ -47,11 +60,23 @@ struct Options {
     /// Exit after this many messages
     #[arg(short, long)]
     count: Option<u64>,
-    /// Output format: the body as text, the whole message as JSON, or the body in hexadecimal
+    /// Output format: the body as text, the whole message as JSON (which `send --format json` reads), or the body in
+    /// hexadecimal
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     format: Format,
     #[command(flatten)]
     account: AccountOption,
+}
+
+impl Options {
+    /// Whether the command waits for new messages.
+    fn follows(&self) -> bool {
+        !self.no_follow && self.until.is_none()
+    }
+
+    fn start(&self) -> ConsumeFrom {
+        self.from.unwrap_or(if self.until.is_some() { ConsumeFrom::First } else { ConsumeFrom::Last })
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -71,11 +96,12 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
 }
 
 async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {
+    check_range(options)?;
     let builder = super::client(options.namesrv.as_deref(), invocation);
     let client = options.account.find(invocation)?.connect(builder, invocation).await?;
     let name = look_up(&client, &options.topic).await;
     let mut long_outages = None;
-    if options.no_follow || name != TopicName::Known {
+    if !options.follows() || name != TopicName::Known {
         long_outages = Coverage::of_topic(&options.topic, BTreeSet::new()).long_outages(&client).await;
     }
 
@@ -96,14 +122,21 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
         Some(_) if options.no_follow && !options.no_commit => {
             anyhow::bail!("--no-follow with --group requires --no-commit; to stop a group member, use -c instead")
         }
+        Some(_) if options.until.is_some() && !options.no_commit => {
+            anyhow::bail!("--until with --group requires --no-commit; to stop a group member, use -c instead")
+        }
         Some(group) if !options.no_commit => signals.starting(Source::member(&client, group, options)).await?,
         _ => signals.starting(Source::reader(&client, options)).await?,
     };
+    let mut until = signals.interrupting(end_of_range(&client, options)).await.flatten();
     let printer = Printer::start()?;
     let mut left = options.count.unwrap_or(u64::MAX);
     let mut unread = None;
-    while left > 0 {
+    while left > 0 && !until.as_ref().is_some_and(Until::is_reached) {
         let Some(message) = signals.interrupting(messages.next()).await.flatten() else { break };
+        if until.as_mut().is_some_and(|until| !until.admits(&message.0)) {
+            continue;
+        }
         if !message.print(&printer, options.format).await {
             unread = Some(message);
             break;
@@ -114,6 +147,24 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     messages.end(unread).await;
     client.shutdown().await;
     Ok(ExitCode::SUCCESS)
+}
+
+fn check_range(options: &Options) -> anyhow::Result<()> {
+    let Some(until) = options.until else { return Ok(()) };
+    until.warn_if_future();
+
+    if let (ConsumeFrom::Time(start), End::Before(end_ms)) = (options.start(), until) {
+        anyhow::ensure!(time::milliseconds(start) <= end_ms, "--from is later than --until; swap them");
+    }
+    Ok(())
+}
+
+/// `None` unless `--until` names a time.
+async fn end_of_range(client: &Client, options: &Options) -> Option<Until> {
+    let End::Before(end_ms) = options.until? else { return None };
+    // A group's offsets may be before the start position.
+    let earliest = if options.group.is_some() { ConsumeFrom::First } else { options.start() };
+    Some(Until::new(&coverage::recording(&client.admin()), &options.topic, earliest, end_ms).await)
 }
 
 /// Like [`cluster::look_up`], but a topic also exists while all its brokers are down.
@@ -130,7 +181,7 @@ async fn look_up(client: &Client, topic: &str) -> TopicName {
 /// Says that the topic does not exist. That is an error if the command would otherwise look like a complete export.
 fn report_missing_topic(options: &Options, name: &TopicName) -> anyhow::Result<()> {
     let topic = &options.topic;
-    if !options.no_follow {
+    if options.follows() {
         eprintln!("topic {topic} does not exist yet{}; waiting for it", name.guess());
         return Ok(());
     }
@@ -194,15 +245,14 @@ enum Source {
 
 impl Source {
     async fn reader(client: &Client, options: &Options) -> anyhow::Result<Source> {
-        let mut reader =
-            client.reader(&options.topic).tags(&options.tag).from(options.from.unwrap_or(ConsumeFrom::Last));
+        let mut reader = client.reader(&options.topic).tags(&options.tag).from(options.start());
         if let Some(condition) = &options.sql {
             reader = reader.sql(condition);
         }
         if let Some(group) = &options.group {
             reader = reader.from_group(group);
         }
-        if options.no_follow {
+        if !options.follows() {
             reader = reader.until_end();
         }
         Ok(Source::Reader(reader.open().await?))
@@ -227,7 +277,7 @@ impl Source {
                 printed.await.map_err(Retry::from)
             }
         };
-        let consumer = client.consumer(group).from(options.from.unwrap_or(ConsumeFrom::Last));
+        let consumer = client.consumer(group).from(options.start());
         let consumer = match &options.sql {
             Some(condition) => consumer.subscribe_sql(&options.topic, condition),
             None => consumer.subscribe(&options.topic, &options.tag),
@@ -255,54 +305,7 @@ impl Source {
 fn text(message: &MessageView, format: Format) -> String {
     match format {
         Format::Text => String::from_utf8_lossy(message.body()).into_owned(),
-        Format::Hex => hex(message.body()),
-        Format::Json => json(message),
-    }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
-/// Formats a whole message as one line of JSON. A body that is not UTF-8 is written as `bodyHex`.
-fn json(message: &MessageView) -> String {
-    let ext = message.ext();
-    let (body_key, body) = match std::str::from_utf8(message.body()) {
-        Ok(text) => ("body", text.to_owned()),
-        Err(_) => ("bodyHex", hex(message.body())),
-    };
-    let properties: serde_json::Map<String, serde_json::Value> =
-        ext.properties.iter().map(|(name, value)| (name.to_owned(), value.into())).collect();
-    let mut object = serde_json::json!({
-        "topic": message.topic(),
-        "brokerName": ext.broker_name,
-        "queueId": message.queue_id(),
-        "queueOffset": message.queue_offset(),
-        "msgId": message.message_id(),
-        "offsetMsgId": message.offset_message_id(),
-        "tags": message.tag(),
-        "keys": message.keys().collect::<Vec<_>>(),
-        "bornTimestamp": ext.born_timestamp_ms,
-        "bornHost": ext.born_host.to_string(),
-        "storeTimestamp": ext.store_timestamp_ms,
-        "storeHost": ext.store_host.to_string(),
-        "reconsumeTimes": message.reconsume_times(),
-        "properties": properties,
-    });
-    object[body_key] = body.into();
-    object.to_string()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_are_printed_in_hexadecimal() {
-        assert_eq!(hex(&[0, 15, 255]), "000fff");
+        Format::Hex => message_json::hex(message.body()),
+        Format::Json => message_json::format(message),
     }
 }

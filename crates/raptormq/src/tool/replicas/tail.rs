@@ -17,28 +17,12 @@ use raptormq_remoting::Request;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::unstable::read_saved_tail;
 
+use crate::tool::resend::CONTENT_FLAGS;
+use crate::tool::resend::properties::is_of_storage;
 use crate::tool::store::summary;
 
 /// The largest body that is decompressed for printing.
 const BODY_BYTES_MAX: usize = 128 << 20;
-
-/// Properties that a broker has added, or that would make a committed message a half message again.
-const STORED: &[&str] = &[
-    name::REAL_TOPIC,
-    name::REAL_QID,
-    name::TRAN_MSG,
-    name::INNER_MULTI_QUEUE_OFFSET,
-    name::INNER_BASE,
-    name::TIMER_DELAY_SEC,
-    name::TIMER_DELAY_MS,
-    name::TIMER_DELIVER_MS,
-    name::TIMER_OUT_MS,
-    name::TIMER_ENQUEUE_MS,
-    name::TIMER_DEQUEUE_MS,
-    name::TIMER_ROLL_TIMES,
-    name::CRC32,
-    name::WAIT,
-];
 
 pub(super) fn print(directory: &Path, only: Option<&str>) -> anyhow::Result<()> {
     for_each_message(directory, only, |record, topic, queue_id| {
@@ -139,7 +123,7 @@ fn for_each_record(directory: &Path, mut visit: impl FnMut(&RecordView<'_>, Prop
 /// A timer message keeps its time of delivery, and a delay level starts again.
 fn request(record: &RecordView<'_>, topic: &str, queue_id: i32) -> Request {
     let text = record.properties();
-    let is_kept = |key: &str| !STORED.contains(&key) && (key != name::DELAY || record.topic == SCHEDULE_TOPIC);
+    let is_kept = |key: &str| !is_of_storage(key) && (key != name::DELAY || record.topic == SCHEDULE_TOPIC);
     let due = Properties(&text).get(name::TIMER_OUT_MS).filter(|_| record.topic == TIMER_TOPIC);
     // The broker has rounded it down to a slot, and would move a time at the start of a slot to the one before.
     let due = due.and_then(|due| due.parse::<i64>().ok()).map(|due_ms| due_ms.saturating_add(1).to_string());
@@ -150,7 +134,7 @@ fn request(record: &RecordView<'_>, topic: &str, queue_id: i32) -> Request {
         topic,
         default_topic: names::AUTO_CREATE_TOPIC,
         queue_id,
-        sys_flag: record.sys_flag & (sys_flag::COMPRESSED | sys_flag::COMPRESSION_TYPE_MASK | sys_flag::MULTI_TAGS),
+        sys_flag: record.sys_flag & CONTENT_FLAGS,
         born_timestamp: record.born_timestamp_ms,
         flag: record.flag,
         properties: Some(&kept),

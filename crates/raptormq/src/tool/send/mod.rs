@@ -1,41 +1,48 @@
 //! `raptormq send`: messages from the command line, from files, or from the lines of files or stdin.
+//!
+//! [`input`] reads them, and [`outcome`] prints the results. This file sends bodies with a producer. Whole messages in
+//! JSON take another path, through [`entries`] and [`import`].
+
+mod entries;
+mod import;
+mod input;
+mod outcome;
 
 use std::collections::VecDeque;
-use std::io::{BufReader, IsTerminal as _, Read};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use bytes::Bytes;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use raptormq_client::unstable::ordering::{KeyHash, OrderingKey, may_be_rate_limited};
-use raptormq_client::{Ack, Client, Error, ErrorKind, Message, MessageQueue, Producer, SendReceipt, SendStatus};
-use raptormq_config::backoff::Backoff;
+use raptormq_client::{Ack, Client, Error, ErrorKind, Message, MessageQueue, Producer, SendReceipt};
 use raptormq_protocol::code::ResponseCode;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use self::input::{Body, LineSources};
+use self::outcome::Outcome;
 use super::account::{self, AccountOption};
 use super::cluster::{self, TopicName};
-use super::lines;
-use super::printer::Printer;
+use super::resend::writer::RATE_LIMIT_BACKOFF;
 use crate::argv::Invocation;
 use crate::tool::ignored::Ignored;
 
 /// Maximum number of messages in flight.
 const IN_FLIGHT_MAX: usize = 512;
-/// Maximum number of lines to read ahead.
-const LINES_MAX: usize = 1024;
 /// How many ordered messages are sent before the broker's rate limits are queried. A shorter run needs no query.
 const SENDS_BEFORE_LIMIT_QUERY: u64 = 16;
-/// The pause before a message that exceeded a rate limit is sent again.
-const RATE_LIMIT_BACKOFF: Backoff = Backoff { min: Duration::from_millis(5), max: Duration::from_secs(1) };
 /// How long messages are sent again while the brokers accept none.
 const RATE_LIMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
+const EXAMPLES: &str = "\
+Examples:
+  raptormq send Orders 'order 42 paid' --tag Paid --key order-42
+  raptormq recv Orders --until last --format json | raptormq send Archive --format json --quiet";
+
 /// Sends messages from the command line, from files, or from the lines of files or stdin.
 #[derive(clap::Parser)]
+#[command(after_help = EXAMPLES)]
 struct Options {
     /// Topic to send to
     topic: String,
@@ -51,6 +58,9 @@ struct Options {
     /// Send each line of a file that is not blank as one message; can be repeated
     #[arg(short, long = "lines", value_name = "FILE", conflicts_with_all = ["bodies", "files"])]
     lines: Vec<PathBuf>,
+    /// What each line is: a body, or a whole message as `recv --format json` prints it
+    #[arg(long, value_enum, default_value_t = Format::Text)]
+    format: Format,
     /// Tag of the messages
     #[arg(short = 't', long)]
     tag: Option<String>,
@@ -89,9 +99,18 @@ struct Options {
     /// Print only errors and warnings
     #[arg(short, long)]
     quiet: bool,
+    /// Print each result as a line of JSON
+    #[arg(long, conflicts_with = "quiet")]
+    json: bool,
 }
 
 const IGNORED: &[Ignored] = &[Ignored::Without("count", &["bodies", "files"])];
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Format {
+    Text,
+    Json,
+}
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Protocol {
@@ -106,6 +125,23 @@ impl Options {
             Protocol::Grpc => KeyHash::Grpc,
         });
         Some(OrderingKey { key: self.ordering_key.as_deref()?, hash })
+    }
+
+    /// An option that is given but cannot be combined with `--format json`, and what to do instead.
+    fn conflict_with_json(&self) -> Option<(&'static str, &'static str)> {
+        let conflicts = [
+            (!self.bodies.is_empty(), "a body on the command line", "name a file with --lines, or use stdin"),
+            (!self.files.is_empty(), "--file", "name the file with --lines"),
+            (self.tag.is_some(), "--tag", "set the field tags in each line"),
+            (!self.keys.is_empty(), "--key", "set the field keys in each line"),
+            (!self.properties.is_empty(), "--property", "set the field properties in each line"),
+            (self.ordering_key.is_some(), "--ordering-key", "set the field queueId in each line"),
+            (self.namespace.is_some(), "--namespace", "name the topic as NAMESPACE%TOPIC"),
+            (self.delay_level.is_some(), "--delay-level", "omit it"),
+            (self.after.is_some(), "--after", "omit it"),
+            (self.trace, "--trace", "omit it"),
+        ];
+        conflicts.into_iter().find(|(is_given, ..)| *is_given).map(|(_, option, advice)| (option, advice))
     }
 }
 
@@ -125,11 +161,29 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Ok(options) => options,
         Err(status) => return status,
     };
-    super::run_with_log(&invocation.program, send(&invocation, &options))
+    if options.format == Format::Text {
+        return super::run_with_log(&invocation.program, send(&invocation, &options));
+    }
+
+    if let Some((option, advice)) = options.conflict_with_json() {
+        eprintln!("error: {option} cannot be used with --format json; {advice}");
+        return ExitCode::from(super::EXIT_USAGE);
+    }
+    super::run_with_log(&invocation.program, send_json(&invocation, &options))
+}
+
+async fn send_json(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {
+    raptormq_client::names::check_topic(&options.topic)?;
+    let entries = entries::read(LineSources::open(&options.lines)?)?;
+    let client = connect(invocation, options).await?;
+    let name = cluster::look_up(&client, &options.topic).await;
+    let sent = import::send_all(&client, options, entries, &name).await;
+    client.shutdown().await;
+    sent.map(|()| ExitCode::SUCCESS)
 }
 
 async fn send(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {
-    let bodies = open_bodies(options)?;
+    let bodies = input::open_bodies(options)?;
     let client = connect(invocation, options).await?;
     let name = cluster::look_up(&client, &options.topic).await;
     let sent = send_all(&client, options, bodies, &name).await;
@@ -150,7 +204,7 @@ async fn connect(invocation: &Invocation, options: &Options) -> anyhow::Result<C
 async fn send_all(
     client: &Client,
     options: &Options,
-    mut bodies: mpsc::Receiver<std::io::Result<Bytes>>,
+    mut bodies: mpsc::Receiver<anyhow::Result<Body>>,
     name: &TopicName,
 ) -> anyhow::Result<u64> {
     let queue = compacted_queue(client, options).await?;
@@ -163,9 +217,8 @@ async fn send_all(
     let pace = if is_ordered { Pace::OneByOne } else { Pace::Unordered };
     let mut sender = Sender { producer: &producer, options, queue, pace, window: IN_FLIGHT_MAX, limited_since: None };
 
-    let bar = progress_bar(options);
-    let mut outcome = Outcome { printer: Printer::start()?, options, name, bar, sent: 0, unconfirmed: 0, failed: 0 };
-    let mut acks: VecDeque<(Ack, Bytes)> = VecDeque::new();
+    let mut outcome = Outcome::start(options, name)?;
+    let mut acks: VecDeque<(Ack, Body)> = VecDeque::new();
     let mut more = true;
     while more || !acks.is_empty() {
         let wanted = more && acks.len() < sender.in_flight_max();
@@ -179,36 +232,30 @@ async fn send_all(
             biased;
             receipt = first_ack => {
                 if let Some((_, body)) = acks.pop_front() {
-                    let result = sender.repeat_while_limited(body, receipt).await;
+                    let result = sender.repeat_while_limited(body.bytes, receipt).await;
                     if outcome.sent + 1 == SENDS_BEFORE_LIMIT_QUERY && let Ok(receipt) = &result {
                         sender.pipeline_if_unlimited(client, &receipt.queue).await;
                     }
-                    outcome.record(result);
+                    outcome.record(body.line.as_ref(), result);
                 }
             }
-            body = bodies.recv(), if wanted => match body {
-                Some(body) => match sender.begin(body?).await {
-                    Ok(begun) => acks.push_back(begun),
+            body = bodies.recv(), if wanted => match body.transpose()? {
+                Some(body) => match sender.begin(body.bytes.clone()).await {
+                    Ok(ack) => acks.push_back((ack, body)),
                     Err(error) => {
                         // A missing topic or route would fail every remaining message too.
                         more = !matches!(error.kind(), ErrorKind::TopicNotExist | ErrorKind::NoRoute);
-                        outcome.record(Err(error));
+                        outcome.record(body.line.as_ref(), Err(error));
                     }
                 },
                 None => more = false,
             },
         }
     }
-    outcome.bar.finish_and_clear();
+    outcome.finish();
     if !has_warned && sender.queue.is_none() && outcome.sent > 0 {
         // The wait for a master may have ended in the meantime, which moves the key.
         warn_of_other_queue(client, options).await;
-    }
-    if outcome.unconfirmed > 1 {
-        eprintln!(
-            "warning: {} of {} stored messages had a status other than SEND_OK",
-            outcome.unconfirmed, outcome.sent
-        );
     }
     producer.shutdown().await;
     Ok(outcome.failed)
@@ -276,15 +323,14 @@ impl Sender<'_> {
         }
     }
 
-    /// Starts a send. Returns the body too, because the message may have to be sent again.
-    async fn begin(&self, body: Bytes) -> raptormq_client::Result<(Ack, Bytes)> {
-        let message = message(self.options, body.clone());
-        let ack = match (self.options.ordering(), self.queue.clone()) {
-            (Some(ordering), queue) => ordering.enqueue(self.producer, message, queue).await?,
-            (None, Some(queue)) => self.producer.send(message).to_queue(queue).enqueue().await?,
-            (None, None) => self.producer.send(message).enqueue().await?,
-        };
-        Ok((ack, body))
+    /// Starts a send.
+    async fn begin(&self, body: Bytes) -> raptormq_client::Result<Ack> {
+        let message = message(self.options, body);
+        match (self.options.ordering(), self.queue.clone()) {
+            (Some(ordering), queue) => ordering.enqueue(self.producer, message, queue).await,
+            (None, Some(queue)) => self.producer.send(message).to_queue(queue).enqueue().await,
+            (None, None) => self.producer.send(message).enqueue().await,
+        }
     }
 
     /// Sends a message again for as long as a rate limit rejects it, and returns the last result.
@@ -308,8 +354,7 @@ impl Sender<'_> {
             self.window = 1;
             tokio::time::sleep(pause).await;
             pause = RATE_LIMIT_BACKOFF.after(pause);
-            let (ack, _) = self.begin(body.clone()).await?;
-            result = ack.await;
+            result = self.begin(body.clone()).await?.await;
         }
 
         self.limited_since = None;
@@ -321,21 +366,6 @@ impl Sender<'_> {
 /// Whether a rate limit has rejected the message, and no earlier attempt can have stored it.
 fn is_rate_limited(error: &Error) -> bool {
     error.code() == Some(ResponseCode::FLOW_CONTROL) && !error.outcome_unknown()
-}
-
-/// Returns a progress bar that is visible only if stderr is a terminal and stdout is redirected.
-fn progress_bar(options: &Options) -> ProgressBar {
-    let is_shown = !options.quiet && std::io::stderr().is_terminal() && !std::io::stdout().is_terminal();
-    let target = if is_shown { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
-    // The number of input lines is not known in advance.
-    let bodies = options.bodies.len() + options.files.len();
-    let total = (bodies > 0).then(|| options.count.saturating_mul(bodies as u64));
-    let template = match total {
-        Some(_) => "[{wide_bar}] {pos}/{len} messages, {per_sec}",
-        None => "{spinner} {pos} messages, {per_sec}",
-    };
-    let bar = ProgressBar::with_draw_target(total, target);
-    ProgressStyle::with_template(template).map(|style| bar.clone().with_style(style)).unwrap_or(bar)
 }
 
 fn message(options: &Options, body: Bytes) -> Message {
@@ -351,91 +381,4 @@ fn message(options: &Options, body: Bytes) -> Message {
     }
     let message = options.keys.iter().fold(message, |message, key| message.key(key));
     options.properties.iter().fold(message, |message, (name, value)| message.property(name, value))
-}
-
-/// The send results so far.
-struct Outcome<'a> {
-    printer: Printer,
-    options: &'a Options,
-    name: &'a TopicName,
-    bar: ProgressBar,
-    sent: u64,
-    /// How many of the sent messages were not flushed or replicated as the broker is configured to.
-    unconfirmed: u64,
-    failed: u64,
-}
-
-impl Outcome<'_> {
-    fn record(&mut self, receipt: Result<SendReceipt, Error>) {
-        self.bar.inc(1);
-        match receipt {
-            Ok(receipt) => {
-                self.sent += 1;
-                if receipt.status != SendStatus::SendOk {
-                    self.record_unconfirmed(&receipt);
-                }
-                if self.sent == 1 && *self.name != TopicName::Known && !self.options.quiet {
-                    eprintln!("topic {} did not exist{}; it has been created", self.options.topic, self.name.guess());
-                }
-                if !self.options.quiet {
-                    self.printer.line(receipt.to_string());
-                }
-            }
-            Err(error) => {
-                self.failed += 1;
-                eprintln!("{}{}", account::describe(&error), self.name.guess());
-            }
-        }
-    }
-
-    /// Such a send does not count as failed, because a script that repeats failed sends would store the message twice.
-    fn record_unconfirmed(&mut self, receipt: &SendReceipt) {
-        self.unconfirmed += 1;
-        if self.unconfirmed == 1 {
-            eprintln!(
-                "warning: {} has stored message {} with the status {}, so a crash of that broker can lose the \
-                 message; check the broker's slaves and disk",
-                receipt.queue.broker_name, receipt.message_id, receipt.status
-            );
-        }
-    }
-}
-
-/// Reads the bodies on a separate thread, so that slow input does not block sending.
-fn open_bodies(options: &Options) -> anyhow::Result<mpsc::Receiver<std::io::Result<Bytes>>> {
-    let (sender, receiver) = mpsc::channel(LINES_MAX);
-    let mut bodies: Vec<Bytes> = options.bodies.iter().map(|body| Bytes::from(body.clone())).collect();
-    for file in &options.files {
-        let content = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()));
-        bodies.push(content.map_err(|error| anyhow::anyhow!("{error:#}"))?.into());
-    }
-    let mut sources: Vec<(String, Box<dyn Read + Send>)> = Vec::new();
-    for file in &options.lines {
-        let opened = std::fs::File::open(file).with_context(|| format!("cannot read {}", file.display()));
-        sources.push((file.display().to_string(), Box::new(opened.map_err(|error| anyhow::anyhow!("{error:#}"))?)));
-    }
-    if bodies.is_empty() && sources.is_empty() {
-        sources.push(("stdin".to_owned(), Box::new(std::io::stdin())));
-    }
-    let count = options.count;
-    let read = move || {
-        for (name, source) in sources {
-            for (at, line) in lines::of(BufReader::new(source)).enumerate() {
-                let line = line
-                    .map(Bytes::from)
-                    .map_err(|error| std::io::Error::other(format!("{name} line {}: {error}", at + 1)));
-                let is_blank = line.as_ref().is_ok_and(|line| line.trim_ascii().is_empty());
-                if !is_blank && sender.blocking_send(line).is_err() {
-                    return;
-                }
-            }
-        }
-        for body in std::iter::repeat_n(&bodies, usize::try_from(count).unwrap_or(usize::MAX)).flatten() {
-            if sender.blocking_send(Ok(body.clone())).is_err() {
-                return;
-            }
-        }
-    };
-    std::thread::Builder::new().name("bodies".into()).spawn(read)?;
-    Ok(receiver)
 }

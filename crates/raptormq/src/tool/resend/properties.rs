@@ -1,0 +1,69 @@
+//! Decides which properties of a stored message may be sent again.
+
+use raptormq_protocol::message::properties::{self, name};
+
+/// Properties that a broker has added, or that would delay the message or make it a half message again.
+const OF_STORAGE: &[&str] = &[
+    name::REAL_TOPIC,
+    name::REAL_QID,
+    name::TRAN_MSG,
+    name::INNER_MULTI_QUEUE_OFFSET,
+    name::INNER_BASE,
+    name::TIMER_DELAY_SEC,
+    name::TIMER_DELAY_MS,
+    name::TIMER_DELIVER_MS,
+    name::TIMER_OUT_MS,
+    name::TIMER_ENQUEUE_MS,
+    name::TIMER_DEQUEUE_MS,
+    name::TIMER_ROLL_TIMES,
+    name::CRC32,
+    name::WAIT,
+];
+
+/// Properties that have done their work once the message is in its topic, and those that a consumer adds.
+///
+/// `CLUSTER` is not among them, because it tells a topic with a deduplication window that the message is no duplicate.
+const OF_DELIVERY: &[&str] = &[
+    name::DELAY,
+    name::TIMER_DEL_UNIQKEY,
+    name::PGROUP,
+    name::TRANSACTION_ID,
+    name::TRANSACTION_CHECK_TIMES,
+    name::TRAN_PREPARED_QUEUE_OFFSET,
+    name::CHECK_IMMUNITY_TIME_IN_SECONDS,
+    name::INNER_MULTI_DISPATCH,
+    name::INNER_NUM,
+    name::DUP_INFO,
+    name::MSG_REGION,
+    name::TRACE_ON,
+    name::MIN_OFFSET,
+    name::MAX_OFFSET,
+    name::CONSUME_START_TIME,
+    name::POP_CK,
+    name::POP_CK_OFFSET,
+    name::FIRST_POP_TIME,
+    name::RECONSUME_TIME,
+    name::MAX_RECONSUME_TIMES,
+];
+
+/// Whether a property must be removed before a stored message is sent again.
+pub(in crate::tool) fn is_of_storage(name: &str) -> bool {
+    OF_STORAGE.contains(&name)
+}
+
+/// Encodes the properties of a message that was read from its topic, so that the new message is delivered at once.
+pub(in crate::tool) fn of_delivered<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    properties::encode(pairs.into_iter().filter(|(name, _)| !is_of_storage(name) && !OF_DELIVERY.contains(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delivered_message_is_neither_delayed_nor_transactional_again() {
+        let names = ["DELAY", "TAGS", "TIMER_DELIVER_MS", "TRAN_MSG", "PGROUP", "UNIQ_KEY", "REAL_TOPIC", "region"];
+        let kept = of_delivered(names.map(|name| (name, "1")));
+        assert_eq!(kept, properties::encode([("TAGS", "1"), ("UNIQ_KEY", "1"), ("region", "1")]));
+    }
+}

@@ -1,0 +1,113 @@
+//! Turns lines of JSON into messages, on a separate thread.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use anyhow::{anyhow, ensure};
+use jiff::{Timestamp, Zoned};
+use raptormq_protocol::message::compress::{self, Compression};
+use raptormq_protocol::message::id::{Month, UniqueIdGenerator};
+use raptormq_protocol::message::properties::{self, name};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+use super::input::{LINES_MAX, LineNumber, LineSources};
+use crate::tool::message_json;
+use crate::tool::resend::{self, Outgoing};
+
+/// The size of the messages that are read but not yet sent. A larger message is sent by itself.
+const READ_AHEAD_BYTES_MAX: u32 = 32 << 20;
+/// Bodies are compressed from this size and with this level, as by a producer.
+const COMPRESS_FROM_BYTES: usize = 4096;
+const COMPRESSION_LEVEL: i32 = 5;
+
+/// The message of a line.
+pub(super) struct Entry {
+    pub(super) line: LineNumber,
+    pub(super) message: Outgoing,
+    /// The broker name and the id of the queue that the message was read from.
+    pub(super) origin: Option<(String, i32)>,
+    /// The message's share of [`READ_AHEAD_BYTES_MAX`].
+    pub(super) memory: OwnedSemaphorePermit,
+}
+
+/// Starts reading. The first error is the last item.
+pub(super) fn read(sources: LineSources) -> std::io::Result<mpsc::Receiver<anyhow::Result<Entry>>> {
+    let (sender, receiver) = mpsc::channel(LINES_MAX);
+    let parser = Parser {
+        ids: UniqueIdGenerator::new(Ipv4Addr::LOCALHOST.into(), std::process::id(), fastrand::u32(..), month_of),
+        memory: Arc::new(Semaphore::new(READ_AHEAD_BYTES_MAX as usize)),
+        runtime: Handle::current(),
+    };
+
+    let read = move || {
+        for line in sources.lines() {
+            let entry = line
+                .and_then(|(line, content)| parser.entry(&line, &content).map_err(|error| anyhow!("{line}: {error}")));
+            let Some(entry) = entry.transpose() else { continue };
+            let is_error = entry.is_err();
+            if sender.blocking_send(entry).is_err() || is_error {
+                return;
+            }
+        }
+    };
+    std::thread::Builder::new().name("entries".into()).spawn(read)?;
+    Ok(receiver)
+}
+
+struct Parser {
+    ids: UniqueIdGenerator,
+    memory: Arc<Semaphore>,
+    runtime: Handle,
+}
+
+impl Parser {
+    /// Blocks while too much has been read ahead. Returns `None` for a blank line.
+    fn entry(&self, line: &LineNumber, content: &[u8]) -> anyhow::Result<Option<Entry>> {
+        let Some(mut parsed) = message_json::parse(content)? else { return Ok(None) };
+        let now_ms = Timestamp::now().as_millisecond();
+        if parsed.properties.get(name::UNIQ_KEY).is_none() {
+            parsed.properties.set(name::UNIQ_KEY, &self.ids.next(now_ms));
+        }
+
+        let properties = resend::properties::of_delivered(parsed.properties.iter());
+        ensure!(
+            properties.len() <= properties::BYTES_MAX,
+            "the properties have {} bytes, and the limit is {}; move some into the body",
+            properties.len(),
+            properties::BYTES_MAX
+        );
+        let (body, sys_flag) = compressed_if_large(parsed.body)?;
+        let born_timestamp_ms = parsed.born_timestamp_ms.unwrap_or(now_ms);
+        let message = Outgoing { body: body.into(), properties, flag: parsed.flag, sys_flag, born_timestamp_ms };
+
+        let bytes = message.bytes().min(READ_AHEAD_BYTES_MAX as usize) as u32;
+        let memory = self.runtime.block_on(self.memory.clone().acquire_many_owned(bytes))?;
+        let origin = parsed.queue_id.map(|queue_id| (parsed.broker_name, queue_id));
+        Ok(Some(Entry { line: line.clone(), message, origin, memory }))
+    }
+}
+
+/// Returns the body to send and its system flag. An exported body may exceed the broker's limit unless it is compressed.
+fn compressed_if_large(body: Vec<u8>) -> anyhow::Result<(Vec<u8>, i32)> {
+    if body.len() < COMPRESS_FROM_BYTES {
+        return Ok((body, 0));
+    }
+
+    let short = compress::compress(Compression::Zlib, COMPRESSION_LEVEL, &body)?;
+    Ok(if short.len() < body.len() { (short, Compression::Zlib.flag()) } else { (body, 0) })
+}
+
+/// The local month that contains a time. An id counts from its start, and queries by id rely on that.
+fn month_of(time_ms: i64) -> Month {
+    let bounds = || -> Result<(Zoned, Zoned), jiff::Error> {
+        let time = Timestamp::from_millisecond(time_ms)?.to_zoned(jiff::tz::TimeZone::system());
+        Ok((time.first_of_month()?.start_of_day()?, time.last_of_month()?.tomorrow()?.start_of_day()?))
+    };
+    match bounds() {
+        Ok((start, next)) => {
+            Month { start_ms: start.timestamp().as_millisecond(), next_ms: next.timestamp().as_millisecond() }
+        }
+        Err(_) => Month { start_ms: time_ms, next_ms: i64::MAX },
+    }
+}
