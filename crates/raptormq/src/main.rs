@@ -78,6 +78,12 @@ const SECTIONS: &[Section] = &[
             Command { name: "send", script: "", about: "send messages", run: tool::send::run },
             Command { name: "recv", script: "", about: "print messages as they arrive", run: tool::recv::run },
             Command {
+                name: "copy",
+                script: "",
+                about: "replay messages into another topic, or keep copying them from another cluster",
+                run: tool::copy::run,
+            },
+            Command {
                 name: "find",
                 script: "",
                 about: "find a message by key or id, and show its state in each consumer group",

@@ -23,6 +23,7 @@ mod connection;
 pub(crate) mod context;
 pub(crate) mod controllers;
 mod convert;
+pub(crate) mod copy;
 pub(crate) mod definitions;
 pub(crate) mod dist;
 pub(crate) mod doctor;

@@ -23,6 +23,24 @@ pub(super) fn position(text: &str) -> Result<ConsumeFrom, String> {
     Ok(ConsumeFrom::Time(SystemTime::from(moment)))
 }
 
+/// The start of a range of messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Start {
+    /// The earliest store time, in milliseconds since the Unix epoch; 0 for the first message.
+    pub(super) time_ms: i64,
+    /// Whether the same text will mean another time later.
+    pub(super) is_relative: bool,
+}
+
+/// Parses the start of a range, with the syntax of [`position`].
+pub(super) fn start(text: &str) -> Result<Start, String> {
+    Ok(match position(text)? {
+        ConsumeFrom::First => Start { time_ms: 0, is_relative: false },
+        ConsumeFrom::Last => Start { time_ms: milliseconds(SystemTime::now()), is_relative: true },
+        ConsumeFrom::Time(time) => Start { time_ms: milliseconds(time), is_relative: text.parse::<Span>().is_ok() },
+    })
+}
+
 /// The end of a range of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {

@@ -9,6 +9,7 @@ mod common;
 mod console;
 mod contexts;
 mod controller;
+mod copy;
 mod definitions;
 mod deployment;
 mod diagnosis;

@@ -2,6 +2,9 @@
 
 use raptormq_protocol::message::properties::{self, name};
 
+/// The property in which `raptormq copy` records the source of a copy.
+pub(in crate::tool) const COPY_SOURCE: &str = "__RAPTORMQ_COPY";
+
 /// Properties that a broker has added, or that would delay the message or make it a half message again.
 const OF_STORAGE: &[&str] = &[
     name::REAL_TOPIC,
@@ -44,6 +47,8 @@ const OF_DELIVERY: &[&str] = &[
     name::FIRST_POP_TIME,
     name::RECONSUME_TIME,
     name::MAX_RECONSUME_TIMES,
+    // A copier would take the new message for its own, and resume after it.
+    COPY_SOURCE,
 ];
 
 /// Whether a property must be removed before a stored message is sent again.

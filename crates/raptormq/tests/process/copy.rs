@@ -1,0 +1,339 @@
+//! `raptormq copy` between topics and between clusters.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+
+use raptormq_client::{Client, Message};
+use raptormq_testkit::process::{self, Exit, Process};
+use raptormq_testkit::until_blocking;
+use serde_json::Value;
+
+use crate::common::{raptormq, standalone_with};
+use crate::site::{Site, dealt, json_lines, numbered, send_every_kind};
+
+/// Two clusters that both have the topic `Orders`.
+struct Sites {
+    source: Site,
+    target: Site,
+}
+
+impl Sites {
+    async fn start(queue_count: usize, target_settings: &[(&str, &str)]) -> Sites {
+        let sites = Sites { source: Site::start(&[]).await, target: Site::start(target_settings).await };
+        sites.source.create("Orders", queue_count, "");
+        sites.target.create("Orders", queue_count, "");
+        sites
+    }
+
+    fn fill(&self, numbers: std::ops::Range<usize>, queue_count: usize) {
+        assert_eq!(self.source.import("Orders --quiet", numbered(numbers, queue_count)).status, Some(0));
+    }
+
+    fn line(&self, options: &str) -> String {
+        format!("copy --from {} --topic Orders {options}", self.source.cluster.namesrv_addr())
+    }
+
+    fn copy(&self, options: &str) -> Exit {
+        self.target.run(&self.line(options))
+    }
+
+    /// Starts a copier whose stderr goes to [`Sites::log`].
+    fn follow(&self, options: &str) -> Process {
+        Process::start(self.target.command(&self.line(options)).stderr(File::create(self.log_file()).unwrap()))
+    }
+
+    fn log_file(&self) -> PathBuf {
+        self.target.cluster.directory().join("copy.log")
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.log_file()).unwrap()
+    }
+
+    fn wait_for_copies(&self, expected: &[Vec<usize>]) {
+        until_blocking("the target has the copies", || {
+            let numbers = self.target.numbers("Orders");
+            if numbers == expected { Ok(()) } else { Err(format!("{numbers:?}\n{}", self.log())) }
+        });
+    }
+}
+
+fn recreate(site: &Site, queue_count: usize) {
+    site.succeed("admin deleteTopic -c DefaultCluster -t Orders");
+    site.create("Orders", queue_count, "");
+}
+
+async fn commit(site: &Site, group: &str, offsets: &[i64]) {
+    site.succeed(&format!("admin updateSubGroup -c DefaultCluster -g {group}"));
+    let client = Client::connect(site.cluster.namesrv_addr()).await.unwrap();
+    let admin = client.admin();
+    for ((queue, address), offset) in admin.subscribe_queues("Orders").await.unwrap().iter().zip(offsets) {
+        admin.commit_offset(address, group, queue, *offset).await.unwrap();
+    }
+    client.shutdown().await;
+}
+
+/// The sorted bodies that a group has yet to consume.
+fn unconsumed(site: &Site, group: &str) -> Vec<usize> {
+    let printed = site.succeed(&format!("recv Orders -g {group} --no-commit --until last")).stdout;
+    let mut numbers: Vec<usize> = printed.lines().map(|line| line.trim().parse().unwrap()).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+#[tokio::test]
+async fn every_kind_of_message_is_copied_once_under_the_limits_of_the_target() {
+    let limits = [("topicRateLimits", "Orders:sendMessages=300"), ("rateLimitBurstMillis", "100")];
+    let sites = Sites::start(3, &limits).await;
+    send_every_kind(&sites.source, "Orders").await;
+    sites.fill(0..300, 3);
+
+    for expected in [309, 0] {
+        let ended = sites.copy("--until last --json");
+        assert_eq!((ended.status, ended.stderr.as_str()), (Some(0), ""));
+        assert_eq!(json_lines(&ended.stdout)[0]["copied"], expected);
+        assert!(sites.target.contents("Orders") == sites.source.contents("Orders"));
+    }
+}
+
+#[tokio::test]
+async fn a_killed_copier_resumes_after_the_last_copy() {
+    let sites = Sites::start(2, &[]).await;
+    sites.fill(0..600, 2);
+
+    let mut count = 0;
+    for _ in 0..3 {
+        let _killed = sites.follow("--bytes-per-second 10000");
+        let before = count;
+        until_blocking("more messages are copied", || {
+            count = sites.target.export("Orders").lines().count();
+            count > before || count == 600
+        });
+    }
+
+    let copier = sites.follow("");
+    sites.fill(600..700, 2);
+    sites.wait_for_copies(&dealt(0..700, 2));
+    copier.signal("TERM");
+    let ended = copier.wait();
+    assert!(ended.status == Some(0) && ended.stdout.contains("an earlier run"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn each_range_is_replayed_completely_and_once() {
+    let site = Site::start(&[]).await;
+    site.create("Orders", 2, "");
+    site.create("Replay", 2, "-a +dedup.window.seconds=600");
+    let mut times = Vec::new();
+    for numbers in [0..50, 50..100, 100..150] {
+        assert_eq!(site.import("Orders", numbered(numbers, 2)).status, Some(0));
+        let end = jiff::Timestamp::from_millisecond(jiff::Timestamp::now().as_millisecond() + 1).unwrap();
+        until_blocking("the clock has advanced", || jiff::Timestamp::now() > end);
+        times.push(end);
+    }
+
+    let replay = |range: String| site.succeed(&format!("copy --topic Orders --to-topic Replay {range}")).stdout;
+    let middle = format!("--since {} --until {}", times[0], times[1]);
+    assert_eq!(replay(middle.clone()), "copied 50 messages\n");
+    assert_eq!(site.numbers("Replay"), dealt(50..100, 2));
+
+    // The copies of the later range must neither hide the earlier one, nor be hidden by it.
+    assert_eq!(replay(format!("--until {}", times[0])), "copied 50 messages\n");
+    assert!(replay(middle).starts_with("copied 0 messages"));
+    assert_eq!(replay("--since 1h --until last".to_owned()), "copied 150 messages\n");
+    assert_eq!(site.export("Replay").lines().count(), 250);
+}
+
+#[tokio::test]
+async fn a_copier_outlasts_stopped_brokers_and_a_recreated_target_and_finds_new_queues() {
+    let mut sites = Sites::start(2, &[]).await;
+    let _copier = sites.follow("");
+    sites.fill(0..20, 2);
+    sites.wait_for_copies(&dealt(0..20, 2));
+
+    sites.target.cluster.stop_broker().await;
+    let refused = sites.copy("--until last");
+    assert!(refused.status == Some(1) && refused.stderr.contains("start that broker"), "{refused:?}");
+    sites.fill(20..40, 2);
+    until_blocking("a send has failed", || sites.log().contains("retrying"));
+    sites.target.cluster.restart_broker().await.unwrap();
+    sites.target.wait_for_route("Orders");
+    sites.wait_for_copies(&dealt(0..40, 2));
+
+    sites.source.cluster.stop_broker().await;
+    let refused = sites.copy("--until last");
+    assert!(refused.status == Some(1) && refused.stderr.contains("incomplete"), "{refused:?}");
+    sites.source.cluster.restart_broker().await.unwrap();
+    sites.source.wait_for_route("Orders");
+
+    recreate(&sites.target, 3);
+    sites.wait_for_copies(&dealt(0..40, 2));
+    assert!(sites.log().contains("the target has lost copies"), "{}", sites.log());
+
+    sites.source.create("Orders", 3, "");
+    until_blocking("the route has the new queue", || {
+        sites.source.run("admin topicRoute -t Orders").stdout.replace(' ', "").contains("\"writeQueueNums\":3")
+    });
+    sites.fill(41..42, 3);
+    sites.wait_for_copies(&[dealt(0..40, 2), vec![vec![41]]].concat());
+}
+
+#[tokio::test]
+async fn a_recreated_source_stops_the_copier_until_a_new_copy_is_started() {
+    let sites = Sites::start(1, &[]).await;
+    let copier = sites.follow("");
+    sites.fill(0..10, 1);
+    sites.wait_for_copies(&dealt(0..10, 1));
+
+    recreate(&sites.source, 1);
+    sites.fill(100..130, 1);
+    assert_eq!(copier.wait().status, Some(1));
+    assert!(sites.log().contains("--since"), "{}", sites.log());
+    let ended = sites.copy("--until last");
+    assert!(ended.status == Some(1) && ended.stderr.contains("--since"), "{ended:?}");
+    assert_eq!(sites.target.numbers("Orders"), dealt(0..10, 1));
+
+    assert_eq!(sites.copy("--since 1h --until last").status, Some(0));
+    assert_eq!(sites.target.numbers("Orders"), [Vec::from_iter((0..10).chain(100..130))]);
+}
+
+#[tokio::test]
+async fn finish_moves_a_group_to_exactly_its_unconsumed_messages() {
+    let sites = Sites::start(3, &[]).await;
+    // Other messages make the offsets of the two sides differ.
+    assert_eq!(sites.target.import("Orders", numbered(1000..1010, 3)).status, Some(0));
+    sites.fill(0..300, 3);
+    commit(&sites.source, "billing", &[0, 37, 100]).await;
+    commit(&sites.target, "billing", &[4, 3, 3]).await;
+
+    for (site, side) in [(&sites.source, "source"), (&sites.target, "target")] {
+        let member = Process::start(&mut site.command("recv Orders -g busy"));
+        until_blocking("the member has joined", || site.run("admin consumerConnection -g busy").stdout.contains('@'));
+        let ended = sites.copy("--finish --group busy");
+        assert!(ended.status == Some(1) && ended.stderr.contains(&format!("members at the {side}")), "{ended:?}");
+        drop(member);
+        until_blocking("the member has left", || !site.run("admin consumerConnection -g busy").stdout.contains('@'));
+    }
+    let ended = sites.copy("--finish --group billing --group biling");
+    assert!(ended.status == Some(1) && ended.stderr.contains("check its name"), "{ended:?}");
+
+    let ended = sites.copy("--finish --group billing --json");
+    assert_eq!(ended.status, Some(0), "{ended:?}");
+    let result = &json_lines(&ended.stdout)[0];
+    let offsets: Vec<&Value> = result["offsets"].as_array().unwrap().iter().map(|set| &set["offset"]).collect();
+    assert_eq!(offsets, [3, 41, 103]);
+    assert_eq!(unconsumed(&sites.target, "billing"), unconsumed(&sites.source, "billing"));
+}
+
+#[tokio::test]
+async fn queues_that_share_a_target_queue_keep_their_order_and_their_unconsumed_messages() {
+    let sites = Sites::start(4, &[("brokerName", "other"), ("brokerRole", "SYNC_MASTER")]).await;
+    recreate(&sites.target, 1);
+    for numbers in [0..200, 200..400] {
+        sites.fill(numbers, 4);
+        let ended = sites.copy("--until last");
+        let has_warned =
+            ended.stderr.contains("other brokers or queues") && ended.stderr.contains("SLAVE_NOT_AVAILABLE");
+        assert!(ended.status == Some(0) && has_warned, "{ended:?}");
+    }
+
+    let copies = &sites.target.numbers("Orders")[0];
+    for (queue_id, expected) in dealt(0..400, 4).iter().enumerate() {
+        assert!(copies.iter().filter(|number| *number % 4 == queue_id).eq(expected), "{copies:?}");
+    }
+
+    commit(&sites.source, "billing", &[100, 60, 99, 100]).await;
+    let ended = sites.copy("--finish --group billing");
+    assert!(ended.status == Some(1) && ended.stderr.contains("updateSubGroup"), "{ended:?}");
+    sites.target.succeed("admin updateSubGroup -c DefaultCluster -g billing");
+    assert_eq!(sites.copy("--finish --group billing").status, Some(0));
+    let left = unconsumed(&sites.target, "billing");
+    assert!(unconsumed(&sites.source, "billing").iter().all(|number| left.contains(number)), "{left:?}");
+    assert!(left[0] >= 200, "{left:?}");
+}
+
+#[tokio::test]
+async fn inner_batches_and_ordered_and_compacted_topics_are_copied() {
+    let site = Site::start(&[]).await;
+    site.create("Batches", 1, "-a +queue.type=BatchCQ");
+    let client = Client::connect(site.cluster.namesrv_addr()).await.unwrap();
+    let producer = client.producer("batches").inner_batches().start().await.unwrap();
+    for start in [0, 50] {
+        let message = |number| Message::new("Batches", format!("{number}")).key(format!("k{number}"));
+        producer.send_batch((start..start + 50).map(message)).await.unwrap();
+    }
+    producer.shutdown().await;
+    client.shutdown().await;
+
+    let mut source = "Batches";
+    for (target, attribute) in
+        [("Fifo", "message.type=FIFO"), ("Compacted", "cleanup.policy=COMPACTION"), ("Again", "queue.type=BatchCQ")]
+    {
+        site.create(target, 1, &format!("-a +{attribute}"));
+        for _ in 0..2 {
+            site.succeed(&format!("copy --topic {source} --to-topic {target} --until last"));
+        }
+        assert_eq!(site.contents(target), site.contents("Batches"));
+        source = target;
+    }
+
+    // A compacted topic rejects a message without a key.
+    site.succeed("send Fifo 100");
+    let ended = site.run("copy --topic Fifo --to-topic Compacted --until last");
+    assert!(ended.status == Some(1) && ended.stderr.contains("rejects the message at offset 100"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn a_source_behind_a_proxy_has_its_own_account_and_tls() {
+    let target = Site::start(&[]).await;
+    target.create("Orders", 4, "");
+    let home = tempfile::tempdir().unwrap();
+    let config = r#"authenticationEnabled=true
+        innerClientAuthenticationCredentials={"accessKey":"servers","secretKey":"hush-inner"}"#;
+    fs::write(home.path().join("broker.conf"), config).unwrap();
+    let (_source, namesrv) = standalone_with(home.path(), &["-c", "broker.conf"]);
+    let port_offset = namesrv.rsplit(':').next().unwrap().parse::<u16>().unwrap() - 9876;
+
+    fs::write(home.path().join("input.jsonl"), numbered(0..100, 4)).unwrap();
+    let mut send = raptormq(home.path());
+    send.args("send Orders --format json --lines input.jsonl --access-key servers -n".split(' ')).arg(&namesrv);
+    assert_eq!(process::run(send.env("RAPTORMQ_SECRET_KEY", "hush-inner")).status, Some(0));
+
+    let copy = |options: &str| {
+        let line = format!("copy --from 127.0.0.1:{} --topic Orders --until last {options}", 8080 + port_offset);
+        process::run(target.command(&line).env("RAPTORMQ_FROM_SECRET_KEY", "hush-inner"))
+    };
+    until_blocking("the copy succeeds once the topic has a route", || {
+        let ended = copy("--from-access-key servers --from-tls");
+        if ended.status == Some(0) { Ok(()) } else { Err(ended.stderr) }
+    });
+    assert_eq!(target.numbers("Orders"), dealt(0..100, 4));
+
+    for (options, advice) in [("", "--from-access-key"), ("--from-tls-config missing.conf", "missing.conf")] {
+        let ended = copy(options);
+        assert!(ended.status == Some(1) && ended.stderr.contains(advice), "{ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_mistake_is_rejected_with_advice() {
+    let site = Site::start(&[]).await;
+    site.create("Orders", 2, "");
+    assert_eq!(site.import("Orders", numbered(0..4, 2)).status, Some(0));
+    let itself = format!("--topic Orders --from {}", site.cluster.namesrv_addr());
+
+    for (options, status, advice) in [
+        ("--topic Orders", 2, "--to-topic"),
+        ("--topic Orders --topic B --to-topic C", 2, "only one --topic"),
+        ("--topic Orders --to-topic B --since 1h", 2, "use --since 20"),
+        ("--topic Orders --to-topic B --since 1h --until 2h", 2, "swap"),
+        ("--topic Orders --to-topic B --finish", 2, "--group"),
+        ("--topic Ordres --to-topic B", 1, "did you mean Orders?"),
+        ("--topic Orders --to-topic Replay", 1, "-t Replay -r 2 -w 2"),
+        (itself.as_str(), 1, "the same queue"),
+    ] {
+        let ended = site.run(&format!("copy {options}"));
+        assert!(ended.status == Some(status) && ended.stderr.contains(advice), "{options}: {ended:?}");
+    }
+    assert_eq!(site.numbers("Orders"), dealt(0..4, 2));
+}
