@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use parking_lot::Mutex;
+use raptormq_client::Client;
 use raptormq_remoting::RejectionLog;
 use raptormq_remoting::task;
 use tokio::sync::Semaphore;
@@ -35,6 +36,8 @@ pub(crate) struct Console {
     pub(crate) work: Worker,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) changes: Arc<Semaphore>,
+    /// The client of the command-line tool that runs this console. Only that client has the tool's TLS and account.
+    pub(crate) tool_client: Option<Client>,
     state: Mutex<State>,
     /// Serializes changes to the settings.
     editing: Semaphore,
@@ -54,25 +57,49 @@ impl Console {
             format!("cannot create the data directory {} (use --data-dir to choose another)", directory.display())
         })?;
         let settings = Settings::load(&options)?;
-        let console = Arc::new(Console {
-            logins: Logins::new(&options)?,
-            rejections: RejectionLog::default(),
-            formats: FormatStore::load(directory)?,
-            dead_letters: MarkStore::load(directory)?,
-            files: Worker::start("console-files")?,
-            work: Worker::start("console-work")?,
-            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-            changes: Arc::new(Semaphore::new(CHANGES_MAX as usize)),
-            state: Mutex::new(State { settings: Arc::new(settings.clone()), clusters: BTreeMap::new() }),
-            editing: Semaphore::new(1),
-            options,
-        });
+        let logins = Logins::new(&options)?;
+        let formats = FormatStore::load(directory)?;
+        let dead_letters = MarkStore::load(directory)?;
+        let console = Arc::new(Console::new(options, settings.clone(), logins, formats, dead_letters)?);
         let state = console.connect(settings).await?;
         *console.state.lock() = state;
         if console.options.login_required {
             task::spawn(login::follow_users(console.clone()));
         }
         Ok(console)
+    }
+
+    /// A console that serves nothing, collects nothing and has no data directory.
+    pub(crate) fn for_tool(client: &Client, dead_letters: MarkStore) -> anyhow::Result<Arc<Console>> {
+        let options = Options::default();
+        let logins = Logins::new(&options)?;
+        let mut console =
+            Console::new(options, Settings::default(), logins, FormatStore::without_file(), dead_letters)?;
+        console.tool_client = Some(client.clone());
+        Ok(Arc::new(console))
+    }
+
+    fn new(
+        options: Options,
+        settings: Settings,
+        logins: Logins,
+        formats: FormatStore,
+        dead_letters: MarkStore,
+    ) -> anyhow::Result<Console> {
+        Ok(Console {
+            options,
+            logins,
+            rejections: RejectionLog::default(),
+            formats,
+            dead_letters,
+            files: Worker::start("console-files")?,
+            work: Worker::start("console-work")?,
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            changes: Arc::new(Semaphore::new(CHANGES_MAX as usize)),
+            tool_client: None,
+            state: Mutex::new(State { settings: Arc::new(settings), clusters: BTreeMap::new() }),
+            editing: Semaphore::new(1),
+        })
     }
 
     pub(crate) fn settings(&self) -> Arc<Settings> {

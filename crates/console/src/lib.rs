@@ -5,7 +5,7 @@
 //! of RocketMQ Dashboard). Handlers read lists from the snapshot in `cluster` and query the brokers for the rest.
 //! `messages` reads and sends messages, `bodies` decodes them, and `dead_letters` tracks which were resent or dismissed.
 //! `lag` explains and clears a group's lag, and `observer` gives its answers to the command line. `files`
-//! persists users, settings, the audit log and the chart history.
+//! persists users, settings, the audit log and the chart history. `tool` runs the API's handlers for the command line.
 
 #![forbid(unsafe_code)]
 
@@ -26,6 +26,7 @@ mod messages;
 #[doc(hidden)]
 pub mod observer;
 mod options;
+mod tool;
 #[doc(hidden)]
 pub mod unstable;
 mod worker;

@@ -17,7 +17,7 @@ use crate::lag::{self, Cause, Verdict};
 use crate::options::Options;
 
 /// The number of surveys in which groups are watched.
-const WATCH_STEPS: u32 = 12;
+pub(crate) const WATCH_STEPS: u32 = 12;
 
 /// Surveys a cluster on demand. It stores nothing.
 pub struct Observer(Arc<Cluster>);
@@ -126,13 +126,40 @@ fn report(snapshot: &Snapshot, verdicts: &BTreeMap<String, Verdict>) -> Report {
         }
     }
     let problems = findings.iter().filter(|finding| finding.level != Level::Info).filter_map(|finding| {
-        let (mut sentence, mqadmin) = describe(finding)?;
-        if let Some(verdict) = finding.cause.as_ref().and(verdicts.get(&finding.subject)) {
-            sentence = format!("{sentence}: {}", verdict.cause);
-        }
+        let (sentence, mqadmin) = describe(finding)?;
+        let sentence = with_cause(sentence, finding, verdicts);
         Some(Problem { json: to_json(finding), sentence, mqadmin: mqadmin.into_iter().map(str::to_owned).collect() })
     });
     Report { problems: problems.collect(), is_complete: snapshot.errors.is_empty() }
+}
+
+/// Any finding in English, also one that `doctor` leaves out.
+pub(crate) fn sentence(finding: &Finding, verdicts: &BTreeMap<String, Verdict>) -> String {
+    if let Some((sentence, _)) = describe(finding) {
+        return with_cause(sentence, finding, verdicts);
+    }
+
+    let Finding { kind, subject, value, detail, .. } = finding;
+    match kind {
+        Kind::NameServerDown => format!("name server {subject} is down: {detail}"),
+        Kind::NoBroker => "no broker is registered with the name servers".to_owned(),
+        Kind::BrokerDown => format!("broker {subject} is down: {detail}"),
+        Kind::NoAccount | Kind::AccessDenied => format!("{subject} denies access: {detail}"),
+        Kind::StoreFailure => format!("the store of broker {subject} has failed: {detail}"),
+        Kind::ControllerDown => format!("controller {subject} is down: {detail}"),
+        Kind::NoControllerLeader => format!("the controllers have no leader ({detail})"),
+        Kind::DeadLetters => format!("group {subject} has dead letters ({value})"),
+        Kind::VersionSkew => format!("the brokers have different versions: {detail}"),
+        Kind::SingleBroker => format!("some topics exist on only one broker ({value}): {detail}"),
+        _ => format!("{subject} reports an error: {detail}"),
+    }
+}
+
+fn with_cause(sentence: String, finding: &Finding, verdicts: &BTreeMap<String, Verdict>) -> String {
+    match finding.cause.as_ref().and(verdicts.get(&finding.subject)) {
+        Some(verdict) => format!("{sentence}: {}", verdict.cause),
+        None => sentence,
+    }
 }
 
 fn describe_disagreement(kind: DisagreementKind, group: &str, since_ms: &Value, detail: &str) -> String {

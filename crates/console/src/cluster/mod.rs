@@ -48,6 +48,7 @@ use self::cache::ResponseCache;
 use self::snapshot::Snapshot;
 use self::static_topics::OrdinaryTopics;
 use self::survey::Surveys;
+pub(crate) use self::tables::RATE_SPAN_MIN;
 use crate::failure::{Code, Errors, Failure, Outcomes, Result, ServerError};
 use crate::files::history::History;
 use crate::files::settings::Settings;

@@ -13,13 +13,13 @@ use crate::failure::{Code, Failure, Outcomes, Result};
 pub(crate) struct Steps(pub(crate) Vec<(Server, Result<Step>)>);
 
 pub(crate) struct Step {
-    request: Request,
+    pub(crate) request: Request,
     /// Whether the broker already has the topic or group.
     pub(crate) exists: bool,
     pub(crate) plan: Plan,
 }
 
-enum Request {
+pub(crate) enum Request {
     Topic(Box<TopicConfig>),
     Group(Box<SubscriptionGroupConfig>),
 }

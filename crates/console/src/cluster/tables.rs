@@ -28,7 +28,7 @@ const QUERIES_PER_SURVEY: usize = 1000;
 /// How much more often busy ones are queried.
 const BUSY_WEIGHT: u32 = 10;
 /// The shortest interval over which a rate is measured.
-const RATE_SPAN_MIN: Duration = Duration::from_secs(2);
+pub(crate) const RATE_SPAN_MIN: Duration = Duration::from_secs(2);
 /// The interval at which lag is compared.
 const MINUTE: Duration = Duration::from_secs(60);
 /// How long the measured size of a topic is reused while its message count stays within a tenth.

@@ -61,12 +61,21 @@ pub(super) struct Anchor {
 
 impl MarkStore {
     pub(crate) fn load(directory: &Path) -> anyhow::Result<MarkStore> {
-        Ok(MarkStore {
-            file: StateFile::load(directory)?,
+        Ok(MarkStore::of(StateFile::load(directory)?))
+    }
+
+    /// No marks, for a tool that resends nothing.
+    pub(crate) fn without_file() -> MarkStore {
+        MarkStore::of(StateFile::without_file())
+    }
+
+    fn of(file: StateFile<AllMarks>) -> MarkStore {
+        MarkStore {
+            file,
             counts: Mutex::default(),
             locks: std::array::from_fn(|_| tokio::sync::Mutex::default()),
             hasher: RandomState::new(),
-        })
+        }
     }
 
     /// Must be held from reading a group's marks until the changed ones are saved. Never take two at once.

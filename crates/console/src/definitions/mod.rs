@@ -98,7 +98,7 @@ pub(crate) async fn export(
 }
 
 /// Keeps the client's error if access was denied, so that the command can explain how to sign.
-fn for_terminal(failure: Failure) -> anyhow::Error {
+pub(crate) fn for_terminal(failure: Failure) -> anyhow::Error {
     match failure.cause {
         Some(cause) if cause.kind() == ErrorKind::NotPermitted => cause.into(),
         _ => anyhow::Error::msg(failure.message),

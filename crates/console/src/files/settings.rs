@@ -16,7 +16,7 @@ const ADDRESSES_MAX: usize = 64;
 const ADDRESS_BYTES_MAX: usize = 4096;
 const MONITORS_MAX: usize = 100_000;
 
-#[derive(Clone, Serialize)]
+#[derive(Clone, Default, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Settings {

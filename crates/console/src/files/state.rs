@@ -37,6 +37,11 @@ impl<T: State> StateFile<T> {
         Ok(StateFile { path, current: Mutex::new(Arc::new(state)), editing: tokio::sync::Mutex::default() })
     }
 
+    /// The default value, for a tool that never changes it.
+    pub(crate) fn without_file() -> StateFile<T> {
+        StateFile { path: PathBuf::new(), current: Mutex::default(), editing: tokio::sync::Mutex::default() }
+    }
+
     pub(crate) fn current(&self) -> Arc<T> {
         self.current.lock().clone()
     }

@@ -25,9 +25,10 @@ pub(crate) struct SendOptions {
     pub(crate) transaction: Option<TransactionState>,
 }
 
-/// A producer for one call. It has its own client, so its routes are current.
+/// A producer for one call. In a server it has its own client, so its routes are current.
 pub(crate) struct Sender {
     client: Client,
+    owns_client: bool,
     kind: Kind,
 }
 
@@ -38,9 +39,15 @@ enum Kind {
 
 impl Sender {
     pub(crate) async fn start(call: &Call, send_options: SendOptions) -> Result<Sender> {
-        let (options, settings) = (&call.console.options, call.console.settings());
-        let builder = cluster::client(options, &settings, &call.cluster.name_servers)?;
-        let client = if settings.use_vip_channel { builder.vip_channel() } else { builder }.connect().await?;
+        let options = &call.console.options;
+        let client = match &call.console.tool_client {
+            Some(client) => client.clone(),
+            None => {
+                let settings = call.console.settings();
+                let builder = cluster::client(options, &settings, &call.cluster.name_servers)?;
+                if settings.use_vip_channel { builder.vip_channel() } else { builder }.connect().await?
+            }
+        };
         let mut builder = client.producer(PRODUCER_GROUP).timeout(options.timeout).accept_weak_ack();
         if send_options.is_traced {
             builder = builder.trace_to(&options.trace_topic);
@@ -52,7 +59,7 @@ impl Sender {
             }
             None => Kind::Plain(builder.start().await?),
         };
-        Ok(Sender { client, kind })
+        Ok(Sender { client, owns_client: call.console.tool_client.is_none(), kind })
     }
 
     /// Sends to `queue` if it is given; see [`key_queue`].
@@ -91,7 +98,9 @@ impl Sender {
                 Kind::Plain(producer) => producer.shutdown().await,
                 Kind::Transactional(producer, _) => producer.shutdown().await,
             }
-            self.client.shutdown().await;
+            if self.owns_client {
+                self.client.shutdown().await;
+            }
         });
     }
 }
