@@ -95,6 +95,18 @@ const SECTIONS: &[Section] = &[
         task: "Manage topics and groups",
         commands: &[
             Command {
+                name: "topic",
+                script: "",
+                about: "list, describe, create, change and delete topics",
+                run: tool::resources::topic::run,
+            },
+            Command {
+                name: "group",
+                script: "",
+                about: "list, describe, move and delete consumer groups, and handle their dead letters",
+                run: tool::resources::group::run,
+            },
+            Command {
                 name: "definitions",
                 script: "",
                 about: "export topics, groups, limits and policies to a file, compare it with the brokers, or apply it",
@@ -111,6 +123,12 @@ const SECTIONS: &[Section] = &[
     Section {
         task: "Operate a cluster",
         commands: &[
+            Command {
+                name: "cluster",
+                script: "",
+                about: "show the brokers with their roles, replication lag and disks, and what needs attention",
+                run: tool::resources::status::run,
+            },
             Command {
                 name: "doctor",
                 script: "",

@@ -22,7 +22,8 @@ pub(super) async fn look_up(client: &Client, topic: &str) -> TopicName {
     client.admin().topics().await.map_or(TopicName::Known, |known| classify(topic, known))
 }
 
-fn classify(topic: &str, known: impl IntoIterator<Item = String>) -> TopicName {
+/// Compares a name with the existing ones. It serves for the names of groups and brokers too.
+pub(super) fn classify(topic: &str, known: impl IntoIterator<Item = String>) -> TopicName {
     let mut nearest: Option<(usize, String)> = None;
     for name in known {
         let distance = strsim::damerau_levenshtein(topic, &name);

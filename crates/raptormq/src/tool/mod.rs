@@ -41,6 +41,7 @@ pub(crate) mod quickstart;
 pub(crate) mod recv;
 pub(crate) mod replicas;
 mod resend;
+pub(crate) mod resources;
 mod restore;
 pub(crate) mod retire;
 pub(crate) mod send;

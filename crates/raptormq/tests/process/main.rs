@@ -34,6 +34,7 @@ mod queues;
 mod readiness;
 mod replica_commands;
 mod replicas;
+mod resources;
 mod retire;
 mod roles;
 mod scripts;

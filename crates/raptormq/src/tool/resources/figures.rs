@@ -1,0 +1,60 @@
+//! Numbers, sizes and times as the tables show them.
+
+use indicatif::{HumanBytes, HumanCount};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use raptormq_client::unstable::roster::age_text;
+
+use super::responses::Totals;
+
+/// Stands for a value that a broker did not report.
+pub(super) const UNKNOWN: &str = "?";
+/// Stands for a value that does not apply.
+pub(super) const NONE: &str = "-";
+
+impl Totals {
+    /// One of the totals. A lower bound ends with a plus sign.
+    pub(super) fn show<T>(&self, field: fn(&Totals) -> Option<T>, format: fn(T) -> String) -> String {
+        if let Some(total) = field(self) {
+            return format(total);
+        }
+        known(self.at_least.as_deref().and_then(field).map(|bound| format(bound) + "+"))
+    }
+}
+
+pub(super) fn known(text: Option<String>) -> String {
+    text.unwrap_or_else(|| UNKNOWN.to_owned())
+}
+
+pub(super) fn or_none(text: &str) -> String {
+    if text.is_empty() { NONE } else { text }.to_owned()
+}
+
+pub(super) fn count(count: i64) -> String {
+    HumanCount(count.max(0).unsigned_abs()).to_string()
+}
+
+/// Such as `1 message` or `2 messages`.
+pub(super) fn counted(number: i64, noun: &str) -> String {
+    format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
+}
+
+pub(super) fn size(bytes: i64) -> String {
+    HumanBytes(bytes.max(0).unsigned_abs()).to_string()
+}
+
+pub(super) fn rate(per_second: f64) -> String {
+    format!("{per_second:.1}")
+}
+
+pub(super) fn duration(seconds: i64) -> String {
+    age_text(0, seconds.saturating_mul(1000))
+}
+
+/// A local time that `--to` and `--from` accept. Brokers report 0 for an event that has not happened.
+pub(super) fn time(time_ms: i64) -> String {
+    match Timestamp::from_millisecond(time_ms) {
+        Ok(time) if time_ms > 0 => time.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S").to_string(),
+        _ => NONE.to_owned(),
+    }
+}

@@ -1,0 +1,40 @@
+//! Where the command records the dead letters that it has resent. The console's code reads and writes the file.
+
+use std::fs::{self, File, TryLockError};
+use std::path::PathBuf;
+
+use anyhow::{Context as _, anyhow, bail};
+use raptormq_console::unstable::Api;
+
+use crate::tool::resources::session::Session;
+
+const LOCK_FILE: &str = "dead-letters.lock";
+const REMEDY: &str = "set XDG_STATE_HOME to a writable directory";
+
+/// Gives the session the record, if this user can have one.
+pub(super) fn load(session: &mut Session) -> anyhow::Result<()> {
+    if let Some(directory) = directory() {
+        session.api = Api::with_dead_letters(&session.client, &directory).map_err(|error| anyhow!("{error:#}"))?;
+    }
+    Ok(())
+}
+
+/// Excludes other resends until the file is dropped. They would send the same messages, and overwrite the record.
+pub(super) fn lock() -> anyhow::Result<File> {
+    let directory = directory().with_context(|| format!("there is nowhere to record what is resent; {REMEDY}"))?;
+    let path = directory.join(LOCK_FILE);
+    let opened = fs::create_dir_all(&directory).and_then(|()| File::create(&path));
+    let file = opened.map_err(|error| anyhow!("cannot create {}: {error}; {REMEDY}", path.display()))?;
+
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => bail!("another resend is running; repeat the command when it has ended"),
+        Err(TryLockError::Error(error)) => bail!("cannot lock {}: {error}; {REMEDY}", path.display()),
+    }
+}
+
+fn directory() -> Option<PathBuf> {
+    let absolute = |variable| std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
+    let state = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")))?;
+    Some(state.join("raptormq"))
+}

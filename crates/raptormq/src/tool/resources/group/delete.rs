@@ -1,0 +1,80 @@
+//! `raptormq group delete`.
+
+use anyhow::bail;
+use raptormq_client::unstable::plan;
+use serde_json::json;
+
+use super::{GroupName, lookup};
+use crate::tool::resources::consent::Consent;
+use crate::tool::resources::page::Column::{Left, Right};
+use crate::tool::resources::page::Page;
+use crate::tool::resources::responses::{Broker, ErrorReason, Outcomes, Rows};
+use crate::tool::resources::scope::{Candidate, Scope};
+use crate::tool::resources::session::Session;
+use crate::tool::resources::{figures, warn};
+
+#[derive(clap::Args)]
+pub(super) struct Options {
+    #[command(flatten)]
+    group: GroupName,
+    #[command(flatten)]
+    scope: Scope,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Result<()> {
+    let name = &options.group.name;
+    if let Some(rejection) = plan::group_deletion(name).rejection {
+        bail!("nothing was changed: {rejection}");
+    }
+
+    let detail = lookup::find(session, name).await?.body;
+    let all = session.call::<Rows<Broker>>("GET brokers", json!({})).await?.body;
+    // The roster does not list groups, so any stopped broker may have this one.
+    session.warn_within(&options.scope, &all.errors).await?;
+    let owners = all.rows.iter().filter(|broker| detail.group.brokers.contains(&broker.name));
+    let candidates = owners.map(|broker| Candidate { cluster: &broker.cluster, broker: &broker.name });
+    let brokers = options.scope.select(&Vec::from_iter(candidates))?;
+    for error in &detail.errors {
+        if brokers.contains(&error.broker) && error.reason != Some(ErrorReason::Unregistered) {
+            bail!("nothing was changed, because the messages on {} cannot be counted: {}", error.broker, error.cause);
+        }
+    }
+
+    let mut lag = 0;
+    let mut rows = Vec::new();
+    for queues in detail.queues.chunk_by(|one, next| one.topic == next.topic) {
+        let topic_lag: i64 = queues.iter().filter(|one| brokers.contains(&one.broker)).map(|one| one.lag).sum();
+        lag += topic_lag;
+        rows.push([queues[0].topic.clone(), figures::count(topic_lag)]);
+    }
+
+    let totals = &detail.group.totals;
+    let mut preview = Page::of(format!(
+        "This deletes group {name} on {}, with its offsets, retries and dead letters.",
+        brokers.join(", ")
+    ));
+    preview.separate();
+    preview.fields(&[
+        ("Unconsumed messages", figures::count(lag)),
+        ("Dead letters on all brokers", totals.show(|totals| totals.dead_letters, figures::count)),
+    ]);
+    preview.table([Left("TOPIC"), Right("LAG")], rows);
+    if !detail.clients.is_empty() {
+        warn(format!("{name} has connected members, which may create it again; stop them first"));
+    }
+
+    let json = json!({ "group": name, "brokers": brokers, "lag": lag, "deadLetters": totals.dead_letters });
+    if !options.consent.confirm(session, &json, &preview)? {
+        return Ok(());
+    }
+
+    session
+        .call::<Outcomes>("POST group/delete", json!({ "groups": [name], "brokers": brokers }))
+        .await?
+        .body
+        .check()?;
+    session.print_change(json, &Page::of(format!("deleted group {name} on {}", brokers.join(", "))));
+    Ok(())
+}

@@ -1,0 +1,108 @@
+//! `raptormq group describe`.
+
+use super::GroupName;
+use super::lookup::{self, Detail, Kind, Model};
+use crate::tool::resources::figures;
+use crate::tool::resources::page::Column::{Left, Right};
+use crate::tool::resources::page::Page;
+use crate::tool::resources::session::{Session, with_spinner};
+
+#[derive(clap::Args)]
+pub(super) struct Options {
+    #[command(flatten)]
+    group: GroupName,
+    /// Watch the group for up to a minute if the cause of its lag is not known at once
+    #[arg(long)]
+    watch: bool,
+}
+
+pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Result<()> {
+    let name = &options.group.name;
+    if options.watch {
+        with_spinner("watching the group for up to a minute", session.api.watch(name)).await;
+    }
+    let mut found = lookup::find(session, name).await?;
+    let cause = with_spinner("examining the group", session.api.cause(name)).await;
+    let detail = &found.body;
+
+    let mut page = Page::default();
+    page.fields(&summary(detail, figures::known(cause.as_ref().map(|cause| cause.text.clone()))));
+    add_members(&mut page, detail);
+    add_queues(&mut page, detail);
+    found.json["diagnosis"]["text"] = cause.as_ref().map(|cause| cause.text.as_str()).into();
+    session.print(&found.json, &page);
+
+    if !options.watch && cause.is_some_and(|cause| cause.needs_watching) {
+        eprintln!("note: add --watch to find the cause");
+    }
+    session.warn_of(&detail.errors).await
+}
+
+fn summary(detail: &Detail, cause: String) -> Vec<(&'static str, String)> {
+    let group = &detail.group;
+    let mut modes = Vec::new();
+    if !group.consume_type.is_empty() {
+        modes.push(group.consume_type.to_lowercase());
+    }
+    if group.kind == Kind::Fifo {
+        modes.push("fifo".to_owned());
+    }
+    if group.model == Model::Broadcasting {
+        modes.push("broadcasting".to_owned());
+    }
+
+    let mut topics = Vec::new();
+    for topic in group.topics() {
+        match detail.subscriptions.iter().find(|one| one.topic == topic && !["", "*"].contains(&&*one.expression)) {
+            Some(filter) => topics.push(format!("{topic} ({})", filter.expression)),
+            None => topics.push(topic.to_owned()),
+        }
+    }
+
+    let mut fields = vec![("Group", group.name.clone()), ("Topics", figures::or_none(&topics.join(", ")))];
+    if !modes.is_empty() {
+        fields.push(("Mode", modes.join(", ")));
+    }
+    fields.extend([
+        ("Members", group.totals.show(|totals| totals.consumers, figures::count)),
+        ("Dead letters", group.totals.show(|totals| totals.dead_letters, figures::count)),
+        ("Lag", group.totals.show(|totals| totals.lag, figures::count)),
+        ("Diagnosis", cause),
+    ]);
+    fields
+}
+
+fn add_members(page: &mut Page, detail: &Detail) {
+    let rows = detail.clients.iter().map(|member| {
+        [member.client_id.clone(), member.address.clone(), member.language.clone(), member.version.clone()]
+    });
+    page.table([Left("MEMBER"), Left("ADDRESS"), Left("LANGUAGE"), Left("VERSION")], rows);
+}
+
+fn add_queues(page: &mut Page, detail: &Detail) {
+    // Every push consumer has a retry topic, which is only of interest while it has messages.
+    let queues = detail.queues.iter().filter(|queue| queue.lag > 0 || !lookup::is_retry_topic(&queue.topic));
+    let rows = queues.map(|queue| {
+        [
+            queue.topic.clone(),
+            queue.broker.clone(),
+            if queue.queue_id < 0 { "lite".to_owned() } else { queue.queue_id.to_string() },
+            queue.consumer_offset.to_string(),
+            queue.broker_offset.to_string(),
+            figures::count(queue.lag),
+            figures::known(queue.lag_seconds.map(figures::duration)),
+            figures::known(queue.client.as_deref().map(figures::or_none)),
+        ]
+    });
+    let columns = [
+        Left("TOPIC"),
+        Left("BROKER"),
+        Right("QUEUE"),
+        Right("OFFSET"),
+        Right("END"),
+        Right("LAG"),
+        Right("WAITING"),
+        Left("MEMBER"),
+    ];
+    page.table(columns, rows);
+}

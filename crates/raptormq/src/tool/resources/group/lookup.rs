@@ -1,0 +1,110 @@
+//! Finds a consumer group, and has the parts of the console's description that the commands read.
+
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::tool::cluster;
+use crate::tool::resources::responses::{Rows, ServerError, Totals};
+use crate::tool::resources::session::{Response, Session};
+use crate::tool::resources::{EXIT_INCOMPLETE, EXIT_NOT_FOUND, error_with_status};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Group {
+    pub(super) name: String,
+    #[serde(rename = "type")]
+    pub(super) kind: Kind,
+    pub(super) brokers: Vec<String>,
+    /// With its retry topics.
+    topics: Vec<String>,
+    /// Empty while no member is connected.
+    pub(super) consume_type: String,
+    pub(super) model: Model,
+    #[serde(flatten)]
+    pub(super) totals: Totals,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(super) enum Kind {
+    Normal,
+    Fifo,
+    System,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub(super) enum Model {
+    Broadcasting,
+    #[serde(other)]
+    Other,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Detail {
+    pub(super) group: Group,
+    pub(super) queues: Vec<Queue>,
+    pub(super) clients: Vec<Member>,
+    pub(super) subscriptions: Vec<Subscription>,
+    pub(super) errors: Vec<ServerError>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Queue {
+    pub(super) topic: String,
+    pub(super) broker: String,
+    /// -1 for the sums over the lite topics of `topic`.
+    pub(super) queue_id: i32,
+    pub(super) broker_offset: i64,
+    pub(super) consumer_offset: i64,
+    pub(super) lag: i64,
+    pub(super) lag_seconds: Option<i64>,
+    /// Empty if the queue is not assigned.
+    pub(super) client: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Member {
+    pub(super) client_id: String,
+    pub(super) address: String,
+    pub(super) language: String,
+    pub(super) version: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Subscription {
+    pub(super) topic: String,
+    pub(super) expression: String,
+}
+
+pub(super) async fn find(session: &mut Session, name: &str) -> anyhow::Result<Response<Detail>> {
+    check_exists(session, name).await?;
+    session.call("GET group", json!({ "group": name })).await
+}
+
+pub(super) async fn check_exists(session: &mut Session, name: &str) -> anyhow::Result<()> {
+    let list = session.call::<Rows<Group>>("GET groups", json!({})).await?.body;
+    if list.rows.iter().any(|group| group.name == name) {
+        return Ok(());
+    }
+
+    let guess = cluster::classify(name, list.rows.into_iter().map(|group| group.name)).guess();
+    session.warn_of(&list.errors).await?;
+    if session.exit_status == EXIT_INCOMPLETE {
+        return Err(error_with_status(EXIT_INCOMPLETE, format!("no broker that responds has the group {name}{guess}")));
+    }
+    Err(error_with_status(EXIT_NOT_FOUND, format!("group {name} does not exist{guess}")))
+}
+
+impl Group {
+    /// The topics that it consumes, without its retry topics.
+    pub(super) fn topics(&self) -> Vec<&str> {
+        self.topics.iter().map(String::as_str).filter(|topic| !is_retry_topic(topic)).collect()
+    }
+}
+
+pub(super) fn is_retry_topic(topic: &str) -> bool {
+    topic.starts_with(raptormq_client::names::RETRY_PREFIX)
+}

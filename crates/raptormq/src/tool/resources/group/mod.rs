@@ -1,0 +1,73 @@
+//! `raptormq group`. `lookup` finds a consumer group, and the other modules are commands.
+
+mod dead_letters;
+mod delete;
+mod describe;
+mod list;
+mod lookup;
+mod seek;
+
+use std::process::ExitCode;
+
+use clap::builder::NonEmptyStringValueParser;
+
+use super::CommonOptions;
+use crate::argv::Invocation;
+
+const HELP: &str = "Examples:
+  raptormq group list
+  raptormq group describe billing
+
+Exit status: 0 success, 1 error, 2 invalid options or no confirmation, 3 no such group or topic, 4 a broker is missing.";
+
+/// Lists, describes, moves and deletes consumer groups, and handles their dead letters.
+#[derive(clap::Parser)]
+#[command(after_help = HELP)]
+struct Options {
+    #[command(flatten)]
+    common: CommonOptions,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    /// List the consumer groups of applications, with their lag
+    #[command(after_help = "Example:\n  raptormq group list")]
+    List,
+    /// Show a group's members, its lag in each queue, and the cause of that lag
+    #[command(after_help = "Example:\n  raptormq group describe billing")]
+    Describe(describe::Options),
+    /// Move a group back to consume messages again, or forward to skip them
+    #[command(after_help = "Examples:\n  raptormq group seek billing --to 2h\n  \
+                            raptormq group seek billing --to last --topic Orders --dry-run")]
+    Seek(seek::Options),
+    /// Delete a group with its offsets, retries and dead letters
+    #[command(after_help = "Example:\n  raptormq group delete billing --dry-run")]
+    Delete(delete::Options),
+    /// List, resend or discard the messages that a group has failed to consume
+    #[command(subcommand, after_help = "Example:\n  raptormq group dead-letters list billing")]
+    DeadLetters(dead_letters::Action),
+}
+
+/// The argument that names the group.
+#[derive(clap::Args)]
+struct GroupName {
+    /// The consumer group
+    #[arg(value_name = "GROUP", value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+}
+
+pub(crate) fn run(invocation: Invocation) -> ExitCode {
+    let Options { common, action } = match crate::tool::options(&invocation) {
+        Ok(options) => options,
+        Err(status) => return status,
+    };
+    super::execute(&invocation, &common, async |session| match &action {
+        Action::List => list::run(session).await,
+        Action::Describe(options) => describe::run(session, options).await,
+        Action::Seek(options) => seek::run(session, options).await,
+        Action::Delete(options) => delete::run(session, options).await,
+        Action::DeadLetters(action) => dead_letters::run(session, action).await,
+    })
+}

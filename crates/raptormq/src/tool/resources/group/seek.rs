@@ -1,0 +1,206 @@
+//! `raptormq group seek`.
+
+use std::time::SystemTime;
+
+use anyhow::{anyhow, ensure};
+use raptormq_client::ConsumeFrom;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::GroupName;
+use super::lookup::{self, Group, Model};
+use crate::tool::resources::consent::Consent;
+use crate::tool::resources::page::Column::{Left, Right};
+use crate::tool::resources::page::Page;
+use crate::tool::resources::responses::{self, Rows, ServerError};
+use crate::tool::resources::session::Session;
+use crate::tool::resources::topic::lookup::{Kind, Topic};
+use crate::tool::resources::{figures, topic, warn};
+use crate::tool::time;
+
+/// What the console's API takes for the first message, and for the end of a queue.
+const FIRST_MS: i64 = 0;
+const LAST_MS: i64 = -1;
+
+#[derive(clap::Args)]
+pub(super) struct Options {
+    #[command(flatten)]
+    group: GroupName,
+    /// Where to continue: first, last, a time such as 2026-01-31T12:00:00, or an age such as 10m
+    #[arg(long = "to", value_name = "first|last|TIME", value_parser = target_ms, allow_hyphen_values = true)]
+    target_ms: i64,
+    /// Only in this topic; may be repeated [default: all topics of the group]
+    #[arg(short, long = "topic", value_name = "TOPIC", value_parser = topic::topic_name)]
+    topics: Vec<String>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+/// The reset of one topic.
+struct Reset<'t> {
+    topic: &'t Topic,
+    moves: Moves,
+    json: Value,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Moves {
+    rows: Vec<Move>,
+    errors: Vec<ServerError>,
+    discarded_at_most: Option<i64>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Move {
+    broker: String,
+    queue_id: i32,
+    from: i64,
+    to: i64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Preview,
+    Change,
+}
+
+pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Result<()> {
+    let name = &options.group.name;
+    let detail = lookup::find(session, name).await?.body;
+    let topics = select_topics(session, &detail.group, &options.topics).await?;
+    if options.topics.is_empty() {
+        session.warn_of(&detail.errors).await?;
+    }
+    ensure!(!topics.is_empty(), "group {name} has no offsets in any topic; name one with --topic");
+    if detail.group.model == Model::Broadcasting {
+        warn(format!("the members of {name} broadcast and keep their own offsets, so they may not move"));
+    }
+
+    let planned = reset_all(session, options, &topics, Stage::Preview).await;
+    let planned = planned.map_err(|error| anyhow!("nothing was changed: {}", crate::tool::account::explain(error)))?;
+    if !options.consent.confirm(session, &to_json(name, &planned), &preview(name, &planned))? {
+        return Ok(());
+    }
+
+    let done = reset_all(session, options, &topics, Stage::Change).await?;
+    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
+    session.print_change(to_json(name, &done), &Page::of(format!("moved group {name} in {}", names.join(", "))));
+    Ok(())
+}
+
+/// The named topics, or else those of the group that exist.
+async fn select_topics(session: &mut Session, group: &Group, named: &[String]) -> anyhow::Result<Vec<Topic>> {
+    if named.is_empty() {
+        let mut all = session.call::<Rows<Topic>>("GET topics", json!({})).await?.body.rows;
+        let own = group.topics();
+        all.retain(|topic| own.contains(&topic.name.as_str()));
+        return Ok(all);
+    }
+
+    let mut topics: Vec<Topic> = Vec::new();
+    for name in named {
+        if topics.iter().all(|topic| topic.name != *name) {
+            topics.push(topic::lookup::find(session, name).await?.body.topic);
+        }
+    }
+    Ok(topics)
+}
+
+async fn reset_all<'t>(
+    session: &mut Session,
+    options: &Options,
+    topics: &'t [Topic],
+    stage: Stage,
+) -> anyhow::Result<Vec<Reset<'t>>> {
+    let mut resets = Vec::new();
+    for topic in topics {
+        let arguments = json!({
+            "group": options.group.name,
+            "topic": topic.name,
+            "time": options.target_ms,
+            "dryRun": stage == Stage::Preview,
+        });
+        let response = session.call::<Moves>("POST group/reset", arguments).await?;
+        if let Err(error) = responses::check_registered_brokers(&response.body.errors) {
+            let advice =
+                if stage == Stage::Change { "; other queues may have moved, so repeat the command" } else { "" };
+            return Err(anyhow!("topic {} on {error}{advice}", topic.name));
+        }
+
+        session.warn_of(&response.body.errors).await?;
+        resets.push(Reset { topic, moves: response.body, json: response.json });
+    }
+    Ok(resets)
+}
+
+fn preview(group: &str, resets: &[Reset<'_>]) -> Page {
+    let mut page = Page::default();
+    let mut rows = Vec::new();
+    for reset in resets {
+        let name = &reset.topic.name;
+        let Some((skipped, repeated)) = reset.counts() else {
+            page.line(format!("This moves {group} in {name}. The messages of static and lite topics are not counted."));
+            continue;
+        };
+
+        let skipped = figures::counted(skipped, "message");
+        let repeated = figures::counted(repeated, "message");
+        page.line(format!("In {name}, {group} skips {skipped}, and gets {repeated} again."));
+        if reset.topic.compacted {
+            page.line("These numbers include the messages that compaction has removed.");
+        }
+        match reset.moves.discarded_at_most {
+            Some(0) => {}
+            Some(count) => page.line(format!("Retries and unacknowledged messages that are discarded: up to {count}.")),
+            None => page.line("A broker does not report the retries and unacknowledged messages that this discards."),
+        }
+
+        for Move { broker, queue_id, from, to } in reset.moves.rows.iter().filter(|row| row.from != row.to) {
+            rows.push([name.clone(), broker.clone(), queue_id.to_string(), from.to_string(), to.to_string()]);
+        }
+    }
+    page.table([Left("TOPIC"), Left("BROKER"), Right("QUEUE"), Right("FROM"), Right("TO")], rows);
+    page
+}
+
+fn to_json(group: &str, resets: &[Reset<'_>]) -> Value {
+    let mut topics = Vec::new();
+    for reset in resets {
+        let mut json = reset.json.clone();
+        json["topic"] = reset.topic.name.as_str().into();
+        json["skipped"] = reset.counts().map(|(skipped, _)| skipped).into();
+        json["repeated"] = reset.counts().map(|(_, repeated)| repeated).into();
+        topics.push(json);
+    }
+    json!({ "group": group, "topics": topics })
+}
+
+impl Reset<'_> {
+    /// The numbers of skipped and of repeated messages. `None` if the group's offsets are not those of these queues.
+    fn counts(&self) -> Option<(i64, i64)> {
+        if self.topic.is_static || self.topic.kind == Kind::Lite {
+            return None;
+        }
+
+        let distances = || self.moves.rows.iter().map(|row| row.to - row.from);
+        let skipped = distances().filter(|distance| *distance > 0).sum();
+        let repeated = distances().filter(|distance| *distance < 0).map(i64::abs).sum();
+        Some((skipped, repeated))
+    }
+}
+
+fn target_ms(text: &str) -> Result<i64, String> {
+    match time::position(text)? {
+        ConsumeFrom::First => Ok(FIRST_MS),
+        ConsumeFrom::Last => Ok(LAST_MS),
+        // A mistaken date or time zone would otherwise skip the whole backlog.
+        ConsumeFrom::Time(time) if time > SystemTime::now() => {
+            Err("this time is in the future; to skip all messages, use last".to_owned())
+        }
+        ConsumeFrom::Time(time) => {
+            Ok(time.duration_since(SystemTime::UNIX_EPOCH).map_or(FIRST_MS, |since| since.as_millis() as i64))
+        }
+    }
+}

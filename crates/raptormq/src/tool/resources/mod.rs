@@ -1,0 +1,84 @@
+//! `raptormq topic`, `raptormq group` and `raptormq cluster`: the everyday tasks.
+//!
+//! The commands have no rules of their own. A [`Session`] runs the console's handlers in this process, and `responses`
+//! has the parts of their results that several commands read. `page` and `figures` format them, `scope` selects the
+//! brokers of a change, and `consent` asks before a change that loses something.
+
+mod consent;
+mod figures;
+pub(crate) mod group;
+mod page;
+mod responses;
+mod scope;
+mod session;
+pub(crate) mod status;
+pub(crate) mod topic;
+
+use std::fmt;
+use std::process::ExitCode;
+
+use self::page::printable;
+use self::session::Session;
+use super::account;
+use super::connection::ConnectionOptions;
+use crate::argv::Invocation;
+
+/// Exit status if the topic or group does not exist.
+const EXIT_NOT_FOUND: u8 = 3;
+/// Exit status if a broker is missing from the result, or has missed the change.
+const EXIT_INCOMPLETE: u8 = 4;
+/// Exit status of `cluster status` if there is a critical finding.
+const EXIT_CRITICAL: u8 = 5;
+
+#[derive(clap::Args)]
+#[command(next_help_heading = "Common options")]
+struct CommonOptions {
+    #[command(flatten)]
+    connection: ConnectionOptions,
+    /// Print the result as one line of JSON
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+/// An error that has its own exit status.
+#[derive(Debug)]
+struct StatusError {
+    status: u8,
+    message: String,
+}
+
+/// Connects, runs a command, and returns its exit status.
+fn execute(
+    invocation: &Invocation,
+    options: &CommonOptions,
+    command: impl AsyncFnOnce(&mut Session) -> anyhow::Result<()>,
+) -> ExitCode {
+    super::run_to_end(&invocation.program, async {
+        let client = options.connection.connect(invocation).await?;
+        let mut session = Session::new(client, options.json)?;
+        let outcome = command(&mut session).await;
+        session.client.shutdown().await;
+
+        let Err(error) = outcome else { return Ok(ExitCode::from(session.exit_status)) };
+        let status = error.downcast_ref::<StatusError>().map_or(ExitCode::FAILURE, |error| error.status.into());
+        eprintln!("{}: {}", invocation.program, printable(&account::explain(error).to_string()));
+        Ok(status)
+    })
+}
+
+fn error_with_status(status: u8, message: String) -> anyhow::Error {
+    StatusError { status, message }.into()
+}
+
+/// Prints a line on standard error.
+fn warn(text: impl fmt::Display) {
+    eprintln!("warning: {}", printable(&text.to_string()));
+}
+
+impl fmt::Display for StatusError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for StatusError {}

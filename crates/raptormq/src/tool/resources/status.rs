@@ -1,0 +1,241 @@
+//! `raptormq cluster status`: the brokers and the dashboard's findings on one screen.
+
+use std::process::ExitCode;
+
+use raptormq_client::unstable::roster::{self, Member, Roster, Topics, age_text};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::figures::{self, NONE};
+use super::page::Column::{Left, Right};
+use super::page::Page;
+use super::responses::{Broker, Rows, ServerError, Totals};
+use super::session::{Session, with_spinner};
+use super::{CommonOptions, EXIT_CRITICAL};
+use crate::argv::Invocation;
+
+const HELP: &str = "Example:
+  raptormq cluster status
+
+Exit status: 0 success, 1 error, 2 invalid options, 4 a broker is missing, 5 there is a critical finding.";
+
+/// How many findings fit on the screen. `--json` has all.
+const FINDINGS_MAX: usize = 20;
+
+/// Shows the state of the cluster.
+#[derive(clap::Parser)]
+#[command(after_help = HELP)]
+struct Options {
+    #[command(flatten)]
+    common: CommonOptions,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    /// Show the brokers with their roles, replication lag and disks, and the dashboard's findings
+    #[command(after_help = HELP)]
+    Status,
+}
+
+#[derive(Deserialize)]
+struct Overview {
+    brokers: Vec<Broker>,
+    errors: Vec<ServerError>,
+    #[serde(flatten)]
+    totals: Totals,
+}
+
+#[derive(Deserialize)]
+struct ReplicaGroup {
+    cluster: String,
+    name: String,
+    members: Vec<Replica>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Replica {
+    address: String,
+    role: Option<Role>,
+    state: State,
+    lag_bytes: Option<i64>,
+    in_sync: Option<bool>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Role {
+    Master,
+    Slave,
+    ActingMaster,
+    Leader,
+    Follower,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum State {
+    Up,
+    Down,
+    Error,
+    Missing,
+}
+
+#[derive(Deserialize)]
+struct Finding {
+    level: Level,
+    text: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Level {
+    Critical,
+    Warning,
+    Info,
+}
+
+pub(crate) fn run(invocation: Invocation) -> ExitCode {
+    match crate::tool::options(&invocation) {
+        Ok(Options { common, action: Action::Status }) => super::execute(&invocation, &common, status),
+        Err(status) => status,
+    }
+}
+
+async fn status(session: &mut Session) -> anyhow::Result<()> {
+    with_spinner("surveying the cluster", session.api.survey_all()).await;
+    let mut overview = session.call::<Overview>("GET overview", json!({})).await?;
+    let replicas = session.call::<Rows<ReplicaGroup>>("GET replicas", json!({})).await?;
+    let findings_json = Value::from(with_spinner("examining the groups", session.api.findings()).await);
+    let findings = Vec::<Finding>::deserialize(&findings_json)?;
+    let roster = roster::read(&session.client, Topics::None).await;
+
+    let mut page = Page::of(summary(&overview.body.totals));
+    add_brokers(&mut page, &replicas.body.rows, &overview.body.brokers, &roster);
+    add_findings(&mut page, &findings);
+    overview.json["findings"] = findings_json;
+    overview.json["replicas"] = replicas.json["rows"].clone();
+    overview.json["roster"] = if roster.is_kept { serde_json::to_value(&roster.groups)? } else { Value::Null };
+    session.print(&overview.json, &page);
+
+    if !roster.is_kept {
+        eprintln!("note: stopped brokers are not shown, because that needs name servers of RaptorMQ 0.6.0 or later");
+    }
+    session.warn_of(&overview.body.errors).await?;
+    if findings.iter().any(|finding| finding.level == Level::Critical) {
+        session.exit_status = EXIT_CRITICAL;
+    }
+    Ok(())
+}
+
+fn summary(totals: &Totals) -> String {
+    format!(
+        "Topics: {}   Groups: {}   In: {} msg/s   Out: {} msg/s   Lag: {}",
+        totals.show(|totals| totals.topic_count, figures::count),
+        totals.show(|totals| totals.group_count, figures::count),
+        totals.show(|totals| totals.in_rate, figures::rate),
+        totals.show(|totals| totals.out_rate, figures::rate),
+        totals.show(|totals| totals.lag, figures::count),
+    )
+}
+
+fn add_brokers(page: &mut Page, groups: &[ReplicaGroup], brokers: &[Broker], roster: &Roster) {
+    let mut rows = Vec::new();
+    for group in groups {
+        for replica in &group.members {
+            let broker = brokers.iter().find(|broker| broker.address == replica.address);
+            let disk = broker.and_then(|broker| broker.disk_ratio).map(|ratio| format!("{:.0}%", ratio * 100.0));
+            rows.push([
+                group.cluster.clone(),
+                group.name.clone(),
+                figures::or_none(&replica.address),
+                replica.role.map_or(NONE, role_name).to_owned(),
+                state_text(replica, roster.groups.get(&group.name), roster.now_ms),
+                replica.lag_bytes.map_or_else(|| NONE.to_owned(), figures::size),
+                figures::known(disk),
+                figures::known(broker.and_then(version)),
+            ]);
+        }
+    }
+
+    // The console no longer lists a broker whose alarm has ended, but the roster does.
+    for group in roster.groups.values() {
+        for member in &group.members {
+            let is_listed = groups.iter().flat_map(|group| &group.members).any(|one| one.address == member.address);
+            if !is_listed && let Some(state) = downtime(member, roster.now_ms) {
+                let cells: [&str; 8] = [&group.cluster, &group.name, &member.address, NONE, &state, NONE, NONE, NONE];
+                rows.push(cells.map(str::to_owned));
+            }
+        }
+    }
+
+    let columns = [
+        Left("CLUSTER"),
+        Left("BROKER"),
+        Left("ADDRESS"),
+        Left("ROLE"),
+        Left("STATE"),
+        Right("BEHIND"),
+        Right("DISK"),
+        Left("VERSION"),
+    ];
+    page.table(columns, rows);
+}
+
+fn role_name(role: Role) -> &'static str {
+    match role {
+        Role::Master => "master",
+        Role::Slave => "slave",
+        Role::ActingMaster => "acting master",
+        Role::Leader => "leader",
+        Role::Follower => "follower",
+    }
+}
+
+fn state_text(replica: &Replica, group: Option<&roster::Group>, now_ms: i64) -> String {
+    let member = group.and_then(|group| group.members.iter().find(|member| member.address == replica.address));
+    let state = match (replica.state, replica.in_sync) {
+        (State::Down, _) => member.and_then(|member| downtime(member, now_ms)).unwrap_or_else(|| "down".to_owned()),
+        (State::Error, _) => "error".to_owned(),
+        (State::Missing, _) => "missing".to_owned(),
+        (State::Up, Some(true)) => "in sync".to_owned(),
+        (State::Up, Some(false)) => "not in sync".to_owned(),
+        (State::Up, None) => "up".to_owned(),
+    };
+    if group.is_some_and(|group| group.is_drained) { format!("{state}, drained") } else { state }
+}
+
+fn downtime(member: &Member, now_ms: i64) -> Option<String> {
+    member.down_since_ms.map(|since_ms| format!("down for {}", age_text(since_ms, now_ms)))
+}
+
+/// RocketMQ reports its version in the form `V5_3_3`.
+fn version(broker: &Broker) -> Option<String> {
+    match (&broker.raptormq_version, &broker.version) {
+        (Some(version), _) => Some(version.clone()),
+        (None, Some(name)) => Some(format!("RocketMQ {}", name.trim_start_matches('V').replace('_', "."))),
+        (None, None) => None,
+    }
+}
+
+fn add_findings(page: &mut Page, findings: &[Finding]) {
+    if findings.is_empty() {
+        page.separate();
+        page.line("No findings.");
+    }
+
+    let rows = findings.iter().take(FINDINGS_MAX).map(|finding| {
+        let level = match finding.level {
+            Level::Critical => "critical",
+            Level::Warning => "warning",
+            Level::Info => "info",
+        };
+        [level.to_owned(), finding.text.clone()]
+    });
+    page.table([Left("LEVEL"), Left("FINDING")], rows);
+    if findings.len() > FINDINGS_MAX {
+        page.line(format!("and {} more, which --json shows", findings.len() - FINDINGS_MAX));
+    }
+}

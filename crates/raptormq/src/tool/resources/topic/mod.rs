@@ -1,0 +1,71 @@
+//! `raptormq topic`. `lookup` finds a topic, `settings` parses what `change` applies, and the other modules are commands.
+
+mod change;
+mod delete;
+mod describe;
+mod list;
+pub(super) mod lookup;
+mod settings;
+
+use std::process::ExitCode;
+
+use super::CommonOptions;
+use crate::argv::Invocation;
+
+const HELP: &str = "Examples:
+  raptormq topic create Orders
+  raptormq topic list
+
+Exit status: 0 success, 1 error, 2 invalid options or no confirmation, 3 no such topic, 4 a broker is missing.";
+
+/// Lists, describes, creates, changes and deletes topics.
+#[derive(clap::Parser)]
+#[command(after_help = HELP)]
+struct Options {
+    #[command(flatten)]
+    common: CommonOptions,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(clap::Subcommand)]
+enum Action {
+    /// List the topics of applications, with their sizes and rates
+    #[command(after_help = "Example:\n  raptormq topic list")]
+    List,
+    /// Show a topic's settings, queues and consumer groups
+    #[command(after_help = "Example:\n  raptormq topic describe Orders")]
+    Describe {
+        /// The name of the topic
+        #[arg(value_parser = topic_name)]
+        topic: String,
+    },
+    /// Create a topic on all brokers of the cluster
+    #[command(after_help = "Example:\n  raptormq topic create Orders --type fifo --queues 16")]
+    Create(change::CreateOptions),
+    /// Change the named settings of a topic, and keep the others on each broker
+    #[command(after_help = "Example:\n  raptormq topic set Orders --permission read")]
+    Set(change::SetOptions),
+    /// Delete a topic and its messages
+    #[command(after_help = "Example:\n  raptormq topic delete Orders --dry-run")]
+    Delete(delete::Options),
+}
+
+pub(crate) fn run(invocation: Invocation) -> ExitCode {
+    let Options { common, action } = match crate::tool::options(&invocation) {
+        Ok(options) => options,
+        Err(status) => return status,
+    };
+    super::execute(&invocation, &common, async |session| match &action {
+        Action::List => list::run(session).await,
+        Action::Describe { topic } => describe::run(session, topic).await,
+        Action::Create(options) => change::create(session, options).await,
+        Action::Set(options) => change::set(session, options).await,
+        Action::Delete(options) => delete::run(session, options).await,
+    })
+}
+
+pub(super) fn topic_name(text: &str) -> Result<String, raptormq_client::Error> {
+    raptormq_client::names::check_topic(text)?;
+    Ok(text.to_owned())
+}

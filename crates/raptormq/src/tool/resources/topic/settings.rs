@@ -1,0 +1,132 @@
+//! The settings that `topic create` and `topic set` take, and the request that changes only those.
+
+use jiff::{Span, SpanRelativeTo, Unit};
+use raptormq_protocol::attributes::{MESSAGE_TYPE, RESERVE_TIME};
+use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
+
+const TYPES: [&str; 7] = ["normal", "fifo", "delay", "transaction", "mixed", "priority", "lite"];
+/// The most queues that brokers accept.
+const QUEUES_MAX: i64 = 65_536;
+
+#[derive(clap::Args)]
+pub(super) struct Settings {
+    /// The number of queues on each broker; a new topic has 8
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(1..=QUEUES_MAX))]
+    queues: Option<i32>,
+    /// The type of messages that gRPC clients may send
+    #[arg(long = "type", value_name = "TYPE", value_parser = TYPES, ignore_case = true)]
+    message_type: Option<String>,
+    /// What clients may do; a new topic has read-write
+    #[arg(long)]
+    permission: Option<Permission>,
+    /// How long messages are kept, in whole hours, such as 12h or 7d; this is the attribute reserve.time
+    #[arg(long = "retention", value_name = "DURATION", value_parser = hours)]
+    retention_hours: Option<i64>,
+    /// Any other attribute, such as dedup.window.seconds=60; may be repeated
+    #[arg(long = "attribute", value_name = "NAME=VALUE", value_parser = attribute)]
+    attributes: Vec<(String, String)>,
+}
+
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+pub(super) enum Permission {
+    ReadWrite,
+    Read,
+    Write,
+    None,
+}
+
+impl Settings {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queues.is_none() && self.permission.is_none() && self.attributes().is_empty()
+    }
+
+    /// The attributes that the options set. A name occurs twice if two options set it.
+    pub(super) fn attributes(&self) -> Vec<(String, String)> {
+        let mut all = self.attributes.clone();
+        all.extend(self.message_type.as_ref().map(|name| (MESSAGE_TYPE.to_owned(), name.to_uppercase())));
+        all.extend(self.retention_hours.map(|hours| (RESERVE_TIME.to_owned(), hours.to_string())));
+        all
+    }
+
+    /// The request for a broker that has `current`. Brokers keep the attributes that a request omits.
+    pub(super) fn request(&self, current: &TopicConfig) -> TopicConfig {
+        let mut request = current.clone();
+        request.attributes = self.attributes().into_iter().map(|(name, value)| (format!("+{name}"), value)).collect();
+        if let Some(count) = self.queues {
+            request.read_queue_nums = count;
+            request.write_queue_nums = count;
+        }
+        if let Some(permission) = self.permission {
+            request.perm = (current.perm & !Permission::ReadWrite.bits()) | permission.bits();
+        }
+        request
+    }
+}
+
+impl Permission {
+    pub(super) fn of(perm: i32) -> Permission {
+        let all = [Permission::ReadWrite, Permission::Read, Permission::Write];
+        all.into_iter().find(|one| perm & one.bits() == one.bits()).unwrap_or(Permission::None)
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Permission::ReadWrite => "read-write",
+            Permission::Read => "read",
+            Permission::Write => "write",
+            Permission::None => "none",
+        }
+    }
+
+    fn bits(self) -> i32 {
+        match self {
+            Permission::ReadWrite => PERM_READ | PERM_WRITE,
+            Permission::Read => PERM_READ,
+            Permission::Write => PERM_WRITE,
+            Permission::None => 0,
+        }
+    }
+}
+
+/// Parses a duration in the syntax of ages.
+fn hours(text: &str) -> Result<i64, &'static str> {
+    let total = text.parse::<Span>().and_then(|span| span.total((Unit::Hour, SpanRelativeTo::days_are_24_hours())));
+    match total {
+        Ok(hours) if hours >= 1.0 && hours.fract() == 0.0 => Ok(hours as i64),
+        _ => Err("expected a whole number of hours, such as 12h or 7d"),
+    }
+}
+
+/// A request separates its attributes with commas, and their names and values with equals signs.
+fn attribute(text: &str) -> Result<(String, String), &'static str> {
+    match text.split_once('=') {
+        Some((name, value)) if !value.is_empty() && !value.contains([',', '=']) => {
+            Ok((attribute_name(name)?, value.to_owned()))
+        }
+        _ => Err("expected one NAME=VALUE, such as dedup.window.seconds=60"),
+    }
+}
+
+pub(super) fn attribute_name(text: &str) -> Result<String, &'static str> {
+    let is_plain = text.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character));
+    if is_plain && text.starts_with(|first: char| first.is_ascii_alphabetic()) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected the name of an attribute without + or -, such as reserve.time")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_is_a_whole_number_of_hours_with_a_unit() {
+        for (text, expected) in [("12h", 12), ("7d", 168), ("1w", 168), ("1d 12h", 36), ("120m", 2)] {
+            assert_eq!(hours(text), Ok(expected), "{text}");
+        }
+        for text in ["72", "0h", "-1h", "90m", "1 month", ""] {
+            assert!(hours(text).is_err(), "{text}");
+        }
+    }
+}

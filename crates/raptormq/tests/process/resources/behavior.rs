@@ -1,0 +1,149 @@
+//! What the commands have in common, and `raptormq cluster status`.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use raptormq_testkit::process::{Launcher, Process};
+
+use super::{Brokers, assert_has};
+use crate::common::run;
+
+const COMMANDS: &[&str] = &[
+    "topic",
+    "topic list",
+    "topic describe",
+    "topic create",
+    "topic set",
+    "topic delete",
+    "group",
+    "group list",
+    "group describe",
+    "group seek",
+    "group delete",
+    "group dead-letters",
+    "group dead-letters list",
+    "group dead-letters resend",
+    "group dead-letters discard",
+    "cluster",
+    "cluster status",
+];
+
+#[test]
+fn each_help_has_an_example() {
+    let home = tempfile::tempdir().unwrap();
+    for command in COMMANDS {
+        let exit = run(home.path(), &Vec::from_iter(command.split(' ').chain(["-h"])));
+        assert_eq!(exit.status, Some(0), "{exit:?}");
+        assert_has(&exit.stdout, &["Example", &format!("\n  raptormq {command}"), "--json", "--access-key"]);
+    }
+}
+
+#[tokio::test]
+async fn bad_input_and_missing_consent_change_nothing() {
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+
+    for (line, status, error) in [
+        ("topic describe Order", 3, "topic Order does not exist (did you mean Orders?)"),
+        ("topic set Order --queues 2", 3, "(did you mean Orders?)"),
+        ("topic delete Order --yes", 3, "(did you mean Orders?)"),
+        ("group describe biling", 3, "group biling does not exist (did you mean billing?)"),
+        ("group delete biling --yes", 3, "(did you mean billing?)"),
+        ("group dead-letters discard biling --yes", 3, "(did you mean billing?)"),
+        ("group seek billing --to last -t Orders -t Order --yes", 3, "(did you mean Orders?)"),
+        ("group describe a\u{1b}b", 3, r"a\u{1b}b"),
+        ("topic delete Orders --broker broker-c --yes", 2, "--broker broker-c: expected one of broker-a, broker-b"),
+        ("topic create a/b", 2, "<TOPIC>"),
+        ("topic create New --queues 0", 2, "--queues"),
+        ("topic set Orders", 2, "name what to change"),
+        ("topic set Orders --retention 72", 2, "such as 12h or 7d"),
+        ("topic set Orders --attribute a=1,+b=2", 2, "expected one NAME=VALUE"),
+        ("topic set Orders --retention 1d --unset reserve.time", 2, "two options change reserve.time"),
+        ("topic set Orders --attribute no.such=1", 1, "no.such"),
+        ("group seek billing --to yesterday --yes", 2, "expected first, last, a time"),
+        ("group seek billing --to 2999-01-01T00:00:00 --yes", 2, "in the future"),
+        ("group seek billing --to last", 2, "add --yes"),
+        ("group delete billing", 2, "add --yes"),
+        ("topic delete Orders --json", 2, "with 6 messages"),
+    ] {
+        brokers.ends(line, status, error);
+    }
+
+    assert_eq!(brokers.json("topic delete Orders --dry-run --yes")["dryRun"], true);
+    assert_eq!(brokers.json("group describe billing")["group"]["lag"], 4);
+    assert_eq!(brokers.ok("topic list").lines().count(), 2);
+}
+
+#[tokio::test]
+async fn only_a_yes_at_the_terminal_confirms() {
+    if !Command::new("script").arg("--version").output().is_ok_and(|output| output.status.success()) {
+        println!("SKIPPED: the test needs the script command of util-linux for a terminal");
+        return;
+    }
+
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+    let line = format!("'{}' topic delete Orders -n {}", env!("CARGO_BIN_EXE_raptormq"), brokers.a.namesrv_addr());
+    for (answer, status, remaining) in [("\n", 1, 0), ("no\n", 1, 0), ("y\n", 0, 3)] {
+        let mut command = Launcher::new("script", brokers.a.directory()).command();
+        command.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut terminal = Process::start(&mut command);
+        terminal.child.stdin.as_mut().unwrap().write_all(answer.as_bytes()).unwrap();
+
+        let exit = terminal.wait();
+        assert_eq!(exit.status, Some(status), "{exit:?}");
+        assert_has(&exit.stdout, &["with 6 messages", "Continue? [y/N]"]);
+        assert_eq!(brokers.run("topic describe Orders").status, Some(remaining));
+    }
+}
+
+#[tokio::test]
+async fn the_status_has_the_brokers_and_the_findings() {
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+
+    // The exit status depends on how full this machine's disk is.
+    let status = super::squeezed(&brokers.run("cluster status").stdout);
+    let row = format!("DefaultCluster broker-b {} master up - ", brokers.b.broker_addr());
+    let finding = "warning group billing has a lag of 4: no consumer is ";
+    assert_has(&status, &["Topics: 1 Groups: 1 ", "Lag: 4\n", &row, finding]);
+
+    let exit = brokers.run("cluster status --json");
+    let json: serde_json::Value = serde_json::from_str(&exit.stdout).unwrap();
+    assert_eq!(json["replicas"][1]["members"][0]["role"], "master");
+    assert_eq!(exit.status, Some(if json["findings"][0]["level"] == "critical" { 5 } else { 0 }));
+}
+
+#[tokio::test]
+async fn a_stopped_broker_is_named_by_the_commands_that_need_it() {
+    let mut brokers = Brokers::start().await;
+    brokers.add_orders().await;
+    brokers.ok("topic create Near --broker broker-a");
+    brokers.ok("topic create Far --broker broker-b");
+    brokers.b.stop_broker().await;
+    brokers.wait_for_brokers(1).await;
+
+    for (line, status, output) in [
+        ("cluster status", 5, "master down for "),
+        ("topic list", 4, "Orders unspecified 1 3+ "),
+        ("topic describe Orders", 4, "Messages 3+\n"),
+        ("topic describe Far", 4, ""),
+        ("topic describe Near", 0, "Messages 0\n"),
+        ("group list", 4, "billing 0 2+ "),
+        ("group describe billing", 4, "Lag 2+\n"),
+        ("group describe unknown", 4, ""),
+        ("topic create New", 4, "on broker-a\n"),
+        ("topic create Here --broker broker-a", 0, "on broker-a\n"),
+        ("topic set Orders --queues 2", 4, "changed topic Orders on broker-a\n"),
+        ("group seek billing --to last --yes", 4, "skips 2 messages"),
+        ("group delete billing --yes", 4, "deleted group billing on broker-a\n"),
+        ("topic delete Orders --yes", 4, "deleted topic Orders on broker-a\n"),
+        ("topic delete Near --yes", 0, "deleted topic Near"),
+    ] {
+        let exit = brokers.run(line);
+        assert_eq!(exit.status, Some(status), "{line}: {exit:?}");
+        assert_eq!(exit.stderr.matches("broker-b has been down").count(), usize::from(status != 0), "{line}: {exit:?}");
+        assert!(!exit.stderr.contains("does not exist"), "{line}: {exit:?}");
+        assert_has(&super::squeezed(&exit.stdout), &[output]);
+    }
+}

@@ -1,0 +1,55 @@
+//! `raptormq group`, without its dead letters.
+
+use raptormq_testkit::Peer;
+use serde_json::json;
+
+use super::{Brokers, assert_has};
+
+#[tokio::test]
+async fn a_group_is_listed_described_and_deleted() {
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+
+    let list = brokers.ok("group list");
+    assert_has(&list, &["\nbilling 0 4 ", " 0 Orders\n"]);
+    assert_eq!(list.lines().count(), 2, "{list}");
+    let description = brokers.ok("group describe billing --watch");
+    assert_has(&description, &["Lag 4\n", "no consumer is connected", "Orders broker-b 0 1 3 2 "]);
+    assert_eq!(brokers.json("group describe billing")["diagnosis"]["cause"]["code"], "noConsumer");
+
+    let member = Peer::responding(brokers.a.broker_addr(), b"{}");
+    member.join("host@1\u{1b}[2J", "billing", "Orders", "paid").await;
+    assert_has(&brokers.ok("group describe billing"), &["Members 1\n", "Orders (paid)", r"host@1\u{1b}[2J 127.0.0.1:"]);
+    assert_has(&brokers.ends("group delete billing --dry-run", 0, "connected members"), &["Unconsumed messages 4\n"]);
+    member.disconnect();
+
+    brokers.ends("group delete TOOLS_CONSUMER --yes", 1, "system group");
+    assert_has(&brokers.ok("group delete billing --yes"), &["deleted group billing on broker-a, broker-b\n"]);
+    assert_eq!(brokers.json("group list")["rows"], json!([]));
+}
+
+#[tokio::test]
+async fn seek_moves_the_group_as_its_preview_says() {
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+    let lag = || brokers.json("group describe billing")["group"]["lag"].as_i64().unwrap();
+
+    for (target, effect, lag_after) in [
+        ("last", "skips 4 messages, and gets 0 messages again", 0),
+        ("1h", "skips 0 messages, and gets 6 messages again", 6),
+        ("0s", "skips 6 messages, and gets 0 messages again", 0),
+        ("first", "skips 0 messages, and gets 6 messages again", 6),
+    ] {
+        let lag_before = lag();
+        assert_has(&brokers.ok(&format!("group seek billing --to {target} --dry-run")), &[effect]);
+        assert_eq!(lag(), lag_before);
+        assert_has(&brokers.ok(&format!("group seek billing --to {target} --yes")), &[effect, "moved group billing"]);
+        assert_eq!(lag(), lag_after, "{target}");
+    }
+
+    brokers.ok("topic create Refunds --queues 1");
+    Peer::new(brokers.a.broker_addr()).send("Refunds", 0, "x").await;
+    let moved = brokers.json("group seek billing --to last --topic Refunds --yes");
+    assert!(moved["topics"][0]["skipped"] == 1 && moved["topics"][1].is_null(), "{moved}");
+    assert_eq!(lag(), 6);
+}
