@@ -6,7 +6,7 @@ import re
 from contextlib import closing
 
 import pytest
-from runner import RAPTORMQ, TARGET, definitions
+from runner import RAPTORMQ, TARGET, definitions, remoting
 from runner.cluster import BROKER_A, NAMESRV, OURS, PORT_A, Cluster, booted
 from runner.job import Job, client_failure
 from runner.kits import OLDER_JARS, OLDER_RELEASES, version
@@ -16,6 +16,7 @@ from runner.remoting import TIMEOUT_S
 from runner.result import Failure
 
 CONSOLE_PORT = 8082
+CONSUMER_SEND_MSG_BACK = 36
 DONE = '"ok":true'
 # The cases of crates/client/examples/cases.rs, by the first release that has their feature.
 CLIENT_CASES = {
@@ -47,13 +48,19 @@ CLUSTER, BROKER = "-c DefaultCluster", f"-b {BROKER_A}"
 @pytest.mark.job(cores=0.2, minutes=4, needs=["build", "binary", "older_kits"])
 @pytest.mark.parametrize("release", variants(**OLDER_RELEASES))
 def test_older_servers(job: Job, release: str) -> None:
-    """Our mqadmin, console, `definitions` and Rust client work against an older release's servers."""
+    """Our mqadmin, console, `definitions`, `topic`, `group`, `cluster` and Rust client work against an older release's servers."""
     with Cluster(job) as cluster:
         for role in ["namesrv", "broker"]:
             cluster.java(role, "broker-a", PORT_A, OLDER_JARS[release])
         cluster.registered(BROKER_A)
         # Definitions come first, because RocketMQ creates a deleted group again when its last long poll expires.
-        parts = {"definitions": check_definitions, "mqadmin": check_mqadmin, "console": check_console, "client": check_client}
+        parts = {
+            "definitions": check_definitions,
+            "mqadmin": check_mqadmin,
+            "resources": check_resources,
+            "console": check_console,
+            "client": check_client,
+        }
         for part in job.cases or parts:
             parts[part](cluster, release)
 
@@ -107,6 +114,57 @@ def check_mqadmin(cluster: Cluster, release: str) -> None:
     until("the topic is read-only", lambda: re.search('"perm": *4', cluster.mqadmin("topicRoute", "-t", "Orders")))
     prints(f"deleteSubGroup {CLUSTER} -g billing", "success")
     prints(f"deleteTopic {CLUSTER} -t Orders", "from NameServer success")
+
+
+def check_resources(cluster: Cluster, release: str) -> None:
+    job = cluster.job
+
+    def succeeds(words: str) -> bool:
+        return job.call(words.split()[0], RAPTORMQ, *words.split(), "-n", NAMESRV)[0].status == 0
+
+    def prints(words: str, pattern: str, *statuses: int) -> str:
+        call, may_have_timed_out = job.call(words.split()[0], RAPTORMQ, *words.split(), "-n", NAMESRV)
+        failure = Failure(f"`{words}` should print {pattern}: {call.ending()}", is_final=not may_have_timed_out)
+        job.check(call.status in (statuses or [0]) and re.search(pattern, call.output), failure)
+        return call.output
+
+    # A nearly full disk is a critical finding.
+    prints("cluster status", f"broker-a +{BROKER_A} +master +up .* RocketMQ {release[0]}", 0, 5)
+    prints("topic create Invoices --queues 1", "created topic Invoices")
+    prints("topic set Invoices --attribute dedup.window.seconds=60", "needs RaptorMQ", 1)
+    if version(release) >= (5, 0):
+        prints("topic set Invoices --type normal", "changed topic Invoices")
+    else:
+        prints("topic set Invoices --type normal", "needs RaptorMQ or RocketMQ 5", 1)
+
+    receipt = prints("send Invoices hello", "offsetMsgId=")
+    consumer = job.start("recv", RAPTORMQ, "recv", "Invoices", "-n", NAMESRV, "-g", "ledger", "--from", "first")
+    until_delivered("the consumer has the message", lambda: "hello" in consumer.output)
+    prints("group describe ledger", "Members +1")
+    consumer.stop()
+
+    prints("topic list", r"Invoices +\w+ +1 +1 ")
+    prints("topic describe Invoices", "ledger +0 ")
+    prints("topic describe Invoice", "did you mean Invoices", 3)
+    prints("group seek ledger --to first --yes", "gets 1 message again")
+    prints("group list", "ledger +0 +1 ")
+    prints("group seek ledger --to last --yes", "skips 1 message")
+    prints("group describe ledger", "Lag +0")
+
+    log_offset = int(re.findall(r"offsetMsgId=(\w+)", receipt)[0][-16:], 16)
+    remoting.call(job, PORT_A, CONSUMER_SEND_MSG_BACK, group="ledger", offset=log_offset, delayLevel=-1, unitMode="false")
+    wait_for_route(cluster, "%DLQ%ledger")
+    if version(release) < (4, 9):
+        prints("group dead-letters list ledger", "not readable", 1)
+        prints("topic set %DLQ%ledger --permission read-write", "changed topic")
+        until("the dead letters are readable", lambda: succeeds("group dead-letters list ledger"), interval_s=1)
+    prints("group dead-letters list ledger", "open .* hello")
+    prints("group dead-letters resend ledger --via topic --yes", "resent 1 dead letter")
+    prints("group dead-letters discard ledger --yes", "discarded 1 dead letter")
+
+    prints("topic set Invoices --queues 2", "readQueueNums +1 +2")
+    prints("group delete ledger --yes", "deleted group ledger")
+    prints("topic delete Invoices --yes", "with 2 messages")
 
 
 def check_console(cluster: Cluster, _release: str) -> None:
