@@ -17,6 +17,14 @@ pub(super) struct Scope {
     pub(super) broker: Vec<String>,
 }
 
+/// The scope of a deletion. Name servers remove routes by cluster, so a single broker would stay in the route.
+#[derive(clap::Args)]
+pub(super) struct ClusterScope {
+    /// Only the brokers of this cluster; required if there are several to choose from
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+}
+
 /// A broker group that a change can apply to.
 pub(super) struct Candidate<'c> {
     pub(super) cluster: &'c str,
@@ -49,6 +57,12 @@ impl Scope {
         let selected = candidates.iter().filter(|one| self.includes(one.cluster, one.broker));
         let names: BTreeSet<&str> = selected.map(|one| one.broker).collect();
         Ok(names.into_iter().map(str::to_owned).collect())
+    }
+}
+
+impl ClusterScope {
+    pub(super) fn scope(&self) -> Scope {
+        Scope { cluster: self.cluster.clone(), broker: Vec::new() }
     }
 }
 

@@ -52,7 +52,7 @@ async fn bad_input_and_missing_consent_change_nothing() {
         ("group dead-letters discard biling --yes", 3, "(did you mean billing?)"),
         ("group seek billing --to last -t Orders -t Order --yes", 3, "(did you mean Orders?)"),
         ("group describe a\u{1b}b", 3, r"a\u{1b}b"),
-        ("topic delete Orders --broker broker-c --yes", 2, "--broker broker-c: expected one of broker-a, broker-b"),
+        ("topic set Orders --queues 2 --broker broker-c", 2, "--broker broker-c: expected one of broker-a, broker-b"),
         ("topic create a/b", 2, "<TOPIC>"),
         ("topic create New --queues 0", 2, "--queues"),
         ("topic set Orders", 2, "name what to change"),

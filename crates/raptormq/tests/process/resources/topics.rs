@@ -1,7 +1,7 @@
 //! `raptormq topic`.
 
 use raptormq_protocol::body::TopicConfig;
-use raptormq_testkit::{Cluster, Peer, process, until, until_blocking};
+use raptormq_testkit::{Cluster, Peer, process, until_blocking};
 use serde_json::json;
 
 use super::{Brokers, assert_has};
@@ -28,13 +28,8 @@ async fn a_topic_is_created_listed_described_and_deleted_on_all_brokers() {
     assert_has(&description, &["Messages 6\n", "broker-b 1 read-write", "broker-b 0 0 3 3 ", "billing 4 "]);
 
     assert_has(&brokers.ok("topic delete Orders --dry-run"), &["with 6 messages", "broker-a 3\n", "billing 4 "]);
-    assert_has(&brokers.ok("topic delete Orders --broker broker-b --yes"), &["with 3 messages"]);
-    until("the route lacks the broker", async || {
-        brokers.admin.topic_route("Orders").await.unwrap().broker_datas.len() == 1
-    })
-    .await;
     let deleted = brokers.json("topic delete Orders --yes");
-    assert!(deleted["brokers"] == json!(["broker-a"]) && deleted["dryRun"] == false, "{deleted}");
+    assert!(deleted["brokers"] == json!(["broker-a", "broker-b"]) && deleted["dryRun"] == false, "{deleted}");
     assert_eq!(brokers.json("topic list")["rows"], json!([]));
 }
 
@@ -125,8 +120,6 @@ async fn the_planner_protects_special_topics() {
         ("set Table --queues 9 --yes", 1, "would move its keys"),
         ("set Table --unset cleanup.policy --yes", 1, "cannot be changed"),
         ("set Static --queues 9 --yes", 1, "is a static topic"),
-        ("delete Static --broker broker-a --yes", 1, "deleted on all its brokers"),
-        ("delete Table --broker broker-a --dry-run", 0, "keys move"),
         ("set Sessions --type normal", 2, "its lite topics are deleted"),
         ("create Both --compacted --type lite", 1, "cannot be combined"),
         ("delete SELF_TEST_TOPIC --dry-run", 1, "system topics"),
@@ -153,5 +146,5 @@ async fn a_cluster_must_be_named_only_if_there_is_a_choice() {
     brokers.ok("topic create T --cluster DefaultCluster");
     brokers.ends("topic delete T --yes", 2, "add --cluster");
     assert_has(&brokers.ok("topic delete T --cluster Other --yes"), &["deleted topic T on broker-b\n"]);
-    assert_has(&brokers.ok("topic list"), &["T unspecified 8 "]);
+    assert_has(&brokers.ok("topic describe T"), &["broker-a 8 "]);
 }

@@ -9,7 +9,7 @@ use crate::tool::resources::consent::Consent;
 use crate::tool::resources::page::Column::{Left, Right};
 use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::{Broker, ErrorReason, Outcomes, Rows};
-use crate::tool::resources::scope::{Candidate, Scope};
+use crate::tool::resources::scope::{Candidate, ClusterScope};
 use crate::tool::resources::session::Session;
 use crate::tool::resources::{figures, warn};
 
@@ -18,13 +18,14 @@ pub(super) struct Options {
     #[command(flatten)]
     group: GroupName,
     #[command(flatten)]
-    scope: Scope,
+    cluster: ClusterScope,
     #[command(flatten)]
     consent: Consent,
 }
 
 pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Result<()> {
     let name = &options.group.name;
+    let scope = options.cluster.scope();
     if let Some(rejection) = plan::group_deletion(name).rejection {
         bail!("nothing was changed: {rejection}");
     }
@@ -32,10 +33,10 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
     let detail = lookup::find(session, name).await?.body;
     let all = session.call::<Rows<Broker>>("GET brokers", json!({})).await?.body;
     // The roster does not list groups, so any stopped broker may have this one.
-    session.warn_within(&options.scope, &all.errors).await?;
+    session.warn_within(&scope, &all.errors).await?;
     let owners = all.rows.iter().filter(|broker| detail.group.brokers.contains(&broker.name));
     let candidates = owners.map(|broker| Candidate { cluster: &broker.cluster, broker: &broker.name });
-    let brokers = options.scope.select(&Vec::from_iter(candidates))?;
+    let brokers = scope.select(&Vec::from_iter(candidates))?;
     for error in &detail.errors {
         if brokers.contains(&error.broker) && error.reason != Some(ErrorReason::Unregistered) {
             bail!("nothing was changed, because the messages on {} cannot be counted: {}", error.broker, error.cause);

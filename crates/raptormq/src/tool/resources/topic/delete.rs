@@ -10,7 +10,7 @@ use crate::tool::resources::consent::Consent;
 use crate::tool::resources::page::Column::{Left, Right};
 use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::Outcomes;
-use crate::tool::resources::scope::Scope;
+use crate::tool::resources::scope::ClusterScope;
 use crate::tool::resources::session::Session;
 use crate::tool::resources::{figures, warn};
 
@@ -20,17 +20,18 @@ pub(super) struct Options {
     #[arg(value_parser = super::topic_name)]
     topic: String,
     #[command(flatten)]
-    scope: Scope,
+    cluster: ClusterScope,
     #[command(flatten)]
     consent: Consent,
 }
 
 pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Result<()> {
     let name = &options.topic;
+    let scope = options.cluster.scope();
     let found = lookup::find(session, name).await?;
     let detail = &found.body;
-    session.warn_within(&options.scope, &detail.errors).await?;
-    let selected = detail.select(&options.scope)?;
+    session.warn_within(&scope, &detail.errors).await?;
+    let selected = detail.select(&scope)?;
     check(session, detail, &selected).await?;
 
     let brokers = Vec::from_iter(selected.iter().map(|one| one.broker.as_str()));
