@@ -1,9 +1,11 @@
 //! For `raptormq definitions`. Any release may change this module.
 
 use raptormq_client::unstable::plan::REORDERING;
+use serde_json::Value;
 
 use super::plan::Plan;
 use super::{Consent, Tool, for_terminal, parse};
+use crate::http::reply::to_json;
 
 /// The result of comparing or applying a file.
 pub struct Report {
@@ -11,6 +13,10 @@ pub struct Report {
     pub text: String,
     /// Whether there are any.
     pub differs: bool,
+    /// The changes, as in the console's API.
+    pub changes: Value,
+    /// The ID with which exactly these changes can be applied.
+    pub id: String,
     /// The settings in the file that have no effect, and the brokers' remarks.
     pub warnings: Vec<String>,
     /// The error that stopped the changes.
@@ -50,7 +56,14 @@ fn report(plan: Plan) -> Report {
     warnings.extend(plan.unenforced.iter().map(|broker| unenforced_warning(broker)));
     warnings.extend(plan.remarks.iter().cloned());
 
-    Report { text: plan.to_string(), differs: !plan.changes.is_empty(), warnings, error: plan.error }
+    Report {
+        text: plan.to_string(),
+        differs: !plan.changes.is_empty(),
+        changes: to_json(&plan.changes),
+        id: plan.id,
+        warnings,
+        error: plan.error,
+    }
 }
 
 fn unenforced_warning(broker: &str) -> String {

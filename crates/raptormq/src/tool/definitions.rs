@@ -134,14 +134,9 @@ fn print(report: &Report) {
 }
 
 fn print_json(report: &Report) {
-    let Report { differs, text, warnings, .. } = report;
-    say!("{}", json!({ "differs": differs, "id": plan_id(report), "text": text, "warnings": warnings }));
-}
-
-/// The ID for `apply --plan`, if there are changes. A report has it only in its last line, `Plan ID: …`.
-fn plan_id(report: &Report) -> Option<&str> {
-    let (id, _counts) = report.text.lines().last()?.strip_prefix("Plan ")?.split_once(':')?;
-    Some(id)
+    let Report { differs, changes, id, text, warnings, .. } = report;
+    let id = differs.then_some(id);
+    say!("{}", json!({ "differs": differs, "id": id, "changes": changes, "text": text, "warnings": warnings }));
 }
 
 fn warn(warnings: &[String]) {

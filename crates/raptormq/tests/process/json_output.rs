@@ -36,6 +36,7 @@ fn the_id_of_a_diff_applies_its_changes() {
 
     let before = objects(home.path(), &diff, 3).remove(0);
     assert_eq!(before["differs"], true);
+    assert!(before["changes"][0]["action"] == "create" && before["changes"][0]["name"] == "Orders", "{before}");
     assert!(before["text"].as_str().unwrap().starts_with("+ topic Orders on broker-a\n"), "{before}");
     assert!(before["warnings"][0].as_str().unwrap().contains("reserve.time"), "{before}");
 
