@@ -36,6 +36,7 @@ pub(crate) mod ignored;
 mod import;
 mod lines;
 mod message_json;
+mod page;
 mod printer;
 pub(crate) mod quickstart;
 pub(crate) mod recv;

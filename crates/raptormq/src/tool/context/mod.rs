@@ -18,6 +18,7 @@ use self::file::Contexts;
 pub(crate) use self::settings::Context;
 use self::settings::{Account, Tls};
 use super::account;
+use super::page::{Column, Page};
 use crate::argv::Invocation;
 
 /// Saves the name servers, TLS settings and account of a cluster under a name.
@@ -191,20 +192,12 @@ fn list(is_json: bool) -> anyhow::Result<()> {
     } else if listed.is_empty() {
         eprintln!("there are no contexts; save one with `raptormq context add NAME -n HOST:PORT`");
     } else {
-        print_table(&listed);
+        let columns = ["CURRENT", "NAME", "NAME SERVERS", "TLS", "ACCESS KEY"].map(Column::Left);
+        let mut page = Page::default();
+        page.table(columns, listed.iter().map(|context| context.row().map(str::to_owned)));
+        crate::stdout::print(page);
     }
     Ok(())
-}
-
-fn print_table(listed: &[Listed<'_>]) {
-    let mut rows = vec![["CURRENT", "NAME", "NAME SERVERS", "TLS", "ACCESS KEY"]];
-    rows.extend(listed.iter().map(Listed::row));
-
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    for row in &rows {
-        let cells = Vec::from_iter(row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))));
-        say!("{}", cells.join("  ").trim_end());
-    }
 }
 
 impl<'a> Listed<'a> {

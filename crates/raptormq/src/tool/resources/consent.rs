@@ -6,9 +6,9 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use super::error_with_status;
-use super::page::Page;
 use super::session::Session;
 use crate::tool::EXIT_USAGE;
+use crate::tool::page::Page;
 
 /// The longest answer that is read.
 const ANSWER_BYTES_MAX: u64 = 1024;

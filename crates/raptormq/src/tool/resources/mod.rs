@@ -7,7 +7,6 @@
 mod consent;
 mod figures;
 pub(crate) mod group;
-mod page;
 mod responses;
 mod scope;
 mod session;
@@ -17,11 +16,11 @@ pub(crate) mod topic;
 use std::fmt;
 use std::process::ExitCode;
 
-use self::page::printable;
 use self::session::Session;
 use super::account;
 use super::connection::ConnectionOptions;
 use crate::argv::Invocation;
+use crate::tool::page::printable;
 
 /// Exit status if the topic or group does not exist.
 const EXIT_NOT_FOUND: u8 = 3;

@@ -12,10 +12,10 @@ use raptormq_protocol::unstable::MASTER_ID;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::page::Page;
 use super::responses::{Broker, ErrorReason, Rows, ServerError};
 use super::scope::Scope;
 use super::{EXIT_INCOMPLETE, warn};
+use crate::tool::page::Page;
 
 /// Faster work shows no progress.
 const SPINNER_DELAY: Duration = Duration::from_millis(500);

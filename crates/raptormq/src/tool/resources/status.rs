@@ -7,12 +7,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::figures::{self, NONE};
-use super::page::Column::{Left, Right};
-use super::page::Page;
 use super::responses::{Broker, Rows, ServerError, Totals};
 use super::session::{Session, with_spinner};
 use super::{CommonOptions, EXIT_CRITICAL};
 use crate::argv::Invocation;
+use crate::tool::page::Column::{Left, Right};
+use crate::tool::page::Page;
 
 const HELP: &str = "Example:
   raptormq cluster status

@@ -5,9 +5,9 @@ use raptormq_client::unstable::plan;
 use serde_json::json;
 
 use super::{GroupName, lookup};
+use crate::tool::page::Column::{Left, Right};
+use crate::tool::page::Page;
 use crate::tool::resources::consent::Consent;
-use crate::tool::resources::page::Column::{Left, Right};
-use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::{Broker, ErrorReason, Outcomes, Rows};
 use crate::tool::resources::scope::{Candidate, ClusterScope};
 use crate::tool::resources::session::Session;

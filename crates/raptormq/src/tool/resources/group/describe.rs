@@ -2,9 +2,9 @@
 
 use super::GroupName;
 use super::lookup::{self, Detail, Kind, Model};
+use crate::tool::page::Column::{Left, Right};
+use crate::tool::page::Page;
 use crate::tool::resources::figures;
-use crate::tool::resources::page::Column::{Left, Right};
-use crate::tool::resources::page::Page;
 use crate::tool::resources::session::{Session, with_spinner};
 
 #[derive(clap::Args)]

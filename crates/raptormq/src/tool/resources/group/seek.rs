@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::GroupName;
 use super::lookup::{self, Group, Model};
+use crate::tool::page::Column::{Left, Right};
+use crate::tool::page::Page;
 use crate::tool::resources::consent::Consent;
-use crate::tool::resources::page::Column::{Left, Right};
-use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::{self, Rows, ServerError};
 use crate::tool::resources::session::Session;
 use crate::tool::resources::topic::lookup::{Kind, Topic};

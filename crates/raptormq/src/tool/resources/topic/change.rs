@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 
 use super::lookup::{self, Detail};
 use super::settings::{self, Permission, Settings};
+use crate::tool::page::Column::Left;
+use crate::tool::page::Page;
 use crate::tool::resources::consent::{self, Consent};
-use crate::tool::resources::page::Column::Left;
-use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::Rows;
 use crate::tool::resources::scope::{Candidate, Scope};
 use crate::tool::resources::session::{Session, with_spinner};

@@ -6,9 +6,9 @@ use serde_json::json;
 
 use super::describe;
 use super::lookup::{self, Detail, Kind, TopicBroker};
+use crate::tool::page::Column::{Left, Right};
+use crate::tool::page::Page;
 use crate::tool::resources::consent::Consent;
-use crate::tool::resources::page::Column::{Left, Right};
-use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::Outcomes;
 use crate::tool::resources::scope::ClusterScope;
 use crate::tool::resources::session::Session;

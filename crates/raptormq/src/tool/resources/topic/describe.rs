@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::lookup::{self, Detail, Kind, TopicBroker};
 use super::settings::Permission;
+use crate::tool::page::Column::{Left, Right};
+use crate::tool::page::Page;
 use crate::tool::resources::figures;
-use crate::tool::resources::page::Column::{Left, Right};
-use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::Rows;
 use crate::tool::resources::session::{Session, with_spinner};
 

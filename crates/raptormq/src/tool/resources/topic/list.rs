@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::lookup::Topic;
+use crate::tool::page::Column::{Left, Right};
+use crate::tool::page::Page;
 use crate::tool::resources::figures;
-use crate::tool::resources::page::Column::{Left, Right};
-use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::{Broker, Rows};
 use crate::tool::resources::session::{Session, with_spinner};
 

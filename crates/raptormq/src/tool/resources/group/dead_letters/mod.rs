@@ -13,10 +13,10 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{GroupName, lookup};
+use crate::tool::page::Column::{Left, Right};
+use crate::tool::page::Page;
 use crate::tool::resources::consent::Consent;
 use crate::tool::resources::figures;
-use crate::tool::resources::page::Column::{Left, Right};
-use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::{self, Outcomes, ServerError};
 use crate::tool::resources::session::{Response, Session};
 

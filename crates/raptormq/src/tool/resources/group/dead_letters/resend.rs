@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{PREVIEW_COUNT, record};
+use crate::tool::page::Page;
 use crate::tool::resources::consent::Consent;
 use crate::tool::resources::group::GroupName;
-use crate::tool::resources::page::Page;
 use crate::tool::resources::responses::Outcome;
 use crate::tool::resources::session::Session;
 use crate::tool::resources::{figures, warn};
