@@ -228,6 +228,29 @@ fn each_tool_connects_and_signs_with_a_requested_context() {
 }
 
 #[test]
+fn new_commands_use_the_current_context_and_name_it() {
+    let user = User::new();
+    let (_production, namesrv) = user.secured_cluster();
+    let other = User::new();
+    let (_test, test_namesrv) = standalone(other.home());
+    user.check_with(&[WITH_SECRET], &format!("context add prod -n {namesrv} --access-key admin"), 0, "added");
+    user.check(&format!("context add test -n {test_namesrv}"), 0, "added");
+    user.check("context use prod", 0, "prod");
+
+    for line in ["topic create Orders", "topic list", "group list", "cluster status"] {
+        let exit = user.check(line, 0, "");
+        assert!(exit.stderr.contains("using the context prod") && !exit.stdout.contains("context"), "{line}: {exit:?}");
+    }
+    assert!(!user.check("topic list --context test", 0, "using the context test").stdout.contains("Orders"));
+    user.check(&format!("topic create Other -n {namesrv}"), 1, REJECTED);
+
+    user.check("topic create Orders --context test", 0, "created");
+    user.check("send Orders hello --context prod", 0, "SEND_OK");
+    user.check("copy --from-context prod --context test --topic Orders --until last", 0, "using the context prod");
+    user.check("recv Orders --from first --no-follow --context test", 0, "hello");
+}
+
+#[test]
 fn an_address_disables_the_context_with_its_account() {
     let user = User::new();
     let (_server, namesrv) = user.secured_cluster();
