@@ -64,10 +64,13 @@ impl ExistingTopic {
             )));
         };
 
+        let Some(own) = queues_at(route, address, given).into_iter().max_by_key(|queues| queues.read_queue_nums) else {
+            return Ok(None);
+        };
+
         // A drain or `brokerPermission` restricts the route too, and must not become the topic's own permission. The
         // first broker of a cluster is checked for all, so that the command fails before it changes anything.
-        let own = queues_at(route, address);
-        let affected = if given.broker { own.clone() } else { Vec::from_iter(&route.queue_datas) };
+        let affected = if given.broker { queues_at(route, address, given) } else { queues_in_cluster_of(route, own) };
         let read_write = PERM_READ | PERM_WRITE;
         if !given.perm
             && let Some(restricted) = affected.iter().find(|queues| queues.perm & read_write != read_write)
@@ -81,13 +84,21 @@ impl ExistingTopic {
             )));
         }
 
-        let largest = own.into_iter().max_by_key(|queues| queues.read_queue_nums);
-        Ok(largest.map(|queues| TopicConfig {
+        if !given.perm {
+            // After `addWritePerm`, the route of a read-only topic is writable too.
+            session.report(&format!(
+                "cannot read the settings of topic {name} on {address}, so it gets the permission {} of its route; give \
+                 -p if the topic's own permission differs",
+                own.perm
+            ));
+        }
+
+        Ok(Some(TopicConfig {
             topic_name: name.to_owned(),
-            read_queue_nums: queues.read_queue_nums,
-            write_queue_nums: queues.write_queue_nums,
-            perm: queues.perm,
-            topic_sys_flag: queues.topic_sys_flag,
+            read_queue_nums: own.read_queue_nums,
+            write_queue_nums: own.write_queue_nums,
+            perm: own.perm,
+            topic_sys_flag: own.topic_sys_flag,
             order: route.order_topic_conf.is_some(),
             ..TopicConfig::default()
         }))
@@ -116,7 +127,7 @@ impl ExistingTopic {
             Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => (None, true),
             // An account may lack the permission.
             Err(error) => match &self.route {
-                Some(route) => (counts_in(route, address), false),
+                Some(route) => (counts_in(route, address, given), false),
                 None if error.code().is_none() => return Err(error.into()),
                 None => {
                     return Err(Failure::argument(format!(
@@ -161,16 +172,28 @@ pub(crate) fn sets_policy(update: &TopicConfig) -> bool {
     update.attributes.contains_key(&format!("+{CLEANUP_POLICY}"))
 }
 
-/// The read and write queue counts of the master at `address`. It may be registered under another address, so without a
-/// match these are the largest counts of the route.
-fn counts_in(route: &TopicRouteData, address: &str) -> Option<(i32, i32)> {
-    let queues = queues_at(route, address).into_iter();
+/// The largest read and write queue counts among the entries of [`queues_at`].
+fn counts_in(route: &TopicRouteData, address: &str, given: GivenOptions) -> Option<(i32, i32)> {
+    let queues = queues_at(route, address, given).into_iter();
     queues.map(|queues| (queues.read_queue_nums, queues.write_queue_nums)).reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
 }
 
-/// The route's entry for the master at `address`, or all entries if no master has that address.
-fn queues_at<'r>(route: &'r TopicRouteData, address: &str) -> Vec<&'r QueueData> {
+/// The route's entry for the master at `address`. The operator may name a master by another address than it has
+/// registered, so all entries count if a given address matches no master.
+fn queues_at<'r>(route: &'r TopicRouteData, address: &str, given: GivenOptions) -> Vec<&'r QueueData> {
     let group =
         route.broker_datas.iter().find(|it| it.broker_addrs.get(&MASTER_ID).is_some_and(|master| master == address));
-    route.queue_datas.iter().filter(|queues| group.is_none_or(|it| it.broker_name == queues.broker_name)).collect()
+    match group {
+        Some(group) => route.queue_datas.iter().filter(|queues| queues.broker_name == group.broker_name).collect(),
+        None if given.broker => route.queue_datas.iter().collect(),
+        None => Vec::new(),
+    }
+}
+
+/// The route's entries for all brokers that are in the same cluster as the broker of `own`.
+fn queues_in_cluster_of<'r>(route: &'r TopicRouteData, own: &QueueData) -> Vec<&'r QueueData> {
+    let cluster_of = |queues: &QueueData| {
+        route.broker_datas.iter().find(|group| group.broker_name == queues.broker_name).map(|group| &group.cluster)
+    };
+    route.queue_datas.iter().filter(|queues| cluster_of(queues) == cluster_of(own)).collect()
 }

@@ -241,37 +241,6 @@ async fn an_account_needs_no_permission_for_preliminary_queries() {
     }
 }
 
-#[tokio::test]
-async fn an_account_that_cannot_read_a_topic_does_not_make_a_drain_permanent() {
-    let builder = Cluster::builder().set("authenticationEnabled", "true").set("authorizationEnabled", "true");
-    let root = r#"{"accessKey":"root-user","secretKey":"password"}"#;
-    let cluster = builder.set("innerClientAuthenticationCredentials", root).start().await.unwrap();
-    let home = tempfile::tempdir().unwrap();
-    std::fs::create_dir(home.path().join("conf")).unwrap();
-    let call_as = async |user: &str, line: &str| {
-        let account = format!("accessKey: {user}\nsecretKey: password\n");
-        std::fs::write(home.path().join("conf/tools.yml"), account).unwrap();
-        let properties = [("rocketmq.home.dir".to_owned(), home.path().display().to_string())].into();
-        call_with(&cluster, line, properties).await
-    };
-    for line in [
-        "updateTopic -c DefaultCluster -t T -r 1 -w 1",
-        "createUser -c DefaultCluster -u app-user -p password",
-        "createAcl -c DefaultCluster -s User:app-user -r Topic:T -a Create -d Allow",
-    ] {
-        assert_eq!(call_as("root-user", line).await.status, 0, "{line}");
-    }
-    wait_for_queues(&cluster, 1).await;
-
-    let update = "updateTopic -c DefaultCluster -t T -a +message.type=FIFO";
-    assert!(call_as("app-user", update).await.out.contains("writeQueueNums=1, perm=RW-"));
-
-    call_as("root-user", &format!("wipeWritePerm -b {}", cluster.broker_name())).await;
-    let drained = call_as("app-user", update).await;
-    assert!(drained.errors.contains("permission with -p") && !drained.out.contains("success"), "{drained:?}");
-    assert!(call_as("app-user", &format!("{update} -p 6")).await.out.contains("writeQueueNums=1, perm=RW-"));
-}
-
 /// A producer that knows nothing about the cluster's past, like that of a tool.
 async fn new_producer(cluster: &Cluster) -> Producer {
     let client = Client::connect(cluster.namesrv_addr()).await.unwrap();

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use raptormq_testkit::process::{Exit, Process};
-use raptormq_testkit::until_blocking;
+use raptormq_testkit::{Cluster, until_blocking};
 
 use crate::common::{raptormq, standalone, standalone_with};
 
@@ -127,4 +127,58 @@ fn permissions_are_called_unenforced_only_without_authorization() {
         let report = doctor(home, &namesrv).stdout;
         assert_eq!(report.contains(WARNING), !is_enforced, "{report}");
     }
+}
+
+#[tokio::test]
+async fn an_account_that_cannot_read_a_topic_changes_only_its_attributes() {
+    let root = r#"{"accessKey":"root-user","secretKey":"password"}"#;
+    let secured = |name: &str, cluster: &str| {
+        let builder = Cluster::builder().set("authenticationEnabled", "true").set("authorizationEnabled", "true");
+        builder
+            .set("innerClientAuthenticationCredentials", root)
+            .set("brokerName", name)
+            .set("brokerClusterName", cluster)
+    };
+    let first = secured("broker-a", "Near").start().await.unwrap();
+    let namesrv = first.namesrv_addr();
+    let _second = secured("broker-b", "Near").set("namesrvAddr", namesrv).start().await.unwrap();
+    let _far = secured("broker-c", "Far").set("namesrvAddr", namesrv).start().await.unwrap();
+
+    let home = tempfile::tempdir().unwrap();
+    std::fs::create_dir(home.path().join("conf")).unwrap();
+    let call_as = |user: &str, line: &str| {
+        let account = format!("accessKey: {user}\nsecretKey: password\n");
+        std::fs::write(home.path().join("conf/tools.yml"), account).unwrap();
+        run(home.path(), namesrv, &format!("admin {line} -Drocketmq.home.dir={}", home.path().display()))
+    };
+    until_blocking("all brokers are registered", || {
+        call_as("root-user", "clusterList").stdout.matches("broker-").count() == 3
+    });
+    for line in [
+        &format!("updateTopic -b {} -t T -r 1 -w 1", first.broker_addr()),
+        "updateTopic -c Far -t T -r 2 -w 2 -p 4",
+        "createUser -c Near -u app-user -p password",
+        "createAcl -c Near -s User:app-user -r Topic:T -a Create -d Allow",
+    ] {
+        let ended = call_as("root-user", line);
+        assert_eq!(ended.status, Some(0), "{line}: {ended:?}");
+    }
+    until_blocking("both clusters have the topic", || {
+        let route = call_as("root-user", "topicRoute -t T").stdout;
+        route.contains("broker-a") && route.contains("broker-c")
+    });
+
+    let update = "updateTopic -c Near -t T -a +reserve.time=100";
+    let updated = call_as("app-user", update);
+    assert_eq!(updated.stdout.matches("success").count(), 1, "{updated:?}");
+    assert!(updated.stdout.contains("writeQueueNums=1, perm=RW-"), "{updated:?}");
+    assert!(
+        updated.stderr.contains("was skipped") && updated.stderr.contains("permission 6 of its route"),
+        "{updated:?}"
+    );
+
+    call_as("root-user", "wipeWritePerm -b broker-a");
+    let drained = call_as("app-user", update);
+    assert!(drained.stderr.contains("permission with -p") && !drained.stdout.contains("success"), "{drained:?}");
+    assert!(call_as("app-user", &format!("{update} -p 6")).stdout.contains("writeQueueNums=1, perm=RW-"));
 }
