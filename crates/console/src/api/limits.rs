@@ -122,11 +122,16 @@ pub(super) async fn save(call: &Call, request: SaveLimitsRequest) -> Result<Outc
         }
         entry.push(format!("{quantity}={}", rate.trim()));
     }
-    let (servers, entry) = (call.cluster.members(&super::targets(clusters, brokers)?).await?, entry.join(","));
-    let _editing = call.cluster.editing_limits.lock().await;
+    let entry = entry.join(",");
+
+    let targets = super::targets(clusters, brokers)?;
+    let servers = call.cluster.members(&targets).await?;
+    let editing = call.cluster.editing_limits.lock().await;
     let results =
         concurrently(&servers, |server| limits::replace_entry(&call.cluster, server, scope, &name, &entry)).await;
-    Ok(outcomes(&servers, results))
+    drop(editing);
+
+    Ok(call.cluster.note_missed(outcomes(&servers, results), &targets).await)
 }
 
 #[derive(Deserialize)]
@@ -143,12 +148,13 @@ pub(super) async fn save_cold_reads(call: &Call, request: ColdReadsRequest) -> R
     let (cluster, group) = (&call.cluster, request.group.as_str());
     raptormq_client::unstable::check_broker_group(group)?;
     let bytes = request.threshold.map(|bytes| bytes.0.unsigned_abs());
-    let servers = cluster.members(&super::targets(request.clusters, request.brokers)?).await?;
+    let targets = super::targets(request.clusters, request.brokers)?;
+    let servers = cluster.members(&targets).await?;
     let results = concurrently(&servers, |server| async move {
         cluster.check_responsive(server)?;
         Ok(raptormq_client::unstable::configure_cold_reads(&cluster.slow_admin, &server.address, group, bytes).await?)
     });
-    Ok(outcomes(&servers, results.await))
+    Ok(cluster.note_missed(outcomes(&servers, results.await), &targets).await)
 }
 
 fn outcomes(servers: &[Server], results: Vec<Result<Option<String>>>) -> Outcomes {

@@ -9,7 +9,7 @@ use raptormq_protocol::names::{RETRY_PREFIX, retry_topic};
 use serde::{Deserialize, Serialize};
 
 use super::{QUEUES, Rows};
-use crate::cluster::{Server, groups, topics};
+use crate::cluster::{Server, Targets, groups, topics};
 use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::http::call::{Call, NATURAL, expected, missing};
 use crate::http::reply::Partial;
@@ -267,6 +267,10 @@ pub(super) async fn clone_offsets(call: &Call, request: CloneOffsetsRequest) -> 
     }
     if outcomes.0.is_empty() {
         return Err(Code::NotFound.because(format!("{from} has no offsets in {}", only.unwrap_or("any topic"))));
+    }
+
+    for (topic, outcome) in &mut outcomes.0 {
+        snapshot.note_missed(outcome, &Targets::default(), topic);
     }
     Ok(outcomes)
 }

@@ -68,11 +68,16 @@ fn is_system(snapshot: &Snapshot, topic: &str) -> bool {
     snapshot.special_kind(topic) == Some("SYSTEM")
 }
 
+/// The brokers that have the topic, but were not queried.
+fn gaps(snapshot: &Snapshot, topic: &str, queried: &[(Server, Rules)]) -> Errors {
+    let servers: Vec<_> = queried.iter().map(|(server, _)| server.clone()).collect();
+    snapshot.gaps_in(topic, &servers)
+}
+
 pub(super) async fn show(call: &Call, request: RetentionRequest) -> Result<Json<Rows<BrokerRetention>>> {
     let snapshot = call.cluster.snapshot().await;
     let (all, mut errors) = query(call, &snapshot, &request.topic).await?;
-    let servers: Vec<_> = all.iter().map(|(server, _)| server.clone()).collect();
-    errors.add_all(snapshot.gaps_in(&request.topic, &servers));
+    errors.add_all(gaps(&snapshot, &request.topic, &all));
 
     let rows = all.into_iter().map(|(server, rules)| {
         let reserve_hours = reserve_hours(&rules.topic);
@@ -142,6 +147,8 @@ struct UnconsumedMessages {
 pub(super) async fn preview(call: &Call, request: ChangeRetentionRequest) -> Result<Json<Rows<RetentionPreview>>> {
     let (cluster, snapshot) = (&call.cluster, call.cluster.snapshot().await);
     let (all, mut errors) = query(call, &snapshot, &request.topic).await?;
+    errors.add_all(gaps(&snapshot, &request.topic, &all));
+
     let previews = concurrently(&all, |(server, rules)| preview_at(cluster, &snapshot, server, rules, &request)).await;
     let mut rows = Vec::new();
     for ((server, _), preview) in all.iter().zip(previews) {

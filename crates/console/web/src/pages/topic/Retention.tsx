@@ -109,6 +109,8 @@ function SaveRetention({ of: { topic, brokers }, at }: { of: TopicDetail; at: Br
   const body = { topic: topic.name, hours };
   const preview = usePreview(body, () => get("topic/retention/preview", body));
   const rows = preview.data?.rows ?? [];
+  // The server decides whether a stopped broker prevents the change.
+  const hasFailure = preview.data?.errors.some((error) => error.reason !== "unregistered") ?? false;
   const unconsumed = rows.flatMap(({ broker, groups }) => groups.map((group) => ({ broker, ...group })));
   const count = rows.reduce((sum, row) => sum + row.messages, 0);
   const isImmediate = rows.some((row) => row.messages > 0 && row.immediate);
@@ -123,7 +125,7 @@ function SaveRetention({ of: { topic, brokers }, at }: { of: TopicDetail; at: Br
       path="topic/retention/save"
       bodies={[body]}
       showsDetails
-      disabled={!preview.data || preview.data.errors.length > 0 || rows.some((row) => row.obstacle)}
+      disabled={!preview.data || hasFailure || rows.some((row) => row.obstacle)}
       warning={count ? t(isImmediate ? "retention.warning" : "retention.warning.later", { count }) : undefined}
       mqadmin={commands}
     >
