@@ -116,7 +116,7 @@ impl Admin {
     ) -> Result<KeyQueryResult> {
         let brokers = self.topic_route(query.topic).await?.broker_datas;
         let routed = brokers.iter().map(|broker| broker.broker_name.clone()).collect();
-        let mut found = self.query_brokers(brokers, cluster, query, index, None).await?;
+        let mut found = self.query_brokers(in_cluster(brokers, cluster, query.topic)?, query, index, None).await?;
 
         for gap in self.gaps(Coverage::of_topic(query.topic, routed)).await {
             let is_selected = cluster.is_none_or(|cluster| cluster == gap.cluster);
@@ -138,21 +138,16 @@ impl Admin {
         last_key: Option<&str>,
     ) -> Result<KeyQueryResult> {
         let brokers = self.topic_route(query.topic).await?.broker_datas;
-        self.query_brokers(brokers, cluster, query, index, last_key).await
+        self.query_brokers(in_cluster(brokers, cluster, query.topic)?, query, index, last_key).await
     }
 
     async fn query_brokers(
         &self,
-        mut brokers: Vec<BrokerData>,
-        cluster: Option<&str>,
+        brokers: Vec<BrokerData>,
         query: &KeyQuery<'_>,
         index: IndexType,
         last_key: Option<&str>,
     ) -> Result<KeyQueryResult> {
-        brokers.retain(|broker| cluster.is_none_or(|cluster| cluster == broker.cluster));
-        if let (Some(cluster), true) = (cluster, brokers.is_empty()) {
-            return Err(Error::invalid(format!("topic {} does not exist in cluster {cluster}", query.topic)));
-        }
         let header = QueryMessageRequestHeader {
             topic: query.topic,
             key: query.key,
@@ -189,4 +184,15 @@ impl Admin {
             _ => Ok(found),
         }
     }
+}
+
+/// The brokers of a topic that are in `cluster`, or all of them without a cluster.
+fn in_cluster(mut brokers: Vec<BrokerData>, cluster: Option<&str>, topic: &str) -> Result<Vec<BrokerData>> {
+    let Some(cluster) = cluster else { return Ok(brokers) };
+
+    brokers.retain(|broker| broker.cluster == cluster);
+    if brokers.is_empty() {
+        return Err(Error::invalid(format!("topic {topic} does not exist in cluster {cluster}")));
+    }
+    Ok(brokers)
 }
