@@ -22,8 +22,7 @@ impl Admin {
         let route = self.client.name_servers().route(self.client.remoting(), topic).await?;
         self.record(|coverage| {
             let brokers = route.iter().flat_map(|route| &route.broker_datas);
-            let names = brokers.map(|broker| broker.broker_name.clone()).collect();
-            coverage.routes.entry(topic.to_owned()).or_insert(names);
+            coverage.add_route(topic, brokers.map(|broker| broker.broker_name.clone()).collect());
         });
 
         route.ok_or_else(|| {

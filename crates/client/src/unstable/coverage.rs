@@ -12,6 +12,8 @@ use crate::{Admin, Client, Error, ErrorKind};
 
 /// How many groups [`Coverage::long_outages`] names. Containers with changing names can leave thousands.
 const LONG_OUTAGES_MAX: usize = 3;
+/// How many routes are recorded for an operation that needs all brokers, such as one that visits every topic.
+const ROUTES_MAX: usize = 32;
 
 /// The brokers that an operation needed, and those that it found.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,6 +81,15 @@ impl Coverage {
         }
         coverage.listed = Some(searched);
         coverage
+    }
+
+    /// Records the brokers that were found for a topic. The first lookup counts.
+    pub(crate) fn add_route(&mut self, topic: &str, brokers: BTreeSet<String>) {
+        // Such an operation reports a stopped group whatever its topics, so its memory need not grow with them.
+        if self.needs_all_brokers && self.routes.len() >= ROUTES_MAX {
+            return;
+        }
+        self.routes.entry(topic.to_owned()).or_insert(brokers);
     }
 
     /// The groups that were missed, sorted by name. There are none if no name server keeps a roster.
