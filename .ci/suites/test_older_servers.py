@@ -48,7 +48,7 @@ CLUSTER, BROKER = "-c DefaultCluster", f"-b {BROKER_A}"
 @pytest.mark.job(cores=0.2, minutes=4, needs=["build", "binary", "older_kits"])
 @pytest.mark.parametrize("release", variants(**OLDER_RELEASES))
 def test_older_servers(job: Job, release: str) -> None:
-    """Our mqadmin, console, `definitions`, `topic`, `group`, `cluster` and Rust client work against an older release's servers."""
+    """Our mqadmin, console, tools and Rust client work against an older release's servers."""
     with Cluster(job) as cluster:
         for role in ["namesrv", "broker"]:
             cluster.java(role, "broker-a", PORT_A, OLDER_JARS[release])
