@@ -152,7 +152,8 @@ def check_resources(cluster: Cluster, release: str) -> None:
     prints("group describe ledger", "Lag +0")
 
     log_offset = int(re.findall(r"offsetMsgId=(\w+)", receipt)[0][-16:], 16)
-    remoting.call(job, PORT_A, CONSUMER_SEND_MSG_BACK, group="ledger", offset=log_offset, delayLevel=-1, unitMode="false")
+    send_back = {"group": "ledger", "originTopic": "Invoices", "offset": log_offset, "delayLevel": -1, "maxReconsumeTimes": 16}
+    remoting.call(job, PORT_A, CONSUMER_SEND_MSG_BACK, **send_back)
     wait_for_route(cluster, "%DLQ%ledger")
     if version(release) < (4, 9):
         prints("group dead-letters list ledger", "not readable", 1)
