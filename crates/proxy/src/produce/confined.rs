@@ -19,28 +19,35 @@ pub(super) fn client_chooses_broker(route: &Route, message: &PreparedMessage<'_>
 }
 
 /// The writable queues of the proxy's own broker. There is at least one.
-pub(super) struct OwnQueues<'r>(Vec<&'r Queue>);
+pub(super) struct OwnQueues<'r> {
+    route: &'r Route,
+    broker: &'r str,
+    count: usize,
+}
 
 impl<'r> OwnQueues<'r> {
     /// Fails if the broker accepts no messages. After this error, the client retries at another broker's proxy.
-    pub(super) fn find(route: &'r Route, broker: &str) -> Result<OwnQueues<'r>, RpcError> {
-        let queues: Vec<_> = route.writable.iter().filter(|queue| *queue.broker == *broker).collect();
+    pub(super) fn find(route: &'r Route, broker: &'r str) -> Result<OwnQueues<'r>, RpcError> {
+        let count = writable_at(route, broker).count();
         require!(
-            !queues.is_empty(),
+            count > 0,
             Code::Forbidden,
             "no writable queue at {broker}, whose proxy cannot use other brokers without \
              innerClientAuthenticationCredentials; retry after the client has refreshed its route"
         );
-        Ok(OwnQueues(queues))
+        Ok(OwnQueues { route, broker, count })
     }
 
     /// Chooses a queue with the same hash as RocketMQ's local proxy.
-    pub(super) fn choose(&self, route: &Route, group_hash: Option<i32>) -> &'r Queue {
-        let count = self.0.len();
+    pub(super) fn choose(&self, group_hash: Option<i32>) -> &'r Queue {
         let index = match group_hash {
-            Some(hash) => jump_hash(hash, count),
-            None => route.sends.fetch_add(1, Ordering::Relaxed) % count,
+            Some(hash) => jump_hash(hash, self.count),
+            None => self.route.sends.fetch_add(1, Ordering::Relaxed) % self.count,
         };
-        self.0[index]
+        writable_at(self.route, self.broker).nth(index).expect("the index is below the number of these queues")
     }
+}
+
+fn writable_at<'r>(route: &'r Route, broker: &str) -> impl Iterator<Item = &'r Queue> {
+    route.writable.iter().filter(move |queue| *queue.broker == *broker)
 }

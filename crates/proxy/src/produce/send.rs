@@ -123,7 +123,7 @@ async fn store(
                 && !is_compacted
                 && confined::client_chooses_broker(&route, &batch[0]) =>
             {
-                let queue = own_queues.choose(&route, batch[0].group_hash);
+                let queue = own_queues.choose(batch[0].group_hash);
                 (queue, Box::pin(send_to(proxy, call, topic, queue, batch)).await)
             }
             _ => send_batch(proxy, call, topic, &route, batch).await,
