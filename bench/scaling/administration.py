@@ -107,6 +107,7 @@ def changes(size: Size) -> dict[str, bytes]:
         "CLONE_GROUP_OFFSET": request(314, {"srcGroup": GROUP, "destGroup": "new", "topic": TOPIC, "offline": "true"}),
         "SKIP_MESSAGE": request(29004, FIELDS | {"group": "new", "offset": 0}),
         "DELETE_CONSUMER_OFFSETS": request(29010, {"group": "new", "topic": TOPIC}),
+        "PURGE_TOPIC": request(29011, {"topic": "new", "purgeId": 1, "groupCount": 1}),
         "CLEAN_EXPIRED_CONSUMEQUEUE": request(306, {}),
         "CLEAN_UNUSED_TOPIC": request(316, {}),
         "DELETE_SUBSCRIPTIONGROUP": request(207, {"groupName": size.groups[1], "cleanOffset": "true"}),

@@ -109,7 +109,7 @@ fn needs(code: Code) -> &'static [Need] {
         Code::UPDATE_AND_CREATE_TOPIC_LIST => &[Custom(new_topics, "Create on the body's topics")],
         Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP => &[Custom(new_group, "Create on the body's group")],
         Code::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP_LIST => &[Custom(new_groups, "Create on the body's groups")],
-        Code::DELETE_TOPIC_IN_BROKER => &[Field(Topic, TOPIC, &[Delete])],
+        Code::DELETE_TOPIC_IN_BROKER | Code::PURGE_TOPIC => &[Field(Topic, TOPIC, &[Delete])],
         Code::DELETE_SUBSCRIPTIONGROUP => &[Field(Group, "groupName", &[Delete])],
         Code::DELETE_TOPIC_IN_BROKER_LIST => &[Custom(deleted_topics, "Delete on the body's topics")],
         Code::DELETE_SUBSCRIPTION_GROUP_LIST => &[Custom(deleted_groups, "Delete on the body's groups")],

@@ -250,6 +250,8 @@ impl RequestCode {
     pub const CONTROLLER_PEER_CALL: RequestCode = RequestCode(29008);
     /// Deletes a group's offsets in one topic. With the field `dryRun=true`, it only counts the unconsumed messages.
     pub const DELETE_CONSUMER_OFFSETS: RequestCode = RequestCode(29010);
+    /// Removes a topic's messages and keeps its settings. With the field `dryRun=true`, it only reports the last purge.
+    pub const PURGE_TOPIC: RequestCode = RequestCode(29011);
     /// Reads a queue of a compacted topic, for another broker of the same group.
     pub const GET_COMPACTED_RECORDS: RequestCode = RequestCode(29020);
     /// Reads a table that RocketMQ has no request for, for a slave.

@@ -92,11 +92,11 @@ impl Failure {
     pub(crate) fn topic_deleted() -> Failure {
         Failure::new(
             ResponseCode::TOPIC_NOT_EXIST,
-            "the topic was deleted while the request was processed; the message was not stored",
+            "the topic was deleted or purged while the request was processed; the message was not stored",
         )
     }
 
-    /// SYSTEM_BUSY (2) for a message that would create a topic during a deletion. If a handler on an I/O thread returns
+    /// SYSTEM_BUSY (2) for a message whose topic is being deleted or purged. If a handler on an I/O thread returns
     /// it, the request service holds the request until the deletion has ended.
     pub(crate) fn topic_being_deleted() -> Failure {
         Failure { awaits_deletion: true, ..Failure::new(ResponseCode::SYSTEM_BUSY, TOPIC_BEING_DELETED) }

@@ -204,6 +204,14 @@ impl SuspendedPulls {
         keys.into_iter().filter_map(|key| table.remove(key)).collect()
     }
 
+    /// Removes and returns all suspended pulls on a queue.
+    fn take_all(&self, queue: &Arc<Queue>) -> Vec<SuspendedPull> {
+        let address = address_of(queue);
+        let mut table = self.table.lock();
+        let keys = Vec::from_iter(table.holds.range((address, 0)..=(address, u64::MAX)).map(|(key, _)| *key));
+        keys.into_iter().filter_map(|key| table.remove(key)).collect()
+    }
+
     /// Schedules the pull to be woken when the log is flushed up to `log_end`.
     fn wake_after_flush(&self, table: &mut Table, key: PullKey, log_end: i64) {
         let Some(suspended) = table.holds.get_mut(&key).filter(|suspended| suspended.flush_offset.is_none()) else {
@@ -398,6 +406,13 @@ pub(crate) fn end(consumers: &Consumers, queue: &Arc<Queue>, group: &str) -> boo
         pull::resume(consumers, suspended.pull, suspended.responder, None);
     }
     has_any
+}
+
+/// Resumes all suspended pulls on a queue, because a purge has replaced it.
+pub(crate) fn end_all(consumers: &Consumers, queue: &Arc<Queue>) {
+    for suspended in consumers.suspended_pulls.take_all(queue) {
+        pull::resume(consumers, suspended.pull, suspended.responder, None);
+    }
 }
 
 /// Resumes expired pulls, for as long as the broker runs.

@@ -1,4 +1,4 @@
-//! Redirects the consumers of a deleted and recreated topic to the start of its queues. They are listed in
+//! Redirects the consumers of a purged, or deleted and recreated, topic to the start of its queues. They are listed in
 //! [`deleted_topics`](crate::metadata::deleted_topics).
 
 use std::collections::BTreeSet;
@@ -14,26 +14,47 @@ use crate::metadata::deleted_topics::{OldQueue, Reader};
 use crate::metadata::names;
 use crate::metadata::persister::Table;
 
-/// Records the readers of a topic whose queues and offsets are about to be deleted.
-pub(crate) fn note_readers(consumers: &Consumers, topic: &str) {
+/// A group that reads a queue which is about to be deleted.
+pub(crate) struct OldReader {
+    pub(crate) group: String,
+    pub(crate) queue_id: i32,
+    /// Whether the broker stores an offset for the group. Members of a broadcasting group store their own.
+    pub(crate) has_offset: bool,
+    queue: OldQueue,
+}
+
+/// The present readers of a topic.
+pub(crate) fn readers(consumers: &Consumers, topic: &str) -> Vec<OldReader> {
     let core = &*consumers.core;
+    let mut offsets = Vec::new();
+    core.offsets.for_each_in_topic(topic, |group, queue_id, progress| {
+        // Tools pull from explicitly chosen offsets.
+        if !names::is_system_group(group) {
+            offsets.push((group.to_owned(), queue_id, progress.consumed()));
+        }
+    });
+
+    let mut readers = Vec::new();
+    for (group, queue_id, offset) in offsets {
+        // The queue may be gone after a crash, and at a slave it may have restarted already.
+        let queue_end = core.store.queue(topic, queue_id).map_or(0, |queue| queue.max_offset());
+        let max_offset = queue_end.max(offset.unwrap_or(0));
+        let queue = OldQueue { client_ids: broadcast_members(consumers, &group), max_offset };
+        readers.push(OldReader { group, queue_id, has_offset: offset.is_some(), queue });
+    }
+    readers
+}
+
+/// Records the [`readers`] of a topic whose offsets are about to be deleted.
+pub(crate) fn note_readers(core: &Core, topic: &str, readers: &[OldReader]) {
     // Record the topic even if it has no readers: its timer and delayed messages must not recreate its queues.
     if !core.is_slave() {
         core.deleted_topics.note_topic(topic, core.now_ms());
     }
-    let mut readers = Vec::new();
-    core.offsets.for_each_in_topic(topic, |group, queue_id, progress| {
-        // Tools pull from explicitly chosen offsets.
-        if !names::is_system_group(group) {
-            readers.push((group.to_owned(), queue_id, progress.consumed().unwrap_or(0)));
-        }
-    });
-    for (group, queue_id, offset) in readers {
-        // At a slave, the queue may have restarted already.
-        let max_offset = core.store.queue(topic, queue_id).map_or(0, |queue| queue.max_offset().max(offset));
-        if max_offset > 0 {
-            let old = OldQueue { client_ids: broadcast_members(consumers, &group), max_offset };
-            core.deleted_topics.note(Reader { topic, group: &group, queue_id }, old, core.now_ms());
+
+    for OldReader { group, queue_id, queue, .. } in readers {
+        if queue.max_offset > 0 {
+            core.deleted_topics.note(Reader { topic, group, queue_id: *queue_id }, queue.clone(), core.now_ms());
         }
     }
     core.persister.changed(Table::DeletedTopics);

@@ -8,6 +8,7 @@ use raptormq_store::{Queue, Staging};
 
 use super::Deferred;
 use crate::consume::long_polling;
+use crate::consume::reader::purged_retries;
 use crate::core::Core;
 use crate::metadata::names::{RETRY_PREFIX, is_group_topic};
 
@@ -40,11 +41,15 @@ pub(crate) fn is_deleted(core: &Core, topic: &str) -> bool {
 }
 
 /// Whether a delayed, timer or half message was stored before its topic was deleted, so that a later topic with that
-/// name must not get it. Retries are exempt: a group that is created again may continue at its offsets, and needs them.
+/// name must not get it. Only a purge ends retries: a group that is created again may continue at its offsets, and needs
+/// them.
 pub(crate) fn is_of_earlier_topic(core: &Core, waiting: &RecordView<'_>) -> bool {
     let text = waiting.properties();
-    let topic = Properties(&text).get(name::REAL_TOPIC).filter(|topic| !topic.starts_with(RETRY_PREFIX));
-    topic.is_some_and(|topic| core.deletions.is_of_earlier_topic(topic, waiting.log_offset))
+    let Some(topic) = Properties(&text).get(name::REAL_TOPIC) else { return false };
+    match topic.strip_prefix(RETRY_PREFIX) {
+        Some(group) => purged_retries::is_purged_in(core, group, topic, waiting),
+        None => core.deletions.is_of_earlier_topic(topic, waiting.log_offset),
+    }
 }
 
 /// Appends messages that were staged outside of a turn, and resumes the pulls that wait for them.

@@ -53,7 +53,7 @@ pub(crate) enum Awaited {
     DedupTables,
     /// A broker that has just started learns which topics a send must not create.
     Registration,
-    /// The topic that a send would create is being deleted.
+    /// The topic that a send would create is being deleted, or its topic is being purged.
     Deletion,
 }
 

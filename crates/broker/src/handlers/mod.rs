@@ -33,6 +33,7 @@ pub(crate) mod pop;
 pub(crate) mod progress;
 pub(crate) mod pull;
 mod pull_result;
+pub(crate) mod purge;
 pub(crate) mod query;
 pub(crate) mod recall;
 mod recall_result;

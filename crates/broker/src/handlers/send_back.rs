@@ -25,7 +25,7 @@ use crate::access::sender::Sender;
 use crate::base::failure::Failure;
 use crate::base::responses;
 use crate::broker::Broker;
-use crate::consume::reader::shared_retries;
+use crate::consume::reader::{purged_retries, shared_retries};
 use crate::core::quorum::{self, Scope};
 use crate::core::{Core, replicas};
 use crate::deferred::redelivery;
@@ -46,7 +46,10 @@ pub(crate) fn send_back(
 ) -> Result<Reply, Failure> {
     let group = broker.core.group_or_create(header.group).ok_or_else(|| Failure::no_group_to_retry(header.group))?;
     // A group without retry queues still keeps its dead letters: a pop consumer acknowledges the message next.
-    if group.retry_queue_nums <= 0 && header.delay_level >= 0 {
+    let has_no_queue = group.retry_queue_nums <= 0 && header.delay_level >= 0;
+    // A purged message is not retried. After an error, its consumer would send its own copy.
+    let is_purged = header.origin_topic.is_some_and(|topic| broker.core.deletions.was_purged(topic, header.offset));
+    if has_no_queue || is_purged {
         call.responder().write_response(responses::write_success);
         return Ok(Reply::Done);
     }
@@ -74,6 +77,10 @@ pub(crate) fn send_back(
     };
     let (store, pools) = (&broker.core.store, &broker.consumers.read_pools);
     let record = match store.record_cached(back.log_offset) {
+        Ok(Some(record)) if back.is_purged_retry(&broker.core, &record) => {
+            call.responder().write_response(responses::write_success);
+            return Ok(Reply::Done);
+        }
         Ok(Some(record)) if back.log_offset >= store.log_min_offset() && fits_turn(&broker.core, &record) => record,
         _ => {
             let expiring = header.origin_topic.filter(|topic| store.reserve_time(topic).is_some()).map(str::to_owned);
@@ -110,6 +117,9 @@ fn missing(log_offset: i64) -> Failure {
 fn read_and_store(broker: &Broker, back: &SendBack, expiring: Option<&str>, responder: Responder) {
     let store = &broker.core.store;
     let record = match store.record(back.log_offset) {
+        Ok(record) if back.is_purged_retry(&broker.core, &record) => {
+            return responder.write_response(responses::write_success);
+        }
         Ok(record) => Ok(record),
         // An expired message is not retried. After an error, its consumer would send its own copy, or try for ever.
         Err(ReadError::NotThere(_)) if expiring.is_some_and(|topic| back.has_expired(&broker.core, topic)) => {
@@ -157,6 +167,12 @@ impl SendBack {
     fn has_expired(&self, core: &Core, topic: &str) -> bool {
         let is_gone = |id| core.store.query(topic, id, 1, 0..=i64::MAX).is_ok_and(|found| found.records.is_empty());
         (0..core.store.log_max_offset()).contains(&self.log_offset) && self.message_id.as_deref().is_none_or(is_gone)
+    }
+
+    fn is_purged_retry(&self, core: &Core, record: &[u8]) -> bool {
+        core.deletions.has_purges()
+            && RecordView::parse(record)
+                .is_ok_and(|view| purged_retries::is_purged(core, &self.group.group_name, &view))
     }
 
     /// Builds the retry or dead letter and passes it to `put`.

@@ -44,8 +44,8 @@ pub(crate) struct Turn {
     pub(crate) candidates: RefCell<Candidates>,
     /// Sends to such topics are waiting for their tables.
     pub(crate) holds_sends: Rc<Cell<bool>>,
-    /// Sends that would create a topic are waiting for a deletion.
-    pub(crate) holds_creations: Rc<Cell<bool>>,
+    /// Sends are waiting for the deletion or the purge of their topic.
+    pub(crate) holds_for_deletion: Rc<Cell<bool>>,
     /// Transactions that the turn ends.
     pub(crate) ends: RefCell<Vec<End>>,
     /// Staging for the op messages of those transactions.
@@ -75,7 +75,7 @@ impl Turn {
             write_guards: RefCell::default(),
             candidates: RefCell::default(),
             holds_sends: Rc::default(),
-            holds_creations: Rc::default(),
+            holds_for_deletion: Rc::default(),
             ends: RefCell::default(),
             ops: RefCell::new(core.store.staging()),
             responder: Cell::new(None),

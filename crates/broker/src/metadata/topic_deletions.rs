@@ -3,13 +3,16 @@
 //! A topic's *identity* is the log offset at which its name was last deleted, or 0. Its records are all at or after that
 //! offset, and those of earlier topics with its name are all before it. Replicas share log offsets, so they agree on
 //! the identities of existing topics without exchanging anything, and creating a topic costs nothing.
+//!
+//! A *purge* is a deletion that leaves the topic's settings in place.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::unstable::purge::Purge;
 use raptormq_store::Store;
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +41,15 @@ pub(crate) struct Deletion {
     /// that queue they reflect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) queue_end: Option<i64>,
+    /// Present if this deletion is a purge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) purge: Option<Purge>,
+    /// The log offset of the name's last purge, which may be older than this deletion.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    purged_before: Option<i64>,
+    /// With elections: the master is about to make this purge.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pending_purge: Option<Purge>,
 }
 
 impl Deletion {
@@ -62,14 +74,28 @@ impl Deletion {
         Deletion { queue_end: Some(queue_end), ..self }
     }
 
+    /// Makes this deletion a purge, or with `None` an ordinary deletion.
+    pub(crate) fn with_purge(self, purge: Option<Purge>) -> Deletion {
+        Deletion { purge, purged_before: purge.and(Some(self.log_offset)), ..self }
+    }
+
+    /// Keeps what must outlast the `earlier` deletion of the same name.
+    pub(crate) fn following(self, earlier: Option<&Deletion>) -> Deletion {
+        let purged_before = self.purged_before.max(earlier.and_then(|earlier| earlier.purged_before));
+        Deletion { purged_before, ..self }
+    }
+
     /// Whether the log has reached the deletion, and does not contradict it. In a log that was truncated or replaced,
     /// the offset proves nothing.
     pub(crate) fn fits(&self, store: &Store) -> io::Result<bool> {
-        let is_reached = (0..=store.log_max_offset()).contains(&self.log_offset);
-        let Some((record_offset, _)) = self.last_record.filter(|_| is_reached) else { return Ok(is_reached) };
+        if !(0..=store.log_max_offset()).contains(&self.log_offset) {
+            return Ok(false);
+        }
+        let Some((record_offset, _)) = self.last_record else { return Ok(true) };
+
         let found = Deletion::after(store, record_offset)?;
-        Ok(found == Some(Deletion { is_pending: false, queue_end: None, ..*self })
-            || self.log_offset <= store.log_min_offset())
+        let is_same = |found: Deletion| found.log_offset == self.log_offset && found.last_record == self.last_record;
+        Ok(found.is_some_and(is_same) || self.log_offset <= store.log_min_offset())
     }
 }
 
@@ -86,6 +112,10 @@ pub(crate) type DeletionTable = BTreeMap<String, Deletion>;
 pub(crate) struct TopicDeletions {
     applied: Mutex<DeletionTable>,
     pending: Mutex<BTreeSet<String>>,
+    /// By topic.
+    pub(crate) pending_purges: Mutex<BTreeMap<String, Purge>>,
+    /// Whether any topic was purged. Until then, no retry needs to be checked.
+    has_purges: AtomicBool,
     /// The offset of the first unread entry in the log's queue of deletions. Locked while deletions are read from there.
     pub(crate) next_entry: Mutex<i64>,
     /// The end of that queue before a slave last copied the topics' settings, or at the start.
@@ -95,7 +125,8 @@ pub(crate) struct TopicDeletions {
 impl TopicDeletions {
     /// Restores the persisted table, which must be [verified](TopicDeletions::verify) before it is used.
     pub(crate) fn new(persisted: DeletionTable) -> TopicDeletions {
-        TopicDeletions { applied: Mutex::new(persisted), ..TopicDeletions::default() }
+        let has_purges = persisted.values().any(|deletion| deletion.purged_before.is_some());
+        TopicDeletions { applied: Mutex::new(persisted), has_purges: has_purges.into(), ..TopicDeletions::default() }
     }
 
     /// The identity of the topic that has this name now, or that gets it next.
@@ -108,6 +139,25 @@ impl TopicDeletions {
         (0..self.identity(topic)).contains(&log_offset)
     }
 
+    /// The last deletion of this name, if that was a purge.
+    pub(crate) fn last_purge(&self, topic: &str) -> Option<Purge> {
+        self.applied.lock().get(topic)?.purge
+    }
+
+    #[inline]
+    pub(crate) fn has_purges(&self) -> bool {
+        self.has_purges.load(Ordering::Acquire)
+    }
+
+    /// Whether the topic was purged after this log offset.
+    pub(crate) fn was_purged(&self, topic: &str, log_offset: i64) -> bool {
+        if !self.has_purges() {
+            return false;
+        }
+        let purged_before = self.applied.lock().get(topic).and_then(|deletion| deletion.purged_before);
+        purged_before.is_some_and(|end| (0..end).contains(&log_offset))
+    }
+
     /// At a slave: whether some topic may have the settings of a deleted one with its name.
     pub(crate) fn may_have_old_settings(&self, store: &Store) -> bool {
         queue_end(store) != self.copied_end.load(Ordering::Relaxed)
@@ -115,7 +165,10 @@ impl TopicDeletions {
 
     /// Records that a deletion was applied.
     pub(crate) fn insert(&self, topic: &str, deletion: Deletion) {
-        self.applied.lock().insert(topic.to_owned(), Deletion { is_pending: false, ..deletion });
+        let mut applied = self.applied.lock();
+        let deletion = Deletion { is_pending: false, pending_purge: None, ..deletion.following(applied.get(topic)) };
+        self.has_purges.fetch_or(deletion.purged_before.is_some(), Ordering::Release);
+        applied.insert(topic.to_owned(), deletion);
     }
 
     pub(crate) fn applied(&self) -> DeletionTable {
@@ -125,7 +178,12 @@ impl TopicDeletions {
     /// The applied and the pending deletions.
     pub(crate) fn snapshot(&self) -> DeletionTable {
         let mut table = self.applied();
-        self.pending().into_iter().for_each(|topic| table.entry(topic).or_default().is_pending = true);
+        for topic in self.pending() {
+            table.entry(topic).or_default().is_pending = true;
+        }
+        for (topic, purge) in self.pending_purges.lock().iter() {
+            table.entry(topic.clone()).or_default().pending_purge = Some(*purge);
+        }
         table
     }
 

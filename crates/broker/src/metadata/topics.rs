@@ -49,7 +49,7 @@ pub(crate) const UNIT_SUB: i32 = 2;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DedupWindow {
     pub(crate) seconds: u32,
-    /// Changes when the topic is recreated or its window is turned off and on, but not with other updates.
+    /// Changes when the topic is recreated or purged, or its window is turned off and on, but not with other updates.
     pub(crate) generation: u64,
 }
 
@@ -63,6 +63,8 @@ pub(crate) struct Topic {
     pub(crate) dedup: Option<DedupWindow>,
     /// Whether the policy affects sends, or they may go to a dead-letter topic. An ordinary send needs only this test.
     pub(crate) has_special_sends: bool,
+    /// The entry was made during a [purge](Topics::purge), so a send may have to wait.
+    pub(crate) is_from_purge: bool,
     /// `None` unless the topic is static.
     pub(crate) mapping: Option<Arc<Mapping>>,
     /// Whether this is still the table's entry for the name.
@@ -94,7 +96,18 @@ impl Topic {
             || policy.is_of_group
             || dedup.is_some();
         let readable = OnceLock::new();
-        Topic { config, accepts_sends, policy, dedup, has_special_sends, mapping, is_current, queues, readable }
+        Topic {
+            config,
+            accepts_sends,
+            policy,
+            dedup,
+            has_special_sends,
+            is_from_purge: false,
+            mapping,
+            is_current,
+            queues,
+            readable,
+        }
     }
 
     /// The number of queues that exist for reading or writing.
@@ -305,11 +318,18 @@ impl Topics {
         self.invalidate(&config.topic_name);
         let mapping = self.mappings.get(&config.topic_name);
         let mut topic = Topic { is_current: AtomicBool::new(true), ..Topic::new(config, mapping) };
+        // A deletion has removed its topic from the table, so only a purge replaces the entry meanwhile.
+        topic.is_from_purge = self.is_being_deleted(&topic.config.topic_name);
+        topic.has_special_sends |= topic.is_from_purge;
+
         if let Some(window) = &mut topic.dedup {
             let known = self.table.pin().get(topic.config.topic_name.as_str()).and_then(|known| known.dedup);
-            let next = || self.dedup_generations.fetch_add(1, Ordering::Relaxed);
-            window.generation = known.map_or_else(next, |known| known.generation);
+            window.generation = match known {
+                Some(known) if !topic.is_from_purge => known.generation,
+                _ => self.dedup_generations.fetch_add(1, Ordering::Relaxed),
+            };
         }
+
         let topic = Arc::new(topic);
         self.table.pin().insert(topic.config.topic_name.as_str().into(), Arc::clone(&topic));
         topic

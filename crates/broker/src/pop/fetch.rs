@@ -30,7 +30,7 @@ use crate::consume::filter::TagFilter;
 use crate::consume::pop_polling::Kind;
 use crate::consume::reader::shared_retries::is_of_other_group;
 use crate::consume::reader::space::Space;
-use crate::consume::reader::{self, Delivery, ReadMode};
+use crate::consume::reader::{self, Delivery, ReadMode, purged_retries};
 use crate::consume::start_offsets;
 use crate::core::quorum::{self, Scope};
 use crate::flow_control::quota::RECHECK_MS;
@@ -211,6 +211,10 @@ impl<'a> Pass<'a> {
             return Ok(());
         }
         let cursor = self.pops.cursor_of(GroupQueue { group, topic, queue_id }, &offsets.progress_or_new(queue_id));
+        // A purge deletes the queue before the offsets, so the cursor may already be that of the queue's successor.
+        if queue.is_deleted() {
+            return Ok(());
+        }
         let source = &Source { queue, cursor };
         if is_pop {
             if source.cursor.progress.note_popped() {
@@ -500,7 +504,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Like [`Pass::read`] in a retry topic, where it leaves out the retries of other groups.
+    /// Like [`Pass::read`] in a retry topic, where it leaves out the retries of other groups and of a purged topic.
     #[cold]
     fn read_retries(&self, queue: &Arc<Queue>, from: i64, remaining: GetLimits) -> Option<GetResult> {
         let (core, Pop { request, selector, .. }) = (&*self.pops.core, self.pop);
@@ -515,7 +519,9 @@ impl<'a> Pass<'a> {
                     Selector::Tags(_) => true,
                     Selector::Sql(expression) => expression.matches(Properties(&text)),
                 };
-                is_selected && !is_of_other_group(core, &request.target.group, &queue.topic, Properties(&text))
+                is_selected
+                    && !is_of_other_group(core, &request.target.group, &queue.topic, Properties(&text))
+                    && !purged_retries::is_purged(core, &request.target.group, &view)
             })
         };
         let filter = Filter { by_tags: &mut by_tags, by_extension: None, by_record: Some(&mut wants) };

@@ -22,6 +22,7 @@ use super::record::PopId;
 use super::{PopTerm, retry, worker};
 use crate::base::location::after_missing;
 use crate::consume::long_polling::SUSPEND_MAX;
+use crate::consume::reader::purged_retries;
 use crate::consume::reader::shared_retries::is_of_other_group;
 use crate::core::Core;
 use crate::metadata::{names, retry_topics};
@@ -221,6 +222,10 @@ fn stage(
 ) -> Result<Option<Slot>, String> {
     let core = &*pops.core;
     let view = RecordView::parse(record).map_err(|error| error.to_string())?;
+    if purged_retries::is_purged(core, group, &view) {
+        return Ok(None);
+    }
+
     let text = view.properties();
     let queue = match Destination::of(pops, group, &text) {
         None => return Ok(None),

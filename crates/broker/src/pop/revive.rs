@@ -25,7 +25,7 @@ use self::archived::ArchiveWait;
 use super::record::{CHECKPOINT_LEAD_MS, CHECKPOINT_TAG, LOG_END_PROPERTY, PopId, Record};
 use super::{PopTerm, retry, worker};
 use crate::base::records;
-use crate::consume::reader::shared_retries;
+use crate::consume::reader::{purged_retries, shared_retries};
 use crate::core::Core;
 use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::offsets::{Offsets, QueueOffset};
@@ -293,7 +293,7 @@ fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offse
     for record in super::inner_batch::popped_records(&queue, bytes, offset, checkpoint.may_be_packed) {
         let view = RecordView::parse(&record).map_err(io::Error::other)?;
         // A client can change the invisible time of any offset, and the copy would count as its group's.
-        if !shared_retries::is_foreign(core, &id.group, &view) {
+        if !shared_retries::is_foreign(core, &id.group, &view) && !purged_retries::is_purged(core, &id.group, &view) {
             slots.push(retry::stage(pops, staging, id, &view, !checkpoint.is_suspended).map_err(io::Error::other)?);
             pops.stats.events.revived(&id.group, &id.topic);
         }

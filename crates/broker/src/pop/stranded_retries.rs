@@ -13,6 +13,7 @@ use raptormq_store::{NewMessage, Queue, Slot, Staging};
 
 use super::record::PopId;
 use super::{PopTerm, pull_retries, retry, worker};
+use crate::consume::reader::purged_retries;
 use crate::core::Core;
 use crate::deferred::redelivery;
 use crate::metadata::names;
@@ -144,6 +145,10 @@ fn stage(
 ) -> Result<Option<Slot>, String> {
     let core = &*pops.core;
     let view = RecordView::parse(record).map_err(|error| error.to_string())?;
+    if purged_retries::is_purged(core, group, &view) {
+        return Ok(None);
+    }
+
     let text = view.properties();
     let is_own = match [name::ORIGIN_GROUP, name::FIRST_POP_TIME, name::RETRY_TOPIC].map(|it| Properties(&text).get(it))
     {

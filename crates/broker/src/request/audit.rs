@@ -44,7 +44,7 @@ pub(super) fn run(broker: &Broker, call: &mut Call<'_, '_>, handler: Handler) ->
 fn only_reads(request: &Command<'_>) -> bool {
     match RequestCode(request.code) {
         RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN => request.fields.get("readable").is_none(),
-        RequestCode::DELETE_CONSUMER_OFFSETS => request.fields.get("dryRun") == Some("true"),
+        RequestCode::DELETE_CONSUMER_OFFSETS | RequestCode::PURGE_TOPIC => request.fields.get("dryRun") == Some("true"),
         RequestCode::RESUME_REPLICA => request.fields.get("force") != Some("true"),
         _ => false,
     }

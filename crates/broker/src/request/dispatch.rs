@@ -196,6 +196,7 @@ requests! {
     UPDATE_AND_CREATE_TOPIC_LIST => topic::create_list on Changes, Admin, Admin, AtMaster("create or update a topic");
     DELETE_TOPIC_IN_BROKER(DeleteTopicRequestHeader) => topic::delete on Changes, Admin, Admin, AtAnyMember;
     DELETE_TOPIC_IN_BROKER_LIST => batch_deletion::topics on Changes, Admin, Admin, AtAnyMember;
+    PURGE_TOPIC => purge::purge on Changes, Admin, Admin, AtMaster("purge a topic");
     GET_ALL_TOPIC_CONFIG(GetAllTopicConfigRequestHeader) => topic::all on Tables, Query, Account;
     GET_TOPIC_CONFIG(GetTopicConfigRequestHeader) => topic::get on Io, Query, Account;
     GET_TOPIC_STATS_INFO(GetTopicStatsInfoRequestHeader) => topic::stats on Tools, Query, Account;

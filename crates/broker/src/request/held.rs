@@ -1,6 +1,6 @@
 //! Holds sends while a new master compares its log with the bucket or its group, or loads the tables of topics with a deduplication
 //! window. A send that would create a topic also waits for the first registration, and for the deletion of an earlier topic
-//! with its name.
+//! with its name. Any send waits for the purge of its topic.
 //!
 //! Rejecting them would send retries, which are most common just after a failover, to another broker.
 //!
@@ -47,7 +47,7 @@ struct SendQueue {
 impl HeldSends {
     pub(super) fn new(turn: &Turn) -> HeldSends {
         let dedup_tables = SendQueue { is_holding: Rc::clone(&turn.holds_sends), ..SendQueue::default() };
-        let deletion = SendQueue { is_holding: Rc::clone(&turn.holds_creations), ..SendQueue::default() };
+        let deletion = SendQueue { is_holding: Rc::clone(&turn.holds_for_deletion), ..SendQueue::default() };
         HeldSends { dedup_tables, deletion, ..HeldSends::default() }
     }
 

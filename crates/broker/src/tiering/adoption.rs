@@ -20,7 +20,7 @@ pub(super) fn adopt(core: &Core, metadata: &Metadata, missed: &[MissedQueue]) {
     let now_ms = core.now_ms();
     let topics = parse::<TopicConfigSerializeWrapper>(metadata, Table::Topics).topic_config_table;
     for (topic, deletion) in &parse::<DeletionTable>(metadata, topic_deletions::FILE) {
-        match delete_if_missed(core, topic, deletion.log_offset) {
+        match delete_if_missed(core, topic, deletion) {
             Ok(true) => {
                 if let Some(recreated) = topics.get(topic.as_str()) {
                     core.topics.put(recreated.clone(), now_ms);
@@ -66,13 +66,14 @@ pub(super) fn adopt(core: &Core, metadata: &Metadata, missed: &[MissedQueue]) {
 }
 
 /// Deletes a topic that the previous master deleted after the end of this log. Returns whether it did.
-fn delete_if_missed(core: &Core, topic: &str, deleted_at: i64) -> io::Result<bool> {
+fn delete_if_missed(core: &Core, topic: &str, missed: &Deletion) -> io::Result<bool> {
+    let deleted_at = missed.log_offset;
     let is_missed = deleted_at >= core.store.log_max_offset() && deleted_at > core.deletions.identity(topic);
     if !is_missed || !Tier::uploads(topic) || core.store.queues_of(topic).is_empty() {
         return Ok(false);
     }
     // The original deletion would not fit this log, which gets a filler in place of its record.
-    let deletion = Deletion::now(&core.store)?;
+    let deletion = Deletion::now(&core.store)?.with_purge(missed.purge);
     let deleted = core.store.delete_topic_before(topic, deletion.log_offset);
     core.topics.reopen_queues(topic);
     if !deleted? {

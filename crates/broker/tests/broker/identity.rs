@@ -87,7 +87,7 @@ impl Step {
     }
 }
 
-fn creation(topic: &str, attributes: &str) -> Request {
+pub(crate) fn creation(topic: &str, attributes: &str) -> Request {
     if topic != "Static" {
         return create(topic).field("attributes", attributes);
     }

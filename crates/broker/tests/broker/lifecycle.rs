@@ -159,6 +159,7 @@ async fn a_slave_rejects_changes_that_its_master_would_undo() {
         Request::new(RequestCode::SET_MESSAGE_REQUEST_MODE).body("{topic:'T',consumerGroup:'g',mode:'PULL'}"),
         Request::new(RequestCode::CLONE_GROUP_OFFSET).field("srcGroup", "g").field("destGroup", "h"),
         of_group(RequestCode::DELETE_CONSUMER_OFFSETS),
+        of_group(RequestCode::PURGE_TOPIC),
         of_group(RequestCode::UPDATE_AND_GET_GROUP_FORBIDDEN).field("readable", "false"),
         of_group(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET).field("timestamp", "0").field("isForce", "true"),
     ] {

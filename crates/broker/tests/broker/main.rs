@@ -41,6 +41,7 @@ mod metrics;
 mod names;
 mod pop;
 mod pull;
+mod purge;
 mod reading;
 mod recreated;
 mod referrals;

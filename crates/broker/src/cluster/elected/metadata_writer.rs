@@ -44,24 +44,20 @@ pub(super) async fn run(quorum: &Quorum, context: &Context) {
     }
 }
 
-/// Writes the changes, and carries out pending topic deletions.
+/// Writes the changes, and carries out pending deletions and purges of topics.
 async fn write(quorum: &Quorum, context: &Context, needs_sync: bool) -> io::Result<()> {
     let follow_up_count = quorum.follow_ups.lock().len();
     let mut doomed = context.cluster.core.deletions.pending();
+    let purges = context.cluster.core.deletions.pending_purges.lock().clone();
     write_changes(quorum, context).await?;
 
     while !doomed.is_empty() {
-        let term = Arc::clone(&quorum.term);
-        let deleting = context.blocking(move |Context { cluster, .. }, _| {
-            let rest = cluster.core.role.as_master(|| {
-                if term.is_over() {
-                    return Err(term_ended());
-                }
-                delete_some(cluster.tables(), doomed)
-            });
-            rest.unwrap_or_else(|| Err(term_ended()))
-        });
-        doomed = deleting.await?;
+        doomed = in_term(quorum, context, move |state| delete_some(state, doomed)).await?;
+        write_changes(quorum, context).await?;
+    }
+
+    for (topic, purge) in purges {
+        in_term(quorum, context, move |state| deletions::purge::carry_out(state, &topic, purge)).await?;
         write_changes(quorum, context).await?;
     }
 
@@ -82,6 +78,25 @@ async fn write(quorum: &Quorum, context: &Context, needs_sync: bool) -> io::Resu
         until_confirmed(quorum, &context.cluster.core).await?;
     }
     Ok(())
+}
+
+/// Makes a change that may wait for the disk, unless the term has ended.
+async fn in_term<T: Send + 'static>(
+    quorum: &Quorum,
+    context: &Context,
+    change: impl FnOnce(State<'_>) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let term = Arc::clone(&quorum.term);
+    let changing = context.blocking(move |Context { cluster, .. }, _| {
+        let outcome = cluster.core.role.as_master(|| {
+            if term.is_over() {
+                return Err(term_ended());
+            }
+            change(cluster.tables())
+        });
+        outcome.unwrap_or_else(|| Err(term_ended()))
+    });
+    changing.await
 }
 
 fn term_ended() -> io::Error {

@@ -43,8 +43,8 @@ pub(crate) struct Pull {
     is_lite: bool,
     /// The filter came with the request.
     pub(super) has_own_filter: bool,
-    /// The queue may also hold the retries of other groups.
-    is_shared: bool,
+    /// The queue may also hold the retries of other groups, or of a purged topic.
+    checks_retries: bool,
     /// The [`rules_version`] under which it was validated.
     rules: u64,
     topic_sys_flag: i32,
@@ -66,7 +66,7 @@ impl Pull {
     fn begins_at(&self, arrival: &Arrival<'_>) -> bool {
         self.queue_offset == arrival.queue_offset
             && !self.filter.is_heavy()
-            && !self.is_shared
+            && !self.checks_retries
             && !self.progress.is_reset()
     }
 }

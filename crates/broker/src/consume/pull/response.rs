@@ -7,7 +7,6 @@ use raptormq_protocol::command::{Language, Version, write_found};
 use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::PullMessageResponseHeader;
 use raptormq_protocol::heartbeat::MessageModel;
-use raptormq_protocol::message::properties::Properties;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::{Connection, Exchange, Output};
 use raptormq_store::{Extension, Filter, GetResult, GetStatus, Queue};
@@ -16,8 +15,7 @@ use super::Pull;
 use super::filter::PullFilter;
 use super::referral::Puller;
 use crate::consume::Consumers;
-use crate::consume::reader::shared_retries::is_of_other_group;
-use crate::consume::reader::{self, Delivery, ReadMode};
+use crate::consume::reader::{self, Delivery, ReadMode, purged_retries, shared_retries};
 use crate::core::Core;
 use crate::core::members::MASTER_ID;
 use crate::metadata::names;
@@ -40,7 +38,7 @@ fn read_with(consumers: &Consumers, pull: &Pull, mode: ReadMode) -> Option<PullR
     let begin = Instant::now();
     let result = match pull.progress.take_reset() {
         Some(offset) => reset_to(&consumers.core, &pull.queue, offset),
-        None if pull.is_shared => read_own_retries(consumers, pull, mode)?,
+        None if pull.checks_retries => read_own_retries(consumers, pull, mode)?,
         None => with_filter(consumers, &pull.filter, |filter| {
             reader::read(&consumers.core.store, (&pull.queue, pull.queue_offset), &pull.limits, filter, mode)
         })?,
@@ -48,15 +46,16 @@ fn read_with(consumers: &Consumers, pull: &Pull, mode: ReadMode) -> Option<PullR
     Some(response_for(consumers, pull, result, begin.elapsed()))
 }
 
-/// Reads a retry topic, and leaves out the retries of other groups.
+/// Reads a retry topic, and leaves out the retries of other groups and of purged topics.
 #[cold]
 #[inline(never)]
 fn read_own_retries(consumers: &Consumers, pull: &Pull, mode: ReadMode) -> Option<GetResult> {
     let (core, group) = (&*consumers.core, &pull.group.group_name);
-    let is_foreign =
-        |view: RecordView<'_>| is_of_other_group(core, group, &pull.queue.topic, Properties(&view.properties()));
+    let is_unwanted = |view: RecordView<'_>| {
+        shared_retries::is_foreign(core, group, &view) || purged_retries::is_purged(core, group, &view)
+    };
     let mut wants = |record: &[u8]| {
-        pull.filter.matches_record(consumers, record) && !RecordView::parse(record).is_ok_and(is_foreign)
+        pull.filter.matches_record(consumers, record) && !RecordView::parse(record).is_ok_and(is_unwanted)
     };
     let filter =
         Filter { by_tags: &mut |code| pull.filter.matches(code), by_extension: None, by_record: Some(&mut wants) };

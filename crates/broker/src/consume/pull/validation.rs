@@ -13,7 +13,7 @@ use super::filter::{check_expression_type, group_filter, own_filter};
 use crate::base::failure::{Failure, Forbidden};
 use crate::consume::Consumers;
 use crate::consume::reader::admission::Admission;
-use crate::consume::reader::{Reader, shared_retries};
+use crate::consume::reader::{Reader, purged_retries, shared_retries};
 use crate::core::Core;
 use crate::metadata::topics::{LastTopic, Topic};
 
@@ -56,7 +56,8 @@ pub(crate) fn validate(
         },
         is_lite,
         has_own_filter,
-        is_shared: shared_retries::may_be_shared(header.topic, header.consumer_group),
+        checks_retries: shared_retries::may_be_shared(header.topic, header.consumer_group)
+            || purged_retries::may_be_in(&consumers.core, header.topic),
         reader: Reader::default(),
         logical: None,
         rules,

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::core::Core;
 use crate::handlers::call::{Awaited, Call, Reply};
 use crate::handlers::staged::StagedResponse;
 use crate::metadata::policy::TopicKind;
@@ -46,7 +47,11 @@ pub(super) fn accept(
     }
     let mut target = validation::target(broker, call, send, known)?;
 
-    // 3. Wait for the ids of recent sends. A held send passes through these steps again, and is charged then.
+    // 3. Wait for a purge, and for the ids of recent sends. A held send passes through these steps again, and is charged
+    //    then.
+    if must_wait_for_purge(core, call, &target.topic) {
+        return Err(Failure::topic_being_deleted());
+    }
     if idempotent::must_wait(broker, call.turn, &target.topic) {
         return Ok(Reply::Hold(Awaited::DedupTables));
     }
@@ -87,4 +92,10 @@ pub(super) fn accept(
         logical.complete(call.turn, &mut staged);
     }
     Ok(Reply::Turn(StagedResponse::Send(staged)))
+}
+
+fn must_wait_for_purge(core: &Core, call: &Call<'_, '_>, topic: &Topic) -> bool {
+    // The purge may have just ended, and this send must not overtake those that have waited for it.
+    topic.is_from_purge
+        && (core.topics.is_being_deleted(&topic.config.topic_name) || call.turn.holds_for_deletion.get())
 }

@@ -125,7 +125,7 @@ fn create_topic(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>) -> Result
         return Err(Failure::new(ResponseCode::TOPIC_NOT_EXIST, remark));
     }
     // The deletion may have just ended, and this send must not overtake those that have waited for it.
-    if call.turn.holds_creations.get() {
+    if call.turn.holds_for_deletion.get() {
         return Err(Failure::topic_being_deleted());
     }
     let is_retry = names::group_of_retry_topic(send.topic).is_some();

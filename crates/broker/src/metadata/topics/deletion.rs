@@ -24,6 +24,21 @@ impl Topics {
         outcome
     }
 
+    /// Calls `purge` for the data of a topic that stays in the table. Its sends and its updates wait until that returns.
+    /// Returns `None` if the topic does not exist.
+    pub(crate) fn purge<T>(&self, name: &str, purge: impl FnOnce() -> T) -> Option<T> {
+        let _deletion = self.deletion.lock();
+        let feed = self.feed.lock();
+        let topic = self.table.pin().get(name).cloned()?;
+        self.deleted_name.send_replace(Some(name.into()));
+        self.insert_entry(topic.config.clone());
+        drop(feed);
+
+        let outcome = purge();
+        self.deleted_name.send_replace(None);
+        Some(outcome)
+    }
+
     /// Waits for the end of the running deletion, if there is one.
     pub(crate) async fn deletion_ended(&self) {
         let mut name = self.deleted_name.subscribe();
@@ -45,7 +60,8 @@ impl Topics {
         drop(self.feed_for(name));
     }
 
-    pub(super) fn is_being_deleted(&self, name: &str) -> bool {
+    /// Whether the topic's data is being deleted or purged.
+    pub(crate) fn is_being_deleted(&self, name: &str) -> bool {
         self.deleted_name.borrow().as_deref() == Some(name)
     }
 

@@ -7,14 +7,14 @@ use raptormq_config::TERMINAL;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_store::QueueType;
 
-use super::log;
+use super::{log, purge};
 use crate::core::Core;
 use crate::metadata::topic_deletions::{Deletion, DeletionTable, FILE, queue_end};
 use crate::tables::{State, TABLES};
 
 /// The maximum number of times that a master records one deletion. A send that was validated before the deletion may be
 /// appended after it, and then the deletion must be recorded again.
-const ATTEMPTS_MAX: usize = 16;
+pub(super) const ATTEMPTS_MAX: usize = 16;
 
 /// Removes what belongs to the topic that had this name before the deletion, and gives the name its new identity.
 /// Does nothing if this deletion or a later one was applied before.
@@ -26,26 +26,38 @@ fn apply(state: State<'_>, topic: &str, deletion: Deletion) -> io::Result<bool> 
         return Ok(true);
     }
 
-    // The tables are cleared before the messages, because some tables note where the queues ended. Tables that were
-    // copied after the deletion already reflect it, and are left alone.
-    if deletion.queue_end.is_none_or(|end| end > log::reflected_end(core)) {
+    if deletion.purge.is_some() {
+        return purge::apply(state, topic, deletion);
+    }
+
+    // The tables are cleared before the messages, because some tables note where the queues ended.
+    if !is_reflected(core, deletion) {
         clear_tables(state, topic);
     }
     let is_deleted = delete_messages(core, topic, deletion)?;
 
-    core.deletions.insert(topic, deletion);
-    core.persister.rules_changed();
-    core.persister.changed(FILE);
+    note_applied(core, topic, deletion);
     Ok(is_deleted)
 }
 
-fn clear_tables(state: State<'_>, topic: &str) {
+/// Whether the tables were copied or saved after the deletion, so that their rows belong to the new topic.
+pub(super) fn is_reflected(core: &Core, deletion: Deletion) -> bool {
+    deletion.queue_end.is_some_and(|end| end <= log::reflected_end(core))
+}
+
+pub(super) fn note_applied(core: &Core, topic: &str, deletion: Deletion) {
+    core.deletions.insert(topic, deletion);
+    core.persister.rules_changed();
+    core.persister.changed(FILE);
+}
+
+pub(super) fn clear_tables(state: State<'_>, topic: &str) {
     for table in TABLES {
         table.topic_deleted.run(state, topic);
     }
 }
 
-fn delete_messages(core: &Core, topic: &str, deletion: Deletion) -> io::Result<bool> {
+pub(super) fn delete_messages(core: &Core, topic: &str, deletion: Deletion) -> io::Result<bool> {
     let had_batch_queues = queue_type(core, topic) == Some(QueueType::Batch);
     let deleted = core.store.delete_topic_before(topic, deletion.log_offset);
     core.topics.reopen_queues(topic);
@@ -108,7 +120,7 @@ pub(super) fn delete_now(state: State<'_>, topic: &str) -> io::Result<()> {
 /// At a master: records and applies a deletion, after which the name belongs to a new topic.
 fn begin_identity(state: State<'_>, topic: &str) -> io::Result<()> {
     for _ in 0..ATTEMPTS_MAX {
-        let deletion = log::append(state.core, topic)?;
+        let deletion = log::append(state.core, topic, None)?;
         let is_deleted = apply(state, topic, deletion)?;
         if is_deleted && !log::has_messages(state.core, topic) {
             break;
@@ -158,6 +170,9 @@ pub(super) fn adopt(state: State<'_>, of_master: &DeletionTable) -> io::Result<(
 
     let pending = of_master.iter().filter(|(_, deletion)| deletion.is_pending).map(|(topic, _)| topic.clone());
     deletions.change_pending(|own| *own = pending.collect_tree());
+    let purges = of_master.iter().filter_map(|(topic, deletion)| Some((topic.clone(), deletion.pending_purge?)));
+    *deletions.pending_purges.lock() = purges.collect_tree();
+
     deletions.trim(store.log_min_offset(), |topic| of_master.contains_key(topic) || topics.get(topic).is_some());
     Ok(())
 }

@@ -3,6 +3,9 @@
 //! A record's body is the topic's name, and its position is the deletion. So a slave that has a message of the new topic
 //! has the deletion of the old one, and a master that was killed finds the deletion that it had begun.
 //!
+//! The record of a purge has the purge's number of groups as its flag, and its id as the born time. Releases before
+//! purges read that record as a deletion, and keep the topic's settings as they do for a recreated topic.
+//!
 //! The consumer offsets have an entry for the queue of these records. That entry is copied with the other offsets, also
 //! by RocketMQ and earlier releases. It shows whether a topic's offsets belong to the deleted topic or to its successor.
 
@@ -10,6 +13,7 @@ use std::io;
 
 use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::unstable::purge::Purge;
 use raptormq_store::PutStatus;
 
 use crate::base::records;
@@ -29,29 +33,36 @@ pub(crate) fn has_messages(core: &Core, topic: &str) -> bool {
 }
 
 /// Returns a deletion at the end of the log, after appending its record if one is needed.
-pub(super) fn append(core: &Core, topic: &str) -> io::Result<Deletion> {
+pub(super) fn append(core: &Core, topic: &str, purge: Option<Purge>) -> io::Result<Deletion> {
     let store = &core.store;
     if core.role.is_elected() {
-        return Deletion::now(store);
+        return Ok(Deletion::now(store)?.with_purge(purge));
     }
-    if !has_messages(core, topic) {
+    // Even the purge of an empty topic must be known wherever a later message is, or it could be made again.
+    if purge.is_none() && !has_messages(core, topic) {
         return Ok(Deletion::now(store)?.with_queue_end(queue_end(store)));
+    }
+
+    let mut message = core.system_message(topic.as_bytes(), &[]);
+    if let Some(purge) = purge {
+        message.flag = purge.group_count;
+        message.born_timestamp_ms = purge.id;
     }
 
     let queue = store.queue_or_create(METADATA_TOPIC, DELETIONS_QUEUE_ID).map_err(io::Error::other)?;
     let mut staging = store.staging().for_stored();
-    let slot = staging.put(&queue, &core.system_message(topic.as_bytes(), &[])).map_err(io::Error::other)?;
+    let slot = staging.put(&queue, &message).map_err(io::Error::other)?;
     store.append_to_reserve(&mut staging);
 
     let placed = staging.placed(slot);
     if placed.status == PutStatus::PutOk
         && let Some(deletion) = Deletion::after(store, placed.log_offset)?
     {
-        return Ok(deletion.with_queue_end(queue.max_offset()));
+        return Ok(deletion.with_queue_end(queue.max_offset()).with_purge(purge));
     }
 
     // A full disk must not prevent the deletion that frees space. Slaves then get the deletion with the table.
-    Deletion::now(store)
+    Ok(Deletion::now(store)?.with_purge(purge))
 }
 
 /// Visits the last deletion of each topic among the records that were not read yet.
@@ -69,7 +80,7 @@ pub(super) fn read_new(core: &Core, mut visit: impl FnMut(&str, Deletion) -> io:
         for entry in core.store.entries(&queue, from, READ_COUNT)?.iter().filter(|entry| !entry.is_blank()) {
             let record = records::find(&core.store, entry.log_offset)?.unwrap_or_default();
             if let Some((topic, deletion)) = parse_record(&record) {
-                found.insert(topic.to_owned(), deletion);
+                found.insert(topic.to_owned(), deletion.following(found.get(topic)));
             }
         }
     }
@@ -92,7 +103,8 @@ fn parse_record(record: &[u8]) -> Option<(&str, Deletion)> {
     }
 
     let deletion = Deletion::after_record(&view).with_queue_end(view.queue_offset.saturating_add(1));
-    Some((topic, deletion))
+    let purge = (view.flag > 0).then_some(Purge { id: view.born_timestamp_ms, group_count: view.flag });
+    Some((topic, deletion.with_purge(purge)))
 }
 
 /// The offset in the queue of deletions up to which the consumer offsets reflect the deletions.

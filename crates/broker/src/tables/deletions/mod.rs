@@ -9,12 +9,15 @@
 //! While a topic's files are being deleted, tools no longer see it. `topics.json`, the journal and RaptorMQ's slaves
 //! wait for the deletion, so that none of them lacks a topic whose data remains.
 //!
+//! A [`purge`] is recorded and replicated in the same way.
+//!
 //! [`Deletion`]: crate::metadata::topic_deletions::Deletion
 
 mod apply;
 pub(super) mod follower;
 mod inference;
 mod log;
+pub(crate) mod purge;
 pub(super) mod readers;
 
 use std::io;
@@ -28,6 +31,7 @@ pub(super) use self::log::remove_outdated;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
 use super::rows::{self, RowAccess, decode, encode};
 use super::{State, TABLES};
+use crate::core::Core;
 use crate::metadata::topic_deletions::FILE;
 
 const NAME: &str = "deletedQueues";
@@ -41,7 +45,7 @@ pub(super) const DELETIONS: Declaration = Declaration {
         version: Some(rows::rules),
         feed: None,
         is_handed_over: false,
-        // Only the pending deletions are dropped.
+        // Only the pending deletions and purges are dropped.
         is_perishable: true,
     }),
     polling: Polling::Request(RequestCode::GET_TABLE_ROWS, |master, session| Box::pin(follower::copy(master, session))),
@@ -53,15 +57,20 @@ pub(super) const DELETIONS: Declaration = Declaration {
 /// Deletes a topic. Queues cannot be restored, so an elected master only announces the deletion, and
 /// [carries it out](carry_out) once a quorum knows of it. A successor can then finish it.
 pub(super) fn request(state: State<'_>, topic: &str) -> io::Result<()> {
-    if state.core.role.awaits_term() {
-        return Err(io::Error::other("this master has not caught up with its bucket or its group; see /readyz"));
-    }
+    require_term(state.core)?;
     if !state.core.role.is_elected() {
         return apply::delete_now(state, topic);
     }
 
     state.core.deletions.change_pending(|pending| pending.insert(topic.to_owned()));
     state.core.persister.rules_changed();
+    Ok(())
+}
+
+fn require_term(core: &Core) -> io::Result<()> {
+    if core.role.awaits_term() {
+        return Err(io::Error::other("this master has not caught up with its bucket or its group; see /readyz"));
+    }
     Ok(())
 }
 

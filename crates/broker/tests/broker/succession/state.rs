@@ -29,6 +29,10 @@ pub(super) enum Kind {
     OrderedPop,
     Topic,
     DeletedTopic,
+    /// A topic that had consumed, delayed and retried messages.
+    PurgedTopic,
+    /// A message after a purge, which survives when that purge is resumed.
+    AfterPurge,
     Group,
     DeletedGroup,
     User,
@@ -48,8 +52,19 @@ impl Kind {
     /// These would keep the log from expiring.
     const WAITING: [Kind; 5] = [Delayed, Timer, Half, OpenPop, OrderedPop];
     /// No change may save an earlier one: a topic's deletion syncs the log, and topics and groups start a slave's copy.
-    pub(super) const ADMINISTRATIVE: [Kind; 10] =
-        [DeletedTopic, Topic, Group, DeletedGroup, User, DeletedUser, RequestMode, DeletedOffsets, Reset, PendingReset];
+    pub(super) const ADMINISTRATIVE: [Kind; 11] = [
+        DeletedTopic,
+        PurgedTopic,
+        Topic,
+        Group,
+        DeletedGroup,
+        User,
+        DeletedUser,
+        RequestMode,
+        DeletedOffsets,
+        Reset,
+        PendingReset,
+    ];
 }
 
 /// When state is written.
@@ -69,7 +84,7 @@ impl Round {
     pub(super) fn items(self, topology: Topology) -> impl Iterator<Item = Item> {
         let mut kinds = match self {
             Round::Expired => Kind::STORED.to_vec(),
-            _ => [&Kind::STORED[..], &Kind::WAITING, &Kind::ADMINISTRATIVE, &[Commit, Backlog]].concat(),
+            _ => [&Kind::STORED[..], &Kind::WAITING, &[AfterPurge], &Kind::ADMINISTRATIVE, &[Commit, Backlog]].concat(),
         };
         // Groups with elections have no batch queues.
         kinds.retain(|kind| *kind != BatchQueueEnd || !topology.has_elections());
@@ -109,6 +124,12 @@ impl Item {
                 let commit = self.commit(if matches!(self.kind, Reset | PendingReset) { 2 } else { 0 });
                 vec![topic, self.create_group(), self.send("first"), self.send("second"), commit]
             }
+            PurgedTopic | AfterPurge => {
+                let delayed = Message::new(&self.name).property("DELAY", "9").request("delayed");
+                let retries = self.fill("%RETRY%@");
+                let retry = Message::new(&retries).property("RETRY_TOPIC", &self.name).request("retry");
+                vec![topic, self.create_group(), self.send("old"), self.send("old"), self.commit(2), delayed, retry]
+            }
             _ => vec![topic],
         }
     }
@@ -123,6 +144,8 @@ impl Item {
             OrderedPop => vec![self.send("first"), self.send("second"), self.pop()],
             Topic => vec![create(&self.name)],
             DeletedTopic => vec![self.request("215 topic=@")],
+            PurgedTopic => vec![self.purge()],
+            AfterPurge => vec![self.purge(), self.send("first")],
             Group => vec![self.create_group()],
             DeletedGroup => vec![self.request("207 groupName=@ cleanOffset=true")],
             User => vec![self.create_user()],
@@ -180,6 +203,21 @@ impl Item {
             OpenPop | OrderedPop => receives_first(peer, self.pop()).await,
             Topic => expect(is_listed("21").await?, "lost"),
             DeletedTopic => expect(!is_listed("21").await?, "revived"),
+            PurgedTopic => {
+                expect(is_listed("21").await?, "lost")?;
+                for topic in [self.name.clone(), self.fill("%RETRY%@")] {
+                    let received = bodies(&peer.try_pull(Pull { group: &self.name, ..Pull::new(&topic, 0) }).await);
+                    expect(received.is_empty(), &format!("revived {received:?}"))?;
+                }
+                // The empty queue starts at 0, except after a restore.
+                let start = peer.max_offset(&self.name, 0).await;
+                let offset = peer.consumer_offset(&self.name, &self.name, 0).await;
+                expect(start != 2 && offset == Some(start), &format!("the group is at {offset:?} of {start}"))
+            }
+            AfterPurge => {
+                call(peer, self.purge()).await?;
+                receives_first(peer, pull(&self.name)).await
+            }
             Group => expect(is_listed("201").await?, "lost"),
             DeletedGroup => expect(!is_listed("201").await?, "revived"),
             User => expect(is_listed("3005").await?, "lost"),
@@ -212,6 +250,10 @@ impl Item {
     fn pop(&self) -> Request {
         let pop = "200050 topic=@ consumerGroup=@ queueId=-1 maxMsgNums=1 pollTime=0 bornTime=9000000000000 initMode=0";
         self.request(&format!("{pop} invisibleTime={DUE_MS} order={}", self.kind == OrderedPop))
+    }
+
+    fn purge(&self) -> Request {
+        self.request("29011 topic=@ purgeId=1 groupCount=1")
     }
 
     fn subscribe(&self) -> Request {

@@ -77,6 +77,7 @@ fn name_of(code: RequestCode) -> String {
     let name = match code {
         RequestCode::SKIP_MESSAGE => "SKIP_MESSAGE",
         RequestCode::DELETE_CONSUMER_OFFSETS => "DELETE_CONSUMER_OFFSETS",
+        RequestCode::PURGE_TOPIC => "PURGE_TOPIC",
         RequestCode::RESUME_REPLICA => "RESUME_REPLICA",
         RequestCode::DESIGNATE_MASTER => "DESIGNATE_MASTER",
         _ => return code.to_string(),

@@ -1,0 +1,92 @@
+//! Purging a topic (29011). RocketMQ has no such request.
+
+use std::sync::Arc;
+
+use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::command::Command;
+use raptormq_protocol::unstable::HOUR_MS;
+use raptormq_protocol::unstable::purge::{GROUP_COUNT_FIELD, ID_FIELD, Purge, REPEAT_FIELD};
+use raptormq_remoting::Response;
+
+use super::change::{Applied, ChangeCall, lasting_success};
+use super::pooled::success;
+use super::store_reads::disk_failure;
+use crate::base::failure::Failure;
+use crate::broker::Broker;
+use crate::core::Core;
+use crate::metadata::{names, topic_deletions};
+use crate::tables::deletions;
+
+/// How far the id of a purge may be ahead of this broker's clock. Every later purge needs a greater id.
+const ID_AHEAD_MS_MAX: i64 = 24 * HOUR_MS;
+
+/// PURGE_TOPIC (29011).
+pub(crate) fn purge(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
+    let core = Arc::clone(&broker.core);
+    let fields = &call.request.fields;
+    let topic = fields.get("topic").ok_or_else(|| Failure::invalid("topic is missing"))?.to_owned();
+    let is_dry_run = fields.get("dryRun").unwrap_or("false").parse::<bool>();
+    let is_dry_run = is_dry_run.map_err(|_| Failure::invalid("dryRun must be true or false"))?;
+    check_purgeable(&core, &topic)?;
+
+    if is_dry_run {
+        let response = last_purge(&core, &topic);
+        return call.apply(|| Ok(async { Ok(response) }));
+    }
+
+    let purge = requested_purge(&core, call.request)?;
+    call.apply(|| {
+        let is_repeat = deletions::purge::is_done(&core, &topic, purge);
+        tracing::info!(topic, id = purge.id, is_repeat, by = %call.peer.peer_addr(), "purging topic");
+        deletions::purge::request(broker.cluster.tables(), &topic, purge).map_err(disk_failure)?;
+
+        // A repeated request waits too, because the first one may not have lasted yet.
+        let lasting = lasting_success(&core, topic_deletions::FILE);
+        Ok(async move {
+            let response = lasting.await?;
+            // The sends that have waited are released by now, so later ones can take the short path again.
+            core.topics.reopen_queues(&topic);
+            Ok(response.field(REPEAT_FIELD, &is_repeat.to_string()))
+        })
+    })
+}
+
+fn check_purgeable(core: &Core, name: &str) -> Result<(), Failure> {
+    let topic = core.topics.get(name);
+    let topic = topic.ok_or_else(|| Failure::new(ResponseCode::TOPIC_NOT_EXIST, format!("topic[{name}] not exist")))?;
+    let reason = if core.topics.system.contains(name) || name == names::METADATA_TOPIC {
+        "it is a system topic"
+    } else if names::is_lmq(name) {
+        "it is an LMQ; skip its messages with resetOffsetByTime"
+    } else if topic.mapping.is_some() {
+        "it is a static topic, whose offsets must continue across brokers; skip its messages with `raptormq group seek`"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::invalid(format!("cannot purge {name}: {reason}")))
+}
+
+/// The response to a dry run. A pending purge counts, because this master or its successor will make it.
+fn last_purge(core: &Core, topic: &str) -> Response {
+    let pending = core.deletions.pending_purges.lock().get(topic).copied();
+    let last = pending.into_iter().chain(core.deletions.last_purge(topic)).max_by_key(|purge| purge.id);
+    let Some(last) = last else { return success() };
+    success().field(ID_FIELD, &last.id.to_string()).field(GROUP_COUNT_FIELD, &last.group_count.to_string())
+}
+
+fn requested_purge(core: &Core, request: &Command<'_>) -> Result<Purge, Failure> {
+    let ids = 1..=core.now_ms().saturating_add(ID_AHEAD_MS_MAX);
+    let id = request.fields.get(ID_FIELD).and_then(|text| text.parse().ok());
+    let Some(id) = id.filter(|id| ids.contains(id)) else {
+        return Err(Failure::invalid(format!(
+            "{ID_FIELD} must be a time in milliseconds, at most a day after this broker's {}; check the id and the clocks",
+            core.now_ms()
+        )));
+    };
+
+    let group_count = request.fields.get(GROUP_COUNT_FIELD).and_then(|text| text.parse().ok());
+    let Some(group_count) = group_count.filter(|count| *count > 0) else {
+        return Err(Failure::invalid(format!("{GROUP_COUNT_FIELD} must be the number of broker groups, at least 1")));
+    };
+    Ok(Purge { id, group_count })
+}
