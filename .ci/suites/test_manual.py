@@ -49,7 +49,7 @@ def replace_broker_group(shell):
     shell.follow(retiring)
     bodies = {f"{kind} {number + 1}" for kind in WAITING for number in range(COPIES)}
     until_delivered("all have arrived", lambda: bodies <= set((shell.directory / "received").read_text().splitlines()))
-    shell.output("pkill -P $!")
+    shell.output("kill $!")
 
 
 @pytest.mark.job(cores=0.2, minutes=1.5, needs=["binary", "kits"])
