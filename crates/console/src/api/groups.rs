@@ -12,7 +12,7 @@ use crate::cluster::groups::{self, QueueProgress};
 use crate::cluster::health::{self, Finding};
 use crate::cluster::plans::{self, Steps};
 use crate::cluster::snapshot::Group;
-use crate::cluster::{Server, disagreements};
+use crate::cluster::{Server, Targets, disagreements};
 use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::files::settings::Monitor;
 use crate::http::call::{self, Call};
@@ -132,17 +132,17 @@ pub(super) struct SaveGroupRequest {
 
 pub(super) async fn preview(call: &Call, request: SaveGroupRequest) -> Result<Json<Rows<ChangePreview>>> {
     let targets = super::targets(request.clusters.clone(), request.brokers.clone())?;
-    let steps = steps(call, request).await?;
+    let steps = steps(call, request, &targets).await?;
     Ok(Json(ChangePreview::of_steps(steps, call.cluster.missed_by(&targets).await)))
 }
 
 pub(super) async fn save(call: &Call, request: SaveGroupRequest) -> Result<Outcomes> {
     let targets = super::targets(request.clusters.clone(), request.brokers.clone())?;
-    let outcomes = steps(call, request).await?.apply(&call.cluster).await?;
+    let outcomes = steps(call, request, &targets).await?.apply(&call.cluster).await?;
     Ok(call.cluster.note_missed(outcomes, &targets).await)
 }
 
-async fn steps(call: &Call, request: SaveGroupRequest) -> Result<Steps> {
+async fn steps(call: &Call, request: SaveGroupRequest, targets: &Targets) -> Result<Steps> {
     let name = request.group.as_str();
     call.permit(name)?;
     check_broker_group(name)?;
@@ -151,7 +151,7 @@ async fn steps(call: &Call, request: SaveGroupRequest) -> Result<Steps> {
     let edit = |old: Result<Option<SubscriptionGroupConfig>>| -> Result<_> {
         Ok(old?.and_then(|old| patched(old, name, fields).ok()).unwrap_or_else(|| new.clone()))
     };
-    plans::group(&call.cluster, &super::targets(request.clusters, request.brokers)?, name, &edit).await
+    plans::group(&call.cluster, targets, name, &edit).await
 }
 
 fn patched(

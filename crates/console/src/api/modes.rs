@@ -8,7 +8,7 @@ use raptormq_protocol::names::RETRY_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use super::{QueueNumber, Rows};
-use crate::cluster::{Targets, topics};
+use crate::cluster::topics;
 use crate::failure::{Errors, Outcomes, Result};
 use crate::http::call::Call;
 use crate::http::reply::Json;
@@ -104,10 +104,7 @@ pub(super) async fn save(call: &Call, request: SaveModeRequest) -> Result<Outcom
         },
         pop_share_queue_num: request.shared_members.map_or(0, |count| count.0 as i32),
     };
-    let mut outcomes =
+    let outcomes =
         cluster.change(&servers, |address| Box::pin(cluster.slow_admin.set_request_mode(address, &body))).await;
-    for (_, outcome) in &mut outcomes.0 {
-        snapshot.note_missed(outcome, &Targets::default(), &body.topic);
-    }
-    Ok(outcomes)
+    Ok(snapshot.note_missed_in(&body.topic, outcomes))
 }

@@ -269,10 +269,7 @@ pub(super) async fn clone_offsets(call: &Call, request: CloneOffsetsRequest) -> 
         return Err(Code::NotFound.because(format!("{from} has no offsets in {}", only.unwrap_or("any topic"))));
     }
 
-    for (topic, outcome) in &mut outcomes.0 {
-        snapshot.note_missed(outcome, &Targets::default(), topic);
-    }
-    Ok(outcomes)
+    Ok(snapshot.note_missed_by_topic(&Targets::default(), outcomes))
 }
 
 #[derive(Deserialize)]

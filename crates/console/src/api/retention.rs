@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::Rows;
 use crate::cluster::retention::{self, OldMessages};
 use crate::cluster::snapshot::Snapshot;
-use crate::cluster::{Cluster, Server, Targets, concurrently, groups, topics};
+use crate::cluster::{Cluster, Server, concurrently, groups, topics};
 use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::http::call::Call;
 use crate::http::reply::Json;
@@ -256,11 +256,9 @@ pub(super) async fn save(call: &Call, request: ChangeRetentionRequest) -> Result
         }
     }
     let results = concurrently(&all, |(server, rules)| save_at(cluster, &snapshot, server, rules, request.hours()));
-    let mut results = results.await;
-    for result in &mut results {
-        snapshot.note_missed(result, &Targets::default(), &request.topic);
-    }
-    Ok(Outcomes(servers.into_iter().map(|server| server.name).zip(results).collect()))
+    let results = results.await;
+    let outcomes = Outcomes(servers.into_iter().map(|server| server.name).zip(results).collect());
+    Ok(snapshot.note_missed_in(&request.topic, outcomes))
 }
 
 /// Returns the broker's remark, which says until when a shortening can be undone.

@@ -22,7 +22,7 @@ use crate::cluster::sizes::{self, TopicSize};
 use crate::cluster::snapshot::Topic;
 use crate::cluster::static_topics::{self, LogicalQueue};
 use crate::cluster::topics::{self, MessageType};
-use crate::cluster::{Server, concurrently};
+use crate::cluster::{Server, Targets, concurrently};
 use crate::failure::{Errors, Outcomes, Result};
 use crate::http::call::Call;
 use crate::http::reply::Json;
@@ -271,17 +271,17 @@ pub(super) struct SaveTopicRequest {
 
 pub(super) async fn preview(call: &Call, request: SaveTopicRequest) -> Result<Json<Rows<ChangePreview>>> {
     let targets = super::targets(request.clusters.clone(), request.brokers.clone())?;
-    let steps = steps(call, request).await?;
+    let steps = steps(call, request, &targets).await?;
     Ok(Json(ChangePreview::of_steps(steps, call.cluster.missed_by(&targets).await)))
 }
 
 pub(super) async fn save(call: &Call, request: SaveTopicRequest) -> Result<Outcomes> {
     let targets = super::targets(request.clusters.clone(), request.brokers.clone())?;
-    let outcomes = steps(call, request).await?.apply(&call.cluster).await?;
+    let outcomes = steps(call, request, &targets).await?.apply(&call.cluster).await?;
     Ok(call.cluster.note_missed(outcomes, &targets).await)
 }
 
-async fn steps(call: &Call, request: SaveTopicRequest) -> Result<Steps> {
+async fn steps(call: &Call, request: SaveTopicRequest, targets: &Targets) -> Result<Steps> {
     call.permit(&request.topic)?;
     raptormq_client::names::check_topic(&request.topic)?;
     let expiration =
@@ -301,8 +301,7 @@ async fn steps(call: &Call, request: SaveTopicRequest) -> Result<Steps> {
         order: request.order.0,
         ..TopicConfig::default()
     };
-    let targets = super::targets(request.clusters, request.brokers)?;
-    plans::topic(&call.cluster, &targets, &config).await
+    plans::topic(&call.cluster, targets, &config).await
 }
 
 #[derive(Deserialize)]
@@ -340,8 +339,5 @@ pub(super) async fn delete(call: &Call, request: DeleteTopicsRequest) -> Result<
         let deleted = topics::delete(&call.cluster, &servers, name).await;
         outcomes.add(name, deleted.and_then(|()| snapshot.check_deleted(owners, &targets, &servers)));
     }
-    for (name, outcome) in &mut outcomes.0 {
-        snapshot.note_missed(outcome, &targets, name);
-    }
-    Ok(outcomes)
+    Ok(snapshot.note_missed_by_topic(&targets, outcomes))
 }

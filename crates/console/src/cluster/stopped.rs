@@ -129,8 +129,23 @@ fn missed_text(broker: &str) -> String {
 }
 
 impl Snapshot {
-    /// Names the selected roster-only groups that have `topic` in the outcome of a change to that topic.
-    pub(crate) fn note_missed(&self, outcome: &mut Result<String, Failure>, targets: &Targets, topic: &str) {
+    /// Names the roster-only groups that have `topic` in each outcome of a change to that topic.
+    pub(crate) fn note_missed_in(&self, topic: &str, mut outcomes: Outcomes) -> Outcomes {
+        for (_, outcome) in &mut outcomes.0 {
+            self.note_missed(outcome, &Targets::default(), topic);
+        }
+        outcomes
+    }
+
+    /// Like [`Snapshot::note_missed_in`], for the selected groups, and for outcomes whose targets are topics.
+    pub(crate) fn note_missed_by_topic(&self, targets: &Targets, mut outcomes: Outcomes) -> Outcomes {
+        for (topic, outcome) in &mut outcomes.0 {
+            self.note_missed(outcome, targets, topic);
+        }
+        outcomes
+    }
+
+    fn note_missed(&self, outcome: &mut Result<String, Failure>, targets: &Targets, topic: &str) {
         for group in &self.roster_only {
             if targets.has(&group.cluster, &group.name) && group.may_hold(topic) {
                 note_missed(outcome, &group.name);
