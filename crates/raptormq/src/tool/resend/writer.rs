@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use raptormq_client::{Error, ResponseCode, SendStatus, unstable};
+use raptormq_client::{Admin, Error, ResponseCode, SendStatus, unstable};
 use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{SendMessageRequestHeaderV2, SendMessageResponseHeader};
-use raptormq_protocol::message::batch::{self, InnerMessage};
+use raptormq_protocol::message::batch::{self, BatchError, InnerMessage};
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names;
@@ -20,6 +20,9 @@ use super::queue::RemoteQueue;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// The number of queues of a topic that a send creates, as with a producer.
 const CREATED_QUEUE_COUNT: i32 = 4;
+/// Longer than a broker waits for its disk or its slaves by default. Such a wait ends with a status that says that the
+/// message is stored, whereas a timeout makes the sender repeat the message.
+const SEND_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause before a message that exceeded a rate limit is sent again.
 pub(in crate::tool) const RATE_LIMIT_BACKOFF: Backoff =
     Backoff { min: Duration::from_millis(5), max: Duration::from_secs(1) };
@@ -29,6 +32,8 @@ const RATE_LIMIT_NOTICE: Duration = Duration::from_secs(30);
 /// Sends to one queue.
 pub(in crate::tool) struct Writer {
     pub(in crate::tool) target: RemoteQueue,
+    /// The target's, with [`SEND_TIMEOUT`].
+    admin: Admin,
     group: String,
     /// The topic whose settings a broker copies if the target topic does not exist.
     template: String,
@@ -55,7 +60,14 @@ pub(in crate::tool) struct Position {
 
 impl Writer {
     pub(in crate::tool) fn new(target: RemoteQueue, group: &str, template: &str) -> Writer {
-        Writer { target, group: group.to_owned(), template: template.to_owned(), batch_bytes_max: BATCH_BYTES_MAX }
+        let admin = target.admin.with_timeout(SEND_TIMEOUT);
+        Writer {
+            target,
+            admin,
+            group: group.to_owned(),
+            template: template.to_owned(),
+            batch_bytes_max: BATCH_BYTES_MAX,
+        }
     }
 
     /// Sends the first message, and as many of the following ones as can share its request. `messages` must not be empty.
@@ -65,11 +77,15 @@ impl Writer {
         let mut bytes_max = if takes_batches { self.batch_bytes_max } else { 0 };
         loop {
             let batch = &messages[..batch_len(messages, bytes_max)];
-            match self.send_within_rate_limit(batch).await {
+            let Ok(request) = self.request(batch) else {
+                // The message that cannot be encoded ends up alone, and the broker's error then says why.
+                bytes_max = half_size(batch);
+                continue;
+            };
+
+            match self.send_within_rate_limit(request, batch.len()).await {
                 // The broker's size limit may be lower, or it rejects one of the messages, which is then sent alone.
-                Err(error) if batch.len() > 1 && may_be_about_content(&error) => {
-                    bytes_max = batch.iter().map(Outgoing::bytes).sum::<usize>() / 2;
-                }
+                Err(error) if batch.len() > 1 && may_be_about_content(&error) => bytes_max = half_size(batch),
                 Err(error) => return Err(error),
                 Ok(written) => {
                     self.batch_bytes_max = bytes_max;
@@ -79,20 +95,19 @@ impl Writer {
         }
     }
 
-    async fn send_within_rate_limit(&self, messages: &[Outgoing]) -> Result<Written, Error> {
-        let request = self.request(messages);
+    async fn send_within_rate_limit(&self, request: Request, count: usize) -> Result<Written, Error> {
         let mut notice_at = Instant::now() + RATE_LIMIT_NOTICE;
         let mut pause = Duration::ZERO;
         loop {
-            let error = match unstable::call(&self.target.admin, &self.target.address, request.clone()).await {
+            let error = match unstable::call(&self.admin, &self.target.address, request.clone()).await {
                 Ok(response) => {
                     let position = position(&response);
-                    return Ok(Written { count: messages.len(), status: SendStatus::SendOk, position });
+                    return Ok(Written { count, status: SendStatus::SendOk, position });
                 }
                 Err(error) => error,
             };
             if let Some(status) = status_of_stored(&error) {
-                return Ok(Written { count: messages.len(), status, position: None });
+                return Ok(Written { count, status, position: None });
             }
             if error.code() != Some(ResponseCode::FLOW_CONTROL) {
                 return Err(error);
@@ -107,7 +122,8 @@ impl Writer {
         }
     }
 
-    fn request(&self, messages: &[Outgoing]) -> Request {
+    /// Only the request of several messages can fail.
+    fn request(&self, messages: &[Outgoing]) -> Result<Request, BatchError> {
         let first = &messages[0];
         let is_batch = messages.len() > 1;
         let mut header_properties = if is_batch { String::new() } else { first.properties.clone() };
@@ -131,15 +147,14 @@ impl Writer {
             broker_name: Some(&queue.broker_name),
         };
         if !is_batch {
-            return Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(first.body.clone());
+            return Ok(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(first.body.clone()));
         }
 
         let mut body = Vec::with_capacity(messages.iter().map(|message| message.bytes() + 32).sum());
         for Outgoing { flag, body: content, properties, .. } in messages {
-            batch::encode(&InnerMessage { flag: *flag, body: content, properties }, &mut body)
-                .expect("fits_batch has checked the properties, and batch_len the size");
+            batch::encode(&InnerMessage { flag: *flag, body: content, properties }, &mut body)?;
         }
-        Request::new(RequestCode::SEND_BATCH_MESSAGE).header(&header).body(body)
+        Ok(Request::new(RequestCode::SEND_BATCH_MESSAGE).header(&header).body(body))
     }
 }
 
@@ -155,6 +170,10 @@ fn batch_len(messages: &[Outgoing], bytes_max: usize) -> usize {
             && fits_batch(message)
     });
     fitting.count().max(1)
+}
+
+fn half_size(batch: &[Outgoing]) -> usize {
+    batch.iter().map(Outgoing::bytes).sum::<usize>() / 2
 }
 
 fn fits_batch(message: &Outgoing) -> bool {
