@@ -6,8 +6,29 @@ use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, Zoned, civil};
 use raptormq_client::ConsumeFrom;
 
+const AMBIGUITY_ADVICE: &str = "add the date, as in 2026-01-31T12:00:00, or write an age as 2h30m";
+
 /// Parses a position in a topic: `first`, `last`, a time or an age.
 pub(super) fn position(text: &str) -> Result<ConsumeFrom, String> {
+    if is_ambiguous(text) {
+        return Err(format!("{text} could be a time of day or an age; {AMBIGUITY_ADVICE}"));
+    }
+    parse(text)
+}
+
+/// Like [`position`], for an option that was released with `12:00:00` as an age.
+pub(super) fn released_position(text: &str) -> Result<ConsumeFrom, String> {
+    if is_ambiguous(text) {
+        eprintln!("warning: {text} is read as an age, not as a time of day; {AMBIGUITY_ADVICE}");
+    }
+    parse(text)
+}
+
+fn is_ambiguous(text: &str) -> bool {
+    text.parse::<Span>().is_ok() && text.parse::<civil::Time>().is_ok()
+}
+
+fn parse(text: &str) -> Result<ConsumeFrom, String> {
     match text {
         "first" => return Ok(ConsumeFrom::First),
         "last" => return Ok(ConsumeFrom::Last),
@@ -53,7 +74,7 @@ pub(super) enum End {
 impl End {
     /// The warning for an `--until` that promises more than the existing messages.
     pub(super) fn warn_if_future(self) {
-        if matches!(self, End::Before(end_ms) if end_ms > milliseconds(SystemTime::now())) {
+        if matches!(self, End::Before(end_ms) if is_future(end_ms)) {
             eprintln!("warning: --until is in the future, so only the existing messages are read; check the time zone");
         }
     }
@@ -64,8 +85,13 @@ pub(super) fn end(text: &str) -> Result<End, String> {
     match position(text) {
         Ok(ConsumeFrom::Last) => Ok(End::Last),
         Ok(ConsumeFrom::Time(time)) => Ok(End::Before(milliseconds(time))),
+        Err(reason) if is_ambiguous(text) => Err(reason),
         _ => Err("expected last, a time such as 2026-01-31T12:00:00, or an age such as 10m".to_owned()),
     }
+}
+
+pub(super) fn is_future(time_ms: i64) -> bool {
+    time_ms > milliseconds(SystemTime::now())
 }
 
 /// Milliseconds since the Unix epoch; 0 for an earlier time.
@@ -87,6 +113,13 @@ mod tests {
             assert!(time != SystemTime::UNIX_EPOCH, "{text}");
         }
         assert!(position("yesterday").is_err());
+    }
+
+    #[test]
+    fn a_time_of_day_is_not_silently_taken_for_an_age() {
+        assert!(start("12:00:00").unwrap_err().contains("add the date"));
+        assert!(end("12:00:00").unwrap_err().contains("add the date"));
+        assert!(released_position("12:00:00").is_ok());
     }
 
     #[test]
