@@ -1,15 +1,22 @@
 //! `raptormq copy` between topics and between clusters.
 
 use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raptormq_client::{Client, Message};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_remoting::Response;
 use raptormq_testkit::process::{self, Exit, Process};
-use raptormq_testkit::until_blocking;
+use raptormq_testkit::{Impostor, until_blocking};
 use serde_json::Value;
 
 use crate::common::{raptormq, standalone_with};
 use crate::site::{Site, dealt, json_lines, numbered, send_every_kind};
+
+/// The settings of a broker whose messages [`expire`] can remove.
+const EXPIRING: &[(&str, &str)] = &[("mappedFileSizeCommitLog", "1048576"), ("cleanResourceInterval", "50")];
 
 /// Two clusters that both have the topic `Orders`.
 struct Sites {
@@ -19,7 +26,15 @@ struct Sites {
 
 impl Sites {
     async fn start(queue_count: usize, target_settings: &[(&str, &str)]) -> Sites {
-        let sites = Sites { source: Site::start(&[]).await, target: Site::start(target_settings).await };
+        Sites::start_with(queue_count, &[], target_settings).await
+    }
+
+    async fn start_with(
+        queue_count: usize,
+        source_settings: &[(&str, &str)],
+        target_settings: &[(&str, &str)],
+    ) -> Sites {
+        let sites = Sites { source: Site::start(source_settings).await, target: Site::start(target_settings).await };
         sites.source.create("Orders", queue_count, "");
         sites.target.create("Orders", queue_count, "");
         sites
@@ -61,6 +76,15 @@ impl Sites {
 fn recreate(site: &Site, queue_count: usize) {
     site.succeed("admin deleteTopic -c DefaultCluster -t Orders");
     site.create("Orders", queue_count, "");
+}
+
+/// Removes all messages of `Orders`, by filling and deleting the first file of the commit log.
+fn expire(site: &Site) {
+    let padding = format!("{{\"body\":\"{}\"}}\n", "x".repeat(4000));
+    assert_eq!(site.import("Padding --quiet", padding.repeat(300)).status, Some(0));
+    site.succeed(&format!("admin updateBrokerConfig -b {} -k fileReservedTime -v 0", site.cluster.broker_addr()));
+    site.succeed(&format!("admin deleteExpiredCommitLog -b {}", site.cluster.broker_addr()));
+    until_blocking("the messages have expired", || site.export("Orders").is_empty());
 }
 
 async fn commit(site: &Site, group: &str, offsets: &[i64]) {
@@ -198,6 +222,106 @@ async fn a_recreated_source_stops_the_copier_until_a_new_copy_is_started() {
 }
 
 #[tokio::test]
+async fn messages_that_expire_before_the_first_copy_are_not_skipped_silently() {
+    let mut sites = Sites::start_with(1, EXPIRING, &[]).await;
+    let copier = sites.follow("");
+    until_blocking("the copier has started", || sites.log().contains("copied 0 messages"));
+
+    sites.target.cluster.stop_broker().await;
+    sites.fill(0..10, 1);
+    until_blocking("a send has failed", || sites.log().contains("retrying"));
+    expire(&sites.source);
+    sites.fill(10..20, 1);
+    sites.target.cluster.restart_broker().await.unwrap();
+    assert_eq!(copier.wait().status, Some(1));
+    assert!(sites.log().contains("offsets 0 to 9 have expired"), "{}", sites.log());
+
+    sites.target.wait_for_route("Orders");
+    let ended = sites.copy("--since 1h --until last");
+    assert!(ended.status == Some(0) && ended.stderr.contains("may be incomplete"), "{ended:?}");
+    assert_eq!(sites.target.numbers("Orders"), dealt(10..20, 1));
+}
+
+#[tokio::test]
+async fn the_advice_for_a_corrupt_message_copies_all_others() {
+    let sites = Sites::start(2, &[]).await;
+    for numbers in [0..20, 20..40, 40..60] {
+        sites.fill(numbers, 2);
+    }
+    let log = sites.source.cluster.store_directory().join("commitlog/00000000000000000000");
+    let position = fs::read(&log).unwrap().windows(8).position(|bytes| bytes == b"30      ").unwrap();
+    File::options().write(true).open(log).unwrap().write_all_at(b"9", position as u64).unwrap();
+
+    let ended = sites.copy("--until last");
+    assert!(ended.status == Some(1) && ended.stderr.contains("offset 15 is corrupt"), "{ended:?}");
+    assert_eq!(sites.target.numbers("Orders")[0], dealt(0..30, 2)[0]);
+
+    let time_after = |option| ended.stderr.split_whitespace().skip_while(|word| *word != option).nth(1).unwrap();
+    let stored = time_after("--until").trim_end_matches(',');
+    let later = time_after("--since");
+    assert_eq!(sites.copy(&format!("--until {stored}")).status, Some(0));
+    let between = sites.source.succeed(&format!("recv Orders --from {stored} --until {later} --format json"));
+    assert_eq!(sites.target.import("Orders", between.stdout).status, Some(0));
+    assert_eq!(sites.copy(&format!("--since {later} --until last")).status, Some(0));
+
+    let mut copies = sites.target.numbers("Orders").concat();
+    copies.sort_unstable();
+    copies.dedup();
+    assert_eq!(copies, Vec::from_iter((0..30).chain(31..60)));
+}
+
+#[tokio::test]
+async fn a_copy_that_the_target_shows_late_is_not_repeated() {
+    let sites = Sites::start(1, &[("brokerName", "other")]).await;
+    sites.fill(0..10, 1);
+    sites.source.create("T", 1, "");
+
+    // Like RocketMQ with a slow dispatcher, this broker seems empty until several searches have failed.
+    let search_count = AtomicUsize::new(0);
+    let late = Impostor::start(sites.source.cluster.broker_addr(), move |request| {
+        let is_search = request.code == RequestCode::GET_MAX_OFFSET;
+        if search_count.fetch_add(usize::from(is_search), Ordering::Relaxed) >= 4 {
+            return None;
+        }
+        if is_search {
+            return Some(Response::new(ResponseCode::SUCCESS).field("offset", "0"));
+        }
+        if request.code != RequestCode::PULL_MESSAGE {
+            return None;
+        }
+
+        let fields = ["suggestWhichBrokerId", "nextBeginOffset", "minOffset", "maxOffset"];
+        Some(fields.iter().fold(Response::new(ResponseCode::PULL_OFFSET_MOVED), |empty, name| empty.field(name, "0")))
+    });
+    late.register(sites.target.cluster.namesrv_addr(), "broker-a").await;
+
+    let ended = sites.copy("--to-topic T --until last");
+    assert_eq!((ended.status, ended.stderr.as_str()), (Some(0), ""));
+    assert_eq!(sites.source.numbers("T"), dealt(0..10, 1));
+}
+
+#[tokio::test]
+async fn finish_does_not_move_a_group_past_copies_that_have_expired() {
+    let sites = Sites::start(1, EXPIRING).await;
+    let copier = sites.follow("");
+    sites.fill(0..11, 1);
+    sites.wait_for_copies(&dealt(0..11, 1));
+    expire(&sites.target);
+    sites.fill(11..20, 1);
+    sites.wait_for_copies(&dealt(11..20, 1));
+    drop(copier);
+
+    commit(&sites.target, "billing", &[]).await;
+    commit(&sites.source, "billing", &[5]).await;
+    let ended = sites.copy("--finish --group billing");
+    assert!(ended.status == Some(1) && ended.stderr.contains("consume up to offset 10"), "{ended:?}");
+
+    commit(&sites.source, "billing", &[11]).await;
+    assert_eq!(sites.copy("--finish --group billing").status, Some(0));
+    assert_eq!(unconsumed(&sites.target, "billing"), Vec::from_iter(11..20));
+}
+
+#[tokio::test]
 async fn finish_moves_a_group_to_exactly_its_unconsumed_messages() {
     let sites = Sites::start(3, &[]).await;
     // Other messages make the offsets of the two sides differ.
@@ -309,7 +433,12 @@ async fn a_source_behind_a_proxy_has_its_own_account_and_tls() {
     });
     assert_eq!(target.numbers("Orders"), dealt(0..100, 4));
 
-    for (options, advice) in [("", "--from-access-key"), ("--from-tls-config missing.conf", "missing.conf")] {
+    fs::write(target.cluster.directory().join("ca.pem"), "-----BEGIN CERTIFICATE-----\n").unwrap();
+    for (options, advice) in [
+        ("", "--from-access-key"),
+        ("--from-tls-config missing.conf", "missing.conf"),
+        ("--from-access-key servers --from-tls-config ca.pem", "tls.client.trustCertPath="),
+    ] {
         let ended = copy(options);
         assert!(ended.status == Some(1) && ended.stderr.contains(advice), "{ended:?}");
     }
@@ -327,6 +456,8 @@ async fn a_mistake_is_rejected_with_advice() {
         ("--topic Orders --topic B --to-topic C", 2, "only one --topic"),
         ("--topic Orders --to-topic B --since 1h", 2, "use --since 20"),
         ("--topic Orders --to-topic B --since 1h --until 2h", 2, "swap"),
+        ("--topic Orders --to-topic B --since 12:00:00 --until last", 2, "add the date"),
+        ("--topic Orders --to-topic B --since 2999-01-01T00:00", 1, "--since is in the future"),
         ("--topic Orders --to-topic B --finish", 2, "--group"),
         ("--topic Ordres --to-topic B", 1, "did you mean Orders?"),
         ("--topic Orders --to-topic Replay", 1, "-t Replay -r 2 -w 2"),

@@ -2,9 +2,13 @@
 //!
 //! The copier has no state of its own. Each copy names its source in a property, and [`trail`] finds the copies in the
 //! target again. [`topic`] pairs the queues, [`queue`] copies one of them, and [`offsets`] moves consumer groups.
+//! [`cursor`] reads the source, and [`last_copy`] and [`gaps`] notice that either side has lost messages.
 //! The source gets only the requests of a pull consumer, so it can be a proxy.
 
+mod cursor;
+mod gaps;
 mod job;
+mod last_copy;
 mod offsets;
 mod page;
 mod progress;
@@ -128,13 +132,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
 }
 
 async fn connect_and_copy(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {
-    if let Some(until) = options.until {
-        until.warn_if_future();
-    }
-    if options.since.is_relative {
-        let since = Timestamp::from_millisecond(options.since.time_ms)?;
-        eprintln!("note: to resume this copy after an interruption, use --since {since}");
-    }
+    comment_on_range(options)?;
 
     let target = options.target.connect(invocation).await?;
     let source = options.source.connect(invocation).await?.unwrap_or_else(|| target.clone());
@@ -151,6 +149,26 @@ async fn connect_and_copy(invocation: &Invocation, options: &Options) -> anyhow:
         None => bail!("interrupted after {} messages; repeat the command to resume", job.progress.copied()),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Warns of a range that is probably a mistake, and says how to name an age again.
+fn comment_on_range(options: &Options) -> anyhow::Result<()> {
+    if let Some(until) = options.until {
+        until.warn_if_future();
+    }
+    if time::is_future(options.since.time_ms) {
+        eprintln!("warning: --since is in the future, so the existing messages are not copied; check the time zone");
+    }
+    if !options.since.is_relative {
+        return Ok(());
+    }
+
+    let mut range = format!("--since {}", Timestamp::from_millisecond(options.since.time_ms)?);
+    if let Some(End::Before(end_ms)) = options.until {
+        range += &format!(" --until {}", Timestamp::from_millisecond(end_ms)?);
+    }
+    eprintln!("note: to resume this copy after an interruption, use {range}");
+    Ok(())
 }
 
 /// Returns the offsets that `--finish` has set.

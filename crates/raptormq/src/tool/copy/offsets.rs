@@ -9,6 +9,7 @@ use raptormq_protocol::header::{OffsetResponseHeader, QueryConsumerOffsetRequest
 use raptormq_protocol::names;
 use raptormq_remoting::Request;
 
+use super::gaps::Gaps;
 use super::job::Job;
 use super::queue::Copied;
 use super::topic::Pair;
@@ -155,7 +156,8 @@ async fn translate(job: &Job, group: &str, queue: &Copied, committed: i64) -> an
     // A request that timed out can be stored late, so the copies in between need not be in order.
     while copy.previous_offset >= committed {
         let Some(previous) = search.next_of(copy.previous_offset).await? else {
-            // The target has removed that copy, and where it was is unknown.
+            check_removed_copy(job, group, &queue.pair, copy.previous_offset).await?;
+            // Where the removed copy was is unknown.
             return Ok(Some(Demand::AtMost(search.min_offset)));
         };
         copy = previous;
@@ -164,6 +166,25 @@ async fn translate(job: &Job, group: &str, queue: &Copied, committed: i64) -> an
         warn_if_before(copy.source_offset);
     }
     Ok(Some(Demand::AtMost(copy.target_offset)))
+}
+
+/// Fails if the group would miss a message, because the target has removed its copy while the source still has it.
+async fn check_removed_copy(job: &Job, group: &str, pair: &Pair, source_offset: i64) -> anyhow::Result<()> {
+    let Pair { source, target } = pair;
+    if source_offset < source.admin.min_offset(&source.address, &source.queue).await? {
+        return Ok(());
+    }
+
+    let removal = format!("the target has removed copies of {source} that {group} has not consumed");
+    match Gaps::of(target).await? {
+        Gaps::Normal => {}
+        Gaps::Unknown => job.progress.warn(format_args!("{removal}; that is normal only in a compacted topic")),
+        Gaps::Loss => bail!(
+            "{removal}; let the group consume up to offset {source_offset} at the source, or start a new copy: name a \
+             time with --since"
+        ),
+    }
+    Ok(())
 }
 
 /// Unlike the client's query, this does not ask for 0 in place of a missing offset. RocketMQ 4 returns that anyway.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::anyhow;
 use bytes::Bytes;
 use raptormq_client::{PullFrom, PullStatus, ResponseCode, unstable};
 use raptormq_protocol::code::RequestCode;
@@ -46,6 +46,19 @@ pub(super) struct Page {
     pub(super) max_offset: i64,
 }
 
+impl Page {
+    /// The first message, if it has this offset.
+    pub(super) fn message_at(&self, offset: i64) -> Option<&Stored> {
+        self.messages.first().filter(|message| message.offset == offset)
+    }
+
+    /// Makes the message with this index the last one.
+    pub(super) fn end_after(&mut self, index: usize) {
+        self.messages.truncate(index + 1);
+        self.next_offset = self.messages[index].offset.saturating_add(1);
+    }
+}
+
 /// A message of a page. Its bytes are part of the response.
 pub(super) struct Stored {
     pub(super) offset: i64,
@@ -57,6 +70,8 @@ pub(super) struct Stored {
     pub(super) store_timestamp_ms: i64,
     /// The broker that stored the record, and the record's offset in the commit log.
     pub(super) location: (SocketAddr, i64),
+    /// Whether the body differs from its checksum.
+    pub(super) is_corrupt: bool,
 }
 
 pub(super) async fn read(from: &RemoteQueue, offset: i64, limit: Limit) -> anyhow::Result<Page> {
@@ -75,6 +90,16 @@ pub(super) async fn read(from: &RemoteQueue, offset: i64, limit: Limit) -> anyho
     let next_offset =
         messages.last().map_or(header.next_begin_offset, |last| last.offset.saturating_add(1)).max(offset);
     Ok(Page { messages, next_offset, min_offset: header.min_offset, max_offset: header.max_offset })
+}
+
+/// Whether the queue has reached an offset, even if consumers cannot read that message yet. RaptorMQ hides a message
+/// until it is flushed or replicated, but accepts a pull of the offset after it.
+pub(super) async fn is_stored(remote: &RemoteQueue, offset: i64) -> anyhow::Result<bool> {
+    let offset = offset.saturating_add(1);
+    let pull = PullFrom { queue: &remote.queue, group: TOOLS_GROUP, expression: "*", offset, messages_max: 1 };
+    let pulled = remote.admin.pull(&remote.address, pull).await?;
+    Ok(pulled.status == PullStatus::Found
+        || (pulled.status == PullStatus::NoNewMessage && pulled.next_offset == offset))
 }
 
 fn request(from: &RemoteQueue, offset: i64, limit: Limit) -> Request {
@@ -123,7 +148,7 @@ fn decode(records: &Bytes, offset_delta: i64) -> anyhow::Result<Vec<Stored>> {
         let record = RecordView::parse(rest).map_err(|error| anyhow!("the broker sent an invalid record: {error}"))?;
         rest = &rest[record.size..];
         let offset = record.queue_offset.saturating_add(offset_delta);
-        ensure!(record.crc_matches(), "the message at offset {offset} is corrupt; check the broker's store");
+        let is_corrupt = !record.crc_matches();
 
         let stored = |offset, flag, body: &[u8], properties: &[u8]| Stored {
             offset,
@@ -134,6 +159,7 @@ fn decode(records: &Bytes, offset_delta: i64) -> anyhow::Result<Vec<Stored>> {
             born_timestamp_ms: record.born_timestamp_ms,
             store_timestamp_ms: record.store_timestamp_ms,
             location: (record.store_host, record.log_offset),
+            is_corrupt,
         };
         let Some(parts) = inner_batch::parts(&record) else {
             messages.push(stored(offset, record.flag, record.body, record.properties_bytes));

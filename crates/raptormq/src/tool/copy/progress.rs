@@ -15,6 +15,7 @@ pub(super) struct Progress {
     logged: Cell<Option<(u64, i64)>>,
     has_resumed: Cell<bool>,
     has_unconfirmed: Cell<bool>,
+    has_expired: Cell<bool>,
 }
 
 impl Progress {
@@ -29,6 +30,7 @@ impl Progress {
             logged: Cell::new(None),
             has_resumed: Cell::new(false),
             has_unconfirmed: Cell::new(false),
+            has_expired: Cell::new(false),
         }
     }
 
@@ -76,6 +78,16 @@ impl Progress {
             self.warn(format_args!(
                 "{broker_name} has stored copies with the status {status}, so a crash of that broker can lose them; \
                  check the broker's slaves and disk"
+            ));
+        }
+    }
+
+    /// Warns, once, that a source queue may have lost the start of the range.
+    pub(super) fn warn_of_expired(&self, source: impl fmt::Display) {
+        if !self.has_expired.replace(true) {
+            self.warn(format_args!(
+                "the oldest messages of {source} have expired, and none is left from before --since, so the range may \
+                 be incomplete"
             ));
         }
     }

@@ -1,37 +1,27 @@
-//! Copies one queue, with one request in flight.
+//! Copies one queue, with one send in flight.
 //!
-//! A message is sent only after all earlier ones are stored, so the target's last copy says where to resume. The copier
-//! regularly checks that this copy and its original are still there, because either side can lose its tail.
+//! A message is sent only after all earlier ones are stored, so the target's last copy says where to resume.
 
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use raptormq_client::{Error, SendStatus};
+use raptormq_client::SendStatus;
 use raptormq_config::backoff::Backoff;
-use raptormq_protocol::attributes::is_compacted;
-use raptormq_protocol::names::is_logical_broker;
 use tokio::time::Instant;
 
+use super::cursor::Cursor;
 use super::explain;
 use super::job::Job;
+use super::last_copy::LastCopy;
 use super::page::{self, Limit, Page, Stored};
 use super::topic::Pair;
 use super::trail::{Fingerprint, NO_OFFSET, Origin, Search};
-use crate::tool::resend::queue::RemoteQueue;
 use crate::tool::resend::writer::Writer;
 use crate::tool::resend::{self, Outgoing};
-use crate::tool::time::End;
 
 const PRODUCER_GROUP: &str = "raptormq_copy";
-/// The number of messages that a pull of a backlog requests. Brokers have a limit of their own.
-const PAGE_MESSAGES_MAX: i32 = 1024;
-/// The pull of a queue that has caught up. It is small, because every queue can have one in flight.
-const LONG_POLL: Limit = Limit { messages: 32, bytes: 32 << 10, wait: Duration::from_secs(10) };
 /// How often the last copy and its original are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How long RocketMQ may take to show a message that it has acknowledged, and the pause between the reads.
-const DISPATCH_TIMEOUT: Duration = Duration::from_secs(1);
-const DISPATCH_PAUSE: Duration = Duration::from_millis(20);
 /// The pause after a failure.
 const RETRY_BACKOFF: Backoff = Backoff { min: Duration::from_millis(100), max: Duration::from_secs(5) };
 /// How long a copy that has an end may make no progress.
@@ -47,49 +37,25 @@ pub(super) struct Copied {
 /// The copier of one source queue.
 pub(super) struct QueueCopier<'a> {
     job: &'a Job,
-    source: RemoteQueue,
+    cursor: Cursor<'a>,
     writer: Writer,
     origin: Origin,
-    /// The source offset to read next.
-    next: i64,
-    /// The end of the source queue when it was last seen.
-    source_end: i64,
-    /// The source offset at which to stop. `None` before the first step, and if the job has no end.
-    end: Option<i64>,
     last: Option<LastCopy>,
-    /// Set if `next` and `last` are in doubt: the target offset before which to search for the last copy.
+    /// Set if the cursor and `last` are in doubt: the target offset before which to search for the last copy.
     search_before: Option<i64>,
     next_check: Instant,
-    /// Looked up at the first gap.
-    gaps: Option<Gaps>,
     /// Whether the target is known to be another queue than the source.
     is_distinct: bool,
     /// This queue's part of the job's remaining messages.
     remaining: i64,
 }
 
-#[derive(Clone, Copy)]
-struct LastCopy {
-    source_offset: i64,
-    /// `None` if the broker's response lacked it.
-    target_offset: Option<i64>,
-    fingerprint: Fingerprint,
-}
-
-/// What a gap between the offsets of a source queue means.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Gaps {
-    /// The topic is compacted or static.
-    Normal,
-    /// Messages were lost.
-    Loss,
-    /// The source does not reveal the topic's settings.
-    Unknown,
-}
-
 enum Step {
     Advanced,
+    /// The source has returned no message.
     Idle,
+    /// The last copy or its original cannot be read yet.
+    Unchecked,
     Done,
 }
 
@@ -101,15 +67,11 @@ impl<'a> QueueCopier<'a> {
             job,
             origin: Origin::new(&source.queue, job.since_ms),
             is_distinct: source.queue != target.queue,
-            source,
+            cursor: Cursor::new(job, source),
             writer: Writer::new(target, PRODUCER_GROUP, &template),
-            next: 0,
-            source_end: 0,
-            end: None,
             last: None,
             search_before: Some(i64::MAX),
             next_check: Instant::now(),
-            gaps: None,
             remaining: 0,
         }
     }
@@ -117,9 +79,9 @@ impl<'a> QueueCopier<'a> {
     /// Copies to the end, if the job has one.
     pub(super) async fn run(mut self) -> anyhow::Result<Copied> {
         if let Err(error) = self.copy_with_retries().await {
-            bail!("cannot copy {}: {}", self.source, explain(&error));
+            bail!("cannot copy {}: {}", self.cursor.source, explain(&error));
         }
-        Ok(Copied { end: self.next, pair: Pair { source: self.source, target: self.writer.target } })
+        Ok(Copied { end: self.cursor.offset(), pair: Pair { source: self.cursor.source, target: self.writer.target } })
     }
 
     async fn copy_with_retries(&mut self) -> anyhow::Result<()> {
@@ -138,9 +100,16 @@ impl<'a> QueueCopier<'a> {
                     pause = Duration::ZERO;
                 }
                 Ok(Step::Idle) => {
-                    ensure!(!is_stalled, "the source does not serve offset {}; check its broker", self.next);
+                    ensure!(!is_stalled, "the source does not serve offset {}; check its broker", self.cursor.offset());
                     pause = Duration::ZERO;
                     // A broker may respond at once to a long poll.
+                    tokio::time::sleep(RETRY_BACKOFF.min).await;
+                }
+                Ok(Step::Unchecked) => {
+                    ensure!(
+                        !is_stalled,
+                        "the last copy or its original cannot be read; check both brokers' slaves and disks"
+                    );
                     tokio::time::sleep(RETRY_BACKOFF.min).await;
                 }
                 Err(error) if is_stalled || !error.downcast_ref().is_some_and(resend::is_transient) => {
@@ -148,11 +117,11 @@ impl<'a> QueueCopier<'a> {
                 }
                 Err(error) => {
                     if pause.is_zero() {
-                        self.job.progress.warn(format_args!("cannot copy {}; retrying: {error}", self.source));
+                        self.job.progress.warn(format_args!("cannot copy {}; retrying: {error}", self.cursor.source));
                     }
                     pause = RETRY_BACKOFF.after(pause);
                     tokio::time::sleep(pause).await;
-                    self.source.find_master().await;
+                    self.cursor.source.find_master().await;
                     self.writer.target.find_master().await;
                     self.next_check = Instant::now();
                 }
@@ -162,204 +131,110 @@ impl<'a> QueueCopier<'a> {
 
     async fn step(&mut self) -> anyhow::Result<Step> {
         let job = self.job;
+        let has_searched = self.search_before.is_some();
         if let Some(before) = self.search_before {
             let _memory = job.memory.acquire().await?;
-            self.resume(before).await?;
+            if !self.resume(before).await? {
+                return Ok(Step::Unchecked);
+            }
             self.search_before = None;
             self.report_remaining();
         }
-        if self.end.is_some_and(|end| self.next >= end) {
-            return Ok(if self.check_last_copy().await? { Step::Done } else { Step::Idle });
+        if self.cursor.is_at_end() {
+            // A search has just checked the last copy.
+            let is_done = has_searched || self.check_last_copy().await?;
+            return Ok(if is_done { Step::Done } else { Step::Unchecked });
         }
 
-        let mut limit = Limit { bytes: LONG_POLL.bytes.min(job.page_bytes_max()), ..LONG_POLL };
-        let mut _memory = None;
-        if self.next < self.source_end {
-            limit = Limit { messages: PAGE_MESSAGES_MAX, bytes: job.page_bytes_max(), wait: Duration::ZERO };
-            _memory = Some(job.memory.acquire().await?);
-        }
-        let mut page = page::read(&self.source, self.next, limit).await?;
-        self.source_end = page.max_offset;
-        if self.next > page.max_offset {
+        let Some(fetched) = self.cursor.read().await? else {
             self.search_before = Some(i64::MAX);
             return Ok(Step::Idle);
-        }
+        };
+        self.copy_page(&fetched.page).await
+    }
 
-        self.check_gaps(&mut page).await?;
-        self.keep_range(&mut page);
-        let messages = self.copies_of(&page.messages);
-        job.wait_for_rate(messages.iter().map(Outgoing::bytes).sum()).await;
+    /// Sends the copies of a page, and meanwhile reads the next page.
+    async fn copy_page(&mut self, page: &Page) -> anyhow::Result<Step> {
+        let copies = self.copies_of(&page.messages);
+        self.job.wait_for_rate(copies.iter().map(Outgoing::bytes).sum()).await;
         if Instant::now() >= self.next_check && !self.check_last_copy().await? {
             return Ok(Step::Advanced);
         }
 
-        let step = if page.next_offset > self.next { Step::Advanced } else { Step::Idle };
-        self.send(&page.messages, &messages).await?;
-        if self.search_before.is_none() {
-            self.next = page.next_offset;
+        let reading = self.cursor.read_after(page);
+        let (read_ahead, sent) = tokio::join!(reading, self.send(&page.messages, &copies));
+        sent?;
+        if self.search_before.is_some() {
+            return Ok(Step::Advanced);
         }
+
+        let step = if page.next_offset > self.cursor.offset() { Step::Advanced } else { Step::Idle };
+        self.cursor.advance(page, read_ahead)?;
         Ok(step)
     }
 
-    /// Continues after the target's last copy before an offset, or else starts the range.
-    async fn resume(&mut self, before: i64) -> anyhow::Result<()> {
-        self.source_end = self.source.admin.max_offset(&self.source.address, &self.source.queue).await?;
-        if self.job.end.is_some() && self.end.is_none() {
-            self.end = Some(self.source_end);
+    /// Continues after the target's last copy before an offset, or else starts the range. Returns false while that copy
+    /// or its original is stored, but cannot be read.
+    async fn resume(&mut self, before: i64) -> anyhow::Result<bool> {
+        self.cursor.look_up_end().await?;
+        if let Some(last) = self.last
+            && last.is_hidden(&self.writer.target).await?
+        {
+            return Ok(false);
         }
 
-        let mut search = Search::new(&self.writer.target, &self.origin, before).await?;
-        let found = search.next().await?.map(|copy| LastCopy {
-            source_offset: copy.source_offset,
-            target_offset: Some(copy.target_offset),
-            fingerprint: copy.fingerprint,
-        });
-        let has_expired = self.last.and_then(|last| last.target_offset).is_some_and(|last| last < search.min_offset);
-        let found = if found.is_none() && has_expired { self.last } else { found };
+        // An earlier `before` comes from a response that has proved the loss.
+        let may_appear = before == i64::MAX && self.last.is_some_and(|last| last.is_recent());
+        let found = self.find_last_copy(before).await?;
+        let has_lost_copies = found.map(|copy| copy.source_offset) < self.last.map(|last| last.source_offset);
+        if has_lost_copies && may_appear {
+            return Ok(false);
+        }
+        if let Some(copy) = found
+            && !copy.check_original(&self.cursor.source).await?
+        {
+            return Ok(false);
+        }
 
-        let next = match found {
-            Some(copy) => {
-                self.check_original(copy).await?;
-                copy.source_offset.saturating_add(1)
-            }
-            None => self.start_offset().await?,
-        };
-        match self.last {
-            Some(last) if next <= last.source_offset => self
-                .job
-                .progress
-                .warn(format_args!("the target has lost copies of {}; copying again from offset {next}", self.source)),
-            None if found.is_some() => self.job.progress.note_resumed(),
-            _ => {}
+        match found {
+            Some(copy) => self.cursor.seek_after(copy.source_offset),
+            None => self.cursor.seek_to_start().await?,
+        }
+        if has_lost_copies {
+            self.job.progress.warn(format_args!(
+                "the target has lost copies of {}; copying again from offset {}",
+                self.cursor.source,
+                self.cursor.offset()
+            ));
+        } else if self.last.is_none() && found.is_some() {
+            self.job.progress.note_resumed();
         }
         self.last = found;
-        self.next = next;
-        Ok(())
+        Ok(true)
     }
 
-    /// The offset of the range's first message, or a slightly lower one.
-    async fn start_offset(&self) -> Result<i64, Error> {
-        let RemoteQueue { admin, queue, address } = &self.source;
-        if self.job.since_ms == 0 {
-            return Ok(admin.min_offset(address, queue).await?.max(0));
+    /// The target's last copy before an offset. A known copy that has expired still counts.
+    async fn find_last_copy(&self, before: i64) -> anyhow::Result<Option<LastCopy>> {
+        let mut search = Search::new(&self.writer.target, &self.origin, before).await?;
+        if let Some(copy) = search.next().await? {
+            return Ok(Some(copy.into()));
         }
-        // RocketMQ 4 returns any one of the messages that have the requested time.
-        Ok(admin.offset_by_time(address, queue, self.job.since_ms - 1).await?.max(0))
+
+        Ok(self.last.filter(|last| last.target_offset.is_some_and(|offset| offset < search.min_offset)))
     }
 
-    /// Returns false, and schedules a search, unless the target is known to have the last copy. Fails if the source
+    /// Returns false, and schedules a search, unless both the last copy and its original can be read. Fails if the source
     /// has lost the original.
     async fn check_last_copy(&mut self) -> anyhow::Result<bool> {
         let Some(last) = self.last else { return Ok(true) };
-        self.check_original(last).await?;
-        let is_present = match last.target_offset {
-            Some(offset) => self.target_has(last, offset).await?,
-            None => false,
-        };
+        let is_checked =
+            last.check_original(&self.cursor.source).await? && last.is_shown(&self.writer.target, &self.origin).await?;
 
         self.next_check = Instant::now() + CHECK_INTERVAL;
-        if !is_present {
+        if !is_checked {
             self.search_before = Some(i64::MAX);
         }
-        Ok(is_present)
-    }
-
-    /// A copy that has expired or was compacted counts as present.
-    async fn target_has(&self, last: LastCopy, offset: i64) -> anyhow::Result<bool> {
-        let deadline = Instant::now() + DISPATCH_TIMEOUT;
-        let mut page = page::read(&self.writer.target, offset, Limit::ONE).await?;
-        while offset >= page.max_offset && Instant::now() < deadline {
-            tokio::time::sleep(DISPATCH_PAUSE).await;
-            page = page::read(&self.writer.target, offset, Limit::ONE).await?;
-        }
-
-        if let Some(message) = page.messages.first().filter(|message| message.offset == offset) {
-            return Ok(self.origin.recognize(message).is_some_and(|copy| copy.source_offset == last.source_offset));
-        }
-        Ok(offset < page.max_offset)
-    }
-
-    /// An original that has expired or was compacted cannot be checked.
-    async fn check_original(&self, copy: LastCopy) -> anyhow::Result<()> {
-        let offset = copy.source_offset;
-        let page = page::read(&self.source, offset, Limit::ONE).await?;
-        let is_same = match page.messages.first().filter(|message| message.offset == offset) {
-            Some(original) => Fingerprint::of(original) == copy.fingerprint,
-            None => offset < page.max_offset,
-        };
-        ensure!(
-            is_same,
-            "the source no longer has the message that was copied from offset {offset}; its topic was recreated, its \
-             broker has lost messages, or this is another source. To start a new copy, name a time with --since"
-        );
-        Ok(())
-    }
-
-    /// Fails if messages are missing before the page. Ends the page before a gap that may be a loss, so that the
-    /// messages up to there are copied.
-    async fn check_gaps(&mut self, page: &mut Page) -> anyhow::Result<()> {
-        let first = page.messages.first().map_or(page.next_offset, |message| message.offset);
-        if first > self.next && self.last.is_some() {
-            let gaps = self.gaps().await?;
-            let has_expired = self.next < page.min_offset;
-            ensure!(
-                gaps == Gaps::Normal || (gaps == Gaps::Unknown && !has_expired),
-                "the messages at the offsets {} to {} have expired or were removed before they were copied. To \
-                 continue without them, start a new copy: name a time with --since",
-                self.next,
-                first - 1
-            );
-        }
-
-        if matches!(self.gaps, None | Some(Gaps::Loss))
-            && let Some(index) = page.messages.windows(2).position(|pair| pair[1].offset - 1 != pair[0].offset)
-        {
-            page.messages.truncate(index + 1);
-            page.next_offset = page.messages[index].offset.saturating_add(1);
-        }
-        Ok(())
-    }
-
-    async fn gaps(&mut self) -> Result<Gaps, Error> {
-        if let Some(gaps) = self.gaps {
-            return Ok(gaps);
-        }
-
-        let RemoteQueue { admin, queue, address } = &self.source;
-        let gaps = match admin.topic_config(address, &queue.topic).await {
-            _ if is_logical_broker(&queue.broker_name) => Gaps::Normal,
-            Ok(config) if is_compacted(&config) => Gaps::Normal,
-            Ok(_) => Gaps::Loss,
-            Err(error) if error.is_retryable() => return Err(error),
-            Err(_) => {
-                self.job.progress.warn(format_args!(
-                    "{} has no message at offset {}; that is normal only in a compacted topic",
-                    self.source, self.next
-                ));
-                Gaps::Unknown
-            }
-        };
-        Ok(*self.gaps.insert(gaps))
-    }
-
-    /// Removes the messages outside the range, and notes where the range ends.
-    fn keep_range(&mut self, page: &mut Page) {
-        if let Some(End::Before(end_ms)) = self.job.end
-            && let Some(late) = page.messages.iter().find(|message| message.store_timestamp_ms >= end_ms)
-        {
-            self.end = self.end.min(Some(late.offset));
-        }
-        if let Some(end) = self.end {
-            page.messages.retain(|message| message.offset < end);
-            page.next_offset = page.next_offset.min(end);
-        }
-
-        // After the first copy nothing is left out, even if the source's clock went back.
-        if self.last.is_none() {
-            let early = page.messages.iter().take_while(|message| message.store_timestamp_ms < self.job.since_ms);
-            let early_count = early.count();
-            page.messages.drain(..early_count);
-        }
+        Ok(is_checked)
     }
 
     fn copies_of(&self, originals: &[Stored]) -> Vec<Outgoing> {
@@ -414,6 +289,7 @@ impl<'a> QueueCopier<'a> {
                     .position
                     .map(|first| first.queue_offset.saturating_add(written.count as i64 - 1)),
                 fingerprint: Fingerprint::of(original),
+                acknowledged_at: Some(Instant::now()),
             });
             self.search_before = None;
             self.job.progress.add_copied(written.count);
@@ -439,7 +315,7 @@ impl<'a> QueueCopier<'a> {
     }
 
     fn report_remaining(&mut self) {
-        let remaining = self.end.unwrap_or(self.source_end).saturating_sub(self.next).max(0);
+        let remaining = self.cursor.remaining();
         self.job.progress.change_remaining(remaining - self.remaining);
         self.remaining = remaining;
     }

@@ -1,10 +1,11 @@
 //! Connects to the source cluster, which shares neither credentials nor TLS settings with the target.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use raptormq_client::Client;
+use raptormq_config::Properties;
 
 use crate::argv::Invocation;
 use crate::tool::connection;
@@ -53,23 +54,39 @@ impl SourceOptions {
         let builder = raptormq_admin::connect::secure(builder, &self.tls_properties()?)
             .map_err(|reason| anyhow!("--from-tls-config: {reason}"))?;
 
-        let connected = builder.connect().await.map_err(|error| {
-            anyhow!("--from: {}; check the address, and add --from-tls if the source requires TLS", error.text())
-        });
-        connected.map(Some)
+        let advice = if self.uses_tls() { "the TLS settings" } else { "add --from-tls if the source requires TLS" };
+        let connected = builder.connect().await;
+        connected.map(Some).map_err(|error| anyhow!("--from: {}; check the address, and {advice}", error.text()))
+    }
+
+    fn uses_tls(&self) -> bool {
+        self.from_tls || self.from_tls_config.is_some()
     }
 
     /// The TLS options as the `-D` options that configure the other tools.
     fn tls_properties(&self) -> anyhow::Result<BTreeMap<String, String>> {
-        let is_enabled = self.from_tls || self.from_tls_config.is_some();
-        let mut properties = BTreeMap::from([("tls.enable".to_owned(), is_enabled.to_string())]);
+        if let Some(file) = &self.from_tls_config {
+            check_tls_file(file)?;
+        }
+
+        let mut properties = BTreeMap::from([("tls.enable".to_owned(), self.uses_tls().to_string())]);
         // An empty file, in place of the default one that a server on this machine may have.
         let file = self.from_tls_config.clone().unwrap_or_else(|| "/dev/null".into());
-
-        // A missing file would otherwise mean that any certificate is trusted.
-        std::fs::File::open(&file)
-            .map_err(|error| anyhow!("--from-tls-config: cannot read {}: {error}", file.display()))?;
         properties.insert("tls.config.file".to_owned(), file.display().to_string());
         Ok(properties)
     }
+}
+
+/// A missing or a wrong file, such as the certificate itself, would otherwise mean that any certificate is trusted.
+fn check_tls_file(file: &Path) -> anyhow::Result<()> {
+    // The loader's advice is about a server's option -c.
+    std::fs::read(file).map_err(|error| anyhow!("--from-tls-config: cannot read {}: {error}", file.display()))?;
+
+    let properties = Properties::load(file).map_err(|error| anyhow!("--from-tls-config: {error}"))?;
+    ensure!(
+        properties.entries.iter().any(|entry| entry.key.starts_with("tls.client.")),
+        "--from-tls-config: {} has no tls.client.* key; expected a line such as tls.client.trustCertPath=/etc/ca.pem",
+        file.display()
+    );
+    Ok(())
 }

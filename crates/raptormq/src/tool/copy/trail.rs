@@ -4,22 +4,25 @@
 //! through a proxy or after a failover. It has the start of the range, so each range is copied completely, whatever
 //! other ranges the target has.
 
+use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::ensure;
 use raptormq_client::MessageQueue;
-use raptormq_protocol::message::properties::{self, Properties, name};
+use raptormq_protocol::message::properties::{self, NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR, Properties, name};
 use raptormq_protocol::message::record::body_crc;
 use tokio::time::Instant;
 
 use super::job::PAGE_BYTES_MAX;
 use super::page::{self, Limit, Page, Stored};
-use crate::tool::resend::properties::{COPY_SOURCE, of_delivered};
+use crate::tool::resend::properties::{COPY_SOURCE, may_be_delivered_again};
 use crate::tool::resend::queue::RemoteQueue;
 use crate::tool::resend::{CONTENT_FLAGS, Outgoing};
 
 /// The previous offset of a range's first copy.
 pub(super) const NO_OFFSET: i64 = -1;
+/// The capacity for the properties that a copy gains, apart from the start of its mark.
+const ADDED_BYTES: usize = 80;
 /// How many offsets a search reads in its first step, and at most in one step.
 const WINDOW_MIN: i64 = 8;
 const WINDOW_MAX: i64 = 4096;
@@ -66,12 +69,25 @@ impl Origin {
 
     /// The copy of a message.
     pub(super) fn copy_of(&self, message: &Stored, previous_offset: i64) -> Outgoing {
-        let mut text = of_delivered(Properties(&String::from_utf8_lossy(&message.properties)).iter());
-        if Properties(&text).get(name::CLUSTER).is_none() {
+        let mut text = String::with_capacity(message.properties.len() + self.prefix.len() + ADDED_BYTES);
+        let mut has_cluster = false;
+        for (name, value) in Properties(&String::from_utf8_lossy(&message.properties)).iter() {
+            has_cluster |= name == name::CLUSTER;
+            if may_be_delivered_again(name) {
+                properties::append(&mut text, name, value);
+            }
+        }
+
+        if !has_cluster {
             // Without this property, a deduplication window could drop the copy and its mark. The broker replaces it.
             properties::append(&mut text, name::CLUSTER, "source");
         }
-        properties::append(&mut text, COPY_SOURCE, &format!("{}{} {previous_offset}", self.prefix, message.offset));
+        // Writing to a String cannot fail.
+        let _ = write!(
+            text,
+            "{COPY_SOURCE}{NAME_VALUE_SEPARATOR}{}{} {previous_offset}{PROPERTY_SEPARATOR}",
+            self.prefix, message.offset
+        );
 
         Outgoing {
             body: message.body.clone(),

@@ -56,9 +56,14 @@ pub(in crate::tool) fn is_of_storage(name: &str) -> bool {
     OF_STORAGE.contains(&name)
 }
 
+/// Whether a message that was read from its topic keeps this property when it is sent again.
+pub(in crate::tool) fn may_be_delivered_again(name: &str) -> bool {
+    !is_of_storage(name) && !OF_DELIVERY.contains(&name)
+}
+
 /// Encodes the properties of a message that was read from its topic, so that the new message is delivered at once.
 pub(in crate::tool) fn of_delivered<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    properties::encode(pairs.into_iter().filter(|(name, _)| !is_of_storage(name) && !OF_DELIVERY.contains(name)))
+    properties::encode(pairs.into_iter().filter(|(name, _)| may_be_delivered_again(name)))
 }
 
 #[cfg(test)]
