@@ -32,6 +32,7 @@ pub(super) struct Overview {
     brokers: Vec<Broker>,
     topic_count: Option<usize>,
     group_count: Option<usize>,
+    /// Without traces, retries and other messages of internal topics.
     in_rate: Option<f64>,
     out_rate: Option<f64>,
     lag: Option<i64>,

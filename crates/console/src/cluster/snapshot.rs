@@ -25,7 +25,7 @@ use super::permissions::Permissions;
 use super::proxies::Proxies;
 use super::replicas::ReplicaGroup;
 use super::sizes::SizeHistogram;
-use super::tables::Tables;
+use super::tables::{QUERIES_PER_SURVEY, Tables};
 use super::{Server, Targets, groups, topics};
 use crate::failure::{Code, Errors, Failure, Result, ServerError};
 
@@ -360,7 +360,7 @@ impl Snapshot {
     }
 
     pub(crate) fn user_topics(&self) -> impl Iterator<Item = &Topic> {
-        self.topics.values().filter(|topic| !matches!(topic.kind, "SYSTEM" | "RETRY" | "DLQ"))
+        self.topics.values().filter(|topic| !topic.is_internal())
     }
 
     pub(crate) fn user_groups(&self) -> impl Iterator<Item = &Group> {
@@ -377,7 +377,30 @@ impl Snapshot {
             |rate: &dyn Fn(&Node) -> Option<f64>| self.nodes.iter().try_fold(0.0, |sum, node| Some(sum + rate(node)?));
         let of_slave = |node: &Node| (node.server.id != 0).then_some(0.0);
         let lag = if self.roster_only.is_empty() { self.user_groups().map(|group| group.lag).sum() } else { None };
-        (sum(&|node| of_slave(node).or(node.in_rate())), sum(&|node| node.out_rate().or(of_slave(node))), lag)
+        let stored_rate = sum(&|node| of_slave(node).or(node.in_rate()));
+        let out_rate = sum(&|node| node.out_rate().or(of_slave(node)));
+        (stored_rate.map(|rate| self.produced_rate(rate)), out_rate, lag)
+    }
+
+    /// The incoming rate of the users' topics. The brokers' `stored_rate` also counts traces, retries and timers.
+    fn produced_rate(&self, stored_rate: f64) -> f64 {
+        // With more topics, a survey measures only some, so the sum would be late to show a topic that becomes busy.
+        if self.topics.len() <= QUERIES_PER_SURVEY
+            && let Some(rate) = self.user_topics().try_fold(0.0, |sum, topic| Some(sum + topic.in_rate?))
+        {
+            return rate;
+        }
+
+        let internal = self.topics.values().filter(|topic| topic.is_internal());
+        let internal_rate: f64 = internal.filter_map(|topic| topic.in_rate).sum();
+        (stored_rate - internal_rate).max(0.0)
+    }
+}
+
+impl Topic {
+    /// Whether brokers create and fill the topic.
+    fn is_internal(&self) -> bool {
+        matches!(self.kind, "SYSTEM" | "RETRY" | "DLQ")
     }
 }
 
@@ -436,5 +459,36 @@ impl Group {
             Some(MessageModel::Broadcasting) => "BROADCASTING",
             _ => "",
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The incoming rate of a cluster whose broker stores 7.5 messages a second. Of those, 4 are traces.
+    fn in_rate(user_rates: &[Option<f64>]) -> Option<f64> {
+        let runtime = Ok([("putTps".to_owned(), "7.5 7.5 7.5".to_owned())].into());
+        let node = Node { server: Server::default(), is_registered: true, is_roster_only: false, runtime };
+        let mut snapshot = Snapshot { nodes: vec![node], is_complete: true, ..Snapshot::default() };
+
+        let traces = Topic { kind: "SYSTEM", in_rate: Some(4.0), ..Topic::default() };
+        snapshot.topics.insert("RMQ_SYS_TRACE_TOPIC".to_owned(), traces);
+        for (index, rate) in user_rates.iter().enumerate() {
+            snapshot.topics.insert(format!("T{index}"), Topic { kind: "NORMAL", in_rate: *rate, ..Topic::default() });
+        }
+        snapshot.totals().0
+    }
+
+    #[test]
+    fn traces_are_not_counted_as_produced() {
+        assert_eq!(in_rate(&[Some(1.0), Some(2.0)]), Some(3.0));
+        assert_eq!(in_rate(&[]), Some(0.0));
+    }
+
+    #[test]
+    fn the_brokers_rate_is_used_unless_each_survey_measures_all_topics() {
+        assert_eq!(in_rate(&[Some(1.0), None]), Some(3.5));
+        assert_eq!(in_rate(&[Some(0.0); QUERIES_PER_SURVEY]), Some(3.5));
     }
 }

@@ -24,7 +24,7 @@ use super::{Cluster, concurrently, groups, static_topics};
 use crate::failure::{Code, Failure, Result};
 
 /// How many topics, and how many groups, one survey queries on a broker.
-const QUERIES_PER_SURVEY: usize = 1000;
+pub(super) const QUERIES_PER_SURVEY: usize = 1000;
 /// How much more often busy ones are queried.
 const BUSY_WEIGHT: u32 = 10;
 /// The shortest interval over which a rate is measured.
