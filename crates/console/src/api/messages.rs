@@ -109,7 +109,8 @@ pub(super) async fn show(call: &Call, request: MessageRequest) -> Result<Json<Me
 pub(super) struct ExportRequest {
     messages: Batch<MessageLocation, MESSAGES_MAX>,
     format: ExportFormat,
-    /// Adds the column `readableBody` to a table that has GBK or Protobuf bodies.
+    /// Adds the column `readableBody` to a table that has GBK or Protobuf bodies, and `bodyEncoding` to one that has
+    /// binary bodies.
     #[serde(default)]
     readable: Flag,
 }

@@ -32,6 +32,8 @@ const COLUMNS: [&str; 10] = [
 ];
 /// The column for GBK and Protobuf bodies as text.
 const READABLE: &str = "readableBody";
+/// The column that tells a binary body, which is written in hex, from text that looks the same.
+const ENCODING: &str = "bodyEncoding";
 
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -59,7 +61,7 @@ pub(crate) struct Export {
     /// Each message, or the row that explains why it is missing.
     entries: Vec<Result<MessageExt, Value>>,
     bytes: usize,
-    /// Whether a table gets the column [`READABLE`] if a body needs it.
+    /// Whether a table gets the columns [`READABLE`] and [`ENCODING`] if a body needs them.
     has_readable_column: bool,
 }
 
@@ -92,7 +94,15 @@ impl Export {
         let (format, formats) = (self.format, console.formats.current());
         let rows = console.work.run(move || Ok(self.rows(&formats))).await??;
         let has_readable = rows.iter().any(|row| row.get(READABLE).is_some());
-        let columns: Vec<_> = COLUMNS.into_iter().chain(has_readable.then_some(READABLE)).collect();
+        let has_binary = rows.iter().any(|row| row[ENCODING] == view::HEX);
+        let mut columns = COLUMNS.to_vec();
+        if has_readable {
+            columns.push(READABLE);
+        }
+        if has_binary {
+            columns.push(ENCODING);
+        }
+
         let encoded = console.work.run(move || match format {
             ExportFormat::Csv => csv(&columns, &rows),
             ExportFormat::Json => Ok(serde_json::to_vec_pretty(&rows)?),
@@ -147,13 +157,17 @@ fn cells(message: &MessageExt, formats: Option<&Formats>) -> Value {
         Some(moment.to_zoned(jiff::tz::TimeZone::system()).strftime("%F %T").to_string())
     };
     let properties: Vec<_> = view::properties(message).map(|(name, value)| format!("{name}={value}")).collect();
+    let (encoding, body) = view::body(message);
     let mut row = json!({
         "topic": message.topic, "msgId": super::id_of(message), "bornHost": message.born_host.ip(),
         "bornTimestamp": time(message.born_timestamp_ms), "storeTimestamp": time(message.store_timestamp_ms),
         "reconsumeTimes": message.reconsume_times, "properties": format!("{{{}}}", properties.join(", ")),
-        "messageBody": view::body(message), "bodyCRC": message.body_crc,
+        "messageBody": body, "bodyCRC": message.body_crc,
     });
-    if let Some(Readable { text: Some(text), truncated, .. }) = formats.and_then(|all| view::readable(all, message)) {
+    let Some(formats) = formats else { return row };
+
+    row[ENCODING] = encoding.into();
+    if let Some(Readable { text: Some(text), truncated, .. }) = view::readable(formats, message) {
         row[READABLE] = text.into();
         if truncated {
             row["exception"] = format!("{READABLE} was truncated; messageBody is complete").into();

@@ -16,6 +16,8 @@ use crate::bodies::{self, Formats, Readable, gbk};
 
 /// How much of a body is included in lists.
 pub(crate) const PREVIEW_BYTES: usize = 2048;
+/// The encoding of a body that is not text.
+pub(super) const HEX: &str = "hex";
 /// A body that would decompress to more than this is shown compressed.
 const UNPACKED_BYTES_MAX: usize = 16 << 20;
 
@@ -41,7 +43,7 @@ fn unpack(body: &[u8]) -> (Cow<'_, [u8]>, Option<&'static str>) {
 /// Detects the encoding of a body, and renders at most `bytes_max` bytes in it.
 fn encode(body: &[u8], bytes_max: usize) -> (&'static str, String) {
     match bodies::as_utf8(body) {
-        None => ("hex", bodies::hex(&body[..body.len().min(bytes_max)])),
+        None => (HEX, bodies::hex(&body[..body.len().min(bytes_max)])),
         Some(text) => (
             if bodies::is_json(text) { "json" } else { "text" },
             text[..text.floor_char_boundary(bytes_max)].to_owned(),
@@ -49,9 +51,9 @@ fn encode(body: &[u8], bytes_max: usize) -> (&'static str, String) {
     }
 }
 
-/// A whole body as text, or in hex.
-pub(crate) fn body(message: &MessageExt) -> String {
-    encode(&unpack(&message.body).0, usize::MAX).1
+/// The encoding of a whole body, and the body in that encoding.
+pub(super) fn body(message: &MessageExt) -> (&'static str, String) {
+    encode(&unpack(&message.body).0, usize::MAX)
 }
 
 /// A whole body in its topic's format or in the detected one, if that is not UTF-8.

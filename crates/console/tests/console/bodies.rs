@@ -42,6 +42,23 @@ fn descriptors(package: &str, imports: &[&str]) -> String {
 }
 
 #[tokio::test]
+async fn an_exported_table_tells_a_binary_body_from_text_that_looks_the_same() {
+    let (_cluster, _site, caller) = with_topic().await;
+    let binary = stored(&caller, "00ff").await;
+    // The characters `00ff`.
+    let text = stored(&caller, "30306666").await;
+    let export = async |messages: Value, readable: bool| {
+        let request = json!({ "messages": messages, "format": "csv", "readable": readable });
+        let file = caller.request("messages/export", Some(request)).await;
+        Vec::from_iter(file.as_str().unwrap().lines().map(|line| line.rsplit(',').next().unwrap().replace('"', "")))
+    };
+
+    assert_eq!(export(json!([binary, text]), true).await, ["bodyEncoding", "hex", "text"]);
+    assert_eq!(export(json!([text]), true).await, ["exception", ""]);
+    assert_eq!(export(json!([binary]), false).await, ["exception", ""]);
+}
+
+#[tokio::test]
 async fn gbk_is_shown_searched_exported_and_edited_as_gbk() {
     let (_cluster, _site, caller) = with_topic().await;
     let message = stored(&caller, GBK).await;
