@@ -181,6 +181,9 @@ pub(super) async fn tombstone(call: &Call, request: TombstoneRequest) -> Result<
 pub(super) struct ResendRequest {
     messages: Batch<MessageLocation, BATCH_MAX>,
     via: ResendRoute,
+    /// Only with `via` `topic`: the topic for the copies, instead of each message's original topic. Dead letters then stay
+    /// open.
+    topic: Option<String>,
     /// Required unless `via` is `topic`.
     group: Option<Lazy<String>>,
     /// The consumer for `direct`. Defaults to any connected one.
@@ -230,12 +233,20 @@ impl ResendResult {
 }
 
 pub(super) async fn resend(call: &Call, request: ResendRequest) -> Result<Partial<ResendResults>> {
-    let ResendRequest { messages: Batch(locations), via, group, client_id, edit, unless_resent_after } = request;
+    let ResendRequest { messages: Batch(locations), via, topic, group, client_id, edit, unless_resent_after } = request;
+    if topic.is_some() && via != ResendRoute::Topic {
+        return Err(Code::Invalid.because("topic has no effect unless via is topic; change via, or omit topic"));
+    }
+
     let group = Lazy::parse_optional(group.as_ref(), "group");
     let client_id = Lazy::parse_optional(client_id.as_ref().filter(|_| via == ResendRoute::Direct), "clientId");
     let attempts = match (group, client_id) {
         (Ok(group), Ok(client_id)) => {
-            let mut resender = Resender::new(call, Target::new(via, group, client_id)?, edit)?;
+            let target = match topic {
+                Some(topic) => Target::chosen_topic(call, topic).await?,
+                None => Target::new(via, group, client_id)?,
+            };
+            let mut resender = Resender::new(call, target, edit)?;
             work::resend(call, &mut resender, locations, unless_resent_after.map(|time| time.0)).await
         }
         (Err(failure), _) if via != ResendRoute::Topic => return Err(failure),

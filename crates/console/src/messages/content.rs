@@ -44,15 +44,20 @@ impl Content {
         self.properties.iter().flatten().fold(message, |message, (name, value)| message.property(name, value))
     }
 
-    /// A copy for the message's original topic. It keeps the message id, so that its trace continues.
+    /// A copy for the message's original topic.
     pub(super) fn edited(&self, stored: &MessageExt, group: Option<&str>) -> Result<Message> {
+        self.edited_for(stored, original_topic(stored, group))
+    }
+
+    /// A copy for `topic`. The copy keeps the message id, so that the trace continues.
+    pub(super) fn edited_for(&self, stored: &MessageExt, topic: &str) -> Result<Message> {
         let is_kept = |(key, _): &(&str, &str)| match *key {
             name::TAGS => self.tag.is_none(),
             name::KEYS => self.keys.is_none(),
             _ => self.properties.is_none() || name::ALL.contains(key),
         };
         Ok(self.label(Message::copy_of(&MessageExt {
-            topic: original_topic(stored, group).to_owned(),
+            topic: topic.to_owned(),
             properties: PropertyList::of(&properties::encode(stored.properties.iter().filter(is_kept))),
             body: self.body()?.map_or_else(|| stored.body.clone(), Into::into),
             ..stored.clone()

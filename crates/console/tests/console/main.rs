@@ -18,6 +18,7 @@ mod limits;
 mod messages;
 mod outages;
 mod page;
+mod resend;
 mod retention;
 mod roles;
 mod safety;

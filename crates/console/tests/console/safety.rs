@@ -10,7 +10,7 @@ use crate::support::{Caller, TestConsole, column, json_of, with_topic};
 
 const USERS: &str = "root=pw,1\nread=pw\nwork=pw,operator\npay=pw,admin,pay*\n";
 
-async fn guarded() -> (Cluster, TestConsole) {
+pub(crate) async fn guarded() -> (Cluster, TestConsole) {
     let cluster = Cluster::start().await.unwrap();
     let site = TestConsole::start(&cluster, |options| {
         options.login_required = true;

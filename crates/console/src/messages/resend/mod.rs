@@ -1,4 +1,4 @@
-//! Delivers stored messages again: to one group, to their topic, or directly to a consumer.
+//! Delivers stored messages again: to one group, to a topic, or directly to a consumer.
 
 mod retry_route;
 
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use raptormq_client::state::GroupState;
-use raptormq_client::unstable::ordering::OrderingKey;
+use raptormq_client::unstable::ordering::{KeyHash, OrderingKey};
 use raptormq_client::{ErrorKind, Message, MessageExt, MessageQueue, ResponseCode};
 use raptormq_protocol::body::CMResult;
 use raptormq_protocol::heartbeat::ConsumeType;
@@ -29,7 +29,7 @@ use crate::http::reply::to_json;
 pub(crate) enum ResendRoute {
     /// Sends a copy to the group's retry topic. The group may be offline.
     Retry,
-    /// Sends a copy to the original topic, so all groups receive it.
+    /// Sends a copy to the original topic or to a chosen one, so all groups of that topic receive it.
     Topic,
     /// Has a connected consumer process the stored message now, and reports its result as `detail`.
     Direct,
@@ -43,6 +43,10 @@ pub(crate) enum Target {
     /// The group only helps to find the original topic of a retry.
     Topic {
         group: Option<String>,
+    },
+    /// A topic that the user has named, which may also be the messages' own.
+    ChosenTopic {
+        topic: String,
     },
     Direct {
         group: String,
@@ -60,10 +64,16 @@ impl Target {
         })
     }
 
+    /// Fails unless the user may send to the topic.
+    pub(crate) async fn chosen_topic(call: &Call, topic: String) -> Result<Target> {
+        check_topic(call, &topic).await?;
+        Ok(Target::ChosenTopic { topic })
+    }
+
     fn only_group(&self) -> Option<&str> {
         match self {
             Target::Retry { group } | Target::Direct { group, .. } => Some(group),
-            Target::Topic { .. } => None,
+            Target::Topic { .. } | Target::ChosenTopic { .. } => None,
         }
     }
 }
@@ -206,7 +216,7 @@ impl<'c> Resender<'c> {
     pub(crate) fn via(&self) -> ResendRoute {
         match self.target {
             Target::Retry { .. } => ResendRoute::Retry,
-            Target::Topic { .. } => ResendRoute::Topic,
+            Target::Topic { .. } | Target::ChosenTopic { .. } => ResendRoute::Topic,
             Target::Direct { .. } => ResendRoute::Direct,
         }
     }
@@ -215,8 +225,12 @@ impl<'c> Resender<'c> {
         self.edit.is_some()
     }
 
-    /// Whether this group is among the recipients.
+    /// Whether this group is known to be among the recipients.
     pub(crate) fn reaches(&self, group: &str) -> bool {
+        if matches!(self.target, Target::ChosenTopic { .. }) {
+            return false;
+        }
+
         self.target.only_group().is_none_or(|only| only == group)
     }
 
@@ -247,7 +261,11 @@ impl<'c> Resender<'c> {
             Target::Topic { group } => {
                 let copy = edit.edited(&stored, group.as_deref())?;
                 self.check_reaches_owner(&stored, copy.topic()).await?;
-                self.send_to_topic(&stored, copy).await
+                self.send_to_original_topic(&stored, copy).await
+            }
+            Target::ChosenTopic { topic } => {
+                let copy = edit.edited_for(&stored, topic)?;
+                self.send_to_chosen_topic(&stored, copy).await
             }
         }
     }
@@ -262,19 +280,38 @@ impl<'c> Resender<'c> {
         if is_missed { Err(lmq_reader(group, topic)) } else { Ok(()) }
     }
 
-    async fn send_to_topic(&mut self, stored: &MessageExt, copy: Message) -> Result<String, Rejection> {
-        self.call.permit(copy.topic())?;
-        // The topic must exist: a broker might create it automatically, and only admins may create topics.
-        self.call.cluster.brokers_of(copy.topic()).await?;
-        let sender = match &mut self.sender {
-            Some(sender) => sender,
-            none => none.insert(Sender::start(self.call, SendOptions::default()).await?),
-        };
+    async fn send_to_original_topic(&mut self, stored: &MessageExt, copy: Message) -> Result<String, Rejection> {
+        check_topic(self.call, copy.topic()).await?;
+
         let order_key = stored.property(name::SHARDING_KEY).filter(|_| !copy.topic().starts_with(names::RETRY_PREFIX));
         let order_key = order_key.map(|key| OrderingKey { key, hash: None });
         let queue = match super::send::key_queue(&self.call.cluster, &copy, order_key).await? {
             None if order_key.is_some() => original_queue(self.call, stored, copy.topic()).await?,
             queue => queue,
+        };
+        self.send(copy, queue, order_key).await
+    }
+
+    /// A copy for the message's own topic joins the original's queue, because the producer may have chosen that queue.
+    async fn send_to_chosen_topic(&mut self, stored: &MessageExt, copy: Message) -> Result<String, Rejection> {
+        // gRPC producers store the message group in this property, so their hash finds the group's queue.
+        let order_key = stored.property(name::SHARDING_KEY).map(|key| OrderingKey { key, hash: Some(KeyHash::Grpc) });
+        let queue = match super::send::key_queue(&self.call.cluster, &copy, order_key).await? {
+            None if stored.topic == copy.topic() => original_queue(self.call, stored, copy.topic()).await?,
+            queue => queue,
+        };
+        self.send(copy, queue, order_key).await
+    }
+
+    async fn send(
+        &mut self,
+        copy: Message,
+        queue: Option<MessageQueue>,
+        order_key: Option<OrderingKey<'_>>,
+    ) -> Result<String, Rejection> {
+        let sender = match &mut self.sender {
+            Some(sender) => sender,
+            none => none.insert(Sender::start(self.call, SendOptions::default()).await?),
         };
         Ok(sender.send(copy, queue, order_key).await.map_err(undelivered)?.status.to_string())
     }
@@ -286,6 +323,13 @@ impl Drop for Resender<'_> {
             sender.close();
         }
     }
+}
+
+/// The topic must exist: a broker might create it automatically, and only admins may create topics.
+async fn check_topic(call: &Call, topic: &str) -> Result<()> {
+    call.permit(topic)?;
+    call.cluster.brokers_of(topic).await?;
+    Ok(())
 }
 
 /// The queue that the producer chose for a message, if that is known and still writable. Clients differ in how they
