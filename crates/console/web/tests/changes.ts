@@ -18,7 +18,18 @@ import {
   sees,
   visit,
 } from "./browser";
-import { BROKER, createGroup, createTopic, apiReturns, mqadmin, prints, stored, until, type Cases } from "./cluster";
+import {
+  BROKER,
+  createGroup,
+  createTopic,
+  apiReturns,
+  mqadmin,
+  prints,
+  raptormq,
+  stored,
+  until,
+  type Cases,
+} from "./cluster";
 import { looksRight } from "./looks";
 
 const hasLag = (group: string, lag: number) =>
@@ -108,7 +119,7 @@ export const changes: Cases = {
 
     await press("skip");
     await sees("skipped: 160.");
-    await sees("discarded: up to 0,");
+    await sees("No retries or unacknowledged messages are known.");
     await sees("+63", rows("preview", "broker-a / 0"));
     await hasLag("heirs", 160);
     await confirm("reset");
@@ -122,6 +133,21 @@ export const changes: Cases = {
     await confirm("reset");
     await hasLag("heirs", 250);
     await hasLag("reporting", 160);
+  },
+
+  async "offsets-rewind-discards-nothing"() {
+    mqadmin(`updateTopic -b ${BROKER} -t rewound -r 2 -w 2`);
+    await Promise.all([createGroup("rewinders"), apiReturns("topics", '"rewound"')]);
+    // The other queue stays empty, so a rewind does not move its offset.
+    raptormq("send rewound only");
+    raptormq("recv rewound -g rewinders --from first -c 1");
+    await apiReturns("topic?topic=rewound", '"rewinders"');
+    await visit("topic/rewound");
+    await press("reset");
+    await sees("consumed again: 1.");
+    await rows("preview", "broker-a / 1").waitFor();
+    assert.doesNotMatch(await front().innerText(), /discard|unacknowledged/);
+    await looksRight("rewind");
   },
 
   async "offsets-delete"() {

@@ -17,7 +17,7 @@ const delivery = (group: string) => front().locator(`[data-group="${group}"]`);
 
 async function find(text: string) {
   await fill({ "find.title": text });
-  await press("find");
+  await press("search");
 }
 
 /** Repeats the search for a key until the group's row shows the state and all the texts. */
@@ -156,16 +156,18 @@ export const finding: Cases = {
     await setAppearance("en", "light", 390);
     await page.getByRole("link", { name: en.find, exact: true }).click();
     await setAppearance("en", "light", 1280);
-    await fill({ "find.topic": "find-typo" });
+    await fill({ topic: "find-typo" });
     await find("ORD-0815");
     await sees("find-typo", page.getByRole("alert"));
     ignoreErrors(/status of 404/);
-    await fill({ "find.topic": "" });
-    await press("find");
+    await fill({ topic: "" });
+    await press("search");
     await sees(/index of keys and IDs.* on broker-a/);
     await looksRight("find-nothing");
-    await fill({ "find.scan.topic": "find-scan" });
     await press("find.scan");
+    await sees(en["search.chooseTopic"]);
+    await fill({ topic: "find-scan" });
+    await press("search");
     await hasRows("messages", 1);
     await fill({ condition: "杭州" });
     await press("search");

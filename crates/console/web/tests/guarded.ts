@@ -75,7 +75,7 @@ export const guarded: Cases = {
       .getByTitle(/broker-gone \(127.0.0.2:21911\): .*refused/)
       .first()
       .waitFor();
-    await sees("V5_3_3", rows("brokers", "broker-users"));
+    await sees(/^RaptorMQ \d+\.\d+\.\d+/, rows("brokers", "broker-users"));
   },
 
   async "acl-1-and-audit"() {

@@ -15,6 +15,7 @@ import { letters } from "./letters";
 import { looks, picture, setAppearance } from "./looks";
 import { messages } from "./messages";
 import { outages } from "./outages";
+import { purge } from "./purge";
 import { retention } from "./retention";
 import { shell } from "./shell";
 import { sso } from "./sso";
@@ -35,6 +36,7 @@ const suites = [
   letters,
   topicTypes,
   retention,
+  purge,
   definitions,
   outages,
   controllers,

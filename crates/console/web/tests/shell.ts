@@ -1,12 +1,13 @@
 // Behavior that all pages share: texts, preferences, keyboard, tables and error handling.
 
 import assert from "node:assert/strict";
-import type { BrokerDetail, Topic } from "../src/api/types";
+import type { BrokerDetail, Overview, Topic } from "../src/api/types";
 import { FORMATS } from "../src/lib/export";
 import { indented } from "../src/lib/json";
 import en from "../src/locales/en.json";
 import zh from "../src/locales/zh.json";
 import {
+  button,
   ignoreErrors,
   exported,
   fill,
@@ -20,7 +21,7 @@ import {
   visit,
   type Key,
 } from "./browser";
-import { BROKER, type Cases } from "./cluster";
+import { BROKER, createTopic, type Cases } from "./cluster";
 import { violations, setAppearance } from "./looks";
 
 export const shell: Cases = {
@@ -76,9 +77,39 @@ export const shell: Cases = {
     });
     await visit(`cluster/${BROKER}`);
     await sees("9.8.7 (abc1234)");
-    await sees("V5_3_3");
+    await sees(/^5\.3\.3$/);
     await sees(/Version \d+\.\d+\.\d+/, page.locator(".sidebar"));
     await page.unrouteAll({ behavior: "wait" });
+  },
+
+  async "internal-names-are-not-shown"() {
+    await createTopic("untyped");
+    for (const path of ["", "cluster", `cluster/${BROKER}`, "topic", "consumer", "producer"]) {
+      await visit(path);
+      assert.doesNotMatch(await page.locator("body").innerText(), /\bOPS\b|V\d+_\d+_\d+|Unspecified|brokerPermission/);
+    }
+  },
+
+  async "rankings-omit-zeros"() {
+    await page.route("**/v1/overview*", async (route) => {
+      const overview = (await (await route.fetch()).json()) as Overview;
+      const topTopics = [7, null, 0].map((inRate) => ({ ...overview.topTopics[0], name: `rate-${inRate}`, inRate }));
+      const topGroups = overview.topGroups.map((group) => ({ ...group, lag: 0 }));
+      await route.fulfill({ json: { ...overview, topTopics, topGroups } });
+    });
+    await visit("");
+    await sees(en["empty.lag"]);
+    assert.deepEqual(await page.locator(".bars").first().getByRole("link").allInnerTexts(), ["rate-7", "rate-null"]);
+    await page.unrouteAll({ behavior: "wait" });
+  },
+
+  async "deleting-looks-unlike-editing"() {
+    for (const path of ["topic/orders", "consumer/reporting"]) {
+      await visit(path);
+      const head = page.locator(".page-head");
+      const colour = (key: Key) => button(key, head).evaluate((element) => getComputedStyle(element).color);
+      assert.notEqual(await colour("delete"), await colour("edit"));
+    }
   },
 
   async keyboard() {
@@ -111,6 +142,31 @@ export const shell: Cases = {
     const plot = page.locator(".u-over").first();
     await plot.dragTo(plot, { sourcePosition: { x: 20, y: 50 }, targetPosition: { x: 150, y: 50 } });
     await page.waitForURL(/from=\d{13}&to=\d{13}/);
+  },
+
+  async "narrow-charts-have-two-time-labels"() {
+    await visit("proxy");
+    await setAppearance("en", "light", 390);
+    // The labels are drawn on a canvas, so each canvas records them.
+    await page.evaluate(`{
+      const { fillText } = CanvasRenderingContext2D.prototype;
+      CanvasRenderingContext2D.prototype.fillText = function (text, ...place) {
+        this.canvas.dataset.labels += " " + text;
+        fillText.call(this, text, ...place);
+      };
+    }`);
+    for (const spanMinutes of [0.4, 2, 4.5, 8, 19, 100]) {
+      const start = Date.UTC(2026, 0, 1, 3, 1, 1);
+      const columns = { inRate: [1, 2], outRate: [1, 2], lag: [1, 2] };
+      const json = { times: [start, start + spanMinutes * 60_000], columns };
+      await page.route("**/v1/series?*", (route) => route.fulfill({ json }));
+      await visit("topic/orders");
+      const labels = await page.locator("canvas[data-labels]").first().getAttribute("data-labels");
+      assert.ok(new Set(labels?.match(/\d\d:[\d:]+/g)).size >= 2, `${spanMinutes} minutes: ${labels}`);
+    }
+    await page.unrouteAll();
+    await page.reload();
+    await setAppearance("en", "light", 1280);
   },
 
   async "ten-thousand-rows"() {

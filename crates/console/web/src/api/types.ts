@@ -415,7 +415,11 @@ export interface Schemas {
   ParentTopic: ParentTopic;
   PolicyEntry: PolicyEntry;
   PolicyType: PolicyType;
+  PreviewPurgeRequest: PreviewPurgeRequest;
   ProxyList: ProxyList;
+  PurgePreview: PurgePreview;
+  PurgeRequest: PurgeRequest;
+  PurgedBroker: PurgedBroker;
   QueueHead: QueueHead;
   QueueProgress: QueueProgress;
   QueueSegment: QueueSegment;
@@ -1893,7 +1897,8 @@ export interface ExportRequest {
    */
   messages: MessageLocation[];
   /**
-   * Adds the column `readableBody` to a table that has GBK or Protobuf bodies.
+   * Adds the column `readableBody` to a table that has GBK or Protobuf bodies, and `bodyEncoding` to one that has
+   * binary bodies.
    */
   readable?: boolean;
 }
@@ -2368,6 +2373,9 @@ export interface Overview {
    */
   findings: Finding[];
   groupCount: number | null;
+  /**
+   * Without traces, retries and other messages of internal topics.
+   */
   inRate: number | null;
   lag: number | null;
   outRate: number | null;
@@ -2455,6 +2463,14 @@ export interface ParentTopic {
    */
   groups: string[];
 }
+export interface PreviewPurgeRequest {
+  clusters?: string[] | null;
+  /**
+   * The id of a purge to resume.
+   */
+  id?: number | null;
+  topic: string;
+}
 export interface ProxyList {
   /**
    * The servers that could not be queried, each with its first error.
@@ -2491,6 +2507,47 @@ export interface RunningProxy {
   remotingAddress: string | null;
   remotingClients: number;
   version: string;
+}
+/**
+ * What a purge would remove.
+ */
+export interface PurgePreview {
+  brokers: PurgedBroker[];
+  /**
+   * The id to purge with. Repeating a purge with the same id removes nothing more at the groups that have made it.
+   */
+  id: number;
+  /**
+   * Whether this only completes an earlier purge, which some groups have made.
+   */
+  isResumed: boolean;
+  /**
+   * The messages in the queues of the groups that are still to be purged.
+   */
+  messages: number;
+}
+/**
+ * A broker group that has the topic.
+ */
+export interface PurgedBroker {
+  broker: string;
+  /**
+   * The group has made this purge, and keeps its messages.
+   */
+  isPurged: boolean;
+  /**
+   * The id of its last purge, which is also the time at which that purge was planned.
+   */
+  lastPurge: number | null;
+  messages: number;
+}
+export interface PurgeRequest {
+  clusters?: string[] | null;
+  /**
+   * The id from the preview.
+   */
+  id: number;
+  topic: string;
 }
 export interface Replica {
   /**
@@ -2618,6 +2675,11 @@ export interface ResendRequest {
    * @maxItems 1000
    */
   messages: MessageLocation[];
+  /**
+   * Only with `via` `topic`: the topic for the copies, instead of each message's original topic. Dead letters then stay
+   * open.
+   */
+  topic?: string | null;
   /**
    * Skips dead letters whose last resend is later than this time. With 0, none is resent twice.
    */
@@ -3249,6 +3311,8 @@ export interface PostRequests {
   "sso/start": NoArguments;
   "topic/delete": DeleteTopicsRequest;
   "topic/delete/preview": DeleteTopicsRequest;
+  "topic/purge": PurgeRequest;
+  "topic/purge/preview": PreviewPurgeRequest;
   "topic/retention/save": ChangeRetentionRequest;
   "topic/save": SaveTopicRequest;
   "topic/save/preview": SaveTopicRequest;
@@ -3300,6 +3364,8 @@ export interface PostResponses {
   "sso/start": SsoRedirect;
   "topic/delete": ChangeResults;
   "topic/delete/preview": ChangePreviewList;
+  "topic/purge": ChangeResults;
+  "topic/purge/preview": PurgePreview;
   "topic/retention/save": ChangeResults;
   "topic/save": ChangeResults;
   "topic/save/preview": ChangePreviewList;

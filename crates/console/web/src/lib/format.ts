@@ -16,6 +16,8 @@ export const brief = (value: number) => (value < 1e6 ? count(value) : compact(va
 export const percent = (ratio: number) => `${Math.round(ratio * 100)}%`;
 export const release = (version: string, commit: string | null) =>
   commit && commit !== "unknown" ? `${version} (${commit})` : version;
+/** Writes RocketMQ's constants, such as `V5_3_3`, as version numbers. */
+export const versionNumbers = (text: string) => text.replace(/\bV(\d+)_(\d+)_(\d+)(_SNAPSHOT)?\b/g, "$1.$2.$3");
 export const yesNo = (value: boolean) => t(value ? "yes" : "no");
 
 export function bytes(value: number): string {

@@ -4,7 +4,7 @@ import { Activity, Search } from "lucide";
 import { useState } from "preact/hooks";
 import { useLive, useNames, useOnce } from "../api/load";
 import type { Client, RunningInfo, Subscription } from "../api/types";
-import { duration, time, yesNo } from "../lib/format";
+import { duration, time, versionNumbers, yesNo } from "../lib/format";
 import { go, here, route } from "../lib/router";
 import { t } from "../lib/texts";
 import { Button } from "../ui/Button";
@@ -20,7 +20,7 @@ export const CLIENT_COLUMNS: Column<Client>[] = [
   text("client", (row) => row.clientId, 180),
   text("address", (row) => row.address, 160),
   text("language", (row) => row.via?.sdkLanguage ?? row.language, 85),
-  text("version", (row) => row.via?.sdkVersion ?? row.version, 75),
+  text("version", (row) => row.via?.sdkVersion ?? versionNumbers(row.version), 75),
   text("proxy", ({ via }) => (via ? `${via.grpc ? "gRPC" : "Remoting"} · ${via.proxy ?? t("unknown")}` : ""), 185),
 ];
 

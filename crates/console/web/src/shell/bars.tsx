@@ -88,6 +88,9 @@ export function Topbar({ onMenu }: { onMenu: () => void }) {
 /** On a phone, there is room only for a link to the box on the Messages page. */
 function FindBox() {
   const [text, setText] = useState("");
+  // The Messages page has this search in its own form.
+  if (route.value.page === "message" && !route.value.name) return null;
+
   return (
     <>
       <Form class="search wide-only" onSubmit={() => go(findHref(text))}>

@@ -27,6 +27,8 @@ export interface ActionProps<Path extends keyof PostResponses> {
   warning?: string;
   /** Whether the children have such a warning. */
   isDangerous?: boolean;
+  /** Whether repeating a partly failed change is safe, so that the dialog offers to. */
+  isResumable?: boolean;
   disabled?: boolean;
   /** Whether the results are shown even if all succeeded. */
   reports?: boolean;
@@ -92,11 +94,12 @@ export function Action<Path extends keyof PostResponses>(props: ActionProps<Path
 
   // Hide the form after a partial success, so that the successful part is not repeated by accident.
   const hasSucceeded = state.results?.some((result) => result.ok);
+  const showsForm = !hasSucceeded || (props.isResumable && state.error !== undefined);
   return (
     <Dialog title={title}>
       <Form onSubmit={submit}>
         <div class="dialog-body stack">
-          {!hasSucceeded && (
+          {showsForm && (
             <>
               {props.children}
               {warning && <Notice tone="warn">{warning}</Notice>}
@@ -120,8 +123,8 @@ export function Action<Path extends keyof PostResponses>(props: ActionProps<Path
           )}
         </div>
         <div class="dialog-foot">
-          <Button label={hasSucceeded ? "done" : "cancel"} onClick={close} />
-          {!hasSucceeded && (
+          <Button label={showsForm ? "cancel" : "done"} onClick={close} />
+          {showsForm && (
             <Button
               kind={warning || props.isDangerous ? "danger" : "primary"}
               label={verb}

@@ -12,7 +12,7 @@ export function Meter({ from = 0, ratio, tone }: { from?: number; ratio: number;
   );
 }
 
-interface Bar {
+export interface Bar {
   name: string;
   href?: string;
   value: number | null;

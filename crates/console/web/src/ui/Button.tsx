@@ -17,19 +17,21 @@ interface ButtonProps {
   icon?: IconNode;
   /** A quiet button shows only its icon. */
   kind?: "primary" | "danger" | "quiet";
+  /** Marks a button that opens a dialog for deleting something. */
+  isDestructive?: boolean;
   needs?: Access;
   disabled?: boolean;
   /** Without it the button submits its form. */
   onClick?: () => unknown;
 }
 
-export function Button({ label, icon, kind, needs, disabled, onClick }: ButtonProps) {
+export function Button({ label, icon, kind, isDestructive, needs, disabled, onClick }: ButtonProps) {
   if (needs && !may(needs)) return null;
   const name = kind === "quiet" ? t(label) : undefined;
   return (
     <button
       type={onClick ? "button" : "submit"}
-      class={`button ${kind ?? ""}`}
+      class={`button ${kind ?? ""} ${isDestructive ? "destructive" : ""}`}
       title={name}
       aria-label={name}
       disabled={disabled}

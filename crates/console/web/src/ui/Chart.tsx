@@ -23,6 +23,14 @@ const RANGES = {
   "30d": 30 * DAY_MS,
 };
 const RANGE_NAMES = Object.keys(RANGES) as (keyof typeof RANGES)[];
+/** The steps of the time axis. Each is at most twice the one before, so labels that need a quarter of the axis appear at least twice. */
+const TIME_STEPS_MS = [
+  ...[1, 2, 3, 5, 10, 15, 30].map((n) => n * 1000),
+  ...[1, 2, 3, 5, 10, 15, 30].map((n) => n * MINUTE_MS),
+  ...[1, 2, 3, 6, 12].map((n) => n * HOUR_MS),
+  ...[1, 2, 3, 5, 10, 15].map((n) => n * DAY_MS),
+];
+const TIME_LABEL_PX = 64;
 const LINES = {
   inRate: { colour: "#14a898", format: count, tick: compact },
   outRate: { colour: "#7377f2", format: count, tick: compact },
@@ -129,7 +137,8 @@ function options(element: HTMLElement, lines: Lines): uPlot.Options {
       {
         ...axis,
         size: 26,
-        space: 64,
+        incrs: TIME_STEPS_MS,
+        space: (_plot, _axis, _min, _max, widthPx) => Math.min(TIME_LABEL_PX, widthPx / 4),
         grid: { show: false },
         values: (_plot, ticks, _axis, _space, step) => ticks.map((tick) => timeTick(tick, step)),
       },

@@ -19,7 +19,7 @@ export function RowActions({ edit, remove }: Record<"edit" | "remove", Component
   return (
     <>
       <Button kind="quiet" icon={Pencil} label="edit" onClick={() => openDialog(edit)} />
-      <Button kind="quiet" icon={Trash2} label="delete" onClick={() => openDialog(remove)} />
+      <Button kind="quiet" isDestructive icon={Trash2} label="delete" onClick={() => openDialog(remove)} />
     </>
   );
 }

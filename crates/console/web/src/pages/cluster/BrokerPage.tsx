@@ -1,7 +1,7 @@
 import { Lock } from "lucide";
 import { useLive } from "../../api/load";
 import type { BrokerDetail, TieredStorage } from "../../api/types";
-import { bytes, count, duration, release, time, yesNo } from "../../lib/format";
+import { bytes, count, duration, release, time, versionNumbers, yesNo } from "../../lib/format";
 import { go, href } from "../../lib/router";
 import { t } from "../../lib/texts";
 import { Bars } from "../../ui/Bars";
@@ -60,7 +60,7 @@ function Summary({ of }: { of: BrokerDetail }) {
             of={{
               cluster: broker.cluster,
               address: broker.address,
-              version: broker.version ?? <UnknownValue />,
+              rocketmqVersion: broker.version === null ? <UnknownValue /> : versionNumbers(broker.version),
               ...(broker.raptormqVersion && {
                 raptormqVersion: release(broker.raptormqVersion, broker.raptormqCommit),
               }),

@@ -2,7 +2,7 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { useLive } from "../../api/load";
 import type { Broker } from "../../api/types";
-import { percent } from "../../lib/format";
+import { percent, versionNumbers } from "../../lib/format";
 import { href } from "../../lib/router";
 import { t } from "../../lib/texts";
 import { Meter } from "../../ui/Bars";
@@ -20,6 +20,11 @@ const DISK_WARNING = 0.75;
 
 export const brokerKey = (broker: Broker) => `${broker.name}:${broker.id}`;
 export const brokerRole = (broker: Broker) => (broker.id === 0 ? t("master") : `${t("slave")} ${broker.id}`);
+
+function product({ version, raptormqVersion }: Broker) {
+  if (raptormqVersion) return `RaptorMQ ${raptormqVersion}`;
+  return version && `RocketMQ ${versionNumbers(version)}`;
+}
 
 const gauge = (ratio: number) => (
   <span class="gauge">
@@ -41,7 +46,7 @@ const STATE: Column<Broker>[] = [
   ...NAME,
   text("cluster", (row) => row.cluster, 115),
   text("address", (row) => row.address, 160),
-  text("version", (row) => (row.raptormqVersion ? `${row.version} · ${row.raptormqVersion}` : row.version), 125),
+  text("version", product, 130),
   numeric("inRate", (row) => row.inRate, 80),
   numeric("outRate", (row) => row.outRate, 80),
   text(

@@ -85,6 +85,7 @@ function Actions({ of: { group, configs, diagnosis } }: { of: GroupDetail }) {
         onClick={() => openDialog(<SaveGroup name={group.name} at={configs} />)}
       />
       <Button
+        isDestructive
         icon={Trash2}
         label="delete"
         needs="admin"

@@ -1,7 +1,7 @@
 import { Plus, Trash2 } from "lucide";
 import { useLive } from "../../api/load";
 import type { Group } from "../../api/types";
-import { seconds, time } from "../../lib/format";
+import { seconds, time, versionNumbers } from "../../lib/format";
 import { t, word } from "../../lib/texts";
 import { Button } from "../../ui/Button";
 import { link, text, total, type Column } from "../../ui/columns";
@@ -30,7 +30,7 @@ const COLUMNS: Column<Group>[] = [
   { ...onlineColumn, width: 105 },
   { ...typeColumn, width: 80 },
   text("mode", (row) => row.consumeType && `${row.grpc ? "gRPC" : row.consumeType} · ${word("model", row.model)}`, 135),
-  text("version", (row) => row.version, 70),
+  text("version", (row) => versionNumbers(row.version), 70),
   text(
     "updated",
     (row) => row.updated,
@@ -60,7 +60,13 @@ export function Groups() {
 
 function List({ groups }: { groups: Group[] }) {
   const actions = (rows: Group[]) => (
-    <Button icon={Trash2} label="delete" needs="admin" onClick={() => openDialog(<DeleteGroups groups={rows} />)} />
+    <Button
+      isDestructive
+      icon={Trash2}
+      label="delete"
+      needs="admin"
+      onClick={() => openDialog(<DeleteGroups groups={rows} />)}
+    />
   );
   return (
     <Table

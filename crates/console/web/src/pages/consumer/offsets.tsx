@@ -105,10 +105,19 @@ async function dryRun(bodies: PostRequests["group/reset"][]): Promise<Preview> {
   return moves;
 }
 
+/** Only a skip discards messages. A broker skips if none of the group's queues there moves back, and one moves forward. */
+function isSkip(moves: Move[], isToEnd: boolean): boolean {
+  return moves.some((move) => {
+    const isForward = isToEnd || move.to === null || move.to > move.from;
+    const atBroker = moves.filter(({ group, broker }) => group === move.group && broker === move.broker);
+    return isForward && atBroker.every(({ from, to }) => (to ?? from) >= from);
+  });
+}
+
 function discardWarning(discarded: Preview["discarded"]): string {
   if (discarded.includes(null)) return t("reset.retries");
   const total = discarded.reduce<number>((sum, one) => sum + (one ?? 0), 0);
-  return t("reset.discarded", { count: total });
+  return total ? t("reset.discarded", { count: total }) : t("reset.discarded.none");
 }
 
 function ResetOffsets({ topics, groups, queue, goal }: Choice & { goal: Goal }) {
@@ -133,7 +142,8 @@ function ResetOffsets({ topics, groups, queue, goal }: Choice & { goal: Goal }) 
   const warning = moves.some(({ to }) => to === null)
     ? t("reset.lite.warning")
     : t("reset.warning", { skipped: moved(1), again: moved(-1) });
-  const skipsRetries = ["end", "time"].includes(form.goal) && moves.some(({ from, to }) => (to ?? from) >= from);
+  const isToEnd = form.goal === "end" || form.time >= Date.now();
+  const skipsRetries = ["end", "time"].includes(form.goal) && isSkip(moves, isToEnd);
   const discards = skipsRetries ? ` ${discardWarning(preview.data?.discarded ?? [])}` : "";
   return (
     <Action

@@ -4,7 +4,7 @@ import type { Overview } from "../../api/types";
 import { compact, percent } from "../../lib/format";
 import { href } from "../../lib/router";
 import { t } from "../../lib/texts";
-import { Bars } from "../../ui/Bars";
+import { Bars, type Bar } from "../../ui/Bars";
 import { Chart, RangePicker, useSeries } from "../../ui/Chart";
 import { Picker } from "../../ui/form";
 import { Card, Page, Stat } from "../../ui/layout";
@@ -78,39 +78,48 @@ function Totals({ of }: { of: Overview }) {
   );
 }
 
+/** Unknown values stay, because they may be large. */
+const withoutZeros = (bars: Bar[]) => bars.filter((bar) => bar.value !== 0);
+
 function Rankings({ of }: { of: Overview }) {
   return (
     <div class="columns">
       <Card title="top.topics">
         <Bars
-          empty="empty.topics"
-          of={of.topTopics.map((topic) => ({
-            name: topic.name,
-            href: href("topic", topic.name),
-            value: topic.inRate,
-            atLeast: atLeast(topic, "inRate"),
-          }))}
+          empty={of.topTopics.length ? "empty.produced" : "empty.topics"}
+          of={withoutZeros(
+            of.topTopics.map((topic) => ({
+              name: topic.name,
+              href: href("topic", topic.name),
+              value: topic.inRate,
+              atLeast: atLeast(topic, "inRate"),
+            })),
+          )}
         />
       </Card>
       <Card title="top.groups">
         <Bars
           empty="empty.lag"
-          of={of.topGroups.map((group) => ({
-            name: group.name,
-            href: href("consumer", group.name),
-            value: group.lag,
-            atLeast: atLeast(group, "lag"),
-          }))}
+          of={withoutZeros(
+            of.topGroups.map((group) => ({
+              name: group.name,
+              href: href("consumer", group.name),
+              value: group.lag,
+              atLeast: atLeast(group, "lag"),
+            })),
+          )}
         />
       </Card>
       <Card title="top.brokers">
         <Bars
-          empty="empty.brokers"
-          of={of.brokers.map((broker) => ({
-            name: brokerKey(broker),
-            href: href("cluster", broker.address),
-            value: broker.inToday,
-          }))}
+          empty={of.brokers.length ? "empty.producedToday" : "empty.brokers"}
+          of={withoutZeros(
+            of.brokers.map((broker) => ({
+              name: brokerKey(broker),
+              href: href("cluster", broker.address),
+              value: broker.inToday,
+            })),
+          )}
         />
       </Card>
     </div>

@@ -1,5 +1,5 @@
 import type { Broker, Finding, Overview } from "../../api/types";
-import { bytes, count, percent, time } from "../../lib/format";
+import { bytes, count, percent, time, versionNumbers } from "../../lib/format";
 import { href } from "../../lib/router";
 import { t } from "../../lib/texts";
 import { Cause, Lines, Notice } from "../../ui/status";
@@ -106,6 +106,7 @@ export function Findings({ of, brokers = [] }: { of: Finding[]; brokers?: Broker
 
 function line(finding: Finding, brokers: Broker[]) {
   const { kind, subject, detail, address, reason, without } = finding;
+  const text = kind === "versionSkew" ? versionNumbers(detail) : detail;
   const [page] = KINDS[kind];
   const broker = address ? brokers.find((one) => one.address === address) : undefined;
   const isReplicated = broker && brokers.some((other) => other.name === broker.name && other !== broker);
@@ -115,7 +116,7 @@ function line(finding: Finding, brokers: Broker[]) {
       {isReplicated && ` (${brokerRole(broker)})`} {sentence(finding)}{" "}
       <span class="muted">
         {without && `${t("without.finding", { brokers: without.join(", ") })} `}
-        {kind === "singleBroker" ? topicLinks(finding) : <Cause reason={reason} text={detail} />}
+        {kind === "singleBroker" ? topicLinks(finding) : <Cause reason={reason} text={text} />}
       </span>
       {broker?.registered === false && <ForgetButton of={broker} />}
     </>

@@ -1,55 +1,24 @@
-// "Where is my message?": one box for a key, an id or a log line. The query is in the URL, so a link repeats it.
+// "Where is my message?": the messages with a key, an id or the id in a log line, and their timelines.
 
-import { ChevronDown, ScanSearch, Search } from "lucide";
+import { ChevronDown, ScanSearch } from "lucide";
 import { useState } from "preact/hooks";
-import { useLive, useNames, useOnce } from "../../api/load";
+import { useLive, useOnce } from "../../api/load";
 import type { FindResult, FoundMessage } from "../../api/types";
 import { time } from "../../lib/format";
-import { go, href, query, route } from "../../lib/router";
+import { go, href } from "../../lib/router";
 import { t } from "../../lib/texts";
 import { Button } from "../../ui/Button";
 import { Commands, curl } from "../../ui/Code";
-import { Form, Text, useForm } from "../../ui/form";
 import { Loaded, Notice } from "../../ui/status";
+import { BodyPreview } from "./BodyPreview";
 import { Delivery, StatusBadge } from "./Delivery";
-import { preview } from "./preview";
 
 /** Each open timeline is refreshed, so only the first few start open. */
 const OPEN_AT_FIRST = 3;
-const PREVIEW_LENGTH = 300;
 
 export const findHref = (text: string, topic?: string) => href("message", "", { query: text.trim(), topic });
 
-export function Find() {
-  const { query: text, topic } = route.value.params;
-  const [round, setRound] = useState(0);
-  const key = query({ text, topic });
-  return (
-    <>
-      <FindForm key={key} onFind={() => setRound(round + 1)} />
-      {text && <Results key={round + key} text={text} topic={topic} />}
-    </>
-  );
-}
-
-function FindForm({ onFind }: { onFind: () => void }) {
-  const { params } = route.value;
-  // Without a query, the topic in the URL belongs to the tabs below.
-  const [form, bind] = useForm({ text: params.query ?? "", topic: (params.query && params.topic) ?? "" });
-  function find() {
-    go(findHref(form.text, form.topic.trim()));
-    onFind();
-  }
-  return (
-    <Form class="card padded query find" onSubmit={find}>
-      <Text label="find.title" required example={t("find.example")} {...bind("text")} />
-      <Text label="find.topic" example={t("find.allTopics")} suggestions={useNames("topics")} {...bind("topic")} />
-      <Button kind="primary" icon={Search} label="find" />
-    </Form>
-  );
-}
-
-function Results({ text, topic }: { text: string; topic?: string }) {
+export function FindResults({ text, topic }: { text: string; topic?: string }) {
   const params = { query: text, topic };
   return (
     <>
@@ -94,7 +63,7 @@ function Found({ of, startsOpen }: { of: FoundMessage; startsOpen: boolean }) {
           </span>
         )}
       </div>
-      {message?.body && <code class="clip muted">{preview(message).slice(0, PREVIEW_LENGTH)}</code>}
+      {message?.body && <BodyPreview of={message} />}
       {isOpen && <LiveDelivery of={of} />}
     </article>
   );
@@ -107,8 +76,6 @@ function LiveDelivery({ of: { topic, id, location } }: { of: FoundMessage }) {
 
 /** Says what was searched, and offers to scan the bodies of a topic. */
 function Scope({ of: { rows, terms, brokers, errors, truncated }, topic }: { of: FindResult; topic?: string }) {
-  const [scanned, setScanned] = useState(topic ?? "");
-  const names = useNames("topics");
   const searched = t(topic ? "find.searched.topic" : "find.searched.all", {
     terms: terms.join(", "),
     topic: topic ?? "",
@@ -117,15 +84,14 @@ function Scope({ of: { rows, terms, brokers, errors, truncated }, topic }: { of:
   if (rows.length) return <small>{searched}</small>;
   const filter = terms.map((term) => `'${term.replaceAll("'", "''")}'`).join(" OR ");
   return (
-    <Form class="card padded stack" onSubmit={() => go(href("message", "", { topic: scanned.trim(), filter }))}>
+    <section class="card padded stack">
       <h2>{t(errors.length ? "find.none.partly" : truncated ? "find.none.limit" : "find.none")}</h2>
       <p>
         {searched} {t("find.none.hint")}
       </p>
-      <div class="query">
-        <Text label="find.scan.topic" required suggestions={names} value={scanned} onChange={setScanned} />
-        <Button icon={ScanSearch} label="find.scan" />
+      <div>
+        <Button icon={ScanSearch} label="find.scan" onClick={() => go(href("message", "", { topic, filter }))} />
       </div>
-    </Form>
+    </section>
   );
 }

@@ -1,4 +1,4 @@
-import { Redo2 } from "lucide";
+import { Forward, Redo2 } from "lucide";
 import type { ComponentChildren } from "preact";
 import { postRaw } from "../../api/client";
 import type { ExportFormat, Message } from "../../api/types";
@@ -9,34 +9,33 @@ import { numeric, moment, text, type Column } from "../../ui/columns";
 import { openDialog } from "../../ui/Dialog";
 import { toastError } from "../../ui/status";
 import { Table, type Exporter } from "../../ui/Table";
+import { BodyPreview } from "./BodyPreview";
 import { MessageDialog } from "./MessageView";
 import { deadLetterGroup, originalTopic, locationLabel, locationOf } from "./location";
 import { preview } from "./preview";
-import { ResendMessages } from "./resend";
+import { ResendMessages, ResendToTopic } from "./resend";
 
 const ID: Column<Message> = text(
   "messageId",
   (row) => row.id,
-  135,
+  116,
   (row) => (
     <button type="button" class="link mono" onClick={() => openDialog(<MessageDialog at={row} />)}>
       …{row.id.slice(-12)}
     </button>
   ),
 );
-const STORED: Column<Message> = moment("stored", (row) => row.storeTime);
-const CONTENT: Column<Message>[] = [
-  text("tag", (row) => row.tag, 90),
-  text("keys", (row) => row.keys, 125),
-  text("body", preview, 240, (row) => <code class="two-lines">{preview(row).slice(0, 200)}</code>),
-];
-const PLAIN = [ID, STORED, ...CONTENT, text<Message>("place", locationLabel, 170)];
+const STORED: Column<Message> = { ...moment<Message>("stored", (row) => row.storeTime), width: 152 };
+const LABELS: Column<Message>[] = [text("tag", (row) => row.tag, 82), text("keys", (row) => row.keys, 105)];
+const body = (width: number) => text<Message>("body", preview, width, (row) => <BodyPreview of={row} />);
+const PLAIN = [ID, STORED, ...LABELS, body(360), text<Message>("place", locationLabel, 150)];
 export const DEAD_COLUMNS = [
   ID,
   STORED,
   text("originalTopic", originalTopic),
   numeric<Message>("attempts", (row) => row.attempts),
-  ...CONTENT,
+  ...LABELS,
+  body(280),
 ];
 
 /** The server generates these files, because the rows contain only the start of each body. */
@@ -58,16 +57,26 @@ export function MessageTable({
   tools: ComponentChildren;
 }) {
   const group = deadLetterGroup(topic);
-  const actions = (rows: Message[]) =>
-    group && (
+  const actions = (rows: Message[]) => (
+    <>
+      {group && (
+        <Button
+          kind="primary"
+          icon={Redo2}
+          label="resend"
+          needs="operator"
+          onClick={() => openDialog(<ResendMessages group={group} messages={rows} />)}
+        />
+      )}
       <Button
-        kind="primary"
-        icon={Redo2}
-        label="resend"
+        kind={group ? undefined : "primary"}
+        icon={Forward}
+        label="resend.toTopic"
         needs="operator"
-        onClick={() => openDialog(<ResendMessages group={group} messages={rows} />)}
+        onClick={() => openDialog(<ResendToTopic messages={rows} />)}
       />
-    );
+    </>
+  );
   return (
     <Table
       name="messages"

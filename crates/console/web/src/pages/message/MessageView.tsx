@@ -120,6 +120,7 @@ function Actions(props: { message: Message; group?: string; boundFor?: string; c
       />
       {compacted && !boundFor && message.properties.TOMBSTONE !== "true" && (
         <Button
+          isDestructive
           icon={Trash2}
           label="key.delete"
           needs="operator"

@@ -6,8 +6,8 @@ import { t } from "../../lib/texts";
 import { Button } from "../../ui/Button";
 import { Form, Integer, Text, useForm } from "../../ui/form";
 import { Badge, Loaded, Notice } from "../../ui/status";
-import { CONDITION_EXAMPLE, TopicField } from "./MessageSearch";
 import { MessageTable } from "./MessageTable";
+import { CONDITION_EXAMPLE, TopicField } from "./SearchForm";
 import { useMessages } from "./stream";
 
 /** Shows messages as they arrive. Without `topic`, the form has a topic field. */

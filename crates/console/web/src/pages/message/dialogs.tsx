@@ -1,6 +1,6 @@
 import { Send } from "lucide";
 import { useState } from "preact/hooks";
-import { useNames } from "../../api/load";
+import { useOnce } from "../../api/load";
 import type { Message, Topic } from "../../api/types";
 import { MINUTE_MS } from "../../lib/format";
 import { href } from "../../lib/router";
@@ -48,28 +48,27 @@ export function DeleteKey({ of }: { of: Message }) {
   );
 }
 
-export function SendMessage({
-  topic = "",
-  type = "NORMAL",
-  like,
-}: {
-  topic?: string;
-  type?: Topic["type"];
-  like?: Message;
-}) {
+export function SendMessage({ topic = "", type, like }: { topic?: string; type?: Topic["type"]; like?: Message }) {
   const { fields, content } = useContent(like);
-  const [delivery, setDelivery] = useState(USUAL_DELIVERY[type] ?? "now");
-  const [orderHash, setOrderHash] = useState<(typeof ORDER_HASHES)[number]>("unknown");
+  // Only gRPC producers store the message group with the message.
+  const messageGroup = like?.properties.__SHARDINGKEY;
+  const [chosenDelivery, setDelivery] = useState<(typeof DELIVERIES)[number]>();
+  const [orderHash, setOrderHash] = useState<(typeof ORDER_HASHES)[number]>(messageGroup ? "grpc" : "unknown");
   const [{ orderKey, delayLevel, deliverAt, priority, liteTopic, ...form }, bind] = useForm({
     topic,
     copies: 1,
     trace: false,
-    orderKey: "",
+    orderKey: messageGroup ?? "",
     delayLevel: 3,
     deliverAt: Date.now() + MINUTE_MS,
     priority: 0,
     liteTopic: "",
   });
+
+  // The delivery follows the type of the topic in the form, until the user chooses one.
+  const topics = useOnce("topics").data?.rows;
+  const topicType = topics ? topics.find((row) => row.name === form.topic)?.type : type;
+  const delivery = chosenDelivery ?? USUAL_DELIVERY[topicType ?? "NORMAL"] ?? "now";
   const how = (
     {
       now: {},
@@ -107,7 +106,7 @@ export function SendMessage({
         })),
       ]}
     >
-      <Text label="topic" required suggestions={useNames("topics")} {...bind("topic")} />
+      <Text label="topic" required suggestions={topics?.map((row) => row.name) ?? []} {...bind("topic")} />
       {fields}
       <div class="fields">
         <Select

@@ -53,6 +53,7 @@ export function DescriptorSets() {
   const remove = ({ name }: DescriptorSetInfo) => (
     <Button
       kind="quiet"
+      isDestructive
       icon={Trash2}
       label="delete"
       needs="fullAdmin"

@@ -13,8 +13,9 @@ import { Dialog, useClose } from "../../ui/Dialog";
 import { Check, Form, Select, Text, useForm } from "../../ui/form";
 import { Lines, Notice } from "../../ui/status";
 import { useContent } from "./content";
-import { batches } from "./batches";
-import { locationOf } from "./location";
+import { BATCH_MAX, batches } from "./batches";
+import { deadLetterGroup, locationOf, originalTopic } from "./location";
+import { TopicField } from "./SearchForm";
 
 /** How many dead letters one request resends, which is also how far a stop may lag. */
 const STEP = 200;
@@ -122,6 +123,43 @@ export function ResendMessages({ group, messages, edits, resent = [] }: Chosen) 
           <Lines of={[...new Set(earlier.map(describeResend))]} />
           <Check text={t("resend.repeat")} value={repeats} onChange={setRepeats} />
         </Notice>
+      )}
+    </Action>
+  );
+}
+
+/** Sends copies to a topic, oldest first, whatever the order of the table. */
+export function ResendToTopic({ messages }: { messages: Message[] }) {
+  const [own = "", ...others] = new Set(messages.map(originalTopic));
+  const [typed, setTyped] = useState(others.length ? "" : own);
+  const topic = typed.trim();
+  const count = messages.length;
+
+  const isTooMany = count > BATCH_MAX;
+  const oldestFirst = messages.toSorted((a, b) => a.storeTime - b.storeTime || a.offset - b.offset);
+  const body: ResendRequest = { via: "topic", topic, messages: oldestFirst.map(locationOf) };
+  return (
+    <Action
+      reports
+      title="resend.toTopic"
+      verb="resend"
+      path="message/resend"
+      bodies={topic && !isTooMany ? [body] : []}
+      outcomes={({ results }) =>
+        results.map((result) => ({ target: result.target, ok: result.ok, detail: explain(result, "") }))
+      }
+    >
+      <TopicField value={typed} onChange={setTyped} />
+      {isTooMany ? (
+        <Notice tone="bad">{t("resend.toTopic.tooMany", { count, limit: BATCH_MAX })}</Notice>
+      ) : (
+        <>
+          <Notice tone="warn">{t("resend.toTopic.warning", { count, topic: topic || "…" })}</Notice>
+          <p>{t("resend.toTopic.hint", { limit: BATCH_MAX })}</p>
+        </>
+      )}
+      {messages.some((message) => deadLetterGroup(message.topic)) && (
+        <Notice tone="info">{t("resend.toTopic.deadLetters")}</Notice>
       )}
     </Action>
   );

@@ -1,4 +1,4 @@
-import { Pencil, Trash2 } from "lucide";
+import { BrushCleaning, Pencil, Trash2 } from "lucide";
 import { useLive } from "../../api/load";
 import type { TopicDetail } from "../../api/types";
 import { bytes, compact } from "../../lib/format";
@@ -21,6 +21,7 @@ import { Tail } from "../message/Tail";
 import { TopicNotices, TopicTables } from "./details";
 import { DeleteTopics, permName, SaveTopic } from "./dialogs";
 import { LiteTopics } from "./LiteTopics";
+import { PurgeTopic } from "./Purge";
 import { TopicRetention } from "./Retention";
 
 const QUEUES: Column<TopicDetail["queues"][number]>[] = [
@@ -87,6 +88,14 @@ function Actions({ of }: { of: TopicDetail }) {
       <ResetButtons topics={[topic.name]} groups={groups.map((row) => row.group)} />
       <Button icon={Pencil} label="edit" needs="admin" onClick={() => openDialog(<SaveTopic of={of} at={brokers} />)} />
       <Button
+        isDestructive
+        icon={BrushCleaning}
+        label="purge"
+        needs="admin"
+        onClick={() => openDialog(<PurgeTopic topic={topic.name} />)}
+      />
+      <Button
+        isDestructive
         icon={Trash2}
         label="delete"
         needs="admin"

@@ -70,7 +70,13 @@ export function Topics() {
 
 function List({ topics }: { topics: Topic[] }) {
   const actions = (rows: Topic[]) => (
-    <Button icon={Trash2} label="delete" needs="admin" onClick={() => openDialog(<DeleteTopics topics={rows} />)} />
+    <Button
+      isDestructive
+      icon={Trash2}
+      label="delete"
+      needs="admin"
+      onClick={() => openDialog(<DeleteTopics topics={rows} />)}
+    />
   );
   return (
     <Table
