@@ -59,3 +59,6 @@ def test_readme(job):
     # The Python client gives each call 3 s.
     job.check(shell.status == 0, Failure(shell.ending(), is_final="DEADLINE_EXCEEDED" not in shell.output))
     job.check(shell.status != 0 or "\nhello over gRPC\n" in shell.output, Failure("hello.py did not print its message"))
+    # The numbers of messages and bytes grow with each run, because the data directory stays.
+    is_listed = re.search(r"(?m)^TOPIC +TYPE +QUEUES +MESSAGES +SIZE +IN/S\nHello +normal +8 +[1-9]", shell.output)
+    job.check(shell.status != 0 or is_listed is not None, Failure("`topic list` did not show the topic"))
