@@ -10,7 +10,7 @@ use raptormq_remoting::Connection;
 use super::Consumers;
 use super::pull::Pull;
 use crate::core::Core;
-use crate::metadata::deleted_topics::{OldQueue, Reader};
+use crate::metadata::deleted_topics::{OldQueue, Puller, Reader};
 use crate::metadata::names;
 use crate::metadata::persister::Table;
 
@@ -39,7 +39,7 @@ pub(crate) fn readers(consumers: &Consumers, topic: &str) -> Vec<OldReader> {
         // The queue may be gone after a crash, and at a slave it may have restarted already.
         let queue_end = core.store.queue(topic, queue_id).map_or(0, |queue| queue.max_offset());
         let max_offset = queue_end.max(offset.unwrap_or(0));
-        let queue = OldQueue { client_ids: broadcast_members(consumers, &group), max_offset };
+        let queue = OldQueue::new(broadcast_members(consumers, &group), max_offset);
         readers.push(OldReader { group, queue_id, has_offset: offset.is_some(), queue });
     }
     readers
@@ -79,26 +79,40 @@ pub(crate) fn has_old_offset(consumers: &Consumers, pull: &Pull, peer: &Connecti
         return false;
     }
     let reader = Reader { topic: &pull.queue.topic, group: &pull.group.group_name, queue_id: pull.queue.queue_id };
-    let Some(old) = consumers.core.deleted_topics.old_queue(reader).filter(|old| old.max_offset > 0) else {
+    let deleted_topics = &consumers.core.deleted_topics;
+    let Some(old_end) = deleted_topics.old_end(reader).filter(|end| *end > 0) else {
         pull.progress.note_current();
         return false;
     };
     if pull.queue_offset > pull.queue.max_offset() {
         return true;
     }
-    let member = consumers.clients.consumer_group(reader.group).and_then(|group| group.member_at(peer));
-    let client_id = member.as_ref().map(|member| &*member.client_id);
-    // A reconnected member has no client id until its heartbeat. It gets messages twice rather than not at all.
-    let is_known = old.client_ids.is_empty() || client_id.is_some();
-    let was_reading = old.client_ids.is_empty() || client_id.is_none_or(|id| old.client_ids.contains(id));
-    if !was_reading {
+
+    let group = consumers.clients.consumer_group(reader.group);
+    let member = group.as_ref().and_then(|group| group.member_at(peer));
+    let is_broadcasting = group.is_some_and(|group| group.mode().message_model == MessageModel::Broadcasting);
+    let puller = match &member {
+        Some(member) if is_broadcasting => Puller::Broadcaster(&member.client_id),
+        Some(_) => Puller::Group,
+        None => Puller::Unknown,
+    };
+    if !deleted_topics.may_have_old_offset(reader, puller) {
         return false;
     }
-    let is_old = (1..=old.max_offset).contains(&pull.queue_offset);
-    if !is_old && is_known && consumers.core.deleted_topics.forget(reader, client_id) {
+
+    let is_old = (1..=old_end).contains(&pull.queue_offset);
+    if !is_old && deleted_topics.note_returned(reader, puller) {
         consumers.core.persister.changed(Table::DeletedTopics);
     }
     is_old
+}
+
+/// Whether a commit is left over from a purged queue. Java's lite pull consumer keeps committing its old offset until the
+/// new queue has delivered a message, and would skip that many messages after a restart.
+#[inline]
+pub(crate) fn is_old_commit(core: &Core, topic: &str, queue_id: i32, offset: i64) -> bool {
+    let queue_end = || core.store.queue(topic, queue_id).map_or(0, |queue| queue.max_offset());
+    core.deletions.has_purges() && offset > queue_end() && core.deletions.has_purged(topic)
 }
 
 /// Whether the group was reading an earlier topic of this name, so that it is not new to this one.
@@ -108,7 +122,7 @@ pub(crate) fn was_read_by(core: &Core, topic: &str, group: &str) -> bool {
 
 /// Records that an administrator has reset the group's offset in the new queue, so no redirect is needed.
 pub(crate) fn note_reset(core: &Core, topic: &str, group: &str, queue_id: i32) {
-    if core.deleted_topics.forget(Reader { topic, group, queue_id }, None) {
+    if core.deleted_topics.note_returned(Reader { topic, group, queue_id }, Puller::Group) {
         core.persister.changed(Table::DeletedTopics);
     }
 }

@@ -78,9 +78,9 @@ pub(super) fn commit(
     let header = UpdateConsumerOffsetRequestHeader { queue_id: Some(queue_id), commit_offset: Some(offset), ..*header };
     let progress = broker.core.offsets.progress(header.consumer_group, header.topic, queue_id);
     let is_first = progress.as_ref().is_none_or(|progress| progress.consumed().is_none());
-    if progress.as_ref().is_some_and(|progress| progress.is_reset())
-        && broker.core.settings().broker.use_server_side_reset_offset
-    {
+    let awaits_reset = progress.as_ref().is_some_and(|progress| progress.is_reset())
+        && broker.core.settings().broker.use_server_side_reset_offset;
+    if awaits_reset || recreated_topics::is_old_commit(&broker.core, header.topic, queue_id, offset) {
         return Ok(ignore_after_reset(call));
     }
     group_state::history::note_commit(&broker.pops, &header, call.peer);

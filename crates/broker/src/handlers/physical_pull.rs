@@ -51,7 +51,9 @@ pub(super) fn run(
         if is_committing && Some(header.commit_offset) == here && progress.consumed() == here {
             progress.take_reset();
         }
-    } else if is_committing {
+    } else if is_committing
+        && !recreated_topics::is_old_commit(&broker.core, header.topic, header.queue_id, header.commit_offset)
+    {
         let is_first = progress.consumed().is_none();
         broker.core.offsets.commit_to(progress, header.commit_offset, broker.core.now_ms());
         if is_first {

@@ -1,24 +1,29 @@
 //! Purging a topic (29011). RocketMQ has no such request.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::unstable::HOUR_MS;
 use raptormq_protocol::unstable::purge::{GROUP_COUNT_FIELD, ID_FIELD, Purge, REPEAT_FIELD};
-use raptormq_remoting::Response;
+use raptormq_remoting::{Response, task};
 
 use super::change::{Applied, ChangeCall, lasting_success};
 use super::pooled::success;
+use super::reset::notify_clients;
 use super::store_reads::disk_failure;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::core::Core;
+use crate::metadata::deleted_topics::Reader;
 use crate::metadata::{names, topic_deletions};
 use crate::tables::deletions;
 
 /// How far the id of a purge may be ahead of this broker's clock. Every later purge needs a greater id.
 const ID_AHEAD_MS_MAX: i64 = 24 * HOUR_MS;
+/// A consumer that has not pulled this long after a purge is taken to be blocked.
+const PULL_WAIT: Duration = Duration::from_secs(3);
 
 /// PURGE_TOPIC (29011).
 pub(crate) fn purge(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applied, Failure> {
@@ -38,6 +43,8 @@ pub(crate) fn purge(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applie
     call.apply(|| {
         let is_repeat = deletions::purge::is_done(&core, &topic, purge);
         tracing::info!(topic, id = purge.id, is_repeat, by = %call.peer.peer_addr(), "purging topic");
+        let busy = if is_repeat { Vec::new() } else { busy_consumers(&core, &topic) };
+        let this = broker.this.clone();
         deletions::purge::request(broker.cluster.tables(), &topic, purge).map_err(disk_failure)?;
 
         // A repeated request waits too, because the first one may not have lasted yet.
@@ -46,9 +53,46 @@ pub(crate) fn purge(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applie
             let response = lasting.await?;
             // The sends that have waited are released by now, so later ones can take the short path again.
             core.topics.reopen_queues(&topic);
+            task::spawn(reset_blocked_consumers(this, topic, busy));
             Ok(response.field(REPEAT_FIELD, &is_repeat.to_string()))
         })
     })
+}
+
+/// The groups and queue ids with messages that were pulled, but not consumed.
+fn busy_consumers(core: &Core, topic: &str) -> Vec<(String, i32)> {
+    let mut busy = Vec::new();
+    core.offsets.for_each_in_topic(topic, |group, queue_id, progress| {
+        if progress.consumed().is_some() && progress.pulled_max() > progress.consumed() {
+            busy.push((group.to_owned(), queue_id));
+        }
+    });
+    busy
+}
+
+/// A client whose cache is full behind a failing message does not pull, so it would never learn of the purge. The other
+/// clients are spared this request, because Java's pauses all its consumption for it.
+async fn reset_blocked_consumers(broker: Weak<Broker>, topic: String, busy: Vec<(String, i32)>) {
+    if busy.is_empty() {
+        return;
+    }
+    tokio::time::sleep(PULL_WAIT).await;
+    let Some(broker) = broker.upgrade() else { return };
+    let core = &*broker.core;
+
+    for (group, queue_id) in busy {
+        let progress = core.offsets.progress(&group, &topic, queue_id);
+        let has_pulled = progress.is_some_and(|progress| progress.pulled_max().is_some());
+        // An operator's reset ends this.
+        let is_awaited = core.deleted_topics.old_end(Reader { topic: &topic, group: &group, queue_id }).is_some();
+        if has_pulled || !is_awaited || core.is_slave() {
+            continue;
+        }
+
+        if let Err(failure) = notify_clients(&broker, &group, &topic, queue_id, 0) {
+            tracing::warn!(group, topic, queue_id, reason = %failure.remark, "cannot tell a blocked consumer of a purge");
+        }
+    }
 }
 
 fn check_purgeable(core: &Core, name: &str) -> Result<(), Failure> {

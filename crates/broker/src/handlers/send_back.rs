@@ -77,7 +77,7 @@ pub(crate) fn send_back(
     };
     let (store, pools) = (&broker.core.store, &broker.consumers.read_pools);
     let record = match store.record_cached(back.log_offset) {
-        Ok(Some(record)) if back.is_purged_retry(&broker.core, &record) => {
+        Ok(Some(record)) if back.is_purged(&broker.core, &record) => {
             call.responder().write_response(responses::write_success);
             return Ok(Reply::Done);
         }
@@ -117,10 +117,15 @@ fn missing(log_offset: i64) -> Failure {
 fn read_and_store(broker: &Broker, back: &SendBack, expiring: Option<&str>, responder: Responder) {
     let store = &broker.core.store;
     let record = match store.record(back.log_offset) {
-        Ok(record) if back.is_purged_retry(&broker.core, &record) => {
+        Ok(record) if back.is_purged(&broker.core, &record) => {
             return responder.write_response(responses::write_success);
         }
         Ok(record) => Ok(record),
+        Err(ReadError::NotThere(_))
+            if store.local_record(back.log_offset).is_ok_and(|record| back.is_purged(&broker.core, &record)) =>
+        {
+            return responder.write_response(responses::write_success);
+        }
         // An expired message is not retried. After an error, its consumer would send its own copy, or try for ever.
         Err(ReadError::NotThere(_)) if expiring.is_some_and(|topic| back.has_expired(&broker.core, topic)) => {
             return responder.write_response(responses::write_success);
@@ -169,10 +174,14 @@ impl SendBack {
         (0..core.store.log_max_offset()).contains(&self.log_offset) && self.message_id.as_deref().is_none_or(is_gone)
     }
 
-    fn is_purged_retry(&self, core: &Core, record: &[u8]) -> bool {
-        core.deletions.has_purges()
-            && RecordView::parse(record)
-                .is_ok_and(|view| purged_retries::is_purged(core, &self.group.group_name, &view))
+    /// Whether the record is a purged message, or the retry of one. Not every client names the original topic.
+    fn is_purged(&self, core: &Core, record: &[u8]) -> bool {
+        if !core.deletions.has_purges() {
+            return false;
+        }
+        let Ok(view) = RecordView::parse(record) else { return false };
+        core.deletions.was_purged(view.topic, view.log_offset)
+            || purged_retries::is_purged(core, &self.group.group_name, &view)
     }
 
     /// Builds the retry or dead letter and passes it to `put`.

@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 const RETENTION_MS: i64 = 72 * 3_600_000;
 /// Maximum number of remembered topics; the oldest is evicted first.
 const TOPICS_MAX: usize = 4096;
+/// A queue is no longer listed for a broadcasting group once this many members have returned.
+const RETURNED_MAX: usize = 16_384;
 
 /// The file's content, by topic.
 pub(crate) type ReaderTable = BTreeMap<String, OldReaders>;
@@ -33,10 +35,35 @@ pub(crate) struct OldReaders {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct OldQueue {
-    /// The members of a broadcasting group, which have individual offsets; empty for other groups.
-    pub(crate) client_ids: BTreeSet<String>,
+    /// The members of a broadcasting group that were connected, and have not returned; empty for other groups.
+    client_ids: BTreeSet<String>,
+    /// The members of a broadcasting group that have an offset of the new queue. Any other one may have been stopped
+    /// during the deletion, so the queue stays listed until the deletion expires.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    returned_ids: BTreeSet<String>,
     /// The end of the queue; 0 if a slave has only inferred the deletion.
     pub(crate) max_offset: i64,
+}
+
+impl OldQueue {
+    pub(crate) fn new(client_ids: BTreeSet<String>, max_offset: i64) -> OldQueue {
+        OldQueue { client_ids, max_offset, ..OldQueue::default() }
+    }
+
+    fn is_broadcast(&self) -> bool {
+        !self.client_ids.is_empty() || !self.returned_ids.is_empty()
+    }
+}
+
+/// Whose offset a pull has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Puller<'a> {
+    /// That of the whole group.
+    Group,
+    /// That of the member of a broadcasting group with this client id.
+    Broadcaster(&'a str),
+    /// The connection has sent no heartbeat, so it can be either.
+    Unknown,
 }
 
 /// A group and the queue that it pulls from.
@@ -89,22 +116,46 @@ impl DeletedTopics {
         *known = OldQueue { max_offset: known.max_offset.max(old.max_offset), ..old };
     }
 
-    /// The deleted queue that the reader's offsets may still refer to.
-    pub(crate) fn old_queue(&self, reader: Reader<'_>) -> Option<OldQueue> {
-        self.table.lock().get(reader.topic)?.groups.get(reader.group)?.get(&reader.queue_id).cloned()
+    /// The end of the deleted queue that the reader's offsets may still refer to.
+    pub(crate) fn old_end(&self, reader: Reader<'_>) -> Option<i64> {
+        self.inspect(reader, |old| old.max_offset)
     }
 
-    /// Records that one member of a broadcasting group, or the whole group without `client_id`, has an offset of the
-    /// new queue. Returns whether the queue was listed for the group.
-    pub(crate) fn forget(&self, reader: Reader<'_>, client_id: Option<&str>) -> bool {
+    /// Whether the puller has yet to return to the start of the queue.
+    pub(crate) fn may_have_old_offset(&self, reader: Reader<'_>, puller: Puller<'_>) -> bool {
+        let is_awaited = self.inspect(reader, |old| match puller {
+            Puller::Group => true,
+            Puller::Broadcaster(client_id) => !old.returned_ids.contains(client_id),
+            // A member that has reconnected gets messages twice rather than not at all, but not for three days.
+            Puller::Unknown => !old.client_ids.is_empty() || old.returned_ids.is_empty(),
+        });
+        is_awaited.unwrap_or(false)
+    }
+
+    fn inspect<T>(&self, reader: Reader<'_>, look: impl FnOnce(&OldQueue) -> T) -> Option<T> {
+        self.table.lock().get(reader.topic)?.groups.get(reader.group)?.get(&reader.queue_id).map(look)
+    }
+
+    /// Records that the puller has an offset of the new queue. Returns whether the table has changed.
+    pub(crate) fn note_returned(&self, reader: Reader<'_>, puller: Puller<'_>) -> bool {
         let mut topics = self.lock_to_change();
         let Some(deletion) = topics.get_mut(reader.topic) else { return false };
         let Some(queues) = deletion.groups.get_mut(reader.group) else { return false };
         let Some(old) = queues.get_mut(&reader.queue_id) else { return false };
-        old.client_ids.retain(|other| client_id.is_some_and(|id| id != other));
-        if old.client_ids.is_empty() {
-            queues.remove(&reader.queue_id);
+
+        match puller {
+            Puller::Unknown if old.is_broadcast() => return false,
+            Puller::Broadcaster(client_id) => {
+                old.client_ids.remove(client_id);
+                old.returned_ids.insert(client_id.to_owned());
+                if old.returned_ids.len() < RETURNED_MAX {
+                    return true;
+                }
+            }
+            Puller::Group | Puller::Unknown => {}
         }
+
+        queues.remove(&reader.queue_id);
         if queues.is_empty() {
             deletion.groups.remove(reader.group);
         }

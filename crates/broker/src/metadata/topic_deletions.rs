@@ -116,6 +116,8 @@ pub(crate) struct TopicDeletions {
     pub(crate) pending_purges: Mutex<BTreeMap<String, Purge>>,
     /// Whether any topic was purged. Until then, no retry needs to be checked.
     has_purges: AtomicBool,
+    /// The topic that this master is [purging](TopicDeletions::while_purging).
+    purging: Mutex<Option<String>>,
     /// The offset of the first unread entry in the log's queue of deletions. Locked while deletions are read from there.
     pub(crate) next_entry: Mutex<i64>,
     /// The end of that queue before a slave last copied the topics' settings, or at the start.
@@ -136,7 +138,7 @@ impl TopicDeletions {
 
     /// Whether a log offset belongs to an earlier topic with this name.
     pub(crate) fn is_of_earlier_topic(&self, topic: &str, log_offset: i64) -> bool {
-        (0..self.identity(topic)).contains(&log_offset)
+        self.is_purging(topic) || (0..self.identity(topic)).contains(&log_offset)
     }
 
     /// The last deletion of this name, if that was a purge.
@@ -154,8 +156,31 @@ impl TopicDeletions {
         if !self.has_purges() {
             return false;
         }
+        if self.is_purging(topic) {
+            return true;
+        }
         let purged_before = self.applied.lock().get(topic).and_then(|deletion| deletion.purged_before);
         purged_before.is_some_and(|end| (0..end).contains(&log_offset))
+    }
+
+    /// Whether the topic was ever purged.
+    pub(crate) fn has_purged(&self, topic: &str) -> bool {
+        self.was_purged(topic, 0)
+    }
+
+    /// Runs a purge, during which every waiting message and retry of the topic counts as purged. One that was stored again
+    /// between the purge's record and its end would otherwise pass for a later message. The topic's sends must wait.
+    pub(crate) fn while_purging<T>(&self, topic: &str, purge: impl FnOnce() -> T) -> T {
+        *self.purging.lock() = Some(topic.to_owned());
+        self.has_purges.store(true, Ordering::Release);
+        let outcome = purge();
+        *self.purging.lock() = None;
+        outcome
+    }
+
+    /// Must be asked before the table, which has the purge once this is false again.
+    fn is_purging(&self, topic: &str) -> bool {
+        self.has_purges() && self.purging.lock().as_deref() == Some(topic)
     }
 
     /// At a slave: whether some topic may have the settings of a deleted one with its name.

@@ -4,8 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use raptormq_protocol::body::ResetOffsetBody;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::*;
+use raptormq_protocol::heartbeat::{ConsumerData, HeartbeatData, MessageModel};
 use raptormq_remoting::{Request, Response};
 use raptormq_store::clock::ManualClock;
 
@@ -127,6 +129,93 @@ async fn a_waiting_pull_moves_to_the_start_at_once_and_a_stopped_group_starts_th
 }
 
 #[tokio::test]
+async fn a_commit_from_the_old_queue_is_ignored_after_the_group_has_returned() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    peer.send_together("T", 5).await;
+    assert_eq!(read(&peer, "T").await.len(), 5);
+    peer.ok(commit(5)).await;
+    peer.ok(purge("T", 1)).await;
+    assert!(read(&peer, "T").await.is_empty());
+
+    peer.ok(commit(5)).await;
+    assert_eq!(peer.consumer_offset("g", "T", 0).await, Some(0));
+    peer.send_together("T", 2).await;
+    peer.ok(commit(2)).await;
+    assert_eq!(peer.consumer_offset("g", "T", 0).await, Some(2));
+}
+
+#[tokio::test]
+async fn a_broadcaster_that_was_stopped_during_the_purge_returns_to_the_start() {
+    let rig = Rig::new();
+    let join = async |client_id: &str| {
+        let peer = rig.peer();
+        let data = ConsumerData { message_model: MessageModel::Broadcasting, ..consumer("g", &[("T", "*")]) };
+        let data = HeartbeatData { client_id: client_id.into(), consumer_data_set: vec![data], ..Default::default() };
+        peer.ok(heartbeat_request(&data)).await;
+        peer
+    };
+    let running = join("running").await;
+    running.send_together("T", 5).await;
+    assert_eq!(read(&running, "T").await.len(), 5);
+    running.ok(purge("T", 1)).await;
+    running.send_together("T", 8).await;
+    assert_eq!(read(&running, "T").await.len(), 8);
+
+    let stopped = join("stopped").await;
+    assert_eq!(next_offset(&stopped.try_pull(Pull::new("T", 5)).await), 0);
+    assert_eq!(read(&stopped, "T").await.len(), 8);
+    for member in [running, stopped] {
+        assert_eq!(bodies(&member.try_pull(Pull::new("T", 5)).await).len(), 3);
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_that_no_longer_pulls_is_told_to_start_again() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    peer.send_together("T", 5).await;
+    peer.heartbeat("c", &[("g", &[("T", "*")])]).await;
+    assert_eq!(read(&peer, "T").await.len(), 5);
+    peer.ok(commit(1)).await;
+    peer.ok(purge("T", 1)).await;
+
+    loop {
+        let notice = peer.notice().await;
+        if notice.code == RequestCode::RESET_CONSUMER_CLIENT_OFFSET {
+            let body: ResetOffsetBody = raptormq_protocol::json::from_slice(&notice.body).unwrap();
+            return assert_eq!(Vec::from_iter(body.offset_table.into_values()), [0]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_message_that_fails_all_the_time_ends_with_the_purge() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    for round in 1..=5 {
+        let sent = peer.try_send("T", "failing").await;
+        let is_purged = Cell::new(false);
+        let failing = async {
+            while !is_purged.get() {
+                peer.ok(send_back(&sent, "T", 1)).await;
+            }
+        };
+        let purging = async {
+            rig.peer().ok(purge("T", round)).await;
+            is_purged.set(true);
+        };
+        tokio::join!(failing, purging);
+    }
+
+    // This retry is due after all the others.
+    let last = peer.try_send("T", "last").await;
+    peer.ok(send_back(&last, "T", 1)).await;
+    until("the last retry is due", async || !read(&peer, PULL_RETRIES).await.is_empty()).await;
+    assert_eq!(read(&peer, PULL_RETRIES).await, ["last"]);
+}
+
+#[tokio::test]
 async fn waiting_messages_and_pull_retries_end_and_those_of_other_topics_stay() {
     let (mut rig, clock) = with_clock();
     let peer = rig.peer();
@@ -146,6 +235,8 @@ async fn waiting_messages_and_pull_retries_end_and_those_of_other_topics_stay() 
     peer.ok(purge("T", 1)).await;
     // A consumer fails on a message that it had received before.
     peer.ok(send_back(&sent[0], "T", 1)).await;
+    // The C++ client does not name the topic.
+    peer.ok(crate::group::send_back(log_offset(&sent[0]))).await;
     let later = peer.try_send("T", "later").await;
     peer.ok(send_back(&later, "T", 9)).await;
 

@@ -23,7 +23,7 @@ use crate::metadata::topic_deletions::{Deletion, queue_end};
 use crate::tables::State;
 use crate::tables::lite_offsets::LITE_OFFSETS;
 
-/// How long a purge waits for the turns that have staged sends to its topic. A send in a slower turn gets an error.
+/// How long a purge waits for the turns that have staged messages or retries of its topic. A send in a slower turn gets an error.
 const TURN_WAIT: Duration = Duration::from_millis(10);
 
 /// Whether this group has made the purge, or a later one.
@@ -73,10 +73,12 @@ fn purge_with_retries(state: State<'_>, topic: &str, purge: Purge) -> io::Result
             if is_done(core, topic, purge) {
                 return Ok(());
             }
-            if name == topic {
-                std::thread::sleep(TURN_WAIT);
-            }
-            purge_one(state, name, purge)
+            core.deletions.while_purging(name, || {
+                if name == topic {
+                    std::thread::sleep(TURN_WAIT);
+                }
+                purge_one(state, name, purge)
+            })
         });
         purged.transpose()?;
     }
