@@ -279,6 +279,13 @@ impl Source {
             let began = Instant::now();
             match self.pull(&queue, offset, broker_id).await {
                 Ok(pulled) => {
+                    if pulled.next_offset < offset {
+                        tracing::warn!(%queue, offset, "the queue no longer has this offset; it was purged, recreated or truncated");
+                        // The messages up to the end are gone, and later ones may get their offsets.
+                        if end < i64::MAX {
+                            return;
+                        }
+                    }
                     empty_pulls.back_off(pulled.next_offset != offset, began.elapsed()).await;
                     (offset, broker_id) = (pulled.next_offset, pulled.suggested_broker_id);
                     if let PullOutcome::Found(messages) = pulled.outcome {
