@@ -22,6 +22,7 @@ mod offsets;
 pub(crate) mod openapi;
 mod overview;
 mod preview;
+mod purge;
 mod retention;
 mod role;
 mod search;
@@ -77,6 +78,8 @@ pub(crate) const ENDPOINTS: &[Endpoint] = endpoints! {
     GET "topic/retention" Viewer Cached retention::show, "Get a topic's retention at each broker, and where it comes from";
     GET "topic/retention/preview" Viewer Direct retention::preview, "Count what a change of a topic's retention would delete";
     POST "topic/retention/save" Admin Audited retention::save, "Set or remove a topic's own retention";
+    POST "topic/purge/preview" Admin Direct purge::preview, "Get the effects of purging a topic, and the id for that purge";
+    POST "topic/purge" Admin Audited purge::purge, "Remove a topic's messages, and keep its settings";
     POST "topic/delete/preview" Admin Direct topics::preview_deletion, "Get the effects of deleting topics";
     POST "topic/delete" Admin Audited topics::delete, "Delete topics and their messages";
 

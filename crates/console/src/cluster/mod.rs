@@ -20,6 +20,7 @@ pub(crate) mod partial;
 pub(crate) mod permissions;
 pub(crate) mod plans;
 pub(crate) mod proxies;
+pub(crate) mod purge;
 pub(crate) mod replicas;
 pub(crate) mod retention;
 pub(crate) mod sampler;

@@ -3,6 +3,7 @@
 mod behavior;
 mod dead_letters;
 mod groups;
+mod purge;
 mod topics;
 
 use raptormq_client::{Admin, Client, MessageQueue};

@@ -5,6 +5,7 @@ mod delete;
 mod describe;
 mod list;
 pub(super) mod lookup;
+mod purge;
 mod settings;
 
 use std::process::ExitCode;
@@ -18,7 +19,7 @@ const HELP: &str = "Examples:
 
 Exit status: 0 success, 1 error, 2 invalid options or no confirmation, 3 no such topic, 4 a broker is missing.";
 
-/// Lists, describes, creates, changes and deletes topics.
+/// Lists, describes, creates, changes, purges and deletes topics.
 #[derive(clap::Parser)]
 #[command(after_help = HELP)]
 struct Options {
@@ -46,6 +47,9 @@ enum Action {
     /// Change the named settings of a topic, and keep the others on each broker
     #[command(after_help = "Example:\n  raptormq topic set Orders --permission read")]
     Set(change::SetOptions),
+    /// Remove a topic's messages, with its delayed messages and retries, and keep its settings
+    #[command(after_help = "Example:\n  raptormq topic purge Orders --dry-run")]
+    Purge(purge::Options),
     /// Delete a topic and its messages
     #[command(after_help = "Example:\n  raptormq topic delete Orders --dry-run")]
     Delete(delete::Options),
@@ -61,6 +65,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Action::Describe { topic } => describe::run(session, topic).await,
         Action::Create(options) => change::create(session, options).await,
         Action::Set(options) => change::set(session, options).await,
+        Action::Purge(options) => purge::run(session, options).await,
         Action::Delete(options) => delete::run(session, options).await,
     })
 }
