@@ -88,7 +88,8 @@ fn remedy(error: &Error) -> Option<&'static str> {
             Some("use -n HOST:PORT or NAMESRV_ADDR")
         }
         _ if crate::connect::is_rejected_account(error) => Some(
-            "requests are signed with accessKey and secretKey of conf/tools.yml in ROCKETMQ_HOME; check that account",
+            "requests are signed with accessKey and secretKey of conf/tools.yml in ROCKETMQ_HOME; check that account. \
+             A context uses its own account instead of that file",
         ),
         _ if error.advice().is_some() => None,
         (ErrorKind::Unreachable, _) => Some("check the address and that the server is running"),

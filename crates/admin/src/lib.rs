@@ -37,5 +37,7 @@ pub use self::cli::start::{Invocation, Style, run, run_on};
 
 /// For the `raptormq` binary. Any release may change this module.
 pub mod unstable {
+    pub use crate::cli::credentials::Account;
+    pub use crate::cli::start::run_as;
     pub use crate::dropped::dropped_word_warnings;
 }

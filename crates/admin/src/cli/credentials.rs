@@ -16,6 +16,37 @@ const FILE: &str = "conf/tools.yml";
 /// The homes of `raptormq dist` and of the packages, relative to the parent of the binary's directory.
 const INSTALLATIONS: [&str; 2] = ["", "lib/raptormq"];
 
+/// The account with which a command signs its requests. It does not implement `Debug`, because it may hold a secret.
+#[derive(Clone, Copy)]
+pub enum Account<'a> {
+    /// The account in `conf/tools.yml`, if there is one.
+    Installed,
+    /// No account, even if `conf/tools.yml` has one.
+    Anonymous,
+    /// This account. `conf/tools.yml` is not read.
+    Keys {
+        /// The user's name.
+        access_key: &'a str,
+        /// The user's password.
+        secret_key: &'a str,
+    },
+}
+
+impl Account<'_> {
+    /// Configures a client to sign requests with this account.
+    pub(crate) fn sign(
+        self,
+        builder: ClientBuilder,
+        system_properties: &BTreeMap<String, String>,
+    ) -> Result<ClientBuilder> {
+        match self {
+            Account::Installed => signing(builder, system_properties).map_err(Failure::Message),
+            Account::Anonymous => Ok(builder),
+            Account::Keys { access_key, secret_key } => Ok(builder.credentials(access_key, secret_key)),
+        }
+    }
+}
+
 /// Configures a client to sign requests with the account in `conf/tools.yml`, if there is one.
 ///
 /// # Errors

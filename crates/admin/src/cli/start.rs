@@ -8,8 +8,9 @@ use std::time::Duration;
 use raptormq_client::unstable::coverage;
 
 use crate::cli::completions::{Shell, completions};
+use crate::cli::credentials::Account;
+use crate::cli::guides;
 use crate::cli::manual::manual;
-use crate::cli::{credentials, guides};
 use crate::command::{Arguments, Command, DRY_RUN, Handler, JSON, Run, STRICT, WATCH};
 use crate::commons_cli::{self, OptionError};
 use crate::dropped::Dropped;
@@ -76,7 +77,13 @@ const SIGTERM: u8 = 15;
 
 /// Runs a command line on standard output and standard error. Ctrl-C stops it and flushes the output so far.
 pub fn run(invocation: Invocation) -> ExitCode {
-    let (is_stdout_terminal, is_stderr_terminal) = (io::stdout().is_terminal(), io::stderr().is_terminal());
+    run_as(Account::Installed, invocation)
+}
+
+/// Like [`run`], but signs the requests with the given account.
+pub fn run_as(account: Account<'_>, invocation: Invocation) -> ExitCode {
+    let is_stdout_terminal = io::stdout().is_terminal();
+    let is_stderr_terminal = io::stderr().is_terminal();
     let mut out = BufWriter::with_capacity(OUT_BYTES, io::stdout().lock());
     let streams = Streams {
         out: &mut out,
@@ -85,17 +92,17 @@ pub fn run(invocation: Invocation) -> ExitCode {
         has_colors: is_stderr_terminal && std::env::var_os(NO_COLOR_VARIABLE).is_none_or(|value| value.is_empty()),
         shows_progress: is_stderr_terminal && !is_stdout_terminal,
     };
-    ExitCode::from(run_in(invocation, streams, true))
+    ExitCode::from(run_in(account, invocation, streams, true))
 }
 
 /// Like [`run`], but writes to the given streams, ignores signals and returns the exit status. It starts its own
 /// runtime, so it must not be called from an async context.
 pub fn run_on(invocation: Invocation, out: &mut dyn Write, errors: &mut dyn Write) -> u8 {
     let streams = Streams { out, errors, is_terminal: false, has_colors: false, shows_progress: false };
-    run_in(invocation, streams, false)
+    run_in(Account::Installed, invocation, streams, false)
 }
 
-fn run_in(mut invocation: Invocation, mut streams: Streams<'_>, catches_signals: bool) -> u8 {
+fn run_in(account: Account<'_>, mut invocation: Invocation, mut streams: Streams<'_>, catches_signals: bool) -> u8 {
     let extras = match Extras::take(&mut invocation.words) {
         Ok(extras) => extras,
         Err(error) => {
@@ -105,7 +112,7 @@ fn run_in(mut invocation: Invocation, mut streams: Streams<'_>, catches_signals:
         }
     };
     let is_strict_by_variable = std::env::var(STRICT_VARIABLE).is_ok_and(|value| matches!(value.trim(), "1" | "true"));
-    let mut ending = run_with(&invocation, &extras, &mut streams, catches_signals);
+    let mut ending = run_with(account, &invocation, &extras, &mut streams, catches_signals);
     if let Err(failure) = streams.out.flush().map_err(Failure::Output)
         && !failure.is_closed_pipe()
         && ending == Ending::Done
@@ -181,6 +188,7 @@ pub(crate) fn status(ending: Ending, style: Style, is_strict: bool) -> u8 {
 
 /// Runs a command line from which `extras` have already been removed.
 pub(crate) fn run_with(
+    account: Account<'_>,
     invocation: &Invocation,
     extras: &Extras,
     streams: &mut Streams<'_>,
@@ -255,7 +263,7 @@ pub(crate) fn run_with(
         let _ = writeln!(errors, "{} is ignored because of {}", JSON.word, DRY_RUN.word);
     }
 
-    let call = Call { command, arguments: &arguments, handler, watch: extras.watch, catches_signals };
+    let call = Call { account, command, arguments: &arguments, handler, watch: extras.watch, catches_signals };
     match call.run(invocation, extras.output(), streams) {
         Ok(ending) => ending,
         Err(failure) => {
@@ -297,6 +305,7 @@ fn print_shell_support(words: &[String], out: &mut dyn Write, errors: &mut dyn W
 
 /// A command with its parsed arguments.
 struct Call<'c> {
+    account: Account<'c>,
     command: &'static Command,
     arguments: &'c Arguments,
     handler: Handler,
@@ -314,7 +323,7 @@ impl Call<'_> {
             let properties = &invocation.system_properties;
             let builder = connect::builder(self.arguments.get("n"), properties, "").lazy();
             let builder = connect::secure(builder, properties).map_err(Failure::Message)?;
-            let builder = credentials::signing(builder, properties).map_err(Failure::Message)?;
+            let builder = self.account.sign(builder, properties)?;
             let client = builder.connect().await?;
             let directory = properties.get("java.io.tmpdir").map_or_else(std::env::temp_dir, Into::into);
             let admin = coverage::recording(&client.admin().giving_up());
@@ -444,7 +453,7 @@ mod tests {
             has_colors: false,
             shows_progress: false,
         };
-        let ending = run_with(&invocation, &extras, &mut streams, false);
+        let ending = run_with(Account::Installed, &invocation, &extras, &mut streams, false);
         (ending, String::from_utf8(out).unwrap(), String::from_utf8(errors).unwrap())
     }
 

@@ -13,6 +13,7 @@ use raptormq_protocol::header::RegisterBrokerRequestHeader;
 use raptormq_remoting::Request;
 use raptormq_testkit::{Cluster, Controllers, Peer, until_blocking};
 
+use crate::cli::credentials::Account;
 use crate::cli::start::{CLEAR, Ending, Extras, Invocation, Style, run_on, run_with, status};
 use crate::command::{Command, DRY_RUN, Extra, JSON, NUMBER, Run, TIME, WATCH};
 use crate::commands;
@@ -121,7 +122,7 @@ fn call_with(words: Vec<String>, ours: &[Extra]) -> CallResult {
     let mut streams =
         Streams { out: &mut out, errors: &mut errors, is_terminal: false, has_colors: false, shows_progress: false };
     let extras = Extras::take(&mut ours.iter().map(|extra| extra.word.to_owned()).collect()).unwrap();
-    let ending = run_with(&invocation, &extras, &mut streams, false);
+    let ending = run_with(Account::Installed, &invocation, &extras, &mut streams, false);
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     CallResult { line, ending, out: text(out.0), errors: text(errors), took: begin.elapsed() }
 }
@@ -632,7 +633,7 @@ fn watched(words: Vec<String>) -> (Ending, String) {
     let mut streams =
         Streams { out: &mut out, errors: &mut errors, is_terminal: true, has_colors: true, shows_progress: false };
     let extras = Extras::take(&mut vec![WATCH.word.to_owned(), "1".to_owned()]).unwrap();
-    let ending = run_with(&invocation, &extras, &mut streams, false);
+    let ending = run_with(Account::Installed, &invocation, &extras, &mut streams, false);
     (ending, String::from_utf8(out.0).unwrap())
 }
 

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use raptormq_admin::{Shell, Style};
 
 use super::completions;
-use super::context::rocketmq_tools::{self, TemporaryHome};
+use super::context::rocketmq_tools;
 use crate::argv::Invocation;
 
 /// Follows the list of commands in `raptormq admin -h`. The list of `mqadmin` stays as RocketMQ prints it.
@@ -47,8 +47,12 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
 
 fn execute_in_context(style: Style, mut invocation: Invocation) -> anyhow::Result<ExitCode> {
     rocketmq_tools::apply_requested(&mut invocation)?;
-    let _home = TemporaryHome::for_context(&mut invocation)?;
-    Ok(execute(style, invocation))
+    let Some(context) = invocation.context.take() else { return Ok(execute(style, invocation)) };
+
+    let Invocation { words, mut system_properties, .. } = invocation;
+    rocketmq_tools::replace_properties(&context, &mut system_properties);
+    let account = rocketmq_tools::account(&context);
+    Ok(raptormq_admin::unstable::run_as(account, raptormq_admin::Invocation { style, words, system_properties }))
 }
 
 fn execute(style: Style, invocation: Invocation) -> ExitCode {

@@ -3,16 +3,13 @@
 //! Those parsers accept any unique prefix of a long option, so declaring `--context` there would make released
 //! abbreviations such as `--con` ambiguous. The option is instead removed from the words, and only under its full name.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
+use raptormq_admin::unstable::Account;
 
 use super::choice::{self, CommandLine};
-use super::file::{PRIVATE_DIRECTORY_MODE, PRIVATE_FILE_MODE};
-use super::settings::{self, Account, Context};
+use super::settings::{self, Context};
 use crate::argv::Invocation;
 
 const OPTION: &str = "--context";
@@ -39,56 +36,17 @@ pub(in crate::tool) fn apply_requested(invocation: &mut Invocation) -> anyhow::R
     Ok(())
 }
 
-/// A private directory that stands in for `ROCKETMQ_HOME` while `mqadmin` runs, because `mqadmin` takes an account only
-/// from `conf/tools.yml` there. It is removed when it is dropped.
-pub(in crate::tool) struct TemporaryHome(PathBuf);
-
-impl TemporaryHome {
-    /// Replaces the invocation's address, TLS settings and account with those of its context, if it has one.
-    pub(in crate::tool) fn for_context(invocation: &mut Invocation) -> anyhow::Result<Option<TemporaryHome>> {
-        let Some(context) = invocation.context.get() else { return Ok(None) };
-        let path = std::env::temp_dir().join(format!("raptormq-context-{:016x}", fastrand::u64(..)));
-        let home = TemporaryHome::create(path.clone(), context).map_err(|error| {
-            anyhow!(
-                "cannot create {} for the context's account: {error}; set TMPDIR to another directory",
-                path.display()
-            )
-        })?;
-
-        let properties = &mut invocation.system_properties;
-        properties.retain(|key, _| !settings::replaces_property(key));
-        properties.extend(context.system_properties());
-        properties.insert("rocketmq.home.dir".to_owned(), path.to_string_lossy().into_owned());
-        Ok(Some(home))
-    }
-
-    /// Without an account the directory stays empty, which hides the installation's account.
-    fn create(path: PathBuf, context: &Context) -> io::Result<TemporaryHome> {
-        // This fails if the path exists, so no other user can have prepared the directory.
-        DirBuilder::new().mode(PRIVATE_DIRECTORY_MODE).create(&path)?;
-        let home = TemporaryHome(path);
-
-        if let Some(account) = &context.account {
-            home.write_account(account)?;
-        }
-        Ok(home)
-    }
-
-    fn write_account(&self, account: &Account) -> io::Result<()> {
-        let directory = self.0.join("conf");
-        fs::create_dir(&directory)?;
-
-        let yaml = serde_yaml_ng::to_string(account).map_err(io::Error::other)?;
-        let path = directory.join("tools.yml");
-        File::options().write(true).create_new(true).mode(PRIVATE_FILE_MODE).open(path)?.write_all(yaml.as_bytes())
-    }
+/// Replaces the address and the TLS settings among the system properties with those of a context.
+pub(in crate::tool) fn replace_properties(context: &Context, properties: &mut BTreeMap<String, String>) {
+    properties.retain(|key, _| !settings::replaces_property(key));
+    properties.extend(context.system_properties());
 }
 
-impl Drop for TemporaryHome {
-    fn drop(&mut self) {
-        if let Err(error) = fs::remove_dir_all(&self.0) {
-            eprintln!("warning: cannot remove {}, which may hold a secret key: {error}", self.0.display());
-        }
+/// The account of a context for `mqadmin`. A context without an account hides the installation's account.
+pub(in crate::tool) fn account(context: &Context) -> Account<'_> {
+    match &context.account {
+        Some(keys) => Account::Keys { access_key: &keys.access_key, secret_key: &keys.secret_key },
+        None => Account::Anonymous,
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) struct Tls {
     pub(super) key: Option<String>,
 }
 
-/// The field names are those of `conf/tools.yml`.
+/// The account of a context. The field names are those of `conf/tools.yml`.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Account {
@@ -127,7 +127,7 @@ pub(super) fn is_address(text: &str) -> bool {
     port != 0 && !host.is_empty() && host.chars().all(is_of_host)
 }
 
-/// Checks an access key or a secret key. `mqadmin` would drop surrounding spaces, and the other commands would not.
+/// Checks an access key or a secret key. Surrounding spaces are usually left over from copying the key.
 pub(super) fn parse_key(text: &str) -> Result<String, String> {
     if text.is_empty() || text.trim() != text || text.contains(char::is_control) {
         return Err("expected one line of text that is not empty, without spaces around it".to_owned());
