@@ -1,4 +1,7 @@
 //! Shell completion scripts for `mqadmin`, generated from the command declarations.
+//!
+//! They are not generated with `clap_complete`, because clap cannot declare a short option of several letters, such as
+//! `-qn`. The other commands of `raptormq` are left to the shell function `_raptormq`, if that is defined.
 
 use std::fmt::Write as _;
 
@@ -99,7 +102,10 @@ _mqadmin() {{
     local word=${{COMP_WORDS[COMP_CWORD]}} before=${{COMP_WORDS[COMP_CWORD - 1]}} at=1 options= paths= values=
     COMPREPLY=()
     if [ "${{COMP_WORDS[0]##*/}}" = raptormq ]; then
-        [ "$COMP_CWORD" -gt 1 ] && [ "${{COMP_WORDS[1]}}" = admin ] || return
+        if [ "$COMP_CWORD" -eq 1 ] || [ "${{COMP_WORDS[1]}}" != admin ]; then
+            if declare -F _raptormq > /dev/null; then _raptormq "$@"; fi
+            return
+        fi
         at=2
     fi
     if [ "$COMP_CWORD" -eq "$at" ]; then
@@ -156,7 +162,7 @@ fn zsh() -> String {
         r#"    )
     if [[ ${{words[1]:t}} = raptormq ]]; then
         if (( CURRENT == 2 )) || [[ $words[2] != admin ]]; then
-            _default
+            if (( $+functions[_raptormq] )); then _raptormq "$@"; else _default; fi
             return
         fi
         shift words
@@ -192,7 +198,15 @@ fn zsh() -> String {
         }
         text.push_str(" ;;\n");
     }
-    text.push_str("    esac\n}\nif [ \"$funcstack[1]\" = _mqadmin ]; then\n    _mqadmin \"$@\"\nelse\n    compdef _mqadmin mqadmin raptormq\nfi\n");
+    text.push_str(
+        r#"    esac
+}
+compdef _mqadmin mqadmin raptormq
+if [ "$funcstack[1]" = _mqadmin ]; then
+    _mqadmin "$@"
+fi
+"#,
+    );
     text
 }
 
