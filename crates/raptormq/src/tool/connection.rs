@@ -11,7 +11,7 @@ use crate::argv::Invocation;
 #[derive(clap::Args)]
 pub(super) struct ConnectionOptions {
     /// Name servers, separated by semicolons; no context is used [default: NAMESRV_ADDR, a context, or 127.0.0.1:9876]
-    #[arg(short = 'n', long = "namesrvAddr", value_name = "HOST:PORT", global = true)]
+    #[arg(short = 'n', long = "namesrvAddr", value_name = "HOST:PORT", global = true, value_parser = addresses)]
     namesrv: Option<String>,
     /// Access key; the secret key is read from the environment variable RAPTORMQ_SECRET_KEY [default: the account of
     /// the context, or without a context that in conf/tools.yml]
@@ -43,6 +43,14 @@ impl ConnectionOptions {
 /// Connects with the addresses, TLS settings and account of one context, whatever the command line selects.
 pub(super) async fn connect_to_context(name: &str, invocation: &Invocation) -> anyhow::Result<Client> {
     super::connect(None, &enter(choice::named(name)?, invocation)).await
+}
+
+/// An unset variable in `-n "$ADDRESS"` would otherwise disable the context and select the default name server.
+fn addresses(text: &str) -> Result<String, &'static str> {
+    if text.trim().is_empty() {
+        return Err("expected HOST:PORT, or several of them separated by semicolons");
+    }
+    Ok(text.to_owned())
 }
 
 /// Names the context, so that nobody changes a cluster unawares, and returns an invocation that uses it.

@@ -223,8 +223,8 @@ fn each_tool_connects_and_signs_with_a_requested_context() {
     user.check("tools simple.Producer --context prod", 0, "SEND_OK");
     user.check("admin consumerConnection --con billing --context=prod", 1, "billing");
 
-    let mut names = fs::read_dir(user.home()).unwrap().map(|entry| entry.unwrap().file_name());
-    assert!(!names.any(|name| name.to_string_lossy().starts_with("raptormq-context-")));
+    // The account reaches mqadmin through no file.
+    user.check_with(&[("TMPDIR", "/nonexistent")], "admin topicStatus -t Orders --context prod", 0, "broker-a");
 }
 
 #[test]
@@ -243,6 +243,8 @@ fn new_commands_use_the_current_context_and_name_it() {
     }
     assert!(!user.check("topic list --context test", 0, "using the context test").stdout.contains("Orders"));
     user.check(&format!("topic create Other -n {namesrv}"), 1, REJECTED);
+    // An empty address would select NAMESRV_ADDR, or else the default name server.
+    user.check_with(&[("NAMESRV_ADDR", &test_namesrv)], "topic list --namesrvAddr=", 2, "expected HOST:PORT");
 
     user.check("topic create Orders --context test", 0, "created");
     user.check("send Orders hello --context prod", 0, "SEND_OK");
@@ -292,7 +294,7 @@ fn a_context_does_not_borrow_the_account_of_tools_yml() {
 
     for tool in ["send Orders x", "admin getBrokerConfig -c DefaultCluster"] {
         user.check(&format!("{tool} -n {namesrv}"), 0, "");
-        user.check(&format!("{tool} --context unsigned"), 1, "tools.yml");
+        user.check(&format!("{tool} --context unsigned"), 1, "A context uses its own account");
     }
     user.check_with(&[WITH_SECRET], "send Orders x --context unsigned --access-key admin", 0, "SEND_OK");
 }
