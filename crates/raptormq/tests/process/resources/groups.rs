@@ -47,6 +47,9 @@ async fn seek_moves_the_group_as_its_preview_says() {
         assert_eq!(lag(), lag_after, "{target}");
     }
 
+    let preview = brokers.ok("group seek billing --to 2020-01-31T12:00:00 --dry-run");
+    assert_has(&preview, &["The target is 2020-01-31T12:00:00,"]);
+
     brokers.ok("topic create Refunds --queues 1");
     Peer::new(brokers.a.broker_addr()).send("Refunds", 0, "x").await;
     let moved = brokers.json("group seek billing --to last --topic Refunds --yes");

@@ -80,13 +80,12 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
 
     let planned = reset_all(session, options, &topics, Stage::Preview).await;
     let planned = planned.map_err(|error| anyhow!("nothing was changed: {}", crate::tool::account::explain(error)))?;
-    if !options.consent.confirm(session, &to_json(name, &planned), &preview(name, &planned))? {
+    if !options.consent.confirm(session, &to_json(name, &planned), &preview(options, &planned))? {
         return Ok(());
     }
 
     let done = reset_all(session, options, &topics, Stage::Change).await?;
-    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()));
-    session.print_change(to_json(name, &done), &Page::of(format!("moved group {name} in {}", names.join(", "))));
+    session.print_change(to_json(name, &done), &result(name, &planned, &done));
     Ok(())
 }
 
@@ -135,8 +134,14 @@ async fn reset_all<'t>(
     Ok(resets)
 }
 
-fn preview(group: &str, resets: &[Reset<'_>]) -> Page {
+fn preview(options: &Options, resets: &[Reset<'_>]) -> Page {
+    let group = &options.group.name;
     let mut page = Page::default();
+    // `12:00:00` is an age of twelve hours, and a time may be in another zone than the user thinks.
+    if options.target_ms > FIRST_MS {
+        page.line(format!("The target is {}, in this machine's time zone.", figures::time(options.target_ms)));
+    }
+
     let mut rows = Vec::new();
     for reset in resets {
         let name = &reset.topic.name;
@@ -162,6 +167,26 @@ fn preview(group: &str, resets: &[Reset<'_>]) -> Page {
         }
     }
     page.table([Left("TOPIC"), Left("BROKER"), Right("QUEUE"), Right("FROM"), Right("TO")], rows);
+    page
+}
+
+/// Producers and consumers continue while the command asks, so the effects can differ from the preview.
+fn result(group: &str, planned: &[Reset<'_>], done: &[Reset<'_>]) -> Page {
+    let names = Vec::from_iter(done.iter().map(|reset| reset.topic.name.as_str()));
+    let mut page = Page::of(format!("moved group {group} in {}", names.join(", ")));
+
+    for (plan, reset) in planned.iter().zip(done) {
+        if reset.counts() != plan.counts()
+            && let Some((skipped, repeated)) = reset.counts()
+        {
+            page.line(format!(
+                "{} has changed since the preview: {group} has skipped {}, and gets {} again",
+                reset.topic.name,
+                figures::counted(skipped, "message"),
+                figures::counted(repeated, "message"),
+            ));
+        }
+    }
     page
 }
 
