@@ -335,10 +335,7 @@ fn handle_other_argument(name: &str) -> ExitCode {
             return ExitCode::FAILURE;
         }
         _ => {
-            let names = commands().map(|command| command.name);
-            let nearest = names.min_by_key(|known| strsim::damerau_levenshtein(name, known));
-            let nearest = nearest.filter(|known| strsim::damerau_levenshtein(name, known) <= 2);
-            let guess = nearest.map(|known| format!(" (did you mean {known}?)")).unwrap_or_default();
+            let guess = tool::suggestion::guess(name, commands().map(|command| command.name));
             eprintln!("raptormq: unknown command {name}{guess}; run `raptormq help` to list the commands");
             return ExitCode::FAILURE;
         }

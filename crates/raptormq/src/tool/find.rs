@@ -13,7 +13,7 @@ use raptormq_client::unstable::coverage::Coverage;
 use raptormq_console::observer::{Explanation, Observer};
 
 use super::account::{self, AccountOption};
-use super::cluster::{self, TopicName};
+use super::suggestion::{self, TopicName};
 use crate::argv::Invocation;
 
 /// Exit status if every broker was searched and none has the message.
@@ -99,7 +99,7 @@ async fn find(invocation: &Invocation, options: &Options) -> anyhow::Result<Exit
             eprintln!("note: only running brokers were searched; {outages}");
         }
         for topic in &options.topic {
-            let name = cluster::look_up(&client, topic).await;
+            let name = suggestion::look_up(&client, topic).await;
             // A topic has no route while all its brokers are down.
             if name != TopicName::Known && failures.is_empty() && long_outages.is_none() {
                 eprintln!("topic {topic} does not exist{}", name.guess());

@@ -17,7 +17,6 @@ mod backup;
 pub(crate) mod bench;
 mod check_bucket;
 pub(crate) mod classes;
-mod cluster;
 pub(crate) mod completions;
 mod connection;
 pub(crate) mod context;
@@ -49,6 +48,7 @@ pub(crate) mod send;
 mod shell;
 mod signals;
 pub(crate) mod store;
+pub(crate) mod suggestion;
 mod time;
 
 use std::process::ExitCode;

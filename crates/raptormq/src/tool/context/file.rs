@@ -15,13 +15,14 @@ use serde::{Deserialize, Serialize};
 
 use super::settings::Context;
 use crate::tool::shell::quoted;
+use crate::tool::suggestion;
 
 /// The file's path in the user's configuration directory.
 const FILE: &str = "raptormq/contexts.json";
 /// Enough for thousands of contexts.
 const FILE_BYTES_MAX: usize = 1 << 20;
-pub(super) const PRIVATE_FILE_MODE: u32 = 0o600;
-pub(super) const PRIVATE_DIRECTORY_MODE: u32 = 0o700;
+const PRIVATE_FILE_MODE: u32 = 0o600;
+const PRIVATE_DIRECTORY_MODE: u32 = 0o700;
 /// The permission bits of the group and of other users.
 const SHARED_MODE_BITS: u32 = 0o077;
 
@@ -52,8 +53,7 @@ impl Contexts {
             return Ok(context);
         }
 
-        let nearest = text::nearest(name, self.contexts.iter().map(|context| context.name.as_str()));
-        let guess = nearest.map(|nearest| format!(" (did you mean {nearest}?)")).unwrap_or_default();
+        let guess = suggestion::guess(name, self.contexts.iter().map(|context| context.name.as_str()));
         bail!("there is no context {}{guess}; `raptormq context list` shows the saved ones", quoted(name))
     }
 

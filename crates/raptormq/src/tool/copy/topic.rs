@@ -8,8 +8,8 @@ use raptormq_client::{Client, ErrorKind, MessageQueue};
 
 use super::explain;
 use super::job::Job;
-use crate::tool::cluster;
 use crate::tool::resend::queue::{Layout, RemoteQueue};
+use crate::tool::suggestion;
 
 /// A source queue, and the queue that gets its copies.
 pub(super) struct Pair {
@@ -137,7 +137,7 @@ impl Topic {
     }
 
     async fn absence(&self) -> String {
-        let guess = cluster::look_up(&self.client, &self.name).await.guess();
+        let guess = suggestion::look_up(&self.client, &self.name).await.guess();
         format!("topic {} does not exist at the {}{guess}, or has no readable queue", self.name, self.side)
     }
 }

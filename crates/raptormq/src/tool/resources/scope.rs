@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
+use raptormq_client::Client;
+use raptormq_client::unstable::roster::{self, GroupState, Topics};
 
-use super::error_with_status;
-use crate::tool::{EXIT_USAGE, cluster};
+use super::{EXIT_INCOMPLETE, error_with_status};
+use crate::tool::{EXIT_USAGE, suggestion};
 
 #[derive(Default, clap::Args)]
 pub(super) struct Scope {
@@ -26,9 +28,11 @@ pub(super) struct ClusterScope {
 }
 
 /// A broker group that a change can apply to.
-pub(super) struct Candidate<'c> {
-    pub(super) cluster: &'c str,
-    pub(super) broker: &'c str,
+#[derive(Clone)]
+pub(super) struct Candidate {
+    cluster: String,
+    broker: String,
+    is_available: bool,
 }
 
 impl Scope {
@@ -37,11 +41,13 @@ impl Scope {
             && (self.broker.is_empty() || self.broker.iter().any(|name| name == broker))
     }
 
-    /// The names of the selected brokers, sorted. There is at least one.
-    pub(super) fn select(&self, candidates: &[Candidate<'_>]) -> anyhow::Result<Vec<String>> {
+    /// The names of the selected brokers that are available, sorted. There is at least one.
+    ///
+    /// The unavailable candidates count as choices. Otherwise the outage of one cluster would send a change to another.
+    pub(super) fn select(&self, candidates: &[Candidate]) -> anyhow::Result<Vec<String>> {
         ensure!(!candidates.is_empty(), "no broker is registered with the name servers; start one");
-        let clusters: BTreeSet<&str> = candidates.iter().map(|one| one.cluster).collect();
-        let brokers: BTreeSet<&str> = candidates.iter().map(|one| one.broker).collect();
+        let clusters: BTreeSet<&str> = candidates.iter().map(|one| one.cluster.as_str()).collect();
+        let brokers: BTreeSet<&str> = candidates.iter().map(|one| one.broker.as_str()).collect();
 
         if let Some(name) = &self.cluster {
             check_choice("--cluster", name, &clusters)?;
@@ -54,10 +60,37 @@ impl Scope {
             return Err(error_with_status(EXIT_USAGE, message));
         }
 
-        let selected = candidates.iter().filter(|one| self.includes(one.cluster, one.broker));
-        let names: BTreeSet<&str> = selected.map(|one| one.broker).collect();
+        let selected = candidates.iter().filter(|one| one.is_available && self.includes(&one.cluster, &one.broker));
+        let names: BTreeSet<&str> = selected.map(|one| one.broker.as_str()).collect();
+        if names.is_empty() {
+            let message = "nothing was changed, because none of the selected brokers is available; \
+                           `raptormq cluster status` shows them";
+            return Err(error_with_status(EXIT_INCOMPLETE, message.to_owned()));
+        }
         Ok(names.into_iter().map(str::to_owned).collect())
     }
+}
+
+impl Candidate {
+    pub(super) fn available(cluster: &str, broker: &str) -> Candidate {
+        Candidate { cluster: cluster.to_owned(), broker: broker.to_owned(), is_available: true }
+    }
+
+    pub(super) fn unavailable(cluster: &str, broker: &str) -> Candidate {
+        Candidate { is_available: false, ..Candidate::available(cluster, broker) }
+    }
+}
+
+/// The broker groups that have no running member. With a topic, only those that may have the topic.
+pub(super) async fn stopped_brokers(client: &Client, topic: Option<&str>) -> Vec<Candidate> {
+    let roster = roster::read(client, topic.map_or(Topics::None, Topics::One)).await;
+    let mut stopped = Vec::new();
+    for group in roster.groups.values() {
+        if matches!(group.state(), GroupState::Down { .. }) && topic.is_none_or(|topic| group.may_hold(topic)) {
+            stopped.push(Candidate::unavailable(&group.cluster, &group.name));
+        }
+    }
+    stopped
 }
 
 impl ClusterScope {
@@ -71,7 +104,7 @@ fn check_choice(flag: &str, name: &str, choices: &BTreeSet<&str>) -> anyhow::Res
         return Ok(());
     }
 
-    let guess = cluster::classify(name, choices.iter().map(|choice| (*choice).to_owned())).guess();
+    let guess = suggestion::guess(name, choices.iter().copied());
     Err(error_with_status(EXIT_USAGE, format!("{flag} {name}: expected one of {}{guess}", joined(choices))))
 }
 

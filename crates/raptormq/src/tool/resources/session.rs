@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use indicatif::ProgressBar;
 use raptormq_client::Client;
-use raptormq_client::unstable::roster::{self, Roster, Topics};
+use raptormq_client::unstable::roster::{self, GroupState, Roster, Topics};
 use raptormq_console::unstable::Api;
 use raptormq_protocol::unstable::MASTER_ID;
 use serde::de::DeserializeOwned;
@@ -105,6 +105,16 @@ impl Session {
             self.exit_status = EXIT_INCOMPLETE;
         }
         Ok(())
+    }
+
+    /// Names those of `brokers` for which a slave has responded. A slave may lack its master's last messages and offsets.
+    pub(super) async fn warn_of_missing_masters(&mut self, brokers: &[String]) {
+        let roster = roster::read(&self.client, Topics::None).await;
+        for group in brokers.iter().filter_map(|name| roster.groups.get(name)) {
+            if matches!(group.state(), GroupState::NoMaster { .. }) {
+                self.warn_of_missing(&group.name, &group.describe(roster.now_ms));
+            }
+        }
     }
 
     /// `problem` is a clause that names the broker.

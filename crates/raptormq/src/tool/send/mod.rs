@@ -23,8 +23,8 @@ use tokio::time::Instant;
 use self::input::{Body, LineSources};
 use self::outcome::Outcome;
 use super::account::{self, AccountOption};
-use super::cluster::{self, TopicName};
 use super::resend::writer::RATE_LIMIT_BACKOFF;
+use super::suggestion::{self, TopicName};
 use crate::argv::Invocation;
 use crate::tool::ignored::Ignored;
 
@@ -176,7 +176,7 @@ async fn send_json(invocation: &Invocation, options: &Options) -> anyhow::Result
     raptormq_client::names::check_topic(&options.topic)?;
     let entries = entries::read(LineSources::open(&options.lines)?)?;
     let client = connect(invocation, options).await?;
-    let name = cluster::look_up(&client, &options.topic).await;
+    let name = suggestion::look_up(&client, &options.topic).await;
     let sent = import::send_all(&client, options, entries, &name).await;
     client.shutdown().await;
     sent.map(|()| ExitCode::SUCCESS)
@@ -185,7 +185,7 @@ async fn send_json(invocation: &Invocation, options: &Options) -> anyhow::Result
 async fn send(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {
     let bodies = input::open_bodies(options)?;
     let client = connect(invocation, options).await?;
-    let name = cluster::look_up(&client, &options.topic).await;
+    let name = suggestion::look_up(&client, &options.topic).await;
     let sent = send_all(&client, options, bodies, &name).await;
     client.shutdown().await;
     let failed = sent.map_err(account::explain)?;

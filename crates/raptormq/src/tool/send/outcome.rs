@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::Options;
 use super::input::LineNumber;
 use crate::tool::account;
-use crate::tool::cluster::TopicName;
 use crate::tool::printer::Printer;
+use crate::tool::suggestion::TopicName;
 
 /// The send results so far.
 pub(super) struct Outcome<'a> {

@@ -1,9 +1,10 @@
 //! What the commands have in common, and `raptormq cluster status`.
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 
 use raptormq_testkit::process::{Launcher, Process};
+use raptormq_testkit::{Peer, until};
 
 use super::{Brokers, assert_has};
 use crate::common::run;
@@ -74,20 +75,30 @@ async fn bad_input_and_missing_consent_change_nothing() {
     assert_eq!(brokers.ok("topic list").lines().count(), 2);
 }
 
+fn has_terminal() -> bool {
+    let has_script = Command::new("script").arg("--version").output().is_ok_and(|output| output.status.success());
+    if !has_script {
+        println!("SKIPPED: the test needs the script command of util-linux for a terminal");
+    }
+    has_script
+}
+
+fn start_at_terminal(brokers: &Brokers, words: &str) -> Process {
+    let line = format!("'{}' {words} -n {}", env!("CARGO_BIN_EXE_raptormq"), brokers.a.namesrv_addr());
+    let mut command = Launcher::new("script", brokers.a.directory()).command();
+    Process::start(command.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped()))
+}
+
 #[tokio::test]
 async fn only_a_yes_at_the_terminal_confirms() {
-    if !Command::new("script").arg("--version").output().is_ok_and(|output| output.status.success()) {
-        println!("SKIPPED: the test needs the script command of util-linux for a terminal");
+    if !has_terminal() {
         return;
     }
 
     let brokers = Brokers::start().await;
     brokers.add_orders().await;
-    let line = format!("'{}' topic delete Orders -n {}", env!("CARGO_BIN_EXE_raptormq"), brokers.a.namesrv_addr());
     for (answer, status, remaining) in [("\n", 1, 0), ("no\n", 1, 0), ("y\n", 0, 3)] {
-        let mut command = Launcher::new("script", brokers.a.directory()).command();
-        command.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut terminal = Process::start(&mut command);
+        let mut terminal = start_at_terminal(&brokers, "topic delete Orders");
         terminal.child.stdin.as_mut().unwrap().write_all(answer.as_bytes()).unwrap();
 
         let exit = terminal.wait();
@@ -95,6 +106,29 @@ async fn only_a_yes_at_the_terminal_confirms() {
         assert_has(&exit.stdout, &["with 6 messages", "Continue? [y/N]"]);
         assert_eq!(brokers.run("topic describe Orders").status, Some(remaining));
     }
+}
+
+/// The messages that arrived during the question were skipped without a word.
+#[tokio::test]
+async fn a_seek_reports_that_it_has_skipped_more_than_its_preview() {
+    if !has_terminal() {
+        return;
+    }
+
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+    let mut terminal = start_at_terminal(&brokers, "group seek billing --to last");
+    let mut preview = Vec::new();
+    while !preview.ends_with(b"[y/N]") {
+        let mut byte = [0];
+        terminal.child.stdout.as_mut().unwrap().read_exact(&mut byte).unwrap();
+        preview.extend(byte);
+    }
+    assert_has(&String::from_utf8_lossy(&preview), &["skips 4 messages"]);
+
+    Peer::new(brokers.a.broker_addr()).send("Orders", 0, "late").await;
+    terminal.child.stdin.as_mut().unwrap().write_all(b"y\n").unwrap();
+    assert_has(&terminal.wait().stdout, &["Orders has changed since the preview: billing has skipped 5 messages"]);
 }
 
 #[tokio::test]
@@ -145,5 +179,30 @@ async fn a_stopped_broker_is_named_by_the_commands_that_need_it() {
         assert_eq!(exit.stderr.matches("broker-b has been down").count(), usize::from(status != 0), "{line}: {exit:?}");
         assert!(!exit.stderr.contains("does not exist"), "{line}: {exit:?}");
         assert_has(&super::squeezed(&exit.stdout), &[output]);
+    }
+}
+
+/// A slave that was behind its stopped master made a topic seem empty, with status 0.
+#[tokio::test]
+async fn a_result_from_a_slave_is_incomplete() {
+    let mut brokers = Brokers::start().await;
+    brokers.add_orders().await;
+    let slave = brokers.a.slave(1, &[]).await.unwrap();
+    until("the slave has the group and has registered the topic", async || {
+        let route = brokers.admin.topic_route("Orders").await.unwrap();
+        let is_routed = route.broker_datas.iter().any(|group| group.broker_addrs.len() == 2);
+        is_routed && brokers.admin.group_config(&slave.addr(), "billing").await.unwrap().is_some()
+    })
+    .await;
+
+    brokers.a.stop_broker().await;
+    until("the master has left", async || {
+        let registered = brokers.admin.cluster_info().await.unwrap().broker_addr_table;
+        !registered["broker-a"].broker_addrs.contains_key(&0)
+    })
+    .await;
+
+    for line in ["topic describe Orders", "group describe billing", "group dead-letters list billing"] {
+        brokers.ends(line, 4, "broker-a has had no master");
     }
 }

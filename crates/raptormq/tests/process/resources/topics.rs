@@ -148,3 +148,30 @@ async fn a_cluster_must_be_named_only_if_there_is_a_choice() {
     assert_has(&brokers.ok("topic delete T --cluster Other --yes"), &["deleted topic T on broker-b\n"]);
     assert_has(&brokers.ok("topic describe T"), &["broker-a 8 "]);
 }
+
+/// With one cluster down, the other seemed to be the only choice, and got the change that was meant for the first.
+#[tokio::test]
+async fn a_stopped_cluster_is_still_a_choice() {
+    let mut brokers = Brokers::with_second(Cluster::builder().set("brokerClusterName", "Other")).await;
+    for line in ["create T --cluster Other", "create T --cluster DefaultCluster", "create Near --broker broker-a"] {
+        brokers.ok(&format!("topic {line}"));
+    }
+    brokers.ok("admin updateSubGroup -c DefaultCluster -g billing");
+    brokers.b.stop_broker().await;
+    brokers.wait_for_brokers(1).await;
+
+    for line in [
+        "topic create New",
+        "topic set T --queues 9",
+        "topic purge T --yes",
+        "topic delete T --yes",
+        "group delete billing --yes",
+    ] {
+        brokers.ends(line, 2, "add --cluster with one of DefaultCluster, Other");
+        brokers.ends(&format!("{line} --cluster Other"), 4, "none of the selected brokers is available");
+    }
+
+    brokers.ok("topic delete Near --yes");
+    brokers.ok("topic delete T --cluster DefaultCluster --yes");
+    brokers.ok("group delete billing --cluster DefaultCluster --yes");
+}

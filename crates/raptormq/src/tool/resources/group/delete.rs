@@ -2,14 +2,16 @@
 
 use anyhow::bail;
 use raptormq_client::unstable::plan;
+use raptormq_protocol::unstable::MASTER_ID;
 use serde_json::json;
 
-use super::{GroupName, lookup};
+use super::GroupName;
+use super::lookup::{self, Group};
 use crate::tool::page::Column::{Left, Right};
 use crate::tool::page::Page;
 use crate::tool::resources::consent::Consent;
 use crate::tool::resources::responses::{Broker, ErrorReason, Outcomes, Rows};
-use crate::tool::resources::scope::{Candidate, ClusterScope};
+use crate::tool::resources::scope::{self, Candidate, ClusterScope};
 use crate::tool::resources::session::Session;
 use crate::tool::resources::{figures, warn};
 
@@ -34,9 +36,7 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
     let all = session.call::<Rows<Broker>>("GET brokers", json!({})).await?.body;
     // The roster does not list groups, so any stopped broker may have this one.
     session.warn_within(&scope, &all.errors).await?;
-    let owners = all.rows.iter().filter(|broker| detail.group.brokers.contains(&broker.name));
-    let candidates = owners.map(|broker| Candidate { cluster: &broker.cluster, broker: &broker.name });
-    let brokers = scope.select(&Vec::from_iter(candidates))?;
+    let brokers = scope.select(&candidates(session, &detail.group, &all).await)?;
     for error in &detail.errors {
         if brokers.contains(&error.broker) && error.reason != Some(ErrorReason::Unregistered) {
             bail!("nothing was changed, because the messages on {} cannot be counted: {}", error.broker, error.cause);
@@ -78,4 +78,17 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
         .check()?;
     session.print_change(json, &Page::of(format!("deleted group {name} on {}", brokers.join(", "))));
     Ok(())
+}
+
+/// The brokers that have the group, and those that cannot say whether they have the group.
+async fn candidates(session: &Session, group: &Group, all: &Rows<Broker>) -> Vec<Candidate> {
+    let mut candidates = scope::stopped_brokers(&session.client, None).await;
+    for broker in &all.rows {
+        if group.brokers.contains(&broker.name) {
+            candidates.push(Candidate::available(&broker.cluster, &broker.name));
+        } else if broker.id == MASTER_ID && all.errors.iter().any(|error| error.address == broker.address) {
+            candidates.push(Candidate::unavailable(&broker.cluster, &broker.name));
+        }
+    }
+    candidates
 }

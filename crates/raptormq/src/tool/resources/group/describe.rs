@@ -35,6 +35,7 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
     if !options.watch && cause.is_some_and(|cause| cause.needs_watching) {
         eprintln!("note: add --watch to find the cause");
     }
+    session.warn_of_missing_masters(&detail.group.brokers).await;
     session.warn_of(&detail.errors).await
 }
 

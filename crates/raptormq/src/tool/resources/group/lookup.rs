@@ -3,10 +3,10 @@
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::tool::cluster;
 use crate::tool::resources::responses::{Rows, ServerError, Totals};
 use crate::tool::resources::session::{Response, Session};
 use crate::tool::resources::{EXIT_INCOMPLETE, EXIT_NOT_FOUND, error_with_status};
+use crate::tool::suggestion;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -80,17 +80,18 @@ pub(super) struct Subscription {
 }
 
 pub(super) async fn find(session: &mut Session, name: &str) -> anyhow::Result<Response<Detail>> {
-    check_exists(session, name).await?;
+    find_in_list(session, name).await?;
     session.call("GET group", json!({ "group": name })).await
 }
 
-pub(super) async fn check_exists(session: &mut Session, name: &str) -> anyhow::Result<()> {
-    let list = session.call::<Rows<Group>>("GET groups", json!({})).await?.body;
-    if list.rows.iter().any(|group| group.name == name) {
-        return Ok(());
+/// Like [`find`], without the group's queues and members.
+pub(super) async fn find_in_list(session: &mut Session, name: &str) -> anyhow::Result<Group> {
+    let mut list = session.call::<Rows<Group>>("GET groups", json!({})).await?.body;
+    if let Some(index) = list.rows.iter().position(|group| group.name == name) {
+        return Ok(list.rows.swap_remove(index));
     }
 
-    let guess = cluster::classify(name, list.rows.into_iter().map(|group| group.name)).guess();
+    let guess = suggestion::guess(name, list.rows.iter().map(|group| group.name.as_str()));
     session.warn_of(&list.errors).await?;
     if session.exit_status == EXIT_INCOMPLETE {
         return Err(error_with_status(EXIT_INCOMPLETE, format!("no broker that responds has the group {name}{guess}")));

@@ -19,7 +19,7 @@ use crate::tool::page::Column::Left;
 use crate::tool::page::Page;
 use crate::tool::resources::consent::{self, Consent};
 use crate::tool::resources::responses::Rows;
-use crate::tool::resources::scope::{Candidate, Scope};
+use crate::tool::resources::scope::{self, Candidate, Scope};
 use crate::tool::resources::session::{Session, with_spinner};
 use crate::tool::resources::{error_with_status, figures, warn};
 use crate::tool::{EXIT_USAGE, account};
@@ -210,8 +210,9 @@ async fn select_brokers(session: &mut Session, scope: &Scope) -> anyhow::Result<
     }
 
     let registered = session.client.admin().cluster_info().await?.broker_addr_table;
-    let candidates = registered.values().map(|one| Candidate { cluster: &one.cluster, broker: &one.broker_name });
-    scope.select(&Vec::from_iter(candidates))
+    let mut candidates = scope::stopped_brokers(&session.client, None).await;
+    candidates.extend(registered.values().map(|one| Candidate::available(&one.cluster, &one.broker_name)));
+    scope.select(&candidates)
 }
 
 /// A topic's settings on a broker, if it exists there.

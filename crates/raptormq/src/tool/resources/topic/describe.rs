@@ -64,6 +64,9 @@ pub(super) async fn run(session: &mut Session, name: &str) -> anyhow::Result<()>
     add_queues(&mut page, &detail);
     add_groups(&mut page, &detail);
     session.print(&json, &page);
+
+    let brokers = Vec::from_iter(detail.brokers.iter().map(|one| one.broker.clone()));
+    session.warn_of_missing_masters(&brokers).await;
     session.warn_of(&detail.errors).await
 }
 

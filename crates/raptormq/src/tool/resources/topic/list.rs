@@ -30,7 +30,9 @@ pub(super) async fn run(session: &mut Session) -> anyhow::Result<()> {
     list.json["rows"] = Value::from(json_rows);
     session.print(&list.json, &page);
 
-    if is_empty && list.body.errors.is_empty() {
+    if brokers.is_empty() && list.body.errors.is_empty() {
+        eprintln!("no broker is registered with the name servers");
+    } else if is_empty && list.body.errors.is_empty() {
         eprintln!("there are no topics; `raptormq topic create NAME` creates one");
     }
     if !is_empty && brokers.iter().any(|broker| broker.version.is_some() && broker.raptormq_version.is_none()) {

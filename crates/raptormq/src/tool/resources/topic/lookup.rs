@@ -6,11 +6,11 @@ use raptormq_console::unstable::NotFound;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::tool::cluster;
 use crate::tool::resources::responses::{ErrorReason, ServerError, Totals};
-use crate::tool::resources::scope::{Candidate, Scope};
+use crate::tool::resources::scope::{self, Candidate, Scope};
 use crate::tool::resources::session::{Response, Session};
 use crate::tool::resources::{EXIT_INCOMPLETE, EXIT_NOT_FOUND, error_with_status};
+use crate::tool::suggestion;
 
 #[derive(Deserialize)]
 pub(in crate::tool::resources) struct Topic {
@@ -53,6 +53,9 @@ pub(in crate::tool::resources) struct Detail {
     pub(super) logical_queues: Vec<LogicalQueue>,
     pub(super) groups: Vec<TopicGroup>,
     pub(super) errors: Vec<ServerError>,
+    /// The brokers that have the topic but are missing from its route.
+    #[serde(skip)]
+    stopped: Vec<Candidate>,
 }
 
 #[derive(Deserialize)]
@@ -103,9 +106,9 @@ pub(super) struct TopicGroup {
 
 /// Describes a topic that is on at least one running broker.
 pub(in crate::tool::resources) async fn find(session: &mut Session, name: &str) -> anyhow::Result<Response<Detail>> {
-    let detail = match session.call::<Detail>("GET topic", json!({ "topic": name })).await {
+    let mut detail = match session.call::<Detail>("GET topic", json!({ "topic": name })).await {
         Err(error) if error.is::<NotFound>() => {
-            let guess = cluster::look_up(&session.client, name).await.guess();
+            let guess = suggestion::look_up(&session.client, name).await.guess();
             return Err(error_with_status(EXIT_NOT_FOUND, format!("topic {name} does not exist{guess}")));
         }
         detail => detail?,
@@ -115,6 +118,8 @@ pub(in crate::tool::resources) async fn find(session: &mut Session, name: &str) 
         session.warn_of(&detail.body.errors).await?;
         return Err(error_with_status(EXIT_INCOMPLETE, format!("no running broker has the topic {name}")));
     }
+
+    detail.body.stopped = scope::stopped_brokers(&session.client, Some(name)).await;
     Ok(detail)
 }
 
@@ -139,8 +144,9 @@ impl Topic {
 impl Detail {
     /// The topic's brokers that `scope` selects.
     pub(super) fn select(&self, scope: &Scope) -> anyhow::Result<Vec<&TopicBroker>> {
-        let candidates = self.brokers.iter().map(|one| Candidate { cluster: &one.cluster, broker: &one.broker });
-        let names = scope.select(&Vec::from_iter(candidates))?;
+        let mut candidates = self.stopped.clone();
+        candidates.extend(self.brokers.iter().map(|one| Candidate::available(&one.cluster, &one.broker)));
+        let names = scope.select(&candidates)?;
         Ok(self.brokers.iter().filter(|one| names.contains(&one.broker)).collect())
     }
 

@@ -153,7 +153,8 @@ async fn discard(session: &mut Session, group: &str, consent: &Consent) -> anyho
 
 /// Lists the dead letters that `query` selects.
 async fn read(session: &mut Session, group: &str, mut query: Value) -> anyhow::Result<Response<Listing>> {
-    lookup::check_exists(session, group).await?;
+    let brokers = lookup::find_in_list(session, group).await?.brokers;
+    session.warn_of_missing_masters(&brokers).await;
 
     let topic = dead_letter_topic(group);
     let queues = match session.client.admin().topic_route(&topic).await {
