@@ -4,12 +4,13 @@ import http.client
 import json
 import re
 from contextlib import closing
+from functools import partial
 
 import pytest
 from runner import RAPTORMQ, TARGET, definitions, remoting
 from runner.cluster import BROKER_A, NAMESRV, OURS, PORT_A, Cluster, booted
 from runner.job import Job, client_failure
-from runner.kits import OLDER_JARS, OLDER_RELEASES, version
+from runner.kits import JARS, OLDER_JARS, OLDER_RELEASES, version
 from runner.machine import until, until_delivered
 from runner.plan import variants
 from runner.remoting import TIMEOUT_S
@@ -41,6 +42,8 @@ groups:
   defined:
     retryMaxTimes: 3
 """
+# The releases against which the manual promises `raptormq topic`, `group` and `cluster`.
+COMMAND_JARS = {"4.7.1": OLDER_JARS["4.7.1"], "5.3.3": JARS}
 CLUSTER, BROKER = "-c DefaultCluster", f"-b {BROKER_A}"
 
 
@@ -61,6 +64,21 @@ def test_older_servers(job: Job, release: str) -> None:
             "console": check_console,
             "client": check_client,
         }
+        for part in job.cases or parts:
+            parts[part](cluster, release)
+
+
+@pytest.mark.interop
+@pytest.mark.job(cores=0.6, minutes=1, needs=["binary", "kits", "older_kits"])
+@pytest.mark.parametrize("release", COMMAND_JARS)
+def test_everyday_commands(job: Job, release: str) -> None:
+    """`raptormq topic`, `group` and `cluster` work against RocketMQ's servers, or name what those lack."""
+    with Cluster(job) as cluster:
+        for role in ["namesrv", "broker"]:
+            cluster.java(role, "broker-a", PORT_A, COMMAND_JARS[release])
+        cluster.registered(BROKER_A)
+
+        parts = {"resources": check_resources, "resend": check_resend_to_group, "purge": check_purge}
         for part in job.cases or parts:
             parts[part](cluster, release)
 
@@ -118,15 +136,7 @@ def check_mqadmin(cluster: Cluster, release: str) -> None:
 
 def check_resources(cluster: Cluster, release: str) -> None:
     job = cluster.job
-
-    def succeeds(words: str) -> bool:
-        return job.call(words.split()[0], RAPTORMQ, *words.split(), "-n", NAMESRV)[0].status == 0
-
-    def prints(words: str, pattern: str, *statuses: int) -> str:
-        call, may_have_timed_out = job.call(words.split()[0], RAPTORMQ, *words.split(), "-n", NAMESRV)
-        failure = Failure(f"`{words}` should print {pattern}: {call.ending()}", is_final=not may_have_timed_out)
-        job.check(call.status in (statuses or [0]) and re.search(pattern, call.output), failure)
-        return call.output
+    prints = partial(command_prints, job)
 
     # A nearly full disk is a critical finding.
     prints("cluster status", f"broker-a +{BROKER_A} +master +up .* RocketMQ {release[0]}", 0, 5)
@@ -151,14 +161,7 @@ def check_resources(cluster: Cluster, release: str) -> None:
     prints("group seek ledger --to last --yes", "skips 1 message")
     prints("group describe ledger", "Lag +0")
 
-    log_offset = int(re.findall(r"offsetMsgId=(\w+)", receipt)[0][-16:], 16)
-    send_back = {"group": "ledger", "originTopic": "Invoices", "offset": log_offset, "delayLevel": -1, "maxReconsumeTimes": 16}
-    remoting.call(job, PORT_A, CONSUMER_SEND_MSG_BACK, **send_back)
-    wait_for_route(cluster, "%DLQ%ledger")
-    if version(release) < (4, 9):
-        prints("group dead-letters list ledger", "not readable", 1)
-        prints("topic set %DLQ%ledger --permission read-write", "changed topic")
-        until("the dead letters are readable", lambda: succeeds("group dead-letters list ledger"), interval_s=1)
+    add_dead_letter(cluster, release, "ledger", "Invoices", receipt)
     prints("group dead-letters list ledger", "open .* hello")
     prints("group dead-letters resend ledger --via topic --yes", "resent 1 dead letter")
     prints("group dead-letters discard ledger --yes", "discarded 1 dead letter")
@@ -166,6 +169,34 @@ def check_resources(cluster: Cluster, release: str) -> None:
     prints("topic set Invoices --queues 2", "readQueueNums +1 +2")
     prints("group delete ledger --yes", "deleted group ledger")
     prints("topic delete Invoices --yes", "with 2 messages")
+
+
+def check_purge(cluster: Cluster, _release: str) -> None:
+    prints = partial(command_prints, cluster.job)
+    prints("topic create Receipts --queues 1", "created topic Receipts")
+    prints("send Receipts hello", "SEND_OK")
+
+    prints("topic purge Receipts --yes", "nothing was changed: .*broker-a.*RaptorMQ", 1)
+    prints("recv Receipts --from first --no-follow", "hello")
+
+
+def check_resend_to_group(cluster: Cluster, release: str) -> None:
+    job = cluster.job
+    prints = partial(command_prints, job)
+    prints("topic create Refunds --queues 1", "created topic Refunds")
+    receipt = prints("send Refunds hello", "offsetMsgId=")
+    consumer = job.start("recv", RAPTORMQ, "recv", "Refunds", "-n", NAMESRV, "-g", "payout", "--from", "first")
+    until_delivered("the consumer has the message", lambda: "hello" in consumer.output)
+    add_dead_letter(cluster, release, "payout", "Refunds", receipt)
+
+    if version(release) >= (5, 0):
+        prints("group dead-letters resend payout --yes", "resent 1 dead letter")
+        prints("topic describe %RETRY%payout", "Messages +1")
+    else:
+        # These brokers fail on a send to a retry topic that has no maxReconsumeTimes.
+        prints("group dead-letters resend payout --yes", "not resent.*--via topic", 1)
+        prints("group dead-letters list payout", "open .* hello")
+    consumer.stop()
 
 
 def check_console(cluster: Cluster, _release: str) -> None:
@@ -219,6 +250,32 @@ def check_definitions(cluster: Cluster, _release: str) -> None:
 def check_client(cluster: Cluster, release: str) -> None:
     cases = [case for since, cases in CLIENT_CASES.items() if version(release) >= since for case in cases.split()]
     cluster.job.count(cluster.job.start("cases", TARGET / "debug/examples/cases", NAMESRV, *cases))
+
+
+def command_prints(job: Job, words: str, pattern: str, *statuses: int) -> str:
+    """Runs `raptormq WORDS`, which must print the pattern and end with one of the statuses, by default 0."""
+    call, may_have_timed_out = job.call(words.split()[0], RAPTORMQ, *words.split(), "-n", NAMESRV)
+    failure = Failure(f"`{words}` should print {pattern}: {call.ending()}", is_final=not may_have_timed_out)
+    job.check(call.status in (statuses or [0]) and re.search(pattern, call.output), failure)
+    return call.output
+
+
+def add_dead_letter(cluster: Cluster, release: str, group: str, topic: str, receipt: str) -> None:
+    """Makes the message of a receipt of `raptormq send` a readable dead letter."""
+    job = cluster.job
+    log_offset = int(re.findall(r"offsetMsgId=(\w+)", receipt)[0][-16:], 16)
+    send_back = {"group": group, "originTopic": topic, "offset": log_offset, "delayLevel": -1, "maxReconsumeTimes": 16}
+    remoting.call(job, PORT_A, CONSUMER_SEND_MSG_BACK, **send_back)
+    wait_for_route(cluster, f"%DLQ%{group}")
+    if version(release) >= (4, 9):
+        return
+
+    def is_readable() -> bool:
+        return job.call("group", RAPTORMQ, "group", "dead-letters", "list", group, "-n", NAMESRV)[0].status == 0
+
+    command_prints(job, f"group dead-letters list {group}", "not readable", 1)
+    command_prints(job, f"topic set %DLQ%{group} --permission read-write", "changed topic")
+    until("the dead letters are readable", is_readable, interval_s=1)
 
 
 def wait_for_route(cluster: Cluster, topic: str) -> None:
