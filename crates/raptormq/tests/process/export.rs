@@ -1,6 +1,6 @@
 //! `recv --format json` and `send --format json`: export, import and replay.
 
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 
 use raptormq_testkit::process::Process;
@@ -135,6 +135,37 @@ async fn an_import_outlasts_the_restart_of_its_broker() {
     assert_eq!(send.wait().status, Some(0));
     site.wait_for_route("Orders");
     assert_eq!(site.numbers("Orders"), dealt(0..40, 2));
+}
+
+#[tokio::test]
+async fn a_message_of_a_stopped_broker_is_not_imported_into_another_queue() {
+    let site = Site::start(&[]).await;
+    let other = [("brokerName", "broker-b"), ("brokerRole", "ASYNC_MASTER")];
+    let mut other = site.cluster.slave(0, &other).await.unwrap();
+    site.create("Orders", 1, "");
+    let has_other = || site.succeed("admin topicRoute -t Orders").stdout.contains("broker-b");
+    until_blocking("both brokers have the topic", has_other);
+    other.stop().await;
+    until_blocking("the route lacks the stopped broker", || !has_other());
+
+    let line = |name| format!("{{\"body\":\"0\",\"brokerName\":\"{name}\",\"queueId\":0}}\n");
+    let sent = site.import("Orders", line("broker-a") + &line("broker-b"));
+    assert!(sent.status == Some(1) && sent.stderr.contains("line 2: broker-b has been down"), "{sent:?}");
+    assert_eq!(site.numbers("Orders"), [[0]]);
+}
+
+#[tokio::test]
+async fn an_interrupted_export_fails() {
+    let site = Site::start(&[]).await;
+    site.create("Orders", 1, "");
+    // More than the buffers between the broker and the pipe can take.
+    assert_eq!(site.import("Orders --quiet", numbered(0..8000, 1)).status, Some(0));
+
+    let mut recv = Process::start(&mut site.command("recv Orders --until last"));
+    recv.child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    recv.signal("TERM");
+    let ended = recv.wait();
+    assert!(ended.status == Some(1) && ended.stderr.contains("incomplete"), "{:?} {}", ended.status, ended.stderr);
 }
 
 #[tokio::test]

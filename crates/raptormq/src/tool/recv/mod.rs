@@ -14,10 +14,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use self::until::Until;
 use super::account::{self, AccountOption};
-use super::cluster::{self, TopicName};
 use super::message_json;
 use super::printer::Printer;
 use super::signals::Signals;
+use super::suggestion::{self, TopicName};
 use super::time::{self, End};
 use crate::argv::Invocation;
 
@@ -40,7 +40,7 @@ struct Options {
     group: Option<String>,
     /// Start position: first, last, a time (2026-01-31T12:00:00, optionally with a zone) or an age (10m, 2h). A group
     /// uses it only in queues where it has no offset [default: last; with --until, first]
-    #[arg(long, value_name = "first|last|TIME", value_parser = time::position)]
+    #[arg(long, value_name = "first|last|TIME", value_parser = time::released_position)]
     from: Option<ConsumeFrom>,
     /// Only the existing messages that were stored before this time or age; with -g, requires --no-commit
     #[arg(long, value_name = "last|TIME", value_parser = time::end)]
@@ -132,8 +132,13 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     let printer = Printer::start()?;
     let mut left = options.count.unwrap_or(u64::MAX);
     let mut unread = None;
+    let mut is_interrupted = false;
     while left > 0 && !until.as_ref().is_some_and(Until::is_reached) {
-        let Some(message) = signals.interrupting(messages.next()).await.flatten() else { break };
+        let Some(next) = signals.interrupting(messages.next()).await else {
+            is_interrupted = true;
+            break;
+        };
+        let Some(message) = next else { break };
         if until.as_mut().is_some_and(|until| !until.admits(&message.0)) {
             continue;
         }
@@ -146,6 +151,8 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     }
     messages.end(unread).await;
     client.shutdown().await;
+
+    anyhow::ensure!(!is_interrupted || options.until.is_none(), "interrupted before --until; the output is incomplete");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -167,9 +174,9 @@ async fn end_of_range(client: &Client, options: &Options) -> Option<Until> {
     Some(Until::new(&coverage::recording(&client.admin()), &options.topic, earliest, end_ms).await)
 }
 
-/// Like [`cluster::look_up`], but a topic also exists while all its brokers are down.
+/// Like [`suggestion::look_up`], but a topic also exists while all its brokers are down.
 async fn look_up(client: &Client, topic: &str) -> TopicName {
-    let name = cluster::look_up(client, topic).await;
+    let name = suggestion::look_up(client, topic).await;
     if name == TopicName::Known {
         return name;
     }

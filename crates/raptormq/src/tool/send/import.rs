@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail};
 use futures_util::future::join_all;
+use raptormq_client::unstable::roster::{self, Topics};
 use raptormq_client::{Admin, Client, Error, Message, SendReceipt};
 use raptormq_config::backoff::Backoff;
 use raptormq_protocol::hash::{java_hash, jump_hash};
@@ -20,10 +21,10 @@ use super::Options;
 use super::entries::Entry;
 use super::input::{LINES_MAX, LineNumber};
 use super::outcome::Outcome;
-use crate::tool::cluster::TopicName;
 use crate::tool::resend::queue::Layout;
 use crate::tool::resend::writer::{Writer, Written};
 use crate::tool::resend::{self, Outgoing};
+use crate::tool::suggestion::TopicName;
 
 /// The pause before a send is repeated after a transient failure.
 const RETRY_BACKOFF: Backoff = Backoff { min: Duration::from_millis(100), max: Duration::from_secs(2) };
@@ -43,9 +44,10 @@ pub(super) async fn send_all(
     let queues = admin.publish_queues(&options.topic).await.map_err(|error| anyhow!("{error}{}", name.guess()))?;
     let layout = Layout::new(&admin, queues).ok_or_else(|| anyhow!("topic {} has no queues", options.topic))?;
     let writers = layout.queues().iter().map(|queue| Writer::new(queue.clone(), &options.group, AUTO_CREATE_TOPIC));
+    let outages = find_outages(client, &options.topic).await;
     let mut import = Import {
         writers: writers.collect(),
-        chooser: QueueChooser { admin, topic: &options.topic, layout, may_be_compacted: true, turn: 0 },
+        chooser: QueueChooser { admin, topic: &options.topic, layout, outages, may_be_compacted: true, turn: 0 },
         outcome: Outcome::start(options, name)?,
     };
 
@@ -56,6 +58,18 @@ pub(super) async fn send_all(
         eprintln!("warning: the input has no messages");
     }
     result
+}
+
+/// Describes the topic's brokers that are down, by their names, and warns of them.
+async fn find_outages(client: &Client, topic: &str) -> BTreeMap<String, String> {
+    let roster = roster::read(client, Topics::One(topic)).await;
+    let mut outages = BTreeMap::new();
+    for broker in roster.unavailable_for(topic) {
+        let outage = broker.describe(roster.now_ms);
+        eprintln!("warning: {outage}, so messages may go to other queues than usual");
+        outages.insert(broker.name.clone(), outage);
+    }
+    outages
 }
 
 struct Import<'a> {
@@ -197,6 +211,8 @@ struct QueueChooser<'a> {
     admin: Admin,
     topic: &'a str,
     layout: Layout,
+    /// See [`find_outages`].
+    outages: BTreeMap<String, String>,
     /// False once the topic is known not to be compacted.
     may_be_compacted: bool,
     /// Counts the messages that may go to any queue.
@@ -207,6 +223,9 @@ impl QueueChooser<'_> {
     /// The index of the entry's queue in the layout.
     async fn index_for(&mut self, entry: &Entry) -> anyhow::Result<usize> {
         if let Some((broker_name, queue_id)) = &entry.origin {
+            if let Some(outage) = self.outages.get(broker_name) {
+                bail!("{outage}, and another queue would break the message's order; start that broker");
+            }
             return Ok(self.layout.index_for(broker_name, *queue_id));
         }
 
