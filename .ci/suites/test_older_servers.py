@@ -189,13 +189,8 @@ def check_resend_to_group(cluster: Cluster, release: str) -> None:
     until_delivered("the consumer has the message", lambda: "hello" in consumer.output)
     add_dead_letter(cluster, release, "payout", "Refunds", receipt)
 
-    if version(release) >= (5, 0):
-        prints("group dead-letters resend payout --yes", "resent 1 dead letter")
-        prints("topic describe %RETRY%payout", "Messages +1")
-    else:
-        # These brokers fail on a send to a retry topic that has no maxReconsumeTimes.
-        prints("group dead-letters resend payout --yes", "not resent.*--via topic", 1)
-        prints("group dead-letters list payout", "open .* hello")
+    prints("group dead-letters resend payout --yes", "resent 1 dead letter")
+    prints("topic describe %RETRY%payout", "Messages +1")
     consumer.stop()
 
 

@@ -13,11 +13,12 @@ pub mod plan;
 pub mod roster;
 
 use raptormq_protocol::body::KVTable;
+use raptormq_protocol::message::properties::name;
 use raptormq_protocol::names::GROUP_BYTES_MAX;
 use raptormq_protocol::unstable::group_names::is_legal_for_group;
 use raptormq_remoting::{Request, Response};
 
-use crate::{Admin, Result, names};
+use crate::{Admin, Message, Result, names};
 
 /// Sends a request that [`Admin`] has no method for.
 ///
@@ -25,6 +26,11 @@ use crate::{Admin, Result, names};
 /// The server does not respond, or rejects the request.
 pub async fn call(admin: &Admin, address: &str, request: Request) -> Result<Response> {
     admin.call(address, request).await
+}
+
+/// Makes a send to a retry topic state this limit of retries, which RocketMQ 4.7 requires.
+pub fn with_retry_limit(message: Message, limit: i32) -> Message {
+    message.put(name::MAX_RECONSUME_TIMES, limit.to_string())
 }
 
 /// A copy whose consume statistics and time spans may lack all times but the delay, which saves the broker's disk reads.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_client::state::{ConsumeMode, GroupState};
-use raptormq_client::{Admin, Error, Message, MessageQueue, ResponseCode, SendReceipt};
+use raptormq_client::{Admin, Error, Message, MessageQueue, ResponseCode, SendReceipt, unstable};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{ConsumerConnection, PERM_WRITE};
 use raptormq_protocol::collections::DynSort;
@@ -19,6 +19,9 @@ use crate::cluster::{Server, Targets};
 use crate::failure::{Code, Failure};
 use crate::http::call::Call;
 use crate::messages::send::PRODUCER_GROUP;
+
+/// RocketMQ's default. The broker only compares it with the copy's count of retries, which is 0.
+const DEFAULT_RETRY_LIMIT: i32 = 16;
 
 /// The routes of one group, by the broker that stores a message and the message's original topic.
 #[derive(Default)]
@@ -48,7 +51,13 @@ impl RetryRoutes {
         let (Route { server, may_dead_letter }, admin) = (route?, &call.cluster.admin);
         // One queue keeps the copies in order.
         let queue = MessageQueue { topic: retry_topic(group), broker_name: server.name.clone(), queue_id: 0 };
-        let sent = admin.send_to(&server.address, &queue, PRODUCER_GROUP, &copy.only_for(group)).await;
+        let mut copy = copy.only_for(group);
+        // A current RaptorMQ recognizes a resend by the absence of a limit.
+        if may_dead_letter {
+            copy = unstable::with_retry_limit(copy, DEFAULT_RETRY_LIMIT);
+        }
+
+        let sent = admin.send_to(&server.address, &queue, PRODUCER_GROUP, &copy).await;
         let receipt = sent.map_err(|error| undelivered(error.into()))?;
         if may_dead_letter && is_dead_letter(admin, &server, group, &receipt).await {
             self.0.insert(key, Err(orderly(group, &server)));
