@@ -143,7 +143,10 @@ mod tests {
     #[test]
     fn only_a_purge_that_lacks_one_of_its_groups_is_resumed() {
         const NOW_MS: i64 = 100;
-        let cases: [(&[Option<(i64, i32)>], i64); 6] = [
+        /// The id and the group count of a group's last purge.
+        type Last = Option<(i64, i32)>;
+
+        let cases: [(&[Last], i64); 6] = [
             (&[None, None], NOW_MS),
             (&[Some((7, 2)), Some((7, 2))], NOW_MS),
             (&[Some((7, 2)), None], 7),
@@ -153,7 +156,7 @@ mod tests {
             (&[Some((200, 3))], 201),
         ];
         for (purges, expected) in cases {
-            let group = |last: &Option<(i64, i32)>| Group {
+            let group = |last: &Last| Group {
                 master: Server::default(),
                 last_purge: last.map(|(id, group_count)| Purge { id, group_count }),
             };

@@ -71,7 +71,7 @@ impl LastCopy {
         };
         ensure!(
             is_same,
-            "the source no longer has the message that was copied from offset {offset}; its topic was recreated, its \
+            "the source no longer has the message that was copied from offset {offset}; its topic was purged or recreated, its \
              broker has lost messages, or this is another source. To start a new copy, name a time with --since"
         );
         Ok(true)

@@ -1,5 +1,8 @@
 //! `raptormq topic purge`.
 
+use std::time::Duration;
+
+use raptormq_client::ConsumeFrom;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use raptormq_testkit::Peer;
@@ -64,4 +67,22 @@ async fn nothing_is_purged_while_a_group_is_down() {
 
     brokers.ends("topic purge Orders --yes", 1, "nothing was changed: broker-b is down");
     assert_eq!(Peer::new(brokers.a.broker_addr()).max_offset("Orders", 0).await, 3);
+}
+
+#[tokio::test]
+async fn a_reader_with_an_end_stops_when_its_messages_are_purged() {
+    // The reader buffers a thousand.
+    const COUNT: usize = 1500;
+    let brokers = Brokers::start().await;
+    brokers.ok("topic create Orders --queues 1 --broker broker-a");
+    Peer::new(brokers.a.broker_addr()).send_together("Orders", COUNT).await;
+    let mut reader = brokers.admin.client().reader("Orders").from(ConsumeFrom::First).until_end().open().await.unwrap();
+    assert!(reader.next().await.is_some());
+
+    brokers.ok("topic purge Orders --yes");
+    let mut read_count = 1;
+    while tokio::time::timeout(Duration::from_secs(60), reader.next()).await.expect("the reader ends").is_some() {
+        read_count += 1;
+    }
+    assert!(read_count < COUNT, "{read_count}");
 }
