@@ -137,7 +137,7 @@ async fn reset_all<'t>(
 fn preview(options: &Options, resets: &[Reset<'_>]) -> Page {
     let group = &options.group.name;
     let mut page = Page::default();
-    // `12:00:00` is an age of twelve hours, and a time may be in another zone than the user thinks.
+    // The target may have been an age, or a time in another zone than the user thinks.
     if options.target_ms > FIRST_MS {
         page.line(format!("The target is {}, in this machine's time zone.", figures::time(options.target_ms)));
     }
