@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
+use raptormq_protocol::heartbeat::MessageModel;
 use raptormq_protocol::unstable::HOUR_MS;
 use raptormq_protocol::unstable::purge::{GROUP_COUNT_FIELD, ID_FIELD, Purge, REPEAT_FIELD};
 use raptormq_remoting::{Response, task};
@@ -43,7 +44,7 @@ pub(crate) fn purge(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applie
     call.apply(|| {
         let is_repeat = deletions::purge::is_done(&core, &topic, purge);
         tracing::info!(topic, id = purge.id, is_repeat, by = %call.peer.peer_addr(), "purging topic");
-        let busy = if is_repeat { Vec::new() } else { busy_consumers(&core, &topic) };
+        let lagging = if is_repeat { Vec::new() } else { lagging_pullers(broker, &topic) };
         let this = broker.this.clone();
         deletions::purge::request(broker.cluster.tables(), &topic, purge).map_err(disk_failure)?;
 
@@ -53,39 +54,51 @@ pub(crate) fn purge(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applie
             let response = lasting.await?;
             // The sends that have waited are released by now, so later ones can take the short path again.
             core.topics.reopen_queues(&topic);
-            task::spawn(reset_blocked_consumers(this, topic, busy));
+            task::spawn(reset_blocked_consumers(this, topic, lagging));
             Ok(response.field(REPEAT_FIELD, &is_repeat.to_string()))
         })
     })
 }
 
-/// The groups and queue ids with messages that were pulled, but not consumed.
-fn busy_consumers(core: &Core, topic: &str) -> Vec<(String, i32)> {
-    let mut busy = Vec::new();
+/// The connected groups that pull the topic, each with the id of a queue in which it lags.
+fn lagging_pullers(broker: &Broker, topic: &str) -> Vec<(String, i32)> {
+    let core = &*broker.core;
+    let mut offsets = Vec::new();
     core.offsets.for_each_in_topic(topic, |group, queue_id, progress| {
-        if progress.consumed().is_some() && progress.pulled_max() > progress.consumed() {
-            busy.push((group.to_owned(), queue_id));
+        if !progress.is_popped() {
+            // A group that fails on its first message may not have committed yet.
+            offsets.push((group.to_owned(), queue_id, progress.consumed().unwrap_or(0)));
         }
     });
-    busy
+
+    let mut lagging = Vec::new();
+    for (group, queue_id, offset) in offsets {
+        let Some(members) = broker.consumers.clients.consumer_group(&group) else { continue };
+        let shares_offsets = members.mode().message_model == MessageModel::Clustering;
+        let lags = core.store.queue(topic, queue_id).is_some_and(|queue| offset < queue.max_offset());
+        if shares_offsets && lags && members.is_subscribed(topic) {
+            lagging.push((group, queue_id));
+        }
+    }
+    lagging
 }
 
 /// A client whose cache is full behind a failing message does not pull, so it would never learn of the purge. The other
 /// clients are spared this request, because Java's pauses all its consumption for it.
-async fn reset_blocked_consumers(broker: Weak<Broker>, topic: String, busy: Vec<(String, i32)>) {
-    if busy.is_empty() {
+async fn reset_blocked_consumers(broker: Weak<Broker>, topic: String, lagging: Vec<(String, i32)>) {
+    if lagging.is_empty() {
         return;
     }
     tokio::time::sleep(PULL_WAIT).await;
     let Some(broker) = broker.upgrade() else { return };
     let core = &*broker.core;
 
-    for (group, queue_id) in busy {
+    for (group, queue_id) in lagging {
         let progress = core.offsets.progress(&group, &topic, queue_id);
-        let has_pulled = progress.is_some_and(|progress| progress.pulled_max().is_some());
+        let has_read = progress.is_some_and(|progress| progress.pulled_max().is_some() || progress.is_popped());
         // An operator's reset ends this.
         let is_awaited = core.deleted_topics.old_end(Reader { topic: &topic, group: &group, queue_id }).is_some();
-        if has_pulled || !is_awaited || core.is_slave() {
+        if has_read || !is_awaited || core.is_slave() {
             continue;
         }
 

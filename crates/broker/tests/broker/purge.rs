@@ -177,7 +177,6 @@ async fn a_consumer_that_no_longer_pulls_is_told_to_start_again() {
     peer.send_together("T", 5).await;
     peer.heartbeat("c", &[("g", &[("T", "*")])]).await;
     assert_eq!(read(&peer, "T").await.len(), 5);
-    peer.ok(commit(1)).await;
     peer.ok(purge("T", 1)).await;
 
     loop {
