@@ -47,7 +47,8 @@ pub(crate) const BATCH_MAX: usize = 1000;
 pub(crate) const QUEUES: std::ops::RangeInclusive<i64> = 0..=65_536;
 type QueueNumber = Integer<0, { *QUEUES.end() }>;
 
-pub(crate) const ENDPOINTS: &[Endpoint] = endpoints! {
+/// A constant would be compiled again, with every handler, in the crate that uses [`crate::tool`].
+pub(crate) static ENDPOINTS: &[Endpoint] = endpoints! {
     GET "session" Anyone Direct session::show, "Get the current user and the CSRF token";
     POST "login" Anyone Audited session::login, "Log in";
     POST "sso/start" Anyone Direct sso::start, "Start a single sign-on";
