@@ -92,7 +92,7 @@ impl Failure {
     pub(crate) fn topic_deleted() -> Failure {
         Failure::new(
             ResponseCode::TOPIC_NOT_EXIST,
-            "the topic was deleted or purged while the request was processed; the message was not stored",
+            "the topic was purged or deleted while the request was processed; the message was not stored",
         )
     }
 
