@@ -4,7 +4,7 @@
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::lite::{self, NAME_BYTES_MAX, QUEUE_PREFIX};
 use raptormq_protocol::message::batch::{self, InnerMessage};
-use raptormq_protocol::message::properties::{self, NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR, Properties, name};
+use raptormq_protocol::message::properties::{self, PROPERTY_SEPARATOR, Properties, name};
 
 use super::validation::{self, Target};
 use crate::access::Incoming;
@@ -127,16 +127,17 @@ pub(super) fn rewrite_batch(
     Ok(rewritten)
 }
 
+/// The property's name and the start of its value. Every send to a lite topic appends them, so they are one piece.
+const DESTINATION_PREFIX: &str = "INNER_MULTI_DISPATCH\u{1}%LMQ%$";
+
 /// Appends the property that names the lite topic's queue, and returns the position of that name.
 #[inline]
 pub(super) fn append_destination(text: &mut String, parent: &str, lite_topic: &str) -> std::ops::Range<usize> {
     if !text.is_empty() && !text.ends_with(PROPERTY_SEPARATOR) {
         text.push(PROPERTY_SEPARATOR);
     }
-    text.push_str(name::INNER_MULTI_DISPATCH);
-    text.push(NAME_VALUE_SEPARATOR);
-    let start = text.len();
-    text.push_str(QUEUE_PREFIX);
+    text.push_str(DESTINATION_PREFIX);
+    let start = text.len() - QUEUE_PREFIX.len();
     text.push_str(parent);
     text.push('$');
     text.push_str(lite_topic);
@@ -164,4 +165,19 @@ pub(super) fn quoted(value: &str) -> String {
 #[cold]
 pub(super) fn illegal(remark: String) -> Failure {
     Failure::new(ResponseCode::MESSAGE_ILLEGAL, remark)
+}
+
+#[cfg(test)]
+mod tests {
+    use raptormq_protocol::lite::queue_name;
+
+    use super::*;
+
+    #[test]
+    fn the_destination_is_the_property_that_the_store_reads() {
+        let mut text = String::new();
+        let position = append_destination(&mut text, "T", "a");
+        assert_eq!(text[position], queue_name("T", "a"));
+        assert_eq!(Properties(&text).get(name::INNER_MULTI_DISPATCH), Some(&*queue_name("T", "a")));
+    }
 }
