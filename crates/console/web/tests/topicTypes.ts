@@ -67,6 +67,8 @@ export const topicTypes: Cases = {
     await apiReturns("topic?topic=ledger", "logicalQueues");
     await apiReturns("topics", '"static":true');
     await visit("topic");
+    // The table draws only the rows in view.
+    await fill({ filter: "ledger" });
     await sees(en["mark.static"], rows("topics", "ledger"));
     await looksRight("topic-marks");
     await send("ledger", {});
