@@ -14,6 +14,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | [`unstable`] * | hooks with which tests kill a broker, or wait for its background work |
+//! | `switchover` | the procedures of `raptormq standby`, which run in the operator's process |
 //! | `backup` | copies and verifies a stopped store |
 //! | `startup` * | builds the layers, starts and stops the threads |
 //! | `preflight` | the checks that a start and `raptormq doctor` share |
@@ -78,6 +79,7 @@ mod request;
 mod rocketmq_store;
 mod startup;
 mod stats;
+mod switchover;
 mod tables;
 mod tiering;
 pub mod unstable;

@@ -3,6 +3,7 @@
 //! Layer: the highest. Nothing in this crate uses it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use raptormq_config::{BrokerRole, BrokerSettings, TERMINAL};
@@ -15,6 +16,13 @@ use crate::pop;
 pub use crate::rocketmq_store::dledger::convert_dledger_log;
 pub use crate::rocketmq_store::root::check_finished;
 use crate::startup::{RunningBroker, saved_store};
+
+/// The procedures of `raptormq standby`.
+pub mod switchover {
+    pub use crate::switchover::{
+        BrokerStatus, CallFailure, FailureKind, Operator, Procedure, Selection, Stopped, SwitchOptions, run, status,
+    };
+}
 
 /// How long a thread may take before it counts as hung.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -83,25 +91,32 @@ pub async fn shutdown(running: RunningBroker) {
     assert!(take_from_threads(core).is_some(), "{STILL_OPEN}");
 }
 
-/// Returns when an operator has told this slave to save its store and copy its master's. The caller then
-/// [stops it](stop_to_start_over), and starts it again.
+/// Returns when an operator has told this slave to save its store and copy its master's, or when the broker has become a
+/// standby or has ceased to be one. The caller then [stops it](stop_to_start_over), and starts it again.
 pub async fn until_told_to_start_over(running: &RunningBroker) {
     running.broker.cluster.configured.start_over.notified().await;
 }
 
-/// Stops a slave, and has its next start save the store. Returns its current settings, for that start.
+/// Stops a broker, and has its next start save the store if an operator has asked for that. Returns its current settings,
+/// for that start.
 ///
 /// The store is left unchanged if a thread keeps it open.
 pub async fn stop_to_start_over(running: RunningBroker) -> BrokerSettings {
     let core = Arc::clone(&running.broker.core);
+    let keeps_store = running.broker.cluster.standby.has_changed_state.load(Ordering::Acquire);
     running.shutdown().await;
-    let settings = BrokerSettings::clone(&core.settings());
+
+    let mut settings = BrokerSettings::clone(&core.settings());
+    let was_promoted = !settings.elects_master() && settings.store.broker_role != BrokerRole::Slave;
+    core.standby.restore(&mut settings);
     let Some(core) = take_from_threads(core) else {
         tracing::error!(target: TERMINAL, "{STILL_OPEN}, so it is unchanged; check the disk, restart the broker and repeat the command");
         return settings;
     };
-    let was_promoted = !settings.elects_master() && settings.store.broker_role != BrokerRole::Slave;
-    if !was_promoted && let Err(error) = saved_store::begin(&settings, core.now_ms()) {
+    if !keeps_store
+        && !was_promoted
+        && let Err(error) = saved_store::begin(&settings, core.now_ms())
+    {
         tracing::error!(target: TERMINAL, "cannot create a directory in raptormq.saved, so the store is unchanged: {error}");
     }
     settings

@@ -561,5 +561,10 @@ config! {
         /// Maximum number of message ids that are remembered for all topics with the attribute dedup.window.seconds, at
         /// up to 100 bytes each. At the limit, the oldest ids are forgotten before their window ends.
         pub dedup_max_entries: u32 = "dedupMaxEntries" [64..=1000000000] => 1_000_000, dynamic, own;
+        /// The name servers of the other region, as host:port, separated by semicolons. A broker with a new store becomes
+        /// a standby of the group there. A master registers there too, while it has a standby there.
+        pub peer_namesrv_addr: String = "peerNamesrvAddr" => "", dynamic, later, own;
+        /// The most bytes per second that a standby reads from its source's commit log. 0 means no limit.
+        pub standby_bytes_per_second: u64 = "standbyBytesPerSecond" in Bytes => 0, dynamic, later, own;
     }
 }

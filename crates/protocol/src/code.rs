@@ -262,6 +262,10 @@ impl RequestCode {
     pub const RESUME_REPLICA: RequestCode = RequestCode(29032);
     /// Makes a member of a DLedger group ask its master for the role.
     pub const DESIGNATE_MASTER: RequestCode = RequestCode(29033);
+    /// Reports whether a broker is active or a standby, and how far a standby is behind its source.
+    pub const GET_STANDBY_STATE: RequestCode = RequestCode(29034);
+    /// Carries out one step of `raptormq standby`.
+    pub const CHANGE_STANDBY_STATE: RequestCode = RequestCode(29035);
 }
 
 codes! {

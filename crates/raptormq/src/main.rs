@@ -148,6 +148,12 @@ const SECTIONS: &[Section] = &[
                 run: tool::replicas::run,
             },
             Command {
+                name: "standby",
+                script: "",
+                about: "show standby brokers, and move production between two clusters",
+                run: tool::standby::run,
+            },
+            Command {
                 name: "controllers",
                 script: "",
                 about: "show, add and remove controllers, and import the state of RocketMQ's",

@@ -8,6 +8,8 @@
 //! master  0 if accepted; 1 if it is not the master; 2 and a text if rejected
 //! ```
 //!
+//! A [standby](crate::standby) sends its own greeting instead, and gets the same responses.
+//!
 //! The slave waits for the master's greeting, because a classic master would read the rest as acknowledgements.
 
 use std::io;

@@ -14,6 +14,8 @@
 //! majority confirms records. [`replicate_controlled`] applies the roles of controller mode, where the sync state set
 //! confirms them.
 //!
+//! A standby in another cluster receives either stream without being counted as a slave.
+//!
 //! Everything runs on one broker thread, except for reads that must wait for the disk. Java: `store/ha/`.
 #![forbid(unsafe_code)]
 
@@ -32,6 +34,7 @@ mod rejections;
 mod secret;
 mod slave;
 mod slaves;
+mod standby;
 mod transport;
 pub mod unstable;
 mod wire;
@@ -106,6 +109,12 @@ pub trait Host: Send + Sync + 'static {
     #[doc(hidden)]
     fn sends_whole_log(&self) -> bool {
         false
+    }
+
+    /// `Some` if this broker is a standby, and its master is the source in another cluster. Must not block.
+    #[doc(hidden)]
+    fn standby(&self) -> Option<unstable::StandbyLink> {
+        None
     }
 
     /// Negotiates TLS for [`serve`] and [`follow`]. `None` means plaintext only.

@@ -7,6 +7,7 @@
 //! intervals: a busy asynchronous slave (`STREAM_BYTES_PER_SECOND`), and a slave that the majority does not need
 //! (`SURPLUS_INTERVAL`).
 
+use std::convert::Infallible;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::rejections::Rejection;
 use crate::slaves::ConnectedSlave;
 use crate::transport::Transport;
 use crate::wire::last_report;
-use crate::{Host, hello, secret};
+use crate::{Host, hello, secret, standby};
 
 /// Maximum size of one write, which may contain several frames.
 const WRITE_BYTES: usize = 512 << 10;
@@ -121,6 +122,10 @@ async fn serve_slave<H: Host>(
         }
     };
     slot.mark_active();
+    if first == standby::GREETING {
+        let Err(end) = serve_standby(fetcher, slot, reports, writer).await;
+        return end;
+    }
 
     let store = host.store();
     let from = match start_offset(store, first) {
@@ -144,6 +149,24 @@ async fn serve_slave<H: Host>(
     };
     tracing::info!(slave = %address, reason = %end, "slave disconnected");
     end
+}
+
+/// Serves a standby that has sent its greeting. An empty standby always gets the whole log.
+async fn serve_standby<H: Host>(
+    fetcher: &Fetcher<H>,
+    slot: &Slot,
+    mut reports: Reports<impl AsyncRead + Unpin>,
+    mut writer: impl AsyncWrite + Unpin,
+) -> Result<Infallible, Disconnect> {
+    let store = fetcher.host.store();
+    let intervals = fetcher.host.slaves().options.intervals();
+    writer.write_i64(standby::GREETING).await?;
+
+    let from = match reports.next(intervals.timeout).await? {
+        0 => store.log_min_offset(),
+        has => start_offset(store, has)?,
+    };
+    Err(standby::serve(fetcher, slot.address, from, (reports, writer), (Classic, intervals.heartbeat)).await)
 }
 
 /// The offset from which to serve a slave whose log ends at `has`.

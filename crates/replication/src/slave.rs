@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
+use bytes::BufMut as _;
 use raptormq_config::backoff::Backoff;
 use raptormq_store::{CopyError, EpochError, LogCopy, Term};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -19,6 +20,7 @@ use crate::Host;
 use crate::options::Intervals;
 use crate::rate::Rate;
 use crate::secret::{AuthError, Secret};
+use crate::standby::{self, SourceKind, Throttle};
 use crate::transport::Transport;
 use crate::wire::{Decoder, FrameError, FrameReader, Piece};
 
@@ -221,12 +223,21 @@ async fn follow_one<H: Host>(host: &Arc<H>, master: &str, masters: &mut watch::R
 async fn replicate<H: Host>(host: &Arc<H>, master: &str) -> Disconnect {
     let frames = FrameReader::default();
     let intervals = host.slaves().options.intervals();
-    let Err(end) = match connect(&**host, master).await {
+    let Err(end) = match connect_without_epoch(&**host, master).await {
         Ok(Transport::Plain(stream)) => Link::new(host, stream, frames, None).run(master, intervals).await,
         Ok(Transport::Boxed(stream)) => Link::new(host, stream, frames, None).run(master, intervals).await,
         Err(end) => return end,
     };
     end
+}
+
+async fn connect_without_epoch(host: &impl Host, master: &str) -> Result<Transport, Disconnect> {
+    let mut transport = connect(host, master).await?;
+    if host.standby().is_some_and(|link| link.source == SourceKind::RaptorMq) {
+        let greeting = timeout(CONNECT_TIMEOUT, standby::greet(transport.stream())).await;
+        greeting.map_err(|_| Disconnect::TimedOut(CONNECT_TIMEOUT))??;
+    }
+    Ok(transport)
 }
 
 /// Connects to the master, negotiates TLS, and proves `haSharedSecret`.
@@ -270,6 +281,8 @@ pub(crate) struct Link<'a, H: Host, S, D> {
     frames: D,
     /// Whether data from this connection has been appended.
     has_appended: bool,
+    /// At a standby of RocketMQ: the offset that every report has, whatever has arrived since.
+    repeated_report: Option<i64>,
 }
 
 /// The additional state of a connection to an elected master.
@@ -293,7 +306,23 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
             Some(InEpoch { term, .. }) => host.store().log_copy_in(term.clone()),
             None => host.store().log_copy(),
         };
-        Link { host, stream, in_epoch, copy, reported: -1, reported_at: Instant::now(), frames, has_appended: false }
+        let repeated_report = match host.standby().map(|link| link.source) {
+            Some(SourceKind::RocketMq { log_start }) if copy.next() == 0 => Some(log_start),
+            Some(SourceKind::RocketMq { .. }) => Some(copy.next()),
+            Some(SourceKind::RaptorMq) | None => None,
+        };
+
+        Link {
+            host,
+            stream,
+            in_epoch,
+            copy,
+            reported: -1,
+            reported_at: Instant::now(),
+            frames,
+            has_appended: false,
+            repeated_report,
+        }
     }
 
     pub(crate) async fn run(
@@ -308,8 +337,11 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
 
         let mut buffer = Vec::with_capacity(READ_BYTES_FIRST);
         let mut last_read_at = Instant::now();
+        let mut throttle = self.host.standby().map(|_| Throttle::new());
+        let mut read_bytes_max = usize::MAX;
         loop {
-            let count = match timeout_at(self.reported_at + heartbeat, self.stream.read_buf(&mut buffer)).await {
+            let mut space = (&mut buffer).limit(read_bytes_max);
+            let count = match timeout_at(self.reported_at + heartbeat, self.stream.read_buf(&mut space)).await {
                 Ok(read) => read?,
                 Err(_) if last_read_at.elapsed() >= read_timeout => return Err(Disconnect::TimedOut(read_timeout)),
                 Err(_) => {
@@ -338,6 +370,14 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
             if has_advanced && !self.has_appended {
                 self.has_appended = true;
                 tracing::info!(master, from, "replicating from the master");
+            }
+
+            if let Some(throttle) = &mut throttle {
+                read_bytes_max = throttle.wait(&**self.host, count).await;
+                // A large record may take longer than the source waits for a report.
+                if self.reported_at.elapsed() >= heartbeat {
+                    self.report(self.reported).await?;
+                }
             }
         }
     }
@@ -439,7 +479,8 @@ impl<'a, H: Host, S: AsyncRead + AsyncWrite + Unpin, D: Decoder> Link<'a, H, S, 
             }
         }
 
-        self.stream.write_all(D::report(log_offset).as_ref()).await?;
+        let report = self.repeated_report.unwrap_or(log_offset);
+        self.stream.write_all(D::report(report).as_ref()).await?;
         self.reported = log_offset;
         self.reported_at = Instant::now();
         self.host.following().last_write_ms.store(self.host.now_ms(), Ordering::Release);

@@ -37,7 +37,7 @@ pub(crate) struct ConnectedSlave {
     /// In controller mode, whether the slave is in the committed sync state set.
     pub(crate) is_member: AtomicBool,
     /// In DLedger mode, whether a majority already had the offset that the slave acknowledged last. If so, no send
-    /// waited for this slave.
+    /// waited for this slave. Always set for a standby.
     is_surplus: AtomicBool,
     /// Notified when `is_surplus` is cleared.
     pub(crate) became_needed: Notify,
@@ -45,6 +45,18 @@ pub(crate) struct ConnectedSlave {
 }
 
 impl ConnectedSlave {
+    pub(crate) fn new(address: SocketAddr, acked: i64) -> ConnectedSlave {
+        ConnectedSlave {
+            address,
+            acked: AtomicI64::new(acked),
+            sent: AtomicI64::new(acked),
+            is_member: AtomicBool::new(false),
+            is_surplus: AtomicBool::new(false),
+            became_needed: Notify::new(),
+            rate: Rate::default(),
+        }
+    }
+
     pub(crate) fn is_surplus(&self) -> bool {
         self.is_surplus.load(Ordering::Relaxed)
     }
@@ -168,16 +180,7 @@ impl Slaves {
 
     /// Registers a slave whose log ends at `acked`, until the result is dropped.
     pub(crate) fn add(&self, address: SocketAddr, acked: i64) -> Registration<'_> {
-        let slave = Arc::new(ConnectedSlave {
-            address,
-            acked: AtomicI64::new(acked),
-            sent: AtomicI64::new(acked),
-            is_member: AtomicBool::new(false),
-            is_surplus: AtomicBool::new(false),
-            became_needed: Notify::new(),
-            rate: Rate::default(),
-        });
-
+        let slave = Arc::new(ConnectedSlave::new(address, acked));
         self.connected.lock().push(slave.clone());
         self.rejections.forget(address.ip());
         Registration { slaves: self, slave }

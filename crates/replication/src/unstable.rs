@@ -6,6 +6,7 @@ use ring::hmac;
 use crate::Slaves;
 pub use crate::missing::missing_in;
 use crate::secret::Secret;
+pub use crate::standby::{SourceKind, StandbyLink};
 
 /// The length of the signature that [`sign`] returns.
 pub const SIGNATURE_BYTES: usize = 32;

@@ -14,6 +14,7 @@ use rustix::io::Errno;
 use super::copier::{Copier, failed_to};
 use crate::cluster::configured::saved;
 use crate::cluster::elected::controlled;
+use crate::metadata::standby;
 use crate::options::store_options;
 use crate::rocketmq_store::root::{check_finished, is_store_entry};
 use crate::startup::saved_store::{BROKER_FILES, LOG, UNFINISHED};
@@ -144,7 +145,8 @@ impl<'a> Source<'a> {
 /// Whether an entry of the root is copied. `lock` must not even be read, because closing it would release the lock.
 fn is_restorable(name: &str) -> bool {
     let mut excluded = BROKER_FILES.into_iter().chain([GROUP_FILE, saved::DIRECTORY]);
-    is_store_entry(name) && !excluded.any(|prefix| name.starts_with(prefix))
+    // Without its state, the copy of a standby would start as a second active broker.
+    name == standby::FILE || (is_store_entry(name) && !excluded.any(|prefix| name.starts_with(prefix)))
 }
 
 fn is_log_file(entry: &disk::Entry) -> bool {

@@ -163,6 +163,14 @@ impl Failure {
         Failure::new(ResponseCode::SYSTEM_BUSY, remark)
     }
 
+    /// A request that only a member of the active side serves. Producers try another broker after this code.
+    pub(crate) fn at_standby() -> Failure {
+        Failure::new(
+            ResponseCode::SERVICE_NOT_AVAILABLE,
+            "this broker is a standby; send the request to the master of its group, which the next route names",
+        )
+    }
+
     /// A broker that may still have to copy its tables cannot tell that a group is new, or has the default settings.
     pub(crate) fn tables_not_copied() -> Failure {
         let remark = "this broker may not have the current groups and offsets yet; see its /readyz, and try again";

@@ -20,7 +20,9 @@ use super::configured::{callback, lead, saved};
 use super::elected::opening::Candidacy;
 use super::replica::Replica;
 use super::role_change::{NextRole, act_for_master, transition};
-use super::{Cluster, bucket_master, bucket_slave, elected, escape, group_clients, rocksdb_master, slave, snapshot};
+use super::{
+    Cluster, bucket_master, bucket_slave, elected, escape, group_clients, rocksdb_master, slave, snapshot, standby,
+};
 use crate::core::{copy_requests, role};
 use crate::error::StartError;
 use crate::journal::handover;
@@ -29,6 +31,8 @@ use crate::tables::peer;
 
 /// How long a master that is being demoted waits for its slaves to catch up, before and after its last records.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+/// How long a promoted standby waits for its name servers.
+const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The settings of replication.
 pub(crate) fn options(settings: &BrokerSettings) -> Options {
@@ -106,19 +110,27 @@ pub(crate) fn run(
         tasks.spawn(bucket_slave::release_emptied_files(Arc::clone(&replica.cluster), replica.client.clone()));
         tasks.spawn(saved::watch(Arc::clone(&replica.cluster)));
 
-        if let Some(elected) = replica.cluster.elected.clone()
-            && let Some(candidacy) = candidacy
-        {
-            tasks.spawn(elected::run(replica, elected, candidacy, listeners));
-        } else {
-            // Saving the lineage removes its seal, which must happen before the store changes.
-            replica.cluster.core.lineage.save();
-            task::spawn(replication::serve(Arc::clone(&replica), listeners));
-            tasks.spawn(follow_configured_role(replica));
-        }
+        let mut role = JoinSet::new();
+        let serving = async {
+            let change = match standby::look_first(&replica).await {
+                Ok(()) => {
+                    start_role(&replica, &mut role, candidacy, listeners);
+                    standby::until_change(&replica).await
+                }
+                Err(change) => change,
+            };
+            role.shutdown().await;
+            standby::restart(&replica.cluster, change).await;
+            std::future::pending::<()>().await;
+        };
 
         // Dropping the sender is the stop signal.
-        let _ = stop.await;
+        tokio::select! {
+            biased;
+            _ = stop => {}
+            () = serving => {}
+        }
+        role.shutdown().await;
         tasks.shutdown().await;
     });
 
@@ -126,9 +138,33 @@ pub(crate) fn run(
     runtime.shutdown_background();
 }
 
+/// Starts the task that leads or follows.
+fn start_role(replica: &Arc<Replica>, tasks: &mut JoinSet<()>, candidacy: Option<Candidacy>, ports: Vec<TcpListener>) {
+    let replica = Arc::clone(replica);
+    if let Some(elected) = replica.cluster.elected.clone()
+        && let Some(candidacy) = candidacy
+    {
+        tasks.spawn(elected::run(replica, elected, candidacy, ports));
+        return;
+    }
+
+    // Saving the lineage removes its seal, which must happen before the store changes.
+    replica.cluster.core.lineage.save();
+    task::spawn(replication::serve(Arc::clone(&replica), ports));
+    if replica.cluster.core.standby.is_standby() {
+        tasks.spawn(standby::replication::follow_configured(replica));
+    } else {
+        tasks.spawn(follow_configured_role(replica));
+    }
+}
+
 /// Keeps the broker in the role set by `brokerRole`, until the future is dropped.
 async fn follow_configured_role(replica: Arc<Replica>) {
     let Replica { cluster, client, master_client, .. } = &*replica;
+    if cluster.core.is_slave() && cluster.core.settings().store.broker_role != BrokerRole::Slave {
+        promote_standby(&replica).await;
+    }
+
     loop {
         let mut following = JoinSet::new();
         let is_slave = cluster.core.is_slave();
@@ -155,6 +191,7 @@ async fn follow_configured_role(replica: Arc<Replica>) {
         cluster.configured.end_wait();
 
         let settings = cluster.core.settings();
+        cluster.core.standby.note_role(&settings);
         match settings.store.broker_role {
             BrokerRole::Slave => demote(cluster, settings.broker.broker_id).await,
             _ if is_slave => promote(&replica).await,
@@ -171,6 +208,16 @@ async fn demote(cluster: &Arc<Cluster>, broker_id: i64) {
         tracing::warn!(%error, "cannot append the last consumer offsets; the next master may repeat messages");
     }
     transition(cluster, NextRole::Slave(broker_id));
+}
+
+/// Promotes a former standby, which has started as a slave for that purpose.
+async fn promote_standby(replica: &Arc<Replica>) {
+    let cluster = &replica.cluster;
+    bucket_master::start_tier(cluster);
+
+    // A name server lets a registered slave replace a master at once. It would first probe that master for a new broker.
+    let _ = timeout(REGISTRATION_WAIT_MAX, cluster.registrar.first_attempts_done()).await;
+    promote(replica).await;
 }
 
 /// Makes this slave the master, after it has taken what the last master has left.

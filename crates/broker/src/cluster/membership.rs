@@ -197,30 +197,39 @@ pub(super) async fn members_of(cluster: &Cluster, client: &Client) -> Result<Bro
 /// master. A broker whose role is changing may appear under two ids.
 pub(super) async fn others_at_any(cluster: &Cluster, client: &Client) -> Option<Vec<(i64, String)>> {
     let own = cluster.registrar.broker_addr();
+    let members = members_at_any(cluster, client, cluster.registrar.names(), LISTING_TIMEOUT).await?;
+    Some(members.into_iter().filter(|(_, address)| *address != own).collect())
+}
+
+/// The merged lists of these name servers, which may include this broker; `None` if none responds.
+pub(super) async fn members_at_any(
+    cluster: &Cluster,
+    client: &Client,
+    name_servers: Vec<String>,
+    timeout: Duration,
+) -> Option<BTreeSet<(i64, String)>> {
+    let own = cluster.registrar.broker_addr();
     let mut queries = tokio::task::JoinSet::new();
-    for name in cluster.registrar.names() {
+    for name in name_servers {
         let core = Arc::clone(&cluster.core);
         let client = client.clone();
-        queries.spawn(async move { members_at(&core, &client, &name, LISTING_TIMEOUT).await });
+        queries.spawn(async move { members_at(&core, &client, &name, timeout).await });
     }
 
     let mut has_responded = false;
-    let mut others = BTreeSet::new();
+    let mut members = BTreeSet::new();
     let mut deadline = Instant::now() + TIMEOUT;
     while let Ok(Some(result)) = timeout_at(deadline, queries.join_next()).await {
         let Ok(Ok(group)) = result else { continue };
         has_responded = true;
 
-        for (id, address) in group.broker_addrs.into_iter().filter(|(_, address)| *address != own) {
-            others.insert((id, address));
+        if group.broker_addrs.values().any(|address| *address != own) {
             deadline = deadline.min(Instant::now() + STRAGGLER_WAIT);
         }
+        members.extend(group.broker_addrs);
     }
 
-    if !has_responded {
-        return None;
-    }
-    Some(Vec::from_iter(others))
+    has_responded.then_some(members)
 }
 
 /// Whether any name server lists this broker as the group's master now.

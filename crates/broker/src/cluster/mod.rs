@@ -1,6 +1,7 @@
 //! The tasks that talk to other servers: name servers ([`registration`], [`routes`], [`address_server`]), the master or
 //! the slaves ([`role_change`], [`ha`], [`slave`], [`snapshot`], [`slave_lag`], [`membership`]), a group whose roles
-//! are [`configured`] or [`elected`], and brokers with other names ([`escape`], [`static_topics`]).
+//! are [`configured`] or [`elected`], that group in another region ([`standby`]), and brokers with other names
+//! ([`escape`], [`static_topics`]).
 //!
 //! Layer: above [`peers`](crate::peers), which has the state that they share. [`Cluster`] combines that with the lower
 //! layers, and uses none of the tasks.
@@ -26,6 +27,7 @@ pub(crate) mod slave;
 pub(crate) mod slave_lag;
 pub(crate) mod slave_reads;
 pub(crate) mod snapshot;
+pub(crate) mod standby;
 pub(crate) mod static_topics;
 
 use std::sync::Arc;
@@ -47,6 +49,7 @@ use crate::peers::elected::Elected;
 use crate::peers::ha_tls::HaTls;
 use crate::peers::registrar::{self, Registrar};
 use crate::peers::routes::Routes;
+use crate::peers::standby::Standby;
 use crate::peers::static_topics::Peers;
 use crate::pop::Pops;
 use crate::stats::Stats;
@@ -69,6 +72,7 @@ pub(crate) struct Cluster {
     pub(crate) routes: Routes,
     pub(crate) static_peers: Peers,
     pub(crate) configured: Configured,
+    pub(crate) standby: Standby,
     /// `None` without elections.
     pub(crate) elected: Option<Arc<Elected>>,
     /// `None` with `haTlsMode=disabled`.
@@ -104,6 +108,7 @@ impl Cluster {
             routes: Routes::default(),
             static_peers,
             configured: Configured::default(),
+            standby: Standby::default(),
             elected,
             ha_tls,
             slave_lag: Mutex::default(),

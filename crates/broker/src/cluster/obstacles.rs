@@ -4,7 +4,7 @@ use raptormq_controller::unstable as dledger;
 use raptormq_tier::unstable as tier;
 
 use super::elected::consumed;
-use super::{Cluster, missing};
+use super::{Cluster, missing, standby};
 use crate::core::obstacle::{MissingPart, Obstacle};
 use crate::core::role::Admission;
 use crate::peers::copy_status::SlaveLag;
@@ -41,6 +41,12 @@ pub(crate) fn ranked(cluster: &Cluster) -> Vec<(Obstacle, Impact)> {
         }
     }
 
+    if core.standby.is_standby() {
+        obstacles.extend(standby::report::obstacle(cluster).map(|obstacle| (obstacle, Impact::Replication)));
+        obstacles.extend(of_missing_parts(cluster));
+        return obstacles;
+    }
+
     let bucket_wait = cluster.tiering.tier().and_then(tier::wait);
     let mut of_bucket = bucket_wait.map(|wait| Obstacle::Bucket { reason: wait.reason, loss: Some(wait.loss) });
     match core.role.admission() {
@@ -58,10 +64,7 @@ pub(crate) fn ranked(cluster: &Cluster) -> Vec<(Obstacle, Impact)> {
     if let Some(obstacle) = of_bucket {
         obstacles.push((obstacle, Impact::Indirect));
     }
-    for part in missing::parts(cluster) {
-        let check = check_of(&part);
-        obstacles.push((Obstacle::Missing(part), Impact::Data { check }));
-    }
+    obstacles.extend(of_missing_parts(cluster));
     if is_cut_off && cluster.elected.is_none() {
         obstacles.push((Obstacle::NoConnection, Impact::Replication));
     }
@@ -73,6 +76,15 @@ pub(crate) fn ranked(cluster: &Cluster) -> Vec<(Obstacle, Impact)> {
         obstacles.extend(of_master(cluster));
     } else if !is_cut_off && let Some(obstacle) = of_connected_slave(cluster) {
         obstacles.push((obstacle, Impact::Replication));
+    }
+    obstacles
+}
+
+fn of_missing_parts(cluster: &Cluster) -> Vec<(Obstacle, Impact)> {
+    let mut obstacles = Vec::new();
+    for part in missing::parts(cluster) {
+        let check = check_of(&part);
+        obstacles.push((Obstacle::Missing(part), Impact::Data { check }));
     }
     obstacles
 }

@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use raptormq_controller::Tls;
 use raptormq_remoting::Client;
+use raptormq_replication::unstable::StandbyLink;
 use raptormq_replication::{Following, Host, Slaves};
 use raptormq_store::{Arrival, Store};
 
-use super::Cluster;
 use super::configured::{follow, saved};
+use super::{Cluster, standby};
 use crate::consume::long_polling;
 use crate::core::obstacle::Obstacle;
 use crate::metadata::names::{METADATA_TOPIC, SYNC_QUEUE_ID};
@@ -56,6 +57,7 @@ impl Host for Replica {
     }
 
     async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
+        standby::replication::prepare_connection(self).await.map_err(|error| error.to_string())?;
         follow::prepare_log(&self.cluster, &self.master_client).await.map_err(|error| error.to_string())
     }
 
@@ -77,6 +79,10 @@ impl Host for Replica {
 
     fn sends_whole_log(&self) -> bool {
         !self.cluster.core.settings().store.sync_from_last_file
+    }
+
+    fn standby(&self) -> Option<StandbyLink> {
+        standby::replication::link(&self.cluster)
     }
 
     fn tls(&self) -> Option<&dyn Tls> {

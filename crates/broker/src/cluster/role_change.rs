@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::Cluster;
+use super::{Cluster, standby};
 use crate::consume::start_log;
 use crate::core::Core;
 use crate::core::members::MASTER_ID;
@@ -44,6 +44,12 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
                     cluster.consumers.reused_offsets.watch(core);
                 }
                 record_term(cluster);
+            }
+            if standby::awaits_first_term(cluster) {
+                // Even an elected master may lack what consumers have read on the other side.
+                cluster.consumers.reused_offsets.watch(core);
+                standby::note_first_term(cluster);
+                cluster.standby.look_again.notify_one();
             }
             core.role.set_broker_id(MASTER_ID);
             terms.begin(quorum);

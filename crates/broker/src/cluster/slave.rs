@@ -194,7 +194,8 @@ impl LastCopy<'_> {
 
     fn note_copy(&mut self, log_end: i64, request: Option<u64>) {
         self.log_end = Some(log_end);
-        self.served = request;
+        // A master waits for each slave that reports which request it has served.
+        self.served = if self.state.core.standby.is_standby() { None } else { request };
         self.topics_changed_ms = self.state.core.topics.version().timestamp;
     }
 
@@ -288,10 +289,12 @@ async fn copy_periodically(slave: &Slave, interval: Duration) {
         let master = cluster.registrar.master_addr().unwrap_or_default();
         let log_end = cluster.core.store.log_max_offset();
         let begin = Instant::now();
+        let begin_ms = cluster.core.now_ms();
 
         match copy_all(slave, &mut last, &master, &mut examined).await {
             Ok(version) => {
                 cluster.table_copies.tables.record_success();
+                cluster.standby.progress.lock().tables_copied_ms = Some(begin_ms);
                 warning.clear();
                 last.version = version.map(|version| version.tables);
                 last.note_copy(log_end, version.map(|version| version.request));

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use raptormq_controller::{Role, unstable as dledger};
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::unstable::standby::StandbyState;
 use raptormq_remoting::{Client, Request};
 
 use super::{Cluster, membership};
@@ -31,6 +32,12 @@ const TARGET_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) fn check(core: &Core) -> Result<(), Failure> {
     if core.role.has_diverged() {
         return Err(Failure::slave_has_diverged());
+    }
+    match core.standby.state() {
+        StandbyState::Standby if setting(core) == Some(true) => return Ok(()),
+        // The other side may have other messages at these offsets, and commits here would be discarded.
+        state if !state.is_member() => return Err(Failure::at_standby()),
+        _ => {}
     }
 
     match setting(core) {
@@ -73,7 +80,7 @@ async fn maintain_referrals(cluster: &Cluster, client: &Client) {
 /// The master, or the slave with the next id if the name servers list no master. A client without a master begins at
 /// the smallest id, and so tries each slave in turn.
 async fn referral_target(cluster: &Cluster, client: &Client) -> i64 {
-    if !cluster.core.is_slave() || is_copying(cluster) {
+    if !cluster.core.is_slave() || is_copying(cluster) || cluster.core.standby.is_standby() {
         return MASTER_ID;
     }
     let Ok(group) = membership::members_of(cluster, client).await else { return MASTER_ID };
@@ -91,7 +98,7 @@ async fn watch_master(cluster: &Cluster, client: &Client) {
     let core = &*cluster.core;
     let mut divergence = DivergenceMark::read(core);
     loop {
-        let is_candidate = core.is_slave() && setting(core).is_none();
+        let is_candidate = core.is_slave() && setting(core).is_none() && !core.standby.is_standby();
         let lacks_master = is_candidate && !is_master_reachable(cluster, client).await;
         divergence.update(cluster);
 

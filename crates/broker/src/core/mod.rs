@@ -46,6 +46,7 @@ use crate::metadata::names;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persister::{Persister, Table};
 use crate::metadata::request_modes::RequestModes;
+use crate::metadata::standby::StandbyFile;
 use crate::metadata::topic_deletions::TopicDeletions;
 use crate::metadata::topics::{NotCreated, QUEUES_MAX, Topic, Topics};
 
@@ -65,6 +66,7 @@ pub(crate) struct Core {
     pub(crate) lite_offsets: LiteOffsets,
     pub(crate) request_modes: RequestModes,
     pub(crate) lineage: Lineage,
+    pub(crate) standby: StandbyFile,
     pub(crate) persister: Persister<SettingsChange>,
     /// Counts the changes that name servers must learn of. The registration tasks watch it.
     pub(crate) topic_changes: watch::Sender<u64>,
@@ -138,6 +140,9 @@ impl Core {
     pub(crate) fn require_master(&self, change: &str) -> Result<(), Failure> {
         if !self.is_slave() {
             return Ok(());
+        }
+        if self.standby.is_standby() {
+            return Err(Failure::at_standby());
         }
         let name = &self.settings().broker.broker_name;
         Err(Failure::system(format!(

@@ -39,6 +39,7 @@ use crate::lite::change_order::Ticket;
 use crate::metadata::persister::Table;
 
 const LEAVING: &str = "this broker is changing its role or stopping; repeat the request at the master";
+const LEFT_TO_SOURCE: &str = "this broker is a standby, and makes this change only once its source has made it";
 
 /// Which brokers accept a change.
 #[derive(Clone, Copy)]
@@ -72,6 +73,12 @@ pub(crate) fn on_pool(
     gate: Gate,
     handler: PoolHandler,
 ) -> Result<Reply, Failure> {
+    // Tools send this to every listed broker, and stop at the first error.
+    if matches!(gate, Gate::AtAnyMember) && broker.core.standby.is_standby() {
+        call.responder().respond_with(&success().remark(LEFT_TO_SOURCE));
+        return Ok(Reply::Done);
+    }
+
     let (change, due) = Change::admit(broker, call, gate)?;
     let permit = broker.core.limits.admin.acquire();
     let responder = call.responder();

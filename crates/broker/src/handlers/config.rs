@@ -68,6 +68,9 @@ pub(crate) fn update(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
         rejection::log(&broker.core, call.incoming(), &failure);
         return Err(failure);
     }
+    if broker.core.standby.is_standby() && ["brokerRole", "brokerId"].iter().any(|key| changes.get(key).is_some()) {
+        return Err(Failure::invalid("this broker is a standby; change its role with `raptormq standby`"));
+    }
     let by = call.peer.peer_addr();
     tracing::info!(keys = changes.entries.len(), %by, "settings change requested");
     let checks_master = is_promotion(&settings, &changes);

@@ -111,7 +111,7 @@ pub(crate) fn exchange(
     header: ExchangeHAInfoRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
     if let Some(ha_address) = header.master_ha_address {
-        if broker.core.is_slave() && !broker.core.role.is_elected() {
+        if broker.core.is_slave() && !broker.core.role.is_elected() && !broker.core.standby.is_standby() {
             broker.cluster.registrar.set_log_master(
                 &broker.cluster.following,
                 header.master_address.unwrap_or_default(),

@@ -10,6 +10,10 @@ use crate::broker::Broker;
 /// LOCK_BATCH_MQ (41).
 pub(crate) fn lock(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let body: LockBatchRequestBody = json::from_slice(call.request.body).map_err(Failure::body)?;
+    if broker.core.standby.is_standby() {
+        return call.success_json(&LockBatchResponseBody::default());
+    }
+
     let locked = broker.consumers.locks.lock(&body.consumer_group, &body.client_id, body.mq_set, broker.core.now_ms());
     let response = LockBatchResponseBody { lock_ok_mq_set: locked };
     // Consumption must continue when all disks are full or too few replicas run, even though the locks cannot be
@@ -23,6 +27,10 @@ pub(crate) fn lock(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fa
 /// UNLOCK_BATCH_MQ (42).
 pub(crate) fn unlock(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let body: UnlockBatchRequestBody = json::from_slice(call.request.body).map_err(Failure::body)?;
+    if broker.core.standby.is_standby() {
+        return Ok(call.success());
+    }
+
     broker.consumers.locks.unlock(&body.consumer_group, &body.client_id, &body.mq_set);
     Ok(if broker.core.slaves.is_below_minimum() { call.success() } else { call.success_when_replicated(&broker.core) })
 }

@@ -45,6 +45,7 @@ pub(crate) mod send;
 pub(crate) mod send_back;
 pub(crate) mod send_result;
 pub(crate) mod staged;
+pub(crate) mod standby;
 pub(crate) mod state;
 pub(crate) mod static_topic;
 mod store_reads;

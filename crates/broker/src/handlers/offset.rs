@@ -49,6 +49,10 @@ pub(crate) fn update_consumer_offset(
     call: &mut Call<'_, '_>,
     header: UpdateConsumerOffsetRequestHeader<'_>,
 ) -> Result<Reply, Failure> {
+    if broker.core.standby.is_standby() {
+        return Err(Failure::at_standby());
+    }
+
     // RocketMQ 4 stores the offsets of any group. Later tools, and slaves, rely on the rejection.
     let is_old_client = call.request.version < Version::V5_0_0;
     let is_created = || is_old_client && broker.core.group_or_create(header.consumer_group).is_some();

@@ -12,6 +12,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::slave_reads;
 use crate::consume::pull::referral::Puller;
+use crate::consume::pull::validation::pull_flag;
 
 /// PULL_MESSAGE (11).
 pub(crate) fn pull(
@@ -53,7 +54,13 @@ fn accept_at_slave(
     header: &PullMessageRequestHeader<'_>,
     is_lite: bool,
 ) -> Result<Reply, Failure> {
-    let outcome = slave_reads::check(&broker.core).and_then(|()| execute(broker, call, header, is_lite));
+    let mut header = header.clone();
+    // A standby has only the offsets of its source.
+    if broker.core.standby.is_standby() {
+        header.sys_flag &= !pull_flag::COMMIT_OFFSET;
+    }
+
+    let outcome = slave_reads::check(&broker.core).and_then(|()| execute(broker, call, &header, is_lite));
     let Err(failure) = outcome else { return outcome };
     // The leader of a static topic's queue would mistake a referral for the end of the physical queue.
     if super::static_topic::is_physical(call) {

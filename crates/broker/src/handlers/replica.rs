@@ -16,6 +16,7 @@ use crate::broker::Broker;
 use crate::cluster::configured::query::Query;
 use crate::cluster::{Cluster, missing, obstacles};
 use crate::core::obstacle::Remedy;
+use crate::peers::standby::command::Command;
 
 /// GET_REPLICA_STATE (29031).
 pub(crate) fn state(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
@@ -73,6 +74,8 @@ fn apply(cluster: &Cluster, remedy: &Remedy) -> io::Result<()> {
     match remedy {
         Remedy::EndWait(loss) => cluster.configured.accept(loss),
         Remedy::StartOver => cluster.configured.start_over.notify_one(),
+        // The tool waits for the effect.
+        Remedy::FoundGroup => drop(cluster.standby.submit(Command::FoundGroup)),
         Remedy::GiveUpMissing => missing::give_up(cluster)?,
         Remedy::OverrideBucket { loss } => {
             if let Some(tier) = cluster.tiering.tier() {

@@ -24,6 +24,7 @@ pub(crate) mod policy;
 pub(crate) mod queue_mappings;
 pub(crate) mod request_modes;
 pub(crate) mod retry_topics;
+pub(crate) mod standby;
 pub(crate) mod topic_deletions;
 pub(crate) mod topics;
 pub(crate) mod users;

@@ -100,7 +100,9 @@ fn role(broker: &Broker, obstacles: &[(Obstacle, Impact)]) -> Finding {
         return (NotReady, obstacle.to_string());
     }
 
-    let role = if broker.core.members.is_acting_master() {
+    let role = if broker.core.standby.is_standby() {
+        broker.core.standby.state().name()
+    } else if broker.core.members.is_acting_master() {
         "slave, acting as master"
     } else if broker.core.is_slave() {
         "slave"

@@ -49,6 +49,11 @@ impl Controlled {
         self.refresh();
     }
 
+    /// The broker's id at the controllers, once they have assigned one.
+    pub(crate) fn candidate_id(&self) -> Option<i64> {
+        self.agent.slave_id()
+    }
+
     /// Whether the broker is in the sync state set, as far as it knows.
     pub(crate) fn is_in_sync(&self) -> bool {
         let id = self.agent.slave_id().and_then(|id| id.try_into().ok());

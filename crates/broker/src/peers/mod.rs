@@ -17,4 +17,5 @@ pub(crate) mod other_masters;
 pub(crate) mod registrar;
 pub(crate) mod routes;
 pub(crate) mod signing;
+pub(crate) mod standby;
 pub(crate) mod static_topics;

@@ -223,6 +223,8 @@ requests! {
     GET_REPLICA_STATE => replica::state on Replicas, Query, Account;
     RESUME_REPLICA => replica::resume on Tools, Admin, Admin;
     DESIGNATE_MASTER => replica::designate on Io, Admin, Admin;
+    GET_STANDBY_STATE => standby::state on Status, Query, Account;
+    CHANGE_STANDBY_STATE => standby::change on Io, Admin, Admin;
     GET_BROKER_EPOCH_CACHE => ha::epochs on Io, Query, Account;
     NOTIFY_BROKER_ROLE_CHANGED => ha::role_changed on Io, Client, Account;
     GET_BROKER_HA_STATUS => ha::status on Io, Query, Account;
@@ -286,6 +288,7 @@ fn reject_write(broker: &Broker, request: &Command<'_>) -> Result<(), Obstacle> 
 fn slave_failure(broker: &Broker, request: &Command<'_>) -> Failure {
     let config = &broker.core.settings().broker;
     match RequestCode(request.code) {
+        _ if broker.core.standby.is_standby() => Failure::at_standby(),
         _ if broker.core.role.is_elected() => failure::not_master(),
         RequestCode::END_TRANSACTION => Failure::new(ResponseCode::SLAVE_NOT_AVAILABLE, ""),
         _ if !config.enable_slave_acting_master => Failure::rejected(),

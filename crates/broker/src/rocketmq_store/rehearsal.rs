@@ -29,6 +29,7 @@ pub(crate) fn check(settings: &BrokerSettings) -> Result<(), StartError> {
 pub(crate) fn isolate(settings: &mut BrokerSettings) {
     if is_on(settings) {
         settings.broker.namesrv_addr.clear();
+        settings.broker.peer_namesrv_addr.clear();
         settings.broker.fetch_namesrv_addr_by_address_server = false;
         let bound = settings.server.bind_address.trim().parse::<IpAddr>().ok().filter(|ip| !ip.is_unspecified());
         settings.broker.broker_ip1 = bound.map_or_else(|| settings.environment().ip.clone(), |ip| ip.to_string());

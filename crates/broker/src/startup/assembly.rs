@@ -10,7 +10,7 @@ use raptormq_protocol::body::DelayOffsetSerializeWrapper;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_replication::Slaves;
 use raptormq_store::disk::Disk;
-use raptormq_store::{BitMaps, Clock, Store, StoreOptions};
+use raptormq_store::{BitMaps, Clock, OpenError, Store, StoreOptions};
 use tokio::sync::watch;
 
 use crate::base::budget::Budget;
@@ -41,7 +41,9 @@ use crate::metadata::lite_offsets::LiteOffsets;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persister::Table;
 use crate::metadata::request_modes::RequestModes;
+use crate::metadata::standby::StandbyFile;
 use crate::metadata::topics::Topics;
+use crate::options;
 use crate::peers::registrar::Registrar;
 use crate::pop::{Pops, revive};
 use crate::preflight::{self, LaunchError, LoadedState};
@@ -55,12 +57,13 @@ const HISTORY_THREAD: &str = "broker-history";
 impl Broker {
     /// Opens the store and loads the persisted metadata. No port is open yet, and only the store's own threads run.
     pub fn new(
-        settings: BrokerSettings,
+        mut settings: BrokerSettings,
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
     ) -> Result<Arc<Broker>, StartError> {
+        let standby = open_standby_file(&mut settings, &disk)?;
         let state = LoadedState::load(&settings, &disk, clock.now_ms())?;
-        let (broker, _) = Broker::open(settings, state, disk, clock)?;
+        let (broker, _) = Broker::open(settings, state, standby, disk, clock)?;
         // No thread will read the bucket or query the group.
         if broker.core.role.awaits_term() {
             transition(&broker.cluster, NextRole::Master(None));
@@ -74,6 +77,7 @@ impl Broker {
     pub(crate) fn open(
         settings: BrokerSettings,
         state: LoadedState,
+        standby: StandbyFile,
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
     ) -> Result<(Arc<Broker>, Option<Candidacy>), LaunchError> {
@@ -138,6 +142,7 @@ impl Broker {
         let opening = Opening {
             settings: &settings,
             store: &store,
+            standby: &standby,
             disk: Arc::clone(&disk),
             broker_address: registrar.broker_addr(),
         };
@@ -166,6 +171,7 @@ impl Broker {
             lite_offsets,
             request_modes: RequestModes::new(request_modes),
             lineage,
+            standby,
             persister,
             topic_changes,
             role: Role::new(&settings),
@@ -175,6 +181,7 @@ impl Broker {
             has_ignored_lmqs: false.into(),
             settings: SharedSettings::new(settings),
         });
+        begin_as_slave(&core);
         let consumers = Consumers::new(Arc::clone(&core), Arc::clone(&stats), filters, budget);
         let deferred = Arc::new(Deferred {
             core: Arc::clone(&core),
@@ -224,6 +231,28 @@ impl Broker {
             this: this.clone(),
         });
         Ok((broker, candidacy))
+    }
+}
+
+/// Reads whether this broker is a standby, and adjusts the settings to that.
+pub(super) fn open_standby_file(
+    settings: &mut BrokerSettings,
+    disk: &Arc<dyn Disk>,
+) -> Result<StandbyFile, StartError> {
+    let options = options::store_options(settings)?;
+    Ok(StandbyFile::open(settings, &options, Arc::clone(disk)).map_err(OpenError::from)?)
+}
+
+/// Gives the standby's id to a standby that no election gives one. A standby that was just promoted keeps that id until
+/// the thread `broker-ha` promotes it like any slave.
+fn begin_as_slave(core: &Core) {
+    let record = core.standby.record();
+    if core.role.is_elected() && !record.state.is_member() {
+        core.role.set_broker_id(core.standby.standby_id);
+        core.members.set_online();
+    } else if !core.is_slave() && record.first_term.is_some() {
+        core.role.set_broker_id(core.standby.standby_id);
+        core.members.set_own_id(core.standby.standby_id);
     }
 }
 

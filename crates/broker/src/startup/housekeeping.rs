@@ -70,6 +70,7 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
         task::spawn(Arc::clone(&broker.compaction).follow_topics());
         task::spawn(address_server::run(Arc::clone(&broker.cluster)));
         let registering = task::spawn(registration::run(Arc::clone(&broker.cluster), client.clone()));
+        let registering_at_peer = task::spawn(registration::peer::run(Arc::clone(&broker.cluster), client.clone()));
         task::spawn(membership::run(Arc::clone(&broker.cluster), client.clone()));
         task::spawn(slave_reads::run(Arc::clone(&broker.cluster), client.clone()));
         task::spawn(routes::run(Arc::clone(&broker.cluster), client.clone()));
@@ -80,6 +81,7 @@ pub(super) fn run_housekeeping(broker: Arc<Broker>, client: Client, stop: onesho
         // Dropping the sender is the stop signal.
         let _ = stop.await;
         registering.abort();
+        registering_at_peer.abort();
         registration::unregister(&broker.cluster, &client).await;
     });
 }

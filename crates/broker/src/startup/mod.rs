@@ -36,6 +36,7 @@ use crate::error::StartError;
 use crate::metadata::change_feed::Tracked as _;
 use crate::metadata::lineage::Seal;
 use crate::metadata::persister;
+use crate::metadata::standby::StandbyFile;
 use crate::metrics::{self, Monitor};
 use crate::options::{VIP_LISTENER, store_options};
 use crate::pop;
@@ -85,8 +86,9 @@ pub fn start_with(
     apply_limits(&mut settings);
     crate::rocketmq_store::rehearsal::isolate(&mut settings);
     saved_store::finish(&settings)?;
+    let standby = assembly::open_standby_file(&mut settings, &disk)?;
     let preflight = Preflight::run(&settings, &disk, clock.now_ms())?;
-    Ok(launch(settings, preflight, disk, clock)?)
+    Ok(launch(settings, preflight, standby, disk, clock)?)
 }
 
 /// Runs the start-up steps that have side effects. Checks of settings belong in the [preflight](crate::preflight),
@@ -94,6 +96,7 @@ pub fn start_with(
 fn launch(
     mut settings: BrokerSettings,
     Preflight { network, state }: Preflight,
+    standby: StandbyFile,
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
 ) -> Result<RunningBroker, LaunchError> {
@@ -116,7 +119,7 @@ fn launch(
         settings.store.ha_listen_port = address.port();
     }
     let (exporter, monitor) = metrics::start(&settings);
-    let (broker, candidacy) = Broker::open(settings, state, disk, clock)?;
+    let (broker, candidacy) = Broker::open(settings, state, standby, disk, clock)?;
     metrics::traffic::observe_sizes(&broker);
     let server = {
         let (latencies, broker) = (broker.stats.events.latencies.clone(), Arc::clone(&broker));

@@ -15,6 +15,7 @@ use raptormq_store::{OpenError, StoreOptions};
 use crate::cluster::configured::saved::DIRECTORY;
 use crate::cluster::elected::controlled;
 use crate::error::StartError;
+use crate::metadata::standby;
 use crate::options::store_options;
 use crate::rocketmq_store;
 
@@ -23,7 +24,8 @@ pub(crate) const LOG: &str = "commitlog";
 /// These stay, and the saved store gets a copy.
 const USER_FILES: [&str; 2] = ["config/auth.json", "config/authRevisions.json"];
 /// These belong to the broker or its disk, and not to its log.
-pub(crate) const BROKER_FILES: [&str; 4] = ["lock", "brokerIdentity", "brokerIdentity-temp", "raptormq.reserve"];
+pub(crate) const BROKER_FILES: [&str; 5] =
+    ["lock", "brokerIdentity", "brokerIdentity-temp", "raptormq.reserve", standby::FILE];
 
 /// Commits a stopped broker to the move.
 pub(crate) fn begin(settings: &BrokerSettings, now_ms: i64) -> io::Result<()> {

@@ -61,7 +61,7 @@ pub(super) const TIMER: Declaration = Declaration {
         },
         version: None,
         feed: None,
-        is_handed_over: false,
+        is_handed_over: true,
         is_perishable: false,
     }),
     polling: Polling::Task(RequestCode::GET_TIMER_CHECK_POINT, |link| Box::pin(follow_timer(link))),

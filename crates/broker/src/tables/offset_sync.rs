@@ -5,7 +5,7 @@
 //! a restart of the slave, whose file does not record which offsets were committed locally. Offsets that the master has
 //! deleted are deleted at the slave.
 //!
-//! The offsets of LMQ groups are only copied from the master; see [`session_sync`](super::session_sync).
+//! A standby sends no commits. The offsets of LMQ groups are only copied from the master; see [`session_sync`](super::session_sync).
 
 use raptormq_protocol::body::{
     ConsumerOffsetSerializeWrapper, DelayOffsetSerializeWrapper, LmqConsumerOffsetSerializeWrapper,
@@ -164,7 +164,7 @@ impl OffsetSync {
         let mut commits = self.commits(&own, &theirs.offset_table, end_of);
         commits.retain(|commit| commit.topic != METADATA_TOPIC && !follower.is_outdated(core, commit.topic));
         // Compare the logs first: a master that has lost messages has different messages at those offsets.
-        if !commits.is_empty() && link.has_same_log().await {
+        if !commits.is_empty() && !core.standby.is_standby() && link.has_same_log().await {
             for header in &commits {
                 commit(client, master, header).await?;
             }

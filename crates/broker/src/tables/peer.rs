@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use raptormq_controller::BoxFuture;
-use raptormq_protocol::body::{DataVersion, EpochEntryCache, KVTable};
+use raptormq_protocol::body::{DataVersion, EpochEntryCache, HARuntimeInfo, KVTable};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{GetMaxOffsetRequestHeader, HeaderError, OffsetResponseHeader};
 use raptormq_protocol::json::{self, JsonError};
@@ -63,6 +63,8 @@ pub(crate) enum Malformed {
     Body(JsonError),
     #[error("cannot parse the response: {0}")]
     ReplicaState(serde_json::Error),
+    #[error("cannot parse its settings: {0}")]
+    Settings(raptormq_config::ConfigError),
     #[error(transparent)]
     Header(HeaderError),
     #[error("the response has no valid {field}")]
@@ -219,6 +221,14 @@ pub(crate) async fn log_end_of(core: &Core, client: &Client, master: &str) -> Re
     if core.role.is_elected() {
         let epochs: EpochEntryCache = fetch(client, master, RequestCode::GET_BROKER_EPOCH_CACHE).await?;
         return Ok(epochs.max_offset);
+    }
+
+    // A standby asks every few seconds, and must not burden its source.
+    if core.standby.is_standby()
+        && let Ok(status) = fetch::<HARuntimeInfo>(client, master, RequestCode::GET_BROKER_HA_STATUS).await
+        && status.master
+    {
+        return Ok(status.master_commit_log_max_offset);
     }
 
     status(client, master).await?.log_end.ok_or(PeerError::Malformed(Malformed::NoLogEnd))

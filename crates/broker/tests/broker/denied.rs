@@ -108,7 +108,7 @@ async fn fill(peer: &Peer) -> Vec<i64> {
 }
 
 /// A request with the fields and the body of all kinds of requests.
-fn any_request(code: i32, topic: &str, offset: i64) -> String {
+pub(crate) fn any_request(code: i32, topic: &str, offset: i64) -> String {
     let queue = format!(r#"{{"topic":"{topic}","topicName":"{topic}","t":"{topic}","c":"g","group":"g"}}"#);
     let lists = ["mqSet", "acks", "subscriptionSet", "topicConfigList"].map(|name| format!(r#""{name}":[{queue}]"#));
     let body = format!(

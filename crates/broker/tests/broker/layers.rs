@@ -38,6 +38,7 @@ const LAYERS: &[&str] = &[
     "preflight",
     "startup",
     "backup",
+    "switchover",
     "unstable",
 ];
 

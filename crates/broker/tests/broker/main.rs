@@ -55,6 +55,7 @@ mod send;
 mod sequences;
 mod settings;
 mod slave_reads;
+mod standby;
 mod static_topics;
 mod succession;
 #[path = "../support/mod.rs"]

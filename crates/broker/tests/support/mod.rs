@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use raptormq_broker::{RunningBroker, unstable};
 use raptormq_config::{BrokerSettings, Environment};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -115,6 +116,17 @@ impl Rig {
     /// Does what the binary does once an operator has told a slave to save its store.
     pub async fn start_over(&mut self) {
         tokio::time::timeout(LONG, unstable::until_told_to_start_over(self.broker())).await.unwrap();
+        self.restart_as_told().await;
+    }
+
+    /// Like [`Rig::start_over`], but returns at once if the broker has not asked for that.
+    pub async fn start_over_if_told(&mut self) {
+        if self.broker.as_ref().and_then(|broker| unstable::until_told_to_start_over(broker).now_or_never()).is_some() {
+            self.restart_as_told().await;
+        }
+    }
+
+    async fn restart_as_told(&mut self) {
         self.settings = unstable::stop_to_start_over(self.broker.take().unwrap()).await;
         self.start();
     }

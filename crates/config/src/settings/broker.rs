@@ -230,6 +230,7 @@ impl BrokerSettings {
         if self.broker.enable_controller_mode && self.store.enable_dleger_commit_log {
             return Err(ConfigError::ControllerAndDledger);
         }
+        self.settle_peer()?;
         if self.broker.enable_controller_mode {
             self.broker.controller_addr = read_controller_addr(&self.broker.controller_addr)?;
             self.use_controller_mode_defaults();
@@ -260,6 +261,35 @@ impl BrokerSettings {
             self.store.ha_listen_port = self.server.listen_port.saturating_add(1);
         }
         self.apply_limits();
+        Ok(())
+    }
+
+    /// Normalizes `peerNamesrvAddr`, and rejects it where it cannot work.
+    fn settle_peer(&mut self) -> Result<(), ConfigError> {
+        let rejected = |reason| ConfigError::Refused { key: "peerNamesrvAddr".to_owned(), reason };
+        let peer = read_namesrv_addr(&self.broker.peer_namesrv_addr);
+        self.broker.peer_namesrv_addr =
+            peer.map_err(|_| rejected("expected HOST:PORT, or several of them separated by semicolons"))?;
+        if self.broker.peer_namesrv_addr.is_empty() {
+            return Ok(());
+        }
+
+        if self.store.enable_dleger_commit_log {
+            return Err(rejected(
+                "a DLedger group cannot have or be a standby; move it to controller mode, or use `raptormq copy`",
+            ));
+        }
+        if self.broker.namesrv_addr.is_empty() && self.address_server().is_none() {
+            return Err(rejected("this side needs name servers of its own; set namesrvAddr too"));
+        }
+
+        let own: Vec<&str> = self.broker.namesrv_addr.split(';').collect();
+        if self.broker.peer_namesrv_addr.split(';').any(|name| !name.is_empty() && own.contains(&name)) {
+            return Err(rejected(
+                "it shares a name server with namesrvAddr; list only this side's in namesrvAddr, and only the other \
+                 side's here",
+            ));
+        }
         Ok(())
     }
 

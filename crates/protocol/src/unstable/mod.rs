@@ -11,6 +11,7 @@ pub mod releases;
 pub mod remarks;
 pub mod retirement;
 pub mod roster;
+pub mod standby;
 pub mod tables;
 pub mod trace;
 

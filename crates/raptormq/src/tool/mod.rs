@@ -47,6 +47,7 @@ pub(crate) mod retire;
 pub(crate) mod send;
 mod shell;
 mod signals;
+pub(crate) mod standby;
 pub(crate) mod store;
 pub(crate) mod suggestion;
 mod time;

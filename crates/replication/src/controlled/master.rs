@@ -38,7 +38,7 @@ const NOT_ALIVE_REMARK: &str = "don't alive";
 
 /// A master that confirms what its sync state set has. Lock order: `connections`, then `set`.
 pub(super) struct SetMaster<H> {
-    fetcher: Fetcher<H>,
+    pub(super) fetcher: Fetcher<H>,
     pub(super) term: Arc<Term>,
     /// Whether RaptorMQ slaves get records before this broker has flushed them.
     pub(super) sends_unflushed: bool,

@@ -20,8 +20,8 @@ use crate::hello::{Applicant, GREETING, Hello, Verdict};
 use crate::master::{Disconnect, Reports, start_offset};
 use crate::port::{self, Slot};
 use crate::rejections::Rejection;
-use crate::secret;
 use crate::transport::Transport;
+use crate::{secret, standby};
 
 /// How long a slave may wait for this broker to learn of its own election. Shorter than the slave's timeout.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
@@ -30,7 +30,14 @@ const ELECTION_WAIT: Duration = Duration::from_secs(2);
 struct Admitted<H> {
     master: Arc<SetMaster<H>>,
     applicant: Applicant,
-    is_raptormq: bool,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    RaptorMq,
+    RocketMq,
+    Standby,
 }
 
 /// Serves a connection until it fails or the term ends.
@@ -99,7 +106,7 @@ async fn greet<H: ControlledHost>(
         return Err(Rejection::ExpectsSecret.into());
     }
 
-    if head != GREETING {
+    if head != GREETING && head != standby::GREETING {
         // The peer is not a RaptorMQ slave in controller mode, so try RocketMQ's wire format.
         let applicant = auto_switch::read_hello(head, stream).await?.ok_or(Rejection::NotControlled)?;
         if mode.id() == Some(applicant.id) {
@@ -107,7 +114,7 @@ async fn greet<H: ControlledHost>(
         }
         slot.mark_active();
         let master = master_of(mode, 0).await.ok_or(Disconnect::EpochEnded)?;
-        return Ok(Admitted { master, applicant, is_raptormq: false });
+        return Ok(Admitted { master, applicant, kind: Kind::RocketMq });
     }
 
     stream.write_i64(GREETING).await?;
@@ -123,7 +130,9 @@ async fn greet<H: ControlledHost>(
         return Err(Disconnect::EpochEnded);
     };
     stream.write_all(&Verdict::Accepted.encode()).await?;
-    Ok(Admitted { master, applicant: hello.applicant, is_raptormq: true })
+
+    let kind = if head == standby::GREETING { Kind::Standby } else { Kind::RaptorMq };
+    Ok(Admitted { master, applicant: hello.applicant, kind })
 }
 
 /// Why a slave does not belong to this group, in words that suit both brokers' logs.
@@ -187,11 +196,17 @@ async fn serve<H: ControlledHost>(
 
     // Both handshakes use the longer, configured timeout. A slave may have much to truncate before its first report,
     // and a RocketMQ slave sends that report only with its next heartbeat.
-    if admitted.is_raptormq {
+    if admitted.kind != Kind::RocketMq {
         let from = within(intervals.timeout, shake_hands(master, &log, &mut reader, &mut writer)).await?;
-        let attachment = Attachment { applicant, acked: from, from, filled_at: log.end };
         let encoder = Elected { term: &master.term, sends_unflushed: master.sends_unflushed };
-        master.stream(slot, attachment, (Reports::new(reader), writer), (encoder, INTERVALS)).await
+        let streams = (Reports::new(reader), writer);
+        if admitted.kind == Kind::Standby {
+            let format = (encoder, INTERVALS.heartbeat);
+            return Err(standby::serve(&master.fetcher, slot.address, from, streams, format).await);
+        }
+
+        let attachment = Attachment { applicant, acked: from, from, filled_at: log.end };
+        master.stream(slot, attachment, streams, (encoder, INTERVALS)).await
     } else {
         let encoder = AutoSwitchEncoder::new(&master.term, log.entries);
         let handshake = async {

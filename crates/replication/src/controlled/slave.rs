@@ -12,7 +12,9 @@ use super::{Controlled, ControlledHost, INTERVALS};
 use crate::epoch::handshake::{self, Request, Response};
 use crate::epoch::slave::{Start, copy};
 use crate::hello::{Applicant, GREETING, Hello, Verdict};
+use crate::options::Intervals;
 use crate::slave::{Disconnect, InEpoch};
+use crate::standby;
 use crate::wire::FrameReader;
 
 /// A slave's attempt to follow a master.
@@ -53,14 +55,18 @@ pub(super) async fn follow<H: ControlledHost>(
     let limit = host.slaves().options.housekeeping_interval;
     let in_epoch =
         timeout(limit, shake_hands(session, &mut stream)).await.map_err(|_| Disconnect::TimedOut(limit))??;
-    copy(host, stream, in_epoch, session.ha_address, (FrameReader::in_epoch(), INTERVALS)).await
+
+    // The link between two regions may pause for longer than that within a group, and no send waits for it.
+    let intervals = if host.standby().is_some() { Intervals { timeout: limit, ..INTERVALS } } else { INTERVALS };
+    copy(host, stream, in_epoch, session.ha_address, (FrameReader::in_epoch(), intervals)).await
 }
 
 async fn introduce<H: ControlledHost>(
     session: &Session<'_, H>,
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> Result<(), Disconnect> {
-    stream.write_i64(GREETING).await?;
+    let greeting = if session.mode.host.standby().is_some() { standby::GREETING } else { GREETING };
+    stream.write_i64(greeting).await?;
     match stream.read_i64().await {
         Ok(GREETING) => {}
         Ok(_) => return Err(Disconnect::Rejected("it is not a RaptorMQ broker in controller mode".to_owned())),

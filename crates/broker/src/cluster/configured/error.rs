@@ -80,6 +80,14 @@ pub(in crate::cluster) enum FollowError {
     Save(#[from] SaveError),
     #[error("cannot read the queue {queue:?}: {error}")]
     UnreadableQueue { queue: Arc<Queue>, error: io::Error },
+    #[error("the master that the name servers list belongs to the other side, or to an earlier promotion")]
+    OtherSide,
+    #[error("the broker that has sent this standby the log is now a SYNC_MASTER, which would count it as a slave")]
+    SenderIsSyncMaster,
+    #[error("this standby's disk is full or has failed")]
+    Unwritable,
+    #[error("cannot append the source's first record: {0}")]
+    FirstRecord(#[from] raptormq_store::CopyError),
     #[error("cannot drop the expired log: {0}")]
     DropLog(io::Error),
 }

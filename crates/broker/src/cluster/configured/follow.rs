@@ -10,12 +10,16 @@ use super::report::{Report, Role};
 use super::rules::{self, Log};
 use super::{saved, tail};
 use crate::cluster::log_comparison::{LogComparison, compare_logs};
-use crate::cluster::{Cluster, bucket_slave};
+use crate::cluster::{Cluster, bucket_slave, standby};
 use crate::core::obstacle::Obstacle;
 use crate::tables::peer;
 
 /// Runs before each connection for the log. Fails while the log is not a part of the master's.
 pub(in crate::cluster) async fn prepare_log(cluster: &Cluster, client: &Client) -> Result<(), FollowError> {
+    if let Some(address) = cluster.registrar.log_master_addr() {
+        standby::check_master(cluster, client, &address).await?;
+    }
+
     // The report comes before the comparison, so that a master which leads has finished copying from this slave.
     let master = leading_master(cluster, client).await;
     let comparison = compare_logs(cluster, client).await;
@@ -115,6 +119,7 @@ pub(in crate::cluster) async fn prepare_tables(
     address: &str,
     has_same_log: bool,
 ) -> Result<bool, FollowError> {
+    standby::check_master(cluster, client, address).await?;
     let remote = Remote { cluster, client, address };
     let report = remote.report().await?;
     let sends_reports = report.is_some();

@@ -18,3 +18,5 @@ pub(crate) mod saved;
 pub(super) mod successor;
 mod survey;
 mod tail;
+
+pub(super) use self::error::FollowError;

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::error::CatchUpError;
 use super::query::{self, Query, Source};
-use super::report::Report;
+use super::report::{Report, Role};
 use crate::cluster::Cluster;
 use crate::tables::peer::{self, Malformed, PeerError};
 use crate::tables::rows::Rows;
@@ -66,7 +66,13 @@ impl Remote<'_> {
 
     pub(super) async fn report(self) -> Result<Option<Report>, PeerError> {
         let Some(body) = self.query(&Query::Report).await? else { return Ok(None) };
-        Ok(Some(parse(&body)?))
+        let mut report: Report = parse(&body)?;
+
+        // No master copies from a standby, so a standby does not ask it to.
+        if report.role == Role::IdleMaster && self.cluster.core.standby.is_standby() {
+            report.role = Role::Master;
+        }
+        Ok(Some(report))
     }
 
     /// All pages of a table.

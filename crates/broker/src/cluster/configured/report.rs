@@ -2,11 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use raptormq_protocol::unstable::standby::StandbyState;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
 use crate::core::role::Admission;
 use crate::metadata::lineage::history::{History, Parting};
+use crate::metadata::standby::Promotion;
 
 /// A broker's history, log and role. The JSON form is released.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,12 +45,16 @@ pub(super) struct Claim {
     pub(super) was_promoted: bool,
     /// The address of the master for which the broker has stepped aside.
     pub(super) replaced_by: Option<String>,
+    /// Masters that differ in these two are on different [sides](crate::cluster::standby), and do not compete.
+    pub(super) promotion: Promotion,
+    pub(super) is_detached: bool,
 }
 
 impl Claim {
     fn of(cluster: &Cluster) -> Claim {
         let name_servers = cluster.registrar.names();
         let registered_count = cluster.registrar.registered_count();
+        let standby = cluster.core.standby.record();
 
         Claim {
             cluster_name: cluster.core.settings().broker.broker_cluster_name.clone(),
@@ -59,6 +65,8 @@ impl Claim {
             rejects_sends: matches!(cluster.core.role.admission(), Admission::Closed(_)),
             was_promoted: cluster.configured.was_promoted.load(Ordering::Relaxed),
             replaced_by: cluster.core.role.successor(),
+            promotion: standby.promotion,
+            is_detached: standby.state == StandbyState::Detached,
         }
     }
 }
@@ -117,6 +125,12 @@ impl Report {
     /// Whether the broker is a master that has not stepped aside.
     pub(super) fn is_contender(&self) -> bool {
         self.role != Role::Slave && self.replaced_by().is_none()
+    }
+
+    /// Whether the broker is a master on another side than the `own` broker.
+    pub(super) fn is_master_of_other_side(&self, own: &Report) -> bool {
+        let Some((claim, own)) = self.claim.as_ref().zip(own.claim.as_ref()) else { return false };
+        self.role != Role::Slave && (claim.promotion != own.promotion || claim.is_detached != own.is_detached)
     }
 
     pub(super) fn accepts_sends(&self) -> bool {

@@ -79,9 +79,11 @@ impl Survey {
     }
 }
 
-/// Examines the broker that is listed with this id. Logs a failure, and returns `None` for it.
+/// Examines the broker that is listed with this id. Returns `None` for a master of the other side, and for a failure,
+/// which is logged.
 pub(super) async fn examine(remote: Remote<'_>, own: &Report, id: i64) -> Option<Peer> {
     match try_examine(remote, own, id).await {
+        Ok(peer) if peer.report.is_master_of_other_side(own) => None,
         Ok(peer) => Some(peer),
         Err(error) => {
             let reason = error.to_string();

@@ -17,7 +17,7 @@ use super::{catch_up, saved};
 use crate::cluster::log_comparison::{LogComparison, compare_logs};
 use crate::cluster::role_change::clamp_offsets;
 use crate::cluster::{Cluster, bucket_slave};
-use crate::core::obstacle::{Difference, Divergence, Mismatch, Obstacle, Resolution};
+use crate::core::obstacle::{Difference, Divergence, Mismatch, Objection, Obstacle, Resolution};
 use crate::deferred::timer;
 use crate::metadata::persister::Table;
 use crate::tables::peer::PeerError;
@@ -28,7 +28,7 @@ pub(super) async fn give_up(remote: Remote<'_>, master: &Report, difference: Dif
     let own = Report::of(cluster);
 
     let corrected = without_bucket_copy(remote, &own, master).await?;
-    let Some(tail) = rules::tail(&own, &corrected) else {
+    let Some(mut tail) = rules::tail(&own, &corrected) else {
         return Err(await_empty_store(cluster, difference, Some(Mismatch::UnknownParting), true));
     };
 
@@ -41,6 +41,10 @@ pub(super) async fn give_up(remote: Remote<'_>, master: &Report, difference: Dif
         return Err(await_empty_store(cluster, difference, Some(mismatch), true));
     }
 
+    // The source's own replicas decide what counts as acknowledged. A standby only saves its tail.
+    if tail.objection == Some(Objection::Acknowledged) && cluster.core.standby.is_standby() {
+        tail.objection = None;
+    }
     if let Some(objection) = tail.objection {
         wait(cluster, difference, Resolution::SaveTail { start: tail.start, objection })?;
     }

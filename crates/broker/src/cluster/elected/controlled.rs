@@ -21,6 +21,7 @@ use super::context::Context;
 use super::opening::{Candidacy, Opening, start_error};
 use super::{consumed, master_address, rocketmq_master};
 use crate::cluster::replica::Replica;
+use crate::cluster::standby::{self, SourceElector};
 use crate::cluster::{membership, rocksdb_master};
 use crate::core::members::MASTER_ID;
 use crate::core::{Core, replicas};
@@ -73,7 +74,7 @@ fn identity_path(settings: &BrokerSettings) -> PathBuf {
 
 /// Restricts appends to master terms, and prepares the client of the controllers.
 pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), StartError> {
-    let Opening { settings, store, disk, broker_address } = broker;
+    let Opening { settings, store, standby, disk, broker_address } = broker;
     let broker = &settings.broker;
     let options = AgentOptions {
         cluster_name: broker.broker_cluster_name.clone(),
@@ -117,6 +118,17 @@ pub(crate) fn open(broker: Opening<'_>) -> Result<(Arc<Elected>, Candidacy), Sta
         floor.raise_to_log_end(store).map_err(|error| OpenError::Io { root: root.to_owned(), error })?;
     }
 
+    if standby.is_standby() {
+        let elector = Arc::new(SourceElector::new(standby.standby_id));
+        let elected = Elected::new(settings, Arc::clone(&elector) as _, None, None, floor)?;
+        return Ok((elected, Candidacy::Standby(elector)));
+    }
+    if let Some(first_term) = standby.record().first_term {
+        // The controllers choose an epoch above the fence of every replica.
+        let fenced = store.fence(first_term.fence_epoch.max(store.fenced_epoch()));
+        fenced.map_err(|error| OpenError::Io { root: root.to_owned(), error: io::Error::other(error) })?;
+    }
+
     let controlled = Controlled {
         agent: bound.agent(),
         addresses,
@@ -136,18 +148,31 @@ pub(super) async fn join(
     listeners: Vec<TcpListener>,
 ) -> Result<(Running, impl Future<Output = ()>), Error> {
     let defers_first_election = defers_to_master(&replica).await;
-    let settings = Arc::clone(&replica.cluster.core.settings());
+    let options = replication_options(&replica.cluster.core.settings());
+
+    let (host, replicating) = replicate_controlled(replica, Arc::new(bound.agent()), options, listeners);
+    Ok((bound.start(host, defers_first_election)?, replicating))
+}
+
+/// At a standby: replicates the source's log, until the future is dropped.
+pub(super) async fn follow_source(replica: Arc<Replica>, elector: Arc<SourceElector>, listeners: Vec<TcpListener>) {
+    let cluster = Arc::clone(&replica.cluster);
+    let options = replication_options(&cluster.core.settings());
+
+    // Replication ends when its handle for an elector's thread is dropped.
+    let (_host, replicating) = replicate_controlled(replica, Arc::clone(&elector) as _, options, listeners);
+    tokio::join!(biased; replicating, elector.run(&cluster));
+}
+
+fn replication_options(settings: &BrokerSettings) -> ControlledOptions {
     let store = &settings.store;
-    let options = ControlledOptions {
+    ControlledOptions {
         cluster_name: settings.broker.broker_cluster_name.clone(),
         broker_name: settings.broker.broker_name.clone(),
         is_learner: store.async_learner,
         starts_at_last_file: store.sync_from_last_file,
         lag_max: Duration::from_millis(store.ha_max_time_slave_not_catchup),
-    };
-
-    let (host, replicating) = replicate_controlled(replica, Arc::new(bound.agent()), options, listeners);
-    Ok((bound.start(host, defers_first_election)?, replicating))
+    }
 }
 
 /// Whether the group may have a master that does not use the controllers yet, running or not. That master must be their
@@ -160,6 +185,10 @@ async fn defers_to_master(replica: &Replica) -> bool {
     let has_log = core.store.log_max_offset() > 0;
     let was_slave = has_log && core.settings().store.broker_role == BrokerRole::Slave;
 
+    // The master that the name servers may still list is the one that this broker replaces.
+    if standby::awaits_first_term(cluster) {
+        return false;
+    }
     // A former master would have been elected at its first start.
     if has_log && !is_new {
         return true;
@@ -187,6 +216,7 @@ fn wrote_last_record(core: &Core) -> bool {
 
 impl ControlledHost for Replica {
     async fn locate_master(&self, epoch: Epoch, master_address: &str) -> io::Result<MasterEndpoint> {
+        standby::replication::prepare_connection(self).await.map_err(io::Error::other)?;
         let (address, response) = master_address::ask(self, master_address).await?;
         if !response.is_success() {
             let code = response.code;

@@ -42,7 +42,7 @@ pub(crate) fn open(
     group: Group,
     port: Option<PeerPort>,
 ) -> Result<(Arc<Elected>, Candidacy), StartError> {
-    let Opening { settings, store, disk, broker_address } = broker;
+    let Opening { settings, store, disk, broker_address, .. } = broker;
     let options = Options {
         group,
         broker_name: settings.broker.broker_name.clone(),

@@ -35,9 +35,9 @@ pub(crate) const FOR_MASTER: [RequestCode; 5] = [
     RequestCode::RECALL_MESSAGE,
 ];
 
-/// Whether this broker has elections, and the request is one of [`FOR_MASTER`].
+/// Whether this broker is a member of a group with elections, and the request is one of [`FOR_MASTER`].
 pub(crate) fn is_for_master(core: &Core, code: i32) -> bool {
-    core.role.is_elected() && FOR_MASTER.contains(&RequestCode(code))
+    core.role.is_elected() && FOR_MASTER.contains(&RequestCode(code)) && !core.standby.is_standby()
 }
 
 /// Forwards a request that failed with [`not_master`](crate::base::failure::not_master). Returns `false` for any other
@@ -47,9 +47,13 @@ pub(crate) fn try_forward(cluster: &Cluster, call: Incoming<'_, '_>, failure: &F
     failure.is_for_master && forward(cluster, call, call.peer.responder(call.request)).is_ok()
 }
 
-/// Forwards a request, and relays the master's response. Returns the responder if this broker has no elections.
+/// Forwards a request, and relays the master's response. Returns the responder if this broker has no elections, or is a
+/// standby.
 pub(crate) fn forward(cluster: &Cluster, call: Incoming<'_, '_>, responder: Responder) -> Result<(), Responder> {
     let Some(elected) = cluster.elected.clone() else { return Err(responder) };
+    if cluster.core.standby.is_standby() {
+        return Err(responder);
+    }
     let code = RequestCode(call.request.code);
 
     // These handlers check the sender's permissions themselves, and the master may have this broker on its white list.

@@ -81,6 +81,10 @@ pub(super) async fn run(
             Candidacy::Controlled(bound) => {
                 serve(&context, &client, controlled::join(replica, bound, listeners).await).await
             }
+            Candidacy::Standby(elector) => {
+                let following = controlled::follow_source(replica, elector, listeners);
+                tokio::join!(biased; following, roles::run(&context, &client));
+            }
         }
     };
     tokio::join!(biased; serving, context.elected.pulse.respond(), consumed::watch(&context));

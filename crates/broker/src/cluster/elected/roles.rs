@@ -214,7 +214,9 @@ async fn follow(context: &Context, client: &Client, epoch: Epoch, master_address
     context.demote();
     context.cluster.registrar.set_master(&context.cluster.following, master_address, "");
     context.register(epoch);
-    context.elected.forwarder.aim(Destination::Master(master_address.to_owned()));
+    if !context.cluster.core.standby.is_standby() {
+        context.elected.forwarder.aim(Destination::Master(master_address.to_owned()));
+    }
     tracing::info!(epoch, master = master_address, "this broker is a slave");
 
     tokio::select! {

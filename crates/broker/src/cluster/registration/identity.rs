@@ -14,6 +14,9 @@ pub(super) fn of_member(cluster: &Cluster) -> Option<String> {
     if elected.controlled.is_some() {
         return elected.elector.slave_id().map(|id| format!("controller:{id}"));
     }
+    if cluster.core.standby.is_standby() {
+        return cluster.store_identity.clone();
+    }
     Some(format!("dledger:{}", cluster.core.settings().store.dleger_self_id.trim()))
 }
 

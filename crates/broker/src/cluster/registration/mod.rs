@@ -6,6 +6,7 @@
 //! `out/BrokerOuterAPI.java`.
 
 pub(super) mod identity;
+pub(crate) mod peer;
 mod requests;
 mod task;
 mod topics;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use raptormq_remoting::Client;
 
+pub(super) use self::requests::evict;
 pub(crate) use self::requests::unregister;
 use super::Cluster;
 

@@ -19,13 +19,14 @@ use raptormq_protocol::header::{
 use raptormq_protocol::json::{self, JsonError};
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
 use raptormq_protocol::unstable::releases::{Feature, ServerKind};
-use raptormq_protocol::unstable::roster::IDENTITY_FIELD;
+use raptormq_protocol::unstable::roster::{IDENTITY_FIELD, PEER_IDENTITY};
 use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
 use raptormq_remoting::{CallError, Client, Connection, Request, Response};
 use raptormq_remoting::{task, unstable};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
+use crate::core::members::MASTER_ID;
 use crate::tables::peer::PeerError;
 
 /// The timeout for unregistering. Java: `unregisterBrokerAll`.
@@ -103,9 +104,25 @@ pub(super) struct NameServer<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) client: &'a Client,
     pub(super) address: &'a str,
+    pub(super) side: Side,
+}
+
+/// The [side](crate::cluster::standby) to which a name server belongs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Side {
+    Own,
+    /// The broker takes nothing from its responses.
+    Peer,
 }
 
 impl NameServer<'_> {
+    /// Applies the master's addresses and the ordered topics from a response, if it has them.
+    pub(super) fn apply_response(self, response: &Response) {
+        if self.side == Side::Own && !self.cluster.core.standby.is_standby() {
+            apply_response(self.cluster, response);
+        }
+    }
+
     /// The connection to the name server, if one is open.
     pub(super) fn connection(self) -> Option<Connection> {
         self.client.connection(self.address)
@@ -128,7 +145,7 @@ impl NameServer<'_> {
 
     /// Removes an id that this broker no longer has. The name server also forgets the broker's registration.
     pub(super) async fn unregister_id(self, broker_id: i64) -> Result<(), NotRegistered> {
-        let request = unregistration(self.cluster, broker_id);
+        let request = unregistration(self.cluster, &self.cluster.registrar.broker_addr(), broker_id);
         let response = self.client.call(self.address, request, UNREGISTER_TIMEOUT).await?;
         if response.is_success() { Ok(()) } else { Err(Rejection::of(&response).into()) }
     }
@@ -142,25 +159,27 @@ impl NameServer<'_> {
     async fn request(self, body: Bytes) -> Result<Request, NotRegistered> {
         let is_compressed = !body.starts_with(b"{");
         if !is_compressed || self.has(Feature::TopicAttributes).await? {
-            return Ok(registration(self.cluster, body, is_compressed));
+            return Ok(registration(self, body, is_compressed));
         }
 
         let json = RegisterBrokerBody::decode(&body, Version::CURRENT).and_then(|body| body.encode());
         let json = json.map_err(Rejection::EncodeBody)?;
-        Ok(registration(self.cluster, json.into(), false))
+        Ok(registration(self, json.into(), false))
     }
 
     async fn send(self, mut request: Request) -> Result<Response, NotRegistered> {
         let core = &*self.cluster.core;
         let lost_topics = &self.cluster.registrar.lost_topics;
-        if lost_topics.needs_list_of(self.address) {
+        if self.side == Side::Own && lost_topics.needs_list_of(self.address) {
             request = request.field(LOST_TOPICS_FIELD, "true");
         }
 
         let response = self.client.call(self.address, request, timeout(core)).await?;
         if response.is_success() {
-            let list = response.fields.get(LOST_TOPICS_FIELD).unwrap_or_default();
-            lost_topics.note(self.address, list, |topic| core.topics.get(topic).is_none());
+            if self.side == Side::Own {
+                let list = response.fields.get(LOST_TOPICS_FIELD).unwrap_or_default();
+                lost_topics.note(self.address, list, |topic| core.topics.get(topic).is_none());
+            }
             return Ok(response);
         }
 
@@ -216,12 +235,14 @@ pub(super) fn timeout(core: &Core) -> Duration {
     Duration::from_millis(core.settings().broker.register_broker_timeout_mills)
 }
 
-fn registration(cluster: &Cluster, body: Bytes, compressed: bool) -> Request {
+fn registration(NameServer { cluster, side, .. }: NameServer<'_>, body: Bytes, compressed: bool) -> Request {
     let registrar = &cluster.registrar;
     let settings = cluster.core.settings();
     let identity = &settings.broker;
 
-    let heartbeat_timeout_ms = if identity.enable_slave_acting_master {
+    // The other side gets no heartbeats, and none of its standbys may be presented as an acting master.
+    let has_acting_master = identity.enable_slave_acting_master && side == Side::Own;
+    let heartbeat_timeout_ms = if has_acting_master {
         i64::try_from(identity.broker_not_active_timeout_millis).unwrap_or(i64::MAX)
     } else {
         HEARTBEAT_TIMEOUT_MS
@@ -233,13 +254,15 @@ fn registration(cluster: &Cluster, body: Bytes, compressed: bool) -> Request {
         ha_server_addr: &registrar.ha_server_addr(),
         broker_id: cluster.core.role.broker_id(),
         heartbeat_timeout_millis: Some(heartbeat_timeout_ms),
-        enable_acting_master: Some(identity.enable_slave_acting_master),
+        enable_acting_master: Some(has_acting_master),
         compressed,
         body_crc32: raptormq_protocol::message::record::body_crc(&body),
     };
 
     let mut request = Request::new(RequestCode::REGISTER_BROKER).header(&header).body(body);
-    if let Some(member) = super::identity::of_member(cluster) {
+    if side == Side::Peer {
+        request = request.field(IDENTITY_FIELD, PEER_IDENTITY);
+    } else if let Some(member) = super::identity::of_member(cluster) {
         request = request.field(IDENTITY_FIELD, &member);
     }
     if settings.auth.authentication_enabled {
@@ -251,8 +274,7 @@ fn registration(cluster: &Cluster, body: Bytes, compressed: bool) -> Request {
     request
 }
 
-/// Applies the master's addresses and the ordered topics from a response, if it has them.
-pub(super) fn apply_response(cluster: &Cluster, response: &Response) {
+fn apply_response(cluster: &Cluster, response: &Response) {
     if cluster.core.is_slave()
         && let Ok(header) = response.header::<RegisterBrokerResponseHeader<'_>>()
     {
@@ -303,11 +325,11 @@ pub(super) fn encode(
     Ok(encoded.map_err(Rejection::EncodeBody)?.into())
 }
 
-fn unregistration(cluster: &Cluster, broker_id: i64) -> Request {
+fn unregistration(cluster: &Cluster, broker_addr: &str, broker_id: i64) -> Request {
     let identity = &cluster.core.settings().broker;
     let header = UnRegisterBrokerRequestHeader {
         broker_name: &identity.broker_name,
-        broker_addr: &cluster.registrar.broker_addr(),
+        broker_addr,
         cluster_name: &identity.broker_cluster_name,
         broker_id,
     };
@@ -321,8 +343,16 @@ pub(crate) async fn unregister(cluster: &Cluster, client: &Client) {
         return;
     }
 
-    let request = unregistration(cluster, cluster.core.role.broker_id());
+    let request = unregistration(cluster, &cluster.registrar.broker_addr(), cluster.core.role.broker_id());
+    send_unregistration(cluster, client, request).await;
+}
 
+/// Removes another master of this group from all of this broker's name servers.
+pub(in crate::cluster) async fn evict(cluster: &Cluster, client: &Client, master: &str) {
+    send_unregistration(cluster, client, unregistration(cluster, master, MASTER_ID)).await;
+}
+
+async fn send_unregistration(cluster: &Cluster, client: &Client, request: Request) {
     let mut calls = Vec::new();
     for name in cluster.registrar.names() {
         let client = client.clone();

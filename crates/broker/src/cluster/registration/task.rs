@@ -12,7 +12,7 @@ use raptormq_protocol::unstable::releases::Feature;
 use raptormq_remoting::{Client, Connection};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::requests::{NameServer, NotRegistered, Rejection, timeout};
+use super::requests::{NameServer, NotRegistered, Rejection, Side, timeout};
 use super::topics::Registered;
 use crate::cluster::configured::successor;
 use crate::cluster::{Cluster, membership};
@@ -58,6 +58,7 @@ struct Task {
 
 /// Keeps the broker registered with the name server at `index`, until the future is dropped.
 pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, name_server: String) {
+    cluster.standby.looked().await;
     cluster.core.members.online().await;
     if cluster.tiering.tier().is_none() {
         // A master first finds out whether another has replaced it.
@@ -149,7 +150,8 @@ impl Task {
 
     /// Without `forceRegister`, the periodic registration is skipped if the name server has this version of the topics.
     async fn send_topics(&mut self, cause: Cause) -> Result<bool, NotRegistered> {
-        let server = NameServer { cluster: &self.cluster, client: &self.client, address: &self.name_server };
+        let server =
+            NameServer { cluster: &self.cluster, client: &self.client, address: &self.name_server, side: Side::Own };
         let core = &*self.cluster.core;
         let is_whole = match cause {
             Cause::Change => !self.registered.update(server).await?,
@@ -198,7 +200,8 @@ impl Task {
             return Ok(());
         }
 
-        let server = NameServer { cluster: &self.cluster, client: &self.client, address: &self.name_server };
+        let server =
+            NameServer { cluster: &self.cluster, client: &self.client, address: &self.name_server, side: Side::Own };
         let Some(listed) = self.members().await?.remove(&MASTER_ID) else { return Err(Rejection::Replaced.into()) };
 
         // A name server of RocketMQ 4 removes whichever broker has the id, so only the listed master may unregister.

@@ -99,7 +99,7 @@ impl Registered {
         self.was_split = whole.is_none();
         self.connection = match whole {
             Some(body) => {
-                requests::apply_response(cluster, &server.register(body).await?);
+                server.apply_response(&server.register(body).await?);
                 self.is_in_doubt = false;
                 server.connection()
             }
@@ -187,7 +187,7 @@ impl Registered {
             let version = if is_changed { variant(version, -(left as i64)) } else { version };
             let response = server.register_part(topics.by_ref().take(size).collect(), version).await?;
             if left == count - 1 {
-                requests::apply_response(server.cluster, &response);
+                server.apply_response(&response);
             }
         }
 

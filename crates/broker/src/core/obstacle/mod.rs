@@ -6,11 +6,13 @@
 
 mod divergence;
 mod remedy;
+mod standby;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use self::divergence::{Difference, Divergence, Mismatch, Objection, Resolution};
 pub(crate) use self::remedy::{Loss, Remedy};
+pub(crate) use self::standby::StandbyObstacle;
 
 pub(crate) const CANNOT_DECRYPT: &str = "cannot decrypt the group's users, so this member keeps its own and cannot be \
      the master; restart it with any Super user of the group and its password in innerClientAuthenticationCredentials";
@@ -106,6 +108,10 @@ pub(crate) enum Obstacle {
     #[error("lacks unexpired log files that the master has; see the broker's log")]
     IncompleteLog,
 
+    // A broker that is not a member of its side.
+    #[error(transparent)]
+    Standby(#[from] StandbyObstacle),
+
     // Any replica.
     #[error("{0}; {MISSING_ADVICE}")]
     Missing(MissingPart),
@@ -165,6 +171,7 @@ impl Obstacle {
             Self::AbsentMember { .. } => Remedy::ForceElection,
             Self::NoMaster { candidate_id: Some(broker_id), .. } => Remedy::Elect { broker_id: *broker_id },
             Self::Missing(_) => Remedy::GiveUpMissing,
+            Self::Standby(obstacle) => obstacle.remedy(),
 
             Self::Copying { .. } | Self::ReadingCatalog => Remedy::EndsByItself,
             // This member's own users may have passwords and permissions that were revoked, so they cannot be used.

@@ -13,6 +13,8 @@ pub(crate) enum Remedy {
     ForceElection,
     /// Stop waiting for the data that precedes the log.
     GiveUpMissing,
+    /// Make an empty standby an ordinary member of a new group.
+    FoundGroup,
     /// Make this master a slave. The tool does that with a change of the settings.
     Demote,
     /// Elect this broker. The tool does that at the controllers, which check the operator's own account.
@@ -55,6 +57,8 @@ pub(crate) enum Loss {
         "the older messages of compacted topics and lite topics. Queues without newer messages may use offsets again"
     )]
     MissingData,
+    #[error("the group's data, if the other side has any. This broker becomes active, with an empty store")]
+    SourcesData,
     #[error("{0}")]
     Bucket(String),
 }
@@ -68,6 +72,7 @@ impl Remedy {
             Self::StartOver => Some(Loss::Store),
             Self::ForceElection | Self::Elect { .. } => Some(Loss::AbsentMembersData),
             Self::GiveUpMissing => Some(Loss::MissingData),
+            Self::FoundGroup => Some(Loss::SourcesData),
             Self::Demote => Some(Loss::Role),
             Self::EndsByItself | Self::RepairCause | Self::NeedsMaster | Self::NeedsNoDecision => None,
         }

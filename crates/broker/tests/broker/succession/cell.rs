@@ -66,6 +66,12 @@ pub(super) enum Change {
     LateNetwork,
     /// The same, but the former master accepts a message before the network returns.
     Fork,
+    /// `raptormq standby switch` moves the group to its standbys in another cluster.
+    Switch,
+    /// All members are killed, and `raptormq standby failover` promotes a standby that has caught up.
+    Failover,
+    /// The same. Then the members return and rejoin, and a switch gives them the group back.
+    Rejoin,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,13 +103,15 @@ impl Cell {
             histories.into_iter().flat_map(|history| [Stop, Kill, SwitchBack].map(|change| (history, change)));
         let others = [Restart, PowerCut, StaggeredPowerCut, FatalPowerCut, Restore, Partition, LateNetwork, Fork]
             .map(|change| (Current, change));
-        let cells = others.into_iter().chain(switches).flat_map(|(history, change)| {
+        let moves = [(Current, Switch), (SkippedLog, Switch), (Current, Failover), (Current, Rejoin)];
+        let cells = others.into_iter().chain(switches).chain(moves).flat_map(|(history, change)| {
             [Topology::Configured, Topology::Asynchronous, Topology::Dledger, Topology::Controller]
                 .map(|topology| [false, true].map(|has_bucket| Cell { topology, has_bucket, history, change }))
         });
         cells.flatten().filter(|cell| match (cell.history, cell.change) {
             (LostTail, Stop | SwitchBack) => cell.topology == Topology::Asynchronous && !cell.has_bucket,
             (LostTail, _) => false,
+            (_, Switch | Failover | Rejoin) => matches!(cell.topology, Topology::Configured | Topology::Controller),
             (_, Partition | LateNetwork) => !cell.topology.has_elections(),
             // A crashed `SYNC_MASTER` waits for its slave, and a bucket reveals the successor.
             (_, Fork) => cell.topology == Topology::Asynchronous && !cell.has_bucket,
@@ -129,6 +137,11 @@ impl Cell {
     /// Whether each broker has a name server on its own machine, and the network between the machines fails.
     pub(super) fn cuts_network(self) -> bool {
         matches!(self.change, Change::Partition | Change::LateNetwork | Change::Fork)
+    }
+
+    /// Whether the group has standbys in another cluster.
+    pub(super) fn has_standbys(self) -> bool {
+        matches!(self.change, Change::Switch | Change::Failover | Change::Rejoin)
     }
 
     pub(super) fn cuts_all_power(self) -> bool {

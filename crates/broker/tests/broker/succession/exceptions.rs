@@ -5,8 +5,9 @@ use super::state::{Kind, Round};
 
 pub(super) fn may_lose(cell: Cell, round: Round, kind: Kind) -> bool {
     use Kind::*;
-    let has_crashed =
-        cell.cuts_all_power() || cell.cuts_network() || matches!(cell.change, Change::Kill | Change::Restart);
+    let has_crashed = cell.cuts_all_power()
+        || cell.cuts_network()
+        || matches!(cell.change, Change::Kill | Change::Restart | Change::Failover | Change::Rejoin);
     let waits_for_slave = cell.change == Change::StaggeredPowerCut && cell.topology != Topology::Asynchronous;
     let may_lose_unflushed = cell.cuts_all_power() && !waits_for_slave;
     match kind {

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use raptormq_broker::unstable::switchover::Procedure;
 use raptormq_remoting::Response;
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 
@@ -10,6 +11,7 @@ use super::exceptions::{may_lose, may_wait_for_master};
 use super::site::Site;
 use super::state::{DUE_MS, Item, Kind, Problem, Round};
 use crate::metrics;
+use crate::standby::operator::SWITCH;
 use crate::support::*;
 use crate::tables::probes::request;
 use crate::tables::{self, Column};
@@ -23,6 +25,9 @@ pub(super) async fn play(cell: Cell) -> Vec<String> {
     let successor = (site.ready().await + 1) % site.group.rigs.len();
     let mut scenario = Scenario { cell, site, successor, written: Vec::new() };
     scenario.play_history().await;
+    if cell.has_standbys() {
+        scenario.site.add_standbys().await;
+    }
     scenario.change_master().await;
     let violations = scenario.violations().await;
     // The other members must rejoin without an operator too.
@@ -89,7 +94,7 @@ impl Scenario {
         }
         self.prepare(Round::Early).await;
         self.prepare(Round::Last).await;
-        if self.cell.change == Change::SwitchBack || self.cell.cuts_network() {
+        if matches!(self.cell.change, Change::SwitchBack | Change::Rejoin) || self.cell.cuts_network() {
             self.prepare(Round::Interim).await;
         }
         self.write(Round::Early).await;
@@ -139,6 +144,8 @@ impl Scenario {
                 return self.cut_all_power(master).await;
             }
             Change::Partition | Change::LateNetwork | Change::Fork => return self.cut_network(master).await,
+            Change::Switch => return site.promote_standbys(SWITCH).await,
+            Change::Failover | Change::Rejoin => return self.fail_over().await,
             Change::Restore => {
                 site.settle().await;
                 site.kill_all();
@@ -157,6 +164,19 @@ impl Scenario {
             self.write(Round::Interim).await;
             self.site.switch_back(master).await;
         }
+    }
+
+    async fn fail_over(&mut self) {
+        self.site.standbys_caught_up().await;
+        self.site.kill_all();
+        self.site.promote_standbys(Procedure::Failover).await;
+        if self.cell.change == Change::Failover {
+            return;
+        }
+
+        self.write(Round::Interim).await;
+        self.site.rejoin().await;
+        self.site.promote_standbys(SWITCH).await;
     }
 
     /// Gives the group two masters, each listed by its own name server. The former master must step aside by itself.

@@ -4,6 +4,7 @@ use std::fs;
 use std::ops::Range;
 use std::sync::Arc;
 
+use raptormq_broker::unstable::switchover::Procedure;
 use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Request, Response};
@@ -17,6 +18,8 @@ use super::network::{Network, REMOTE_IP};
 use crate::compaction::replicas::name_server;
 use crate::group::{Group, Mode, log_offset};
 use crate::metrics;
+use crate::standby::operator;
+use crate::standby::sides::{add_standbys, until_caught_up, until_report};
 use crate::support::*;
 use crate::tables::probes::body;
 
@@ -25,13 +28,16 @@ const FILLER_BYTES: usize = 30 << 10;
 
 pub(super) struct Site {
     pub(super) group: Group,
+    /// The same group in another cluster, in a cell that has one. A promotion swaps the two.
+    standbys: Option<Group>,
     topology: Topology,
     /// The members' disks in a cell that needs crash images. A member's votes and identity, which are always synced, are
     /// real files even then.
     pub(super) disks: [MemoryDisk; 3],
     /// A connection to the last known master.
     master: Peer,
-    /// One name server, or in a cell that cuts the network, the name server of each member's machine.
+    /// One name server, or in a cell that cuts the network, the name server of each member's machine. The standbys'
+    /// name server comes second too.
     names: Vec<Cluster>,
     pub(super) network: Network,
     _bucket: tempfile::TempDir,
@@ -43,7 +49,7 @@ impl Site {
         let disks = <[MemoryDisk; 3]>::default();
         let network = Network::new();
         let mut names = vec![name_server().await];
-        if cell.cuts_network() {
+        if cell.cuts_network() || cell.has_standbys() {
             names.push(name_server().await);
         }
 
@@ -85,11 +91,21 @@ impl Site {
                 Group { rigs: rigs.into(), clock, controllers: None }
             }
         };
-        Site { master: group.rigs[0].peer(), group, topology: cell.topology, disks, names, network, _bucket: bucket }
+        Site {
+            master: group.rigs[0].peer(),
+            group,
+            standbys: None,
+            topology: cell.topology,
+            disks,
+            names,
+            network,
+            _bucket: bucket,
+        }
     }
 
     pub(super) async fn end(mut self) {
         self.kill_all();
+        self.standbys.iter_mut().for_each(|standbys| kill_together(&mut standbys.rigs));
         for names in self.names {
             names.shutdown().await;
         }
@@ -183,6 +199,50 @@ impl Site {
             self.rig(member).start();
             self.promote(member).await;
         }
+    }
+
+    pub(super) async fn add_standbys(&mut self) {
+        let name_server = self.names[1].namesrv_addr();
+        self.standbys = Some(add_standbys(&mut self.group, name_server, Arc::new(RealDisk), |_| ()).await);
+        self.standbys_caught_up().await;
+    }
+
+    pub(super) async fn standbys_caught_up(&self) {
+        let master = self.group.rigs[self.master().await].addr();
+        for standby in &self.standbys.as_ref().unwrap().rigs {
+            until_caught_up(&standby.addr(), &master).await;
+        }
+    }
+
+    /// Makes the standbys the group, and the group's members the standbys.
+    pub(super) async fn promote_standbys(&mut self, procedure: Procedure) {
+        self.operate_standbys(procedure).await;
+        std::mem::swap(&mut self.group, self.standbys.as_mut().unwrap());
+        self.names.swap(0, 1);
+        self.master = self.group.rigs[self.master().await].peer();
+    }
+
+    /// Starts the members that a failover has replaced, and makes them standbys.
+    pub(super) async fn rejoin(&mut self) {
+        self.standbys.as_mut().unwrap().rigs.iter_mut().for_each(Rig::start);
+        let addresses: Vec<String> = self.standbys.as_ref().unwrap().rigs.iter().map(Rig::addr).collect();
+        let stepping_aside = async {
+            for address in &addresses {
+                until_report(address, "replaced", |report| {
+                    report["state"] == "replaced" && report["isRestarting"] == false
+                })
+                .await;
+            }
+        };
+        operator::supervised(self.standbys.as_mut().unwrap().rigs.iter_mut(), stepping_aside).await;
+
+        self.operate_standbys(Procedure::Rejoin).await;
+        self.standbys_caught_up().await;
+    }
+
+    async fn operate_standbys(&mut self, procedure: Procedure) {
+        let rigs = self.group.rigs.iter_mut().chain(&mut self.standbys.as_mut().unwrap().rigs);
+        operator::supervised(rigs, operator::complete(self.names[1].namesrv_addr(), procedure)).await;
     }
 
     /// Waits until the name server on a member's machine lists this master and no other broker.

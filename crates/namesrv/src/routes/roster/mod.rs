@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raptormq_config::NamesrvConfig;
 use raptormq_protocol::body::PERM_WRITE;
 use raptormq_protocol::route::QueueData;
-use raptormq_protocol::unstable::roster::{Forgotten, Group, Member, Roster};
+use raptormq_protocol::unstable::roster::{Forgotten, Group, Member, PEER_IDENTITY, Roster};
 
 use super::by_topic::ByTopic;
 use super::{Departure, MASTER_ID, Registration, Routes};
@@ -150,6 +150,7 @@ impl Routes {
             group.members.iter().any(|known| Member { registered_ms: *now_ms, ..known.clone() } == member);
         let previous = replace_member(group, member);
         drop_former_addresses(group);
+        drop_former_peer(group);
         group.note_master(*now_ms);
 
         if !had_master && header.broker_id == MASTER_ID {
@@ -177,6 +178,7 @@ impl Routes {
         member.down_since_ms = Some(now_ms);
         let was_master = member.broker_id == MASTER_ID;
         drop_former_addresses(group);
+        drop_former_peer(group);
         group.note_master(now_ms);
 
         if was_master || !group.members.iter().any(Member::is_running) {
@@ -277,6 +279,14 @@ fn drop_former_addresses(group: &mut Group) {
     group
         .members
         .retain(|member| member.is_running() || member.identity.is_none() || !identities.contains(&member.identity));
+}
+
+/// Removes the other side's master once it has left, so that only its own name servers report it as stopped.
+fn drop_former_peer(group: &mut Group) {
+    let is_former_peer = |member: &Member| !member.is_running() && member.identity.as_deref() == Some(PEER_IDENTITY);
+    if !group.members.iter().all(is_former_peer) {
+        group.members.retain(|member| !is_former_peer(member));
+    }
 }
 
 /// Adds the topics of `table` to their groups. Returns whether all of them fit into `bytes_max`.

@@ -20,6 +20,8 @@ pub const TOPIC_FIELD: &str = "rosterTopic";
 pub const ALL_TOPICS_FIELD: &str = "rosterAllTopics";
 /// The field of REGISTER_BROKER with [`Member::identity`].
 pub const IDENTITY_FIELD: &str = "memberIdentity";
+/// The [identity](Member::identity) of a master that registers with the name servers of its standbys.
+pub const PEER_IDENTITY: &str = "peer";
 /// Deleting a key of this KV namespace forgets the stopped members of the broker group with that name.
 pub const FORGET_NAMESPACE: &str = "BROKER_ROSTER";
 /// The field of that request that selects one member, by its last address.

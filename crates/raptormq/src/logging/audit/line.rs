@@ -80,6 +80,7 @@ fn name_of(code: RequestCode) -> String {
         RequestCode::PURGE_TOPIC => "PURGE_TOPIC",
         RequestCode::RESUME_REPLICA => "RESUME_REPLICA",
         RequestCode::DESIGNATE_MASTER => "DESIGNATE_MASTER",
+        RequestCode::CHANGE_STANDBY_STATE => "CHANGE_STANDBY_STATE",
         _ => return code.to_string(),
     };
     format!("{name} ({})", code.0)

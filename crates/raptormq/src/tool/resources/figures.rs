@@ -8,9 +8,9 @@ use raptormq_client::unstable::roster::age_text;
 use super::responses::Totals;
 
 /// Stands for a value that a broker did not report.
-pub(super) const UNKNOWN: &str = "?";
+pub(in crate::tool) const UNKNOWN: &str = "?";
 /// Stands for a value that does not apply.
-pub(super) const NONE: &str = "-";
+pub(in crate::tool) const NONE: &str = "-";
 
 impl Totals {
     /// One of the totals. A lower bound ends with a plus sign.
@@ -22,7 +22,7 @@ impl Totals {
     }
 }
 
-pub(super) fn known(text: Option<String>) -> String {
+pub(in crate::tool) fn known(text: Option<String>) -> String {
     text.unwrap_or_else(|| UNKNOWN.to_owned())
 }
 
@@ -39,7 +39,7 @@ pub(super) fn counted(number: i64, noun: &str) -> String {
     format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" })
 }
 
-pub(super) fn size(bytes: i64) -> String {
+pub(in crate::tool) fn size(bytes: i64) -> String {
     HumanBytes(bytes.max(0).unsigned_abs()).to_string()
 }
 

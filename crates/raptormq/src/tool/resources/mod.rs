@@ -5,7 +5,7 @@
 //! brokers of a change, and `consent` asks before a change that loses something.
 
 mod consent;
-mod figures;
+pub(super) mod figures;
 pub(crate) mod group;
 mod responses;
 mod scope;

@@ -1,0 +1,195 @@
+//! Carries out the [commands](Command) of `raptormq standby`, one at a time. Each checks its own preconditions, because
+//! the tool's view may be out of date.
+
+use std::future::pending;
+
+use raptormq_config::TERMINAL;
+use raptormq_protocol::unstable::standby::StandbyState;
+use tokio::time::{Instant, sleep_until};
+
+use super::pause::Pause;
+use super::{has_peer, report};
+use crate::cluster::Cluster;
+use crate::cluster::replica::Replica;
+use crate::core::members::MASTER_ID;
+use crate::metadata::standby::{AssignedRole, FirstTerm, Handover, MemberRole, Promotion, Record};
+use crate::peers::standby::command::{Command, CommandError, PAUSE_MAX};
+use crate::peers::standby::report::Position;
+
+/// By how much a promotion raises the epoch. The old side may elect further masters before it learns of the promotion,
+/// and name servers must still prefer the new side's.
+const EPOCH_GAP: i32 = 1000;
+
+/// Returns once a command has saved another state.
+pub(super) async fn serve(replica: &Replica) {
+    let cluster = &*replica.cluster;
+    let Some(mut inbox) = cluster.standby.inbox.lock().take() else { return pending().await };
+    let mut pause: Option<Pause> = None;
+
+    loop {
+        let pause_end = pause.as_ref().map(|pause| pause.ends_at);
+        let (command, done) = tokio::select! {
+            Some(pending) = inbox.recv() => pending,
+            () = sleep_until(pause_end.unwrap_or_else(Instant::now)), if pause_end.is_some() => {
+                tracing::warn!(target: TERMINAL, "no switch has followed this master's pause within {PAUSE_MAX:?}");
+                resume(cluster, &mut pause);
+                continue;
+            }
+            else => return pending().await,
+        };
+
+        let state = cluster.core.standby.state();
+        let outcome = carry_out(replica, command, &mut pause).await;
+        // The sender may have disconnected.
+        let _ = done.send(outcome);
+        if cluster.core.standby.state() != state {
+            return;
+        }
+    }
+}
+
+async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause>) -> Result<(), CommandError> {
+    let cluster = &*replica.cluster;
+    let file = &cluster.core.standby;
+    let record = file.record();
+
+    let next = match command {
+        Command::Pause => {
+            require(&record, &[StandbyState::Active])?;
+            require_peer(cluster)?;
+            match pause {
+                Some(pause) if pause.is_in_effect() => pause.ends_at = Instant::now() + PAUSE_MAX,
+                _ => *pause = Some(Pause::begin(replica).await?),
+            }
+            return Ok(());
+        }
+        Command::Resume => {
+            resume(cluster, pause);
+            return Ok(());
+        }
+        Command::Look => {
+            cluster.standby.look_again.notify_one();
+            return Ok(());
+        }
+        Command::StandBy => stand_by(cluster, record)?,
+        Command::HandOver { successor, position, promotion } => {
+            let handover = Handover { successor, log_end: position.log_end };
+            if record.handover.as_ref() == Some(&handover) && record.promotion == promotion {
+                return Ok(());
+            }
+            check_handover(cluster, pause.as_ref(), position, promotion)?;
+            Record { state: StandbyState::Standby, promotion, handover: Some(handover), ..Record::default() }
+        }
+        Command::Promote { promotion, .. } | Command::Detach { promotion, .. }
+            if record.state.is_member() && record.promotion == promotion =>
+        {
+            return Ok(());
+        }
+        Command::Promote { promotion, log_end_min, is_sync } => {
+            require(&record, &[StandbyState::Standby, StandbyState::Replaced])?;
+            let log_end = cluster.core.store.log_max_offset();
+            if log_end < log_end_min {
+                return Err(CommandError::Behind { log_end, log_end_min });
+            }
+            if let Some(reason) = report::why_unpromotable(cluster) {
+                return Err(CommandError::Unpromotable(reason));
+            }
+            Record { registers_at_peer: true, ..promoted(cluster, promotion, is_sync)? }
+        }
+        Command::Detach { promotion, is_sync } => {
+            require(&record, &[StandbyState::Detaching])?;
+            Record { state: StandbyState::Detached, ..promoted(cluster, promotion, is_sync)? }
+        }
+        Command::FoundGroup => {
+            require(&record, &[StandbyState::Standby])?;
+            if cluster.core.store.log_max_offset() > 0 {
+                return Err(CommandError::NotEmpty);
+            }
+            Record { promotion: record.promotion, ..Record::default() }
+        }
+        Command::AwaitSourceStop { is_set } => {
+            require(&record, &[StandbyState::Standby])?;
+            Record { awaits_source_stop: is_set, ..record }
+        }
+        Command::StopCopying => {
+            require(&record, &[StandbyState::Standby, StandbyState::Replaced, StandbyState::Detaching])?;
+            Record { state: StandbyState::Detaching, promotion: record.promotion, ..Record::default() }
+        }
+        Command::LeaveCopy => {
+            require(&record, &[StandbyState::Detached, StandbyState::Replaced])?;
+            Record { state: StandbyState::Replaced, promotion: record.promotion, ..Record::default() }
+        }
+        Command::Rejoin { promotion } => {
+            require(&record, &[StandbyState::Replaced, StandbyState::Detaching, StandbyState::Standby])?;
+            Record { state: StandbyState::Standby, promotion, ..Record::default() }
+        }
+    };
+    Ok(file.update(|record| *record = next)?)
+}
+
+fn resume(cluster: &Cluster, pause: &mut Option<Pause>) {
+    if let Some(pause) = pause.take() {
+        pause.end(cluster);
+    }
+}
+
+fn require(record: &Record, states: &[StandbyState]) -> Result<(), CommandError> {
+    if states.contains(&record.state) { Ok(()) } else { Err(CommandError::State(record.state)) }
+}
+
+fn require_peer(cluster: &Cluster) -> Result<(), CommandError> {
+    if has_peer(cluster) { Ok(()) } else { Err(CommandError::NoPeer) }
+}
+
+fn stand_by(cluster: &Cluster, record: Record) -> Result<Record, CommandError> {
+    require(&record, &[StandbyState::Active, StandbyState::Standby])?;
+    require_peer(cluster)?;
+    if record.state == StandbyState::Standby {
+        return Ok(record);
+    }
+
+    // An elected broker has the store's term before it takes the master's id.
+    if !cluster.core.is_slave() || cluster.core.store.term().is_some() {
+        return Err(CommandError::IsMaster);
+    }
+    Ok(Record { state: StandbyState::Standby, promotion: record.promotion, ..Record::default() })
+}
+
+fn check_handover(
+    cluster: &Cluster,
+    pause: Option<&Pause>,
+    position: Position,
+    promotion: Promotion,
+) -> Result<(), CommandError> {
+    let record = cluster.core.standby.record();
+    require(&record, &[StandbyState::Active])?;
+    if promotion <= record.promotion {
+        return Err(CommandError::Outdated);
+    }
+    if !pause.is_some_and(Pause::is_in_effect) || report::position(cluster) != position {
+        return Err(CommandError::Moved);
+    }
+
+    // The switch may still be canceled after a power cut here.
+    Ok(cluster.core.store.sync_log()?)
+}
+
+/// The state of this broker as the first master after a promotion.
+fn promoted(cluster: &Cluster, promotion: Promotion, is_sync: bool) -> Result<Record, CommandError> {
+    let core = &*cluster.core;
+    if promotion < core.standby.record().promotion {
+        return Err(CommandError::Outdated);
+    }
+    // The other side's copy of the log may be gone before this one is flushed.
+    core.store.sync_log()?;
+
+    let is_configured_slave = !core.role.is_elected() && !core.standby.configured_role().is_master();
+    let role = MemberRole { broker_id: MASTER_ID, is_sync };
+    Ok(Record {
+        state: StandbyState::Active,
+        promotion,
+        first_term: Some(FirstTerm { fence_epoch: core.store.fenced_epoch().saturating_add(EPOCH_GAP) }),
+        assigned_role: is_configured_slave.then_some(AssignedRole { role, is_configured_master: false }),
+        ..Record::default()
+    })
+}

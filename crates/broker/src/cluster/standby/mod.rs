@@ -1,0 +1,150 @@
+//! A group with standbys on another side: a cluster with its own name servers, and in controller mode its own controllers.
+//!
+//! A standby is a slave of the other side's master that this master does not count. Its promotion is therefore an
+//! ordinary succession. What is new is who decides: an operator, whose tool sends [`commands`]. Each promotion has a
+//! higher number than the last, and the [state](crate::metadata::standby) of every broker records the number that it
+//! descends from.
+//!
+//! Every broker with `peerNamesrvAddr` looks at both [`sides`] each second. A [`member`] steps aside if it finds a later
+//! promotion. A standby joins its own side once that has a master, and otherwise follows the [`source`], which may be
+//! [RocketMQ's](rocketmq).
+
+mod commands;
+mod elector;
+mod member;
+mod pause;
+pub(super) mod replication;
+pub(crate) mod report;
+mod rocketmq;
+mod settings;
+mod sides;
+mod source;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use raptormq_config::TERMINAL;
+use raptormq_protocol::unstable::standby::StandbyState;
+use tokio::time::{sleep, timeout};
+
+pub(crate) use self::elector::SourceElector;
+pub(super) use self::member::check_master;
+use self::sides::{Observer, Scope};
+use super::Cluster;
+use super::replica::Replica;
+use super::role_change::{NextRole, transition};
+use crate::base::last_warning::LastWarning;
+use crate::core::quorum::Destination;
+use crate::metadata::standby::{FILE, Record};
+
+/// How often a broker looks at both sides.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The end of the broker's present state.
+pub(super) enum Change {
+    /// The next state is in the store.
+    Saved,
+    /// The broker must stop serving at once, even if its disk cannot take this state.
+    Unsaved(Record),
+}
+
+/// Before the broker takes its role: looks for a promotion that has replaced it while it was down.
+pub(super) async fn look_first(replica: &Replica) -> Result<(), Change> {
+    let cluster = &replica.cluster;
+    if cluster.core.standby.state() == StandbyState::Active && has_peer(cluster) {
+        let sides = Observer::new(replica).look(Scope::WithoutPeerSlaves).await;
+        if let Some(record) = member::replacement(cluster, &sides) {
+            return Err(Change::Unsaved(record));
+        }
+    }
+
+    cluster.standby.has_looked.send_replace(true);
+    Ok(())
+}
+
+/// Watches both sides and carries out commands, until the broker's state must change.
+pub(super) async fn until_change(replica: &Arc<Replica>) -> Change {
+    tokio::select! {
+        change = watch_sides(replica) => change,
+        () = commands::serve(replica) => Change::Saved,
+    }
+}
+
+async fn watch_sides(replica: &Replica) -> Change {
+    let cluster = &replica.cluster;
+    let mut observer = Observer::new(replica);
+    let mut follower = source::Follower::new(replica);
+
+    loop {
+        let state = cluster.core.standby.state();
+        if state == StandbyState::Active && !has_peer(cluster) {
+            cluster.standby.registers_at_peer.send_if_modified(std::mem::take);
+        } else if state.is_member() {
+            let scope = if state == StandbyState::Active { Scope::Everyone } else { Scope::OwnSide };
+            let sides = observer.look(scope).await;
+            if let Some(record) = member::replacement(cluster, &sides) {
+                return Change::Unsaved(record);
+            }
+            member::update_registration(replica, &sides).await;
+        } else {
+            let scope = if state == StandbyState::Standby { Scope::WithoutPeerSlaves } else { Scope::OwnSide };
+            let sides = observer.look(scope).await;
+            if let Some(record) = member::membership(cluster, &sides) {
+                return Change::Unsaved(record);
+            }
+            follower.update(&sides).await;
+        }
+
+        // Without a request, the timeout begins the next look.
+        let _ = timeout(LOOK_INTERVAL, cluster.standby.look_again.notified()).await;
+    }
+}
+
+/// Ends the broker's role, and has the process start it again in its next state. The tasks of that role have stopped.
+pub(super) async fn restart(cluster: &Cluster, change: Change) {
+    let core = &*cluster.core;
+    cluster.standby.registers_at_peer.send_replace(false);
+    transition(cluster, NextRole::Slave(core.standby.standby_id));
+    if let Some(elected) = &cluster.elected {
+        elected.forwarder.aim(Destination::Nowhere);
+        elected.has_left.send_replace(true);
+    }
+
+    if let Change::Unsaved(next) = change {
+        let mut warning = LastWarning::default();
+        while let Err(error) = core.standby.update(|record| *record = next.clone()) {
+            if warning.is_first() {
+                tracing::error!(target: TERMINAL, "this broker serves nothing until it can write {FILE}: {error}");
+            }
+            sleep(LOOK_INTERVAL).await;
+        }
+    }
+
+    tracing::warn!(target: TERMINAL, "this broker is now {}; restarting within its process", core.standby.state());
+    cluster.standby.has_changed_state.store(true, Ordering::Release);
+    cluster.configured.start_over.notify_one();
+}
+
+/// Whether this broker was promoted, and has not begun a term since.
+pub(crate) fn awaits_first_term(cluster: &Cluster) -> bool {
+    cluster.core.standby.record().first_term.is_some()
+}
+
+/// Records that a promoted broker has begun its first term. From now on, only ordinary elections and switches apply.
+pub(super) fn note_first_term(cluster: &Cluster) {
+    if let Err(error) = cluster.core.standby.update(|record| record.first_term = None) {
+        tracing::warn!(%error, "cannot write {FILE}; the next start repeats the promotion");
+    }
+}
+
+/// The addresses in `peerNamesrvAddr`.
+pub(super) fn peer_name_servers(cluster: &Cluster) -> Vec<String> {
+    let settings = cluster.core.settings();
+    let names = settings.broker.peer_namesrv_addr.split(';').filter(|name| !name.is_empty());
+    names.map(str::to_owned).collect()
+}
+
+fn has_peer(cluster: &Cluster) -> bool {
+    !cluster.core.settings().broker.peer_namesrv_addr.is_empty()
+}

@@ -1,0 +1,141 @@
+//! Builds this broker's own [`Report`]. Nothing here waits for a peer.
+
+use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
+
+use super::peer_name_servers;
+use crate::cluster::{Cluster, obstacles};
+use crate::core::obstacle::{Loss, Obstacle, StandbyObstacle};
+use crate::metadata::master_state::{self, FINDING, REMEDY};
+use crate::peers::standby::Stream;
+use crate::peers::standby::report::{Position, Report};
+
+/// An elected master appends its changed offsets at this interval.
+const JOURNAL_INTERVAL_MS: u64 = 1000;
+
+pub(crate) fn of(cluster: &Cluster) -> Report {
+    let core = &*cluster.core;
+    let settings = core.settings();
+    let record = core.standby.record();
+    let members = cluster.standby.members.lock().clone();
+    let progress = cluster.standby.progress.lock().clone();
+    let is_member = record.state.is_member();
+
+    let rocketmq_sender = match cluster.standby.source.borrow().as_ref().map(|source| &source.stream) {
+        Some(Stream::RocketMq { sender, .. }) => Some(sender.clone()),
+        _ => None,
+    };
+    let is_waiting = !is_member && !cluster.following.status().is_connected;
+    let wait = if is_waiting { cluster.configured.wait() } else { None };
+    let loss = wait.and_then(|obstacle| obstacle.remedy().loss());
+
+    Report {
+        status: status(cluster),
+        is_restarting: record.state != core.standby.state_at_start,
+        promotion: record.promotion,
+        awaits_first_term: record.first_term.is_some(),
+        handover: record.handover,
+        awaits_source_stop: record.awaits_source_stop,
+        registers_at_peer: record.registers_at_peer,
+        is_master: is_member && !core.is_slave(),
+        accepts_sends: is_member && core.role.takes_sends(),
+        configured_role: core.standby.configured_role(),
+        controllers: settings.broker.enable_controller_mode.then(|| settings.broker.controller_addr.clone()),
+        candidate_id: cluster.controlled().and_then(|controlled| controlled.candidate_id()),
+        cluster_name: settings.broker.broker_cluster_name.clone(),
+        ha_address: cluster.registrar.ha_server_addr(),
+        position: position(cluster),
+        log_start: core.store.log_min_offset(),
+        has_bucket: cluster.tiering.tier().is_some(),
+        name_servers: cluster.registrar.names(),
+        peer_name_servers: peer_name_servers(cluster),
+        own_members: members.own,
+        peer_members: members.peer,
+        source_log_start: progress.source_log_start,
+        rocketmq_sender,
+        shares_name_servers: progress.obstacle == Some(StandbyObstacle::SharedNameServers),
+        loss_to_save: loss.filter(|loss| matches!(loss, Loss::Tail | Loss::Store)).map(|loss| loss.to_string()),
+    }
+}
+
+/// What the tool, the console and the metrics show.
+pub(crate) fn status(cluster: &Cluster) -> StandbyStatus {
+    let core = &*cluster.core;
+    let state = core.standby.state();
+    if state.is_member() {
+        return StandbyStatus { state, ..StandbyStatus::default() };
+    }
+
+    let progress = cluster.standby.progress.lock().clone();
+    // Offsets are applied only once the log has the records that they imply.
+    let offsets_age_ms = if core.role.is_elected() {
+        progress.lag_ms.map(|lag_ms| lag_ms + JOURNAL_INTERVAL_MS)
+    } else {
+        let copy_age_ms = progress.tables_copied_ms.map(|ms| u64::try_from(core.now_ms() - ms).unwrap_or(0));
+        copy_age_ms.map(|age_ms| age_ms.max(progress.lag_ms.unwrap_or(0)))
+    };
+
+    StandbyStatus {
+        state,
+        source: progress.source_address,
+        is_connected: cluster.following.status().is_connected,
+        lag_bytes: progress.lag_bytes,
+        lag_ms: progress.lag_ms,
+        complete_until_ms: progress.complete_until_ms,
+        offsets_age_ms,
+        source_retention_ms: progress.source_retention_ms,
+        differences: progress.differences,
+        problem: obstacles::ranked(cluster).first().map(|(obstacle, _)| obstacle.to_string()),
+    }
+}
+
+pub(super) fn position(cluster: &Cluster) -> Position {
+    let core = &*cluster.core;
+    let log = core.store.position();
+    let latest = core.lineage.latest();
+    Position {
+        epoch: log.epoch,
+        log_end: log.end,
+        term_id: latest.map(|(term, _)| term.id),
+        revision: latest.map_or(0, |(_, revision)| revision),
+    }
+}
+
+/// At a broker that is not a member: why it does not follow its source, or could not replace it.
+pub(in crate::cluster) fn obstacle(cluster: &Cluster) -> Option<Obstacle> {
+    let state = cluster.core.standby.state();
+    let of_search = cluster.standby.progress.lock().obstacle.clone();
+    let obstacle = match state {
+        StandbyState::Replaced => StandbyObstacle::Replaced,
+        StandbyState::Detaching => StandbyObstacle::Detaching,
+        _ => of_search.or_else(|| of_copy(cluster))?,
+    };
+    Some(obstacle.into())
+}
+
+fn of_copy(cluster: &Cluster) -> Option<StandbyObstacle> {
+    if let Some(error) = why_unpromotable(cluster) {
+        return Some(StandbyObstacle::Unpromotable { error });
+    }
+
+    let lacks_records = cluster.standby.progress.lock().lag_bytes != Some(0);
+    // An idle source sends its first frame only with a heartbeat.
+    if !cluster.following.status().is_connected && lacks_records {
+        let ha_address = cluster.standby.source.borrow().as_ref()?.ha_address.clone();
+        return Some(StandbyObstacle::NoConnection { ha_address });
+    }
+
+    let failure = cluster.table_copies.tables.failure().or_else(|| cluster.table_copies.users.failure())?;
+    Some(StandbyObstacle::Tables { error: failure.to_string() })
+}
+
+/// Why a promotion would lose data that the source has outside its log, or leave a master that accepts nothing.
+pub(super) fn why_unpromotable(cluster: &Cluster) -> Option<String> {
+    let core = &*cluster.core;
+    if !core.store.is_writeable() {
+        return Some("its disk is full or has failed".to_owned());
+    }
+    if master_state::prevents_promotion(&core.settings(), core.persister.disk()) {
+        return Some(format!("{FINDING}; {REMEDY}"));
+    }
+    cluster.tiering.check_promotion().err().map(str::to_owned)
+}

@@ -1,0 +1,170 @@
+//! A standby of RocketMQ, whose brokers count every connection to their replication port as a slave.
+//!
+//! The standby therefore reads the log from the master's slave, which serves it like a master. It reads from the master
+//! only if that is an `ASYNC_MASTER`, whose sends wait for no slave. The tables always come from the master.
+
+use std::time::Duration;
+
+use raptormq_config::host_port;
+use raptormq_protocol::body::KVTable;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::ViewMessageRequestHeader;
+use raptormq_protocol::unstable::BrokerStatus;
+use raptormq_remoting::{Client, Request};
+use raptormq_replication::Host as _;
+use tokio::time::Instant;
+
+use super::settings::{self, RemoteSettings};
+use super::sides::Sides;
+use crate::cluster::configured::FollowError;
+use crate::cluster::replica::Replica;
+use crate::core::obstacle::StandbyObstacle;
+use crate::peers::standby::{Source, Stream};
+use crate::tables::peer::{self, Malformed, PeerError, SCAN_TIMEOUT};
+
+/// How often the sender is checked. A check asks for the runtime information, which is expensive at RocketMQ 5, only if
+/// the standby has made no progress.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the start of the master's log is queried otherwise.
+const LOG_START_INTERVAL: Duration = Duration::from_secs(300);
+
+/// Chooses the broker that sends the log, and keeps it while it does.
+#[derive(Default)]
+pub(super) struct Chooser {
+    /// The last choice, when it was checked, and where the standby's log ended then.
+    last: Option<(Source, Instant, i64)>,
+    log_start_queried_at: Option<Instant>,
+}
+
+/// A broker that could send the log.
+struct Sender {
+    address: String,
+    ha_address: String,
+    log_start: i64,
+    log_end: i64,
+}
+
+impl Chooser {
+    pub(super) async fn choose(
+        &mut self,
+        replica: &Replica,
+        sides: &Sides,
+        (master, settings): (&str, &RemoteSettings),
+        master_log_end: i64,
+    ) -> Result<Source, StandbyObstacle> {
+        let log_end = replica.store().log_max_offset();
+        if let Some((source, checked_at, checked_end)) = self.last.take()
+            && source.address == master
+        {
+            if checked_at.elapsed() < CHECK_INTERVAL {
+                self.last = Some((source.clone(), checked_at, checked_end));
+                return Ok(source);
+            }
+
+            let is_stuck = log_end == checked_end && log_end < master_log_end;
+            let is_fresh = self.log_start_queried_at.is_some_and(|at| at.elapsed() < LOG_START_INTERVAL);
+            if !is_stuck && is_fresh && check_sender(&replica.client, &source).await.is_ok() {
+                self.last = Some((source.clone(), Instant::now(), log_end));
+                return Ok(source);
+            }
+        }
+
+        let sender = self.best_sender(replica, sides, master, settings).await?;
+        // Only an empty log needs the start, and a change of the source ends the connection.
+        let log_start = if log_end == 0 { sender.log_start } else { 0 };
+        let stream = Stream::RocketMq { sender: sender.address, log_start };
+        let source = Source { address: master.to_owned(), ha_address: sender.ha_address, stream };
+        self.last = Some((source.clone(), Instant::now(), log_end));
+        Ok(source)
+    }
+
+    async fn best_sender(
+        &mut self,
+        Replica { cluster, client, .. }: &Replica,
+        sides: &Sides,
+        address: &str,
+        settings: &RemoteSettings,
+    ) -> Result<Sender, StandbyObstacle> {
+        let master = examine(client, address, settings)
+            .await
+            .map_err(|error| StandbyObstacle::SourceSilent { address: address.to_owned(), error: error.to_string() })?;
+        cluster.standby.progress.lock().source_log_start = Some(master.log_start);
+        self.log_start_queried_at = Some(Instant::now());
+
+        let mut slaves = Vec::new();
+        for listed in sides.brokers.iter().filter(|broker| broker.is_peer_slave()) {
+            if let Ok(settings) = settings::fetch(client, &listed.address).await
+                && settings.get("brokerRole") == Some("SLAVE")
+                && let Ok(slave) = examine(client, &listed.address, &settings).await
+            {
+                slaves.push(slave);
+            }
+        }
+
+        // A new slave of RocketMQ begins with its master's last file.
+        let log_end = cluster.core.store.log_max_offset();
+        let needed_from = log_end.max(master.log_start);
+        let can_continue = |slave: &Sender| {
+            slave.log_start <= needed_from && (slave.log_end > log_end || slave.log_end >= master.log_end)
+        };
+        let best = slaves.into_iter().max_by_key(|slave| (can_continue(slave), slave.log_end, -slave.log_start));
+
+        match best {
+            Some(slave) if can_continue(&slave) => Ok(slave),
+            _ if is_uncounted(settings) => Ok(master),
+            Some(slave) if log_end == 0 || slave.log_start <= log_end => Ok(slave),
+            _ => Err(StandbyObstacle::NoRocketMqSlave { address: address.to_owned() }),
+        }
+    }
+}
+
+/// Whether no send at this broker waits for a connection to its replication port.
+fn is_uncounted(settings: &RemoteSettings) -> bool {
+    matches!(settings.get("brokerRole"), Some("SLAVE" | "ASYNC_MASTER"))
+}
+
+async fn examine(client: &Client, address: &str, settings: &RemoteSettings) -> Result<Sender, PeerError> {
+    let host = settings.get("brokerIP2").ok_or(Malformed::Number { field: "brokerIP2" })?;
+    let port = settings.get("haListenPort").and_then(|port| port.parse::<u16>().ok());
+    let port = port.ok_or(Malformed::Number { field: "haListenPort" })?;
+
+    let response = client.call(address, Request::new(RequestCode::GET_BROKER_RUNTIME_INFO), SCAN_TIMEOUT).await?;
+    let status = BrokerStatus::parse(&peer::body_of::<KVTable>(&response)?.table);
+    Ok(Sender {
+        address: address.to_owned(),
+        ha_address: host_port::join(host, port),
+        // RocketMQ reports -1 for an empty log.
+        log_start: status.log_start.unwrap_or(0).max(0),
+        log_end: status.log_end.ok_or(Malformed::StatusWithoutLogEnd)?,
+    })
+}
+
+async fn check_sender(client: &Client, source: &Source) -> Result<(), FollowError> {
+    let Stream::RocketMq { sender, .. } = &source.stream else { return Ok(()) };
+    if is_uncounted(&settings::fetch(client, sender).await?) { Ok(()) } else { Err(FollowError::SenderIsSyncMaster) }
+}
+
+/// Runs before each connection, because the sender may have been restarted as a `SYNC_MASTER`.
+///
+/// No report makes RocketMQ send its log from the offset 0, so the first record is requested by its offset instead.
+pub(super) async fn prepare_connection(replica: &Replica, source: &Source) -> Result<(), FollowError> {
+    let Stream::RocketMq { sender, log_start } = &source.stream else { return Ok(()) };
+    let store = replica.store();
+    check_sender(&replica.client, source).await?;
+    if *log_start > 0 || store.log_max_offset() > 0 {
+        return Ok(());
+    }
+
+    let header = ViewMessageRequestHeader { topic: None, offset: 0 };
+    let request = Request::new(RequestCode::VIEW_MESSAGE_BY_ID).header(&header);
+    let response = replica.client.call(sender, request, peer::TIMEOUT).await.map_err(PeerError::from)?;
+    if !response.is_success() && peer::log_end_of(&replica.cluster.core, &replica.client, sender).await? == 0 {
+        // An empty log has only one file, so the report 0 skips nothing.
+        return Ok(());
+    }
+    peer::check_success(&response)?;
+
+    let mut copy = store.log_copy();
+    store.append_copy(&mut copy, 0, &response.body, &mut |arrivals| replica.arrived(arrivals))?;
+    Ok(())
+}

@@ -1,0 +1,233 @@
+//! A standby chooses its source, and measures how far it is behind.
+
+use std::time::Duration;
+
+use raptormq_config::TERMINAL;
+use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::unstable::BrokerMode;
+use raptormq_protocol::unstable::standby::{STANDBY_ID_MIN, StandbyState};
+use tokio::time::Instant;
+
+use super::settings::{self, RemoteSettings};
+use super::sides::{Listed, Sides};
+use super::{has_peer, rocketmq};
+use crate::base::last_warning::LastWarning;
+use crate::cluster::Cluster;
+use crate::cluster::replica::Replica;
+use crate::core::members::MASTER_ID;
+use crate::core::obstacle::StandbyObstacle;
+use crate::metadata::standby::FILE;
+use crate::peers::standby::report::Report;
+use crate::peers::standby::{Source, Stream};
+use crate::tables::peer::{self, PeerError};
+
+/// How often the source's settings are compared.
+const SETTINGS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What a standby remembers between two looks.
+pub(super) struct Follower<'a> {
+    replica: &'a Replica,
+    /// The source's address, when its settings were read, and those settings.
+    settings: Option<(String, Instant, RemoteSettings)>,
+    rocketmq: rocketmq::Chooser,
+    warning: LastWarning,
+}
+
+impl<'a> Follower<'a> {
+    pub(super) fn new(replica: &'a Replica) -> Follower<'a> {
+        Follower { replica, settings: None, rocketmq: rocketmq::Chooser::default(), warning: LastWarning::default() }
+    }
+
+    /// Points replication at the present source, and records the lag.
+    pub(super) async fn update(&mut self, sides: &Sides) {
+        let cluster = &*self.replica.cluster;
+        let asked_ms = cluster.core.now_ms();
+        let found = self.find(sides).await;
+
+        match &found {
+            Ok(_) => {
+                if self.warning.clear() {
+                    tracing::info!(target: TERMINAL, "this standby has found its source");
+                }
+            }
+            Err(obstacle) => {
+                if self.warning.is_new(obstacle) {
+                    tracing::warn!(target: TERMINAL, "this standby has no source to follow: {obstacle}");
+                }
+                // The last records may still be in flight from a source that is gone, or at the slave of RocketMQ's.
+                if !is_absence(obstacle) {
+                    cluster.standby.source.send_if_modified(|source| source.take().is_some());
+                }
+            }
+        }
+
+        record_lag(cluster, found.as_ref().ok().copied(), asked_ms);
+        cluster.standby.progress.lock().obstacle = found.err();
+    }
+
+    /// Returns where the source's log ends.
+    async fn find(&mut self, sides: &Sides) -> Result<i64, StandbyObstacle> {
+        let replica = self.replica;
+        let cluster = &*replica.cluster;
+        let master = choose(cluster, sides)?;
+        let address = &master.address;
+        let silent =
+            |error: PeerError| StandbyObstacle::SourceSilent { address: address.clone(), error: error.to_string() };
+
+        let settings = match self.settings.take() {
+            Some(known) if known.0 == *address && known.1.elapsed() < SETTINGS_INTERVAL => known,
+            _ => (address.clone(), Instant::now(), settings::fetch(&replica.client, address).await.map_err(silent)?),
+        };
+        let (_, _, settings) = self.settings.insert(settings);
+        check_fit(cluster, master, settings)?;
+
+        let (source, log_end) = match master.report() {
+            Some(report) => (adopt(cluster, address, report)?, report.position.log_end),
+            None => {
+                let log_end = peer::log_end_of(&cluster.core, &replica.client, address).await.map_err(silent)?;
+                (self.rocketmq.choose(replica, sides, (address, settings), log_end).await?, log_end)
+            }
+        };
+
+        cluster.standby.progress.lock().source_address = Some(address.clone());
+        cluster.standby.source.send_if_modified(|known| known.replace(source.clone()) != Some(source));
+        Ok(log_end)
+    }
+}
+
+fn is_absence(obstacle: &StandbyObstacle) -> bool {
+    matches!(
+        obstacle,
+        StandbyObstacle::NameServersSilent | StandbyObstacle::NoSource { .. } | StandbyObstacle::SourceSilent { .. }
+    )
+}
+
+/// The master of the other side. If several claim that role, the latest promotion and then the latest epoch decide.
+fn choose<'s>(cluster: &Cluster, sides: &'s Sides) -> Result<&'s Listed, StandbyObstacle> {
+    let record = cluster.core.standby.record();
+    let is_empty = cluster.core.store.log_max_offset() == 0;
+    match record.state {
+        StandbyState::Replaced => return Err(StandbyObstacle::Replaced),
+        StandbyState::Detaching => return Err(StandbyObstacle::Detaching),
+        _ if !has_peer(cluster) => return Err(StandbyObstacle::NoPeer { is_empty }),
+        _ if sides.shares_name_servers => return Err(StandbyObstacle::SharedNameServers),
+        _ => {}
+    }
+
+    let own_address = cluster.registrar.broker_addr();
+    let masters = sides.brokers.iter().filter(|broker| !broker.is_own_master(&own_address));
+    let masters = masters.filter_map(|broker| Some((broker, broker.report()?)));
+    let best = masters.filter(|(_, report)| report.is_active_master()).max_by_key(|(broker, report)| {
+        (report.promotion, report.position.epoch, report.accepts_sends, broker.peer_id == Some(MASTER_ID))
+    });
+    if let Some((master, report)) = best {
+        if report.promotion < record.promotion {
+            return Err(StandbyObstacle::ReplacedSource { address: master.address.clone() });
+        }
+        return Ok(master);
+    }
+
+    if let Some(handover) = record.handover {
+        return Err(StandbyObstacle::HandedOver { successor: handover.successor });
+    }
+    let listed = sides.brokers.iter().find(|broker| broker.peer_id == Some(MASTER_ID));
+    match listed.map(|master| (master, &master.contact)) {
+        Some((master, _)) if master.is_foreign() => Ok(master),
+        Some((master, Some(Err(error)))) => {
+            Err(StandbyObstacle::SourceSilent { address: master.address.clone(), error: error.to_string() })
+        }
+        _ if !sides.has_peer_listing => Err(StandbyObstacle::NameServersSilent),
+        _ => {
+            let has_active_member =
+                sides.brokers.iter().any(|broker| broker.peer_id.is_some_and(|id| id < STANDBY_ID_MIN));
+            Err(StandbyObstacle::NoSource { is_new_group: is_empty && !has_active_member })
+        }
+    }
+}
+
+/// Checks that this standby can follow the master, and records the settings that differ.
+fn check_fit(cluster: &Cluster, master: &Listed, settings: &RemoteSettings) -> Result<(), StandbyObstacle> {
+    let own = cluster.core.settings();
+    let address = master.address.clone();
+    if settings.mode() == Some(BrokerMode::DLedger) {
+        return Err(StandbyObstacle::DLedgerSource { address });
+    }
+    if master.is_foreign() {
+        if settings.is_raptormq() {
+            return Err(StandbyObstacle::OlderRelease { address });
+        }
+        if settings.mode() == Some(BrokerMode::Controller) {
+            return Err(StandbyObstacle::RocketMqControllerMode { address });
+        }
+        if !own.store.ha_shared_secret.is_empty() {
+            return Err(StandbyObstacle::SecretAtRocketMq { address });
+        }
+    }
+
+    let differences = settings.differences(&own);
+    let decisive = differences.iter().find(|difference| settings::prevents_following(difference)).cloned();
+    let mut progress = cluster.standby.progress.lock();
+    progress.differences = differences;
+    progress.source_retention_ms = settings.retention_ms();
+
+    match decisive {
+        Some(difference) => Err(StandbyObstacle::Setting(difference)),
+        None => Ok(()),
+    }
+}
+
+/// Takes the promotion of a RaptorMQ master, before any of its records is copied.
+fn adopt(cluster: &Cluster, address: &str, master: &Report) -> Result<Source, StandbyObstacle> {
+    let adopted = cluster.core.standby.update(|record| {
+        record.promotion = master.promotion;
+        record.handover = None;
+        record.awaits_source_stop = false;
+    });
+    if let Err(error) = adopted {
+        return Err(StandbyObstacle::Unpromotable { error: format!("cannot write {FILE}: {error}") });
+    }
+
+    cluster.standby.progress.lock().source_log_start = Some(master.log_start);
+    let stream = if cluster.core.role.is_elected() {
+        Stream::Elected { epoch: master.position.epoch }
+    } else {
+        Stream::Configured
+    };
+    Ok(Source { address: address.to_owned(), ha_address: master.ha_address.clone(), stream })
+}
+
+/// `source_log_end` is `None` if the source has not responded to a request that was sent at about `asked_ms`.
+fn record_lag(cluster: &Cluster, source_log_end: Option<i64>, asked_ms: i64) {
+    let core = &*cluster.core;
+    let is_diverged = cluster.configured.wait().is_some() && !cluster.following.status().is_connected;
+    let log_end = core.store.log_max_offset();
+    let last_stored_ms = last_stored_ms(cluster);
+
+    let mut progress = cluster.standby.progress.lock();
+    progress.complete_until_ms = progress.complete_until_ms.max(last_stored_ms);
+    if is_diverged || core.standby.state() != StandbyState::Standby {
+        progress.lag_bytes = None;
+        progress.lag_ms = None;
+        return;
+    }
+
+    if let Some(source_log_end) = source_log_end {
+        let lag_bytes = u64::try_from(source_log_end.saturating_sub(log_end)).unwrap_or(0);
+        progress.lag_bytes = Some(lag_bytes);
+        if lag_bytes == 0 {
+            progress.complete_until_ms = progress.complete_until_ms.max(Some(asked_ms));
+            progress.lag_ms = Some(0);
+            return;
+        }
+    }
+
+    let now_ms = core.now_ms();
+    progress.lag_ms = progress.complete_until_ms.map(|until_ms| u64::try_from(now_ms - until_ms).unwrap_or(0));
+}
+
+/// When the source has stored this log's last record, by its own clock.
+fn last_stored_ms(cluster: &Cluster) -> Option<i64> {
+    let store = &cluster.core.store;
+    let record = store.local_record(store.last_record_offset()?).ok()?;
+    RecordView::parse(&record).ok().map(|view| view.store_timestamp_ms)
+}

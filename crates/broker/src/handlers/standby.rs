@@ -1,0 +1,42 @@
+//! The state of a standby (29034), and the steps of `raptormq standby` (29035).
+
+use std::sync::Arc;
+
+use raptormq_config::TERMINAL;
+use raptormq_remoting::{Response, task};
+
+use super::call::{Call, Reply};
+use super::pooled::{PoolCall, respond, success};
+use crate::base::failure::Failure;
+use crate::broker::Broker;
+use crate::cluster::Cluster;
+use crate::cluster::standby::report;
+use crate::peers::standby::command::Command;
+
+/// GET_STANDBY_STATE (29034).
+pub(crate) fn state(broker: &Broker, _call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
+    report_response(&broker.cluster)
+}
+
+/// CHANGE_STANDBY_STATE (29035). The response has the report after the step.
+pub(crate) fn change(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    let command: Command = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
+    if !matches!(command, Command::Look) {
+        tracing::warn!(target: TERMINAL, "an operator at {} has requested the step {command:?}", call.peer.peer_addr());
+    }
+
+    let cluster = Arc::clone(&broker.cluster);
+    let permit = broker.core.limits.admin.acquire();
+    let responder = call.responder();
+    let outcome = cluster.standby.submit(command);
+    task::spawn_local(async move {
+        let _permit = permit;
+        let outcome = outcome.await.map_err(|error| Failure::system(error.to_string()));
+        respond(responder, outcome.and_then(|()| report_response(&cluster)));
+    });
+    Ok(Reply::Done)
+}
+
+fn report_response(cluster: &Cluster) -> Result<Response, Failure> {
+    Ok(success().body(serde_json::to_vec(&report::of(cluster)).map_err(Failure::encoding)?))
+}

@@ -1,0 +1,302 @@
+//! `raptormq.standby`: whether this broker is active or a standby, and which promotion its side descends from.
+//!
+//! The state is in the store, because a configuration file can be read-only. It takes precedence over the configured
+//! role, so a start [adjusts](StandbyFile::open) the settings before anything else reads them. A change of the state
+//! therefore restarts the broker within its process.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raptormq_config::{BrokerRole, BrokerSettings, TERMINAL, TieredStorageLevel, host_port};
+use raptormq_protocol::hash;
+use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::unstable::standby::{STANDBY_ID_MIN, StandbyState};
+use raptormq_store::disk::Disk;
+use raptormq_store::{LayoutError, StoreOptions};
+use serde::{Deserialize, Serialize};
+
+pub(crate) const FILE: &str = "raptormq.standby";
+const FILE_BYTES_MAX: u64 = 64 << 10;
+/// Standbys have ids of six digits.
+const STANDBY_ID_COUNT: i64 = 9 * STANDBY_ID_MIN;
+
+/// Orders the promotions of a group. The side with the later promotion is the active one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Promotion {
+    /// 0 until the group first changes sides.
+    pub(crate) number: u64,
+    /// Decides between two promotions that did not know of each other.
+    pub(crate) at_ms: i64,
+}
+
+impl Promotion {
+    pub(crate) fn next(self, now_ms: i64) -> Promotion {
+        Promotion { number: self.number.saturating_add(1), at_ms: now_ms }
+    }
+}
+
+/// The content of the file. A store without the file is active, and has never changed sides.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Record {
+    pub(crate) state: StandbyState,
+    /// The latest promotion that this broker has taken part in, or whose master it has followed.
+    pub(crate) promotion: Promotion,
+    /// Whether a master of this side registers with the other side's name servers too.
+    pub(crate) registers_at_peer: bool,
+    /// Set from this broker's promotion until its first term.
+    pub(crate) first_term: Option<FirstTerm>,
+    /// Set at the former master of a planned switch, until it follows its successor.
+    pub(crate) handover: Option<Handover>,
+    /// A planned switch has seen this standby catch up with a quiet RocketMQ master, and waits for that master to stop.
+    pub(crate) awaits_source_stop: bool,
+    pub(crate) assigned_role: Option<AssignedRole>,
+}
+
+/// What a promoted broker must do before it serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct FirstTerm {
+    /// In controller mode, the controllers must elect this broker for a later epoch than this one.
+    pub(crate) fence_epoch: i32,
+}
+
+/// The proof that a master has stopped for good, after its successor had copied everything.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Handover {
+    /// The address of the only standby that may be promoted.
+    pub(crate) successor: String,
+    pub(crate) log_end: i64,
+}
+
+/// A `brokerId` and a `brokerRole`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MemberRole {
+    pub(crate) broker_id: i64,
+    /// Whether a master is a `SYNC_MASTER`.
+    pub(crate) is_sync: bool,
+}
+
+impl MemberRole {
+    fn of(settings: &BrokerSettings) -> MemberRole {
+        let is_sync = settings.store.broker_role == BrokerRole::SyncMaster;
+        MemberRole { broker_id: settings.broker.broker_id, is_sync }
+    }
+
+    pub(crate) fn is_master(self) -> bool {
+        self.broker_id == MASTER_ID
+    }
+
+    fn apply(self, settings: &mut BrokerSettings) {
+        settings.broker.broker_id = self.broker_id;
+        settings.store.broker_role = if !self.is_master() {
+            BrokerRole::Slave
+        } else if self.is_sync {
+            BrokerRole::SyncMaster
+        } else {
+            BrokerRole::AsyncMaster
+        };
+    }
+}
+
+/// The role of a member whose configuration names the opposite role, after a slave's standby was promoted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AssignedRole {
+    pub(crate) role: MemberRole,
+    /// Whether the configuration names the master. Once an operator has changed that, the configuration counts again.
+    pub(crate) is_configured_master: bool,
+}
+
+/// The file, and the settings that its state has replaced.
+pub(crate) struct StandbyFile {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    /// The broker id with which this broker registers while it is not a member.
+    pub(crate) standby_id: i64,
+    pub(crate) state_at_start: StandbyState,
+    record: Mutex<Record>,
+    /// Locked while the file is written, and before `record`.
+    writing: Mutex<()>,
+    configured: Mutex<Configured>,
+}
+
+/// The configured values of the settings that a state may replace.
+#[derive(Clone)]
+struct Configured {
+    role: MemberRole,
+    acts_as_master: bool,
+    ha_master_address: String,
+    storage_level: TieredStorageLevel,
+}
+
+impl StandbyFile {
+    /// Reads the state, and adjusts the settings to it. A new store with `peerNamesrvAddr` becomes a standby.
+    pub(crate) fn open(
+        settings: &mut BrokerSettings,
+        options: &StoreOptions,
+        disk: Arc<dyn Disk>,
+    ) -> Result<StandbyFile, LayoutError> {
+        let path = options.root.join(FILE);
+        let saved = read(&*disk, &path)?;
+        let address = host_port::join(&settings.broker.broker_ip1, settings.server.listen_port);
+        let mut file = StandbyFile {
+            disk,
+            path,
+            standby_id: STANDBY_ID_MIN + i64::from(hash::java_hash(&address)).rem_euclid(STANDBY_ID_COUNT),
+            state_at_start: StandbyState::Active,
+            record: Mutex::new(saved.clone().unwrap_or_default()),
+            writing: Mutex::default(),
+            configured: Mutex::new(Configured {
+                role: MemberRole::of(settings),
+                acts_as_master: settings.broker.enable_slave_acting_master,
+                ha_master_address: settings.store.ha_master_address.clone(),
+                storage_level: settings.tier.storage_level,
+            }),
+        };
+
+        let failed = |error| LayoutError::Io { path: file.path.clone(), error };
+        if saved.is_none() && !settings.broker.peer_namesrv_addr.is_empty() && is_new_store(&*file.disk, options) {
+            file.disk.create_folder(&options.root).map_err(failed)?;
+            file.update(|record| record.state = StandbyState::Standby).map_err(failed)?;
+        }
+
+        let is_master = file.configured_role().is_master();
+        let assigned = file.record().assigned_role;
+        if assigned.is_some_and(|assigned| assigned.is_configured_master != is_master || settings.elects_master()) {
+            file.update(|record| record.assigned_role = None).map_err(failed)?;
+        }
+
+        file.state_at_start = file.state();
+        file.adjust(settings)?;
+        Ok(file)
+    }
+
+    fn adjust(&self, settings: &mut BrokerSettings) -> Result<(), LayoutError> {
+        let record = self.record();
+        if record.state == StandbyState::Detached && settings.tier_url().is_some() {
+            tracing::warn!(target: TERMINAL, "this broker is a detached copy, so it neither reads nor writes the bucket");
+            settings.tier.storage_level = TieredStorageLevel::Disable;
+        }
+
+        if record.state.is_member() {
+            if let Some(AssignedRole { role, .. }) = record.assigned_role {
+                role.apply(settings);
+                tracing::warn!(
+                    target: TERMINAL,
+                    "since its side was promoted, this broker has brokerId={}, whatever its configuration says; change its \
+                     brokerRole and brokerId there too, or use `raptormq replicas switch`",
+                    role.broker_id
+                );
+            }
+            return Ok(());
+        }
+
+        if settings.store.enable_dleger_commit_log {
+            return Err(LayoutError::Wrong {
+                path: self.path.clone(),
+                expected: "the store of an active broker, because of enableDLegerCommitLog=true".to_owned(),
+                found: "the store of a standby".to_owned(),
+                advice: "promote or detach the standby in its earlier mode first, or use `raptormq copy`",
+            });
+        }
+        if !settings.elects_master() {
+            MemberRole { broker_id: self.standby_id, is_sync: false }.apply(settings);
+        }
+        settings.broker.enable_slave_acting_master = false;
+        settings.store.ha_master_address.clear();
+        Ok(())
+    }
+
+    /// Undoes the adjustments, so that the next start in this process can make its own.
+    pub(crate) fn restore(&self, settings: &mut BrokerSettings) {
+        let configured = self.configured.lock().clone();
+        if !settings.elects_master() {
+            configured.role.apply(settings);
+        }
+        settings.broker.enable_slave_acting_master = configured.acts_as_master;
+        settings.store.ha_master_address = configured.ha_master_address;
+        settings.tier.storage_level = configured.storage_level;
+    }
+
+    pub(crate) fn record(&self) -> Record {
+        self.record.lock().clone()
+    }
+
+    pub(crate) fn state(&self) -> StandbyState {
+        self.record.lock().state
+    }
+
+    /// Whether the broker is not a member of its own side. It then changes nothing at any other broker.
+    pub(crate) fn is_standby(&self) -> bool {
+        !self.state().is_member()
+    }
+
+    /// The role that the configuration names.
+    pub(crate) fn configured_role(&self) -> MemberRole {
+        self.configured.lock().role
+    }
+
+    /// Changes the record durably, or not at all. Waits for the disk, unless the record stays the same.
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Record)) -> io::Result<()> {
+        let _writing = self.writing.lock();
+        let mut record = self.record();
+        change(&mut record);
+        if record == *self.record.lock() {
+            return Ok(());
+        }
+
+        self.disk.replace(&self.path, &serde_json::to_vec(&record)?)?;
+        *self.record.lock() = record;
+        Ok(())
+    }
+
+    /// Records that an operator has changed the role of this member while it runs.
+    pub(crate) fn note_role(&self, settings: &BrokerSettings) {
+        let role = MemberRole::of(settings);
+        self.configured.lock().role = role;
+
+        let updated = self.update(|record| {
+            if let Some(assigned) = &mut record.assigned_role {
+                assigned.role = role;
+            }
+        });
+        if let Err(error) = updated {
+            tracing::error!(target: TERMINAL, "cannot write {FILE}, so a restart may undo this change of role: {error}");
+        }
+    }
+}
+
+fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Record>, LayoutError> {
+    let bytes = match disk.read(path, FILE_BYTES_MAX) {
+        Ok(bytes) => bytes,
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(None),
+        Err(error) => return Err(LayoutError::Io { path: path.to_owned(), error }),
+    };
+
+    let record = serde_json::from_slice(&bytes).map_err(|error| LayoutError::Wrong {
+        path: path.to_owned(),
+        expected: "the state of a standby as JSON".to_owned(),
+        found: error.to_string(),
+        advice: "replace its content with {\"state\":\"replaced\"}, start the broker, and run `raptormq standby status`",
+    })?;
+    Ok(Some(record))
+}
+
+/// Whether no broker has run on this store. A directory that cannot be listed may have a log.
+fn is_new_store(disk: &dyn Disk, options: &StoreOptions) -> bool {
+    let config = options.root.join("config");
+    let has_topics = ["topics.json", "topics.json.bak"].iter().any(|name| disk.modified_ms(&config.join(name)).is_ok());
+
+    let mut directories = options.commit_log_folders.iter().chain(&options.read_only_log_folders);
+    let has_log = directories.any(|directory| match disk.list(directory) {
+        Ok(entries) => entries.iter().any(|entry| entry.name.bytes().all(|byte| byte.is_ascii_digit())),
+        Err(error) => error.kind() != ErrorKind::NotFound,
+    });
+    !has_topics && !has_log
+}

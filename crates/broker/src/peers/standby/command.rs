@@ -1,0 +1,87 @@
+//! The steps of `raptormq standby` that a broker carries out: the body of CHANGE_STANDBY_STATE (29035).
+
+use std::io;
+use std::time::Duration;
+
+use raptormq_protocol::unstable::standby::StandbyState;
+use serde::{Deserialize, Serialize};
+
+use super::report::Position;
+use crate::metadata::standby::Promotion;
+
+/// How long a master stays paused without a further command, so that a tool that dies does not leave it so.
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(15);
+
+/// Each command can be repeated. The response has the broker's [report](super::report). The JSON form is released.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(crate) enum Command {
+    /// The master stops accepting sends, and appends what it has only in memory.
+    Pause,
+    Resume,
+    /// A slave of a paused master becomes a standby.
+    StandBy,
+    /// A paused master becomes a standby, if it is still at the `position` that its `successor` has reached.
+    HandOver {
+        successor: String,
+        position: Position,
+        promotion: Promotion,
+    },
+    /// A standby becomes the master of its side, if its log reaches `log_end_min`.
+    Promote {
+        promotion: Promotion,
+        log_end_min: i64,
+        /// Whether it becomes a `SYNC_MASTER`, if its configuration names a slave.
+        is_sync: bool,
+    },
+    /// An empty standby becomes an ordinary member.
+    FoundGroup,
+    /// Sets [`Record::awaits_source_stop`](crate::metadata::standby::Record::awaits_source_stop).
+    AwaitSourceStop {
+        is_set: bool,
+    },
+    /// A standby stops copying, and reports that production must leave this side's name servers.
+    StopCopying,
+    /// A standby that has stopped copying becomes the master of an independent copy.
+    Detach {
+        promotion: Promotion,
+        is_sync: bool,
+    },
+    /// A member of a detached copy stops serving.
+    LeaveCopy,
+    /// The broker becomes a standby of the master with this promotion.
+    Rejoin {
+        promotion: Promotion,
+    },
+    /// The broker looks at both sides now.
+    Look,
+}
+
+/// Why a command has changed nothing.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CommandError {
+    #[error("this broker is {0}")]
+    State(StandbyState),
+    #[error("this broker is not a serving master")]
+    NotMaster,
+    #[error("this broker is the master")]
+    IsMaster,
+    #[error("peerNamesrvAddr is not set at this broker, so it could not follow the other side; set it")]
+    NoPeer,
+    #[error("this master is not paused, or has stored more since its pause")]
+    Moved,
+    #[error("this master's replicas have not confirmed its last records within {0:?}")]
+    Unconfirmed(Duration),
+    #[error("this standby's commit log ends at offset {log_end}, and must reach {log_end_min}")]
+    Behind { log_end: i64, log_end_min: i64 },
+    #[error("this broker's store is not empty")]
+    NotEmpty,
+    #[error("this broker knows of a later promotion")]
+    Outdated,
+    #[error("this standby cannot be promoted: {0}")]
+    Unpromotable(String),
+    #[error("cannot write to the store: {0}")]
+    Io(#[from] io::Error),
+    #[error("this broker is restarting, or is busy with other commands")]
+    Restarting,
+}

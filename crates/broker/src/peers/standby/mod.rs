@@ -1,0 +1,143 @@
+//! What the broker knows of the group on the other side, as a standby or as a member that has standbys.
+
+pub(crate) mod command;
+pub(crate) mod report;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::AtomicBool;
+
+use parking_lot::Mutex;
+use raptormq_controller::Epoch;
+use raptormq_protocol::unstable::standby::SettingDifference;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+
+use self::command::{Command, CommandError};
+use crate::core::obstacle::StandbyObstacle;
+
+/// How many commands may wait. The tool sends one at a time.
+const COMMANDS_MAX: usize = 4;
+/// How many addresses of each side are remembered.
+const MEMBERS_MAX: usize = 256;
+
+/// A command, and where its outcome goes.
+pub(crate) type PendingCommand = (Command, oneshot::Sender<Result<(), CommandError>>);
+
+pub(crate) struct Standby {
+    /// Whether a master may register: it has looked for a promotion that replaces it, and has found none.
+    pub(crate) has_looked: watch::Sender<bool>,
+    /// Whether this master must be registered with the other side's name servers now.
+    pub(crate) registers_at_peer: watch::Sender<bool>,
+    /// Begins the next look at both sides early.
+    pub(crate) look_again: Notify,
+    pub(crate) members: Mutex<KnownMembers>,
+    /// At a standby: the broker whose log it copies.
+    pub(crate) source: watch::Sender<Option<Source>>,
+    pub(crate) progress: Mutex<Progress>,
+    pub(crate) commands: mpsc::Sender<PendingCommand>,
+    /// Taken by the thread `broker-ha`.
+    pub(crate) inbox: Mutex<Option<mpsc::Receiver<PendingCommand>>>,
+    /// The broker restarts because its state has changed, so its store must stay.
+    pub(crate) has_changed_state: AtomicBool,
+}
+
+/// The slaves and standbys that have been listed. Only masters register on both sides, so these show the side of a
+/// master. They are not forgotten, because a broker is unlisted while it restarts.
+#[derive(Clone, Default)]
+pub(crate) struct KnownMembers {
+    pub(crate) own: BTreeSet<String>,
+    pub(crate) peer: BTreeSet<String>,
+}
+
+/// The master of the group on the other side.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Source {
+    pub(crate) address: String,
+    /// Where the log is read.
+    pub(crate) ha_address: String,
+    pub(crate) stream: Stream,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Stream {
+    Configured,
+    Elected {
+        epoch: Epoch,
+    },
+    /// `sender` is the address of the master's slave that sends the log, or else of the master.
+    RocketMq {
+        sender: String,
+        log_start: i64,
+    },
+}
+
+/// How far a standby is, as of its last look at the source.
+#[derive(Clone)]
+pub(crate) struct Progress {
+    /// Why the last look has found no source to follow.
+    pub(crate) obstacle: Option<StandbyObstacle>,
+    pub(crate) source_address: Option<String>,
+    pub(crate) source_log_start: Option<i64>,
+    pub(crate) source_retention_ms: Option<u64>,
+    pub(crate) differences: Vec<SettingDifference>,
+    pub(crate) lag_bytes: Option<u64>,
+    pub(crate) lag_ms: Option<u64>,
+    pub(crate) complete_until_ms: Option<i64>,
+    /// When the last successful copy of the tables began. With elections, they arrive in the log instead.
+    pub(crate) tables_copied_ms: Option<i64>,
+}
+
+impl Default for Standby {
+    fn default() -> Standby {
+        let (commands, inbox) = mpsc::channel(COMMANDS_MAX);
+        let progress = Progress {
+            obstacle: Some(StandbyObstacle::Searching),
+            source_address: None,
+            source_log_start: None,
+            source_retention_ms: None,
+            differences: Vec::new(),
+            lag_bytes: None,
+            lag_ms: None,
+            complete_until_ms: None,
+            tables_copied_ms: None,
+        };
+
+        Standby {
+            has_looked: watch::Sender::new(false),
+            registers_at_peer: watch::Sender::new(false),
+            look_again: Notify::new(),
+            members: Mutex::default(),
+            source: watch::Sender::new(None),
+            progress: Mutex::new(progress),
+            commands,
+            inbox: Mutex::new(Some(inbox)),
+            has_changed_state: false.into(),
+        }
+    }
+}
+
+impl Standby {
+    /// Waits until the broker may take its role.
+    pub(crate) async fn looked(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.has_looked.subscribe().wait_for(|has_looked| *has_looked).await;
+    }
+
+    /// Has the thread `broker-ha` carry out a command.
+    pub(crate) fn submit(&self, command: Command) -> impl Future<Output = Result<(), CommandError>> + use<> {
+        let (done, outcome) = oneshot::channel();
+        // If the queue is full or closed, `done` is dropped.
+        let _ = self.commands.try_send((command, done));
+        async { outcome.await.unwrap_or(Err(CommandError::Restarting)) }
+    }
+}
+
+impl KnownMembers {
+    pub(crate) fn note(&mut self, address: &str, is_own: bool) {
+        let (side, other_side) = if is_own { (&mut self.own, &mut self.peer) } else { (&mut self.peer, &mut self.own) };
+        other_side.remove(address);
+        if side.len() >= MEMBERS_MAX {
+            side.clear();
+        }
+        side.insert(address.to_owned());
+    }
+}

@@ -1,0 +1,157 @@
+//! What every promotion has in common: from the broker's new state until its side serves.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::ElectMasterRequestHeader;
+use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_remoting::Request;
+use raptormq_store::{Clock as _, SystemClock};
+
+use super::group::{Check, Group, QUERY_TIMEOUT, RESTART_TIMEOUT, STEP_TIMEOUT, until};
+use super::survey::{self, Reporter, Survey};
+use super::{CallFailure, FailureKind, Stopped};
+use crate::metadata::standby::Promotion;
+use crate::peers::standby::command::Command;
+use crate::peers::standby::report::Report;
+
+/// How long the other brokers of a side may take to follow its new master, before the operator gets a warning.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The promotion after all that a survey has found.
+pub(super) fn next(survey: &Survey) -> Promotion {
+    survey.latest_promotion().next(SystemClock.now_ms())
+}
+
+/// The broker with the longest log. Among equals, the one that is configured as the master.
+pub(super) fn fullest(candidates: Vec<Reporter<'_>>) -> Option<Reporter<'_>> {
+    candidates.into_iter().max_by_key(|Reporter { report, .. }| {
+        (report.promotion, report.position.epoch, report.position.log_end, report.configured_role.is_master())
+    })
+}
+
+/// Whether the configured master among these brokers is a `SYNC_MASTER`.
+pub(super) fn is_sync<'a>(mut brokers: impl Iterator<Item = Reporter<'a>>) -> bool {
+    brokers.any(|broker| broker.report.configured_role.is_sync)
+}
+
+/// Promotes a standby of this side whose log reaches `log_end_min`, and waits until it serves.
+pub(super) async fn promote(
+    group: &Group<'_>,
+    survey: &Survey,
+    (address, log_end_min): (&str, i64),
+    promotion: Promotion,
+) -> Result<(), Stopped> {
+    let is_sync = is_sync(survey.this_side());
+    group.command(address, &Command::Promote { promotion, log_end_min, is_sync }).await?;
+    finish(group, survey, address).await
+}
+
+/// Completes what an earlier run has begun, if these `members` of this side show that one has promoted it.
+pub(super) async fn resume(
+    group: &Group<'_>,
+    survey: &Survey,
+    members: &[Reporter<'_>],
+) -> Option<Result<(), Stopped>> {
+    let state = members.first()?.report.state();
+    let is_promoted = |member: &&Reporter<'_>| member.report.awaits_first_term;
+
+    if let Some(master) = members.iter().find(|member| member.report.accepts_sends) {
+        group.say(&format!("this side is already {state}, and {} is its master", master.address));
+        return Some(Ok(()));
+    }
+    let Some(promoted) = members.iter().find(is_promoted).or(members.iter().find(|member| member.report.is_master))
+    else {
+        let advice = "start its master, or see `raptormq replicas resume`";
+        return Some(Err(Stopped(format!("this side is already {state}, but has no master; {advice}"))));
+    };
+
+    if !group.begins(&format!("finish the promotion of {}", promoted.address)) {
+        return Some(Ok(()));
+    }
+    Some(finish(group, survey, promoted.address).await)
+}
+
+/// Waits until a promoted broker of this side serves, and its clients and slaves can find it.
+pub(super) async fn finish(group: &Group<'_>, survey: &Survey, address: &str) -> Result<(), Stopped> {
+    let fellows = survey.this_side().map(|broker| broker.address).filter(|fellow| *fellow != address).collect();
+    serve(group, address, fellows).await?;
+
+    let listed = until(STEP_TIMEOUT, async || match survey::list(group.operator, group.name_servers).await {
+        Ok(listing) => {
+            let master = (MASTER_ID, address.to_owned());
+            let is_listed = listing.get(&group.name).is_some_and(|brokers| brokers.contains(&master));
+            Check::that(is_listed, || "no name server lists it as the master".to_owned())
+        }
+        Err(error) => Check::NotYet(error.to_string()),
+    });
+    listed.await.map_err(|obstacle| Stopped(format!("{address} serves, but {obstacle}; see its log")))?;
+
+    group.say(&format!("{address} is the master"));
+    Ok(())
+}
+
+/// Waits until a promoted broker accepts sends, and the `fellows` on its side have become its slaves.
+pub(super) async fn serve(group: &Group<'_>, address: &str, fellows: Vec<&str>) -> Result<(), Stopped> {
+    let serving = group.until_report(address, RESTART_TIMEOUT, async |report| {
+        if report.accepts_sends && !report.awaits_first_term {
+            return Check::Met(());
+        }
+        match elect(group, report).await {
+            Ok(()) => Check::NotYet(format!("see `raptormq replicas resume -b {address}`")),
+            Err(failure) => Check::NotYet(format!("its controllers have not elected it ({failure})")),
+        }
+    });
+    let master = serving.await.map_err(|obstacle| {
+        Stopped(format!("{address} was promoted, but does not serve yet: {obstacle}. Then repeat this command"))
+    })?;
+
+    join_all(fellows.into_iter().map(|fellow| await_slave(group, fellow, &master))).await;
+    Ok(())
+}
+
+async fn await_slave(group: &Group<'_>, address: &str, master: &Report) {
+    let joined = group.until_report(address, JOIN_TIMEOUT, async |report| {
+        if report.state() == master.state() && report.promotion == master.promotion {
+            return Check::Met(());
+        }
+        // Without the request, the broker looks within a second anyway.
+        let _ = group.command(address, &Command::Look).await;
+        Check::NotYet(format!("it is {}", report.state()))
+    });
+    if let Err(obstacle) = joined.await {
+        group.warn(&format!("{address} has not become a slave yet: {obstacle}"));
+    }
+}
+
+/// In controller mode, has a promoted broker's own controllers elect it. They remember the group as it was when their side
+/// was last active, or not at all.
+async fn elect(group: &Group<'_>, report: &Report) -> Result<(), CallFailure> {
+    let Some(controllers) = report.controllers.as_ref().filter(|_| report.awaits_first_term) else { return Ok(()) };
+    let mut last_failure =
+        CallFailure { kind: FailureKind::NoResponse, text: format!("it has not registered with {controllers}") };
+    let Some(broker_id) = report.candidate_id else { return Err(last_failure) };
+
+    let header = ElectMasterRequestHeader {
+        cluster_name: &report.cluster_name,
+        broker_name: &group.name,
+        broker_id,
+        designate_elect: true,
+        invoke_time: SystemClock.now_ms(),
+        drained_epoch: None,
+    };
+    let request = Request::new(RequestCode::CONTROLLER_ELECT_MASTER).header(&header).field("acceptsLoss", "true");
+
+    // Only the leader accepts the request.
+    let controllers = controllers.split(';').map(str::trim).filter(|address| !address.is_empty());
+    for outcome in
+        join_all(controllers.map(|address| group.operator.call(address, request.clone(), QUERY_TIMEOUT))).await
+    {
+        match outcome {
+            Ok(_) => return Ok(()),
+            Err(failure) => last_failure = failure,
+        }
+    }
+    Err(last_failure)
+}

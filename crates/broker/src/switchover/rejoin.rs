@@ -1,0 +1,92 @@
+//! Makes a side that has served without its source a standby again. Each broker first saves what only it has.
+
+use futures_util::future::try_join_all;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_remoting::Request;
+
+use super::Stopped;
+use super::group::{Check, Group, RESTART_TIMEOUT, STEP_TIMEOUT};
+use super::survey::{self, Reporter};
+use crate::metadata::standby::Promotion;
+use crate::peers::standby::command::Command;
+use crate::peers::standby::report::Report;
+
+pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
+    let survey = survey::take(group).await?;
+    if !survey.active_here().is_empty() {
+        let advice = "select the side that must become a standby with -n";
+        return Err(Stopped(format!("this side is active, and no later promotion has replaced it; {advice}")));
+    }
+
+    let brokers: Vec<Reporter<'_>> = survey.this_side().collect();
+    if brokers.is_empty() {
+        return Err(survey.no_standby());
+    }
+    let (source, promotion) = match (survey.source(), survey.foreign_source()) {
+        (Some(master), _) => (master.address, master.report.promotion),
+        (None, Some(master)) => (master.address.as_str(), Promotion::default()),
+        (None, None) => return Err(Stopped("the other side has no master to follow; start it first".to_owned())),
+    };
+    for (address, failure) in survey.silent(true) {
+        group.warn(&format!("repeat the command for {address} when it responds: {failure}"));
+    }
+
+    let addresses = Vec::from_iter(brokers.iter().map(|broker| broker.address)).join(", ");
+    if !group.begins(&format!("have {addresses} follow {source}, and save what only they have in raptormq.saved")) {
+        return Ok(());
+    }
+
+    // A standby would join a master of its own side that still serves. Slaves go first, so that none is elected.
+    for is_master in [false, true] {
+        let members = brokers.iter().filter(|broker| broker.report.state().is_member());
+        let leaving = members.filter(|member| member.report.is_master == is_master);
+        try_join_all(leaving.map(|member| leave(group, *member))).await?;
+    }
+    try_join_all(brokers.iter().map(|broker| follow(group, broker.address, promotion))).await?;
+
+    group.say(&format!("this side is a standby of {source}"));
+    Ok(())
+}
+
+/// A member of a detached copy needs a command to stop serving. An active member steps aside by itself.
+async fn leave(group: &Group<'_>, Reporter { address, report }: Reporter<'_>) -> Result<(), Stopped> {
+    if report.state() == StandbyState::Detached {
+        group.command(address, &Command::LeaveCopy).await?;
+    }
+
+    let left = group.until_report(address, STEP_TIMEOUT, async |report| {
+        Check::that(!report.state().is_member(), || "it does not reach the other side; see its log".to_owned())
+    });
+    left.await.map(|_| ()).map_err(|obstacle| Stopped(format!("{address} has not stepped aside: {obstacle}")))
+}
+
+async fn follow(group: &Group<'_>, address: &str, promotion: Promotion) -> Result<(), Stopped> {
+    let following = group.until_report(address, RESTART_TIMEOUT, async |report| {
+        if let Err(reason) = take_next_step(group, address, report, promotion).await {
+            return Check::NotYet(reason.to_string());
+        }
+
+        let status = &report.status;
+        let is_copying = status.is_connected || status.lag_bytes == Some(0);
+        let is_following = status.state == StandbyState::Standby && is_copying && report.loss_to_save.is_none();
+        Check::that(is_following, || status.problem.clone().unwrap_or_else(|| "it is not connected".to_owned()))
+    });
+    following.await.map(|_| ()).map_err(|obstacle| Stopped(format!("{address} does not follow: {obstacle}")))
+}
+
+/// Each step may restart the broker, so the next one may have to be repeated.
+async fn take_next_step(
+    group: &Group<'_>,
+    address: &str,
+    report: &Report,
+    promotion: Promotion,
+) -> Result<(), Stopped> {
+    if report.state() != StandbyState::Standby || report.promotion > promotion {
+        group.command(address, &Command::Rejoin { promotion }).await?;
+    } else if let Some(loss) = &report.loss_to_save {
+        let consent = Request::new(RequestCode::RESUME_REPLICA).field("force", "true").field("loss", loss);
+        group.operator.call(address, consent, STEP_TIMEOUT).await?;
+    }
+    Ok(())
+}

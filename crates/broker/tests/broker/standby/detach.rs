@@ -1,0 +1,81 @@
+//! An independent copy, with the peer keys set on both sides.
+
+use raptormq_broker::unstable::switchover::Procedure;
+
+use super::operator::{Outcome, SWITCH, Tool};
+use super::sides::{EAST, MODES, Mode, Sides, WEST, bodies_at, has_saved, until_report};
+use crate::support::*;
+
+#[tokio::test]
+async fn production_and_a_detached_copy_ignore_each_other_until_the_copy_rejoins() {
+    for mode in MODES {
+        let mut sides = Sides::start(mode).await;
+        sides.master(EAST).await.send("T", 0, "shared").await;
+        sides.caught_up(EAST).await;
+        sides.until_listed(WEST, EAST).await;
+        sides.assert_refused(EAST, Procedure::Detach, "this side is active").await;
+
+        sides.complete(WEST, Procedure::Detach).await;
+        sides.master(WEST).await.send("T", 0, "a trial's message").await;
+        sides.master(EAST).await.send("T", 0, "production").await;
+
+        // Each broker looks at both sides before it serves again.
+        for rig in sides.rigs() {
+            rig.restart().await;
+        }
+        sides.until_state(EAST, "active").await;
+        sides.until_state(WEST, "detached").await;
+        for side in [EAST, WEST] {
+            sides.until_listed(side, side).await;
+        }
+        for address in sides.addresses(EAST) {
+            until_report(&address, "it leaves the copy alone", |report| report["registersAtPeer"] == false).await;
+        }
+        assert_eq!(bodies_at(&sides.master(EAST).await).await, ["shared", "production"]);
+        assert_eq!(bodies_at(&sides.master(WEST).await).await, ["shared", "a trial's message"]);
+        sides.assert_refused(WEST, Procedure::Failover, "is detached").await;
+
+        sides.complete(WEST, Procedure::Rejoin).await;
+        sides.caught_up(EAST).await;
+        assert!(sides.groups[WEST].rigs.iter().any(|rig| has_saved(rig, "a trial's message")), "{mode:?}");
+
+        sides.complete(WEST, SWITCH).await;
+        assert_eq!(bodies_at(&sides.master(WEST).await).await, ["shared", "production"]);
+        sides.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_interrupted_detachment_is_finished_or_undone() {
+    let mut sides = Sides::start(Mode::Configured).await;
+    for (step_count, next) in [(1, Procedure::Rejoin), (2, Procedure::Detach)] {
+        assert_eq!(sides.run(&Tool::killed_after(step_count), WEST, Procedure::Detach).await, Outcome::Killed);
+        sides.complete(WEST, next).await;
+    }
+
+    sides.until_state(WEST, "detached").await;
+    for side in [EAST, WEST] {
+        sides.until_listed(side, side).await;
+    }
+    sides.end().await;
+}
+
+/// Production was down during the detachment, and still means to register with the copy's name server.
+#[tokio::test]
+async fn production_that_has_missed_the_detachment_stays_out_of_the_copys_routes() {
+    let mut sides = Sides::start(Mode::Configured).await;
+    sides.until_listed(WEST, EAST).await;
+    for rig in &mut sides.groups[EAST].rigs {
+        rig.stop().await;
+    }
+    sides.complete(WEST, Procedure::Detach).await;
+
+    sides.groups[EAST].rigs.iter_mut().for_each(Rig::start);
+    for address in sides.addresses(EAST) {
+        until_report(&address, "it leaves the copy alone", |report| report["registersAtPeer"] == false).await;
+    }
+    for side in [EAST, WEST] {
+        sides.until_listed(side, side).await;
+    }
+    sides.end().await;
+}

@@ -1,0 +1,131 @@
+//! A failover, and the return of the side that was lost.
+
+use raptormq_broker::unstable::switchover::Procedure;
+
+use super::operator::SWITCH;
+use super::sides::{EAST, MODES, Mode, Sides, WEST, bodies_at, has_saved};
+use crate::support::*;
+
+/// Leaves the east down, with two messages that the west lacks.
+async fn lose_the_east(sides: &mut Sides) {
+    sides.master(EAST).await.send("T", 0, "copied").await;
+    sides.caught_up(EAST).await;
+    for rig in &mut sides.groups[WEST].rigs {
+        rig.stop().await;
+    }
+
+    let master = sides.master(EAST).await;
+    master.send("T", 0, "only in the east").await;
+    master.send("T", 0, "only in the east too").await;
+    sides.groups[EAST].rigs.iter_mut().for_each(Rig::kill);
+    sides.groups[WEST].rigs.iter_mut().for_each(Rig::start);
+}
+
+#[tokio::test]
+async fn the_old_side_steps_aside_and_saves_what_only_it_has() {
+    for mode in MODES {
+        let mut sides = Sides::start(mode).await;
+        sides.assert_refused(WEST, Procedure::Failover, "responds; use `raptormq standby switch`").await;
+        sides.assert_refused(EAST, Procedure::Rejoin, "this side is active").await;
+        lose_the_east(&mut sides).await;
+
+        let output = sides.complete(WEST, Procedure::Failover).await;
+        assert!(output.contains("has stored after 20") && output.contains("consumers repeat"), "{output}");
+        sides.master(WEST).await.send("T", 0, "in the west").await;
+
+        sides.groups[EAST].rigs.iter_mut().for_each(Rig::start);
+        sides.until_state(EAST, "replaced").await;
+        for rig in &sides.groups[EAST].rigs {
+            assert!(!rig.peer().try_send("T", "too late").await.is_success());
+        }
+        sides.until_listed(EAST, WEST).await;
+        sides.assert_refused(EAST, SWITCH, "raptormq standby rejoin").await;
+
+        sides.complete(EAST, Procedure::Rejoin).await;
+        sides.caught_up(WEST).await;
+        for rig in &sides.groups[EAST].rigs {
+            assert!(has_saved(rig, "only in the east too"), "{mode:?}");
+        }
+
+        sides.complete(EAST, SWITCH).await;
+        assert_eq!(bodies_at(&sides.master(EAST).await).await, ["copied", "in the west"]);
+        sides.end().await;
+    }
+}
+
+/// The consumer has read both lost messages in the east, and asks the west for the next offset.
+#[tokio::test]
+async fn a_running_consumer_skips_nothing_after_a_failover() {
+    for mode in MODES {
+        let mut sides = Sides::start(mode).await;
+        sides.master(EAST).await.ok(crate::group::commit(0)).await;
+        lose_the_east(&mut sides).await;
+        sides.complete(WEST, Procedure::Failover).await;
+
+        let master = sides.master(WEST).await;
+        for number in 1..=3 {
+            master.send("T", 0, format!("new {number}")).await;
+        }
+
+        let mut offset = 3;
+        let mut received = Vec::new();
+        until("the consumer reaches the end", async || {
+            let response = master.try_pull(Pull { group: "g", ..Pull::new("T", offset) }).await;
+            received.extend(bodies(&response));
+            offset = response.fields.get("nextBeginOffset").unwrap().parse().unwrap();
+            offset == 4
+        })
+        .await;
+        assert!(received.ends_with(&["new 1", "new 2", "new 3"].map(str::to_owned)), "{mode:?}: {received:?}");
+        sides.end().await;
+    }
+}
+
+/// The east cannot see the west, and elects further masters meanwhile.
+#[tokio::test]
+async fn a_side_that_was_cut_off_steps_aside_whatever_its_epoch() {
+    let mut sides = Sides::start(Mode::Controller).await;
+    lose_the_east(&mut sides).await;
+    sides.complete(WEST, Procedure::Failover).await;
+    sides.master(WEST).await.send("T", 0, "in the west").await;
+    sides.groups[WEST].rigs.iter_mut().for_each(Rig::kill);
+
+    sides.groups[EAST].rigs.iter_mut().for_each(Rig::start);
+    for round in 0..3 {
+        let master = sides.groups[EAST].settled().await;
+        sides.master(EAST).await.send("T", 0, format!("cut off {round}")).await;
+        sides.groups[EAST].rigs[master].restart().await;
+    }
+    sides.groups[EAST].settled().await;
+
+    sides.groups[WEST].rigs.iter_mut().for_each(Rig::start);
+    sides.until_state(EAST, "replaced").await;
+    sides.complete(EAST, Procedure::Rejoin).await;
+    sides.caught_up(WEST).await;
+
+    assert_eq!(bodies_at(&sides.master(WEST).await).await, ["copied", "in the west"]);
+    assert!(sides.groups[EAST].rigs.iter().all(|rig| has_saved(rig, "cut off 2")));
+    sides.end().await;
+}
+
+#[tokio::test]
+async fn the_fullest_standby_is_promoted_even_if_it_is_configured_as_a_slave() {
+    let mut sides = Sides::start(Mode::Configured).await;
+    sides.groups[WEST].rigs[0].stop().await;
+    sides.master(EAST).await.send("T", 0, "at the second standby").await;
+    sides.caught_up(EAST).await;
+    sides.groups[EAST].rigs.iter_mut().for_each(Rig::kill);
+    sides.groups[WEST].rigs[0].start();
+    crate::metrics::probe(&sides.groups[WEST].rigs[0], "/readyz", 503, "[ok] name").await;
+
+    sides.complete(WEST, Procedure::Failover).await;
+    assert_eq!(sides.master_index(WEST).await, 1);
+
+    // The roles outlast a restart with the unchanged configuration.
+    for rig in &mut sides.groups[WEST].rigs {
+        rig.restart().await;
+    }
+    assert_eq!(sides.master_index(WEST).await, 1);
+    assert_eq!(bodies_at(&sides.master(WEST).await).await, ["at the second standby"]);
+    sides.end().await;
+}

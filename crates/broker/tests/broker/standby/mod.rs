@@ -1,0 +1,9 @@
+//! A group with standbys on another side. The succession test checks every kind of state across these procedures.
+
+mod detach;
+mod failover;
+mod following;
+mod isolation;
+pub(crate) mod operator;
+pub(crate) mod sides;
+mod switch;
