@@ -170,7 +170,8 @@ pub async fn follow<H: Host>(host: Arc<H>) {
 
         let text = end.to_string();
         // Repeated failures without progress are logged once for each reason.
-        if has_grown || text != last_logged {
+        let is_expected = matches!(end, Disconnect::Diverged(_)) && standby::is_rejoining(&*host);
+        if !is_expected && (has_grown || text != last_logged) {
             log_disconnect(&master, &end, &text);
         }
         last_logged = text;

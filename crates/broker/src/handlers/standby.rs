@@ -22,7 +22,7 @@ pub(crate) fn state(broker: &Broker, _call: &PoolCall<'_, '_>) -> Result<Respons
 pub(crate) fn change(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let command: Command = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
     if !matches!(command, Command::Look) {
-        tracing::warn!(target: TERMINAL, "an operator at {} has requested the step {command:?}", call.peer.peer_addr());
+        tracing::warn!(target: TERMINAL, "an operator at {} has asked this broker to {}", call.peer.peer_addr(), command.action());
     }
 
     let cluster = Arc::clone(&broker.cluster);

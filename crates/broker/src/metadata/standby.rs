@@ -53,6 +53,10 @@ pub(crate) struct Record {
     pub(crate) handover: Option<Handover>,
     /// A planned switch has seen this standby catch up with a quiet RocketMQ master, and waits for that master to stop.
     pub(crate) awaits_source_stop: bool,
+    /// An operator has agreed that this standby saves and drops what its source lacks. Set until it follows that source.
+    pub(crate) is_rejoining: bool,
+    /// The store was part of a detached copy. Set until it follows its source again.
+    pub(crate) has_trial_data: bool,
     pub(crate) assigned_role: Option<AssignedRole>,
 }
 

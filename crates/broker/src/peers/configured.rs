@@ -1,6 +1,6 @@
 //! The broker as a member of a group with configured roles. A slave of an elected master records its divergence here too.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -20,6 +20,8 @@ pub(crate) struct Configured {
     pub(crate) has_given_up_copying: AtomicBool,
     /// An operator has promoted this broker since the process started.
     pub(crate) was_promoted: AtomicBool,
+    /// An operator has accepted in advance each loss that this rejoining standby saves.
+    pub(crate) consents_to_saving: AtomicBool,
     /// The directory of saved tails and tables is not empty.
     pub(crate) has_saved_data: AtomicBool,
     /// Tells the process to restart this slave, and to save its whole store there.
@@ -44,7 +46,10 @@ impl Configured {
     /// Records a wait. Returns `false` if an operator has accepted its loss.
     pub(crate) fn must_wait(&self, obstacle: Obstacle) -> bool {
         let mut wait = self.wait.lock();
-        let is_forced = wait.as_ref().is_some_and(|wait| wait.is_forced && wait.obstacle.remedy() == obstacle.remedy());
+        let was_forced =
+            wait.as_ref().is_some_and(|wait| wait.is_forced && wait.obstacle.remedy() == obstacle.remedy());
+        let is_saved = obstacle.remedy().loss().is_some_and(|loss| loss.is_saved());
+        let is_forced = was_forced || (is_saved && self.consents_to_saving.load(Ordering::Relaxed));
 
         *wait = Some(Wait { obstacle, is_forced });
         !is_forced

@@ -28,6 +28,12 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
     for difference in &target.report.status.differences {
         group.warn(&difference.to_string());
     }
+    if target.report.has_trial_data {
+        group.warn(&format!(
+            "{} still has the messages and offsets of a trial, which become production's",
+            target.address
+        ));
+    }
     state_loss(group, target);
 
     if !group.begins(&format!("promote {}", target.address)) {

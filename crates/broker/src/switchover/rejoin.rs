@@ -1,16 +1,13 @@
 //! Makes a side that has served without its source a standby again. Each broker first saves what only it has.
 
 use futures_util::future::try_join_all;
-use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::unstable::standby::StandbyState;
-use raptormq_remoting::Request;
 
 use super::Stopped;
 use super::group::{Check, Group, RESTART_TIMEOUT, STEP_TIMEOUT};
 use super::survey::{self, Reporter};
 use crate::metadata::standby::Promotion;
 use crate::peers::standby::command::Command;
-use crate::peers::standby::report::Report;
 
 pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
     let survey = survey::take(group).await?;
@@ -63,30 +60,18 @@ async fn leave(group: &Group<'_>, Reporter { address, report }: Reporter<'_>) ->
 
 async fn follow(group: &Group<'_>, address: &str, promotion: Promotion) -> Result<(), Stopped> {
     let following = group.until_report(address, RESTART_TIMEOUT, async |report| {
-        if let Err(reason) = take_next_step(group, address, report, promotion).await {
-            return Check::NotYet(reason.to_string());
+        let needs_consent = report.has_diverged && !report.is_rejoining;
+        if needs_consent || report.state() != StandbyState::Standby || report.promotion > promotion {
+            return match group.command(address, &Command::Rejoin { promotion }).await {
+                Ok(_) => Check::NotYet("it is restarting".to_owned()),
+                Err(reason) => Check::NotYet(reason.to_string()),
+            };
         }
 
-        let status = &report.status;
-        let is_copying = status.is_connected || status.lag_bytes == Some(0);
-        let is_following = status.state == StandbyState::Standby && is_copying && report.loss_to_save.is_none();
-        Check::that(is_following, || status.problem.clone().unwrap_or_else(|| "it is not connected".to_owned()))
+        match &report.status.problem {
+            Some(problem) => Check::NotYet(problem.clone()),
+            None => Check::Met(()),
+        }
     });
-    following.await.map(|_| ()).map_err(|obstacle| Stopped(format!("{address} does not follow: {obstacle}")))
-}
-
-/// Each step may restart the broker, so the next one may have to be repeated.
-async fn take_next_step(
-    group: &Group<'_>,
-    address: &str,
-    report: &Report,
-    promotion: Promotion,
-) -> Result<(), Stopped> {
-    if report.state() != StandbyState::Standby || report.promotion > promotion {
-        group.command(address, &Command::Rejoin { promotion }).await?;
-    } else if let Some(loss) = &report.loss_to_save {
-        let consent = Request::new(RequestCode::RESUME_REPLICA).field("force", "true").field("loss", loss);
-        group.operator.call(address, consent, STEP_TIMEOUT).await?;
-    }
-    Ok(())
+    following.await.map(|_| ()).map_err(|obstacle| Stopped(format!("{address} does not follow yet: {obstacle}")))
 }

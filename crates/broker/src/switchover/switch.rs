@@ -259,7 +259,7 @@ async fn take_back(
 
     // With the later promotion, the successor rejects a switch that is still running elsewhere.
     let promotion = promotion::next(survey);
-    group.command(successor, &Command::Rejoin { promotion }).await?;
+    group.command(successor, &Command::Outrank { promotion }).await?;
 
     // The former master may still be restarting as a standby.
     let is_sync = promotion::is_sync(survey.other_side());

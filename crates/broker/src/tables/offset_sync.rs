@@ -5,7 +5,9 @@
 //! a restart of the slave, whose file does not record which offsets were committed locally. Offsets that the master has
 //! deleted are deleted at the slave.
 //!
-//! A standby sends no commits. The offsets of LMQ groups are only copied from the master; see [`session_sync`](super::session_sync).
+//! A standby sends no commits.
+//!
+//! The offsets of LMQ groups are only copied from the master; see [`session_sync`](super::session_sync).
 
 use raptormq_protocol::body::{
     ConsumerOffsetSerializeWrapper, DelayOffsetSerializeWrapper, LmqConsumerOffsetSerializeWrapper,

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::io;
 
 use raptormq_controller::{Epoch, MemberId};
-use raptormq_store::Resumption;
+use raptormq_store::{Resumption, Store};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
 
@@ -113,6 +113,13 @@ async fn shake_hands<H: ControlledHost>(
         let response = Response::read(stream).await?;
         if response.is_same_record {
             session.start.check_deadline()?;
+            // After a crash, the confirm offset may be older than the last acknowledgement.
+            if standby::is_rejoining(&*session.mode.host) && drops_records(store, resumption) {
+                return Err(Disconnect::Diverged(
+                    "this broker's side has stored records that the source lacks".to_owned(),
+                ));
+            }
+
             let queues = &response.empty_queues;
             let term = if is_refill { comparison.refill(queues)? } else { comparison.follow(queues)? };
             return Ok(InEpoch { term, filled_at: Some(log.end) });
@@ -120,5 +127,13 @@ async fn shake_hands<H: ControlledHost>(
         if store.log_min_offset() == store.log_max_offset() {
             return Err(io::Error::other("invalid handshake: the master rejected an empty log").into());
         }
+    }
+}
+
+fn drops_records(store: &Store, resumption: Resumption) -> bool {
+    let log_end = store.log_max_offset();
+    match resumption {
+        Resumption::At { log_offset, .. } => log_offset < log_end,
+        Resumption::Refill => store.log_min_offset() < log_end,
     }
 }

@@ -2,6 +2,7 @@
 //! the tool's view may be out of date.
 
 use std::future::pending;
+use std::sync::atomic::Ordering;
 
 use raptormq_config::TERMINAL;
 use raptormq_protocol::unstable::standby::StandbyState;
@@ -111,20 +112,29 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
             require(&record, &[StandbyState::Standby])?;
             Record { awaits_source_stop: is_set, ..record }
         }
+        Command::Outrank { promotion } => {
+            require(&record, &[StandbyState::Standby])?;
+            Record { promotion: promotion.max(record.promotion), ..record }
+        }
         Command::StopCopying => {
             require(&record, &[StandbyState::Standby, StandbyState::Replaced, StandbyState::Detaching])?;
             Record { state: StandbyState::Detaching, promotion: record.promotion, ..Record::default() }
         }
         Command::LeaveCopy => {
             require(&record, &[StandbyState::Detached, StandbyState::Replaced])?;
-            Record { state: StandbyState::Replaced, promotion: record.promotion, ..Record::default() }
+            let has_trial_data = record.has_trial_data || record.state == StandbyState::Detached;
+            Record { state: StandbyState::Replaced, promotion: record.promotion, has_trial_data, ..Record::default() }
         }
         Command::Rejoin { promotion } => {
             require(&record, &[StandbyState::Replaced, StandbyState::Detaching, StandbyState::Standby])?;
-            Record { state: StandbyState::Standby, promotion, ..Record::default() }
+            let has_trial_data = record.has_trial_data;
+            Record { state: StandbyState::Standby, promotion, is_rejoining: true, has_trial_data, ..Record::default() }
         }
     };
-    Ok(file.update(|record| *record = next)?)
+    file.update(|record| *record = next)?;
+
+    cluster.configured.consents_to_saving.store(file.record().is_rejoining, Ordering::Relaxed);
+    Ok(())
 }
 
 fn resume(cluster: &Cluster, pause: &mut Option<Pause>) {

@@ -59,6 +59,7 @@ pub(super) async fn look_first(replica: &Replica) -> Result<(), Change> {
         }
     }
 
+    cluster.configured.consents_to_saving.store(cluster.core.standby.record().is_rejoining, Ordering::Relaxed);
     cluster.standby.has_looked.send_replace(true);
     Ok(())
 }

@@ -4,7 +4,7 @@ use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
 
 use super::peer_name_servers;
 use crate::cluster::{Cluster, obstacles};
-use crate::core::obstacle::{Loss, Obstacle, StandbyObstacle};
+use crate::core::obstacle::{Obstacle, StandbyObstacle};
 use crate::metadata::master_state::{self, FINDING, REMEDY};
 use crate::peers::standby::Stream;
 use crate::peers::standby::report::{Position, Report};
@@ -53,7 +53,9 @@ pub(crate) fn of(cluster: &Cluster) -> Report {
         source_log_start: progress.source_log_start,
         rocketmq_sender,
         shares_name_servers: progress.obstacle == Some(StandbyObstacle::SharedNameServers),
-        loss_to_save: loss.filter(|loss| matches!(loss, Loss::Tail | Loss::Store)).map(|loss| loss.to_string()),
+        has_diverged: loss.is_some_and(|loss| loss.is_saved()),
+        is_rejoining: record.is_rejoining,
+        has_trial_data: record.has_trial_data,
     }
 }
 
@@ -115,6 +117,10 @@ pub(in crate::cluster) fn obstacle(cluster: &Cluster) -> Option<Obstacle> {
 fn of_copy(cluster: &Cluster) -> Option<StandbyObstacle> {
     if let Some(error) = why_unpromotable(cluster) {
         return Some(StandbyObstacle::Unpromotable { error });
+    }
+
+    if cluster.core.standby.record().is_rejoining {
+        return Some(StandbyObstacle::Rejoining);
     }
 
     let lacks_records = cluster.standby.progress.lock().lag_bytes != Some(0);

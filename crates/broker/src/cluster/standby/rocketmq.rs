@@ -12,10 +12,11 @@ use raptormq_protocol::header::ViewMessageRequestHeader;
 use raptormq_protocol::unstable::BrokerStatus;
 use raptormq_remoting::{Client, Request};
 use raptormq_replication::Host as _;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::settings::{self, RemoteSettings};
 use super::sides::Sides;
+use crate::base::last_warning::LastWarning;
 use crate::cluster::configured::FollowError;
 use crate::cluster::replica::Replica;
 use crate::core::obstacle::StandbyObstacle;
@@ -27,6 +28,8 @@ use crate::tables::peer::{self, Malformed, PeerError, SCAN_TIMEOUT};
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the start of the master's log is queried otherwise.
 const LOG_START_INTERVAL: Duration = Duration::from_secs(300);
+/// The pause after the sender could not be used.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Chooses the broker that sends the log, and keeps it while it does.
 #[derive(Default)]
@@ -144,14 +147,29 @@ async fn check_sender(client: &Client, source: &Source) -> Result<(), FollowErro
     if is_uncounted(&settings::fetch(client, sender).await?) { Ok(()) } else { Err(FollowError::SenderIsSyncMaster) }
 }
 
-/// Runs before each connection, because the sender may have been restarted as a `SYNC_MASTER`.
-///
-/// No report makes RocketMQ send its log from the offset 0, so the first record is requested by its offset instead.
+/// Runs before each connection, because the sender may have been restarted as a `SYNC_MASTER`. Waits for as long as the
+/// sender cannot be used, which says nothing about this log. Another choice of the [`Chooser`] drops the future.
 pub(super) async fn prepare_connection(replica: &Replica, source: &Source) -> Result<(), FollowError> {
     let Stream::RocketMq { sender, log_start } = &source.stream else { return Ok(()) };
+    let mut warning = LastWarning::default();
+
+    loop {
+        let error = match try_to_prepare(replica, source, sender, *log_start).await {
+            Err(error @ (FollowError::Peer(_) | FollowError::SenderIsSyncMaster)) => error,
+            outcome => return outcome,
+        };
+        if warning.is_new(&error) {
+            tracing::warn!(sender, %error, "cannot read the commit log from RocketMQ; retrying");
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// No report makes RocketMQ send its log from the offset 0, so the first record is requested by its offset instead.
+async fn try_to_prepare(replica: &Replica, source: &Source, sender: &str, log_start: i64) -> Result<(), FollowError> {
     let store = replica.store();
     check_sender(&replica.client, source).await?;
-    if *log_start > 0 || store.log_max_offset() > 0 {
+    if log_start > 0 || store.log_max_offset() > 0 {
         return Ok(());
     }
 

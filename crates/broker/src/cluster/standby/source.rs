@@ -1,5 +1,6 @@
 //! A standby chooses its source, and measures how far it is behind.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_config::TERMINAL;
@@ -61,6 +62,7 @@ impl<'a> Follower<'a> {
             }
         }
 
+        end_rejoin(cluster);
         record_lag(cluster, found.as_ref().ok().copied(), asked_ms);
         cluster.standby.progress.lock().obstacle = found.err();
     }
@@ -92,6 +94,23 @@ impl<'a> Follower<'a> {
         cluster.standby.progress.lock().source_address = Some(address.clone());
         cluster.standby.source.send_if_modified(|known| known.replace(source.clone()) != Some(source));
         Ok(log_end)
+    }
+}
+
+/// Ends a rejoin once the standby has its source's tables and is connected, which needs a log that is a part of the source's.
+fn end_rejoin(cluster: &Cluster) {
+    let has_tables = cluster.core.role.is_elected() || cluster.standby.progress.lock().tables_copied_ms.is_some();
+    if !has_tables || !cluster.following.status().is_connected {
+        return;
+    }
+
+    let ended = cluster.core.standby.update(|record| {
+        record.is_rejoining = false;
+        record.has_trial_data = false;
+    });
+    match ended {
+        Ok(()) => cluster.configured.consents_to_saving.store(false, Ordering::Relaxed),
+        Err(error) => tracing::debug!(%error, "cannot write {FILE}; retrying"),
     }
 }
 
@@ -205,7 +224,8 @@ fn record_lag(cluster: &Cluster, source_log_end: Option<i64>, asked_ms: i64) {
 
     let mut progress = cluster.standby.progress.lock();
     progress.complete_until_ms = progress.complete_until_ms.max(last_stored_ms);
-    if is_diverged || core.standby.state() != StandbyState::Standby {
+    let record = core.standby.record();
+    if is_diverged || record.is_rejoining || record.state != StandbyState::Standby {
         progress.lag_bytes = None;
         progress.lag_ms = None;
         return;

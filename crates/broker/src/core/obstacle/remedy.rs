@@ -78,3 +78,10 @@ impl Remedy {
         }
     }
 }
+
+impl Loss {
+    /// Whether the broker keeps what it gives up, in `raptormq.saved`.
+    pub(crate) fn is_saved(&self) -> bool {
+        matches!(self, Loss::Tail | Loss::Store)
+    }
+}

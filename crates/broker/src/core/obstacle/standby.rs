@@ -9,10 +9,12 @@ use super::Remedy;
 pub(crate) enum StandbyObstacle {
     #[error("looking for the source")]
     Searching,
-    #[error("the other side was promoted without this broker; run `raptormq standby rejoin` to make it a standby")]
+    #[error("the other side serves without this broker; run `raptormq standby rejoin` to make it a standby")]
     Replaced,
     #[error("this standby has stopped copying; repeat `raptormq standby detach`, or run `raptormq standby rejoin`")]
     Detaching,
+    #[error("comparing this store with the source's, to save what only this one has")]
+    Rejoining,
     #[error(
         "this broker has handed the group over to {successor}, which does not serve yet; repeat `raptormq standby \
          switch`, or add --cancel"
@@ -59,7 +61,7 @@ impl StandbyObstacle {
     pub(super) fn remedy(&self) -> Remedy {
         match self {
             Self::NoSource { is_new_group: true } | Self::NoPeer { is_empty: true } => Remedy::FoundGroup,
-            Self::Searching | Self::ReplacedSource { .. } => Remedy::EndsByItself,
+            Self::Searching | Self::Rejoining | Self::ReplacedSource { .. } => Remedy::EndsByItself,
             Self::NoSource { .. } | Self::SourceSilent { .. } | Self::NoConnection { .. } => Remedy::NeedsMaster,
             Self::Replaced
             | Self::Detaching

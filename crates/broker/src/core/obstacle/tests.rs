@@ -1,5 +1,7 @@
 //! Compares the reason, the remedy and the loss of every obstacle with `tests/golden/obstacles.txt`.
 
+use raptormq_protocol::unstable::standby::SettingDifference;
+
 use super::*;
 
 fn diverged(difference: Difference, mismatch: Option<Mismatch>, resolution: Resolution) -> Obstacle {
@@ -62,7 +64,40 @@ fn every_obstacle() -> Vec<Obstacle> {
     {
         all.push(diverged(other_record, None, Resolution::SaveTail { start: 100, objection }));
     }
+    all.extend(every_standby_obstacle().map(Obstacle::from));
     all
+}
+
+fn every_standby_obstacle() -> impl Iterator<Item = StandbyObstacle> {
+    let address = || "SOURCE".to_owned();
+    let error = || "ERROR".to_owned();
+    let difference = SettingDifference { key: "KEY".into(), standby: "1".into(), source: "2".into() };
+
+    [
+        StandbyObstacle::Searching,
+        StandbyObstacle::Replaced,
+        StandbyObstacle::Detaching,
+        StandbyObstacle::Rejoining,
+        StandbyObstacle::HandedOver { successor: "SUCCESSOR".into() },
+        StandbyObstacle::NoPeer { is_empty: false },
+        StandbyObstacle::NoPeer { is_empty: true },
+        StandbyObstacle::NameServersSilent,
+        StandbyObstacle::SharedNameServers,
+        StandbyObstacle::NoSource { is_new_group: false },
+        StandbyObstacle::NoSource { is_new_group: true },
+        StandbyObstacle::SourceSilent { address: address(), error: error() },
+        StandbyObstacle::ReplacedSource { address: address() },
+        StandbyObstacle::OlderRelease { address: address() },
+        StandbyObstacle::DLedgerSource { address: address() },
+        StandbyObstacle::RocketMqControllerMode { address: address() },
+        StandbyObstacle::Setting(difference),
+        StandbyObstacle::SecretAtRocketMq { address: address() },
+        StandbyObstacle::NoRocketMqSlave { address: address() },
+        StandbyObstacle::NoConnection { ha_address: address() },
+        StandbyObstacle::Tables { error: error() },
+        StandbyObstacle::Unpromotable { error: error() },
+    ]
+    .into_iter()
 }
 
 #[test]

@@ -40,6 +40,10 @@ pub(crate) enum Command {
     AwaitSourceStop {
         is_set: bool,
     },
+    /// A standby rejects each promotion before this one.
+    Outrank {
+        promotion: Promotion,
+    },
     /// A standby stops copying, and reports that production must leave this side's name servers.
     StopCopying,
     /// A standby that has stopped copying becomes the master of an independent copy.
@@ -49,12 +53,33 @@ pub(crate) enum Command {
     },
     /// A member of a detached copy stops serving.
     LeaveCopy,
-    /// The broker becomes a standby of the master with this promotion.
+    /// The broker becomes a standby of the master with this promotion, and saves what that master lacks.
     Rejoin {
         promotion: Promotion,
     },
     /// The broker looks at both sides now.
     Look,
+}
+
+impl Command {
+    /// What the broker is asked to do, for its log.
+    pub(crate) fn action(&self) -> &'static str {
+        match self {
+            Command::Pause => "pause for a switch",
+            Command::Resume => "end its pause",
+            Command::StandBy => "become a standby",
+            Command::HandOver { .. } => "hand the group over to the other side",
+            Command::Promote { .. } => "become the master of its side",
+            Command::FoundGroup => "found a new group",
+            Command::AwaitSourceStop { is_set: true } => "wait for RocketMQ's master to stop",
+            Command::AwaitSourceStop { is_set: false } | Command::Outrank { .. } => "give up a switch",
+            Command::StopCopying => "stop copying",
+            Command::Detach { .. } => "become the master of an independent copy",
+            Command::LeaveCopy => "leave its independent copy",
+            Command::Rejoin { .. } => "rejoin as a standby",
+            Command::Look => "look at both sides",
+        }
+    }
 }
 
 /// Why a command has changed nothing.

@@ -49,8 +49,10 @@ pub(crate) struct Report {
     /// The slave of a RocketMQ master, or that master, which sends the log.
     pub(crate) rocketmq_sender: Option<String>,
     pub(crate) shares_name_servers: bool,
-    /// The text of the loss, if the standby can follow once it may save what only it has.
-    pub(crate) loss_to_save: Option<String>,
+    /// The standby can follow only after it has saved what only it has.
+    pub(crate) has_diverged: bool,
+    pub(crate) is_rejoining: bool,
+    pub(crate) has_trial_data: bool,
 }
 
 /// How far a broker is. A standby with its source's position has all of the source's log and changes.

@@ -1,10 +1,14 @@
 //! An independent copy, with the peer keys set on both sides.
 
 use raptormq_broker::unstable::switchover::Procedure;
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
 
 use super::operator::{Outcome, SWITCH, Tool};
-use super::sides::{EAST, MODES, Mode, Sides, WEST, bodies_at, has_saved, until_report};
+use super::sides::{EAST, MODES, Mode, Sides, WEST, bodies_at, has_saved, report, until_report};
+use crate::group::{commit, create};
 use crate::support::*;
+use crate::tables::probes::body;
 
 #[tokio::test]
 async fn production_and_a_detached_copy_ignore_each_other_until_the_copy_rejoins() {
@@ -41,6 +45,37 @@ async fn production_and_a_detached_copy_ignore_each_other_until_the_copy_rejoins
 
         sides.complete(WEST, SWITCH).await;
         assert_eq!(bodies_at(&sides.master(WEST).await).await, ["shared", "production"]);
+        sides.end().await;
+    }
+}
+
+/// The trial sends nothing, so with configured roles the logs stay equal.
+#[tokio::test]
+async fn a_trials_offsets_and_topics_do_not_outlast_the_rejoin() {
+    for mode in MODES {
+        let mut sides = Sides::start(mode).await;
+        let production = sides.master(EAST).await;
+        for body in ["first", "second", "third"] {
+            production.send("T", 0, body).await;
+        }
+        production.ok(commit(1)).await;
+        sides.caught_up(EAST).await;
+
+        sides.complete(WEST, Procedure::Detach).await;
+        for address in sides.addresses(WEST) {
+            if report(&address).await["isMaster"] == true {
+                Peer::new(&address).ok(commit(3)).await;
+                Peer::new(&address).ok(create("Trial")).await;
+            }
+        }
+
+        sides.complete(WEST, Procedure::Rejoin).await;
+        sides.groups[EAST].rigs.iter_mut().for_each(Rig::kill);
+        sides.complete(WEST, Procedure::Failover).await;
+
+        let master = sides.master(WEST).await;
+        assert!(master.consumer_offset("g", "T", 0).await <= Some(1), "{mode:?}");
+        assert!(!body(&master.ok(Request::new(RequestCode::GET_ALL_TOPIC_CONFIG)).await).contains("Trial"), "{mode:?}");
         sides.end().await;
     }
 }

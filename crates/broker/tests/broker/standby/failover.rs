@@ -70,7 +70,7 @@ async fn a_running_consumer_skips_nothing_after_a_failover() {
         let mut offset = 3;
         let mut received = Vec::new();
         until("the consumer reaches the end", async || {
-            let response = master.try_pull(Pull { group: "g", ..Pull::new("T", offset) }).await;
+            let response = master.try_pull(Pull { group: "g", ..Pull::new("T", offset).waiting(100) }).await;
             received.extend(bodies(&response));
             offset = response.fields.get("nextBeginOffset").unwrap().parse().unwrap();
             offset == 4

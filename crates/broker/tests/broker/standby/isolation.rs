@@ -52,6 +52,7 @@ async fn no_request_at_a_standby_changes_its_source() {
         until_caught_up(&standby, &source.addr()).await;
         assert_eq!(bodies_at(&Peer::new(&standby)).await, ["first", "second", "third"]);
         let before = snapshot(&source.addr()).await;
+        let log_end = report(&source.addr()).await["position"]["logEnd"].clone();
 
         let peer = Peer::new(&standby);
         let mut specific = vec![commit(3), Message::new("T").request("at the standby"), crate::group::send_back(0)];
@@ -68,6 +69,8 @@ async fn no_request_at_a_standby_changes_its_source() {
         let asked_ms = sides.groups[EAST].clock.now_ms();
         until_report(&standby, "a new look", |report| report["completeUntilMs"].as_i64() >= Some(asked_ms)).await;
         source.settle().await;
+        let appended = source.peer().call(request(&format!("33 topic=T offset={log_end}"))).await;
+        assert!(!appended.is_success(), "{mode:?}: {:?}", messages(&appended));
         assert_eq!(snapshot(&source.addr()).await, before, "{mode:?}");
 
         source.peer().send("T", 0, "fourth").await;

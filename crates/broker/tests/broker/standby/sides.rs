@@ -38,7 +38,7 @@ pub(super) struct Sides {
 }
 
 impl Sides {
-    /// Starts both sides, with the topic `T`, and waits until the standbys follow.
+    /// Starts both sides, with the topic `T` and the group `g`, and waits until the standbys follow.
     pub(super) async fn start(mode: Mode) -> Sides {
         let sides = Sides::start_with(mode, Arc::new(RealDisk), |_| ()).await;
         sides.caught_up(EAST).await;
@@ -74,7 +74,9 @@ impl Sides {
         let west_names = names[WEST].namesrv_addr();
         let west = add_standbys(&mut east, west_names, disk, change).await;
         let sides = Sides { groups: [east, west], names };
-        sides.master(EAST).await.ok(create("T")).await;
+        let master = sides.master(EAST).await;
+        master.ok(create("T")).await;
+        master.ok(Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(r#"{"groupName":"g"}"#)).await;
         sides
     }
 
