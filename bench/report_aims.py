@@ -85,6 +85,18 @@ def idle_group_aims(groups: Output) -> Iterator[Aim]:
     yield at_most("2,000 waiting pop groups take 9 MiB", sizes, 9, "{:.1f} MiB")
 
 
+def standby_aims(link: Output) -> Iterator[Aim]:
+    rows = [row for row in link.rows("follower") if row["follower"] == "standby"]
+    rates = column(link, "an empty standby copies, MB/s")
+    yield at_least("a standby copies 100 MB/s behind a round trip of 100 ms", rates, 100, "{:.0f} MB/s")
+
+    # A source that has stored less than the load proves nothing about the lag.
+    lags_ms = [number(row["longest lag, ms"]) for row in rows if number(row["stored, MB/s"]) >= 100]
+    yield at_most("at that rate, it lags by under a second", lags_ms, 1000, "{:,.0f} ms")
+    yield at_most("it costs its source no more CPU than a slave", [number(row["÷ the slave's"]) for row in rows], 1)
+    yield at_most("a switch to it pauses sends for under 5 s", column(link, "longest pause, ms"), 5000, "{:,.0f} ms")
+
+
 def instruction_aims() -> Iterator[Aim]:
     counts = recorded_counts()
     for what, row, limit in [
@@ -105,6 +117,7 @@ AIMS: dict[str, Callable[[Output], Iterator[Aim]]] = {
     "tiered": upload_aims,
     "idle-clients": idle_client_aims,
     "idle-groups": idle_group_aims,
+    "standby": standby_aims,
 }
 
 

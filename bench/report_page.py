@@ -194,6 +194,13 @@ def failover(switches: Output) -> Iterator[str]:
     yield source(switches)
 
 
+def standby(link: Output) -> Iterator[str]:
+    for heading, labels in [("follower", 1), ("round trip, ms", 0), ("mode", 1)]:
+        if rows := link.rows(heading):
+            yield select(rows, list(rows[0]), labels)
+    yield source(link)
+
+
 BLOCKS: dict[str, tuple[Callable[..., Iterator[str]], list[str]]] = {
     "against_rocketmq": (against_rocketmq, ["rocketmq", "grpc"]),
     "java_client": (own_clients, ["java-client"]),
@@ -205,6 +212,7 @@ BLOCKS: dict[str, tuple[Callable[..., Iterator[str]], list[str]]] = {
     "instructions": (instructions, []),
     "memory": (memory, ["idle-groups", "idle-clients"]),
     "failover": (failover, ["failover"]),
+    "standby": (standby, ["standby"]),
 }
 
 
