@@ -77,6 +77,13 @@ def test_succession(job):
     libtest.count(job, job.start("cargo", *command, "every_successor"))
 
 
+@pytest.mark.job(cores=ALL_CORES, minutes=5, needs=["build"], stage="workspace")
+def test_standby_steps(job):
+    """Kills each broker at every step of a switch to the standbys, and repeats the command."""
+    command = ["env", "-u", "RAPTORMQ_BIN", "cargo", "test", "--workspace", "--test", "broker", "--", "--ignored"]
+    libtest.count(job, job.start("cargo", *command, "standby::switch::each_broker_is_killed"))
+
+
 @pytest.mark.job(cores=ALL_CORES, minutes=40, stage="build")
 def test_release(job):
     """Builds the release binary, unless RAPTORMQ_BIN is set."""
