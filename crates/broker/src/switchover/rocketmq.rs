@@ -1,20 +1,24 @@
 //! A planned switch from RocketMQ, whose master cannot be paused or fenced. Its operator must stop it for good.
 
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use raptormq_config::{Properties, host_port};
 use raptormq_protocol::body::KVTable;
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
 use raptormq_protocol::unstable::BrokerStatus;
 use raptormq_protocol::unstable::standby::StandbyState;
 use raptormq_remoting::Request;
-use tokio::time::{Instant, sleep};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::group::{Check, Group, QUERY_TIMEOUT, STEP_TIMEOUT, until};
 use super::survey::{self, Contact, Reporter, Survey};
 use super::{CallFailure, FailureKind, Stopped, SwitchOptions, promotion, switch};
 use crate::peers::standby::command::Command;
+use crate::peers::standby::report::Report;
 
 /// How long the log must stay the same to count as quiet. A standby copies the offsets within this time too.
 const STILL_MIN: Duration = Duration::from_secs(3);
@@ -37,7 +41,9 @@ pub(super) async fn switch(
         return Ok(());
     }
 
+    let mut ha_address = None;
     if let Some(master) = survey.foreign_source() {
+        ha_address = ha_address_in(&settings_of(group, &master.address).await?);
         switch::await_small_lag(group, target_address).await?;
         drain(group, target_address, options.quiet).await?;
         group.command(target_address, &Command::AwaitSourceStop { is_set: true }).await?;
@@ -50,11 +56,11 @@ pub(super) async fn switch(
         return Err(Stopped("RocketMQ's master does not respond; start it, and repeat the command".to_owned()));
     }
 
-    let survey = await_stop(group, target_address).await?;
+    let survey = await_stop(group, target_address, ha_address.as_deref()).await?;
     let log_end = await_last_records(group, &survey, target_address).await?;
 
     // RocketMQ's name servers take the permissions from the new master's registration, but RaptorMQ's keep a drain.
-    let _ = restore_write_permission(group).await;
+    let _ = add_write_permission(group).await;
     promotion::promote(group, &survey, (target_address, log_end), promotion::next(&survey)).await
 }
 
@@ -93,13 +99,18 @@ async fn drain(group: &Group<'_>, target: &str, quiet: Duration) -> Result<(), S
 }
 
 /// Waits until RocketMQ's master rejects connections, and its name servers list no master.
-async fn await_stop(group: &Group<'_>, target: &str) -> Result<Survey, Stopped> {
+///
+/// A stopping master closes its replication port last, and stores due delayed messages until then. `ha_address` is that
+/// port; it is unknown only if the master had stopped before this run.
+async fn await_stop(group: &Group<'_>, target: &str, ha_address: Option<&str>) -> Result<Survey, Stopped> {
     loop {
         let survey = survey::take(group).await?;
         let Some(standby) = survey.find(target).and_then(|target| target.report()) else {
             return Err(Stopped(format!("{target} does not respond; start it, and repeat the command")));
         };
         if !standby.awaits_source_stop {
+            // The last round may have removed the permission after the other command had restored it.
+            restore_write_permission(group, &survey).await?;
             return Err(Stopped("the switch was canceled".to_owned()));
         }
         if survey.peer_groups.is_none() {
@@ -111,7 +122,8 @@ async fn await_stop(group: &Group<'_>, target: &str) -> Result<Survey, Stopped> 
             let refuses = matches!(broker.contact, Contact::Failed(CallFailure { kind: FailureKind::Unreachable, .. }));
             broker.is_listed_master() || (!broker.is_listed() && !refuses)
         });
-        if !may_run && standby.status.problem.is_some() {
+        let has_noticed = standby.status.problem.is_some() && !is_reading_from_master(standby);
+        if !may_run && has_noticed && !accepts_connections(ha_address).await {
             return Ok(survey);
         }
 
@@ -119,6 +131,17 @@ async fn await_stop(group: &Group<'_>, target: &str) -> Result<Survey, Stopped> 
         let _ = remove_write_permission(group).await;
         sleep(WATCH_INTERVAL).await;
     }
+}
+
+/// Such a standby has the master's last records only when that connection has ended.
+fn is_reading_from_master(standby: &Report) -> bool {
+    standby.status.is_connected && standby.rocketmq_sender == standby.status.source
+}
+
+/// Sends nothing, because RocketMQ would take any bytes for a slave's acknowledgement.
+async fn accepts_connections(address: Option<&str>) -> bool {
+    let Some(address) = address else { return false };
+    matches!(timeout(QUERY_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 /// Waits until the standby has all that the stopped master's slaves have, and returns where that ends.
@@ -158,12 +181,7 @@ pub(super) async fn cancel(group: &Group<'_>, survey: &Survey) -> Result<(), Sto
         return Ok(());
     }
 
-    restore_write_permission(group).await.map_err(|failure| {
-        Stopped(format!(
-            "cannot restore the write permission: {failure}. Before RocketMQ 4.9.2, run `mqadmin updateTopic` for any topic \
-             of the group, which makes its master register again"
-        ))
-    })?;
+    restore_write_permission(group, survey).await?;
     group.say("no switch is in progress, and producers may use RocketMQ's master");
     Ok(())
 }
@@ -172,8 +190,42 @@ async fn remove_write_permission(group: &Group<'_>) -> Result<(), CallFailure> {
     call_name_servers(group, Request::new(RequestCode::WIPE_WRITE_PERM_OF_BROKER)).await
 }
 
-async fn restore_write_permission(group: &Group<'_>) -> Result<(), CallFailure> {
+/// Name servers before 4.9.2 cannot add the permission, and later ones add it to read-only topics too. So the master must
+/// also register all of its topics again, which it does when its `brokerPermission` is set, even to the same value.
+async fn restore_write_permission(group: &Group<'_>, survey: &Survey) -> Result<(), Stopped> {
+    let failed = |failure| Stopped(format!("cannot restore the write permission: {failure}; repeat --cancel"));
+    if let Err(failure) = add_write_permission(group).await
+        && failure.kind != FailureKind::Rejected(ResponseCode::REQUEST_CODE_NOT_SUPPORTED)
+    {
+        return Err(failed(failure));
+    }
+
+    // A master that starts registers all of its topics anyway.
+    let Some(master) = survey.foreign_source() else { return Ok(()) };
+    let settings = settings_of(group, &master.address).await?;
+    let Some(permission) = settings.get("brokerPermission") else {
+        return Err(Stopped(format!("{} reports no brokerPermission; restart it", master.address)));
+    };
+
+    let body = format!("brokerPermission={permission}\n").into_bytes();
+    let request = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(body);
+    group.operator.call(&master.address, request, STEP_TIMEOUT).await.map_err(failed)?;
+    Ok(())
+}
+
+async fn add_write_permission(group: &Group<'_>) -> Result<(), CallFailure> {
     call_name_servers(group, Request::new(RequestCode::ADD_WRITE_PERM_OF_BROKER).field("keepTopicPerm", "true")).await
+}
+
+async fn settings_of(group: &Group<'_>, address: &str) -> Result<Properties, Stopped> {
+    let response = group.operator.call(address, Request::new(RequestCode::GET_BROKER_CONFIG), QUERY_TIMEOUT).await?;
+    Properties::parse(Path::new(address), &response.body)
+        .map_err(|error| Stopped(format!("cannot read the settings of {address}: {error}")))
+}
+
+fn ha_address_in(settings: &Properties) -> Option<String> {
+    let port = settings.get("haListenPort")?.trim().parse::<u16>().ok()?;
+    Some(host_port::join(settings.get("brokerIP2")?.trim(), port))
 }
 
 /// Name servers do not replicate, so each one that is running must accept the request.
