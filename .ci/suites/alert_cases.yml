@@ -158,3 +158,51 @@ tests:
       - expr: count by (node_id) (ALERTS{alertname="RaptorMQUploadBehind", alertstate="firing"})
         eval_time: 25m
         exp_samples: [{labels: '{node_id="overdue"}', value: 1}]
+
+  - name: each lasting problem of a standby fires its alert, and a healthy standby or an election at its source none
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_standby_following{instance="healthy"}', values: 1 0 1x18}
+      - {series: 'raptormq_standby_state{instance="healthy", state="standby"}', values: 1x20}
+      - {series: 'raptormq_standby_state{instance="healthy", state="replaced"}', values: 0x20}
+      - {series: 'raptormq_standby_lag_seconds{instance="healthy"}', values: 0 61 0x18}
+      - {series: 'raptormq_standby_source_retention_seconds{instance="healthy"}', values: 3600x20}
+      - {series: 'raptormq_standby_offsets_age_seconds{instance="healthy"}', values: 10 62 10x18}
+      - {series: 'raptormq_standby_differing_settings{instance="healthy"}', values: 1x5 0x14}
+      - {series: 'raptormq_standby_following{instance="cut"}', values: 0x20}
+      - {series: 'raptormq_standby_state{instance="cut", state="replaced"}', values: 0x20}
+      - {series: 'raptormq_standby_lag_seconds{instance="slow"}', values: 1801x20}
+      - {series: 'raptormq_standby_source_retention_seconds{instance="slow"}', values: 3600x20}
+      - {series: 'raptormq_standby_offsets_age_seconds{instance="old"}', values: 0+60x20}
+      - {series: 'raptormq_standby_differing_settings{instance="other"}', values: 1x20}
+      - {series: 'raptormq_standby_following{instance="former"}', values: 0x20}
+      - {series: 'raptormq_standby_state{instance="former", state="replaced"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[20m]))
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaptorMQStandbyNotFollowing", instance="cut"}', value: 1}
+          - {labels: '{alertname="RaptorMQStandbyBehind", instance="slow"}', value: 1}
+          - {labels: '{alertname="RaptorMQStandbyOffsetsOld", instance="old"}', value: 1}
+          - {labels: '{alertname="RaptorMQStandbySettingsDiffer", instance="other"}', value: 1}
+          - {labels: '{alertname="RaptorMQBrokerReplaced", instance="former"}', value: 1}
+
+  - name: the controllers of a standby side fire nothing, and a standby hides no problem of the active side
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_standby_following{node_id="switched"}', values: 1x10}
+      - {series: 'raptormq_controller_has_master{broker_set="switched", group="standby"}', values: 0x10}
+      - {series: 'raptormq_controller_replicas{broker_set="switched", group="standby"}', values: 2x10}
+      - {series: 'raptormq_controller_sync_state_set_size{broker_set="switched", group="standby"}', values: 1x10}
+      - {series: 'raptormq_standby_following{node_id="alone"}', values: 1x10}
+      - {series: 'raptormq_controller_has_master{broker_set="alone", group="active"}', values: 1x10}
+      - {series: 'raptormq_controller_replicas{broker_set="alone", group="active"}', values: 2x10}
+      - {series: 'raptormq_controller_sync_state_set_size{broker_set="alone", group="active"}', values: 1x10}
+      - {series: 'raptormq_standby_following{node_id="dead"}', values: 0x10}
+      - {series: 'raptormq_controller_has_master{broker_set="dead", group="active"}', values: 0x10}
+    promql_expr_test:
+      - expr: count by (alertname, broker_set) (ALERTS{alertstate="firing", broker_set!=""})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaptorMQReplicasOutOfSync", broker_set="alone"}', value: 1}
+          - {labels: '{alertname="RaptorMQNoMasterElected", broker_set="dead"}', value: 1}

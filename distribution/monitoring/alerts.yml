@@ -44,6 +44,7 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} at {{ $labels.instance }} has reached connectionsMax and rejects connections"
 
+      # A standby does not export this metric, so a standby side does not fire it.
       - alert: RaptorMQNoMaster
         expr: max by (cluster, node_id) (raptormq_master) == 0
         for: 1m
@@ -81,16 +82,25 @@ groups:
         annotations:
           summary: "The leader of {{ $labels.group }} cannot reach {{ $value }} of its controllers"
 
-      # Unlike RaptorMQNoMaster, it also fires when no broker of the group can be scraped.
+      # Unlike RaptorMQNoMaster, it also fires when no broker of the group can be scraped. The controllers of a side that
+      # has become a standby remember the group without a master, but a standby that follows proves that there is one.
       - alert: RaptorMQNoMasterElected
-        expr: max by (cluster, broker_set) (raptormq_controller_has_master) == 0
+        expr: >-
+          max by (cluster, broker_set) (
+            raptormq_controller_has_master
+            unless on (cluster, broker_set) label_replace(raptormq_standby_following == 1, "broker_set", "$1", "node_id", "(.*)")
+          ) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.broker_set }} has no replica that may be elected; start a member of its sync state set"
 
+      # A group without a master fires RaptorMQNoMasterElected, or is active on another side.
       - alert: RaptorMQReplicasOutOfSync
-        expr: max by (cluster, broker_set) (raptormq_controller_replicas - raptormq_controller_sync_state_set_size) > 0
+        expr: >-
+          max by (cluster, broker_set) (
+            raptormq_controller_replicas - raptormq_controller_sync_state_set_size unless raptormq_controller_has_master == 0
+          ) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -116,6 +126,43 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node_id }} at {{ $labels.instance }} is {{ $value | humanize1024 }}B behind its master"
+
+      # An election or a switch at the source ends within the wait.
+      - alert: RaptorMQStandbyNotFollowing
+        expr: raptormq_standby_following == 0 unless on (job, instance) raptormq_standby_state{state="replaced"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The standby of {{ $labels.node_id }} at {{ $labels.instance }} is not ready to take over; see raptormq standby status"
+
+      - alert: RaptorMQStandbyBehind
+        expr: raptormq_standby_lag_seconds > raptormq_standby_source_retention_seconds / 2
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The standby of {{ $labels.node_id }} at {{ $labels.instance }} is {{ $value | humanizeDuration }} behind, more than half of its source's retention"
+
+      - alert: RaptorMQStandbyOffsetsOld
+        expr: raptormq_standby_offsets_age_seconds > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "After a failover to {{ $labels.instance }}, the consumers of {{ $labels.node_id }} would repeat {{ $value | humanizeDuration }}"
+
+      # The wait leaves time to change a setting on one side after the other.
+      - alert: RaptorMQStandbySettingsDiffer
+        expr: raptormq_standby_differing_settings > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby of {{ $labels.node_id }} at {{ $labels.instance }} differs from its source in {{ $value }} of its settings; see raptormq standby status"
+
+      - alert: RaptorMQBrokerReplaced
+        expr: raptormq_standby_state{state="replaced"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The other side has replaced {{ $labels.node_id }} at {{ $labels.instance }}; run raptormq standby rejoin"
 
       - alert: RaptorMQDiskFilling
         expr: max without (folder) (raptormq_disk_used_ratio) > 0.8

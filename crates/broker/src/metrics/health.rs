@@ -124,6 +124,9 @@ fn replication(broker: &Broker, obstacles: &[(Obstacle, Impact)]) -> Finding {
         };
     }
 
+    if core.standby.is_standby() {
+        return (Status::Ok, "following the source".into());
+    }
     if !core.is_slave() {
         let count = core.slaves.in_sync_count(core.store.log_max_offset());
         return (Status::Ok, format!("slaves in sync: {count}"));

@@ -19,6 +19,7 @@ mod pending;
 pub(crate) mod remaining;
 pub(crate) mod runtime;
 mod server;
+mod standby;
 pub(crate) mod status;
 mod store_times;
 pub(crate) mod tier;
@@ -138,6 +139,7 @@ impl Source for Monitor {
         let is_master = !broker.core.is_slave();
         let parts: [(bool, Collect); _] = [
             (true, server::replication),
+            (true, standby::collect),
             (true, server::connections),
             (config.enable_stats_metrics, server::tables_and_requests),
             (config.enable_message_store_metrics, server::store),

@@ -70,6 +70,9 @@ pub(crate) fn runtime_table(broker: &Broker) -> BTreeMap<String, String> {
     for (key, value) in super::compaction::runtime_entries(broker) {
         put(key, value);
     }
+    if let Some((key, value)) = super::standby::runtime_entry(broker) {
+        put(key, value);
+    }
     // RocketMQ reports -1 until the first message is stored.
     let log_min_offset = if statistics.log_max_offset == 0 { -1 } else { statistics.log_min_offset };
     put("commitLogMinOffset", log_min_offset.to_string());

@@ -73,8 +73,13 @@ const EPOCH: Metric = Metric::gauge("raptormq_master_epoch", "Master epoch; incr
 const IN_SYNC: Metric = Metric::gauge("raptormq_slaves_in_sync", "Connected slaves within haMaxGapNotInSync.");
 const BEHIND: Metric = Metric::gauge("raptormq_slave_behind", "Replication lag of this slave.").unit("bytes");
 
+/// A standby has none of these, or its side would look like a group without a master.
 pub(super) fn replication(broker: &Broker, out: &mut Snapshot) {
     let core = &*broker.core;
+    if core.standby.is_standby() {
+        return;
+    }
+
     let is_stalled = broker.watchdog_sample.load().blocks_requests();
     let takes_messages = core.role.takes_sends() && core.store.is_writeable() && !is_stalled;
     out.add(MASTER, &[], takes_messages.into());
