@@ -195,6 +195,17 @@ fn describe(Finding { kind, subject, value, detail, .. }: &Finding) -> Option<(S
         Kind::SlaveOutOfSync => broker(format!("has a slave that is not in sync: {detail}")),
         Kind::MembersMissing if detail.is_empty() => broker(format!("is missing {value} of its replicas")),
         Kind::MembersMissing => broker(format!("is missing {value} of its replicas: {detail}")),
+        Kind::StandbyNotFollowing => broker(format!("has a standby that is not ready to take over: {detail}")),
+        Kind::StandbyLag => broker(format!(
+            "has a standby that is {} s behind, more than half of its source's retention",
+            value.as_u64()? / 1000
+        )),
+        Kind::StandbyOffsetsOld => {
+            broker(format!("has a standby whose consumer offsets are {} s old", value.as_u64()? / 1000))
+        }
+        Kind::StandbySettingsDiffer => {
+            broker(format!("has a standby whose settings differ from its source's: {detail}"))
+        }
         Kind::NoCandidate => broker("has no replica that the controller may elect".into()),
         Kind::TooFewInSync => broker(format!("rejects sends, because fewer than {value} replicas are in sync")),
         Kind::SingleCopy => broker("has only its master in the sync state set".into()),

@@ -10,11 +10,12 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::controllers::{self, ControlledGroup, ControllerGroup};
-use super::disagreements;
 use super::node::Node;
-use super::replicas::{AckSettings, ReplicaGroup, State};
+use super::replicas::{AckSettings, ReplicaGroup, Role, State};
 use super::snapshot::{Group, Snapshot, Topic};
+use super::standby::Standby;
 use super::tier::TieredStorage;
+use super::{Server, disagreements};
 use crate::failure::{Reason, ServerError};
 use crate::files::settings::Monitor;
 use crate::http::reply::to_json;
@@ -25,6 +26,8 @@ const DISK_WARNING: f64 = 0.75;
 const DISK_CRITICAL: f64 = 0.9;
 /// How far flushing or a slave may lag behind the commit log: the default of `haMaxGapNotInSync`.
 const LAG_BYTES_MAX: i64 = 256 << 20;
+/// How old a standby's consumer offsets may be. It copies them at least every ten seconds.
+const OFFSETS_AGE_MS_MAX: u64 = 60_000;
 /// How many topics a finding names.
 const NAMED_TOPICS_MAX: usize = 10;
 
@@ -92,6 +95,10 @@ pub(crate) enum Kind {
     MixedMessageModels,
     MixedPullAndPop,
     MixedPushAndPull,
+    StandbyNotFollowing,
+    StandbyLag,
+    StandbyOffsetsOld,
+    StandbySettingsDiffer,
 }
 
 #[derive(Serialize)]
@@ -172,7 +179,7 @@ pub(crate) fn findings(
     }
     all.extend(of_single_brokers(snapshot));
     all.extend(disagreements::all(snapshot).iter().map(of_disagreement));
-    let mut groups: Vec<_> = snapshot.user_groups().collect();
+    let mut groups: Vec<_> = snapshot.user_groups().filter(|group| !is_only_at_standbys(snapshot, group)).collect();
     groups.dyn_sort_by_key(|group| std::cmp::Reverse(group.known_lag()));
     for group in groups {
         all.extend(verdicts.get(&group.name).and_then(|verdict| of_lag(group, verdict)));
@@ -180,6 +187,13 @@ pub(crate) fn findings(
     }
     all.dyn_sort_by_key(|finding| finding.level);
     all
+}
+
+/// The consumers of such a group are connected to the other side, which does not register here.
+fn is_only_at_standbys(snapshot: &Snapshot, group: &Group) -> bool {
+    // The comparison of ids spares most groups the search.
+    let is_standby = |server: &Server| server.id != 0 && snapshot.node(&server.address).is_ok_and(Node::is_standby);
+    !group.configs.is_empty() && group.configs.iter().all(|(server, _)| is_standby(server))
 }
 
 fn of_single_brokers(snapshot: &Snapshot) -> Option<Finding> {
@@ -203,7 +217,9 @@ fn of_error(ServerError { broker, address, cause }: &ServerError, has_account: b
 
 fn of_broker(members: &[Node], all: &mut Vec<Finding>) {
     let name = &members[0].server.name;
-    if members.iter().find(|node| node.is_running()).is_some_and(|node| node.server.id != 0) {
+    // A standby's master is on the other side, and need not register here.
+    let first = members.iter().find(|node| node.is_running());
+    if first.is_some_and(|node| node.server.id != 0 && !node.is_standby()) {
         all.push(Level::Critical.with_detail(Kind::NoMaster, name, ""));
     }
     for node in members {
@@ -222,7 +238,37 @@ fn of_broker(members: &[Node], all: &mut Vec<Finding>) {
             node.text("storeFailure").map(|failure| Level::Critical.with_detail(Kind::StoreFailure, name, failure)),
         );
         all.extend([of_tier(node), of_compaction(node), of_dedup(node)].into_iter().flatten());
+        all.extend(of_standby(node));
     }
+}
+
+/// A problem explains a lag, and a lag explains old offsets, so only the first of those is reported.
+fn of_standby(node: &Node) -> Vec<Finding> {
+    let Some(standby) = Standby::of(node) else { return Vec::new() };
+    let name = &node.server.name;
+    let mut found = Vec::new();
+
+    if let Some(problem) = &standby.problem {
+        found.push(Level::Warning.with_detail(Kind::StandbyNotFollowing, name, problem));
+    } else if let Some((lag_ms, retention_ms)) = standby.lag_ms.zip(standby.source_retention_ms)
+        && lag_ms > retention_ms / 2
+    {
+        found.push(Level::Warning.with_value(Kind::StandbyLag, name, lag_ms));
+    } else if let Some(age_ms) = standby.offsets_age_ms
+        && age_ms > OFFSETS_AGE_MS_MAX
+    {
+        found.push(Level::Warning.with_value(Kind::StandbyOffsetsOld, name, age_ms));
+    }
+
+    if !standby.differences.is_empty() {
+        let keys = Vec::from_iter(standby.differences.iter().map(|difference| difference.key.as_str()));
+        found.push(Level::Warning.with_detail(Kind::StandbySettingsDiffer, name, &keys.join(", ")));
+    }
+
+    for finding in &mut found {
+        finding.address = Some(node.server.address.clone());
+    }
+    found
 }
 
 fn of_tier(node: &Node) -> Option<Finding> {
@@ -258,6 +304,7 @@ fn of_replicas(group: &ReplicaGroup, all: &mut Vec<Finding>) {
     // A member that is down or missing has a finding of its own.
     for member in group.members.iter().filter(|member| matches!(member.state, State::Up | State::Error)) {
         let finding = match member.lag_bytes {
+            _ if member.role == Some(Role::Standby) => continue,
             Some(bytes) if bytes > LAG_BYTES_MAX => Level::Warning.with_value(Kind::SlaveLag, &group.name, bytes),
             _ if member.in_sync == Some(false) && !member.learner => {
                 Level::Warning.with_detail(Kind::SlaveOutOfSync, &group.name, "")
@@ -278,7 +325,8 @@ fn of_replicas(group: &ReplicaGroup, all: &mut Vec<Finding>) {
 pub(crate) fn of_controller_mode(snapshot: &Snapshot) -> Vec<Finding> {
     let mut all = Vec::new();
     snapshot.controllers.iter().for_each(|group| of_controllers(group, &mut all));
-    for group in &snapshot.replica_groups {
+    // The controllers of a standby side remember a group as it was when that side was last active.
+    for group in snapshot.replica_groups.iter().filter(|group| !group.is_standby_side) {
         let controlled = controllers::controlled(&snapshot.controllers, &group.name);
         all.extend(controlled.and_then(|controlled| of_sync_state_set(controlled, group.acks)));
         all.extend(group.acks.filter(|_| group.members.len() > 1).and_then(|acks| of_acks(&group.name, acks)));
@@ -420,7 +468,6 @@ fn of_group(group: &Group, monitor: Option<&Monitor>, handled_count: i64, all: &
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::Server;
     use crate::cluster::configs::Configs;
     use crate::cluster::partial::AtLeast;
 
@@ -472,6 +519,20 @@ mod tests {
         assert_eq!(kind(("tieredStoreLagMillis", "4300000")), "tierLag");
         assert_eq!(kind(("tieredStoreOutage", "timed out")), "tierOutage");
         assert_eq!(kind(("tieredStoreFailure", "404 NoSuchBucket")), "tierFailure");
+    }
+
+    #[test]
+    fn a_standby_lacks_no_master_and_reports_only_the_cause() {
+        let kinds = |fields: &str| {
+            let status = format!(r#"{{"state":"standby","sourceRetentionMs":3600000,{fields}}}"#);
+            let mut found = Vec::new();
+            of_broker(&[node("a", 100_001, &[("standbyStatus", &status)])], &mut found);
+            Vec::from_iter(found.iter().map(|finding| to_json(&finding.kind)))
+        };
+        assert!(kinds(r#""lagMs":900,"offsetsAgeMs":9000"#).is_empty());
+        assert_eq!(kinds(r#""lagMs":900,"offsetsAgeMs":90000"#), ["standbyOffsetsOld"]);
+        assert_eq!(kinds(r#""lagMs":1900000,"offsetsAgeMs":1900000"#), ["standbyLag"]);
+        assert_eq!(kinds(r#""lagMs":1900000,"problem":"no source""#), ["standbyNotFollowing"]);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! single topic or group. Brokers are queried concurrently, and those known to be unresponsive are skipped.
 //! `stopped` finds the brokers that are down.
 //! `partial` adds lower bounds in an outage, `permissions` has those of the routes, and
-//! `replicas`, `controllers` and `proxies` describe the servers.
+//! `replicas`, `standby`, `controllers` and `proxies` describe the servers.
 
 mod cache;
 mod configs;
@@ -26,6 +26,7 @@ pub(crate) mod retention;
 pub(crate) mod sampler;
 pub(crate) mod sizes;
 pub(crate) mod snapshot;
+mod standby;
 pub(crate) mod static_topics;
 pub(crate) mod stopped;
 mod survey;

@@ -1,12 +1,14 @@
-//! A master or a slave, and its runtime statistics.
+//! A master, a slave or a standby, and its runtime statistics.
 
 use std::collections::BTreeMap;
 
 use raptormq_protocol::release;
 use raptormq_protocol::unstable::BrokerStatus;
+use raptormq_protocol::unstable::standby::STANDBY_ID_MIN;
 use serde::Serialize;
 
 use super::Server;
+use super::standby::Standby;
 use crate::failure::{Failure, Result};
 
 #[derive(Clone)]
@@ -28,6 +30,14 @@ impl Node {
     /// Whether the broker has responded, and reports a release of RaptorMQ.
     pub(crate) fn is_raptormq(&self) -> bool {
         self.runtime.as_ref().is_ok_and(|table| BrokerStatus::parse(table).is_raptormq())
+    }
+
+    /// Whether it is not a member of its own side. Without a response, its id tells.
+    pub(super) fn is_standby(&self) -> bool {
+        if self.runtime.is_err() {
+            return self.server.id >= STANDBY_ID_MIN;
+        }
+        Standby::of(self).is_some_and(|standby| !standby.state.is_member())
     }
 
     pub(crate) fn text(&self, key: &str) -> Option<&str> {
@@ -90,6 +100,8 @@ impl Node {
             address,
             registered: self.is_registered,
             roster_only: self.is_roster_only,
+            is_standby: self.is_standby(),
+            standby: Standby::of(self),
             version: self.text("brokerVersionDesc").map(str::to_owned),
             raptormq_version: self.text(release::VERSION_KEY).map(str::to_owned),
             raptormq_commit: self.text(release::COMMIT_KEY).map(str::to_owned),
@@ -105,7 +117,7 @@ impl Node {
     }
 }
 
-/// A master or a slave.
+/// A master, a slave or a standby.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -119,6 +131,11 @@ pub(crate) struct Broker {
     registered: bool,
     /// Whether the broker stopped before the console started, or over an hour ago. Only the name servers remember it.
     roster_only: bool,
+    /// Whether it is neither a master nor a slave, but belongs to a group in another cluster.
+    is_standby: bool,
+    /// Present if it responds, and is a standby or belongs to a detached copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    standby: Option<Standby>,
     /// The RocketMQ version that the broker announces (`brokerVersionDesc`).
     version: Option<String>,
     /// Null for Apache RocketMQ, and for RaptorMQ before 0.3.0.

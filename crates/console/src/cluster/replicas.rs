@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::configs::Configs;
 use super::controllers::{self, ControlledGroup, ControllerGroup};
 use super::node::Node;
+use super::standby::{Standby, is_standby_side};
 use super::{Cluster, concurrently};
 use crate::failure::Result;
 
@@ -28,6 +29,9 @@ pub(crate) struct ReplicaGroup {
     epoch: Option<i64>,
     /// The master first.
     pub(super) members: Vec<Replica>,
+    /// Whether the group is active in another cluster.
+    #[serde(skip)]
+    pub(super) is_standby_side: bool,
     /// How the master acknowledges sends, in controller mode.
     #[serde(skip)]
     pub(super) acks: Option<AckSettings>,
@@ -51,9 +55,9 @@ pub(super) struct Replica {
     /// Its `dLegerSelfId`, or its id at the controller.
     pub(super) peer: Option<String>,
     /// Null for a missing member.
-    role: Option<Role>,
+    pub(super) role: Option<Role>,
     pub(super) state: State,
-    /// How far a slave's commit log is behind its master's.
+    /// How far a slave's commit log is behind its master's, or a standby's behind its source's.
     pub(super) lag_bytes: Option<i64>,
     /// Whether the controller or else the master counts this slave as in sync. Null for a master, and if neither can tell.
     pub(super) in_sync: Option<bool>,
@@ -61,15 +65,16 @@ pub(super) struct Replica {
     pub(super) learner: bool,
 }
 
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy, PartialEq, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReplicaRole"))]
 #[serde(rename_all = "camelCase")]
-enum Role {
+pub(super) enum Role {
     Master,
     Slave,
     ActingMaster,
     Leader,
     Follower,
+    Standby,
 }
 
 /// `error`: it responds, but rejects the console's requests. `missing`: `dLegerPeers`, `totalReplicas` or the controller
@@ -102,6 +107,9 @@ pub(super) async fn query(
 ) -> Vec<ReplicaGroup> {
     let groups = nodes.chunk_by(|one, next| one.server.name == next.server.name);
     concurrently(groups, |members| async move {
+        if is_standby_side(members) {
+            return ReplicaGroup::new(members, configs, None);
+        }
         if let Some(controlled) = controllers::controlled(controllers, &members[0].server.name) {
             return ReplicaGroup::new(members, configs, None).with_controller(controlled);
         }
@@ -128,7 +136,9 @@ fn reports_slaves(node: &Node, configs: &Configs) -> bool {
 impl ReplicaGroup {
     pub(super) fn new(nodes: &[Node], configs: &Configs, status: Option<&HARuntimeInfo>) -> ReplicaGroup {
         let master = nodes.iter().find(|node| node.server.id == 0);
-        let slaves: Vec<_> = nodes.iter().filter(|node| node.server.id != 0 && node.is_registered).collect();
+        let is_standby_side = is_standby_side(nodes);
+        let slaves: Vec<_> =
+            nodes.iter().filter(|node| node.server.id != 0 && node.is_registered && !node.is_standby()).collect();
         let dledger = nodes.iter().filter_map(|node| configs.of(node)).any(|config| config.peer.is_some());
         // Name servers put the slave with the smallest id in the place of a master that is gone.
         let acting = nodes
@@ -137,6 +147,10 @@ impl ReplicaGroup {
             .filter(|node| node.server.id != 0 && configs.of(node).is_some_and(|config| config.may_act_as_master));
         let end = |node: &Node| node.count("commitLogMaxOffset");
         let replica = |node: &Node| {
+            if node.is_standby() {
+                return Replica::standby(node);
+            }
+
             let is_slave = node.server.id != 0;
             Replica {
                 address: node.server.address.clone(),
@@ -157,13 +171,15 @@ impl ReplicaGroup {
                 learner: configs.controller_mode(node).is_some_and(|mode| mode.is_learner),
             }
         };
+        let missing = if is_standby_side { Vec::new() } else { missing(nodes, configs) };
         ReplicaGroup {
             cluster: nodes[0].server.cluster.clone(),
             name: nodes[0].server.name.clone(),
             dledger,
             controlled: nodes.iter().any(|node| configs.controller_mode(node).is_some()),
             epoch: master.and_then(|master| master.count("masterEpoch")),
-            members: nodes.iter().map(replica).chain(missing(nodes, configs)).collect(),
+            members: nodes.iter().map(replica).chain(missing).collect(),
+            is_standby_side,
             acks: master.filter(|master| master.runtime.is_ok()).and_then(|master| {
                 configs.controller_mode(master).map(|mode| AckSettings {
                     is_all_ack: mode.is_all_ack,
@@ -193,6 +209,19 @@ impl ReplicaGroup {
 }
 
 impl Replica {
+    fn standby(node: &Node) -> Replica {
+        Replica {
+            address: node.server.address.clone(),
+            id: Some(node.server.id),
+            peer: None,
+            role: Some(Role::Standby),
+            state: State::of(&node.runtime),
+            lag_bytes: Standby::of(node).and_then(|standby| standby.lag_bytes?.try_into().ok()),
+            in_sync: None,
+            learner: false,
+        }
+    }
+
     fn missing(peer: Option<String>, address: &str) -> Replica {
         Replica {
             address: address.to_owned(),

@@ -24,6 +24,7 @@ mod roles;
 mod safety;
 mod secrets;
 mod sso;
+mod standby;
 mod states;
 mod static_topics;
 mod support;

@@ -19,6 +19,7 @@ use self::state::{ControllerState, Election};
 use super::configs::Configs;
 use super::node::Node;
 use super::replicas::State;
+use super::standby::is_standby_side;
 use super::{Cluster, concurrently};
 use crate::failure::Failure;
 
@@ -120,10 +121,12 @@ impl Controllers {
 }
 
 /// The `controllerAddr` of each broker name, as its master has it, or else another member. Members that respond come
-/// first.
+/// first. The master that a standby side lists has the other side's controllers, and does not count.
 fn controller_lists(nodes: &[Node], configs: &Configs) -> BTreeMap<String, Vec<String>> {
     let list = |members: &[Node]| {
-        let node = members.iter().filter(|node| configs.of(node).is_some()).min_by_key(|node| node.runtime.is_err())?;
+        let has_own_master = !is_standby_side(members);
+        let own = members.iter().filter(|node| has_own_master || node.server.id != 0);
+        let node = own.filter(|node| configs.of(node).is_some()).min_by_key(|node| node.runtime.is_err())?;
         Some((node.server.name.clone(), configs.controller_mode(node)?.controllers.clone()))
     };
     nodes.chunk_by(|one, next| one.server.name == next.server.name).filter_map(list).collect_tree()

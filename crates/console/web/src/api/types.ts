@@ -111,7 +111,11 @@ export type FindingKind =
   | "repeatedClientId"
   | "mixedMessageModels"
   | "mixedPullAndPop"
-  | "mixedPushAndPull";
+  | "mixedPushAndPull"
+  | "standbyNotFollowing"
+  | "standbyLag"
+  | "standbyOffsetsOld"
+  | "standbySettingsDiffer";
 export type FindingLevel = "critical" | "warning" | "info";
 export type ResendRoute = "retry" | "topic" | "direct";
 export type DeadLetterState = "open" | "resent" | "dismissed";
@@ -245,7 +249,7 @@ export type LimitScope = "topic" | "group" | "user";
 export type MessageType = "UNSPECIFIED" | "NORMAL" | "DELAY" | "FIFO" | "TRANSACTION" | "MIXED" | "PRIORITY" | "LITE";
 export type Order = "newest" | "oldest";
 export type OrderHash = "remoting" | "grpc";
-export type ReplicaRole = "master" | "slave" | "actingMaster" | "leader" | "follower";
+export type ReplicaRole = "master" | "slave" | "actingMaster" | "leader" | "follower" | "standby";
 export type ResendReason =
   "alreadyResent" | "unconfirmed" | "notConsumed" | "retriesNotRead" | "orderlyConsumer" | "lmqConsumer";
 /**
@@ -354,6 +358,7 @@ export interface Schemas {
   DescriptorSetInfo: DescriptorSetInfo;
   Diagnosis: Diagnosis;
   DiffDefinitionsRequest: DiffDefinitionsRequest;
+  DifferingSetting: DifferingSetting;
   DiskUsage: DiskUsage;
   DismissRequest: DismissRequest;
   Dismissal: Dismissal;
@@ -477,6 +482,7 @@ export interface Schemas {
   Span: Span;
   SpanKind: SpanKind;
   SsoRedirect: SsoRedirect;
+  Standby: Standby;
   StreamEvent: StreamEvent;
   Subscribers: Subscribers;
   Subscription: Subscription;
@@ -658,7 +664,7 @@ export interface AuditEntryList {
   rows: AuditEntry[];
 }
 /**
- * A master or a slave.
+ * A master, a slave or a standby.
  */
 export interface Broker {
   address: string;
@@ -672,6 +678,10 @@ export interface Broker {
   inRate: number | null;
   inToday: number | null;
   inYesterday: number | null;
+  /**
+   * Whether it is neither a master nor a slave, but belongs to a group in another cluster.
+   */
+  isStandby: boolean;
   name: string;
   outRate: number | null;
   outToday: number | null;
@@ -693,9 +703,55 @@ export interface Broker {
    */
   rosterOnly: boolean;
   /**
+   * Present if it responds, and is a standby or belongs to a detached copy.
+   */
+  standby?: Standby | null;
+  /**
    * The RocketMQ version that the broker announces (`brokerVersionDesc`).
    */
   version: string | null;
+}
+/**
+ * A broker that is not active: what `raptormq standby status` shows of it. Null means unknown.
+ */
+export interface Standby {
+  /**
+   * The settings that should equal the source's, and do not.
+   */
+  differences: DifferingSetting[];
+  /**
+   * How much of the source's commit log it lacked when the source last responded.
+   */
+  lagBytes: number | null;
+  /**
+   * The period whose messages a failover could lose.
+   */
+  lagMs: number | null;
+  /**
+   * The age of its consumer offsets.
+   */
+  offsetsAgeMs: number | null;
+  /**
+   * Why it does not follow its source, or could not be promoted. Null if there is no problem.
+   */
+  problem: string | null;
+  /**
+   * The address of the source's master, when it last responded.
+   */
+  source: string | null;
+  /**
+   * The source's `fileReservedTime`.
+   */
+  sourceRetentionMs: number | null;
+  state: "standby" | "replaced" | "detaching" | "detached";
+}
+/**
+ * A setting with different values on the two sides.
+ */
+export interface DifferingSetting {
+  key: string;
+  source: string;
+  standby: string;
 }
 export interface BrokerDetail {
   broker: Broker;
@@ -2563,7 +2619,7 @@ export interface Replica {
    */
   inSync: boolean | null;
   /**
-   * How far a slave's commit log is behind its master's.
+   * How far a slave's commit log is behind its master's, or a standby's behind its source's.
    */
   lagBytes: number | null;
   /**

@@ -11,6 +11,7 @@ use raptormq_config::{BrokerRole, BrokerSettings, host_port};
 use raptormq_protocol::command::Version;
 use raptormq_protocol::route::ClusterInfo;
 use raptormq_protocol::unstable::BrokerStatus;
+use raptormq_protocol::unstable::standby::STANDBY_ID_MIN;
 
 use super::host::{CLOCK_SKEW_MAX, SET_CLOCK};
 use super::report::{Finding, Report};
@@ -141,10 +142,12 @@ fn registration(target: &Target, name_server: &str, cluster: &ClusterInfo, is_ru
     let (name, own) = (&broker.broker_name, host_port::join(&broker.broker_ip1, server.listen_port));
     let is_own = |address: &String| address.replace(['[', ']'], "") == own.replace(['[', ']'], "");
     let id = if store.broker_role == BrokerRole::Slave { broker.broker_id } else { 0 };
+    // A standby is configured as a master, and its name servers list the other side's.
+    let may_list_source = id == 0 && !broker.peer_namesrv_addr.is_empty();
     match cluster.broker_addr_table.get(name).and_then(|group| group.broker_addrs.get(&id)) {
         _ if addresses(cluster).any(is_own) => Finding::Ok(format!("this broker is registered with {name_server}")),
         // Where the master is elected, the ids are assigned too.
-        Some(other) if !target.settings.elects_master() => Finding::Failure(
+        Some(other) if !target.settings.elects_master() && !may_list_source => Finding::Failure(
             format!("{name_server} has {other} as {name} with id {id}, not {own}; change brokerName or brokerId"),
             target.edit(),
         ),
@@ -163,7 +166,13 @@ fn registration(target: &Target, name_server: &str, cluster: &ClusterInfo, is_ru
 fn missing_slave<'c>(target: &Target, clusters: impl Iterator<Item = &'c ClusterInfo>) -> Option<Finding> {
     let requirement = cautions::slave_requirement(&target.settings)?;
     let groups = clusters.filter_map(|cluster| cluster.broker_addr_table.get(&target.settings.broker.broker_name));
-    let has_slave = groups.flat_map(|group| group.broker_addrs.keys()).any(|id| *id > 0);
+    let ids: Vec<i64> = groups.flat_map(|group| group.broker_addrs.keys().copied()).collect();
+    // Only a standby side lists standbys. Its source's slaves are registered on the other side.
+    if ids.iter().any(|id| *id >= STANDBY_ID_MIN) {
+        return None;
+    }
+
+    let has_slave = ids.iter().any(|id| *id > 0);
     let command = format!("{}  # or start the slave", target.set("inSyncReplicas", 1));
     (!has_slave).then(|| Finding::Warning(format!("no slave is registered, and with {requirement}"), command))
 }

@@ -72,6 +72,7 @@ enum Role {
     ActingMaster,
     Leader,
     Follower,
+    Standby,
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -191,6 +192,7 @@ fn role_name(role: Role) -> &'static str {
         Role::ActingMaster => "acting master",
         Role::Leader => "leader",
         Role::Follower => "follower",
+        Role::Standby => "standby",
     }
 }
 

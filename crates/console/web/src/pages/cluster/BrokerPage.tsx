@@ -18,6 +18,7 @@ import { BrokerConfig } from "./BrokerConfig";
 import { brokerKey, brokerRole } from "./Brokers";
 import { ForgetButton } from "./ForgetBroker";
 import { ReplicaTable } from "./Replicas";
+import { StandbyDetail } from "./Standbys";
 import { WritePermission } from "./WritePermission";
 
 export function BrokerPage({ name: address }: { name: string }) {
@@ -70,7 +71,7 @@ function Summary({ of }: { of: BrokerDetail }) {
               "perm.configured": <NumberValue value={permission} format={permName} />,
               ...(broker.id === 0
                 ? { syncStateSet: ha ? [broker.address, ...inSync].join(", ") : <UnknownValue /> }
-                : { master: ha?.masterAddress ?? <UnknownValue /> }),
+                : !broker.isStandby && { master: ha?.masterAddress ?? <UnknownValue /> }),
               epoch: ha ? (ha.epoch ?? groups[0]?.epoch ?? "") : <UnknownValue />,
             }}
           />
@@ -79,6 +80,7 @@ function Summary({ of }: { of: BrokerDetail }) {
           <Bars format={bytes} of={parts.map((part) => ({ name: t(`disk.${part}`), value: disk[part] }))} />
         </Card>
       </div>
+      {broker.standby && <StandbyDetail of={broker.standby} />}
       {tier && <Tier of={tier} />}
       {runtime && (
         <div class="columns">

@@ -14,12 +14,18 @@ import { Loaded } from "../../ui/status";
 import { Table } from "../../ui/Table";
 import { ForgetButton } from "./ForgetBroker";
 import { ReplicaTable } from "./Replicas";
+import { StandbyTable } from "./Standbys";
 
 /** The disk usage ratio above which the dashboard warns. */
 const DISK_WARNING = 0.75;
 
 export const brokerKey = (broker: Broker) => `${broker.name}:${broker.id}`;
-export const brokerRole = (broker: Broker) => (broker.id === 0 ? t("master") : `${t("slave")} ${broker.id}`);
+
+export function brokerRole({ id, isStandby, standby }: Broker) {
+  if (standby?.state === "replaced" || standby?.state === "detaching") return t(`standby.${standby.state}`);
+  if (isStandby) return t("replica.standby");
+  return id === 0 ? t("master") : `${t("slave")} ${id}`;
+}
 
 function product({ version, raptormqVersion }: Broker) {
   if (raptormqVersion) return `RaptorMQ ${raptormqVersion}`;
@@ -101,6 +107,7 @@ export function Brokers() {
                   />
                 }
               />
+              <StandbyTable brokers={shown} />
               <ReplicaTable groups={groups.filter(isShown)} />
               <Table titled name="dailyCounts" rows={shown} columns={COUNTS} empty="empty.brokers" />
             </>

@@ -1,5 +1,5 @@
 import type { Broker, Finding, Overview } from "../../api/types";
-import { bytes, count, percent, time, versionNumbers } from "../../lib/format";
+import { bytes, count, duration, percent, time, versionNumbers } from "../../lib/format";
 import { href } from "../../lib/router";
 import { t } from "../../lib/texts";
 import { Cause, Lines, Notice } from "../../ui/status";
@@ -31,6 +31,10 @@ const KINDS: Record<Finding["kind"], [page: string, format?: typeof count]> = {
   slaveLag: ["cluster", bytes],
   slaveOutOfSync: ["cluster"],
   membersMissing: ["cluster"],
+  standbyNotFollowing: ["cluster"],
+  standbyLag: ["cluster", duration],
+  standbyOffsetsOld: ["cluster", duration],
+  standbySettingsDiffer: ["cluster"],
   controllerDown: ["controller"],
   controllerError: ["controller"],
   noControllerLeader: ["controller"],
@@ -113,7 +117,7 @@ function line(finding: Finding, brokers: Broker[]) {
   return (
     <>
       {subject && <a href={href(page, BY_NAME.includes(page) ? subject : "")}>{subject}</a>}
-      {isReplicated && ` (${brokerRole(broker)})`} {sentence(finding)}{" "}
+      {isReplicated && !kind.startsWith("standby") && ` (${brokerRole(broker)})`} {sentence(finding)}{" "}
       <span class="muted">
         {without && `${t("without.finding", { brokers: without.join(", ") })} `}
         {kind === "singleBroker" ? topicLinks(finding) : <Cause reason={reason} text={text} />}
