@@ -48,6 +48,7 @@ fn parts(minutes: u64, seed: u64) -> Vec<String> {
         harness("proxy", 15),
         harness("java", 6),
         harness("previews", 4),
+        harness("standby", 4),
         harness("upgrade", 4),
         format!(
             "RAPTORMQ_SEQUENCE_SEED={seed} RAPTORMQ_SEQUENCE_REQUESTS={} cargo test --workspace --test broker sequences::",

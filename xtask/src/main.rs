@@ -67,6 +67,7 @@ fn run(task: &Task) -> anyhow::Result<()> {
         Task::Cluster(options) => harness::run(root, Preset::Cluster, options),
         Task::Proxy(options) => harness::run(root, Preset::Proxy, options),
         Task::Java(options) => harness::run(root, Preset::Java, options),
+        Task::Standby(options) => harness::run(root, Preset::Standby, options),
         Task::Previews(options) => harness::run(root, Preset::Previews, options),
         Task::Upgrade(options) => harness::run(root, Preset::Upgrade, options),
         Task::Play { preset, seed } => {

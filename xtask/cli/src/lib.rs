@@ -105,6 +105,8 @@ pub enum Task {
     Java(ScheduleOptions),
     /// Run schedules that compare the console's previews with their effects
     Previews(ScheduleOptions),
+    /// Run schedules with a standby side in a second region, with switches and failovers
+    Standby(ScheduleOptions),
     /// Run rolling upgrades from RAPTORMQ_OLD_BIN, or else from a build of the last release
     Upgrade(ScheduleOptions),
     /// Run one schedule. The schedule runner starts this inside new namespaces.

@@ -22,9 +22,9 @@ pub(super) struct Elections {
 }
 
 impl Elections {
-    pub(super) fn new(broker: usize, members: &[Node]) -> Elections {
+    pub(super) fn new<'n>(broker: usize, members: impl Iterator<Item = &'n Node>) -> Elections {
         // The first election is planned.
-        Elections { broker, stores: members.iter().map(Node::store).collect(), state: Mutex::new((BTreeSet::new(), 1)) }
+        Elections { broker, stores: members.map(Node::store).collect(), state: Mutex::new((BTreeSet::new(), 1)) }
     }
 
     /// Records each new epoch that was not planned as a crash.

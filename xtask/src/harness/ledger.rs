@@ -159,6 +159,8 @@ pub(super) enum Loses {
     Nothing,
     /// All but timer messages that are not due yet.
     Due,
+    /// Those that were stored after this time, as a failover has declared.
+    StoredAfter(Time),
     Everything,
 }
 
@@ -220,7 +222,9 @@ impl Ledger {
 
     /// Whether log files of this broker name may have been deleted after a message was sent at `sent`.
     pub(super) fn may_be_deleted(&self, broker: usize, sent: Time) -> bool {
-        let deletes = |it: &&Allowance| it.loses != Loses::Nothing && !it.is_tiered && it.broker == Some(broker);
+        let deletes = |it: &&Allowance| {
+            matches!(it.loses, Loses::Due | Loses::Everything) && !it.is_tiered && it.broker == Some(broker)
+        };
         let mut deletions = self.allowances.iter().filter(deletes);
         deletions.any(|deletion| deletion.topic.is_none() && sent <= deletion.end())
     }

@@ -1,7 +1,9 @@
 //! The network of a schedule: a bridge with one network namespace for each server. Clients are at the bridge itself.
+//! A second region has its own bridge, behind a link with a delay.
 
 use std::io::Read as _;
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -38,6 +40,22 @@ pub(super) fn create_bridge() -> anyhow::Result<()> {
         .try_for_each(ip)
 }
 
+/// Creates the bridge of a second region, and links it to the first. The link lives until the PID namespace ends.
+pub(super) fn create_far_bridge(directory: &Path, one_way: Duration) -> anyhow::Result<()> {
+    std::fs::write(directory.join("delay.c"), include_str!("delay.c"))?;
+    tool(Command::new("cc").args(["-O1", "-o", "delay", "delay.c"]).current_dir(directory))?;
+
+    ip("link add name far up type bridge")?;
+    for (device, bridge) in [("outward", "hub"), ("inward", "far")] {
+        ip(&format!("tuntap add dev {device} mode tap"))?;
+        ip(&format!("link set {device} master {bridge} up"))?;
+    }
+
+    let mut link = Command::new(directory.join("delay"));
+    link.args(["outward", "inward", &one_way.as_millis().to_string()]).stdin(Stdio::null());
+    link.spawn().map(drop).context("cannot run the link between the regions")
+}
+
 /// Whether this is the [alias](Host::alias) of a host.
 pub(super) fn is_alias(address: Ipv4Addr) -> bool {
     address.octets()[3] >= 100
@@ -58,6 +76,11 @@ impl Host {
     /// The wrapper that runs a program on this host. It does not fork, so the process id is the program's.
     pub(super) fn wrapper(&self) -> [String; 2] {
         ["nsenter".to_owned(), format!("--net=/proc/{}/ns/net", self.holder.id())]
+    }
+
+    /// Moves the host to the [second region](create_far_bridge).
+    pub(super) fn move_far(&self) -> anyhow::Result<()> {
+        ip(&format!("link set {} master far", self.port))
     }
 
     /// Disconnects the host from all servers and clients.

@@ -179,6 +179,7 @@ impl<'a> Judge<'a> {
             match allowance.loses {
                 _ if allowance.is_tiered && self.topic.kind != MessageKind::Lite => false,
                 Loses::Nothing => false,
+                Loses::StoredAfter(time) => message.acknowledged > Some(time) && message.sent <= allowance.end(),
                 Loses::Due if is_timer => message.sent.max(due) <= allowance.end(),
                 Loses::Due | Loses::Everything => message.sent <= allowance.end(),
             }
@@ -395,6 +396,13 @@ mod tests {
         assert_eq!(kinds(&workload, &ledger), [Kind::Lost]);
         deliver(&mut ledger, 1, 40, Handling::Process);
         assert_eq!(kinds(&workload, &ledger), [Kind::Early]);
+    }
+
+    #[test]
+    fn a_failover_excuses_only_the_period_that_it_has_declared() {
+        let (workload, mut ledger) = scene(MessageKind::Plain, Mode::Pull, 4);
+        ledger.allowances.push(during(11, 12, Allowance::loss(0, Loses::StoredAfter(at(10)))));
+        assert_eq!(missing(&workload, &ledger, 0), [0, 3]);
     }
 
     #[test]

@@ -34,6 +34,8 @@ pub(super) struct Replicas {
     pub(super) broker: usize,
     pub(super) shape: Shape,
     pub(super) members: Vec<Node>,
+    /// The addresses of the members' own name servers. Clients also use those of a standby side.
+    pub(super) name_servers: Vec<String>,
     /// The member that was last seen to be the master.
     pub(super) master: usize,
     pub(super) witness: Arc<Witness>,
@@ -284,7 +286,7 @@ impl Replicas {
     /// The master, if all name servers show it, with each slave under its own id.
     fn registered_master(&self) -> Option<usize> {
         let mut masters = BTreeSet::new();
-        for address in &self.load.name_servers {
+        for address in &self.name_servers {
             let request = Request::new(RequestCode::GET_BROKER_CLUSTER_INFO);
             let response = self.runtime.block_on(self.witness.client.success(address, request))?;
             let cluster: ClusterInfo = json::from_slice(&response.body).ok()?;

@@ -16,6 +16,7 @@ use xtask_cli::ScheduleOptions;
 use super::oracle::{self, Kind, Violation};
 use super::schedule::{Preset, Schedule};
 use super::stage::Stage;
+use super::standby::StandbySide;
 use crate::process::{binary, tool};
 use crate::verdict::{self, inconclusive};
 
@@ -183,6 +184,7 @@ pub(crate) fn play(root: &Path, preset: Preset, seed: u64) -> Result<()> {
         [ledger.violations.clone(), oracle::judge(&load.workload, &ledger, stage.calm)].concat()
     };
     let mut result = played.and_then(|()| stage.brokers.iter_mut().try_for_each(|replicas| replicas.check_stores()));
+    result = result.and_then(|()| stage.standby.iter_mut().try_for_each(StandbySide::check_stores));
     if let Err(error) = &result
         && let Some(violation) = error.downcast_ref::<Violation>()
     {

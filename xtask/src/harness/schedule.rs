@@ -10,7 +10,7 @@ use super::Draw as _;
 use super::archive::FirstRetention;
 use super::event::{
     ABSENCES, CONVERT, DEGRADED, DEPLOYMENTS, EVENTS, Event, MIGRATE, MISHAPS, Mishap, OTHER_RETENTION, OUTAGES,
-    PREVIEWS, RESTORE, RETENTION, UPGRADE,
+    PREVIEWS, RESTORE, RETENTION, STANDBY, UPGRADE,
 };
 use super::topology::{Shape, Topology, broker_name};
 use super::workload::{MessageKind, Path, Workload};
@@ -40,12 +40,14 @@ pub(crate) enum Preset {
     Java,
     /// All [`PREVIEWS`] of the console, with [`OUTAGES`] or after a restore.
     Previews,
+    /// One broker name with a standby side: all events of [`STANDBY`], and [`OUTAGES`].
+    Standby,
     /// Starts with the old binary, and replaces one process at a time.
     Upgrade,
 }
 
 impl Preset {
-    const ALL: [Preset; 11] = [
+    const ALL: [Preset; 12] = [
         Preset::Any,
         Preset::Failover,
         Preset::Controller,
@@ -56,6 +58,7 @@ impl Preset {
         Preset::Proxy,
         Preset::Java,
         Preset::Previews,
+        Preset::Standby,
         Preset::Upgrade,
     ];
 
@@ -75,6 +78,7 @@ impl Preset {
             Preset::Proxy => "proxy",
             Preset::Java => "java",
             Preset::Previews => "previews",
+            Preset::Standby => "standby",
             Preset::Upgrade => "upgrade",
         }
     }
@@ -117,6 +121,7 @@ impl Preset {
                 }
                 shapes
             }
+            Preset::Standby => vec![[Controlled, Pair][seed as usize % 2]],
             Preset::Pair => vec![Pair],
             Preset::Cluster => vec![Pair, Pair],
             Preset::Upgrade => {
@@ -158,6 +163,7 @@ impl Schedule {
         match preset {
             Preset::Java => return Schedule::with_light_load(topology, workload).draw_deployments(seed, random),
             Preset::Previews => return Schedule::with_light_load(topology, workload).draw_previews(seed, random),
+            Preset::Standby => return Schedule { topology, workload, steps: Vec::new() }.draw_standby(seed, random),
             _ => {}
         }
 
@@ -288,6 +294,31 @@ impl Schedule {
                 self.add_outage(random);
             }
             self.add_step(event, random);
+        }
+        self
+    }
+
+    /// All of [`STANDBY`], with an outage after every other one. Each pair of seeds begins with the next event.
+    fn draw_standby(mut self, seed: u64, random: &mut Random) -> Schedule {
+        self.topology.has_standbys = true;
+        self.topology.deduplicates = random.one_in(2);
+        self.topology.draw_tls_modes(random);
+        if let Some(control) = &mut self.topology.control {
+            control.controller_count = 1;
+            control.is_in_name_server = false;
+            control.converted_from = None;
+        }
+
+        self.workload.draw_priority_and_lite(random);
+        // One of the outages needs the proxy.
+        self.workload.topics[0].path = Path::Grpc;
+
+        let events = STANDBY.iter().cycle().skip(seed as usize / 2 % STANDBY.len());
+        for (number, event) in events.take(STANDBY.len()).enumerate() {
+            self.add_step(event, random);
+            if number % 2 == 1 {
+                self.add_outage(random);
+            }
         }
         self
     }
@@ -432,8 +463,9 @@ mod tests {
     #[test]
     fn the_fixed_seeds_cover_every_event_and_dimension() {
         let draw = |preset: Preset| preset.fixed_seeds().into_iter().map(move |seed| Schedule::draw(preset, seed));
-        // The light load of these two presets does not count.
-        let presets = Preset::ALL.into_iter().filter(|preset| ![Preset::Java, Preset::Previews].contains(preset));
+        // These presets have their own events, and lack most features.
+        let special = [Preset::Java, Preset::Previews, Preset::Standby];
+        let presets = Preset::ALL.into_iter().filter(|preset| !special.contains(preset));
         let covered: BTreeSet<_> = presets.flat_map(draw).flat_map(|it| features(&it)).collect();
         let possible: BTreeSet<_> = (0..1000).flat_map(|seed| features(&Schedule::draw(Preset::Any, seed))).collect();
         let mut events = EVENTS.iter().chain(&ABSENCES).chain(&RETENTION).chain([&MIGRATE, &CONVERT]);
@@ -475,6 +507,13 @@ mod tests {
                 assert!(schedules.iter().any(|drawn| drawn.topology.shapes[0] == shape), "{preset:?} lacks {shape:?}");
             }
         }
+    }
+
+    #[test]
+    fn the_fixed_seeds_give_both_modes_a_standby_side() {
+        let shape = |seed| Schedule::draw(Preset::Standby, seed).topology.shapes[0];
+        let shapes = Vec::from_iter(Preset::Standby.fixed_seeds().into_iter().map(shape));
+        assert!(shapes.contains(&Shape::Pair) && shapes.contains(&Shape::Controlled));
     }
 
     #[test]

@@ -31,6 +31,7 @@ use super::replicas::Replicas;
 use super::schedule::{Schedule, Step};
 use super::sequence::{Sequence, keyed};
 use super::session::{self, Session};
+use super::standby::StandbySide;
 use super::topology::{APPLICATION, ControllerAddress, OPERATOR, Shape, Topology, broker_name, group_keys, pair_keys};
 use super::witness::{self, Witness};
 use super::workload::remoting::{Remoting, decode};
@@ -62,11 +63,13 @@ pub(super) struct Stage {
     /// The producers of each broker name's compacted topic.
     pub(super) compacted: Vec<Arc<Sequence>>,
     pub(super) outage_lock: Arc<OutageLock>,
-    /// Whether the current event has restored a store, which moves consumer offsets.
+    /// Whether the current event has restored a store or has failed over, which moves consumer offsets.
     pub(super) is_restored: bool,
     pub(super) controllers: Option<Arc<Controllers>>,
     /// Empty if the controllers run inside the name servers.
     pub(super) standalone_controllers: Vec<Node>,
+    /// The side that is not active at the moment. All other fields describe the active side.
+    pub(super) standby: Option<StandbySide>,
     pub(super) load: Arc<Load>,
     /// The number of queues of each topic.
     pub(super) queues: Vec<i32>,
@@ -101,7 +104,10 @@ impl Stage {
         let mut name_servers = name_servers.collect::<Result<Vec<_>>>()?;
         name_servers.iter_mut().for_each(|name_server| name_server.keys = topology.name_server_keys());
         let addresses: Vec<_> = name_servers.iter().map(Node::address).collect();
-        let proxy_keys = topology.proxy_keys(&addresses.join(";"));
+        let standby = topology.has_standbys.then(|| StandbySide::new(topology, directory, first_binary)).transpose()?;
+        let mut all_addresses = addresses.clone();
+        all_addresses.extend(standby.iter().flat_map(StandbySide::name_server_addresses));
+        let proxy_keys = topology.proxy_keys(&all_addresses.join(";"));
         let mut proxy = (workload.uses_proxy() && !topology.has_local_proxies)
             .then(|| node(Program::Proxy, "proxy"))
             .transpose()?;
@@ -110,9 +116,10 @@ impl Stage {
         }
         let load = Arc::new(Load {
             workload: workload.clone(),
-            name_servers: addresses.clone(),
+            name_servers: all_addresses,
             proxy_host: proxy.as_ref().map_or(CLIENT_ADDRESS, |proxy| &proxy.host.address).to_owned(),
             has_access_control: topology.has_access_control,
+            has_long_polls: topology.has_standbys,
             ledger: Mutex::new(Ledger::new(workload)),
             is_sending: true.into(),
             is_calm: false.into(),
@@ -168,15 +175,19 @@ impl Stage {
                     Shape::Group => group_keys(broker, number, &hosts),
                 };
             }
+            let name_servers = addresses.clone();
             let addresses = members.iter().map(Node::address).collect();
             let witness = Witness::new(load.clone(), operator(), broker, topology, addresses);
             let controllers = controllers.clone().filter(|_| topology.shapes[broker] == Shape::Controlled);
-            let (witness, elections) = (Arc::new(witness), Arc::new(Elections::new(broker, &members)));
+            let witness = Arc::new(witness);
+            let standbys = standby.iter().flat_map(|side| &side.members);
+            let elections = Arc::new(Elections::new(broker, members.iter().chain(standbys)));
             let (load, runtime) = (load.clone(), runtime.clone());
             brokers.push(Replicas {
                 broker,
                 shape,
                 members,
+                name_servers,
                 master: 0,
                 witness,
                 elections,
@@ -206,6 +217,7 @@ impl Stage {
             is_restored: false,
             controllers,
             standalone_controllers,
+            standby,
             load,
             queues,
             binary,
@@ -217,7 +229,9 @@ impl Stage {
 
     pub(super) fn nodes(&mut self) -> impl Iterator<Item = &mut Node> {
         let brokers = self.brokers.iter_mut().flat_map(|replicas| &mut replicas.members);
-        self.name_servers.iter_mut().chain(brokers).chain(&mut self.proxy).chain(&mut self.standalone_controllers)
+        let active =
+            self.name_servers.iter_mut().chain(brokers).chain(&mut self.proxy).chain(&mut self.standalone_controllers);
+        active.chain(self.standby.iter_mut().flat_map(StandbySide::nodes))
     }
 
     /// The processes that are controllers, which may be name servers too.
@@ -336,6 +350,7 @@ impl Stage {
                 self.brokers[broker].share_metadata()?;
             }
         }
+        self.start_standby_side()?;
         self.proxy.iter_mut().try_for_each(Node::start)
     }
 
@@ -404,6 +419,9 @@ impl Stage {
         for replicas in &self.brokers {
             replicas.controllers.iter().for_each(|controllers| controllers.watch(&self.load, replicas.broker));
         }
+        if let Some(controllers) = self.standby.as_ref().and_then(|side| side.controllers.as_ref()) {
+            controllers.watch(&self.load, 0);
+        }
         let groups = self.brokers.iter().filter(|replicas| self.topology.shapes[replicas.broker].elects());
         let (elections, load): (Vec<_>, _) = (groups.map(|it| it.elections.clone()).collect(), self.load.clone());
         tokio::spawn(async move {
@@ -459,6 +477,7 @@ impl Stage {
             }
             replicas.elections.plan(&self.load, 0);
         }
+        self.settle_standbys()?;
         if !std::mem::take(&mut self.is_restored) {
             self.brokers[step.broker].check_against(&baseline)?;
         }
@@ -511,6 +530,7 @@ impl Stage {
         self.log("producers stop");
         let slaves_serve_reads = self.topology.slaves_serve_reads;
         self.brokers.iter_mut().try_for_each(|replicas| replicas.check_at_rest(slaves_serve_reads))?;
+        self.settle_standbys()?;
         self.drain()?;
         (0..workload.consumers.len()).try_for_each(|group| self.read_dead_letters(group))?;
         states::check(self);

@@ -93,6 +93,8 @@ pub(super) struct Topology {
     pub(super) has_java_clients: bool,
     /// The first broker name has the topic of the [previews](super::previews). That needs an archive.
     pub(super) has_previews: bool,
+    /// The only broker name has a [standby side](super::standby).
+    pub(super) has_standbys: bool,
     /// The servers start with release 0.2.0, which lacks most kinds of topics.
     pub(super) starts_with_0_2_0: bool,
     /// `haTlsMode` of the first, second and third broker of each name; a fourth has the first's. `None` leaves the key out.
@@ -144,6 +146,7 @@ impl Topology {
             has_local_proxies: false,
             has_java_clients: false,
             has_previews: false,
+            has_standbys: false,
             starts_with_0_2_0: false,
             tls_modes: None,
         }
@@ -266,6 +269,7 @@ impl fmt::Display for Topology {
             (self.has_static_topic, "static topic"),
             (self.has_sessions, "MQTT sessions"),
             (self.has_limits, "limits"),
+            (self.has_standbys, "standby side"),
             (self.has_local_proxies, "proxies in local mode"),
         ];
         let features = features.into_iter().filter_map(|(is_on, name)| is_on.then_some(name));

@@ -17,6 +17,7 @@ use tokio::time::sleep;
 
 use super::ledger::Time;
 use super::net::is_alias;
+use super::node::Node;
 use super::oracle::{Kind, Violation};
 use super::topology::{Shape, Topology, broker_name};
 use super::workload::Load;
@@ -35,7 +36,9 @@ pub(super) struct Witness {
     load: Arc<Load>,
     pub(super) client: Arc<Remoting>,
     broker: usize,
-    addresses: Vec<String>,
+    member_count: usize,
+    /// The members, and after them the standbys. Those get only sends, which they must reject.
+    addresses: Mutex<Vec<String>>,
     pub(super) record: Mutex<Record>,
 }
 
@@ -59,6 +62,10 @@ pub(super) struct Record {
     /// A member may have deleted log files, or lost them.
     pub(super) has_gaps: bool,
     pub(super) is_restored: bool,
+    /// A failover is in progress, so what the readers get may be lost.
+    pub(super) is_failing_over: bool,
+    /// A broker may move the readers back.
+    has_failed_over: bool,
     next_number: u64,
     /// The highest log offset of an acknowledged send.
     pub(super) log_offset_max: Option<i64>,
@@ -68,6 +75,7 @@ pub(super) struct Record {
 pub(super) struct Sent {
     pub(super) number: u64,
     pub(super) sent: Time,
+    pub(super) acknowledged: Time,
     /// The member that stored it.
     pub(super) master: usize,
     pub(super) queue_offset: i64,
@@ -112,12 +120,23 @@ impl Witness {
     ) -> Self {
         let (is_pair, deduplicates) = (topology.first_shape(broker) == Shape::Pair, topology.deduplicates);
         let record = Mutex::new(Record { is_pair, deduplicates, ..Record::default() });
-        Witness { load, client, broker, addresses, record }
+        Witness { load, client, broker, member_count: addresses.len(), addresses: Mutex::new(addresses), record }
+    }
+
+    /// Called before the clients start, and after the sides have changed their roles.
+    pub(super) fn set_sides(&self, members: &[Node], standbys: &[Node]) {
+        *self.addresses.lock() = members.iter().chain(standbys).map(Node::address).collect();
+    }
+
+    fn address(&self, member: usize) -> String {
+        self.addresses.lock()[member].clone()
     }
 
     /// Starts the clients on the current runtime.
     pub(super) fn start(self: &Arc<Witness>) {
-        for (member, slot) in (0..self.addresses.len()).flat_map(|member| (0..=DEPTH).map(move |slot| (member, slot))) {
+        let of_members = (0..self.member_count).flat_map(|member| (0..=DEPTH).map(move |slot| (member, slot)));
+        let of_standbys = (self.member_count..self.addresses.lock().len()).map(|standby| (standby, 0));
+        for (member, slot) in of_members.chain(of_standbys) {
             let witness = self.clone();
             tokio::spawn(async move {
                 loop {
@@ -140,7 +159,7 @@ impl Witness {
         let properties = format!("UNIQ_KEY\u{1}{number}\u{2}");
         let header = SendMessageRequestHeaderV2 { properties: Some(&properties), ..send_header(GROUP, TOPIC) };
         let request = Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body(body(number));
-        let response = self.client.success(&self.addresses[member], request).await;
+        let response = self.client.success(&self.address(member), request).await;
         if response.is_none() || sent == now && number.is_multiple_of(7) {
             self.record.lock().retries.push(attempt);
         }
@@ -149,18 +168,19 @@ impl Witness {
         let id = u128::from_str_radix(msg_id, 16)?;
         let (host, log_offset) = (Ipv4Addr::from((id >> 96) as u32), id as i64);
         let address = format!("{host}:{}", (id >> 64) as u32);
-        let master = self.addresses.iter().position(|known| *known == address);
+        let master = self.addresses.lock().iter().position(|known| *known == address);
         let master = master.or(is_alias(host).then_some(member)).context("the id names no member")?;
         ensure!(before < Some(log_offset), "two masters: log offset {log_offset} was acknowledged after {before:?}");
+        let acknowledged = self.load.now();
         {
             let mut record = self.record.lock();
             record.log_offset_max = record.log_offset_max.max(Some(log_offset));
-            record.acknowledged.push(Sent { number, sent, master, queue_offset });
+            record.acknowledged.push(Sent { number, sent, acknowledged, master, queue_offset });
         }
         // The slave of a pair copies topics only every ten seconds.
         if number.is_multiple_of(50) && !self.record.lock().is_pair {
             let topic = format!("created{number}");
-            if self.client.success(&self.addresses[master], create_topic(&topic, 1)).await.is_some() {
+            if self.client.success(&self.address(master), create_topic(&topic, 1)).await.is_some() {
                 self.record.lock().topics.push(topic);
             }
         }
@@ -171,7 +191,7 @@ impl Witness {
     /// offset.
     pub(super) async fn first_offset(&self, member: usize, topic: &str) -> Option<i64> {
         let request = Request::new(RequestCode::GET_MIN_OFFSET).field("topic", topic).field("queueId", "0");
-        offset(&self.client.success(&self.addresses[member], request).await?)
+        offset(&self.client.success(&self.address(member), request).await?)
     }
 
     async fn read(&self, member: usize) -> anyhow::Result<()> {
@@ -179,13 +199,17 @@ impl Witness {
         if self.record.lock().has_gaps {
             from = from.max(self.first_offset(member, TOPIC).await.unwrap_or(0));
         }
-        let Some(response) = self.client.call(&self.addresses[member], pull(TOPIC, from, 1000)).await else {
+        let Some(response) = self.client.call(&self.address(member), pull(TOPIC, from, 1000)).await else {
             return Ok(());
         };
         let mut record = self.record.lock();
+        if record.is_failing_over {
+            return Ok(());
+        }
+
         let next = if response.code == ResponseCode::PULL_OFFSET_MOVED {
             let next = next_offset(&response).context("no nextBeginOffset")?;
-            let is_behind = next < from && record.is_pair;
+            let is_behind = next < from && (record.is_pair || record.has_failed_over);
             ensure!(record.has_gaps || is_behind, "a consumer is moved from offset {from} to {next}");
             next.max(from)
         } else if response.is_success() {
@@ -212,6 +236,18 @@ impl Record {
         self.acknowledged.truncate(count);
         self.topics.clear();
         (self.log_offset_max, self.is_restored) = (None, true);
+    }
+
+    /// Called after a failover to a master whose queue ends at `end`, before sends resume. Returns the sends that are lost.
+    pub(super) fn continue_at(&mut self, end: i64) -> Vec<Sent> {
+        self.seen.retain(|offset, _| *offset < end);
+        self.read.values_mut().for_each(|next| *next = end.min(*next));
+        self.retries.clear();
+        self.topics.clear();
+        self.log_offset_max = None;
+        self.has_failed_over = true;
+
+        self.acknowledged.extract_if(.., |sent| sent.queue_offset >= end).collect()
     }
 
     /// Where a pull continues that has met the offsets which a restore leaves out.

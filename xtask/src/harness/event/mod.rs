@@ -1,6 +1,7 @@
 //! The events: faults of [`process`]es, the [`network`], [`disk`]s, [`clock`]s and [`controller`]s, and an [`operator`]'s
 //! commands, also in a member's [`absence`], changes of the [`retention`], the [`upgrade`], and servers that are [`degraded`].
-//! Two presets have their own events: [`deployments`] of Java consumers, and changes with [`previews`].
+//! Three presets have their own events: [`deployments`] of Java consumers, changes with [`previews`], and those of a
+//! [`standby`] side.
 //! The other modules have the [`MISHAPS`].
 //!
 //! An event starts when every server runs and every slave has caught up. It first declares what the documentation
@@ -31,6 +32,7 @@ mod retention;
 mod retries;
 mod returning;
 mod routing;
+mod standby;
 mod succession;
 mod topics;
 mod transactions;
@@ -81,6 +83,8 @@ const ANY: &[Shape] = &[Single, Pair, Group, Controlled];
 const REPLICATED: &[Shape] = &[Pair, Group, Controlled];
 const ELECTING: &[Shape] = &[Group, Controlled];
 const CONTROLLED: &[Shape] = &[Controlled];
+/// The shapes that the test gives a standby side.
+const PAIRED: &[Shape] = &[Pair, Controlled];
 
 pub(super) static EVENTS: [Event; 45] = [
     KILL_MASTER,
@@ -179,7 +183,15 @@ pub(super) static PREVIEWS: [Event; 4] = [
     event("dead letters are resent after a preview", ANY, 1, previews::resend),
 ];
 
-/// Faults that may lose no acknowledged message. They happen between [`DEPLOYMENTS`], and between [`PREVIEWS`].
+/// The events of the preset `standby`.
+pub(super) static STANDBY: [Event; 4] = [
+    event("servers of the standby side are killed, stopped, paused or cut off", PAIRED, 1, standby::disturb),
+    event("production is switched to the other side, and back", PAIRED, 1, standby::switch_there_and_back),
+    event("the regions are partitioned", PAIRED, 1, standby::partition),
+    event("the active side is lost, and rejoins after a failover", PAIRED, 1, standby::fail_over_and_rejoin),
+];
+
+/// Faults that may lose no acknowledged message. They happen between [`DEPLOYMENTS`], [`PREVIEWS`] and [`STANDBY`].
 pub(super) static OUTAGES: [Event; 8] = [
     KILL_MASTER,
     PAUSE_MASTER,

@@ -308,6 +308,8 @@ pub(super) struct Load {
     pub(super) name_servers: Vec<String>,
     pub(super) proxy_host: String,
     pub(super) has_access_control: bool,
+    /// Pulls are long polls. After a loss, a broker moves back only such consumers, and takes the others for tools.
+    pub(super) has_long_polls: bool,
     pub(super) ledger: Mutex<Ledger>,
     pub(super) is_sending: AtomicBool,
     /// The last event has ended: all consumers run, and process every message.
@@ -341,7 +343,15 @@ impl Load {
         let spec = self.workload.consumers[group].clone();
         let is_priority = self.workload.topics[spec.topic].kind == MessageKind::Priority;
         let batch_max = if is_priority { PRIORITY_BATCH_MAX } else { BATCH_MAX };
-        Subscription { group: group_name(group), topic: topic_name(spec.topic), broker, member: 0, batch_max, spec }
+        Subscription {
+            group: group_name(group),
+            topic: topic_name(spec.topic),
+            broker,
+            member: 0,
+            batch_max,
+            has_long_polls: self.has_long_polls,
+            spec,
+        }
     }
 
     pub(super) fn now(&self) -> Time {

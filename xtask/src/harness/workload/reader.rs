@@ -39,7 +39,18 @@ impl Reader {
         };
         let client = Remoting::new(load.name_servers.clone(), spec.path, load.has_access_control.then_some(OPERATOR));
         let (group, topic) = (topic.to_owned(), topic.to_owned());
-        Reader { client, subscription: Subscription { group, topic, broker, member: 0, batch_max: BATCH_MAX, spec } }
+        Reader {
+            client,
+            subscription: Subscription {
+                group,
+                topic,
+                broker,
+                member: 0,
+                batch_max: BATCH_MAX,
+                has_long_polls: false,
+                spec,
+            },
+        }
     }
 
     /// Pops once, and acknowledges the messages. Returns their bodies.

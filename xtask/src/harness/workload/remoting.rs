@@ -21,7 +21,7 @@ use raptormq_protocol::message::{MessageExt, properties};
 use raptormq_protocol::names::RETRY_PREFIX;
 use raptormq_protocol::route::TopicRouteData;
 use raptormq_remoting::{Client, ClientOptions, Connection, Inbound, Output, Request, Response, Signer};
-use raptormq_testkit::peer::{consumer_data, heartbeat_request, pull_header, send_header};
+use raptormq_testkit::peer::{consumer_data, heartbeat_request, long_poll_header, pull_header, send_header};
 
 use super::producer::Outgoing;
 use super::{
@@ -32,6 +32,8 @@ use crate::harness::ledger::Position;
 use crate::harness::topology::broker_name;
 
 const ROUTE_LIFETIME: Duration = Duration::from_secs(2);
+/// Short, because a consumer pulls its queues one after the other.
+const LONG_POLL_MS: i64 = 20;
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// `sysFlag` of a half message, and the two ends of its transaction.
 const PREPARED: i32 = 4;
@@ -54,6 +56,7 @@ pub(super) struct Subscription {
     /// Only a lite group has more than one member.
     pub(super) member: usize,
     pub(super) batch_max: usize,
+    pub(super) has_long_polls: bool,
     pub(super) spec: Consumer,
 }
 
@@ -266,11 +269,12 @@ impl Remoting {
         from: i64,
     ) -> Option<(Vec<Received>, i64)> {
         let topic = queue.topic(subscription);
-        let header = PullMessageRequestHeader {
-            queue_id: queue.id,
-            queue_offset: from,
-            ..pull_header(&subscription.group, &topic)
+        let usual = if subscription.has_long_polls {
+            long_poll_header(&subscription.group, &topic, LONG_POLL_MS)
+        } else {
+            pull_header(&subscription.group, &topic)
         };
+        let header = PullMessageRequestHeader { queue_id: queue.id, queue_offset: from, ..usual };
         let (response, _) =
             self.call_broker(subscription, Request::new(RequestCode::PULL_MESSAGE).header(&header)).await?;
         let next = response.fields.get("nextBeginOffset")?.parse().ok()?;
