@@ -141,7 +141,9 @@ async fn elect(group: &Group<'_>, report: &Report) -> Result<(), CallFailure> {
         invoke_time: SystemClock.now_ms(),
         drained_epoch: None,
     };
-    let request = Request::new(RequestCode::CONTROLLER_ELECT_MASTER).header(&header).field("acceptsLoss", "true");
+    // Controllers before 0.6.0 know only the first field.
+    let request = Request::new(RequestCode::CONTROLLER_ELECT_MASTER).header(&header);
+    let request = request.field("acceptsLoss", "true").field("promotesStandby", "true");
 
     // Only the leader accepts the request.
     let controllers = controllers.split(';').map(str::trim).filter(|address| !address.is_empty());

@@ -21,13 +21,36 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a first election waits for the asker's heartbeat, which RocketMQ's brokers send from another thread.
 const HEARTBEAT_WAIT: Duration = Duration::from_secs(1);
 
+/// What an operator who designates a master has agreed to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Consent {
+    None,
+    /// The broker may lack confirmed records.
+    Loss,
+    /// The broker was a standby, so its log supersedes all that these controllers remember. That is no unclean election.
+    Promotion,
+}
+
+impl Consent {
+    fn of(request: &Request) -> Consent {
+        let is_set = |field| request.fields.get(field) == Some("true");
+        if is_set("promotesStandby") {
+            Consent::Promotion
+        } else if is_set("acceptsLoss") {
+            Consent::Loss
+        } else {
+            Consent::None
+        }
+    }
+}
+
 impl Controller {
     pub(super) async fn elect_master(self: &Arc<Self>, request: &Request) -> Handled {
         let fields: ElectMasterRequestHeader<'_> = header(request)?;
         let (name, id) = (fields.broker_name, fields.broker_id);
         let decided = match (fields.drained_epoch, fields.designate_elect) {
             (Some(epoch), is_designated) => self.hand_over(name, epoch, is_designated.then_some(id)).await?,
-            (None, true) => self.designate(name, id, request.fields.get("acceptsLoss") == Some("true")).await?,
+            (None, true) => self.designate(name, id, Consent::of(request)).await?,
             (None, false) => self.elect_if_needed(name, id).await?,
         };
         let group = &decided.group;
@@ -113,7 +136,7 @@ impl Controller {
     }
 
     /// A RaptorMQ master is first asked to hand over, so that no send in flight fails.
-    async fn designate(self: &Arc<Self>, name: &str, id: BrokerId, accepts_loss: bool) -> Result<Decided, Rejection> {
+    async fn designate(self: &Arc<Self>, name: &str, id: BrokerId, consent: Consent) -> Result<Decided, Rejection> {
         self.ensure_leader().await?;
         let serving = self.group(name).filter(|group| {
             self.observe(group, |view, context| {
@@ -129,7 +152,12 @@ impl Controller {
         }
         let decided = self
             .decide(name, unregistered(), &|group, view, context| {
-                election::designate(group, view, Context { accepts_loss, ..context }, id).map_err(failed)
+                let context = Context { accepts_loss: consent != Consent::None, ..context };
+                let mut decision = election::designate(group, view, context, id).map_err(failed)?;
+                if let (Consent::Promotion, Decision::Elect { is_unclean, .. }) = (consent, &mut decision) {
+                    *is_unclean = false;
+                }
+                Ok(decision)
             })
             .await?;
         Ok(Decided { is_changed: decided.is_changed || serving.is_some(), ..decided })
