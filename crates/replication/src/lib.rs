@@ -111,6 +111,12 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
+    /// Checks that this broker may connect to its master now. Called before [`Host::same_past`].
+    #[doc(hidden)]
+    fn prepare_connection(&self) -> impl Future<Output = io::Result<()>> + Send {
+        async { Ok(()) }
+    }
+
     /// `Some` if this broker is a standby, and its master is the source in another cluster. Must not block.
     #[doc(hidden)]
     fn standby(&self) -> Option<unstable::StandbyLink> {

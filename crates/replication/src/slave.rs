@@ -205,12 +205,16 @@ fn log_disconnect(master: &str, end: &Disconnect, reason: &str) {
 
 /// Compares the logs, and replicates until the connection ends or `masters` names another master.
 async fn follow_one<H: Host>(host: &Arc<H>, master: &str, masters: &mut watch::Receiver<Option<String>>) -> Disconnect {
-    let compared = tokio::select! {
-        compared = host.same_past(master) => compared,
+    let checking = async {
+        host.prepare_connection().await.map_err(Disconnect::Connect)?;
+        host.same_past(master).await.map_err(Disconnect::Diverged)
+    };
+    let checked = tokio::select! {
+        checked = checking => checked,
         _ = masters.changed() => return Disconnect::MasterChanged,
     };
-    if let Err(reason) = compared {
-        return Disconnect::Diverged(reason);
+    if let Err(end) = checked {
+        return end;
     }
 
     // Only a different address ends the connection, not a missing address: a stopping master unregisters before it

@@ -56,8 +56,14 @@ impl Host for Replica {
         self.needs_sync.load(Ordering::Relaxed) && self.needs_sync.swap(false, Ordering::Relaxed)
     }
 
+    async fn prepare_connection(&self) -> io::Result<()> {
+        if let Some(address) = self.cluster.registrar.log_master_addr() {
+            standby::check_master(&self.cluster, &self.master_client, &address).await.map_err(io::Error::other)?;
+        }
+        standby::replication::prepare_connection(self).await.map_err(io::Error::other)
+    }
+
     async fn same_past(&self, _ha_address: &str) -> Result<(), String> {
-        standby::replication::prepare_connection(self).await.map_err(|error| error.to_string())?;
         follow::prepare_log(&self.cluster, &self.master_client).await.map_err(|error| error.to_string())
     }
 

@@ -16,10 +16,6 @@ use crate::tables::peer;
 
 /// Runs before each connection for the log. Fails while the log is not a part of the master's.
 pub(in crate::cluster) async fn prepare_log(cluster: &Cluster, client: &Client) -> Result<(), FollowError> {
-    if let Some(address) = cluster.registrar.log_master_addr() {
-        standby::check_master(cluster, client, &address).await?;
-    }
-
     // The report comes before the comparison, so that a master which leads has finished copying from this slave.
     let master = leading_master(cluster, client).await;
     let comparison = compare_logs(cluster, client).await;
