@@ -206,9 +206,8 @@ impl SuspendedPulls {
 
     /// Removes and returns all suspended pulls on a queue.
     fn take_all(&self, queue: &Arc<Queue>) -> Vec<SuspendedPull> {
-        let address = address_of(queue);
         let mut table = self.table.lock();
-        let keys = Vec::from_iter(table.holds.range((address, 0)..=(address, u64::MAX)).map(|(key, _)| *key));
+        let keys = Vec::from_iter(table.of_queue(queue).map(|(key, _)| *key));
         keys.into_iter().filter_map(|key| table.remove(key)).collect()
     }
 
@@ -315,9 +314,13 @@ impl SuspendedPulls {
 
 impl Table {
     fn keys_of(&self, queue: &Arc<Queue>, group: &str) -> Vec<PullKey> {
+        let of_group = self.of_queue(queue).filter(|(_, suspended)| suspended.pull.group.group_name == group);
+        of_group.map(|(key, _)| *key).collect()
+    }
+
+    fn of_queue(&self, queue: &Arc<Queue>) -> impl Iterator<Item = (&PullKey, &SuspendedPull)> {
         let address = address_of(queue);
-        let of_queue = self.holds.range((address, 0)..=(address, u64::MAX));
-        of_queue.filter(|(_, suspended)| suspended.pull.group.group_name == group).map(|(key, _)| *key).collect()
+        self.holds.range((address, 0)..=(address, u64::MAX))
     }
 
     fn remove(&mut self, key: PullKey) -> Option<SuspendedPull> {

@@ -163,6 +163,12 @@ impl<'c, 'r> ChangeCall<'c, 'r> {
         Incoming { request: self.request, peer: self.peer }
     }
 
+    /// The field `dryRun` of RaptorMQ's own changes.
+    pub(super) fn is_dry_run(&self) -> Result<bool, Failure> {
+        let text = self.request.fields.get("dryRun").unwrap_or("false");
+        text.parse().map_err(|_| Failure::invalid("dryRun must be true or false"))
+    }
+
     /// Makes one part of the change, unless the broker has lost its role or is stopping. Both wait for `work`.
     pub(super) fn step<T>(&self, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
         let has_begun = self.has_begun.replace(true);

@@ -21,8 +21,7 @@ pub(crate) fn delete(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Appli
     let fields = &call.request.fields;
     let group = fields.get("group").ok_or_else(|| Failure::invalid("group is missing"))?;
     let topic = fields.get("topic").ok_or_else(|| Failure::invalid("topic is missing"))?;
-    let is_dry_run = fields.get("dryRun").unwrap_or("false").parse::<bool>();
-    let is_dry_run = is_dry_run.map_err(|_| Failure::invalid("dryRun must be true or false"))?;
+    let is_dry_run = call.is_dry_run()?;
     check_deletable(core, group, topic)?;
     check_unsubscribed(&broker.consumers, group, topic)?;
     let Some(lag) = deletion::lag_in_topic(&broker.pops, group, topic).map_err(disk_failure)? else {

@@ -31,8 +31,7 @@ pub(crate) fn purge(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<Applie
     let core = Arc::clone(&broker.core);
     let fields = &call.request.fields;
     let topic = fields.get("topic").ok_or_else(|| Failure::invalid("topic is missing"))?.to_owned();
-    let is_dry_run = fields.get("dryRun").unwrap_or("false").parse::<bool>();
-    let is_dry_run = is_dry_run.map_err(|_| Failure::invalid("dryRun must be true or false"))?;
+    let is_dry_run = call.is_dry_run()?;
     check_purgeable(&core, &topic)?;
 
     if is_dry_run {

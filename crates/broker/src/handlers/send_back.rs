@@ -116,16 +116,20 @@ fn missing(log_offset: i64) -> Failure {
 /// `reserve.time`.
 fn read_and_store(broker: &Broker, back: &SendBack, expiring: Option<&str>, responder: Responder) {
     let store = &broker.core.store;
-    let record = match store.record(back.log_offset) {
-        Ok(record) if back.is_purged(&broker.core, &record) => {
-            return responder.write_response(responses::write_success);
+    let read = store.record(back.log_offset);
+    let is_purged = match &read {
+        Ok(record) => back.is_purged(&broker.core, record),
+        Err(ReadError::NotThere(_)) if broker.core.deletions.has_purges() => {
+            store.local_record(back.log_offset).is_ok_and(|record| back.is_purged(&broker.core, &record))
         }
+        Err(_) => false,
+    };
+    if is_purged {
+        return responder.write_response(responses::write_success);
+    }
+
+    let record = match read {
         Ok(record) => Ok(record),
-        Err(ReadError::NotThere(_))
-            if store.local_record(back.log_offset).is_ok_and(|record| back.is_purged(&broker.core, &record)) =>
-        {
-            return responder.write_response(responses::write_success);
-        }
         // An expired message is not retried. After an error, its consumer would send its own copy, or try for ever.
         Err(ReadError::NotThere(_)) if expiring.is_some_and(|topic| back.has_expired(&broker.core, topic)) => {
             return responder.write_response(responses::write_success);
