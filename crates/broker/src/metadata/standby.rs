@@ -57,7 +57,23 @@ pub(crate) struct Record {
     pub(crate) is_rejoining: bool,
     /// The store was part of a detached copy. Set until it follows its source again.
     pub(crate) has_trial_data: bool,
+    /// The promotion of the latest detached copy that this broker has left. It outlasts every change of the state.
+    pub(crate) ended_copy: Option<Promotion>,
     pub(crate) assigned_role: Option<AssignedRole>,
+}
+
+impl Record {
+    /// The state of this member after it has stepped aside.
+    pub(crate) fn replaced(&self) -> Record {
+        let was_detached = self.state == StandbyState::Detached;
+        Record {
+            state: StandbyState::Replaced,
+            promotion: self.promotion,
+            has_trial_data: self.has_trial_data || was_detached,
+            ended_copy: was_detached.then_some(self.promotion),
+            ..Record::default()
+        }
+    }
 }
 
 /// What a promoted broker must do before it serves.
@@ -249,9 +265,11 @@ impl StandbyFile {
     /// Changes the record durably, or not at all. Waits for the disk, unless the record stays the same.
     pub(crate) fn update(&self, change: impl FnOnce(&mut Record)) -> io::Result<()> {
         let _writing = self.writing.lock();
-        let mut record = self.record();
+        let previous = self.record();
+        let mut record = previous.clone();
         change(&mut record);
-        if record == *self.record.lock() {
+        record.ended_copy = record.ended_copy.max(previous.ended_copy);
+        if record == previous {
             return Ok(());
         }
 
@@ -274,6 +292,12 @@ impl StandbyFile {
             tracing::error!(target: TERMINAL, "cannot write {FILE}, so a restart may undo this change of role: {error}");
         }
     }
+}
+
+/// Whether a store belongs to a detached copy. [`StandbyFile::open`] reports a file that cannot be read.
+pub(crate) fn is_detached(disk: &dyn Disk, settings: &BrokerSettings) -> bool {
+    let path = Path::new(&settings.store.store_path_root_dir).join(FILE);
+    matches!(read(disk, &path), Ok(Some(Record { state: StandbyState::Detached, .. })))
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Record>, LayoutError> {

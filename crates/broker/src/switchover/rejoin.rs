@@ -49,7 +49,8 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
 /// A member of a detached copy needs a command to stop serving. An active member steps aside by itself.
 async fn leave(group: &Group<'_>, Reporter { address, report }: Reporter<'_>) -> Result<(), Stopped> {
     if report.state() == StandbyState::Detached {
-        group.command(address, &Command::LeaveCopy).await?;
+        // The broker may be restarting already, because it has seen another member leave.
+        let _ = group.command(address, &Command::LeaveCopy).await;
     }
 
     let left = group.until_report(address, STEP_TIMEOUT, async |report| {

@@ -124,7 +124,8 @@ impl Survey {
     }
 
     pub(super) fn latest_promotion(&self) -> Promotion {
-        self.brokers.iter().filter_map(Broker::report).map(|report| report.promotion).max().unwrap_or_default()
+        let reports = self.brokers.iter().filter_map(Broker::report);
+        reports.map(|report| report.promotion.max(report.ended_copy.unwrap_or_default())).max().unwrap_or_default()
     }
 
     /// The listed brokers of a side that have not responded, and why.

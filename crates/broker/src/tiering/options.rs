@@ -12,6 +12,7 @@ use raptormq_tier::bucket::Bucket;
 use raptormq_tier::{Error, TierOptions, state};
 
 use crate::error::StartError;
+use crate::metadata::standby;
 
 /// What a negative retention in the file is read as.
 const UNLIMITED_HOURS: u64 = i32::MAX as u64;
@@ -23,7 +24,8 @@ const DELETE_KEY: &str = "tieredStoreDeleteFileEnable";
 pub(crate) fn bucket(settings: &BrokerSettings, disk: &dyn Disk) -> Result<Option<Bucket>, StartError> {
     let path = Path::new(&settings.store.store_path_root_dir).join(state::DIRECTORY);
     let Some(url) = settings.tier_url() else {
-        if !state::has_used_bucket(disk, &path) {
+        // A detached copy does without the messages in production's bucket, until it rejoins.
+        if !state::has_used_bucket(disk, &path) || standby::is_detached(disk, settings) {
             return Ok(None);
         }
         let error = LayoutError::Wrong {

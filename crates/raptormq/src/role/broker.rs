@@ -117,9 +117,9 @@ pub(super) fn obstacle_with_proxy(running: &RunningBroker, proxy: &RunningProxy)
     obstacle(running).or_else(|| Some(format!("proxy: {}", proxy.obstacle()?)))
 }
 
-/// Restarts a slave so that it saves its store. It keeps its current settings, whatever its file says by now.
+/// Restarts a broker that must save its store, or has changed sides. It keeps its current settings, whatever its file says by now.
 pub(super) fn start_over(running: RunningBroker, settings: &mut BrokerSettings) -> anyhow::Result<RunningBroker> {
-    tracing::info!("restarting to save the store");
+    tracing::info!("restarting within the process");
     finish(async { *settings = unstable::stop_to_start_over(running).await });
     start::broker(settings)
 }

@@ -122,8 +122,7 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
         }
         Command::LeaveCopy => {
             require(&record, &[StandbyState::Detached, StandbyState::Replaced])?;
-            let has_trial_data = record.has_trial_data || record.state == StandbyState::Detached;
-            Record { state: StandbyState::Replaced, promotion: record.promotion, has_trial_data, ..Record::default() }
+            record.replaced()
         }
         Command::Rejoin { promotion } => {
             require(&record, &[StandbyState::Replaced, StandbyState::Detaching, StandbyState::Standby])?;

@@ -13,29 +13,31 @@ use crate::core::members::MASTER_ID;
 use crate::metadata::standby::{AssignedRole, FILE, MemberRole, Record};
 use crate::peers::standby::report::Report;
 
-/// At an active broker: its next state, if another broker proves a later promotion.
+/// At a member: its next state, if another broker proves a later promotion, or the end of its detached copy.
 ///
 /// The other side's standbys prove nothing, so that none of them can stop its source.
 pub(super) fn replacement(cluster: &Cluster, sides: &Sides) -> Option<Record> {
     let record = cluster.core.standby.record();
-    if record.state != StandbyState::Active {
-        return None;
-    }
+    let is_detached = record.state == StandbyState::Detached;
 
     let witness = sides.brokers.iter().find(|broker| {
-        broker.report().is_some_and(|report| match report.state() {
+        let Some(report) = broker.report() else { return false };
+        if is_detached && report.ended_copy >= Some(record.promotion) {
+            return true;
+        }
+        match report.state() {
             StandbyState::Active => report.promotion > record.promotion,
             StandbyState::Standby => report.promotion > record.promotion && broker.is_own_slave(),
             StandbyState::Replaced | StandbyState::Detaching | StandbyState::Detached => false,
-        })
+        }
     })?;
 
     tracing::warn!(
         target: TERMINAL,
-        "the broker at {} shows that the group was promoted without this broker, which now steps aside",
+        "the broker at {} shows that the group has gone on without this broker, which now steps aside",
         witness.address
     );
-    Some(Record { state: StandbyState::Replaced, promotion: record.promotion, ..Record::default() })
+    Some(record.replaced())
 }
 
 /// At a broker that is not a member: its next state, if its own side has a master that it must join.
@@ -48,6 +50,9 @@ pub(super) fn membership(cluster: &Cluster, sides: &Sides) -> Option<Record> {
 
     // With the same promotion, this store is new, or a planned switch was given up after it had reached this broker.
     let must_join = |master: &Report| {
+        if master.state() == StandbyState::Detached && Some(master.promotion) <= record.ended_copy {
+            return false;
+        }
         let is_unfinished = record.state == StandbyState::Standby && master.state() == StandbyState::Active;
         master.promotion > record.promotion || (master.promotion == record.promotion && is_unfinished)
     };

@@ -52,8 +52,13 @@ pub(super) enum Change {
 /// Before the broker takes its role: looks for a promotion that has replaced it while it was down.
 pub(super) async fn look_first(replica: &Replica) -> Result<(), Change> {
     let cluster = &replica.cluster;
-    if cluster.core.standby.state() == StandbyState::Active && has_peer(cluster) {
-        let sides = Observer::new(replica).look(Scope::WithoutPeerSlaves).await;
+    let scope = match cluster.core.standby.state() {
+        StandbyState::Active if has_peer(cluster) => Some(Scope::WithoutPeerSlaves),
+        StandbyState::Detached => Some(Scope::OwnSide),
+        _ => None,
+    };
+    if let Some(scope) = scope {
+        let sides = Observer::new(replica).look(scope).await;
         if let Some(record) = member::replacement(cluster, &sides) {
             return Err(Change::Unsaved(record));
         }

@@ -36,6 +36,7 @@ pub(crate) fn of(cluster: &Cluster) -> Report {
         handover: record.handover,
         awaits_source_stop: record.awaits_source_stop,
         registers_at_peer: record.registers_at_peer,
+        ended_copy: record.ended_copy,
         is_master: is_member && !core.is_slave(),
         accepts_sends: is_member && core.role.takes_sends(),
         configured_role: core.standby.configured_role(),

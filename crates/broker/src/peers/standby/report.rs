@@ -23,6 +23,7 @@ pub(crate) struct Report {
     pub(crate) handover: Option<Handover>,
     pub(crate) awaits_source_stop: bool,
     pub(crate) registers_at_peer: bool,
+    pub(crate) ended_copy: Option<Promotion>,
 
     pub(crate) is_master: bool,
     pub(crate) accepts_sends: bool,

@@ -4,7 +4,7 @@ use raptormq_broker::unstable::switchover::Procedure;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 
-use super::operator::{Outcome, SWITCH, Tool};
+use super::operator::{self, Outcome, SWITCH, Tool};
 use super::sides::{EAST, MODES, Mode, Sides, WEST, bodies_at, has_saved, report, until_report};
 use crate::group::{commit, create};
 use crate::support::*;
@@ -76,6 +76,33 @@ async fn a_trials_offsets_and_topics_do_not_outlast_the_rejoin() {
         let master = sides.master(WEST).await;
         assert!(master.consumer_offset("g", "T", 0).await <= Some(1), "{mode:?}");
         assert!(!body(&master.ok(Request::new(RequestCode::GET_ALL_TOPIC_CONFIG)).await).contains("Trial"), "{mode:?}");
+        sides.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_copys_master_that_has_missed_the_rejoin_steps_aside() {
+    for is_promoted_meanwhile in [false, true] {
+        let mut sides = Sides::start(Mode::Configured).await;
+        sides.complete(WEST, Procedure::Detach).await;
+        let former = sides.master_index(WEST).await;
+        sides.groups[WEST].rigs[former].stop().await;
+
+        sides.complete(WEST, Procedure::Rejoin).await;
+        if is_promoted_meanwhile {
+            sides.complete(WEST, SWITCH).await;
+        }
+
+        sides.groups[WEST].rigs[former].start();
+        let address = sides.groups[WEST].rigs[former].addr();
+        let stepping_aside = until_report(&address, "it has left the copy", |report| {
+            assert_ne!(report["acceptsSends"], true);
+            report["endedCopy"].is_object() && report["isRestarting"] == false
+        });
+        operator::supervised(sides.rigs(), stepping_aside).await;
+
+        let fellow = report(&sides.groups[WEST].rigs[1 - former].addr()).await;
+        assert_eq!(fellow["state"], if is_promoted_meanwhile { "active" } else { "standby" });
         sides.end().await;
     }
 }

@@ -1,5 +1,6 @@
 //! A standby changes nothing at its source, and nothing there waits for it.
 
+use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +35,14 @@ async fn snapshot(address: &str) -> Vec<String> {
     parts
 }
 
+/// The start of what a broker has appended at this offset of its first log file.
+fn record_at(rig: &Rig, log_offset: u64) -> String {
+    let mut bytes = [0; 512];
+    let file = std::fs::File::open(rig.store_path("commitlog/00000000000000000000")).unwrap();
+    file.read_at(&mut bytes, log_offset).unwrap();
+    String::from_utf8_lossy(&bytes).replace('\0', "")
+}
+
 #[tokio::test]
 async fn no_request_at_a_standby_changes_its_source() {
     for mode in MODES {
@@ -44,15 +53,15 @@ async fn no_request_at_a_standby_changes_its_source() {
             source.peer().send("T", 0, body).await;
         }
         source.peer().ok(commit(1)).await;
-        // Its response waits until the commit is in an elected master's log.
-        source.peer().ok(create("Last")).await;
         source.settle().await;
+        // Its response waits until all changed offsets are in an elected master's log.
+        source.peer().ok(create("Last")).await;
 
         let standby = sides.groups[WEST].rigs[0].addr();
         until_caught_up(&standby, &source.addr()).await;
         assert_eq!(bodies_at(&Peer::new(&standby)).await, ["first", "second", "third"]);
         let before = snapshot(&source.addr()).await;
-        let log_end = report(&source.addr()).await["position"]["logEnd"].clone();
+        let log_end = report(&source.addr()).await["position"]["logEnd"].as_u64().unwrap();
 
         let peer = Peer::new(&standby);
         let mut specific = vec![commit(3), Message::new("T").request("at the standby"), crate::group::send_back(0)];
@@ -69,8 +78,7 @@ async fn no_request_at_a_standby_changes_its_source() {
         let asked_ms = sides.groups[EAST].clock.now_ms();
         until_report(&standby, "a new look", |report| report["completeUntilMs"].as_i64() >= Some(asked_ms)).await;
         source.settle().await;
-        let appended = source.peer().call(request(&format!("33 topic=T offset={log_end}"))).await;
-        assert!(!appended.is_success(), "{mode:?}: {:?}", messages(&appended));
+        assert_eq!(record_at(source, log_end), "", "{mode:?}");
         assert_eq!(snapshot(&source.addr()).await, before, "{mode:?}");
 
         source.peer().send("T", 0, "fourth").await;

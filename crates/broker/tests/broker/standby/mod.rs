@@ -3,7 +3,9 @@
 mod detach;
 mod failover;
 mod following;
+mod groups;
 mod isolation;
+mod metrics;
 pub(crate) mod operator;
 pub(crate) mod sides;
 mod switch;

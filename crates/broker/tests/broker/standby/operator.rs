@@ -24,6 +24,7 @@ pub(crate) const SWITCH: Procedure =
 pub(crate) struct Tool {
     /// What it has printed.
     pub(crate) output: RefCell<String>,
+    broker_name: Option<&'static str>,
     /// The tool is killed when it has the response to this many steps.
     steps_max: Option<usize>,
     step_count: Cell<usize>,
@@ -39,12 +40,16 @@ pub(crate) enum Outcome {
 }
 
 impl Tool {
+    pub(crate) fn for_group(broker_name: &'static str) -> Tool {
+        Tool { broker_name: Some(broker_name), ..Tool::default() }
+    }
+
     pub(crate) fn killed_after(steps_max: usize) -> Tool {
         Tool { steps_max: Some(steps_max), ..Tool::default() }
     }
 
     pub(crate) async fn run(&self, name_server: &str, procedure: Procedure, is_dry_run: bool) -> Outcome {
-        let selection = Selection { name_servers: &[name_server.to_owned()], broker_name: None };
+        let selection = Selection { name_servers: &[name_server.to_owned()], broker_name: self.broker_name };
         tokio::select! {
             () = self.killed.notified() => Outcome::Killed,
             outcome = switchover::run(self, selection, procedure, is_dry_run) => match outcome {
