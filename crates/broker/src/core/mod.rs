@@ -17,14 +17,15 @@ pub(crate) mod role;
 pub(crate) mod settings_change;
 pub(crate) mod term;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::body::{DataVersion, SubscriptionGroupConfig};
 use raptormq_protocol::message::id::OffsetMessageId;
+use raptormq_remoting::ServerProbe;
 use raptormq_replication::Slaves;
 use raptormq_store::{Clock, NewMessage, Queue, Store};
 use tokio::sync::watch;
@@ -75,6 +76,8 @@ pub(crate) struct Core {
     pub(crate) slaves: Slaves,
     /// Empty unless this broker is an elected master.
     pub(crate) quorum: TermSlot<Quorum>,
+    /// Set once the server runs.
+    pub(crate) server: OnceLock<ServerProbe>,
     /// The operator was told that messages name LMQs, which are disabled.
     pub(crate) has_ignored_lmqs: AtomicBool,
 }

@@ -178,6 +178,7 @@ impl Broker {
             members: Members::new(&settings),
             slaves: Slaves::new(ha::options(&settings)),
             quorum: TermSlot::default(),
+            server: Default::default(),
             has_ignored_lmqs: false.into(),
             settings: SharedSettings::new(settings),
         });

@@ -130,6 +130,7 @@ fn launch(
         }
     };
     let server = server.inspect_err(|_| close_store(&broker))?;
+    broker.core.server.get_or_init(|| server.probe());
     let slaves = match chosen {
         Some(listeners) => listeners,
         None => listen_for_slaves(&ha_addresses, ha_port).inspect_err(|_| close_store(&broker))?,

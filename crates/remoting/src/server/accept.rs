@@ -1,5 +1,6 @@
 //! Accepts connections and distributes them among the I/O threads.
 
+use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -52,6 +53,12 @@ impl ThreadHandle {
     pub(super) fn ping(&self) -> bool {
         !self.is_pinged.swap(true, Ordering::Relaxed)
             && self.control.send(Control::Ping(self.is_pinged.clone())).is_ok()
+    }
+
+    /// Has the thread end its open turn, and then drop `until_ended`.
+    pub(super) fn end_turn(&self, until_ended: std::sync::mpsc::Sender<Infallible>) {
+        // A thread that has stopped has no open turn.
+        let _ = self.control.send(Control::EndTurn(until_ended));
     }
 }
 

@@ -32,7 +32,7 @@ use self::accept::{Distributor, ThreadHandle};
 use self::blocking::BlockedSince;
 pub use self::blocking::IoThread;
 pub use self::listen::listen;
-pub use self::probe::{ConnectionUsage, ServerProbe};
+pub use self::probe::{ConnectionUsage, ServerProbe, end_turns};
 use self::thread::Control;
 pub use self::watch::Watch;
 use crate::connection::Settings;

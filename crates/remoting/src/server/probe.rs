@@ -1,6 +1,8 @@
 //! Observes a server from another thread, at no cost to requests.
 
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
 
 use super::accept::Distributor;
 
@@ -36,4 +38,15 @@ impl ServerProbe {
             rejected: common.connections_rejected.load(Ordering::Relaxed),
         }
     }
+}
+
+/// Blocks until each I/O thread has ended the turn that it has open now. Returns `false` after the timeout.
+pub fn end_turns(server: &ServerProbe, timeout: Duration) -> bool {
+    let (until_ended, ended) = mpsc::channel();
+    for thread in server.0.threads.iter() {
+        thread.end_turn(until_ended.clone());
+    }
+    drop(until_ended);
+
+    ended.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected)
 }

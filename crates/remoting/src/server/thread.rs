@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::TcpListener;
@@ -38,6 +39,8 @@ pub(super) enum Control {
     Spawn(Box<dyn FnOnce() + Send>),
     /// Clear this flag, to show that the event loop runs.
     Ping(Arc<AtomicBool>),
+    /// End the open turn, and then drop this sender.
+    EndTurn(std::sync::mpsc::Sender<Infallible>),
     /// Shut down gracefully and report completion.
     Shutdown(oneshot::Sender<()>),
     /// Stop immediately.
@@ -170,6 +173,7 @@ impl<S: Service> Thread<S> {
                 Control::Serve(assignment) => self.admit(assignment),
                 Control::Spawn(spawn) => spawn(),
                 Control::Ping(is_pinged) => is_pinged.store(false, Ordering::Relaxed),
+                Control::EndTurn(_until_ended) => self.end_turn(),
                 Control::Shutdown(done) => {
                     acceptors.iter().for_each(|acceptor| acceptor.abort());
                     self.shutdown(&mut controls).await;

@@ -70,6 +70,20 @@ async fn one_turn_spans_all_connections_that_are_ready() {
     server.shutdown().await;
 }
 
+#[tokio::test]
+async fn another_thread_can_wait_for_the_open_turns() {
+    let (server, seen) = server(|options| options.io_threads = 2);
+    let mut raw = Raw::served(&server).await;
+    raw.send(&[empty_request(TURN, 1), empty_request(BLOCK, 2)].concat()).await;
+    seen.gate.wait();
+    assert!(!raptormq_remoting::unstable::end_turns(&server.probe(), Duration::from_millis(20)));
+
+    seen.gate.open();
+    assert!(raptormq_remoting::unstable::end_turns(&server.probe(), LONG));
+    assert_eq!(*seen.pending_counts.lock(), [1]);
+    server.shutdown().await;
+}
+
 /// Counts the requests of a turn, which is full with three. A response has its request's position as the remark.
 struct ShortTurns(Cell<usize>);
 

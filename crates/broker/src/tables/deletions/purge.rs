@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::unstable::purge::Purge;
+use raptormq_remoting::unstable::end_turns;
 use raptormq_store::Queue;
 
 use super::apply::{ATTEMPTS_MAX, clear_tables, delete_messages, is_reflected, note_applied};
@@ -23,8 +24,8 @@ use crate::metadata::topic_deletions::{Deletion, queue_end};
 use crate::tables::State;
 use crate::tables::lite_offsets::LITE_OFFSETS;
 
-/// How long a purge waits for the turns that have staged messages or retries of its topic. A send in a slower turn gets an error.
-const TURN_WAIT: Duration = Duration::from_millis(10);
+/// How long a purge waits for an I/O thread that is blocked. That thread's sends to the topic then get an error.
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether this group has made the purge, or a later one.
 pub(crate) fn is_done(core: &Core, topic: &str, purge: Purge) -> bool {
@@ -75,7 +76,7 @@ fn purge_with_retries(state: State<'_>, topic: &str, purge: Purge) -> io::Result
             }
             core.deletions.while_purging(name, || {
                 if name == topic {
-                    std::thread::sleep(TURN_WAIT);
+                    wait_for_open_turns(core, topic);
                 }
                 purge_one(state, name, purge)
             })
@@ -83,6 +84,14 @@ fn purge_with_retries(state: State<'_>, topic: &str, purge: Purge) -> io::Result
         purged.transpose()?;
     }
     Ok(())
+}
+
+/// A turn that began before the purge may have staged messages or retries of the topic.
+fn wait_for_open_turns(core: &Core, topic: &str) {
+    let Some(server) = core.server.get() else { return };
+    if !end_turns(server, TURN_TIMEOUT) {
+        tracing::warn!(topic, "an I/O thread has not ended its turn within {TURN_TIMEOUT:?}; purging without it");
+    }
 }
 
 /// At a master: records and applies the purge of one topic.
