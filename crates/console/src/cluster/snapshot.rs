@@ -13,7 +13,9 @@ use raptormq_protocol::body::{ConsumerConnection, SubscriptionGroupConfig};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
-use raptormq_protocol::names::{DEAD_LETTER_PREFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, dead_letter_topic};
+use raptormq_protocol::names::{
+    DEAD_LETTER_PREFIX, REPLY_TOPIC_SUFFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPICS, dead_letter_topic,
+};
 use raptormq_protocol::unstable::RESTORE_GAP;
 use serde::Serialize;
 
@@ -283,6 +285,13 @@ impl Snapshot {
 
     /// Adds topics of which only the name is known.
     pub(super) fn add_names(&mut self, names: Vec<String>) {
+        // A broker that cannot be read has not said which of them it has created itself.
+        self.system_topics.extend(SYSTEM_TOPICS.map(str::to_owned));
+        for Node { server, .. } in &self.nodes {
+            let reply_topic = format!("{}{REPLY_TOPIC_SUFFIX}", server.cluster);
+            self.system_topics.extend([server.cluster.clone(), server.name.clone(), reply_topic]);
+        }
+
         for name in names {
             self.topics.insert(name.clone(), self.topic(&name));
         }
@@ -478,6 +487,18 @@ mod tests {
             snapshot.topics.insert(format!("T{index}"), Topic { kind: "NORMAL", in_rate: *rate, ..Topic::default() });
         }
         snapshot.totals().0
+    }
+
+    #[test]
+    fn the_own_topics_of_an_unread_broker_are_system_topics() {
+        let server = Server { cluster: "Shop".to_owned(), name: "broker-a".to_owned(), ..Server::default() };
+        let node = Node { server, is_registered: true, is_roster_only: false, runtime: Ok(Default::default()) };
+        let mut snapshot = Snapshot { nodes: vec![node], ..Snapshot::default() };
+
+        snapshot.add_names(["TBW102", "Shop", "broker-a", "Shop_REPLY_TOPIC", "Orders"].map(str::to_owned).into());
+
+        let of_users = snapshot.topics.values().filter(|topic| topic.kind != "SYSTEM");
+        assert_eq!(Vec::from_iter(of_users.map(|topic| topic.name.as_str())), ["Orders"]);
     }
 
     #[test]
