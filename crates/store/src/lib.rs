@@ -10,15 +10,31 @@
 //! * **Maintenance** (`maintenance`). Background threads flush, advance the checkpoint, and delete expired files.
 //! * **Offline tools** (`offline`). [`Offline`] reads and checks a stopped store.
 //!
-//! They share the data structures in `commit_log`, `consume_queue` and `index`. `epoch` adds master changes,
-//! [`timer`] adds timer messages, and `compaction` adds compacted topics.
+//! `epoch` adds master changes, [`timer`] adds timer messages, `compaction` adds compacted topics, and `archive` adds
+//! messages that have left the disk. All of these modules implement [`Store`], and may use each other.
 //!
 //! Progress is a few offsets on one log, each a [`Watermark`]: appended, flushed and dispatched. The files match
-//! RocketMQ's byte for byte (`docs/internals/formats.md`). All file access goes through [`disk`], and time comes from a
-//! [`Clock`].
+//! RocketMQ's byte for byte (`docs/internals/formats.md`).
+//!
+//! # Layers
+//!
+//! The modules below them know nothing of [`Store`]. Each may use only those that are listed after it, which
+//! `tests/broker/layers.rs` of the broker enforces.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `commit_log` | the records of all topics, in sequence |
+//! | `staging` | the encoded records of a turn, with their queues |
+//! | `index` | log offsets by key |
+//! | `consume_queue` | log offsets by queue and queue offset |
+//! | `options` | the settings, and the limits that can change at run time |
+//! | `base` | the types and formats that the layers share |
+//! | `watermark` | log offsets that tasks can wait for |
+//! | [`disk`], [`clock`] | all file access, and the time |
 
 mod aliases;
 mod archive;
+mod base;
 pub mod clock;
 mod commit_log;
 mod compaction;
@@ -30,6 +46,7 @@ mod maintenance;
 mod offline;
 mod options;
 mod read;
+mod staging;
 mod startup;
 mod store;
 pub mod timer;
@@ -38,39 +55,41 @@ mod watermark;
 mod write;
 
 pub use archive::error::is_archive_error;
-pub use archive::{Archive, ArchivedRecords, Wait};
+pub use base::archive::{Archive, ArchivedRecords, Wait};
+pub use base::entry::QueueType;
+pub use base::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry};
+pub use base::lack::{AwaitedTopics, Lack};
+pub use base::layout::LayoutError;
+pub use base::properties::DispatchProperties;
+pub use base::term::Term;
 pub use clock::{Clock, SystemClock};
 pub use commit_log::ReadError;
-pub use compaction::awaited::{AwaitedTopics, Lack};
 pub use compaction::import::CompactedImport;
 pub use compaction::{CompactionOptions, CompactionStatus, TOMBSTONE_PROPERTY};
-pub use consume_queue::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry};
-pub use consume_queue::ext::{BitMaps, Extension};
+pub use consume_queue::ext::Extension;
 pub use consume_queue::table::QueueNameError;
-pub use consume_queue::{Puts, Queue, QueueType};
-pub use epoch::{
-    Comparison, EmptyQueue, EpochEntry, EpochError, LogCoverage, LogPosition, MasterLog, Resumption, Term,
-};
+pub use consume_queue::{Puts, Queue};
+pub use epoch::{Comparison, EmptyQueue, EpochEntry, EpochError, LogCoverage, LogPosition, MasterLog, Resumption};
 pub use maintenance::checkpoint::Checkpoint;
+pub use maintenance::retention::DoomedQueues;
 pub use maintenance::retention::pending::{Inquiry, PendingCounts, PendingKind, PendingStatistics};
-pub use maintenance::retention::{CleanOptions, DoomedQueues, Hours, HoursError};
 pub use offline::Offline;
 pub use offline::check::{Finding, Summary};
 pub use offline::dledger::{DledgerLog, DledgerSummary};
+pub use options::bit_maps::BitMaps;
+pub use options::clean::{CleanOptions, Hours, HoursError};
 pub use options::{DELAY_LEVELS, OptionsError, StoreOptions, TransferLimits, in_memory_bytes, parse_delay_levels};
 pub use read::key_query::{IndexKey, QueryResult};
 pub use read::pull::{Filter, GetLimits, GetResult, GetStatus, WantsExtended, WantsRecord};
 pub use read::statistics::Statistics;
 pub use read::time_query::Boundary;
-pub use startup::layout::LayoutError;
+pub use staging::{Arrival, NewBatch, NewMessage, PutError, PutResult, PutStatus, Slot, Staging};
 pub use startup::open::OpenError;
 pub use startup::preflight::Preflight;
 pub use startup::recovery::Recovered;
 pub use store::{Store, Watermarks};
 pub use watermark::{Reached, Stopped, Watermark};
-pub use write::properties::DispatchProperties;
 pub use write::replication::{CopyError, LogCopy};
-pub use write::staging::{Arrival, NewBatch, NewMessage, PutError, PutResult, PutStatus, Slot, Staging};
 
 // Names used by earlier releases.
 #[doc(hidden)]

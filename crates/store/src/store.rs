@@ -9,14 +9,15 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use crate::archive::expiry::Expiry;
+use crate::base::entry::QueueType;
 use crate::clock::Clock;
 use crate::commit_log::CommitLog;
 use crate::compaction::table::Compaction;
+use crate::consume_queue::Queue;
 use crate::consume_queue::ends::EndsFile;
 use crate::consume_queue::files::QueueFiles;
 use crate::consume_queue::table::{QueueNameError, QueueTable};
 use crate::consume_queue::tails::{LogEnds, TailsFile};
-use crate::consume_queue::{Queue, QueueType};
 use crate::disk::Disk;
 use crate::disk::fuse::Fuse;
 use crate::epoch::Epochs;
@@ -27,10 +28,11 @@ use crate::maintenance::lite::LiteUpkeep;
 use crate::maintenance::retention::Clean;
 use crate::options::StoreOptions;
 use crate::options::limits::Limits;
+use crate::staging::Staging;
 use crate::startup::recovery::Recovered;
 use crate::watermark::Watermark;
 use crate::write::dispatch::Dispatch;
-use crate::write::staging::Staging;
+use crate::write::sizes::SizeObserver;
 
 /// The messages of one broker. `Send` and `Sync`; one value, shared by `Arc`.
 pub struct Store {
@@ -46,6 +48,8 @@ pub struct Store {
 pub(crate) struct Shared {
     pub(crate) options: Arc<StoreOptions>,
     pub(crate) limits: Arc<Limits>,
+    /// See [`Store::observe_sizes`].
+    pub(crate) size_observer: OnceLock<SizeObserver>,
     pub(crate) disk: Arc<dyn Disk>,
     /// Blown when durability can no longer be guaranteed.
     pub(crate) fuse: Arc<Fuse>,
@@ -203,6 +207,24 @@ impl Store {
     pub fn long_sync(&self) -> Option<(Arc<Path>, Duration)> {
         self.shared.fuse.syncs.longest(Instant::now())
     }
+
+    /// Applies the limits in `options` at run time: those of bodies, LMQs, reads and queries.
+    pub fn set_limits(&self, options: &StoreOptions) {
+        self.shared.limits.set(options);
+    }
+
+    /// Limits the number of lite topics (`liteTopicsMax`), and sets whether they also count against
+    /// [`StoreOptions::light_queues_max`] (`enableLmqQuota`). Until this is called, there is no limit.
+    pub fn set_lite_quotas(&self, lite_topics_max: usize, has_lmq_quota: bool) {
+        self.shared.limits.lite_topics_max.set(lite_topics_max);
+        self.shared.limits.has_lmq_quota.store(has_lmq_quota, Ordering::Relaxed);
+    }
+
+    /// Whether a thread is appending to the commit log or copying into it at this moment. Never blocks. If this stays
+    /// true while [`Store::log_max_offset`] stays the same, a write hangs.
+    pub fn is_writing(&self) -> bool {
+        self.shared.log.is_writing()
+    }
 }
 
 impl Drop for Store {
@@ -264,5 +286,10 @@ impl Shared {
         let last_record = if last_record < 0 { end } else { last_record };
         let log = LogEnds { min: self.log.min_offset(), last_record, end };
         self.tails.write(log, &queues, self.tails.generation()).map(drop)
+    }
+
+    /// See [`TailsFile::note_removed`].
+    pub(crate) fn note_removed_queues(&self, queues: &[Arc<Queue>]) -> io::Result<()> {
+        self.tails.note_removed(&self.files, queues, &|log_offset| self.log.probe(log_offset))
     }
 }

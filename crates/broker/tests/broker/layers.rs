@@ -1,46 +1,87 @@
-//! Enforces the layer order of the crate's top-level modules, and the absence of import cycles in `handlers`, by
-//! reading their sources. `src/lib.rs` explains the layers.
+//! Enforces the layer order of the top-level modules of the broker and of the store, and the absence of import cycles in
+//! `handlers`, by reading their sources. Each crate's `src/lib.rs` explains its layers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The top-level modules, lowest first. Each may use only the ones before it.
-const LAYERS: &[&str] = &[
-    "base",
-    "metadata",
-    "error",
-    "options",
-    "rocketmq_store",
-    "core",
-    "tiering",
-    "compaction",
-    "access",
-    "stats",
-    "flow_control",
-    "consume",
-    "deferred",
-    "dedup",
-    "pop",
-    "lite",
-    "pending",
-    "group_state",
-    "message_state",
-    "tables",
-    "mastership",
-    "journal",
-    "peers",
-    "cluster",
-    "broker",
-    "metrics",
-    "reconfiguration",
-    "handlers",
-    "request",
-    "preflight",
-    "startup",
-    "backup",
-    "switchover",
-    "unstable",
-];
+/// The order of a crate's top-level modules.
+struct Layers {
+    /// The crate's sources, relative to this crate.
+    directory: &'static str,
+    /// Lowest first. Each may use only the ones before it.
+    ordered: &'static [&'static str],
+    /// These may use all modules, and none of the ordered ones may use them.
+    top: &'static [&'static str],
+}
+
+const BROKER: Layers = Layers {
+    directory: "src",
+    ordered: &[
+        "base",
+        "metadata",
+        "error",
+        "options",
+        "rocketmq_store",
+        "core",
+        "tiering",
+        "compaction",
+        "access",
+        "stats",
+        "flow_control",
+        "consume",
+        "deferred",
+        "dedup",
+        "pop",
+        "lite",
+        "pending",
+        "group_state",
+        "message_state",
+        "tables",
+        "mastership",
+        "journal",
+        "peers",
+        "cluster",
+        "broker",
+        "metrics",
+        "reconfiguration",
+        "handlers",
+        "request",
+        "preflight",
+        "startup",
+        "backup",
+        "switchover",
+        "unstable",
+    ],
+    top: &[],
+};
+
+const STORE: Layers = Layers {
+    directory: "../../crates/store/src/",
+    ordered: &["clock", "disk", "watermark", "base", "options", "consume_queue", "index", "staging", "commit_log"],
+    top: &[
+        "aliases",
+        "archive",
+        "compaction",
+        "epoch",
+        "maintenance",
+        "offline",
+        "read",
+        "startup",
+        "store",
+        "timer",
+        "unstable",
+        "write",
+    ],
+};
+
+impl Layers {
+    fn rank(&self, module: &str) -> Option<usize> {
+        if self.top.contains(&module) {
+            return Some(self.ordered.len());
+        }
+        self.ordered.iter().position(|layer| *layer == module)
+    }
+}
 
 /// The modules that may use the whole `Broker`.
 const BROKER_USERS: &[&str] = &["metrics", "reconfiguration", "handlers", "request", "startup", "unstable"];
@@ -56,13 +97,32 @@ type UsedPath<'a> = (Vec<&'a str>, usize);
 
 #[test]
 fn modules_use_only_lower_layers() {
-    let mut sources = Sources::new();
-    read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), "", &mut sources);
-    let modules: BTreeSet<_> = sources.keys().map(|file| module_path(file)[0]).collect();
-    let stale: Vec<_> = LAYERS.iter().filter(|layer| !modules.contains(*layer)).collect();
-    assert!(stale.is_empty(), "LAYERS lists modules that do not exist: {stale:?}");
-    let violations = violations(&sources);
-    assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
+    for layers in [BROKER, STORE] {
+        let mut sources = Sources::new();
+        read_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(layers.directory), "", &mut sources);
+
+        let modules: BTreeSet<_> = sources.keys().map(|file| module_path(file)[0]).collect();
+        let listed = layers.ordered.iter().chain(layers.top);
+        let stale: Vec<_> = listed.filter(|layer| !modules.contains(*layer)).collect();
+        assert!(stale.is_empty(), "{} lacks these listed modules: {stale:?}", layers.directory);
+
+        let violations = violations(&layers, &sources);
+        assert!(violations.is_empty(), "in {}:\n{}\n", layers.directory, violations.join("\n"));
+    }
+}
+
+#[test]
+fn the_top_modules_may_use_each_other_and_no_other_may_use_them() {
+    let files = [
+        ("lib.rs", "pub use store::Store;"),
+        ("write/mod.rs", "use crate::read;"),
+        ("read/mod.rs", "use crate::{write, Store};"),
+        ("index/mod.rs", "use crate::Store;"),
+    ];
+    let sources = files.map(|(file, source)| (file.to_owned(), source.to_owned()));
+
+    let found = violations(&STORE, &sources.into());
+    assert!(found.len() == 1 && found[0].starts_with("src/index/mod.rs:1: `index` uses `store`"), "{found:?}");
 }
 
 #[test]
@@ -129,7 +189,7 @@ fn unlisted_modules_globs_and_uses_of_the_broker_are_reported() {
 /// The violations in a crate that consists of one file and a `lib.rs` with re-exports.
 fn check(file: &str, source: &str) -> Vec<String> {
     let lib = "pub use self::cluster::ha::{Exported, Other as Alias};";
-    violations(&[("lib.rs".to_owned(), lib.to_owned()), (file.to_owned(), source.to_owned())].into())
+    violations(&BROKER, &[("lib.rs".to_owned(), lib.to_owned()), (file.to_owned(), source.to_owned())].into())
 }
 
 fn read_sources(directory: &Path, prefix: &str, sources: &mut Sources) {
@@ -148,25 +208,24 @@ fn module_path(file: &str) -> Vec<&str> {
     file.trim_end_matches(".rs").split('/').filter(|segment| *segment != "mod").collect()
 }
 
-fn violations(sources: &Sources) -> Vec<String> {
+fn violations(layers: &Layers, sources: &Sources) -> Vec<String> {
     let exports = exports(&tokenize(&sources["lib.rs"]));
-    let rank = |module: &str| LAYERS.iter().position(|layer| *layer == module);
     let mut violations = Vec::new();
     for (file, source) in sources.iter().filter(|(file, _)| *file != "lib.rs") {
         let path = module_path(file);
         let from = path[0];
-        if rank(from).is_none() {
+        if layers.rank(from).is_none() {
             violations.push(format!(
-                "src/{file}: `{from}` has no layer. Add it to LAYERS in tests/broker/layers.rs and to the table in src/lib.rs."
+                "src/{file}: `{from}` has no layer. Add it to tests/broker/layers.rs of the broker, and to the table in src/lib.rs."
             ));
             continue;
         }
         for (used, line) in used_paths(&tokenize(source), &path) {
             let name = used[0];
-            let to = if rank(name).is_some() { name } else { exports.get(name).copied().unwrap_or(name) };
+            let to = if layers.rank(name).is_some() { name } else { exports.get(name).copied().unwrap_or(name) };
             let problem = if matches!(to, "*" | "self") {
                 "imports the whole crate root. Name the modules that it needs.".to_owned()
-            } else if rank(to) > rank(from) {
+            } else if layers.rank(to) > layers.rank(from) {
                 format!(
                     "uses `{to}`, which is a higher layer. Move the shared code down, pass it in as a parameter, or return a value for the caller to act on."
                 )

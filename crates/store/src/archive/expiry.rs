@@ -5,13 +5,12 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 
+use crate::base::entry::QueueEntry;
 use crate::clock::Pause;
 use crate::commit_log::ReadError;
 use crate::consume_queue::Queue;
 use crate::consume_queue::bounds::{Bounds, Expired};
-use crate::consume_queue::entry::QueueEntry;
 use crate::store::Shared;
 
 /// The pause between two rounds. It grows by a millisecond for each queue that was searched, which limits the disk
@@ -21,25 +20,6 @@ const ROUND_INTERVAL_MS: i64 = 500;
 const QUEUES_PER_STEP: usize = 256;
 /// Delay before a queue is searched again after an error.
 const RETRY_MS: i64 = 60_000;
-
-/// The latest time with which the age of messages is measured, whatever the store's clock says.
-pub(crate) struct ExpiryLimit(AtomicI64);
-
-impl Default for ExpiryLimit {
-    fn default() -> ExpiryLimit {
-        ExpiryLimit(AtomicI64::new(i64::MAX))
-    }
-}
-
-impl ExpiryLimit {
-    pub(crate) fn set(&self, limit_ms: i64) {
-        self.0.store(limit_ms, Ordering::Relaxed);
-    }
-
-    pub(crate) fn apply(&self, now_ms: i64) -> i64 {
-        now_ms.min(self.0.load(Ordering::Relaxed))
-    }
-}
 
 /// The progress of the current round.
 #[derive(Default)]

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use raptormq_protocol::message::record::{RecordHead, RecordView};
 
 use super::error::{archive_error, uncertain};
-use super::{Archive, Wait};
+use crate::base::archive::{Archive, Wait};
+use crate::base::entry::QueueEntry;
+use crate::base::properties::DispatchProperties;
+use crate::base::read_mode::ReadMode;
 use crate::compaction::reader::CompactedReader;
 use crate::consume_queue::Queue;
-use crate::consume_queue::entry::QueueEntry;
-use crate::read::pull::ReadMode;
 use crate::store::Shared;
 use crate::write::dispatch::place;
-use crate::write::properties::DispatchProperties;
 
 /// Where a record's header has its queue offset.
 const QUEUE_OFFSET_AT: usize = 20;

@@ -7,9 +7,10 @@ use std::sync::atomic::Ordering;
 
 use raptormq_protocol::message::record::{self, Placement};
 
-use super::{BLANK_BYTES_MIN, CommitLog, PREPARE_AT_PERCENT, Segment, Tail};
+use super::{CommitLog, PREPARE_AT_PERCENT, Segment, Tail};
+use crate::base::layout::BLANK_BYTES_MIN;
 use crate::disk::is_full;
-use crate::write::staging::{PutStatus, StagedPut, StagedRecord, Staging};
+use crate::staging::{PutStatus, StagedPut, StagedRecord, Staging};
 
 /// Bytes of page cache that are allocated at once.
 const PREALLOCATE_BYTES: usize = 64 << 10;
@@ -21,7 +22,7 @@ impl CommitLog {
     /// order. The caller must wake the waiters of `appended` once it holds no lock.
     ///
     /// This allocates, logs or blocks only to create a file that was not prepared in time, for records with [offset
-    /// properties](crate::write::offset_property), and after an error. Not inlined, so that a profile shows what runs
+    /// properties](crate::staging::offset_property), and after an error. Not inlined, so that a profile shows what runs
     /// under the lock; `bench/serial` relies on that.
     #[inline(never)]
     pub(crate) fn append<G>(&self, staging: &mut Staging, now_ms: i64, hand_over: impl FnOnce() -> G) -> G {

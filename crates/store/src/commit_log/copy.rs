@@ -4,7 +4,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use super::{CommitLog, PREPARE_AT_PERCENT};
-use crate::write::staging::PutStatus;
+use crate::staging::PutStatus;
 
 /// Whole records that follow the end of the log, within one file.
 pub(crate) struct CopiedRun<'a> {

@@ -17,7 +17,6 @@ use crate::disk::{Disk, LogFile};
 use crate::options::StoreOptions;
 use crate::watermark::Watermark;
 
-mod activity;
 mod append;
 mod clean;
 pub(crate) mod copy;
@@ -30,8 +29,6 @@ mod truncate;
 pub use read::ReadError;
 pub(crate) use read::{check_parsed, check_record, is_record_of};
 
-/// Size of a blank record's header. At least this much remains in a file after its last record.
-pub(crate) const BLANK_BYTES_MIN: i64 = 8;
 /// The next file is prepared when this percentage of the last one is used.
 const PREPARE_AT_PERCENT: i64 = 50;
 
@@ -170,5 +167,10 @@ impl CommitLog {
     /// Whether the disk failed so that nothing can be acknowledged any more.
     pub(crate) fn has_failed(&self) -> bool {
         self.fuse.is_blown()
+    }
+
+    /// Whether a thread holds the append position.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.tail.is_locked()
     }
 }

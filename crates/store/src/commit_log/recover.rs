@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering;
 use raptormq_protocol::message::record::{self, RecordHead, RecordView};
 
 use super::read::{ReadError, check_record};
-use super::{BLANK_BYTES_MIN, CommitLog, Segment};
+use super::{CommitLog, Segment};
+use crate::base::layout::{BLANK_BYTES_MIN, LayoutError, Leftover, check_file, file_start, warn_of_foreign};
 use crate::disk::fuse::Fuse;
 use crate::disk::{Disk, Entry, LogFile};
 use crate::options::StoreOptions;
-use crate::startup::layout::{LayoutError, Leftover, check_file, file_start, warn_of_foreign};
 
 /// A visitor's decision after a record.
 pub(crate) enum Step {

@@ -8,9 +8,9 @@ use raptormq_protocol::message::record::RecordView;
 use super::Run;
 use super::manifest::{End, Manifest};
 use super::segment::{Keyed, SegmentBuilder};
-use crate::archive::Wait;
+use crate::base::archive::Wait;
+use crate::base::entry::QueueEntry;
 use crate::commit_log::{ReadError, check_record};
-use crate::consume_queue::entry::QueueEntry;
 
 /// Queue entries that are read at once.
 const ENTRIES: usize = 256;

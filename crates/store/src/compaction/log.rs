@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use super::encoding::corrupt;
 use super::manifest::{self, Manifest, SegmentInfo};
 use super::segment::{Segment, SegmentBuilder, file_name};
+use crate::base::sealed::corrupt;
 use crate::consume_queue::Queue;
 use crate::consume_queue::bounds::CompactedRange;
 use crate::disk::{Disk, Space, is_full};

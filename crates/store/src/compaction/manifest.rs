@@ -5,7 +5,8 @@ use std::path::Path;
 
 use bytes::{Buf, BufMut, TryGetError};
 
-use super::encoding::{Span, corrupt, seal, unseal};
+use super::span::Span;
+use crate::base::sealed::{corrupt, seal, unseal};
 use crate::disk::Disk;
 
 pub(crate) const FILE: &str = "manifest";

@@ -19,13 +19,13 @@ pub(crate) mod awaited;
 mod clean;
 mod copy;
 mod deletion;
-pub(crate) mod encoding;
 pub(crate) mod import;
 mod key_map;
 pub(crate) mod log;
 pub(crate) mod manifest;
 pub(crate) mod reader;
 pub(crate) mod segment;
+mod span;
 pub(crate) mod table;
 
 use log::CompactedLog;

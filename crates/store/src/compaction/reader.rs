@@ -7,13 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::encoding::Span;
 use super::log::CompactedLog;
 use super::manifest::{Manifest, SegmentInfo};
 use super::segment::Segment;
+use super::span::Span;
 use crate::archive::error::archive_error;
+use crate::base::read_mode::ReadMode;
 use crate::consume_queue::Queue;
-use crate::read::pull::ReadMode;
 use crate::store::Shared;
 
 /// Segment files that the whole store keeps open for readers.

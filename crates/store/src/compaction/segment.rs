@@ -10,13 +10,15 @@ use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 
 use super::TOMBSTONE_PROPERTY;
-use super::encoding::{CRC_BYTES, PREFIX_BYTES, Span, check_prefix, corrupt, seal, unseal};
 use super::manifest::SegmentInfo;
-use crate::consume_queue::{Queue, QueueType};
+use super::span::Span;
+use crate::base::entry::QueueType;
+use crate::base::properties::DispatchProperties;
+use crate::base::read_mode::ReadMode;
+use crate::base::sealed::{CRC_BYTES, PREFIX_BYTES, check_prefix, corrupt, seal, unseal};
+use crate::consume_queue::Queue;
 use crate::disk::LogFile;
-use crate::read::pull::ReadMode;
 use crate::write::dispatch::place;
-use crate::write::properties::DispatchProperties;
 
 const MAGIC: &[u8; 8] = b"RMQCSEGM";
 const EXTENSION: &str = ".seg";

@@ -14,12 +14,12 @@ use super::manifest::{self, End, Manifest};
 use super::reader::SegmentCache;
 use super::segment::number_of;
 use super::{DIRECTORY, ROCKETMQ_DIRECTORIES};
-use crate::consume_queue::entry::QueueEntry;
+use crate::base::entry::{QueueEntry, QueueType};
+use crate::base::layout::LayoutError;
+use crate::consume_queue::Queue;
 use crate::consume_queue::policy::is_internal;
 use crate::consume_queue::table::is_directory_name;
-use crate::consume_queue::{Queue, QueueType};
 use crate::disk::Disk;
-use crate::startup::layout::LayoutError;
 use crate::store::{Shared, Store};
 
 /// The state of compaction. The locks that readers take are never held during disk I/O.

@@ -6,10 +6,10 @@
 use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use super::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry};
 use super::files::QueueFiles;
-use super::{NewEntry, Queue, QueueType, Tail};
-use crate::read::pull::ReadMode;
+use super::{NewEntry, Queue, Tail};
+use crate::base::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, QueueType};
+use crate::base::read_mode::ReadMode;
 
 /// Where a batch queue begins and ends.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@
 use std::sync::atomic::Ordering;
 
 use super::{AWAITED, Queue, Tail};
-use crate::compaction::awaited::Lack;
+use crate::base::lack::Lack;
 
 /// The inputs of a queue's minimum offset. Other queues, and all LMQs, do without: they begin where their files do.
 #[derive(Clone, Copy, Debug)]

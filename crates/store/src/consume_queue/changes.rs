@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::base::layout::file_start;
 use crate::disk::Disk;
-use crate::startup::layout::file_start;
 
 /// Directories above a queue file: queue, topic, all topics, store root.
 const DIRECTORIES_ABOVE: usize = 4;

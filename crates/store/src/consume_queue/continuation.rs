@@ -6,9 +6,9 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use super::entry::{BatchQueueEntry, QueueEntry};
 use super::files::QueueFiles;
-use super::{NewEntry, Queue, QueueType};
+use super::{NewEntry, Queue};
+use crate::base::entry::{BatchQueueEntry, QueueEntry, QueueType};
 
 /// Before the start of any log that has lost a file.
 const PLACEHOLDER: QueueEntry = QueueEntry { log_offset: 0, size: 1, tags_code: 0 };

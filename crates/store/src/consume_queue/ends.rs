@@ -19,9 +19,9 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _};
 use parking_lot::Mutex;
 
-use super::entry::QueueEntry;
 use super::files::QueueFiles;
 use super::{NewEntry, Queue};
+use crate::base::entry::QueueEntry;
 use crate::disk::Disk;
 
 const FILE: &str = "raptormq.ends";

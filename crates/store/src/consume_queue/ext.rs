@@ -4,15 +4,15 @@
 //! An extension entry is: i16 size, i64 tags code, i64 store timestamp, i16 bit map length, bit map. The last four
 //! bytes of a file stay free, and an i16 -1 marks where no further entry fits (Java: `store/ConsumeQueueExt.java`).
 
-use std::fmt::Debug;
 use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::Queue;
 use super::files::QueueFiles;
-use super::{Queue, QueueType};
-use crate::read::pull::ReadMode;
+use crate::base::entry::QueueType;
+use crate::base::read_mode::ReadMode;
 
 /// Bytes of an entry without its bit map.
 const HEAD_BYTES: usize = 20;
@@ -24,13 +24,6 @@ const END_BYTES: i64 = 4;
 const END: i16 = -1;
 /// The largest extension address. Addresses are below every tag hash, so a tags code can hold either.
 const ADDRESS_MAX: i64 = i32::MIN as i64 - 1;
-
-/// Computes the bit map of filters that match a message, for its queue's extension. Called once per message, under the
-/// dispatch lock.
-pub trait BitMaps: Debug + Send + Sync {
-    /// Fills the empty `map` for a message with this topic and these properties. Leaving it empty means no bit map.
-    fn fill(&self, topic: &str, properties: &str, map: &mut Vec<u8>);
-}
 
 /// A message's entry in a consume queue extension.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,14 +13,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
+use super::Queue;
 use super::changes::Changes;
-use super::entry::QueueEntry;
 use super::lite::{self, links::LinkFiles};
-use super::{Queue, QueueType};
+use crate::base::entry::{QueueEntry, QueueType};
+use crate::base::layout::file_start;
+use crate::base::read_mode::ReadMode;
 use crate::disk::{Disk, LogFile, Space};
 use crate::options::StoreOptions;
-use crate::read::pull::ReadMode;
-use crate::startup::layout::file_start;
 
 /// Upper bound of the open file cache.
 const OPEN_FILES_MAX: u64 = 256;

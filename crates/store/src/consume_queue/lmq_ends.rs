@@ -9,8 +9,8 @@ use std::path::Path;
 
 use parking_lot::{Mutex, RwLock};
 
+use crate::base::layout::{FILE_START_MAX, LayoutError};
 use crate::disk::Disk;
-use crate::startup::layout::{FILE_START_MAX, LayoutError};
 
 const FILE: &str = "raptormq.lmqs";
 const HEADER: &[u8; 12] = b"RaptorLE\0\0\0\x01";

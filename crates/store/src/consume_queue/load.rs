@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 
 use raptormq_protocol::unstable::RESTORE_GAP;
 
-use super::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, QueueEntry};
 use super::files::QueueFiles;
 use super::lite::{self, names::is_lite};
 use super::table::{QueueTable, is_directory_name};
-use super::{NewEntry, Queue, QueueType};
+use super::{NewEntry, Queue};
+use crate::base::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, QueueEntry, QueueType};
+use crate::base::layout::{LayoutError, Leftover, check_file, file_start, warn_of_foreign};
+use crate::base::read_mode::ReadMode;
 use crate::disk::Disk;
-use crate::read::pull::ReadMode;
-use crate::startup::layout::{LayoutError, Leftover, check_file, file_start, warn_of_foreign};
 
 /// Entries read at once when searching for the end. The first read is smaller, because most queues are short.
 const WALK_ENTRIES: usize = 4096;
@@ -464,7 +464,7 @@ impl Queue {
     }
 
     /// Whether the log between the queue's last entry and the new one could hold the messages in between.
-    pub(super) fn has_space(&self, new: &NewEntry<'_>, last: Option<QueueEntry>) -> bool {
+    pub(crate) fn has_space(&self, new: &NewEntry<'_>, last: Option<QueueEntry>) -> bool {
         let (end, log_end) = last.map_or((0, 0), |entry| (self.max_offset(), entry.log_offset));
         let per_record = match self.queue_type {
             QueueType::Simple => 1,

@@ -1,7 +1,7 @@
 //! Consume queues: for each topic and queue id, the log positions of its messages, in order.
 //!
 //! A queue consists of [`files`] and an in-memory tail that is written in runs ([`Queue::write_behind`]). Unwritten
-//! entries are rebuilt from the log after a crash. [`table`] finds a queue by topic and id; [`entry`] defines the
+//! entries are rebuilt from the log after a crash. [`table`] finds a queue by topic and id; [`entry`](crate::base::entry) defines the
 //! format. [`lite`] topics share their files. An archive or a reserve time ([`policy`]) gives a queue other [`bounds`]
 //! than those of its files.
 //!
@@ -21,7 +21,6 @@ mod changes;
 mod clean;
 mod continuation;
 pub(crate) mod ends;
-pub(crate) mod entry;
 pub(crate) mod ext;
 pub(crate) mod files;
 pub(crate) mod lite;
@@ -35,11 +34,12 @@ pub(crate) mod tails;
 mod truncate;
 
 use bounds::Bounds;
-use entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry};
 use files::QueueFiles;
 use lite::links::Chain;
 
-use crate::read::pull::ReadMode;
+use crate::base::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, ENTRY_BYTES, QueueEntry, QueueType};
+use crate::base::lack::Lack;
+use crate::base::read_mode::ReadMode;
 
 /// Unwritten entries that make the append write them out itself instead of leaving them to the background.
 pub(crate) const UNWRITTEN_MAX: usize = 1024;
@@ -54,26 +54,6 @@ const RETAINED_ENTRIES: usize = 64;
 const DELETED: u8 = 1;
 /// The queue's topic is [awaited](crate::compaction::awaited).
 const AWAITED: u8 = 2;
-
-/// The format of a topic's queues, from its `queue.type` attribute (Java: `common/attribute/CQType.java`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum QueueType {
-    /// `SimpleCQ`: an entry for each message.
-    #[default]
-    Simple,
-    /// `BatchCQ`: an entry for each record, which may hold a whole batch of messages.
-    Batch,
-}
-
-impl QueueType {
-    /// Bytes of an entry.
-    pub(crate) fn entry_bytes(self) -> usize {
-        match self {
-            QueueType::Simple => ENTRY_BYTES,
-            QueueType::Batch => BATCH_ENTRY_BYTES,
-        }
-    }
-}
 
 /// The data for a record's queue entry.
 #[derive(Clone, Copy, Debug)]
@@ -134,7 +114,7 @@ pub struct Queue {
     first_log_offset: AtomicI64,
     /// Where the queue begins: no file begins before this position. For a lite topic, which has no files of its own,
     /// its [generation](Queue::lite_generation).
-    origin: AtomicI64,
+    pub(crate) origin: AtomicI64,
     /// Store timestamp of a lite topic's last message.
     last_stored_ms: AtomicI64,
     tail: Mutex<Tail>,
@@ -269,7 +249,7 @@ impl Queue {
         #[cold]
         #[inline(never)]
         fn rejects(queue: &Queue) -> bool {
-            queue.is_deleted() || queue.lack() == Some(crate::Lack::End)
+            queue.is_deleted() || queue.lack() == Some(Lack::End)
         }
         self.restrictions.load(Ordering::Acquire) != 0 && rejects(self)
     }

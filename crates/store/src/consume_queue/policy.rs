@@ -11,9 +11,8 @@ use smol_str::SmolStr;
 
 use super::Queue;
 use super::table::QueueTable;
-use crate::archive::Archive;
-use crate::archive::expiry::ExpiryLimit;
-use crate::compaction::awaited::{AwaitedTopics, Lack};
+use crate::base::archive::{Archive, ExpiryLimit};
+use crate::base::lack::{AwaitedTopics, Lack};
 
 /// What applies to present and future queues. It changes only while no queue can be created.
 #[derive(Default)]

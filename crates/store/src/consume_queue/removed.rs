@@ -16,7 +16,7 @@ use bytes::{Buf as _, BufMut as _};
 use smol_str::SmolStr;
 
 use super::Queue;
-use crate::compaction::encoding::{seal, unseal};
+use crate::base::sealed::{seal, unseal};
 use crate::disk::Disk;
 
 const FILE: &str = "raptormq.removed";

@@ -11,14 +11,14 @@ use raptormq_protocol::lite::split_queue_name;
 use raptormq_protocol::{hash, names};
 use smol_str::SmolStr;
 
-use super::entry::QueueEntry;
 use super::ext::QueueExt;
 use super::lite::names::is_lite;
 use super::lite::{self, table::LiteTable};
 use super::lmq_ends::LmqEnds;
 use super::policy::Policy;
-use super::{Puts, Queue, QueueType, Tail, WrittenTail};
-use crate::compaction::awaited::Lack;
+use super::{Puts, Queue, Tail, WrittenTail};
+use crate::base::entry::{QueueEntry, QueueType};
+use crate::base::lack::Lack;
 use crate::options::limits::Limits;
 
 /// Longest topic: it is the name of a directory.

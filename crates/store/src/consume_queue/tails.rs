@@ -30,15 +30,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raptormq_protocol::names::is_lmq;
 
-use super::entry::{ENTRY_BYTES, QueueEntry};
 use super::files::QueueFiles;
 use super::load::Loading;
 use super::removed::{LastRecord, QueueName, RemovedQueues};
-use super::{Queue, QueueType, WrittenTail};
-use crate::commit_log::CommitLog;
+use super::{Queue, WrittenTail};
+use crate::base::entry::{ENTRY_BYTES, QueueEntry, QueueType};
+use crate::base::layout::Leftover;
 use crate::disk::Disk;
 use crate::options::StoreOptions;
-use crate::startup::layout::Leftover;
 
 const MAGIC: &[u8; 8] = b"RaptorQT";
 const VERSION: u32 = 2;
@@ -222,15 +221,21 @@ impl TailsFile {
     }
 
     /// Durably records that queues are being removed, or restarted at offset 0. Call this before their files change, and
-    /// either after removing them from the table or under the dispatch lock.
+    /// either after removing them from the table or under the dispatch lock. `stored_ms_at` reads the store timestamp of
+    /// the record at a log offset.
     #[cold]
-    pub(crate) fn note_removed(&self, log: &CommitLog, files: &QueueFiles, queues: &[Arc<Queue>]) -> io::Result<()> {
+    pub(crate) fn note_removed(
+        &self,
+        files: &QueueFiles,
+        queues: &[Arc<Queue>],
+        stored_ms_at: &dyn Fn(i64) -> Option<i64>,
+    ) -> io::Result<()> {
         if queues.is_empty() {
             return Ok(());
         }
         let last_record = |queue: &Arc<Queue>| {
             let log_offset = queue.last_entry(files).ok()??.log_offset;
-            Some(LastRecord { log_offset, store_timestamp_ms: log.probe(log_offset)? })
+            Some(LastRecord { log_offset, store_timestamp_ms: stored_ms_at(log_offset)? })
         };
         let last_records: Vec<_> = queues.iter().map(last_record).collect();
         let state = &mut *self.state.lock();
@@ -310,7 +315,12 @@ impl TailsFile {
     }
 
     /// Fills the table from the file, if the file is trusted and matches the log. Changes nothing on disk.
-    pub(crate) fn load(&self, log: &CommitLog, loading: &Loading<'_>, left: LastShutdown) -> Option<LoadedTails> {
+    pub(crate) fn load(
+        &self,
+        loading: &Loading<'_>,
+        left: LastShutdown,
+        is_same_log: impl FnOnce(LogEnds) -> bool,
+    ) -> Option<LoadedTails> {
         let table = loading.table;
         let removed = RemovedQueues::read(&*self.disk, &self.options.root);
         self.state.lock().removed = removed.clone().unwrap_or_default();
@@ -331,7 +341,7 @@ impl TailsFile {
         }
         let mut reader = Reader(body);
         let ends = LogEnds { min: reader.i64()?, last_record: reader.i64()?, end: reader.i64()? };
-        if !is_same_log(log, ends, left) || reader.i64()? != self.options.queue_file_bytes as i64 {
+        if !is_same_log(ends) || reader.i64()? != self.options.queue_file_bytes as i64 {
             return None;
         }
         let count = reader.i64()?;
@@ -410,20 +420,6 @@ impl TailsFile {
         let topics: HashSet<&str> =
             listing.iter().filter(|dir_entry| dir_entry.is_folder).map(|dir_entry| dir_entry.name.as_str()).collect();
         queues.iter().all(|queue| queue.max == 0 || topics.contains(queue.topic))
-    }
-}
-
-/// Whether the log is still the one that the file was written for.
-fn is_same_log(log: &CommitLog, ends: LogEnds, left: LastShutdown) -> bool {
-    let has_expired_files = left.has_crashed && log.min_offset() > ends.min;
-    if log.min_offset() != ends.min && !has_expired_files {
-        return false;
-    }
-    match ends.last_record == ends.end {
-        // A periodic snapshot, or the log was empty; records may have been appended since.
-        true if left.has_crashed => log.probe(ends.end).is_some(),
-        true => log.segment_starts_from_last().is_empty(),
-        false => log.probe_record(ends.last_record, |record| record.log_offset + record.size as i64) == Some(ends.end),
     }
 }
 

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use super::Queue;
-use super::entry::QueueEntry;
 use super::files::QueueFiles;
+use crate::base::entry::QueueEntry;
 
 impl Queue {
     /// The last entry before a log offset.

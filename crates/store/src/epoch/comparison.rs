@@ -9,7 +9,8 @@ use std::io;
 use std::sync::Arc;
 
 use super::files::are_in_order;
-use super::{EmptyQueue, EpochError, MasterLog, Resumption, Term};
+use super::{EmptyQueue, EpochError, MasterLog, Resumption};
+use crate::base::term::Term;
 use crate::store::Store;
 
 /// A search for the offset at which a slave resumes; see [`Store::compare_with`].

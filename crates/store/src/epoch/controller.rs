@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use super::boot::Boot;
 use super::files::{self, ADVICE, ENTRIES_FILE, EpochFiles, FENCE_FILE, Fence, are_in_order};
 use super::{EpochEntry, State};
-use crate::startup::layout::LayoutError;
+use crate::base::layout::LayoutError;
 use crate::startup::preflight::Preflight;
 use crate::store::{Shared, Store};
 

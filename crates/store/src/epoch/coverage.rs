@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use super::files::Gap;
 use crate::commit_log::Segment;
-use crate::maintenance::retention::CleanOptions;
+use crate::options::clean::CleanOptions;
 use crate::store::{Shared, Store};
 
 /// A file counts as expired this long before it does, but at most a tenth of `fileReservedTime`. Members delete it at

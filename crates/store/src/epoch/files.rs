@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::{Buf as _, BufMut as _};
 
 use super::EpochEntry;
+use crate::base::layout::LayoutError;
 use crate::disk::{Disk, LogFile, is_full};
-use crate::startup::layout::LayoutError;
 use crate::startup::preflight::Preflight;
 
 pub(super) const ENTRIES_FILE: &str = "epochFileCheckpoint";

@@ -4,8 +4,9 @@ use std::io;
 use std::sync::Arc;
 
 use super::files::{EpochFiles, are_in_order};
-use super::{EpochEntry, EpochError, Epochs, Term};
-use crate::consume_queue::QueueType;
+use super::{EpochEntry, EpochError, Epochs};
+use crate::base::entry::QueueType;
+use crate::base::term::Term;
 use crate::maintenance::snapshot::Snapshot;
 use crate::store::Store;
 

@@ -13,8 +13,9 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
+use crate::base::layout::LayoutError;
+use crate::base::term::Term;
 use crate::offline::Offline;
-use crate::startup::layout::LayoutError;
 use crate::store::{Shared, Store};
 use crate::watermark::Watermark;
 
@@ -24,7 +25,6 @@ mod controller;
 mod coverage;
 mod files;
 mod follow;
-mod term;
 mod truncate;
 
 use boot::Boot;
@@ -34,7 +34,6 @@ use coverage::Expiry;
 pub use coverage::{LogCoverage, expired_before, note_expired_at_master};
 use files::{EpochFiles, Fence, Gap, are_in_order};
 pub use follow::{EmptyQueue, MasterLog, Resumption, acknowledged_max};
-pub use term::Term;
 
 /// How much of the log a slave copies while a full disk keeps the queue entries for that part in memory.
 const FULL_CATCH_UP_BYTES_MAX: i64 = 64 << 20;

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use super::file::IndexFile;
 use super::format::{Header, Layout};
 use super::{Index, Records, Resume, State};
+use crate::base::layout::{LayoutError, Leftover, warn_of_foreign};
 use crate::disk::Disk;
 use crate::options::StoreOptions;
-use crate::startup::layout::{LayoutError, Leftover, warn_of_foreign};
 
 /// Digits of a file's name: yyyyMMddHHmmssSSS.
 const NAME_DIGITS: usize = 17;

@@ -13,7 +13,7 @@ use bytes::{Buf as _, BufMut as _};
 
 use super::format::Header;
 use super::{Index, Keys, Records, State};
-use crate::compaction::encoding::{seal, unseal};
+use crate::base::sealed::{seal, unseal};
 
 const FILE: &str = "raptormq.index";
 const MAGIC: &[u8; 8] = b"RaptorIX";

@@ -12,8 +12,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
+use crate::base::layout::LayoutError;
 use crate::disk::{Disk, LogFile, Space};
-use crate::startup::layout::LayoutError;
 
 /// Bytes of the file.
 const FILE_BYTES: u64 = 4096;

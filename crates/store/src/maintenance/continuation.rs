@@ -2,8 +2,8 @@
 
 use std::io;
 
-use crate::consume_queue::QueueType;
-use crate::startup::layout::FILE_START_MAX;
+use crate::base::entry::QueueType;
+use crate::base::layout::FILE_START_MAX;
 use crate::store::{Shared, Store};
 
 impl Store {

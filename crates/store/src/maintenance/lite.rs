@@ -7,16 +7,15 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::base::entry::QueueEntry;
 use crate::clock::Pause;
 use crate::commit_log::LogEnd;
 use crate::consume_queue::Queue;
 use crate::consume_queue::ends::QueueEnd;
-use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::lite::heads::{self, Commit, HeadsFile};
 use crate::consume_queue::lite::links::Chain;
-use crate::consume_queue::lite::replay::OFFSET_MAX;
 use crate::consume_queue::lite::table::PARTS;
-use crate::consume_queue::lite::{Change, Head, names};
+use crate::consume_queue::lite::{Change, Head, OFFSET_MAX, names};
 use crate::store::{Shared, Store};
 
 /// Changes are committed after this many times `flushIntervalConsumeQueue`, or when the log has grown by this much.

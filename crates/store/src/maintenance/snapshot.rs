@@ -4,7 +4,8 @@ use std::io::{self, ErrorKind};
 
 use raptormq_protocol::names::is_lmq;
 
-use crate::consume_queue::{QueueType, lmq};
+use crate::base::entry::QueueType;
+use crate::consume_queue::lmq;
 use crate::epoch::EmptyQueue;
 use crate::store::Store;
 

@@ -14,13 +14,12 @@ use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::{self, Placement, RecordView};
 use raptormq_protocol::names::is_system_topic;
 
-use crate::commit_log::BLANK_BYTES_MIN;
+use crate::base::entry::QueueType;
+use crate::base::layout::{BLANK_BYTES_MIN, LayoutError, check_file, file_start};
 use crate::commit_log::recover::Step;
-use crate::consume_queue::QueueType;
 use crate::consume_queue::ends::{EndsFile, QueueEnd};
 use crate::disk::{Disk, LogFile, Space};
 use crate::offline::Offline;
-use crate::startup::layout::{LayoutError, check_file, file_start};
 
 const ENTRY_MAGIC: [u8; 4] = [0, 0, 0, 1];
 const END_MAGIC: [u8; 4] = [0xFF; 4];

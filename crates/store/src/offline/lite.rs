@@ -4,14 +4,14 @@ use std::io;
 use std::sync::Arc;
 
 use super::Offline;
-use crate::consume_queue::entry::{ENTRY_BYTES, QueueEntry};
-use crate::consume_queue::lite::replay::{Found, Replay};
+use crate::base::entry::{ENTRY_BYTES, QueueEntry, QueueType};
+use crate::base::layout::LayoutError;
+use crate::base::read_mode::ReadMode;
+use crate::consume_queue::Queue;
 use crate::consume_queue::lite::{Changes, heads};
 use crate::consume_queue::load::{self, Loading};
 use crate::consume_queue::tails::TailsFile;
-use crate::consume_queue::{Queue, QueueType};
-use crate::read::pull::ReadMode;
-use crate::startup::layout::LayoutError;
+use crate::startup::lite_replay::{Found, Replay};
 
 /// Entries that are copied at once.
 const RUN_ENTRIES: usize = 4096;

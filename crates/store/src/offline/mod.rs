@@ -12,15 +12,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raptormq_protocol::message::MessageExt;
 
+use crate::base::entry::{QueueEntry, QueueType};
+use crate::base::layout::{LayoutError, file_start};
 use crate::commit_log::CommitLog;
-use crate::consume_queue::entry::QueueEntry;
+use crate::consume_queue::Queue;
 use crate::consume_queue::files::QueueFiles;
 use crate::consume_queue::load;
 use crate::consume_queue::table::QueueTable;
-use crate::consume_queue::{Queue, QueueType};
 use crate::disk::{Disk, Entry};
 use crate::options::StoreOptions;
-use crate::startup::layout::{LayoutError, file_start};
 use crate::startup::open::OpenError;
 use lite::LiteSource;
 

@@ -1,10 +1,8 @@
 //! The limits of appends, reads and queries, which may be changed while the store is open.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use crate::write::sizes::SizeObserver;
-use crate::{Preflight, Store, StoreOptions};
+use super::StoreOptions;
 
 /// The fields of [`StoreOptions`] that have these names, and the settings that it cannot gain because it is released.
 #[derive(Debug, Default)]
@@ -16,13 +14,11 @@ pub(crate) struct Limits {
     pub(crate) in_memory_bytes: Limit,
     pub(crate) in_memory: Transfer,
     pub(crate) on_disk: Transfer,
-    /// See [`Store::set_lite_quotas`].
+    /// See [`Store::set_lite_quotas`](crate::Store::set_lite_quotas).
     pub(crate) lite_topics_max: Limit,
     pub(crate) has_lmq_quota: AtomicBool,
-    /// See [`Preflight::set_index_tags`].
+    /// See [`Preflight::set_index_tags`](crate::Preflight::set_index_tags).
     pub(crate) index_tags: AtomicBool,
-    /// See [`Store::observe_sizes`].
-    pub(crate) size_observer: OnceLock<SizeObserver>,
 }
 
 /// The limits of one read.
@@ -41,6 +37,10 @@ impl Limit {
     pub(crate) fn get(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
+
+    pub(crate) fn set(&self, value: usize) {
+        self.0.store(value, Ordering::Relaxed);
+    }
 }
 
 impl Limits {
@@ -50,7 +50,7 @@ impl Limits {
         limits
     }
 
-    fn set(&self, options: &StoreOptions) {
+    pub(crate) fn set(&self, options: &StoreOptions) {
         for (limit, value) in [
             (&self.body_bytes_max, options.body_bytes_max),
             (&self.light_queues_max, options.light_queues_max),
@@ -62,29 +62,7 @@ impl Limits {
             (&self.on_disk.bytes, options.on_disk.bytes),
             (&self.on_disk.count, options.on_disk.count),
         ] {
-            limit.0.store(value, Ordering::Relaxed);
+            limit.set(value);
         }
-    }
-}
-
-impl Store {
-    /// Applies the limits in `options` at run time: those of bodies, LMQs, reads and queries.
-    pub fn set_limits(&self, options: &StoreOptions) {
-        self.shared.limits.set(options);
-    }
-
-    /// Limits the number of lite topics (`liteTopicsMax`), and sets whether they also count against
-    /// [`StoreOptions::light_queues_max`] (`enableLmqQuota`). Until this is called, there is no limit.
-    pub fn set_lite_quotas(&self, lite_topics_max: usize, has_lmq_quota: bool) {
-        self.shared.limits.lite_topics_max.0.store(lite_topics_max, Ordering::Relaxed);
-        self.shared.limits.has_lmq_quota.store(has_lmq_quota, Ordering::Relaxed);
-    }
-}
-
-impl Preflight<'_> {
-    /// Sets whether tags are indexed (`indexTagsEnable`), which by default they are not. It is set before the store is
-    /// open because recovery indexes records too.
-    pub fn set_index_tags(&self, index_tags: bool) {
-        self.shared.limits.index_tags.store(index_tags, Ordering::Relaxed);
     }
 }

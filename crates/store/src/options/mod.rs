@@ -1,17 +1,18 @@
 //! The store's settings. Each field's comment names its configuration key.
 
+pub(crate) mod bit_maps;
+pub(crate) mod clean;
 pub(crate) mod limits;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::consume_queue::QueueType;
-use crate::consume_queue::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES};
-use crate::consume_queue::ext::BitMaps;
+use crate::base::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES, QueueType};
+use crate::base::layout::FILE_START_MAX;
 use crate::disk::os::MEMORY_BYTES;
-use crate::maintenance::retention::{CleanOptions, HoursError};
-use crate::startup::layout::FILE_START_MAX;
+use crate::options::bit_maps::BitMaps;
+use crate::options::clean::{CleanOptions, HoursError};
 
 /// Settings of a store. [`StoreOptions::new`] has RocketMQ's defaults.
 #[derive(Clone, Debug)]

@@ -6,10 +6,11 @@ use std::io;
 use bytes::Bytes;
 use raptormq_protocol::message::record::RecordView;
 
-use super::pull::{CHUNK_ENTRIES, Filter, ReadMode};
+use super::pull::{CHUNK_ENTRIES, Filter};
 use super::scan::Read;
-use crate::archive::Wait;
 use crate::archive::error::{archive_error, uncertain};
+use crate::base::archive::Wait;
+use crate::base::read_mode::ReadMode;
 use crate::consume_queue::Queue;
 use crate::store::Store;
 

@@ -4,12 +4,13 @@ use std::io;
 
 use raptormq_protocol::message::record::RecordView;
 
-use super::pull::{Filter, GetLimits, GetResult, GetStatus, ReadMode, WantsExtended, WantsRecord};
+use super::pull::{Filter, GetLimits, GetResult, GetStatus, WantsExtended, WantsRecord};
 use super::scan::Read;
-use crate::archive::Wait;
 use crate::archive::queue::{ArchivedQueue, Block};
+use crate::base::archive::Wait;
+use crate::base::entry::ENTRY_BYTES;
+use crate::base::read_mode::ReadMode;
 use crate::consume_queue::Queue;
-use crate::consume_queue::entry::ENTRY_BYTES;
 use crate::store::Store;
 
 impl Store {

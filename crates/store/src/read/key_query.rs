@@ -7,13 +7,13 @@ use bytes::Bytes;
 use raptormq_protocol::hash;
 use raptormq_protocol::message::record::RecordView;
 
-use super::pull::ReadMode;
-use crate::archive::Wait;
 use crate::archive::error::{archive_error, uncertain};
+use crate::base::archive::Wait;
+use crate::base::properties::{DispatchProperties, TAG_KEY_PREFIX};
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::ReadError;
 use crate::index::KeyQuery;
 use crate::store::Store;
-use crate::write::properties::{DispatchProperties, TAG_KEY_PREFIX};
 
 /// The result of a query by key.
 #[derive(Clone, Debug, Default)]

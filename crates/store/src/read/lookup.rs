@@ -7,12 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raptormq_protocol::message::record::RecordView;
 
-use super::pull::{CHUNK_ENTRIES, ReadMode};
-use crate::archive::Wait;
+use super::pull::CHUNK_ENTRIES;
+use crate::base::archive::Wait;
+use crate::base::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES, QueueEntry, QueueType};
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::ReadError;
-use crate::consume_queue::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES, QueueEntry};
+use crate::consume_queue::Queue;
 use crate::consume_queue::ext::Extension;
-use crate::consume_queue::{Queue, QueueType};
 use crate::store::Store;
 
 impl Store {

@@ -7,22 +7,15 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::scan::Read;
+use crate::base::entry::QueueType;
+use crate::base::read_mode::ReadMode;
+use crate::consume_queue::Queue;
 use crate::consume_queue::ext::Extension;
-use crate::consume_queue::{Queue, QueueType};
+use crate::staging::Arrival;
 use crate::store::Store;
-use crate::write::staging::Arrival;
 
 /// Entries that are copied out of a queue at once.
 pub(super) const CHUNK_ENTRIES: usize = 64;
-
-/// Whether a read may block on the disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadMode {
-    /// Read only from memory, and return `WouldBlock` otherwise.
-    Memory,
-    /// Read from disk if necessary.
-    Disk,
-}
 
 /// The caller's limits for one read. The store's own limits apply too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,14 +11,14 @@ use bytes::Bytes;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::message::sys_flag;
 
-use super::pull::ReadMode;
-use crate::archive::Wait;
 use crate::archive::error::{archive_error, uncertain};
+use crate::base::archive::Wait;
+use crate::base::properties::DispatchProperties;
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::{ReadError, check_record};
 use crate::consume_queue::policy::is_internal;
 use crate::store::{Shared, Store};
 use crate::write::dispatch::place;
-use crate::write::properties::DispatchProperties;
 
 /// This many bytes at the end of the log are assumed to be in memory, if this process wrote them.
 const FRESH_BYTES: u64 = 16 << 20;

@@ -1,11 +1,12 @@
 //! The scan of one pull: it filters queue entries and collects the matching records from the log.
 
-use super::pull::{CHUNK_ENTRIES, Filter, GetLimits, GetResult, GetStatus, ReadMode};
+use super::pull::{CHUNK_ENTRIES, Filter, GetLimits, GetResult, GetStatus};
 use crate::archive::error::is_archive_error;
+use crate::base::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES, QueueEntry, QueueType};
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::{ReadError, check_record, is_record_of};
-use crate::consume_queue::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES, QueueEntry};
+use crate::consume_queue::Queue;
 use crate::consume_queue::ext::address_of;
-use crate::consume_queue::{Queue, QueueType};
 use crate::store::Store;
 use bytes::Bytes;
 use std::io;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use raptormq_protocol::message::record::RecordView;
 
-use crate::archive::Wait;
+use crate::base::archive::Wait;
+use crate::base::entry::{QueueEntry, QueueType};
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::ReadError;
-use crate::consume_queue::entry::QueueEntry;
-use crate::consume_queue::{Queue, QueueType};
-use crate::read::pull::ReadMode;
+use crate::consume_queue::Queue;
 use crate::store::{Shared, Store};
 
 /// Which message a timestamp selects.

@@ -8,10 +8,10 @@ use std::io;
 
 use bytes::Bytes;
 
+use crate::base::entry::{ENTRY_BYTES, QueueEntry, QueueType};
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::ReadError;
-use crate::consume_queue::entry::{ENTRY_BYTES, QueueEntry};
-use crate::consume_queue::{Queue, QueueType};
-use crate::read::pull::ReadMode;
+use crate::consume_queue::Queue;
 use crate::store::Store;
 
 impl Store {

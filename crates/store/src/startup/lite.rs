@@ -14,12 +14,13 @@ use std::sync::atomic::Ordering;
 
 use raptormq_config::TERMINAL;
 
+use crate::base::entry::QueueType;
+use crate::consume_queue::Queue;
 use crate::consume_queue::ends::QueueEnd;
 use crate::consume_queue::lite::Changes;
-use crate::consume_queue::lite::replay::{Found, Replay};
 use crate::consume_queue::load::{self, Loading};
-use crate::consume_queue::{Queue, QueueType};
 use crate::disk::{Entry, is_full, unless_full};
+use crate::startup::lite_replay::{Found, Replay};
 use crate::startup::open::Loaded;
 use crate::store::Shared;
 

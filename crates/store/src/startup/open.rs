@@ -1,14 +1,16 @@
 //! Locking the store, loading its files and starting its threads.
 
+use crate::base::entry::QueueType;
+use crate::base::layout::{LayoutError, Leftover};
 use crate::clock::Clock;
 use crate::commit_log::CommitLog;
 use crate::compaction::table::Compaction;
+use crate::consume_queue::Queue;
 use crate::consume_queue::ends::EndsFile;
 use crate::consume_queue::files::QueueFiles;
 use crate::consume_queue::load::{self, Loading};
 use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::tails::{self, LastShutdown, LogEnds, TailsFile};
-use crate::consume_queue::{Queue, QueueType};
 use crate::disk::Disk;
 use crate::disk::fuse::{Fuse, FusedDisk};
 use crate::index::Index;
@@ -17,7 +19,6 @@ use crate::maintenance::checkpoint::CheckpointFile;
 use crate::maintenance::retention::Clean;
 use crate::options::limits::Limits;
 use crate::options::{OptionsError, StoreOptions};
-use crate::startup::layout::{LayoutError, Leftover};
 use crate::startup::preflight::Preflight;
 use crate::store::{Shared, Store};
 use crate::timer::discard::OUTDATED_FILE;
@@ -166,7 +167,7 @@ impl Shared {
         options.batch_topics.iter().for_each(|topic| queues.set_type(topic, QueueType::Batch));
         let tails = TailsFile::new(disk.clone(), options.clone());
         let loading = Loading { disk: &*disk, files: &files, table: &queues, log_min: log.min_offset() };
-        if let Some(loaded) = tails.load(&log, &loading, left) {
+        if let Some(loaded) = tails.load(&loading, left, |ends| is_same_log(&log, ends, left)) {
             found.tails = Some(loaded.log);
             found.reloaded = loaded.reloaded;
             leftovers.extend(loaded.leftovers);
@@ -186,6 +187,7 @@ impl Shared {
         let clean = Clean::new(options.clean.clone(), opened_at_ms);
         Ok(Shared {
             limits: Arc::new(Limits::new(&options)),
+            size_observer: OnceLock::new(),
             ends: EndsFile::new(disk.clone(), &options.root),
             options,
             disk,
@@ -220,5 +222,19 @@ impl Shared {
             earliest: Mutex::default(),
             _lock: found.lock.take(),
         })
+    }
+}
+
+/// Whether the log is still the one that the file of the queues' tails was written for.
+fn is_same_log(log: &CommitLog, ends: LogEnds, left: LastShutdown) -> bool {
+    let has_expired_files = left.has_crashed && log.min_offset() > ends.min;
+    if log.min_offset() != ends.min && !has_expired_files {
+        return false;
+    }
+    match ends.last_record == ends.end {
+        // A periodic snapshot, or the log was empty; records may have been appended since.
+        true if left.has_crashed => log.probe(ends.end).is_some(),
+        true => log.segment_starts_from_last().is_empty(),
+        false => log.probe_record(ends.last_record, |record| record.log_offset + record.size as i64) == Some(ends.end),
     }
 }

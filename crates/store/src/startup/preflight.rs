@@ -4,17 +4,18 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use raptormq_protocol::message::record::RecordView;
 
+use crate::base::entry::QueueEntry;
 use crate::commit_log::recover::Step;
-use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::files::QueueFiles;
 use crate::consume_queue::lite::Changes;
-use crate::consume_queue::lite::replay::{Found, Replay};
 use crate::consume_queue::load::{self, Loading};
 use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::{NewEntry, Queue};
+use crate::startup::lite_replay::{Found, Replay};
 use crate::startup::open::Loaded;
 use crate::store::{Shared, Store};
 
@@ -159,6 +160,12 @@ impl Preflight<'_> {
         tails.void()?;
         checkpoint.prepare(&**disk)?;
         checkpoint.update(|checkpoint| checkpoint.queues_timestamp_ms = 0)
+    }
+
+    /// Sets whether tags are indexed (`indexTagsEnable`), which by default they are not. It is set before the store is
+    /// open because recovery indexes records too.
+    pub fn set_index_tags(&self, index_tags: bool) {
+        self.shared.limits.index_tags.store(index_tags, Ordering::Relaxed);
     }
 }
 

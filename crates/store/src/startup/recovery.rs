@@ -13,21 +13,21 @@ use raptormq_protocol::hash;
 use raptormq_protocol::message::record::RecordView;
 use smallvec::SmallVec;
 
+use crate::base::entry::{QueueEntry, QueueType};
+use crate::base::layout::Leftover;
+use crate::base::properties::{DispatchProperties, is_indexed};
 use crate::commit_log::recover::{Step, Walked};
 use crate::consume_queue::ends::QueueEnd;
-use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::lite::names;
 use crate::consume_queue::load::{self, Loading, Replayed};
 use crate::consume_queue::removed::RemovedQueues;
 use crate::consume_queue::tails::LogEnds;
-use crate::consume_queue::{NewEntry, Queue, QueueType};
+use crate::consume_queue::{NewEntry, Queue};
 use crate::disk::{Space, is_full, unless_full};
 use crate::index::{Keys, Records};
-use crate::startup::layout::Leftover;
 use crate::startup::open::Loaded;
 use crate::store::Shared;
 use crate::write::dispatch::{Dispatch, RecentQueues};
-use crate::write::properties::{DispatchProperties, is_indexed};
 
 use super::lite::Scan;
 use super::recovery_table::{

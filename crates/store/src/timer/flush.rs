@@ -14,8 +14,8 @@ use super::format::{
 use super::load::read_checkpoint;
 use super::{REFERENCE_GRACE_MS, Timer, least};
 use crate::Store;
+use crate::base::layout::file_start;
 use crate::disk::{LogFile, Space};
-use crate::startup::layout::file_start;
 
 /// The data that a flush writes.
 struct Snapshot {

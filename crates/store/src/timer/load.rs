@@ -12,8 +12,8 @@ use super::log::damaged;
 use super::records::{Records, Timed};
 use super::{Progress, REFERENCE_GRACE_MS, State, TOPIC, Timer, TimerOptions, least};
 use crate::Store;
+use crate::base::layout::file_start;
 use crate::disk::Disk;
-use crate::startup::layout::file_start;
 
 /// Bytes of the timer log that are read at once.
 const READ_BYTES: usize = 1024 * ENTRY_BYTES;

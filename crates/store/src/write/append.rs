@@ -6,11 +6,12 @@ use std::sync::atomic::Ordering;
 
 use raptormq_protocol::message::record::RecordView;
 
-use crate::consume_queue::ext::BitMaps;
-use crate::consume_queue::{NewEntry, Queue, QueueType};
+use crate::base::entry::QueueType;
+use crate::consume_queue::{NewEntry, Queue};
+use crate::options::bit_maps::BitMaps;
+use crate::staging::{PutStatus, StagedPut, Staging};
 use crate::store::{Shared, Store};
 use crate::write::dispatch::Dispatch;
-use crate::write::staging::{PutStatus, StagedPut, Staging};
 
 impl Store {
     /// Appends everything staged. On return, [`placed`](Staging::placed) gives each put's result, and successful puts
@@ -97,7 +98,7 @@ impl Shared {
         // Only the wake-up is deferred: `appended` itself advanced under the log's lock, after the write and before any
         // queue entry. Each append wakes for its own advance, so no waiter depends on a later one.
         self.log.appended.wake();
-        if let Some(observer) = self.limits.size_observer.get() {
+        if let Some(observer) = self.size_observer.get() {
             observer.report(staging);
         }
         if overdue {

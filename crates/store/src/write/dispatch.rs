@@ -8,12 +8,12 @@ use std::sync::atomic::Ordering;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::message::sys_flag;
 
-use crate::consume_queue::entry::QueueEntry;
+use crate::base::entry::{QueueEntry, QueueType};
+use crate::base::properties::{DispatchProperties, is_indexed};
 use crate::consume_queue::lite::{self, names::is_lite};
 use crate::consume_queue::table::QueueTable;
-use crate::consume_queue::{NewEntry, Queue, QueueType, lmq};
+use crate::consume_queue::{NewEntry, Queue, lmq};
 use crate::store::Shared;
-use crate::write::properties::{DispatchProperties, is_indexed};
 
 /// State that is updated in log order as records are added to their queues.
 #[derive(Default)]

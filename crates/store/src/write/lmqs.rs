@@ -12,7 +12,7 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::is_lmq;
 
 use super::dispatch::RecentQueues;
-use super::properties::DispatchProperties;
+use crate::base::properties::DispatchProperties;
 use crate::consume_queue::lite::names::{begins_with_own, is_lite};
 use crate::consume_queue::lmq;
 use crate::consume_queue::table::is_directory_name;

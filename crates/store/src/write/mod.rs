@@ -1,15 +1,12 @@
 //! The write path.
 //!
-//! An I/O thread encodes messages into its [`staging`] buffer, and [`append`] writes the buffer to the commit log, the
+//! An I/O thread encodes messages into its [staging](crate::staging) buffer, and [`append`] writes the buffer to the commit log, the
 //! consume queues and the index. A slave receives encoded records instead, through [`replication`]. [`dispatch`]
 //! derives queue entries and index keys from records that are already in the log.
 
 mod append;
 pub(crate) mod dispatch;
 pub(crate) mod lmqs;
-pub(crate) mod offset_property;
-pub(crate) mod properties;
 pub(crate) mod replication;
 pub(crate) mod saved_tail;
 pub(crate) mod sizes;
-pub(crate) mod staging;

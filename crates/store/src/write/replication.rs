@@ -14,16 +14,17 @@ use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::is_lmq;
 
 use crate::ReadError;
+use crate::base::entry::QueueEntry;
+use crate::base::layout::BLANK_BYTES_MIN;
+use crate::base::properties::{DispatchProperties, PlainReader};
+use crate::base::term::Term;
+use crate::commit_log::check_parsed;
 use crate::commit_log::copy::CopiedRun;
-use crate::commit_log::{BLANK_BYTES_MIN, check_parsed};
-use crate::consume_queue::entry::QueueEntry;
 use crate::consume_queue::load::Replayed;
 use crate::consume_queue::{NewEntry, Queue};
-use crate::epoch::Term;
+use crate::staging::Arrival;
 use crate::store::{Shared, Store};
 use crate::write::dispatch::{Dispatch, RecentQueues};
-use crate::write::properties::{DispatchProperties, PlainReader};
-use crate::write::staging::Arrival;
 
 /// Largest record accepted, which bounds the buffer for a partial record. RocketMQ's default message limit is 4 MiB.
 const RECORD_BYTES_MAX: usize = 128 << 20;
@@ -527,7 +528,7 @@ impl Shared {
     #[cold]
     fn note_restart(&self, queue: &Arc<Queue>, new: &NewEntry<'_>) {
         if queue.restarts_with(new)
-            && let Err(error) = self.tails.note_removed(&self.log, &self.files, std::slice::from_ref(queue))
+            && let Err(error) = self.note_removed_queues(std::slice::from_ref(queue))
         {
             tracing::error!(?queue, %error, "cannot record the restart of a queue; delete raptormq.queues after a crash");
         }

@@ -1,10 +1,8 @@
 //! Reports the sizes of appended messages, for the broker's metrics.
 
-use std::fmt;
-
 use crate::consume_queue::Queue;
+use crate::staging::Staging;
 use crate::store::Store;
-use crate::write::staging::Staging;
 
 /// The queue and the size in the commit log of each record of one append.
 type Sizes<'a> = dyn Iterator<Item = (&'a Queue, usize)> + 'a;
@@ -18,7 +16,7 @@ impl Store {
     /// Calls `observe` after each append, on the appending thread, with the queue and the size of each stored record.
     /// Replicated records are not reported. Only the first call has an effect.
     pub fn observe_sizes(&self, observe: impl for<'a> Fn(&mut Sizes<'a>) + Send + Sync + 'static) {
-        self.shared.limits.size_observer.get_or_init(|| SizeObserver(Box::new(observe)));
+        self.shared.size_observer.get_or_init(|| SizeObserver(Box::new(observe)));
     }
 }
 
@@ -29,11 +27,5 @@ impl SizeObserver {
         (self.0)(&mut staging.appended().flat_map(|put| {
             staging.records[put.records.clone()].iter().map(|record| (&*put.queue, record.bytes.len()))
         }));
-    }
-}
-
-impl fmt::Debug for SizeObserver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SizeObserver")
     }
 }

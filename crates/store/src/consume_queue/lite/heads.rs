@@ -19,10 +19,10 @@ use std::sync::Arc;
 use super::links::{Chain, LEVELS, LinkRange};
 use super::table::LiteTable;
 use super::{Change, Head, names};
+use crate::base::entry::{ENTRY_BYTES, QueueEntry};
+use crate::base::layout::file_start;
 use crate::consume_queue::Queue;
-use crate::consume_queue::entry::{ENTRY_BYTES, QueueEntry};
 use crate::disk::{Disk, LogFile, Space};
-use crate::startup::layout::file_start;
 
 const PREFIX: &str = "heads.";
 const HEADER: &[u8; 12] = b"RaptorLH\0\0\0\x01";
@@ -292,7 +292,6 @@ impl<'a> Fields<'a> {
         let anchors = if kind == ANCHORED_HEAD { Some(Box::new(self.numbers()?)) } else { None };
         let chain = Chain { last: last_link, anchors };
         let head = Head { min_offset, max_offset, generation, first_log_offset, last_stored_ms, last, chain };
-        (0 <= min_offset && min_offset <= max_offset && max_offset <= super::replay::OFFSET_MAX)
-            .then_some((name, Some(head)))
+        (0 <= min_offset && min_offset <= max_offset && max_offset <= super::OFFSET_MAX).then_some((name, Some(head)))
     }
 }

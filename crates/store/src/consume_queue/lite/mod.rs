@@ -16,13 +16,16 @@ use raptormq_protocol::lite::split_queue_name;
 pub(crate) mod heads;
 pub(crate) mod links;
 pub(crate) mod names;
-pub(crate) mod replay;
 pub(crate) mod table;
 
-use super::entry::{ENTRY_BYTES, QueueEntry};
 use super::{Queue, Tail};
-use crate::read::pull::ReadMode;
+use crate::base::entry::{ENTRY_BYTES, QueueEntry};
+use crate::base::layout::FILE_START_MAX;
+use crate::base::read_mode::ReadMode;
 use links::{Chain, Link, LinkFiles, SPAN};
+
+/// The highest offset that a queue file of RocketMQ could hold.
+pub(crate) const OFFSET_MAX: i64 = FILE_START_MAX / ENTRY_BYTES as i64;
 
 /// The directory of the shared files, beside those of the topics. No topic has a dot in its name.
 pub(crate) const DIRECTORY: &str = "raptormq.lite";

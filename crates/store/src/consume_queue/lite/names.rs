@@ -5,9 +5,9 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, TRANS_CHECK_MAX_TIME_TOPIC};
 
+use crate::base::properties::DispatchProperties;
 use crate::consume_queue::lmq;
 use crate::consume_queue::table::is_directory_name;
-use crate::write::properties::DispatchProperties;
 
 /// What the topics of half messages begin with.
 const TRANSACTION_TOPIC_PREFIX: &str = "RMQ_SYS_";

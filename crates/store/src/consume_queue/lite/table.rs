@@ -9,8 +9,9 @@ use std::sync::{Arc, OnceLock};
 use foldhash::quality::{FixedState, RandomState};
 use parking_lot::{Mutex, RwLock};
 
+use crate::base::entry::QueueType;
+use crate::consume_queue::Queue;
 use crate::consume_queue::table::new_queue;
-use crate::consume_queue::{Queue, QueueType};
 
 /// Number of separately locked sets. Growing or listing one of them takes a fraction of a millisecond.
 pub(crate) const PARTS: usize = 256;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use super::policy::Need;
+use crate::options::clean::Need;
 use crate::startup::preflight::Preflight;
 use crate::store::Store;
 

@@ -1,7 +1,7 @@
 //! Retention: deleting expired files, and detecting a full disk.
 //!
 //! [`Shared::clean_step`] checks the time and the disk usage, and deletes at most one log file, the oldest. The queues
-//! and the index are then trimmed to the new start of the log. [`policy`] decides what may be deleted, within the limit
+//! and the index are then trimmed to the new start of the log. The [policy](crate::options::clean) decides what may be deleted, within the limit
 //! that the [`archive`], [`compaction`] and [`pending`] messages set.
 //! Locks that appends need are held only to update a number or a list.
 
@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use crate::clock::Pause;
 use crate::consume_queue::Queue;
 use crate::epoch::{DiskSpace, Epochs};
+use crate::options::clean::{CleanOptions, Full, Need, Used};
 use crate::read::statistics::{emptiest, total_capacity_bytes};
 use crate::store::{Shared, Store};
 
@@ -23,7 +24,6 @@ mod archive;
 mod compaction;
 mod lmqs;
 pub(crate) mod pending;
-mod policy;
 mod queues;
 mod reserve;
 mod topics;
@@ -31,8 +31,6 @@ mod topics;
 use archive::DeletionLimit;
 use compaction::AwaitedCompaction;
 use pending::{PendingCounts, PendingGuard, PendingKind, Verdict};
-pub use policy::{CleanOptions, Hours, HoursError};
-use policy::{Full, Need, Used};
 pub use queues::DoomedQueues;
 use reserve::Reserve;
 

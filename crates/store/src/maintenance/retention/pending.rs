@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::staging::Staging;
 use crate::startup::preflight::Preflight;
 use crate::store::Store;
-use crate::write::staging::Staging;
 
 /// How long a deletion that may lose pending messages waits for their count.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);

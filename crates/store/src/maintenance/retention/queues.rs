@@ -32,7 +32,7 @@ impl DoomedQueues {
     }
 
     fn remove_all(&self) -> io::Result<usize> {
-        let Shared { queues, files, tails, log, .. } = &*self.shared;
+        let Shared { queues, files, tails, .. } = &*self.shared;
         let mut count = 0;
         for of_topic in self.queues.chunk_by(|one, other| one.topic == other.topic) {
             for queue in of_topic {
@@ -51,7 +51,7 @@ impl DoomedQueues {
             let removed: Vec<_> = of_topic.iter().filter(|queue| queues.remove_queue(queue)).cloned().collect();
             let has_records = removed.iter().any(|queue| queue.first() < queue.end());
             if has_records || self.queues.len() <= NOTED_EMPTY_MAX {
-                tails.note_removed(log, files, &removed)?;
+                self.shared.note_removed_queues(&removed)?;
             } else {
                 tails.forget()?;
             }

@@ -9,10 +9,10 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 
-use super::CleanOptions;
 use crate::clock::Pause;
 use crate::consume_queue::ends::QueueEnd;
 use crate::disk::{Usage, is_full};
+use crate::options::clean::CleanOptions;
 use crate::store::Shared;
 
 /// The file in the store's root. Only its size matters.

@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::consume_queue::{Queue, QueueType};
+use crate::base::entry::QueueType;
+use crate::consume_queue::Queue;
 use crate::store::{Shared, Store};
 
 impl Store {
@@ -40,7 +41,7 @@ impl Store {
             return Ok(false);
         }
         shared.delete_compacted_before(topic, log_end)?;
-        shared.tails.note_removed(&shared.log, &shared.files, &old)?;
+        shared.note_removed_queues(&old)?;
         old.iter().try_for_each(|queue| shared.files.remove(queue))?;
         if self.queues_of(topic).is_empty() {
             shared.files.remove_topic(topic)?;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use raptormq_protocol::message::record::RecordView;
 
 use super::{Check, REST_BYTES, first_nonzero, in_file};
+use crate::base::properties::is_indexed;
 use crate::disk::LogFile;
 use crate::index::format::{ENTRY_BYTES, Entry, HEADER_BYTES, Header, Layout, index_hash};
 use crate::startup::recovery::key_hashes;
-use crate::write::properties::is_indexed;
 
 /// Entries that are read at once.
 const ENTRIES: usize = 8192;

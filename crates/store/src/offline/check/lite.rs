@@ -5,11 +5,11 @@ use std::io;
 use raptormq_protocol::names::DEAD_LETTER_PREFIX;
 
 use super::{Check, ENTRIES};
-use crate::consume_queue::entry::{ENTRY_BYTES, QueueEntry};
+use crate::base::entry::{ENTRY_BYTES, QueueEntry};
+use crate::base::properties::DispatchProperties;
+use crate::base::read_mode::ReadMode;
 use crate::consume_queue::{Queue, lmq};
 use crate::offline::lite::LiteSource;
-use crate::read::pull::ReadMode;
-use crate::write::properties::DispatchProperties;
 
 impl Check<'_> {
     pub(super) fn lite_topics(&mut self) {

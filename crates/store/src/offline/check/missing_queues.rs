@@ -7,8 +7,9 @@ use raptormq_protocol::change_log::{self, Base};
 use raptormq_protocol::json;
 
 use super::{CONFIG_BYTES_MAX, Check};
+use crate::base::entry::QueueType;
+use crate::consume_queue::Queue;
 use crate::consume_queue::tails::TailsFile;
-use crate::consume_queue::{Queue, QueueType};
 
 impl Check<'_> {
     /// Reports those of the given queues without files that should have files.

@@ -14,15 +14,15 @@ use raptormq_protocol::json;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::message::sys_flag;
 
+use crate::base::entry::{BatchQueueEntry, QueueEntry};
+use crate::base::properties::{DispatchProperties, Tags};
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::recover::Step;
 use crate::consume_queue::Queue;
-use crate::consume_queue::entry::{BatchQueueEntry, QueueEntry};
 use crate::disk::LogFile;
 use crate::maintenance::checkpoint::Checkpoint;
 use crate::offline::Offline;
-use crate::read::pull::ReadMode;
 use crate::write::dispatch::{place, queue_of};
-use crate::write::properties::{DispatchProperties, Tags};
 
 mod compacted;
 mod index;

@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use parking_lot::Mutex;
 
 use super::{LINK_BYTES, Link, Reader};
-use crate::consume_queue::entry::QueueEntry;
+use crate::base::entry::QueueEntry;
+use crate::base::layout::{FILE_START_MAX, file_start};
+use crate::base::read_mode::ReadMode;
 use crate::disk::{Disk, LogFile, Space};
-use crate::read::pull::ReadMode;
-use crate::startup::layout::{FILE_START_MAX, file_start};
 
 const PREFIX: &str = "links.";
 /// Links that are read or written at once. An append writes them itself when this many are waiting.

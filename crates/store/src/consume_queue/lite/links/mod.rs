@@ -15,8 +15,8 @@ mod files;
 
 pub(crate) use files::{LinkFiles, LinkRange};
 
-use crate::consume_queue::entry::{ENTRY_BYTES, QueueEntry};
-use crate::read::pull::ReadMode;
+use crate::base::entry::{ENTRY_BYTES, QueueEntry};
+use crate::base::read_mode::ReadMode;
 
 /// Bytes of a link.
 const LINK_BYTES: usize = 56;

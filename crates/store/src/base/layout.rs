@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::Entry;
 
+/// Size of a blank record's header. At least this much remains in a log file after its last record.
+pub(crate) const BLANK_BYTES_MIN: i64 = 8;
+
 /// A file or directory of the store is invalid or inaccessible. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutError {

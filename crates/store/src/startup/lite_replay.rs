@@ -7,20 +7,17 @@ use std::sync::atomic::Ordering;
 
 use raptormq_protocol::message::record::RecordView;
 
-use super::heads::{Commit, HeadsFile};
-use super::{Change, Changes, Head, names};
+use crate::base::entry::{ENTRY_BYTES, QueueEntry};
+use crate::base::properties::DispatchProperties;
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::CommitLog;
-use crate::consume_queue::entry::{ENTRY_BYTES, QueueEntry};
 use crate::consume_queue::files::QueueFiles;
+use crate::consume_queue::lite::heads::{Commit, HeadsFile};
+use crate::consume_queue::lite::{Change, Changes, Head, OFFSET_MAX, names};
 use crate::consume_queue::table::QueueTable;
 use crate::consume_queue::{NewEntry, Queue};
 use crate::disk::Disk;
-use crate::read::pull::ReadMode;
-use crate::startup::layout::FILE_START_MAX;
-use crate::write::properties::DispatchProperties;
 
-/// The highest offset that a queue file of RocketMQ could hold.
-pub(crate) const OFFSET_MAX: i64 = FILE_START_MAX / ENTRY_BYTES as i64;
 /// Entries of an ordinary queue that are read at once.
 const RUN_ENTRIES: usize = 256;
 

@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 
 use crate::consume_queue::Queue;
 use crate::consume_queue::table::QueueTable;
-use crate::write::staging::Staging;
+use crate::staging::Staging;
 
 /// Digits of the largest offset.
 const DIGITS_MAX: usize = 19;

@@ -11,21 +11,21 @@ pub struct Term {
     pub epoch: i32,
     /// Where the log ended when the term began.
     pub start: i64,
-    pub(super) is_master: bool,
-    pub(super) is_paused: AtomicBool,
-    pub(super) confirms_appends: AtomicBool,
+    pub(crate) is_master: bool,
+    pub(crate) is_paused: AtomicBool,
+    pub(crate) confirms_appends: AtomicBool,
     replicated: Watermark,
     confirmed: Watermark,
 }
 
 impl Term {
-    pub(super) fn of_master(epoch: i32, start: i64) -> Term {
+    pub(crate) fn of_master(epoch: i32, start: i64) -> Term {
         let (is_paused, confirms_appends) = (AtomicBool::new(false), AtomicBool::new(false));
         let (replicated, confirmed) = (Watermark::new(-1), Watermark::new(-1));
         Term { epoch, start, is_master: true, is_paused, confirms_appends, replicated, confirmed }
     }
 
-    pub(super) fn of_slave(epoch: i32, start: i64) -> Term {
+    pub(crate) fn of_slave(epoch: i32, start: i64) -> Term {
         Term { is_master: false, ..Term::of_master(epoch, start) }
     }
 

@@ -49,7 +49,7 @@ pub struct DispatchProperties<'a> {
     /// Its offsets there.
     pub(crate) multi_offsets: Option<&'a str>,
     /// There is a CRC of the record among the properties.
-    pub(super) has_crc: bool,
+    pub(crate) has_crc: bool,
 }
 
 impl<'a> DispatchProperties<'a> {
@@ -132,7 +132,7 @@ impl<'a> DispatchProperties<'a> {
 /// The fast path of [`DispatchProperties`], for properties that are ASCII and concern neither LMQs nor batch queues. It
 /// does not know delay levels or a record's CRC. An absent property is empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct PlainProperties<'a> {
+pub(crate) struct PlainProperties<'a> {
     tags: &'a [u8],
     unique_key: &'a [u8],
     keys: &'a [u8],
@@ -141,7 +141,7 @@ pub(super) struct PlainProperties<'a> {
 impl<'a> PlainProperties<'a> {
     /// Adds the properties in `text`, of which the last one of a name wins. Returns `None` if they are not plain.
     #[inline(always)]
-    pub(super) fn with(mut self, text: &'a [u8]) -> Option<PlainProperties<'a>> {
+    pub(crate) fn with(mut self, text: &'a [u8]) -> Option<PlainProperties<'a>> {
         let mut is_plain = true;
         let is_ascii = properties::split_ascii(text, |entry| {
             let value = |start: &[u8]| entry.strip_prefix(start).filter(|value| !value.is_empty());
@@ -158,13 +158,13 @@ impl<'a> PlainProperties<'a> {
 
     /// The hash of the tags.
     #[inline(always)]
-    pub(super) fn tags(&self) -> Tags {
+    pub(crate) fn tags(&self) -> Tags {
         Tags::Hash(if self.tags.is_empty() { 0 } else { hash::extend_ascii(0, self.tags) })
     }
 
     /// The hashes under which the index has the record; `topic_hash` is that of `topic#`.
     #[inline(always)]
-    pub(super) fn index_hashes(&self, topic_hash: i32, indexes_tags: bool, mut each: impl FnMut(i32)) {
+    pub(crate) fn index_hashes(&self, topic_hash: i32, indexes_tags: bool, mut each: impl FnMut(i32)) {
         if !self.unique_key.is_empty() {
             each(hash::extend_ascii(topic_hash, self.unique_key));
         }
@@ -180,7 +180,7 @@ impl<'a> PlainProperties<'a> {
 
 /// Reads the plain properties of consecutive messages, which often differ only in their unique keys.
 #[derive(Default)]
-pub(super) struct PlainReader<'a> {
+pub(crate) struct PlainReader<'a> {
     /// The properties that precede each message's own.
     shared: PlainProperties<'a>,
     last: PlainProperties<'a>,
@@ -189,13 +189,13 @@ pub(super) struct PlainReader<'a> {
 }
 
 impl<'a> PlainReader<'a> {
-    pub(super) fn after(shared: PlainProperties<'a>) -> PlainReader<'a> {
+    pub(crate) fn after(shared: PlainProperties<'a>) -> PlainReader<'a> {
         PlainReader { shared, ..PlainReader::default() }
     }
 
     /// The properties of the next message; `None` if they are not plain.
     #[inline(always)]
-    pub(super) fn read(&mut self, text: &'a [u8]) -> Option<&PlainProperties<'a>> {
+    pub(crate) fn read(&mut self, text: &'a [u8]) -> Option<&PlainProperties<'a>> {
         match self.changed_key(text) {
             Some(key) => self.last.unique_key = key,
             None => self.parse(text)?,

@@ -10,10 +10,11 @@ use raptormq_protocol::names::is_lmq;
 use smallvec::SmallVec;
 
 use super::{NewMessage, PutError, Staging};
+use crate::base::entry::QueueType;
+use crate::base::properties::DispatchProperties;
 use crate::consume_queue::lite::names as lite_names;
-use crate::consume_queue::{Queue, QueueType, lmq};
-use crate::write::offset_property::{LmqSlot, LmqSlots, OffsetProperty};
-use crate::write::properties::DispatchProperties;
+use crate::consume_queue::{Queue, lmq};
+use crate::staging::offset_property::{LmqSlot, LmqSlots, OffsetProperty};
 
 /// Usually enough for the properties that the store adds to a record.
 const EXTRA_BYTES: usize = 64;

@@ -2,6 +2,7 @@
 //! [`Store::append`](crate::Store::append) at the end of the turn.
 
 mod extra;
+pub(crate) mod offset_property;
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -15,15 +16,15 @@ use raptormq_protocol::message::{batch, sys_flag};
 use raptormq_protocol::names::{GROUP_TOPIC_BYTES_MAX, TOPIC_BYTES_MAX, is_group_topic};
 use smallvec::SmallVec;
 
-use super::properties::{DispatchProperties, PlainProperties, PlainReader, Tags, is_indexed};
-use crate::commit_log::BLANK_BYTES_MIN;
-use crate::consume_queue::entry::QueueEntry;
+use crate::base::entry::{QueueEntry, QueueType};
+use crate::base::layout::BLANK_BYTES_MIN;
+use crate::base::properties::{DispatchProperties, PlainProperties, PlainReader, Tags, is_indexed};
+use crate::base::term::Term;
+use crate::consume_queue::Queue;
 use crate::consume_queue::table::QueueTable;
-use crate::consume_queue::{Queue, QueueType};
-use crate::epoch::Term;
 use crate::options::StoreOptions;
 use crate::options::limits::Limits;
-use crate::write::offset_property::OffsetProperty;
+use crate::staging::offset_property::OffsetProperty;
 
 /// Buffer capacity retained between turns; any excess is freed.
 const RETAINED_BUFFER_BYTES: usize = 1 << 20;
@@ -151,7 +152,7 @@ pub struct Slot(usize);
 pub struct Staging {
     options: Arc<StoreOptions>,
     limits: Arc<Limits>,
-    pub(super) queues: Arc<QueueTable>,
+    pub(crate) queues: Arc<QueueTable>,
     /// All records, one after another.
     pub(crate) buffer: Vec<u8>,
     pub(crate) puts: Vec<StagedPut>,

@@ -1,15 +1,6 @@
-//! What manifests and segment headers share: a magic number, a version, big-endian fields and a checksum.
-
-use std::fmt::Display;
-use std::io;
-use std::path::Path;
+//! The ranges of offsets and times that manifests and segment headers record, as big-endian fields.
 
 use bytes::{Buf, BufMut, TryGetError};
-
-const VERSION: u32 = 1;
-/// Bytes of the magic number and the version.
-pub(super) const PREFIX_BYTES: usize = 12;
-pub(super) const CRC_BYTES: usize = 4;
 
 /// The ranges that a block's or a segment's records lie in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,36 +47,4 @@ impl Span {
     pub(super) fn are_ascending(mut spans: impl Iterator<Item = Span>) -> bool {
         spans.try_fold(0, |end, span| (end <= span.first && span.first < span.end).then_some(span.end)).is_some()
     }
-}
-
-/// Surrounds the fields that `encode` writes with a magic number, the version and a checksum.
-pub(crate) fn seal(magic: &[u8; 8], encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-    let mut out = magic.to_vec();
-    out.put_u32(VERSION);
-    encode(&mut out);
-    out.put_u32(crc32fast::hash(&out));
-    out
-}
-
-/// Checks the magic number and the version, and returns what follows them.
-pub(super) fn check_prefix<'a>(magic: &[u8; 8], bytes: &'a [u8], path: &Path) -> io::Result<&'a [u8]> {
-    let mut rest = bytes.strip_prefix(magic).ok_or_else(|| corrupt(path, "wrong magic number"))?;
-    match rest.try_get_u32().map_err(|error| corrupt(path, error))? {
-        VERSION => Ok(rest),
-        version => Err(corrupt(path, format!("format version {version}, but this release reads version {VERSION}"))),
-    }
-}
-
-/// The fields of what [`seal`] returned.
-pub(crate) fn unseal<'a>(magic: &[u8; 8], bytes: &'a [u8], path: &Path) -> io::Result<&'a [u8]> {
-    match check_prefix(magic, bytes, path)?.split_last_chunk() {
-        Some((fields, crc)) if u32::from_be_bytes(*crc) == crc32fast::hash(&bytes[..bytes.len() - CRC_BYTES]) => {
-            Ok(fields)
-        }
-        _ => Err(corrupt(path, "checksum mismatch")),
-    }
-}
-
-pub(super) fn corrupt(path: &Path, reason: impl Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("invalid compacted log file {}: {reason}", path.display()))
 }

@@ -12,6 +12,26 @@ pub const BATCH_ENTRY_BYTES: usize = 46;
 /// The value of a batch entry's compacted offset field when there is none.
 const NOT_COMPACTED: i32 = -1;
 
+/// The format of a topic's queues, from its `queue.type` attribute (Java: `common/attribute/CQType.java`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum QueueType {
+    /// `SimpleCQ`: an entry for each message.
+    #[default]
+    Simple,
+    /// `BatchCQ`: an entry for each record, which may hold a whole batch of messages.
+    Batch,
+}
+
+impl QueueType {
+    /// Bytes of an entry.
+    pub(crate) fn entry_bytes(self) -> usize {
+        match self {
+            QueueType::Simple => ENTRY_BYTES,
+            QueueType::Batch => BATCH_ENTRY_BYTES,
+        }
+    }
+}
+
 /// A consume queue entry: the location of a message, and the tags code for filtering.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueEntry {
