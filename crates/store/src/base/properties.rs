@@ -26,7 +26,7 @@ impl Tags {
     }
 }
 
-/// Whether the keys of a record with this flag are indexed: all but a rollback's.
+/// Whether the keys of a record with this flag are indexed. Only the keys of a rollback are not.
 pub(crate) fn is_indexed(flags: i32) -> bool {
     sys_flag::transaction_state(flags) != sys_flag::TRANSACTION_ROLLBACK
 }
@@ -42,11 +42,11 @@ pub struct DispatchProperties<'a> {
     delay: Option<&'a str>,
     /// The number of messages in an inner batch.
     pub(crate) inner_count: Option<&'a str>,
-    /// Queue offset of its first message.
+    /// Queue offset of the inner batch's first message.
     pub(crate) inner_base: Option<&'a str>,
     /// LMQs that get the message as well.
     pub(crate) multi_dispatch: Option<&'a str>,
-    /// Its offsets there.
+    /// The message's offsets in those LMQs.
     pub(crate) multi_offsets: Option<&'a str>,
     /// There is a CRC of the record among the properties.
     pub(crate) has_crc: bool,
@@ -57,7 +57,9 @@ impl<'a> DispatchProperties<'a> {
     #[inline]
     pub(crate) fn read(pieces: &[&'a str]) -> DispatchProperties<'a> {
         let mut facts = DispatchProperties::default();
-        pieces.iter().for_each(|piece| facts.note_all(piece));
+        for piece in pieces {
+            facts.note_all(piece);
+        }
         facts
     }
 
@@ -69,7 +71,7 @@ impl<'a> DispatchProperties<'a> {
         }
     }
 
-    /// Records a property. The last one of a name wins.
+    /// Records a property. The last property of a name wins.
     #[inline]
     pub fn note(&mut self, name: &str, value: &'a str) {
         match name {
@@ -95,6 +97,7 @@ impl<'a> DispatchProperties<'a> {
                 return Tags::DelayMs(*delay_ms);
             }
         }
+
         Tags::Hash(self.tags.map_or(0, hash::java_hash))
     }
 
@@ -107,7 +110,9 @@ impl<'a> DispatchProperties<'a> {
     /// The hashes under which the index has a record if tags are indexed; `topic_hash` is that of `topic#`.
     pub fn index_hashes(&self, topic_hash: i32, mut each: impl FnMut(i32)) {
         self.key_hashes(topic_hash, &mut each);
-        self.tag_hash(topic_hash).into_iter().for_each(each);
+        if let Some(hash) = self.tag_hash(topic_hash) {
+            each(hash);
+        }
     }
 
     /// The hashes of `topic#unique key` and of `topic#key` for each key; `topic_hash` is that of `topic#`.
@@ -117,7 +122,11 @@ impl<'a> DispatchProperties<'a> {
             each(hash::extend(topic_hash, key));
         }
         if let Some(keys) = self.keys {
-            keys.split(' ').filter(|key| !key.is_empty()).for_each(|key| each(hash::extend(topic_hash, key)));
+            for key in keys.split(' ') {
+                if !key.is_empty() {
+                    each(hash::extend(topic_hash, key));
+                }
+            }
         }
     }
 
@@ -129,8 +138,8 @@ impl<'a> DispatchProperties<'a> {
     }
 }
 
-/// The fast path of [`DispatchProperties`], for properties that are ASCII and concern neither LMQs nor batch queues. It
-/// does not know delay levels or a record's CRC. An absent property is empty.
+/// The fast path of [`DispatchProperties`], for properties that are ASCII and concern neither LMQs nor batch queues.
+/// The fast path does not know delay levels or a record's CRC. An absent property is empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PlainProperties<'a> {
     tags: &'a [u8],
@@ -139,7 +148,7 @@ pub(crate) struct PlainProperties<'a> {
 }
 
 impl<'a> PlainProperties<'a> {
-    /// Adds the properties in `text`, of which the last one of a name wins. Returns `None` if they are not plain.
+    /// Adds the properties in `text`. The last property of a name wins. Returns `None` if the properties are not plain.
     #[inline(always)]
     pub(crate) fn with(mut self, text: &'a [u8]) -> Option<PlainProperties<'a>> {
         let mut is_plain = true;
@@ -169,8 +178,11 @@ impl<'a> PlainProperties<'a> {
             each(hash::extend_ascii(topic_hash, self.unique_key));
         }
         if !self.keys.is_empty() {
-            let keys = self.keys.split(|byte| *byte == b' ').filter(|key| !key.is_empty());
-            keys.for_each(|key| each(hash::extend_ascii(topic_hash, key)));
+            for key in self.keys.split(|byte| *byte == b' ') {
+                if !key.is_empty() {
+                    each(hash::extend_ascii(topic_hash, key));
+                }
+            }
         }
         if indexes_tags && !self.tags.is_empty() {
             each(hash::extend_ascii(hash::extend(topic_hash, TAG_KEY_PREFIX), self.tags));
@@ -184,7 +196,7 @@ pub(crate) struct PlainReader<'a> {
     /// The properties that precede each message's own.
     shared: PlainProperties<'a>,
     last: PlainProperties<'a>,
-    /// The text before and after the last message's unique key, if it had its own.
+    /// The text before and after the last message's unique key, if that message had its own key.
     around_key: Option<(&'a [u8], &'a [u8])>,
 }
 
@@ -203,7 +215,7 @@ impl<'a> PlainReader<'a> {
         Some(&self.last)
     }
 
-    /// The unique key of a text that otherwise equals the last one.
+    /// The unique key of a text that otherwise equals the last text.
     #[inline(always)]
     fn changed_key(&self, text: &'a [u8]) -> Option<&'a [u8]> {
         let (before, after) = self.around_key?;
@@ -214,6 +226,7 @@ impl<'a> PlainReader<'a> {
     #[inline(never)]
     fn parse(&mut self, text: &'a [u8]) -> Option<()> {
         self.last = self.shared.with(text)?;
+
         let key = self.last.unique_key;
         let key_at = key.first().and_then(|first| text.element_offset(first));
         self.around_key = key_at.map(|at| (&text[..at], &text[at + key.len()..]));

@@ -51,16 +51,17 @@ impl Staging {
     ) -> Result<Option<Extra>, PutError> {
         let options = &self.options;
         let is_queued = sys_flag::is_queued(message.sys_flag);
-        let is_based = queue.queue_type == QueueType::Batch && is_queued;
-        let lmqs = facts.multi_dispatch.filter(|_| is_queued && !is_based);
+        let needs_base = queue.queue_type == QueueType::Batch && is_queued;
+        let lmqs = if is_queued && !needs_base { facts.multi_dispatch } else { None };
         let lmqs = lmqs.filter(|names| lmq::is_dispatched(names, &queue.topic, options.light_enabled));
-        if !is_based && !options.append_property_crc && lmqs.is_none() {
+        if !needs_base && !options.append_property_crc && lmqs.is_none() {
             return Ok(None);
         }
+
         let mut extra = Extra { text: String::with_capacity(EXTRA_BYTES), offset_property: None, replaced: None };
-        if is_based {
-            // RocketMQ acknowledges a single message to a batch queue but never delivers it. These properties make it a
-            // batch of one, for RocketMQ too.
+        if needs_base {
+            // RocketMQ acknowledges a single message to a batch queue but never delivers it. These properties make
+            // the message a batch of one, for RocketMQ too.
             if facts.inner_count.is_none() {
                 properties::append(&mut extra.text, name::INNER_NUM, &count.to_string());
             }
@@ -69,6 +70,7 @@ impl Staging {
             let slots = self.lmq_slots(names, &queue.topic, message, facts)?;
             extra.offset_property = Some(Box::new(OffsetProperty::multi(slots, &mut extra.text)));
         }
+
         if options.append_property_crc {
             if facts.has_crc {
                 let joined: Vec<_> = message.properties.iter().flat_map(|piece| Properties(piece).iter()).collect();
@@ -99,6 +101,7 @@ impl Staging {
             if lmqs.len() == lmq::NAMES_MAX && !was_accepted {
                 return Err(PutError::MessageIllegal);
             }
+
             let Some(queue) = self.lmq(name, topic, facts, was_accepted)? else {
                 lmqs.push(LmqSlot { queue: None, offset: None });
                 // An empty value counts as absent, so a replay would take the offset that the message has brought along.
@@ -107,16 +110,19 @@ impl Staging {
                 }
                 continue;
             };
+
             let offset = Some(queue.next_offset.load(Ordering::Relaxed));
-            let is_known =
+            let is_duplicate =
                 lmqs.iter().any(|other| other.queue.as_ref().is_some_and(|other| Arc::ptr_eq(other, &queue)));
-            lmqs.push(LmqSlot { queue: (!is_known).then_some(queue), offset });
+            lmqs.push(LmqSlot { queue: (!is_duplicate).then_some(queue), offset });
         }
         Ok(lmqs)
     }
 
-    /// The LMQ that a name in a message of `topic` stands for; `None` if the message is not added to it. No
-    /// quota applies to a message that was accepted earlier, and an illegal name does not cost it its other queues.
+    /// The LMQ that a name in a message of `topic` stands for; `None` if the message is not added to that LMQ.
+    ///
+    /// No quota applies to a message that was accepted earlier. Despite an illegal name, such a message is still added
+    /// to its other queues.
     fn lmq(
         &self,
         name: &str,
@@ -124,8 +130,11 @@ impl Staging {
         facts: &DispatchProperties<'_>,
         was_accepted: bool,
     ) -> Result<Option<Arc<Queue>>, PutError> {
-        let (queues, has_lmqs) = (&self.queues, self.options.light_enabled);
+        let queues = &self.queues;
+        let has_lmqs = self.options.light_enabled;
         let known = queues.lite.get(name);
+
+        // The name is not that of a lite topic.
         if known.is_none() && lite::split_queue_name(name).is_none() {
             if !has_lmqs || !is_lmq(name) || lite_names::is_uncommitted(topic) {
                 return Ok(None);
@@ -133,19 +142,28 @@ impl Staging {
             if !was_accepted && queues.has_reached_lmq_quota(&self.limits) && queues.get(name, 0).is_none() {
                 return Err(PutError::LightQueuesExceeded);
             }
+
             let queue = queues.get_or_create(name, 0).ok();
-            return if queue.is_some() || was_accepted { Ok(queue) } else { Err(PutError::MessageIllegal) };
+            if queue.is_none() && !was_accepted {
+                return Err(PutError::MessageIllegal);
+            }
+            return Ok(queue);
         }
+
         if !lite_names::feeds(name, topic, facts, has_lmqs) {
             return Ok(None);
         }
-        match known {
-            Some(queue) => Ok(Some(queue)),
-            None if !lite_names::is_lite(name) => was_accepted.then_some(None).ok_or(PutError::MessageIllegal),
-            None if !was_accepted && queues.reached_lite_quota(&self.limits).is_some() => {
-                Err(PutError::LightQueuesExceeded)
-            }
-            None => Ok(Some(queues.begin_lite_topic(name))),
+        if let Some(queue) = known {
+            return Ok(Some(queue));
         }
+
+        // The lite topic does not exist yet.
+        if !lite_names::is_lite(name) {
+            return if was_accepted { Ok(None) } else { Err(PutError::MessageIllegal) };
+        }
+        if !was_accepted && queues.reached_lite_quota(&self.limits).is_some() {
+            return Err(PutError::LightQueuesExceeded);
+        }
+        Ok(Some(queues.begin_lite_topic(name)))
     }
 }

@@ -110,7 +110,7 @@ pub enum PutStatus {
     CreateMappedFileFailed,
     /// The store is closed, its disk failed, or the queue [lacks](Queue::lack) its end.
     ServiceNotAvailable,
-    /// The write failed; nothing of it is in the log.
+    /// The write failed; no part of the put is in the log.
     UnknownError,
     /// The queue was deleted after the message was staged. Nothing was written, because the queue may have been
     /// recreated.
@@ -138,9 +138,9 @@ pub struct PutResult {
     pub queue_offset: i64,
     /// Offset in the log.
     pub log_offset: i64,
-    /// Log offset after the last record: once `flushed` has reached it, all of it is on disk.
+    /// Log offset after the last record: once `flushed` has reached this offset, the whole put is on disk.
     pub log_end: i64,
-    /// When it was stored, in milliseconds.
+    /// When the message was stored, in milliseconds.
     pub store_timestamp_ms: i64,
 }
 
@@ -205,15 +205,15 @@ impl StagedRecord {
 /// A message that this turn has appended.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival<'a> {
-    /// Its queue.
+    /// The message's queue.
     pub queue: &'a Arc<Queue>,
-    /// Its offset there.
+    /// The message's offset in that queue.
     pub queue_offset: i64,
     /// The tags code, for filtering.
     pub tags_code: i64,
-    /// Its offset in the log.
+    /// The message's offset in the log.
     pub log_offset: i64,
-    /// When it was stored, in milliseconds.
+    /// When the message was stored, in milliseconds.
     pub store_timestamp_ms: i64,
     /// The whole record.
     pub record: &'a [u8],
@@ -245,7 +245,7 @@ impl Staging {
         self.puts.is_empty()
     }
 
-    /// Bytes of the staged records; a turn ends when they are many.
+    /// The size of the staged records in bytes. A turn ends when the size is large.
     pub fn bytes(&self) -> usize {
         self.buffer.len()
     }
@@ -263,6 +263,7 @@ impl Staging {
         facts: &DispatchProperties<'_>,
     ) -> Result<Slot, PutError> {
         self.check_topic(queue)?;
+
         let mark = self.mark();
         match self.put_record(queue, message, facts).and_then(|()| self.close_put(queue, &mark)) {
             Ok(slot) => Ok(slot),
@@ -280,6 +281,7 @@ impl Staging {
         if body_len > self.limits.body_bytes_max.get() {
             return Err(PutError::MessageSizeExceeded(body_len));
         }
+
         let mark = self.mark();
         match self.put_inner(queue, batch).and_then(|()| self.close_put(queue, &mark)) {
             Ok(slot) => Ok(slot),
@@ -301,6 +303,7 @@ impl Staging {
         if count == 0 {
             return Err(PutError::MessageIllegal);
         }
+
         let number = properties::encode([(name::INNER_NUM, count.to_string().as_str())]);
         let mut pieces: SmallVec<[&str; 8]> = SmallVec::from_slice(batch.common.properties);
         pieces.push(&number);
@@ -356,8 +359,8 @@ impl Staging {
 
     /// The queue of each staged put, including LMQs. A queue may appear several times.
     pub fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
-        let offset_property = if self.has_offset_property { &self.records[..] } else { &[] };
-        let lmqs = offset_property
+        let records = if self.has_offset_property { &self.records[..] } else { &[] };
+        let lmqs = records
             .iter()
             .filter_map(|record| record.offset_property.as_ref())
             .flat_map(|offset_property| offset_property.places());
@@ -370,7 +373,7 @@ impl Staging {
         self.has_offset_property && self.lite_topics().next().is_some()
     }
 
-    /// The lite topic of each staged message that has one. A lite topic may appear several times.
+    /// The lite topic of each staged message that is for a lite topic. A lite topic may appear several times.
     pub fn lite_topics(&self) -> impl Iterator<Item = &Arc<Queue>> {
         let records = if self.has_offset_property { &self.records[..] } else { &[] };
         let properties = records.iter().filter_map(|record| record.offset_property.as_ref());
@@ -387,7 +390,9 @@ impl Staging {
             let queued = self.records[put.records.clone()].iter().filter(|record| record.is_queued);
             add(&put.queue, queued.clone().count());
             for offset_property in queued.filter_map(|record| record.offset_property.as_ref()) {
-                offset_property.places().for_each(|(queue, _)| add(queue, 1));
+                for (queue, _) in offset_property.places() {
+                    add(queue, 1);
+                }
             }
         }
     }
@@ -423,6 +428,7 @@ impl Staging {
     pub fn clear(&mut self) {
         self.reset_to(&Mark::default());
         self.has_offset_property = false;
+
         self.buffer.shrink_to(RETAINED_BUFFER_BYTES);
         // Enough for a full turn of the smallest messages, with 16-byte bodies.
         self.puts.shrink_to(RETAINED_BUFFER_BYTES >> 8);
@@ -438,22 +444,29 @@ impl Staging {
         if queue.topic.len() <= TOPIC_BYTES_MAX {
             return Ok(());
         }
-        let is_of_group = is_group_topic(&queue.topic);
-        let is_wide = is_of_group && self.options.stores_long_topics;
-        let max = if is_wide { GROUP_TOPIC_BYTES_MAX } else { TOPIC_BYTES_MAX };
-        if queue.topic.len() > max { Err(PutError::TopicTooLong(queue.topic.len())) } else { Ok(()) }
+
+        let may_be_long = is_group_topic(&queue.topic) && self.options.stores_long_topics;
+        let bytes_max = if may_be_long { GROUP_TOPIC_BYTES_MAX } else { TOPIC_BYTES_MAX };
+        if queue.topic.len() > bytes_max {
+            return Err(PutError::TopicTooLong(queue.topic.len()));
+        }
+        Ok(())
     }
 
     fn put_inner(&mut self, queue: &Queue, batch: &NewBatch<'_>) -> Result<(), PutError> {
         if batch.common.body.is_empty() {
             return Err(PutError::MessageIllegal);
         }
+
         let mut plain = self.plain_batch(queue, &batch.common);
         for inner in batch::decode_bytes(batch.common.body) {
             let (inner, own) = inner.map_err(|_| PutError::MessageIllegal)?;
-            if plain.as_mut().is_some_and(|plain| self.put_plain(plain, &inner, own).is_some()) {
+            if let Some(plain) = &mut plain
+                && self.put_plain(plain, &inner, own).is_some()
+            {
                 continue;
             }
+
             let message = NewMessage { flag: inner.flag, body: inner.body, ..batch.common };
             match std::str::from_utf8(own) {
                 Ok(own) => {
@@ -470,20 +483,26 @@ impl Staging {
         Ok(())
     }
 
-    /// Prepares the fast path for a batch; `None` if none of its messages can take it.
+    /// Prepares the fast path for a batch; `None` if none of its messages can take that path.
     fn plain_batch<'a>(&self, queue: &Queue, common: &NewMessage<'a>) -> Option<PlainBatch<'a>> {
         let is_plain = queue.queue_type == QueueType::Simple
             && !queue.is_schedule
             && !self.options.append_property_crc
             && sys_flag::is_queued(common.sys_flag)
             && common.sys_flag & sys_flag::INNER_BATCH == 0;
-        let (of_producer, of_broker) = common.properties.split_first().filter(|_| is_plain)?;
-        let none = PlainProperties::default();
-        if !of_broker.iter().all(|piece| none.with(piece.as_bytes()) == Some(none)) {
+        if !is_plain {
             return None;
         }
+
+        let (of_producer, of_broker) = common.properties.split_first()?;
+        let empty = PlainProperties::default();
+        let broker_adds_nothing = of_broker.iter().all(|piece| empty.with(piece.as_bytes()) == Some(empty));
+        if !broker_adds_nothing {
+            return None;
+        }
+
         Some(PlainBatch {
-            properties: PlainReader::after(none.with(of_producer.as_bytes())?),
+            properties: PlainReader::after(empty.with(of_producer.as_bytes())?),
             template: Template::new(&parts(queue, common, &[of_producer]), of_broker).ok()?,
             key_hash: self.options.index_enabled.then_some(queue.key_hash),
             indexes_tags: self.limits.index_tags.load(Ordering::Relaxed),
@@ -491,15 +510,17 @@ impl Staging {
     }
 
     /// The fast path of [`Staging::put_record`], for a message of a batch whose `own` properties are plain. Stages
-    /// nothing and returns `None` for any other. The size of the whole batch has been checked.
+    /// nothing and returns `None` for any other message. The size of the whole batch has been checked.
     #[inline(always)]
     fn put_plain<'a>(&mut self, batch: &mut PlainBatch<'a>, message: &InnerMessage<'_>, own: &'a [u8]) -> Option<()> {
         let properties = batch.properties.read(own)?;
-        let (start, keys_start) = (self.buffer.len(), self.keys.len());
+        let start = self.buffer.len();
+        let keys_start = self.keys.len();
         let size = batch.template.encode(message.flag, message.body, own, &mut self.buffer)?;
         if let Some(key_hash) = batch.key_hash {
             properties.index_hashes(key_hash, batch.indexes_tags, |hash| self.keys.push(hash));
         }
+
         self.records.push(StagedRecord {
             bytes: start..start + size,
             is_queued: true,
@@ -524,11 +545,13 @@ impl Staging {
             // The properties are written again from their text, without the CRC that they bring.
             return self.put_record(queue, &NewMessage { properties, ..*message }, &facts);
         }
+
         // A placeholder with the same length and separators is encoded first, and then overwritten.
         let ascii: String = own.iter().map(|byte| if byte.is_ascii() { char::from(*byte) } else { '?' }).collect();
         let start = self.buffer.len();
         let pieces = batch_properties(&ascii, message.properties);
         self.put_record(queue, &NewMessage { properties: &pieces, ..*message }, &facts)?;
+
         let record = RecordView::parse(&self.buffer[start..]).map_err(|_| PutError::MessageIllegal)?;
         let adds_separator = !pieces[0].is_empty() && !pieces[0].ends_with(properties::PROPERTY_SEPARATOR);
         let at = self.buffer.len() - record.properties_bytes.len() + pieces[0].len() + usize::from(adds_separator);
@@ -536,8 +559,8 @@ impl Staging {
         Ok(())
     }
 
-    /// For messages that the store has accepted before, such as delayed ones: the limit on bodies may be lower by now,
-    /// and the quota of lite topics may have been reached.
+    /// For messages that the store has accepted before, such as delayed messages: the limit on bodies may be lower by
+    /// now, and the quota of lite topics may have been reached.
     #[must_use]
     pub fn for_stored(self) -> Staging {
         Staging { is_for_stored: true, ..self }
@@ -549,10 +572,12 @@ impl Staging {
         message: &NewMessage<'_>,
         facts: &DispatchProperties<'_>,
     ) -> Result<(), PutError> {
-        let (options, body_bytes_max) = (&self.options, self.limits.body_bytes_max.get());
+        let options = &self.options;
+        let body_bytes_max = self.limits.body_bytes_max.get();
         if message.body.len() > body_bytes_max && !self.is_for_stored {
             return Err(PutError::MessageSizeExceeded(message.body.len()));
         }
+
         let start = self.buffer.len();
         let count = inner_count(queue, message.sys_flag, facts)?;
         let mut extra = self.extra(queue, message, count, facts)?;
@@ -565,6 +590,7 @@ impl Staging {
                 EncodeError::Properties(len) => PutError::PropertiesSizeExceeded(len),
                 EncodeError::Size(len) => PutError::MessageSizeExceeded(len),
             })?;
+
         let keys_start = self.keys.len();
         if options.index_enabled && is_indexed(message.sys_flag) {
             facts.key_hashes(queue.key_hash, |hash| self.keys.push(hash));
@@ -572,6 +598,7 @@ impl Staging {
                 self.keys.extend(facts.tag_hash(queue.key_hash));
             }
         }
+
         self.has_offset_property |= offset_property.is_some();
         self.records.push(StagedRecord {
             bytes: start..start + size,
@@ -591,11 +618,12 @@ impl Staging {
     fn close_put(&mut self, queue: &Arc<Queue>, mark: &Mark) -> Result<Slot, PutError> {
         let bytes = mark.buffer..self.buffer.len();
         let records = if self.has_offset_property { &self.records[mark.records..] } else { &[] };
-        let offset_property = records.iter().filter_map(|record| record.offset_property.as_ref());
-        let growth: usize = offset_property.map(|offset_property| offset_property.growth_max()).sum();
+        let offset_properties = records.iter().filter_map(|record| record.offset_property.as_ref());
+        let growth: usize = offset_properties.map(|offset_property| offset_property.growth_max()).sum();
         if (bytes.len() + growth) as u64 + BLANK_BYTES_MIN as u64 > self.options.segment_bytes {
             return Err(PutError::MessageSizeExceeded(bytes.len()));
         }
+
         let placed =
             PutResult { status: PutStatus::Staged, queue_offset: 0, log_offset: 0, log_end: 0, store_timestamp_ms: 0 };
         self.puts.push(StagedPut { queue: queue.clone(), bytes, records: mark.records..self.records.len(), placed });
@@ -642,16 +670,20 @@ fn parts<'a>(queue: &'a Queue, message: &NewMessage<'a>, properties: &'a [&'a st
     }
 }
 
-/// The number of messages in a record. Only batch queues accept more than one. Java: `util/HookUtils.java`,
+/// The number of messages in a record. Only batch queues accept more than one message. Java: `util/HookUtils.java`,
 /// `checkInnerBatch`; `store/CommitLog.java`, `getMessageNum`.
 fn inner_count(queue: &Queue, flags: i32, facts: &DispatchProperties<'_>) -> Result<i16, PutError> {
     let is_inner_batch = flags & sys_flag::INNER_BATCH != 0;
-    match facts.inner_count {
-        None if !is_inner_batch => Ok(1),
-        _ if !is_inner_batch || queue.queue_type != QueueType::Batch => Err(PutError::MessageIllegal),
-        None => Ok(1),
-        Some(count) => count.parse().map(|count: i16| count.max(1)).map_err(|_| PutError::MessageIllegal),
+    if facts.inner_count.is_none() && !is_inner_batch {
+        return Ok(1);
     }
+    if !is_inner_batch || queue.queue_type != QueueType::Batch {
+        return Err(PutError::MessageIllegal);
+    }
+
+    let Some(count) = facts.inner_count else { return Ok(1) };
+    let count: i16 = count.parse().map_err(|_| PutError::MessageIllegal)?;
+    Ok(count.max(1))
 }
 
 /// What the messages of a batch share, computed once.

@@ -1,6 +1,6 @@
 //! Properties whose values are queue offsets, which are only assigned under the log's lock.
 //!
-//! They are staged as the record's last properties, with the likely offsets, and rewritten when the offsets are
+//! These properties are staged last in the record, with the likely offsets, and rewritten when the offsets are
 //! assigned. The record changes size only if the number of digits has changed.
 
 use std::ops::Range;
@@ -37,7 +37,7 @@ pub(crate) struct LmqSlot {
     pub(crate) offset: Option<i64>,
 }
 
-/// The LMQs of a message. That of a lite topic has one.
+/// The LMQs of a message. A message for a lite topic has one LMQ.
 pub(crate) type LmqSlots = SmallVec<[LmqSlot; 1]>;
 
 /// The text of a value.
@@ -74,7 +74,8 @@ impl OffsetProperty {
     }
 
     fn value(&self, queue_offset: i64) -> Value {
-        let (mut value, mut digits) = (Value::new(), itoa::Buffer::new());
+        let mut value = Value::new();
+        let mut digits = itoa::Buffer::new();
         if self.lmqs.is_empty() {
             value.extend_from_slice(digits.format(queue_offset).as_bytes());
         }
@@ -90,13 +91,14 @@ impl OffsetProperty {
     }
 
     /// Replaces the value in the last record of `buffer`, which begins at `start`. Changes nothing and returns `false`
-    /// if its properties would become too long.
+    /// if the record's properties would become too long.
     fn rewrite(&mut self, queue_offset: i64, buffer: &mut Vec<u8>, start: usize) -> bool {
         let text = self.value(queue_offset);
         let fits = |view: RecordView<'_>| view.properties_bytes.len() - self.len + text.len() <= properties::BYTES_MAX;
         if !RecordView::parse(&buffer[start..]).is_ok_and(fits) {
             return false;
         }
+
         let grown = text.len() as isize - self.len as isize;
         let old = self.range(buffer.len());
         self.len = text.len();
@@ -116,6 +118,7 @@ impl OffsetProperty {
             } else if queue.is_deleted() {
                 *queue = queues.lite.get_or_create(&queue.topic);
             }
+
             let offset = queue.next_offset.load(Ordering::Relaxed);
             has_changed |= slot.offset.replace(offset) != Some(offset);
         }
@@ -124,8 +127,8 @@ impl OffsetProperty {
 
     /// Reserves offsets in the LMQs, or releases them if `count` is negative.
     pub(crate) fn take_offsets(&self, count: i64) {
-        for lmqs in &self.lmqs {
-            if let Some(queue) = &lmqs.queue {
+        for slot in &self.lmqs {
+            if let Some(queue) = &slot.queue {
                 queue.next_offset.fetch_add(count, Ordering::Relaxed);
             }
         }
@@ -133,7 +136,7 @@ impl OffsetProperty {
 
     /// The LMQs with the offset that the message has there.
     pub(crate) fn places(&self) -> impl Iterator<Item = (&Arc<Queue>, i64)> {
-        self.lmqs.iter().filter_map(|lmqs| lmqs.queue.as_ref().zip(lmqs.offset))
+        self.lmqs.iter().filter_map(|slot| slot.queue.as_ref().zip(slot.offset))
     }
 }
 
@@ -142,13 +145,16 @@ impl Staging {
     pub(crate) fn settle(&mut self, position: usize) {
         let put = &self.puts[position];
         let mut next = put.queue.next_offset.load(Ordering::Relaxed);
-        let (records, is_batch) = (put.records.clone(), put.records.len() > 1);
+        let records = put.records.clone();
+        let is_batch = put.records.len() > 1;
+
         let mut is_rejected = false;
         let mut needs_resize = false;
         for number in records.clone() {
             let record = &mut self.records[number];
             let queue_offset = next;
             next += record.taken();
+
             let Some(offset_property) = &mut record.offset_property else { continue };
             let has_changed = offset_property.refresh(&self.queues, &mut is_rejected);
             if is_batch {
@@ -158,6 +164,7 @@ impl Staging {
             if !has_changed {
                 continue;
             }
+
             let text = offset_property.value(queue_offset);
             if text.len() == offset_property.len {
                 self.buffer[offset_property.range(record.bytes.end)].copy_from_slice(&text);
@@ -165,21 +172,25 @@ impl Staging {
                 needs_resize = true;
             }
         }
+
         if is_batch {
-            let properties = self.records[records].iter().filter_map(|record| record.offset_property.as_ref());
-            properties.for_each(|offset_property| offset_property.take_offsets(-1));
+            for record in &self.records[records] {
+                if let Some(offset_property) = &record.offset_property {
+                    offset_property.take_offsets(-1);
+                }
+            }
         }
         if needs_resize {
             is_rejected |= !self.resize(position);
         }
         if is_rejected {
-            // The append then rejects the put like one whose queue lacks its end, and needs no further test.
+            // The append then rejects the put as if its queue lacked its end, and needs no further test.
             self.puts[position].queue = Arc::new(self.queues.without_end(&self.puts[position].queue.topic));
         }
     }
 
     /// Writes the values of a put again after their lengths have changed, in one pass for a whole batch. Returns whether
-    /// all of them fit into the properties of their records.
+    /// all values fit into the properties of their records.
     #[cold]
     fn resize(&mut self, position: usize) -> bool {
         let put = &mut self.puts[position];
@@ -187,6 +198,7 @@ impl Staging {
         let offset_properties = records.iter().filter_map(|record| record.offset_property.as_deref());
         let growth_max: usize = offset_properties.map(OffsetProperty::growth_max).sum();
         let mut resized = Vec::with_capacity(put.bytes.len() + growth_max);
+
         let mut queue_offset = put.queue.next_offset.load(Ordering::Relaxed);
         let mut all_fit = true;
         for record in records {
@@ -203,9 +215,14 @@ impl Staging {
         let new_end = put.bytes.start + resized.len();
         self.buffer.splice(put.bytes.clone(), resized);
         put.bytes.end = new_end;
+
         let shift = |bytes: &mut Range<usize>| *bytes = bytes.start - old_end + new_end..bytes.end - old_end + new_end;
-        self.records[put.records.end..].iter_mut().for_each(|record| shift(&mut record.bytes));
-        self.puts[position + 1..].iter_mut().for_each(|put| shift(&mut put.bytes));
+        for later_record in &mut self.records[put.records.end..] {
+            shift(&mut later_record.bytes);
+        }
+        for later_put in &mut self.puts[position + 1..] {
+            shift(&mut later_put.bytes);
+        }
         all_fit
     }
 }

@@ -49,22 +49,24 @@ impl Store {
         if !is_writable(shared) {
             return reject(staging);
         }
-        match shared.epochs.get() {
-            None => shared.append(staging),
-            Some(epochs) => match epochs.admit(|term| term.takes_appends()) {
-                Some(term) => {
-                    staging.term.clone_from(&term);
-                    shared.append(staging);
-                    epochs.note_appended(&term, || staging.log_end());
-                }
-                None => reject(staging),
-            },
+
+        let Some(epochs) = shared.epochs.get() else {
+            return shared.append(staging);
+        };
+        match epochs.admit(|term| term.takes_appends()) {
+            Some(term) => {
+                staging.term.clone_from(&term);
+                shared.append(staging);
+                epochs.note_appended(&term, || staging.log_end());
+            }
+            None => reject(staging),
         }
     }
 
     /// Makes everything appended so far durable, with one sync. On a fast disk this happens before the call returns;
     /// otherwise the background thread does it (see [`Watermarks::flushed`](crate::Watermarks)). If a previously fast
-    /// disk hangs in this sync, the caller blocks until it ends; if it hangs in another thread's sync, only briefly.
+    /// disk hangs in this sync, the caller blocks until the sync ends. If the disk hangs in another thread's sync, the
+    /// caller blocks only briefly.
     pub fn flush_soon(&self) {
         match self.shared.log.flush_if_quick() {
             Some(Ok(end)) => self.shared.note_flushed(end),
@@ -76,12 +78,16 @@ impl Store {
 
     /// Makes everything appended so far durable, and blocks until then.
     pub fn sync_log(&self) -> io::Result<()> {
-        self.shared.log.flush().map(|end| self.shared.note_flushed(end))
+        let end = self.shared.log.flush()?;
+        self.shared.note_flushed(end);
+        Ok(())
     }
 }
 
 fn reject(staging: &mut Staging) {
-    staging.puts.iter_mut().for_each(|put| put.placed.status = PutStatus::ServiceNotAvailable);
+    for put in &mut staging.puts {
+        put.placed.status = PutStatus::ServiceNotAvailable;
+    }
 }
 
 impl Shared {
@@ -90,14 +96,17 @@ impl Shared {
         let mut dispatch = self.log.append(staging, now_ms, || self.dispatch.lock());
         let overdue = self.dispatch(&mut dispatch, staging);
         drop(dispatch);
+
         let (bytes, count) =
             staging.appended().fold((0, 0), |(bytes, count), put| (bytes + put.bytes.len(), count + put.records.len()));
         self.appended_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.appended_count.fetch_add(count as u64, Ordering::Relaxed);
+
         self.dispatched.advance(staging.log_end());
         // Only the wake-up is deferred: `appended` itself advanced under the log's lock, after the write and before any
-        // queue entry. Each append wakes for its own advance, so no waiter depends on a later one.
+        // queue entry. Each append wakes for its own advance, so no waiter depends on a later append.
         self.log.appended.wake();
+
         if let Some(observer) = self.size_observer.get() {
             observer.report(staging);
         }
@@ -117,6 +126,7 @@ impl Shared {
         // A put has at least one record.
         dispatch.last_record = staging.records[last.records.end - 1].log_offset;
         dispatch.store_timestamp_ms = last.placed.store_timestamp_ms;
+
         let mut overdue = false;
         for put in staging.appended() {
             dispatch.note_put(&put.queue, put.records.len(), put.bytes.len());
@@ -125,46 +135,52 @@ impl Shared {
                 overdue |= self.push_lmq_entries(dispatch, put, staging);
             }
         }
-        let mut index = (!staging.keys.is_empty()).then(|| self.index.writer());
-        if let Some(index) = &mut index {
-            index.fetch(&staging.keys);
-            for put in staging.appended() {
-                for record in &staging.records[put.records.clone()] {
-                    let keys = &staging.keys[record.keys.clone()];
-                    index.put(keys, record.log_offset, put.placed.store_timestamp_ms);
-                }
+        if staging.keys.is_empty() {
+            return overdue;
+        }
+
+        let mut index = self.index.writer();
+        index.fetch(&staging.keys);
+        for put in staging.appended() {
+            for record in &staging.records[put.records.clone()] {
+                let keys = &staging.keys[record.keys.clone()];
+                index.put(keys, record.log_offset, put.placed.store_timestamp_ms);
             }
         }
-        overdue | index.is_some_and(|index| index.is_overdue())
+        overdue | index.is_overdue()
     }
 
-    /// Writes some flushed entries of the queues that have many unwritten ones, and likewise for the index. After an
-    /// error the data stays in memory; the background thread retries, and blocks appends if it fails too.
+    /// Writes some flushed entries of the queues that have many unwritten entries, and likewise for the index.
+    /// After an error the data stays in memory. The background thread retries, and blocks appends if the retry fails.
     pub(crate) fn write_overdue<'a>(&self, queues: impl Iterator<Item = &'a Arc<Queue>>) {
         let flushed = self.log.flushed.value();
-        // A turn usually repeats the same few queues. These are the ones that had nothing to write.
+        // A turn usually repeats the same few queues. `idle` has the serials of the queues that had nothing to write.
         let mut idle = [None; 16];
         for queue in queues {
-            let idle = &mut idle[queue.serial as usize % 16];
-            if idle.replace(queue.serial) == Some(queue.serial) || !queue.is_overdue() {
+            let idle_slot = &mut idle[queue.serial as usize % 16];
+            let was_idle = idle_slot.replace(queue.serial) == Some(queue.serial);
+            if was_idle || !queue.is_overdue() {
                 continue;
             }
+
             match queue.write_some(&self.files, flushed) {
                 Ok(0) if queue.wants_flush() => self.signals.flusher.wake(),
                 Ok(0) => {}
-                Ok(_) => *idle = None,
+                Ok(_) => *idle_slot = None,
                 Err(error) => {
                     tracing::error!(?queue, %error, "cannot write a consume queue");
                     self.signals.maintainer.wake();
                 }
             }
         }
+
         if self.queues.lite.count() > 0
             && let Err(error) = self.files.links.write_overdue()
         {
             tracing::error!(%error, "cannot write the links of lite topics");
             self.signals.maintainer.wake();
         }
+
         if let Err(error) = self.index.write_entries_if_overdue() {
             tracing::error!(%error, "cannot write the index");
             self.signals.maintainer.wake();
@@ -173,15 +189,17 @@ impl Shared {
 
     /// Adds a queue entry for each queued record. Returns whether the queue should be written now.
     fn push_entries(&self, dispatch: &mut Dispatch, put: &StagedPut, staging: &Staging) -> bool {
-        let mut overdue = false;
         let queue = &put.queue;
         let queued = staging.records[put.records.clone()].iter().filter(|record| record.is_queued);
-        // The offset is 0 for the first put of a queue, and for one whose records are not queued.
+
+        // The offset is 0 for the first put of a queue, and for a put whose records are not queued.
         if queue.is_plain() && put.placed.queue_offset > 0 {
             debug_assert_eq!(queue.max_offset(), put.placed.queue_offset, "queue offsets must be consecutive");
             dispatch.note_dirty(queue, put.placed.store_timestamp_ms, put.placed.log_offset);
             return queue.push_all(queued.map(|record| record.entry(put.placed.store_timestamp_ms)));
         }
+
+        let mut overdue = false;
         let bit_maps = self.bit_maps_of(queue);
         let mut bit_map = Vec::new();
         for record in queued {
@@ -198,7 +216,9 @@ impl Shared {
                     bit_maps.fill(&queue.topic, &view.properties(), &mut bit_map);
                 }
             }
-            let (queue_offset, count) = (record.queue_offset, record.count);
+
+            let queue_offset = record.queue_offset;
+            let count = record.count;
             overdue |= queue.push(&NewEntry { entry, queue_offset, count, store_timestamp_ms, bit_map: &bit_map });
             dispatch.note_dirty(queue, store_timestamp_ms, put.placed.log_offset);
         }
@@ -229,6 +249,7 @@ impl Shared {
 
     /// The bit map source for a queue, if the queue has an extension.
     pub(crate) fn bit_maps_of(&self, queue: &Queue) -> Option<&dyn BitMaps> {
-        self.options.bit_maps.as_deref().filter(|_| queue.ext.is_some())
+        let bit_maps = self.options.bit_maps.as_deref()?;
+        if queue.ext.is_some() { Some(bit_maps) } else { None }
     }
 }

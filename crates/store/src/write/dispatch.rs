@@ -29,7 +29,7 @@ pub(crate) struct Dispatch {
     pub(crate) filled: Vec<Arc<Queue>>,
     /// Lite topics that have changed since their last commit. They are in neither of the other lists.
     pub(crate) lite: lite::Changes,
-    /// The queues of a slave's last records. No LMQ is among them, because a reference would keep it from being removed.
+    /// The queues of a slave's last records. No LMQ is among them, because a reference would prevent the LMQ's removal.
     pub(super) replicated: RecentQueues,
 }
 
@@ -47,8 +47,11 @@ impl Dispatch {
     pub(crate) fn note_dirty(&mut self, queue: &Arc<Queue>, store_timestamp_ms: i64, log_offset: i64) {
         if !queue.is_dirty.load(Ordering::Acquire) {
             queue.is_dirty.store(true, Ordering::Release);
-            let (since_ms, since_offset) = (store_timestamp_ms, log_offset);
-            self.dirty.push_back(DirtyQueue { queue: queue.clone(), since_ms, since_offset });
+            self.dirty.push_back(DirtyQueue {
+                queue: queue.clone(),
+                since_ms: store_timestamp_ms,
+                since_offset: log_offset,
+            });
         }
     }
 }
@@ -119,8 +122,10 @@ impl Shared {
         let is_wanted = self.options.index_enabled && is_indexed(stored.record.sys_flag);
         if is_wanted {
             stored.facts.key_hashes(stored.queue.key_hash, &mut each);
-            if self.limits.index_tags.load(Ordering::Relaxed) {
-                stored.facts.tag_hash(stored.queue.key_hash).into_iter().for_each(each);
+            if self.limits.index_tags.load(Ordering::Relaxed)
+                && let Some(hash) = stored.facts.tag_hash(stored.queue.key_hash)
+            {
+                each(hash);
             }
         }
         is_wanted
@@ -143,6 +148,7 @@ impl Shared {
             queue.pass_over(record.queue_offset);
             return;
         };
+
         if let Some(bit_maps) = self.bit_maps_of(&queue) {
             bit_maps.fill(record.topic, properties, bit_map);
         }
@@ -152,9 +158,11 @@ impl Shared {
         let entry = QueueEntry { log_offset: record.log_offset, size: record.size as i32, tags_code };
         let new = NewEntry { entry, queue_offset, count, store_timestamp_ms, bit_map };
         each(queue, new);
-        let named = facts.multi_dispatch.zip(facts.multi_offsets);
-        let named = named.filter(|_| self.options.light_enabled && lmq::may_have_lmqs(record.topic));
-        let Some((names, offsets)) = named else { return };
+
+        let Some((names, offsets)) = facts.multi_dispatch.zip(facts.multi_offsets) else { return };
+        if !self.options.light_enabled || !lmq::may_have_lmqs(record.topic) {
+            return;
+        }
         for (name, queue_offset) in lmq::places(names, offsets).filter(|(name, _)| !is_lite(name)) {
             if let Ok(queue) = self.queues.get_or_create(name, 0) {
                 each(queue, NewEntry { queue_offset, count: 1, bit_map: &[], ..new });
@@ -170,21 +178,23 @@ pub(crate) fn queue_of(
     facts: &DispatchProperties<'_>,
 ) -> Option<Arc<Queue>> {
     if facts.inner_count.is_some() && facts.inner_base.is_some() {
-        // Only records of batch queues have both. If the topic already has queues, their type stays.
+        // Only records of batch queues have both properties. If the topic already has queues, their type stays.
         let _ = queues.load_type(record.topic, QueueType::Batch);
     }
+
     queues.get_or_create(record.topic, record.queue_id).ok().filter(|queue| !queue.is_lite())
 }
 
 /// A record's queue offset and message count. `None` if RocketMQ wrote a single message to a batch queue, which has no
-/// entry for it.
+/// entry for such a message.
 #[inline(always)]
 pub(crate) fn place(queue: &Queue, record: &RecordView<'_>, facts: &DispatchProperties<'_>) -> Option<(i64, i16)> {
     match queue.queue_type {
         QueueType::Simple => Some((record.queue_offset, 1)),
         QueueType::Batch => {
             let count = facts.inner_count?.parse().ok().filter(|count| *count > 0)?;
-            Some((facts.inner_base?.parse().ok()?, count))
+            let queue_offset = facts.inner_base?.parse().ok()?;
+            Some((queue_offset, count))
         }
     }
 }

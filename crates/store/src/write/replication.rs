@@ -113,7 +113,7 @@ struct Dispatched<'a> {
 
 /// The part of the received data that can be appended in one write.
 struct Run<'a> {
-    /// Its log offset.
+    /// The log offset at which the run starts.
     start: i64,
     records: Vec<CheckedRecord<'a>>,
     /// The length of the run in bytes.
@@ -130,7 +130,7 @@ impl LogCopy {
 }
 
 impl Store {
-    /// Starts replicating another log at the end of this one. Nothing else may be appended meanwhile.
+    /// Starts replicating another log at the end of this log. Nothing else may be appended meanwhile.
     pub fn log_copy(&self) -> LogCopy {
         LogCopy { next: self.log_max_offset(), rest: Vec::new(), blank_end: 0, begins_at: None, term: None }
     }
@@ -159,8 +159,9 @@ impl Store {
         if !can_write || matches!(admission, Some((_, None))) {
             return Err(CopyError::NotWriteable);
         }
+
         let copied = shared.append_copy(copy, log_offset, bytes, arrived);
-        // A master copies what it lacks from its archive.
+        // A master copies the records that it lacks from its archive.
         if let Some((epochs, Some(admission))) = &admission {
             epochs.note_appended(admission, || self.log_max_offset());
         }
@@ -197,15 +198,18 @@ impl Store {
 
     /// Log offset of the last record, if the log has one.
     pub fn last_record_offset(&self) -> Option<i64> {
-        Some(self.shared.dispatch.lock().last_record).filter(|log_offset| *log_offset >= self.log_min_offset())
+        let dispatch = self.shared.dispatch.lock();
+        let log_offset = dispatch.last_record;
+        (log_offset >= self.log_min_offset()).then_some(log_offset)
     }
 
     /// Log offset of the last record of a topic that the archive does not keep; `None` without an archive. A master
-    /// that has copied that part of its log from there lacks it.
+    /// that has copied that part of its log from the archive lacks the record.
     pub fn last_unarchived_offset(&self) -> io::Result<Option<i64>> {
         let mut last = None;
         for queue in self.unarchived_queues() {
-            last = last.max(queue.last_entry(&self.shared.files)?.map(|entry| entry.log_offset));
+            let entry = queue.last_entry(&self.shared.files)?;
+            last = last.max(entry.map(|entry| entry.log_offset));
         }
         Ok(last.filter(|log_offset| *log_offset >= self.log_min_offset()))
     }
@@ -215,7 +219,9 @@ impl Store {
         let mut firsts = Vec::new();
         for queue in self.unarchived_queues() {
             let Some(offset) = self.offsets_in_log(&queue, 0, from..i64::MAX)?.next() else { continue };
-            firsts.extend(queue.entry(&self.shared.files, offset)?.map(|entry| entry.log_offset));
+            if let Some(entry) = queue.entry(&self.shared.files, offset)? {
+                firsts.push(entry.log_offset);
+            }
         }
         Ok(firsts.into_iter().min())
     }
@@ -225,6 +231,7 @@ impl Store {
         if queues.policy.archive().is_none() {
             return Vec::new();
         }
+
         let is_unarchived = |topic: &str| queues.policy.archive_of(topic).is_none() && !is_lmq(topic);
         queues.all().into_iter().filter(|queue| is_unarchived(&queue.topic)).collect()
     }
@@ -243,16 +250,19 @@ impl Shared {
             self.begin_at(copy, log_offset)?;
         }
         copy.next = copy.next.saturating_add(bytes.len() as i64);
+
         let bytes = self.pass_blank(copy, log_offset, bytes)?;
         let bytes = self.complete(copy, bytes, arrived)?;
         if bytes.is_empty() {
             return Ok(());
         }
+
         if copy.rest.is_empty() {
             let used = self.copy_runs(copy, bytes, arrived)?;
             copy.rest.extend_from_slice(&bytes[used..]);
             return Ok(());
         }
+
         copy.rest.extend_from_slice(bytes);
         let held = std::mem::take(&mut copy.rest);
         let used = self.copy_runs(copy, &held, arrived)?;
@@ -262,8 +272,8 @@ impl Shared {
         Ok(())
     }
 
-    /// An empty log may start at another offset, but only once a complete record has arrived: a peer that sends none
-    /// must not move it.
+    /// An empty log may start at another offset, but only once a complete record has arrived: a peer that sends no
+    /// record must not move the log's start.
     fn begin_at(&self, copy: &mut LogCopy, log_offset: i64) -> Result<(), CopyError> {
         if copy.next != 0 || self.log.appended.value() != 0 {
             return Err(CopyError::Elsewhere { expected: copy.next, got: log_offset });
@@ -271,6 +281,7 @@ impl Shared {
         if !self.options.is_segment_start(log_offset) {
             return Err(CopyError::NoFileStart(log_offset));
         }
+
         copy.begins_at = Some(log_offset);
         copy.next = log_offset;
         Ok(())
@@ -291,12 +302,13 @@ impl Shared {
         if log_offset >= copy.blank_end {
             return Ok(bytes);
         }
+
         let len = usize::try_from(copy.blank_end - log_offset).unwrap_or(usize::MAX).min(bytes.len());
         self.log.fill_blank(log_offset, &bytes[..len])?;
         Ok(&bytes[len..])
     }
 
-    /// Completes the buffered partial record, so that the remaining bytes can be appended without a copy. Returns them.
+    /// Completes the buffered partial record. Returns the remaining bytes, which can then be appended without a copy.
     fn complete<'a>(
         &self,
         copy: &mut LogCopy,
@@ -304,16 +316,19 @@ impl Shared {
         arrived: &mut dyn FnMut(&[Arrival<'_>]),
     ) -> Result<&'a [u8], CopyError> {
         let RecordHead::Record(size) = RecordHead::read(&copy.rest) else { return Ok(bytes) };
-        let missing = size.checked_sub(copy.rest.len()).filter(|missing| *missing < bytes.len());
-        let Some(missing) = missing else { return Ok(bytes) };
-        let (end, behind) = bytes.split_at(missing);
-        copy.rest.extend_from_slice(end);
+        let Some(missing) = size.checked_sub(copy.rest.len()) else { return Ok(bytes) };
+        if missing >= bytes.len() {
+            return Ok(bytes);
+        }
+
+        let (record_end, remaining) = bytes.split_at(missing);
+        copy.rest.extend_from_slice(record_end);
         let held = std::mem::take(&mut copy.rest);
         let used = self.copy_runs(copy, &held, arrived)?;
         copy.rest = held;
         copy.rest.drain(..used);
         copy.rest.shrink_to(RETAINED_BYTES);
-        Ok(behind)
+        Ok(remaining)
     }
 
     /// Appends all complete records, and returns the number of bytes consumed.
@@ -330,11 +345,13 @@ impl Shared {
             if run.len == 0 {
                 break;
             }
+
             if let Some(log_offset) = copy.begins_at.take() {
                 self.begin(log_offset)?;
             }
             self.append_run(&run, &bytes[used..used + run.len], arrived)?;
             used += run.len;
+
             if run.ends_file {
                 copy.blank_end = self.log.appended.value();
                 let rest = self.pass_blank(copy, at + run.len as i64, &bytes[used..])?;
@@ -351,11 +368,13 @@ impl Shared {
         let file_end = self.log.next_segment_start(start);
         let mut last_topic = "";
         loop {
-            let (at, rest) = (start + run.len as i64, &bytes[run.len..]);
+            let at = start + run.len as i64;
+            let rest = &bytes[run.len..];
             let left = file_end - at;
             if left == 0 || rest.len() < BLANK_BYTES_MIN as usize {
                 return Ok(run);
             }
+
             let rejected = |reason: String| CopyError::NoRecord { log_offset: at, reason };
             match RecordHead::read(rest) {
                 RecordHead::Record(size) if size as i64 > left || size > RECORD_BYTES_MAX => {
@@ -370,6 +389,7 @@ impl Shared {
                     if !record.crc_matches() {
                         return Err(rejected("body CRC mismatch".to_owned()));
                     }
+
                     if run.records.is_empty() {
                         // The following records often have a similar size.
                         run.records.reserve(rest.len() / size);
@@ -412,8 +432,10 @@ impl Shared {
             store_timestamp_ms: last.map_or(0, |record| record.store_timestamp_ms),
             ends_file: run.ends_file,
         };
+
         let copying = self.copying.lock();
         let mut dispatch = self.log.append_copy(&copied, || self.dispatch.lock())?;
+
         let mut dispatched = Dispatched {
             properties: PlainReader::default(),
             recent: RecentQueues::default(),
@@ -422,36 +444,47 @@ impl Shared {
         };
         let mut overdue = false;
         for record in &run.records {
-            overdue |= self.dispatch_plain(&mut dispatch, record, &mut dispatched).unwrap_or_else(|| {
+            if let Some(is_overdue) = self.dispatch_plain(&mut dispatch, record, &mut dispatched) {
+                overdue |= is_overdue;
+            } else {
                 self.dispatch_copied(&mut dispatch, record, &mut dispatched);
-                true
-            });
+                overdue = true;
+            }
         }
         let Dispatched { places, keys, .. } = dispatched;
         if let Some(last) = last {
-            (dispatch.last_record, dispatch.store_timestamp_ms) = (last.log_offset, last.store_timestamp_ms);
+            dispatch.last_record = last.log_offset;
+            dispatch.store_timestamp_ms = last.store_timestamp_ms;
         }
-        // In a loop of their own, the cache misses of the keys overlap.
+
+        // The keys are indexed in a separate loop, so that their cache misses overlap.
         let mut index = self.index.writer();
-        keys.iter().for_each(|(key, record)| index.put(&[*key], record.log_offset, record.store_timestamp_ms));
+        for (key, record) in &keys {
+            index.put(&[*key], record.log_offset, record.store_timestamp_ms);
+        }
         overdue |= index.is_overdue();
-        drop((index, dispatch, copying));
+        drop(index);
+        drop(dispatch);
+        drop(copying);
+
         self.dispatched.advance(self.log.appended.value());
         self.appended_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.appended_count.fetch_add(run.records.len() as u64, Ordering::Relaxed);
+
         if overdue {
             self.write_overdue(places.iter().map(|place| &place.queue));
         }
         if self.log.wants_segment() {
             self.signals.maintainer.wake();
         }
+
         let arrivals: Vec<Arrival<'_>> = places.iter().map(Copied::arrival).collect();
         arrived(&arrivals);
         Ok(())
     }
 
-    /// The fast path of [`Shared::dispatch_copied`], for a record with plain properties that is the next one of its queue.
-    /// Returns `None` for any other, and otherwise whether the queue should be written now.
+    /// The fast path of [`Shared::dispatch_copied`], for a record with plain properties that is next in its queue.
+    /// Returns whether the queue should be written now, or `None` for any other record.
     #[inline(always)]
     fn dispatch_plain<'a>(
         &self,
@@ -465,16 +498,18 @@ impl Shared {
         if queue.is_schedule || !sys_flag::is_queued(record.sys_flag) {
             return None;
         }
+
         let tags_code = properties.tags().code(record.store_timestamp_ms);
         // A record's size is read from an i32.
         let entry = QueueEntry { log_offset: record.log_offset, size: record.bytes.len() as i32, tags_code };
         let is_overdue = queue.replay_next(record.queue_offset, entry)?;
         dispatch.note_put(&queue, 1, record.bytes.len());
         dispatch.note_dirty(&queue, record.store_timestamp_ms, record.log_offset);
+
         if self.options.index_enabled {
-            properties.index_hashes(queue.key_hash, self.limits.index_tags.load(Ordering::Relaxed), |key| {
-                run.keys.push((key, record))
-            });
+            let key_hash = queue.key_hash;
+            let indexes_tags = self.limits.index_tags.load(Ordering::Relaxed);
+            properties.index_hashes(key_hash, indexes_tags, |key| run.keys.push((key, record)));
         }
         run.places.push(Copied { queue, queue_offset: record.queue_offset, tags_code, record });
         Some(is_overdue)
@@ -487,11 +522,13 @@ impl Shared {
         let mut placed = |queue, new: &NewEntry<'_>| {
             places.push(Copied { queue, queue_offset: new.queue_offset, tags_code: new.entry.tags_code, record });
         };
+
         let view = RecordView::parse(record.bytes).expect("the record has been checked");
         let properties = view.properties();
         let mut facts = DispatchProperties::default();
         facts.note_all(&properties);
         let Some(stored) = self.stored(&view, &properties, &facts, recent) else { return };
+
         self.indexed_keys(&stored, |key| keys.push((key, record)));
         dispatch.note_put(&stored.queue, 1, view.size);
         self.entries_of(stored, &mut Vec::new(), |queue, new| {
@@ -499,6 +536,7 @@ impl Shared {
                 placed(queue, &new);
             }
         });
+
         if facts.multi_dispatch.is_some() {
             self.lite_replay().record(&view, &facts, &mut dispatch.lite, placed);
             self.note_copied_lmqs(&view, &facts);
@@ -511,6 +549,7 @@ impl Shared {
             if record.topic != topic {
                 return Ok(());
             }
+
             let properties = record.properties();
             let facts = DispatchProperties::read(&[&properties]);
             if let Some(stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default()) {
@@ -524,7 +563,7 @@ impl Shared {
         })
     }
 
-    /// The first message of a recreated topic may arrive before this replica has deleted the old one.
+    /// The first message of a recreated topic may arrive before this replica has deleted the old topic.
     #[cold]
     fn note_restart(&self, queue: &Arc<Queue>, new: &NewEntry<'_>) {
         if queue.restarts_with(new)
@@ -545,17 +584,19 @@ impl Shared {
     }
 
     /// Adds an entry to its queue. On failure the record remains in the log but not in the queue. Returns whether the
-    /// queue may contain it.
+    /// queue may contain the entry.
     #[inline(always)]
     pub(super) fn push_copied(&self, dispatch: &mut Dispatch, queue: &Arc<Queue>, new: &NewEntry<'_>) -> bool {
         let is_reused = new.queue_offset < queue.max_offset();
         if is_reused && new.queue_offset == 0 {
             self.note_restart(queue, new);
         }
+
         let replayed = queue.replay(&self.files, new, false);
         if is_reused && matches!(replayed, Ok(Replayed::Added | Replayed::Gap)) {
             self.note_reused_offset(queue);
         }
+
         let pushed = match replayed {
             Ok(Replayed::Added) => Ok(()),
             Ok(Replayed::Known) => {
@@ -576,11 +617,10 @@ impl Shared {
                 queue.replay_after_gap(&self.files, new, self.log.flushed.value())
             }
             Ok(Replayed::Impossible) => {
-                let (log_offset, queue_offset) = (new.entry.log_offset, new.queue_offset);
                 tracing::error!(
                     ?queue,
-                    log_offset,
-                    queue_offset,
+                    log_offset = new.entry.log_offset,
+                    queue_offset = new.queue_offset,
                     "skipping a replicated record with an invalid queue offset"
                 );
                 return false;
@@ -590,6 +630,7 @@ impl Shared {
         if let Err(error) = pushed {
             tracing::error!(?queue, queue_offset = new.queue_offset, %error, "cannot add a replicated message to its queue");
         }
+
         dispatch.note_dirty(queue, new.store_timestamp_ms, new.entry.log_offset);
         true
     }

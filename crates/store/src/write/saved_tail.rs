@@ -1,7 +1,7 @@
 //! Moves the end of a slave's log, which its master lacks, into a directory.
 //!
 //! Each file there has whole records, and is named by the log offsets at which they begin and end. An attempt after a
-//! crash may find a shorter tail. It then adds a file that overlaps another, instead of replacing that one.
+//! crash may find a shorter tail. That attempt adds a file that overlaps an earlier file, instead of replacing it.
 
 use std::io;
 use std::path::Path;
@@ -37,19 +37,26 @@ pub fn save_tail(store: &Store, log_offset: i64, directory: &Path) -> io::Result
     assert!(shared.epochs.get().is_none(), "a store with epochs is truncated by following a master");
     let last_record = record_before(store, log_offset)?;
     let Some(segment) = shared.log.segment(log_offset) else { return Ok(()) };
+
     // Later files are only unlinked, which leaves their mappings intact.
-    let result = match segment.file.set_copies_views(true) {
-        true => (write_records(shared, log_offset, directory))
-            .and_then(|()| shared.truncate(None, log_offset, last_record))
-            .and_then(|()| shared.set_aside_compacted_from(log_offset)),
-        false => Err(io::Error::new(io::ErrorKind::WouldBlock, "a client is still receiving messages from that file")),
+    let result = if segment.file.set_copies_views(true) {
+        save_and_truncate(shared, log_offset, last_record, directory)
+    } else {
+        Err(io::Error::new(io::ErrorKind::WouldBlock, "a client is still receiving messages from that file"))
     };
     segment.file.set_copies_views(false);
     result
 }
 
+fn save_and_truncate(shared: &Shared, log_offset: i64, last_record: i64, directory: &Path) -> io::Result<()> {
+    write_records(shared, log_offset, directory)?;
+    shared.truncate(None, log_offset, last_record)?;
+    shared.set_aside_compacted_from(log_offset)
+}
+
 fn write_records(shared: &Shared, mut start: i64, directory: &Path) -> io::Result<()> {
     shared.disk.create_folder(directory)?;
+
     while start < shared.log.appended.value() {
         let mut bytes = Vec::new();
         let walked = shared.log.walk(start, |record| {
@@ -63,11 +70,16 @@ fn write_records(shared: &Shared, mut start: i64, directory: &Path) -> io::Resul
         if walked.end == start {
             return Err(io::Error::other(format!("the record at commit log offset {start} is damaged")));
         }
-        shared.disk.replace_private(&directory.join(format!("{start:020}-{:020}{EXTENSION}", walked.end)), &bytes)?;
+
+        let path = directory.join(format!("{start:020}-{:020}{EXTENSION}", walked.end));
+        shared.disk.replace_private(&path, &bytes)?;
         start = walked.end;
     }
-    let mut parents = directory.ancestors().take_while(|parent| parent.starts_with(&shared.options.root));
-    parents.try_for_each(|parent| shared.disk.sync_folder(parent))
+
+    for parent in directory.ancestors().take_while(|parent| parent.starts_with(&shared.options.root)) {
+        shared.disk.sync_folder(parent)?;
+    }
+    Ok(())
 }
 
 /// Visits each record of a saved tail once, in order.
@@ -85,12 +97,15 @@ pub fn read_saved_tail(
     if names.is_empty() {
         return Err(io::Error::other(format!("expected a directory with files named *{EXTENSION}")));
     }
+
     let mut last_offset = -1;
     for name in names {
-        let (bytes, mut at) = (disk.read(&directory.join(&name), FILE_BYTES_MAX)?, 0);
+        let bytes = disk.read(&directory.join(&name), FILE_BYTES_MAX)?;
+        let mut at = 0;
         while at < bytes.len() {
-            let record = RecordView::parse(&bytes[at..]).ok().filter(RecordView::crc_matches);
-            let record = record.ok_or_else(|| io::Error::other(format!("{name} is damaged at byte {at}")))?;
+            let Some(record) = RecordView::parse(&bytes[at..]).ok().filter(RecordView::crc_matches) else {
+                return Err(io::Error::other(format!("{name} is damaged at byte {at}")));
+            };
             if record.log_offset > last_offset {
                 last_offset = record.log_offset;
                 visit(&record)?;

@@ -24,8 +24,9 @@ impl SizeObserver {
     #[cold]
     #[inline(never)]
     pub(super) fn report(&self, staging: &Staging) {
-        (self.0)(&mut staging.appended().flat_map(|put| {
+        let mut sizes = staging.appended().flat_map(|put| {
             staging.records[put.records.clone()].iter().map(|record| (&*put.queue, record.bytes.len()))
-        }));
+        });
+        (self.0)(&mut sizes);
     }
 }
