@@ -11,7 +11,7 @@ pub(crate) const BLANK_BYTES_MIN: i64 = 8;
 /// A file or directory of the store is invalid or inaccessible. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum LayoutError {
-    /// It has the wrong type, size, name or content.
+    /// The file or directory has the wrong type, size, name or content.
     #[error("{}: expected {expected}, found {found}; {advice}", path.display())]
     Wrong {
         /// The file or directory.
@@ -44,7 +44,7 @@ impl LayoutError {
         LayoutError::Wrong { path: path.to_owned(), expected, found, advice }
     }
 
-    /// For `map_err`.
+    /// Returns a function for `map_err` that adds the path to an I/O error.
     pub(crate) fn io(path: &Path) -> impl FnOnce(io::Error) -> LayoutError {
         move |error| LayoutError::Io { path: path.to_owned(), error }
     }
@@ -73,7 +73,11 @@ pub(crate) const FILE_START_MAX: i64 = 1 << 62;
 /// Parses a file name of twenty digits as a start offset.
 pub(crate) fn file_start(name: &str) -> Option<i64> {
     let is_number = name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit());
-    if is_number { name.parse().ok() } else { None }
+    if !is_number {
+        return None;
+    }
+
+    name.parse().ok()
 }
 
 /// Checks that a file has the configured length, and that its start offset is a multiple of that length.
@@ -82,6 +86,7 @@ pub(crate) fn check_file(path: &Path, entry: &Entry, bytes: u64, key: &'static s
         let advice = "move the directory away";
         return Err(LayoutError::wrong(path, format!("a file of {bytes} bytes"), "a directory".to_owned(), advice));
     }
+
     if entry.len != bytes {
         return Err(LayoutError::wrong(
             path,
@@ -90,6 +95,7 @@ pub(crate) fn check_file(path: &Path, entry: &Entry, bytes: u64, key: &'static s
             "set the key to the value that the store was created with, or move the file away",
         ));
     }
+
     let start = file_start(&entry.name).unwrap_or_default();
     if start > FILE_START_MAX {
         return Err(LayoutError::wrong(
@@ -99,6 +105,7 @@ pub(crate) fn check_file(path: &Path, entry: &Entry, bytes: u64, key: &'static s
             "move the file away; it does not belong to a store",
         ));
     }
+
     if !(start as u64).is_multiple_of(bytes) {
         return Err(LayoutError::wrong(
             path,
@@ -107,6 +114,7 @@ pub(crate) fn check_file(path: &Path, entry: &Entry, bytes: u64, key: &'static s
             "set the key to the value that the store was created with, or move the file away",
         ));
     }
+
     Ok(())
 }
 

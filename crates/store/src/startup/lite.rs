@@ -1,4 +1,5 @@
-//! Recovery of the lite topics. It runs after that of the log and the ordinary queues, and has its own starting point.
+//! Recovery of the lite topics. It follows the recovery of the log and the ordinary queues, and has its own starting
+//! point.
 //!
 //! | the shared files | `%LMQ%$…` directories | the lite topics are | the log is replayed from |
 //! |---|---|---|---|
@@ -9,6 +10,7 @@
 //! | do not exist | none | empty | the first record of a lite topic that recovery's scan met |
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -26,7 +28,7 @@ use crate::store::Shared;
 
 /// What the recovery of the ordinary queues has found.
 pub(super) struct Scan {
-    /// Where its scan began. The queue files are complete before this log offset.
+    /// Where the scan of the log began. The queue files are complete before this log offset.
     pub(super) from: i64,
     /// The first record of a lite topic in the scan.
     pub(super) first_lite_record: Option<i64>,
@@ -38,34 +40,57 @@ pub(super) struct Scan {
 
 impl Shared {
     pub(crate) fn lite_replay(&self) -> Replay<'_> {
-        let has_lmqs = self.options.light_enabled;
-        Replay { disk: &*self.disk, log: &self.log, queues: &self.queues, files: &self.files, has_lmqs }
-    }
-
-    /// Whether records after the last commit would be RocketMQ's. A clean stop of this broker leaves none, and only
-    /// RocketMQ keeps lite topics in directories beside the shared files, or opens its RocksDB after them.
-    pub(super) fn may_follow_rocketmq(&self, found: &Loaded) -> io::Result<bool> {
-        if found.tails.is_some() || !found.abort {
-            return Ok(found.tails.is_none());
+        Replay {
+            disk: &*self.disk,
+            log: &self.log,
+            queues: &self.queues,
+            files: &self.files,
+            has_lmqs: self.options.light_enabled,
         }
-        let (disk, directory) = (&*self.disk, self.files.links.directory());
-        let opened_ms =
-            self.rocksdb_queues().map(|database| disk.modified_ms(&database.join("CURRENT"))).transpose()?;
-        let is_older =
-            |file: &Entry| disk.modified_ms(&directory.join(&file.name)).is_ok_and(|ms| Some(ms) < opened_ms);
-        let loading = Loading { disk, files: &self.files, table: &self.queues, log_min: 0 };
-        let shared_files = disk.list(directory)?;
-        Ok(!shared_files.is_empty()
-            && (shared_files.iter().all(is_older) || !load::lite_directories(&loading)?.is_empty()))
     }
 
-    /// `ends` are those that were saved before their log files were deleted.
+    /// Whether records after the last commit would be RocketMQ's. A clean stop of this broker leaves no such records.
+    /// Only RocketMQ keeps lite topics in directories beside the shared files, or opens its RocksDB after those files
+    /// were written.
+    pub(super) fn may_follow_rocketmq(&self, found: &Loaded) -> io::Result<bool> {
+        if found.tails.is_some() {
+            return Ok(false);
+        }
+        if !found.abort {
+            return Ok(true);
+        }
+
+        let disk = &*self.disk;
+        let directory = self.files.links.directory();
+        let rocksdb_opened_ms = match self.rocksdb_queues() {
+            Some(database) => Some(disk.modified_ms(&database.join("CURRENT"))?),
+            None => None,
+        };
+        let shared_files = disk.list(directory)?;
+        if shared_files.is_empty() {
+            return Ok(false);
+        }
+
+        let predates_rocksdb =
+            |file: &Entry| disk.modified_ms(&directory.join(&file.name)).is_ok_and(|ms| Some(ms) < rocksdb_opened_ms);
+        if shared_files.iter().all(predates_rocksdb) {
+            return Ok(true);
+        }
+
+        let loading = Loading { disk, files: &self.files, table: &self.queues, log_min: 0 };
+        Ok(!load::lite_directories(&loading)?.is_empty())
+    }
+
+    /// Loads, converts or rebuilds the lite topics. `ends` are the ends of lite topics that were saved before their log
+    /// files were deleted.
     pub(super) fn recover_lite_topics(&self, scan: &Scan, ends: &[QueueEnd]) -> io::Result<()> {
-        let (replay, links) = (self.lite_replay(), &self.files.links);
+        let replay = self.lite_replay();
+        let links = &self.files.links;
         let loading =
             Loading { disk: &*self.disk, files: &self.files, table: &self.queues, log_min: self.log.min_offset() };
         let directories = if scan.may_have_directories { load::lite_directories(&loading)? } else { Vec::new() };
         let mut changes = Changes::default();
+
         let found = replay.load(self.log.appended.value())?;
         let is_loaded = matches!(found, Found::Loaded(..));
         if !is_loaded {
@@ -74,32 +99,31 @@ impl Shared {
             }
             links.start_over()?;
         }
-        let rebuild = |reason: &str| {
-            tracing::warn!(path = %links.directory().display(), reason, "rebuilding the lite topics from the commit log");
-            0
-        };
+
         let from = match found {
             Found::Loaded(heads, commit) => {
                 self.lite.lock().resume(heads, &commit);
                 commit.replay_from
             }
-            Found::Unusable(reason) => rebuild(reason),
+            Found::Unusable(reason) => {
+                warn_of_rebuild(links.directory(), reason);
+                0
+            }
             Found::Nothing if !directories.is_empty() => {
-                tracing::info!(count = directories.len(), "converting the directories of lite topics to shared files");
-                for name in &directories {
-                    let old =
-                        load::load_detached(&loading, name).map_err(|error| io::Error::other(error.to_string()))?;
-                    replay.convert(&old, scan.from, &mut changes)?;
-                }
+                convert_directories(&replay, &loading, &directories, scan.from, &mut changes)?;
                 scan.from
             }
-            Found::Nothing if !self.disk.list(links.directory())?.is_empty() => rebuild("no heads file has a commit"),
+            Found::Nothing if !self.disk.list(links.directory())?.is_empty() => {
+                warn_of_rebuild(links.directory(), "no heads file has a commit");
+                0
+            }
             Found::Nothing => match scan.first_lite_record {
                 Some(log_offset) => log_offset,
                 None if ends.is_empty() => return Ok(()),
                 None => scan.from,
             },
         };
+
         for end in ends {
             replay.add(&end.topic, &end.entry(), &mut changes);
         }
@@ -107,25 +131,39 @@ impl Shared {
         if is_loaded && scan.may_follow_rocketmq {
             warn_of_restarted(replay.restarted(&changes, from));
         }
+
         self.dispatch.lock().lite = changes;
         self.trim_all_lite_topics();
         if !is_loaded && let Err(error) = self.commit_lite_topics() {
-            // Messages are rejected until the background thread has committed. The directories remain for a later start.
+            // Messages are rejected until the background thread has committed. The directories remain for a later
+            // start.
             self.has_queue_error.store(true, Ordering::Release);
             return if is_full(&error) { Ok(()) } else { Err(error) };
         }
+
+        self.remove_lite_directories(&directories)
+    }
+
+    fn remove_lite_directories(&self, directories: &[String]) -> io::Result<()> {
         if directories.is_empty() {
             return Ok(());
         }
-        directories.iter().try_for_each(|name| self.files.remove_topic(name))?;
+
+        for name in directories {
+            self.files.remove_topic(name)?;
+        }
         self.disk.sync_folder(self.files.directory(QueueType::Simple))
     }
 
-    /// Called before a rebuild, which finds only the messages in the log. Serving those would skip the archived ones.
+    /// Called before a rebuild, which finds only the messages in the log. Serving those messages would skip the
+    /// archived messages.
     fn await_lost_lite_backlog(&self) -> io::Result<()> {
-        if !(self.clean.pending.keeps() && self.log.min_offset() > 0 && self.has_lite_backlog_file()?) {
+        let has_archived_backlog =
+            self.clean.pending.keeps() && self.log.min_offset() > 0 && self.has_lite_backlog_file()?;
+        if !has_archived_backlog {
             return Ok(());
         }
+
         self.await_lite_backlog()?;
         tracing::warn!(
             target: TERMINAL,
@@ -137,13 +175,37 @@ impl Shared {
     }
 }
 
-fn warn_of_restarted<'a>(queues: impl Iterator<Item = &'a Arc<Queue>>) {
-    let (mut topic_count, mut message_count) = (0, 0);
-    for queue in queues {
-        let (count, last_log_offset) = (queue.max_offset() - queue.min_offset(), queue.lite_last_log_offset());
-        tracing::warn!(?queue, count, last_log_offset, "a lite topic has lost its earlier messages");
-        (topic_count, message_count) = (topic_count + 1, message_count + count);
+/// Converts the lite topics in RocketMQ's directories, with the entries of the messages before `log_end`.
+fn convert_directories(
+    replay: &Replay<'_>,
+    loading: &Loading<'_>,
+    directories: &[String],
+    log_end: i64,
+    changes: &mut Changes,
+) -> io::Result<()> {
+    tracing::info!(count = directories.len(), "converting the directories of lite topics to shared files");
+    for name in directories {
+        let old = load::load_detached(loading, name).map_err(|error| io::Error::other(error.to_string()))?;
+        replay.convert(&old, log_end, changes)?;
     }
+    Ok(())
+}
+
+fn warn_of_rebuild(directory: &Path, reason: &str) {
+    tracing::warn!(path = %directory.display(), reason, "rebuilding the lite topics from the commit log");
+}
+
+fn warn_of_restarted<'a>(queues: impl Iterator<Item = &'a Arc<Queue>>) {
+    let mut topic_count = 0;
+    let mut message_count = 0;
+    for queue in queues {
+        let count = queue.max_offset() - queue.min_offset();
+        let last_log_offset = queue.lite_last_log_offset();
+        tracing::warn!(?queue, count, last_log_offset, "a lite topic has lost its earlier messages");
+        topic_count += 1;
+        message_count += count;
+    }
+
     if topic_count > 0 {
         tracing::warn!(
             target: TERMINAL,

@@ -2,6 +2,7 @@
 //! startup, replication and the offline tools.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -37,17 +38,19 @@ pub(crate) enum Found {
     Loaded(HeadsFile, Commit),
     /// There is no commit.
     Nothing,
-    /// They cannot be used, for this reason.
+    /// The files cannot be used, for this reason.
     Unusable(&'static str),
 }
 
 impl Replay<'_> {
-    /// Loads the lite topics from the shared files, if those match the log. Changes nothing on disk.
+    /// Loads the lite topics from the shared files, if the files match the log. Changes nothing on disk.
     pub(crate) fn load(&self, log_end: i64) -> io::Result<Found> {
-        let (table, links) = (&self.queues.lite, &self.files.links);
+        let table = &self.queues.lite;
+        let links = &self.files.links;
         let Some((mut heads, commit)) = HeadsFile::open(self.disk, links.directory())? else {
             return Ok(Found::Nothing);
         };
+
         let has_last_record = commit.last_record < self.log.min_offset()
             || self.log.try_probe_record(commit.last_record, |record| record.store_timestamp_ms)?
                 == Some(commit.last_stored_ms);
@@ -57,10 +60,14 @@ impl Replay<'_> {
         if !links.has_files(commit.links)? {
             return Ok(Found::Unusable("a links file is missing or has the wrong size"));
         }
+
         if !heads.load(table)? {
-            table.iter().for_each(|queue| _ = table.remove(&queue));
+            for queue in table.iter() {
+                table.remove(&queue);
+            }
             return Ok(Found::Unusable("the heads file has an invalid record"));
         }
+
         links.resume(commit.links);
         Ok(Found::Loaded(heads, commit))
     }
@@ -80,7 +87,7 @@ impl Replay<'_> {
         })
     }
 
-    /// Adds a record to those of its lite topics that do not have it, and calls `added` for each.
+    /// Adds a record to each of its lite topics that lacks the record, and calls `added` for that lite topic.
     pub(crate) fn record(
         &self,
         record: &RecordView<'_>,
@@ -94,13 +101,15 @@ impl Replay<'_> {
             // A record's size is read from an i32.
             let entry = QueueEntry { log_offset: record.log_offset, size: record.size as i32, tags_code };
             let new = NewEntry { entry, queue_offset, count: 1, store_timestamp_ms, bit_map: &[] };
+
             if let Some(queue) = self.add(name, &new, changes) {
                 added(queue, &new);
             }
         }
     }
 
-    /// Adds an entry to a lite topic, and returns that unless it has the entry or the offset is invalid.
+    /// Adds an entry to a lite topic, and returns the lite topic. Returns `None` if the lite topic already has the
+    /// entry, or the offset is invalid.
     pub(crate) fn add(&self, name: &str, new: &NewEntry<'_>, changes: &mut Changes) -> Option<Arc<Queue>> {
         let queue = self.queue_for(name, new, changes)?;
         queue.push_link(&self.files.links, new.queue_offset, new.entry, new.store_timestamp_ms);
@@ -110,8 +119,8 @@ impl Replay<'_> {
     }
 
     /// The lite topics that a replay from the log offset `from` on has started again, although the log still has their
-    /// earlier messages. RocketMQ does that if it runs without an export. Each record has its offset, so the earlier
-    /// messages cannot stay in the same lite topic.
+    /// earlier messages. RocketMQ restarts lite topics if it runs without an export. Each record contains its queue
+    /// offset, so the earlier messages cannot stay in the same lite topic.
     pub(crate) fn restarted<'c>(&self, changes: &'c Changes, from: i64) -> impl Iterator<Item = &'c Arc<Queue>> {
         let earlier = self.log.min_offset()..from;
         changes.0.iter().filter_map(move |change| match change {
@@ -120,19 +129,27 @@ impl Replay<'_> {
         })
     }
 
-    /// The lite topic that an entry must be added to; `None` if it has the entry, or the offset is invalid.
+    /// The lite topic that an entry must be added to. Returns `None` if the lite topic already has the entry, or the
+    /// offset is invalid.
     fn queue_for(&self, name: &str, new: &NewEntry<'_>, changes: &mut Changes) -> Option<Arc<Queue>> {
-        let (table, log_offset, queue_offset) = (&self.queues.lite, new.entry.log_offset, new.queue_offset);
+        let table = &self.queues.lite;
+        let log_offset = new.entry.log_offset;
+        let queue_offset = new.queue_offset;
+
         let queue = table.get_or_create(name);
         let last = queue.cached_last_entry();
         if last.is_some_and(|last| last.log_offset >= log_offset) {
             return None;
         }
+
         let end = queue.max_offset();
-        if queue_offset != end && !((0..OFFSET_MAX).contains(&queue_offset) && queue.has_space(new, last)) {
+        let is_valid_offset =
+            queue_offset == end || ((0..OFFSET_MAX).contains(&queue_offset) && queue.has_space(new, last));
+        if !is_valid_offset {
             tracing::error!(?queue, log_offset, queue_offset, "skipping a record with an invalid queue offset");
             return None;
         }
+
         if queue_offset < end {
             changes.delete(table, &queue);
             return Some(table.get_or_create(name));
@@ -147,32 +164,43 @@ impl Replay<'_> {
     pub(crate) fn convert(&self, old: &Queue, log_end: i64, changes: &mut Changes) -> io::Result<()> {
         let files = self.files;
         let is_cut = |entry: &QueueEntry| Ok(!entry.is_blank() && entry.log_offset >= log_end);
-        let (min, max) = (old.min_offset(), old.partition_point(files, old.min_offset()..old.max_offset(), is_cut)?);
+        let min = old.min_offset();
+        let max = old.partition_point(files, old.min_offset()..old.max_offset(), is_cut)?;
         if max == 0 {
             return Ok(());
         }
+
         // Expired entries may still be in the files.
         let first_in_files = old.origin.load(Ordering::Acquire);
-        let entry = |offset| if offset < first_in_files { Ok(None) } else { old.entry(files, offset) };
-        let last = entry(max - 1)?.unwrap_or(QueueEntry::BLANK);
-        let generation = entry(0)?.filter(|first| !first.is_blank()).map_or(-1, |first| first.log_offset);
-        // An expired message is no newer than the first one in the log.
+        let entry_at = |offset| if offset < first_in_files { Ok(None) } else { old.entry(files, offset) };
+        let last = entry_at(max - 1)?.unwrap_or(QueueEntry::BLANK);
+        let generation = entry_at(0)?.filter(|first| !first.is_blank()).map_or(-1, |first| first.log_offset);
+        // An expired message is no newer than the first message in the log.
         let stored_ms = self.log.probe(last.log_offset.max(self.log.min_offset())).unwrap_or(0);
+
         let queue = self.queues.lite.get_or_insert(&old.topic);
         queue.set_head(Head { min_offset: min, max_offset: min, generation, ..queue.head() });
-        let (mut offset, mut buffer) = (min, [0; RUN_ENTRIES * ENTRY_BYTES]);
-        while offset < max {
-            let wanted = ((max - offset) as usize).min(RUN_ENTRIES);
+        self.copy_entries(old, &queue, min..max, stored_ms)?;
+        queue.set_head(Head { max_offset: max, last, last_stored_ms: stored_ms, ..queue.head() });
+        changes.note_updated(&queue);
+        Ok(())
+    }
+
+    /// Adds the entries of `old` at `offsets` to the lite topic `queue`. Blank entries are skipped.
+    fn copy_entries(&self, old: &Queue, queue: &Arc<Queue>, offsets: Range<i64>, stored_ms: i64) -> io::Result<()> {
+        let files = self.files;
+        let mut offset = offsets.start;
+        let mut buffer = [0; RUN_ENTRIES * ENTRY_BYTES];
+        while offset < offsets.end {
+            let wanted = ((offsets.end - offset) as usize).min(RUN_ENTRIES);
             let count = old.read(files, offset, &mut buffer[..wanted * ENTRY_BYTES], ReadMode::Disk)?;
-            for (entry, offset) in QueueEntry::decode_all(&buffer[..count * ENTRY_BYTES]).zip(offset..) {
-                if !entry.is_blank() && queue.push_link(&files.links, offset, entry, stored_ms) {
+            for (entry, entry_offset) in QueueEntry::decode_all(&buffer[..count * ENTRY_BYTES]).zip(offset..) {
+                if !entry.is_blank() && queue.push_link(&files.links, entry_offset, entry, stored_ms) {
                     crate::disk::unless_full(files.links.write_overdue())?;
                 }
             }
             offset += count.max(1) as i64;
         }
-        queue.set_head(Head { max_offset: max, last, last_stored_ms: stored_ms, ..queue.head() });
-        changes.note_updated(&queue);
         Ok(())
     }
 }

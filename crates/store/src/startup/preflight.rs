@@ -1,5 +1,5 @@
-//! Inspection of a store that is locked but not yet recovered, to decide whether to open it, and what an import of
-//! RocketMQ's RocksDB state needs from the store.
+//! Inspection of a store that is locked but not yet recovered, to decide whether to open the store. This module also
+//! provides what an import of RocketMQ's RocksDB state needs from the store.
 
 use std::io;
 use std::path::PathBuf;
@@ -27,13 +27,17 @@ pub struct Preflight<'a> {
 
 impl Preflight<'_> {
     /// The log offset before which RaptorMQ has served this store already: `i64::MAX` when no other broker has run
-    /// since, `None` when there is no sign that it ever did.
+    /// since, `None` when there is no sign that RaptorMQ ever served the store.
     pub fn served_until(&self) -> Option<i64> {
-        self.has_own_abort().then_some(i64::MAX).or_else(|| self.shared.tails.served_until(self.found.lock_stamp))
+        if self.has_own_abort() {
+            return Some(i64::MAX);
+        }
+
+        self.shared.tails.served_until(self.found.lock_stamp)
     }
 
     /// With extension files, only a clean shutdown leaves `raptormq.queues`. After a kill, `abort` identifies the
-    /// broker: RocketMQ writes it together with `abort.bak`.
+    /// broker: RocketMQ writes `abort` together with `abort.bak`.
     fn has_own_abort(&self) -> bool {
         const TOGETHER_MS: i64 = 2_000;
         let Shared { disk, options, .. } = self.shared;
@@ -52,26 +56,37 @@ impl Preflight<'_> {
         self.shared.queues.of_topic(topic)
     }
 
-    /// All queues but those of lite topics, if RaptorMQ has listed them at a clean shutdown and no broker has run since.
+    /// All queues but those of lite topics, if RaptorMQ has listed them at a clean shutdown and no broker has run
+    /// since.
     pub fn queues_at_shutdown(&self) -> Option<Vec<Arc<Queue>>> {
-        (!self.found.abort && self.found.tails.is_some()).then(|| self.shared.queues.all())
+        if self.found.abort || self.found.tails.is_none() {
+            return None;
+        }
+
+        Some(self.shared.queues.all())
     }
 
-    /// Visits each queue that has had messages, with the log offset of its last one if that is known. Lite topics are
-    /// included if they have directories.
+    /// Visits each queue that has had messages, with the log offset of its last message if that offset is known.
+    /// Lite topics are included if they have directories.
     pub fn visit_queues(&self, visit: &mut dyn FnMut(&Queue, Option<i64>)) -> io::Result<()> {
         let Shared { disk, files, queues, log, .. } = self.shared;
-        let mut visit = |queue: &Queue| -> io::Result<()> {
+        let mut visit_if_used = |queue: &Queue| -> io::Result<()> {
             if queue.max_offset() > 0 {
                 visit(queue, queue.last_entry(files)?.map(|last| last.log_offset));
             }
             Ok(())
         };
-        queues.all().iter().try_for_each(|queue| visit(queue))?;
+
+        for queue in &queues.all() {
+            visit_if_used(queue)?;
+        }
+
         let loading = Loading { disk: &**disk, files, table: queues, log_min: log.min_offset() };
-        load::lite_directories(&loading)?
-            .iter()
-            .try_for_each(|name| visit(&load::load_detached(&loading, name).map_err(io::Error::other)?))
+        for name in &load::lite_directories(&loading)? {
+            let queue = load::load_detached(&loading, name).map_err(io::Error::other)?;
+            visit_if_used(&queue)?;
+        }
+        Ok(())
     }
 
     /// The log offset before which no record is missing from the queue files, unless its queue was deleted.
@@ -80,13 +95,17 @@ impl Preflight<'_> {
         if let Some(log) = self.found.tails {
             return Ok(log.end);
         }
+
         let end = shared.queues_log_end()?.unwrap_or(0);
         if self.was_clean() {
             return Ok(end);
         }
+
         // A power failure can lose the files of one queue, and keep later entries of another.
         let Some(until_ms) = shared.plausible(shared.checkpoint.value().queues_until_ms()) else { return Ok(0) };
-        shared.last_file_begun_by(until_ms).map_or(Ok(0), |start| Ok(end.min(shared.log.first_after(start, until_ms)?)))
+        let Some(file_start) = shared.last_file_begun_by(until_ms) else { return Ok(0) };
+        let checkpointed_end = shared.log.first_after(file_start, until_ms)?;
+        Ok(end.min(checkpointed_end))
     }
 
     /// Whether lite topics are in RaptorMQ's shared files, rather than in directories.
@@ -94,17 +113,20 @@ impl Preflight<'_> {
         Ok(!self.shared.disk.list(self.shared.files.links.directory())?.is_empty())
     }
 
-    /// The lite topics that RocketMQ has started again at offset 0, because it ran without an export, as they were
-    /// before. Opening the store drops their earlier messages.
+    /// The lite topics that RocketMQ has started again at offset 0, because it ran without an export. They are
+    /// returned as they were before that run. Opening the store drops their earlier messages.
     pub fn restarted_lite_topics(&self) -> io::Result<Vec<Arc<Queue>>> {
         let shared = self.shared;
         if !shared.may_follow_rocketmq(self.found)? {
             return Ok(Vec::new());
         }
+
         // Recovery expects the store's own table to have no lite topics.
-        let (queues, files) = (QueueTable::default(), QueueFiles::new(shared.disk.clone(), &shared.options));
+        let queues = QueueTable::default();
+        let files = QueueFiles::new(shared.disk.clone(), &shared.options);
         let replay = Replay { queues: &queues, files: &files, ..shared.lite_replay() };
         let Found::Loaded(_, commit) = replay.load(i64::MAX)? else { return Ok(Vec::new()) };
+
         let mut changes = Changes::default();
         replay.log_from(commit.replay_from, &mut changes, || Ok(()))?;
         Ok(replay.restarted(&changes, commit.replay_from).cloned().collect())
@@ -113,8 +135,11 @@ impl Preflight<'_> {
     /// Visits the whole records of a queue from an offset on.
     pub fn read(&self, queue: &Queue, from: i64, mut visit: impl FnMut(&RecordView<'_>)) -> io::Result<()> {
         let Shared { files, log, .. } = self.shared;
-        for position in queue.position_of(files, from)?.max(queue.first())..queue.end() {
-            if let Some(entry) = queue.entry(files, position)?.filter(|entry| !entry.is_blank()) {
+        let start = queue.position_of(files, from)?.max(queue.first());
+        for position in start..queue.end() {
+            if let Some(entry) = queue.entry(files, position)?
+                && !entry.is_blank()
+            {
                 log.try_probe_record(entry.log_offset, &mut visit)?;
             }
         }
@@ -125,14 +150,15 @@ impl Preflight<'_> {
     pub fn read_undispatched(&self, mut visit: impl FnMut(&RecordView<'_>)) -> io::Result<()> {
         let log = &self.shared.log;
         let from = self.shared.queues_log_end()?.unwrap_or_else(|| log.min_offset());
-        let walked = log.walk(from, |record| {
+
+        log.walk(from, |record| {
             let queue = self.shared.queues.get(record.topic, record.queue_id);
             if queue.is_none_or(|queue| record.queue_offset >= queue.max_offset()) {
                 visit(record);
             }
             Ok(Step::Next)
-        });
-        walked.map(drop)
+        })?;
+        Ok(())
     }
 
     /// Whether the last broker was stopped cleanly.
@@ -157,13 +183,14 @@ impl Preflight<'_> {
         if !self.found.abort {
             disk.replace(&options.root.join("abort"), &[])?;
         }
+
         tails.void()?;
         checkpoint.prepare(&**disk)?;
         checkpoint.update(|checkpoint| checkpoint.queues_timestamp_ms = 0)
     }
 
-    /// Sets whether tags are indexed (`indexTagsEnable`), which by default they are not. It is set before the store is
-    /// open because recovery indexes records too.
+    /// Sets whether tags are indexed (`indexTagsEnable`), which by default they are not. The value is set before the
+    /// store is open, because recovery indexes records too.
     pub fn set_index_tags(&self, index_tags: bool) {
         self.shared.limits.index_tags.store(index_tags, Ordering::Relaxed);
     }
@@ -186,14 +213,16 @@ impl Store {
     pub fn restore_queue_end(&self, queue: &Arc<Queue>, queue_offset: i64, log_offset: i64) -> io::Result<()> {
         let Shared { files, log, .. } = &*self.shared;
         let entry = QueueEntry { log_offset, size: 1, tags_code: 0 };
-        queue.replay(files, &NewEntry { entry, queue_offset, count: 1, store_timestamp_ms: 0, bit_map: &[] }, false)?;
+        let new = NewEntry { entry, queue_offset, count: 1, store_timestamp_ms: 0, bit_map: &[] };
+
+        queue.replay(files, &new, false)?;
         queue.write_behind(files, i64::MAX)?;
         queue.correct_min_offset(files, log.min_offset())
     }
 }
 
 impl Shared {
-    /// Like recovery, continues with the next file after a corrupt record.
+    /// Visits every record of the log. Like recovery, the scan continues with the next file after a corrupt record.
     fn read_log(&self, visit: &mut dyn FnMut(&RecordView<'_>)) -> io::Result<()> {
         let mut from = Some(self.log.min_offset());
         while let Some(start) = from {

@@ -1,6 +1,6 @@
 //! The recovery decision table: the states in which a store can be found, and the action for each.
 //!
-//! It has three parts, in each of which exactly one row matches any state. [`STARTS`] decides where the log
+//! The table has three parts. In each part, exactly one row matches any state. [`STARTS`] decides where the log
 //! scan starts and how far the queues are trusted, [`ENDS`] what an invalid position in the log means, and [`INDEXES`]
 //! how the index is repaired. `docs/internals/formats/recovery.md` lists the same rows.
 
@@ -23,18 +23,18 @@ pub(crate) enum Log {
 /// Whether the checkpoint can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CheckpointState {
-    /// It covers the first record of some log file.
+    /// The checkpoint covers the first record of some log file.
     Usable,
-    /// It is missing, torn, in the future, or older than every log file.
+    /// The checkpoint is missing, torn, in the future, or older than every log file.
     Unusable,
 }
 
 /// Whether `raptormq.queues`, the snapshot of the queue ends, can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tails {
-    /// It was written at the last shutdown, or during the run that crashed, and no other broker has run since.
+    /// The snapshot was written at the last shutdown, or during the run that crashed. No other broker has run since.
     Trusted,
-    /// It is missing, corrupt or outdated, so the queues' own files were read.
+    /// The snapshot is missing, corrupt or outdated, so the queues' own files were read.
     Unknown,
 }
 
@@ -50,7 +50,7 @@ pub(crate) enum QueueState {
 /// Where the log scan starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum From {
-    /// There is nothing to walk.
+    /// There is nothing to scan.
     Nowhere,
     /// The start of the first file.
     First,
@@ -65,16 +65,16 @@ pub(crate) enum From {
 /// What happens to the queues before the scan adds their missing entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QueueAction {
-    /// They are unchanged since the shutdown.
+    /// The queues are unchanged since the shutdown.
     Kept,
-    /// They are restored from the snapshot, which was durable; later entries are replayed from the log. Those that
-    /// were loaded from their files instead, such as batch queues, are truncated.
+    /// The queues are restored from the snapshot, which was durable. Later entries are replayed from the log. Queues
+    /// that were loaded from their files instead, such as batch queues, are truncated.
     FromSnapshot,
-    /// They lose the entries after the start of the scan, and trailing entries whose messages are not in the log.
+    /// The queues lose the entries after the start of the scan, and trailing entries whose messages are not in the log.
     Cut,
 }
 
-/// A row of the first part; `None` represents any value.
+/// A row of [`STARTS`]. `None` represents any value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Start {
     pub(crate) name: &'static str,
@@ -173,11 +173,12 @@ pub(crate) enum Content {
 /// The state of the log file after that position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NextFile {
-    /// It does not exist, or does not start with a valid record.
+    /// The file does not exist, or does not start with a valid record.
     Nothing,
-    /// A record that may have reached the disk before the one that is missing here.
+    /// The file starts with a record that may have reached the disk before the missing record.
     Newer,
-    /// A record that the checkpoint covers. The log was durable up to there, so the position was corrupted later.
+    /// The file starts with a record that the checkpoint covers. The log was durable up to that record, so the
+    /// position was corrupted later.
     Checkpointed,
 }
 
@@ -188,7 +189,7 @@ pub(crate) enum EndAction {
     End,
     /// The log ends here: the rest of the file is erased.
     Wipe,
-    /// The log ends here: the rest of the file is erased, the files after are removed.
+    /// The log ends here: the rest of the file is erased, and the later files are removed.
     WipeAndRemove,
     /// The rest of the file is skipped, and the scan continues with the next file.
     Skip,
@@ -257,11 +258,11 @@ pub(crate) enum Indexed {
 /// How the index is repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keys {
-    /// It is not examined.
+    /// The index is not examined.
     Ignored,
     /// The missing keys of the scanned records are added.
     FromTheStart,
-    /// Its entries are checked, and the scan begins no later than at the record of the last good one.
+    /// The index entries are checked, and the scan begins no later than at the record of the last valid entry.
     FromItsEnd,
 }
 
@@ -292,7 +293,7 @@ fn fits<T: PartialEq>(pattern: Option<T>, found: T) -> bool {
     pattern.is_none_or(|pattern| pattern == found)
 }
 
-/// The inputs of the first part.
+/// The state of the store, which selects a row of [`STARTS`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Observed {
     pub(crate) stop: Stop,
