@@ -20,23 +20,29 @@ pub struct Term {
 
 impl Term {
     pub(crate) fn of_master(epoch: i32, start: i64) -> Term {
-        let (is_paused, confirms_appends) = (AtomicBool::new(false), AtomicBool::new(false));
-        let (replicated, confirmed) = (Watermark::new(-1), Watermark::new(-1));
-        Term { epoch, start, is_master: true, is_paused, confirms_appends, replicated, confirmed }
+        Term {
+            epoch,
+            start,
+            is_master: true,
+            is_paused: AtomicBool::new(false),
+            confirms_appends: AtomicBool::new(false),
+            replicated: Watermark::new(-1),
+            confirmed: Watermark::new(-1),
+        }
     }
 
     pub(crate) fn of_slave(epoch: i32, start: i64) -> Term {
         Term { is_master: false, ..Term::of_master(epoch, start) }
     }
 
-    /// The confirm offset of this term, initially -1. It stops when the term ends, so a waiter for a record that is
-    /// later truncated never sees it confirmed.
+    /// The confirm offset of this term, initially -1. The watermark stops when the term ends, so a waiter never sees
+    /// the confirmation of a record that is later truncated.
     pub fn confirmed(&self) -> &Watermark {
         &self.confirmed
     }
 
     /// The highest offset given to [`Store::confirm`](crate::Store::confirm), initially -1. The master's own disk may
-    /// lack some of it, so nothing may be acknowledged or read on this evidence.
+    /// lack some of the records before this offset, so nothing may be acknowledged or read on this evidence.
     #[doc(hidden)]
     pub fn replicated(&self) -> &Watermark {
         &self.replicated
@@ -52,12 +58,12 @@ impl Term {
         self.confirmed.stop();
     }
 
-    /// Whether it has ended.
+    /// Whether the term has ended.
     pub fn is_over(&self) -> bool {
         self.confirmed.is_stopped()
     }
 
-    /// Waits until it has ended.
+    /// Waits until the term has ended.
     pub async fn over(&self) {
         // No log is that long, so the result is always `Stopped`.
         let _ = self.confirmed.reached(i64::MAX).await;

@@ -1,9 +1,10 @@
 //! Becoming a slave in controller mode, where epochs alone do not show where two logs diverge.
 //!
 //! RocketMQ does not record an epoch that starts where the previous one did, trims old entries, and may label records
-//! with an earlier epoch than their own. So the epochs only suggest an offset, and the record before it decides: it was
-//! written once, by one master, so two logs that both have it are equal up to it. The exception is a master that has
-//! copied a part of its log from the archive, which lacks the records of internal topics.
+//! with an earlier epoch than their own. So the epochs only suggest an offset, and the record before that offset
+//! decides. A record was written once, by one master, so two logs that both have the record are equal up to there. The
+//! exception is a master that has copied a part of its log from the archive, which lacks the records of internal
+//! topics.
 
 use std::io;
 use std::sync::Arc;
@@ -29,8 +30,8 @@ pub struct Comparison<'a> {
 }
 
 impl Store {
-    /// Fences the store at `epoch`, and starts to compare its log with that epoch's master's, whose entries need not
-    /// include `epoch`. The caller can compare the records from the log offset `comparable_from` on.
+    /// Fences the store at `epoch`, and starts to compare its log with the log of that epoch's master. The master's
+    /// entries need not include `epoch`. The caller can compare the records from the log offset `comparable_from` on.
     pub fn compare_with<'a>(
         &'a self,
         epoch: i32,
@@ -43,25 +44,34 @@ impl Store {
         if !is_consistent {
             return Err(io::Error::other("the master's epochs are out of order").into());
         }
+
         let epochs = self.shared.epochs()?;
         self.stop_for(epochs, &epochs.files.lock(), epoch)?;
-        let (own, end) = (self.epochs(), self.log_max_offset());
+
+        let own_entries = self.epochs();
+        let end = self.log_max_offset();
         // RocketMQ deletes the entries of expired files.
-        let has_expired = end < master.min
-            && own.last().zip(master.entries.first()).is_some_and(|(last, first)| last.epoch < first.epoch);
-        let by_epochs = if has_expired { end } else { master.common_end(&own, end) };
+        let precedes_master_epochs = match (own_entries.last(), master.entries.first()) {
+            (Some(own_last), Some(master_first)) => own_last.epoch < master_first.epoch,
+            _ => false,
+        };
+        let has_expired = end < master.min && precedes_master_epochs;
+        let by_epochs = if has_expired { end } else { master.common_end(&own_entries, end) };
         let confirmed = epochs.confirmed.value().min(end);
+
         // The epochs of a store that comes from RocketMQ, or from a group without elections, are no evidence.
-        let has_reliable_epochs = self.archived_to() > 0 && own.iter().any(|entry| master.entries.contains(entry));
-        let lacking = if has_reliable_epochs { self.first_unarchived_offset(by_epochs)? } else { None };
-        let limit = lacking.unwrap_or(i64::MAX).min(master.end);
+        let has_reliable_epochs =
+            self.archived_to() > 0 && own_entries.iter().any(|entry| master.entries.contains(entry));
+        let first_unarchived = if has_reliable_epochs { self.first_unarchived_offset(by_epochs)? } else { None };
+        let limit = first_unarchived.unwrap_or(i64::MAX).min(master.end);
+
         let candidates = [end.min(limit), by_epochs, confirmed.min(limit)].into_iter();
         Ok(Comparison { store: self, epoch, master, comparable_from, by_epochs, confirmed, candidates, proposed: None })
     }
 }
 
 impl Comparison<'_> {
-    /// The most that [`Comparison::propose`] can propose.
+    /// The highest number of proposals that [`Comparison::propose`] can make.
     pub const PROPOSALS_MAX: usize = 3;
 
     /// The best place to resume that is left. If its last record is comparable and differs from the master's, call this
@@ -70,10 +80,12 @@ impl Comparison<'_> {
     /// # Errors
     /// [`EpochError::Diverged`] if every place that is left would drop a confirmed record.
     pub fn propose(&mut self) -> Result<Resumption, EpochError> {
-        let (min, end) = (self.store.log_min_offset(), self.store.log_max_offset());
+        let min = self.store.log_min_offset();
+        let end = self.store.log_max_offset();
         if min == end {
             return Ok(*self.proposed.insert(Resumption::of_empty_log(end, self.master)));
         }
+
         let differs_at = match self.proposed.take() {
             Some(Resumption::At { last_record, .. }) => last_record,
             _ => i64::MAX,
@@ -85,6 +97,7 @@ impl Comparison<'_> {
                 return Ok(*self.proposed.insert(resumption));
             }
         }
+
         let common = self.by_epochs.min(differs_at);
         Err(EpochError::Diverged { confirmed: self.confirmed, common, master_end: self.master.end })
     }
@@ -95,6 +108,7 @@ impl Comparison<'_> {
         let epochs = self.store.shared.epochs()?;
         let files = epochs.files.lock();
         self.store.stop_for(epochs, &files, self.epoch)?;
+
         if let Resumption::At { log_offset, .. } = resumption
             && log_offset < self.confirmed
         {
@@ -103,39 +117,60 @@ impl Comparison<'_> {
             let fence = epochs.state.lock().fence;
             epochs.set_fence(&files, fence)?;
         }
+
         self.store.resume(&files, resumption, self.master, empty_queues)
     }
 
     /// Like [`Comparison::follow`], but drops the log as [`Store::refill`] does.
     pub fn refill(mut self, empty_queues: &[EmptyQueue]) -> Result<Arc<Term>, EpochError> {
-        self.proposed = self.proposed.map(|_| Resumption::Refill);
+        if self.proposed.is_some() {
+            self.proposed = Some(Resumption::Refill);
+        }
         self.follow(empty_queues)
     }
 
-    /// `None` if resuming there would drop a confirmed record, or if nothing could show that the logs are equal.
+    /// `None` if resuming at `candidate` would drop a confirmed record, or if nothing could show that the logs are
+    /// equal.
     fn resumption_at(&self, candidate: i64) -> io::Result<Option<Resumption>> {
-        let (shared, min) = (&self.store.shared, self.store.log_min_offset());
+        let shared = &self.store.shared;
+        let min = self.store.log_min_offset();
+
         // A log without epochs that ends before the master's begins may never have belonged to the group.
-        let is_vouched_for = candidate <= self.by_epochs && (candidate > self.master.min || self.has_had_epochs());
+        let is_equal_by_epochs = candidate <= self.by_epochs && (candidate > self.master.min || self.has_had_epochs());
         if candidate < min {
-            return Ok((is_vouched_for && candidate >= self.confirmed).then_some(Resumption::Refill));
+            let can_refill = is_equal_by_epochs && candidate >= self.confirmed;
+            return Ok(can_refill.then_some(Resumption::Refill));
         }
-        let Some((log_offset, last_record)) = shared.boundary_before(candidate)? else { return Ok(None) };
-        if log_offset < self.confirmed
-            && shared.boundary_before(self.confirmed)?.is_none_or(|(confirmed, _)| log_offset < confirmed)
-        {
+
+        let Some((mut log_offset, last_record)) = shared.boundary_before(candidate)? else { return Ok(None) };
+        if self.drops_confirmed_record(log_offset)? {
             return Ok(None);
         }
+
         let is_comparable = last_record >= self.comparable_from.max(min);
-        // The record proves nothing about the padding of its file, where the master may have records instead.
-        let log_offset = if is_comparable && shared.options.is_segment_start(log_offset) {
-            shared.log.try_probe_record(last_record, |record| last_record + record.size as i64)?.unwrap_or(log_offset)
-        } else {
-            log_offset
-        };
-        let resumption =
-            if log_offset < self.master.min { Resumption::Refill } else { Resumption::At { log_offset, last_record } };
-        Ok((is_comparable || is_vouched_for).then_some(resumption))
+        if is_comparable && shared.options.is_segment_start(log_offset) {
+            // The record proves nothing about the padding of its file, where the master may have records instead.
+            let record_end = shared.log.try_probe_record(last_record, |record| last_record + record.size as i64)?;
+            log_offset = record_end.unwrap_or(log_offset);
+        }
+
+        if !is_comparable && !is_equal_by_epochs {
+            return Ok(None);
+        }
+        if log_offset < self.master.min {
+            return Ok(Some(Resumption::Refill));
+        }
+        Ok(Some(Resumption::At { log_offset, last_record }))
+    }
+
+    /// Whether a truncation at `log_offset` may drop a record that is confirmed up to its end.
+    fn drops_confirmed_record(&self, log_offset: i64) -> io::Result<bool> {
+        if log_offset >= self.confirmed {
+            return Ok(false);
+        }
+
+        let boundary = self.store.shared.boundary_before(self.confirmed)?;
+        Ok(boundary.is_none_or(|(confirmed_boundary, _)| log_offset < confirmed_boundary))
     }
 
     fn has_had_epochs(&self) -> bool {

@@ -1,6 +1,6 @@
 //! The epoch files in controller mode, where RocketMQ and RaptorMQ may take turns on one store.
 //!
-//! RocketMQ keeps its epochs in `epochFileCheckpoint` and its confirm offset in `checkpoint`. It ignores
+//! RocketMQ keeps its epochs in `epochFileCheckpoint` and its confirm offset in `checkpoint`. RocketMQ ignores
 //! `raptormq.fence`, which is therefore stale once RocketMQ has run. Java: `common/utils/CheckpointFile.java`.
 
 use std::io;
@@ -18,7 +18,7 @@ struct LastRun {
     entries_path: PathBuf,
     fence: Option<Fence>,
     entries: Vec<EpochEntry>,
-    /// RocketMQ writes a backup with each change of the entries, and RaptorMQ removes it.
+    /// RocketMQ writes a backup with each change of the entries, and RaptorMQ removes the backup.
     has_backup: bool,
     was_rocketmq: bool,
     /// `storePathEpochFile` is a directory, so RocketMQ has kept its epochs only in memory.
@@ -26,25 +26,32 @@ struct LastRun {
 }
 
 impl Store {
-    /// Like [`Store::enable_epochs`], but also accepts the files of RocketMQ's controller mode, and keeps them usable for
-    /// RocketMQ. `epoch_file` is `storePathEpochFile`. Returns whether RocketMQ was the last to run on this store.
+    /// Like [`Store::enable_epochs`], but also accepts the files of RocketMQ's controller mode, and keeps them usable
+    /// for RocketMQ. `epoch_file` is `storePathEpochFile`. Returns whether RocketMQ was the last to run on this store.
     pub fn enable_controller_epochs(&self, epoch_file: Option<&Path>) -> Result<bool, LayoutError> {
         let shared = &*self.shared;
-        let (disk, root) = (&*shared.disk, &shared.options.root);
+        let disk = &*shared.disk;
+        let root = &shared.options.root;
+
         let last_run = LastRun::read(shared, epoch_file)?;
         let state = self.state_after(&last_run);
         let LastRun { entries_path, was_rocketmq, .. } = last_run;
         let boot = Boot::open(self, was_rocketmq);
+
         let directory = entries_path.parent().unwrap_or(root);
         if was_rocketmq || last_run.fence.is_none() || disk.modified_ms(&entries_path).is_err() {
             disk.create_folder(directory).map_err(LayoutError::io(directory))?;
             files::write_both(disk, root, &entries_path, state.fence, &state.entries)?;
         }
+
         if last_run.has_backup {
             let backup = backup_of(&entries_path);
             disk.remove(&backup).and_then(|()| disk.sync_folder(directory)).map_err(LayoutError::io(&backup))?;
         }
-        self.enable(EpochFiles::open_written(shared.disk.clone(), root, entries_path)?, state, boot, true)?;
+
+        let files = EpochFiles::open_written(shared.disk.clone(), root, entries_path)?;
+        self.enable(files, state, boot, true)?;
+
         if let Some(confirm_offset) = shared.confirm_offset_for_rocketmq() {
             let written = shared.checkpoint.update(|checkpoint| checkpoint.confirm_offset = confirm_offset);
             written.map_err(LayoutError::io(&root.join("checkpoint")))?;
@@ -53,29 +60,35 @@ impl Store {
     }
 
     fn state_after(&self, last_run: &LastRun) -> State {
-        let (min, end) = (self.log_min_offset(), self.log_max_offset());
+        let min = self.log_min_offset();
+        let end = self.log_max_offset();
         let mut entries = last_run.entries.clone();
+
         // A master that has never had a slave does not record that it confirms everything.
         let recorded = self.shared.checkpoint.value().confirm_offset;
         let confirmed = if recorded > min { recorded.min(end) } else { end };
-        let Some(last) = entries.last().copied().filter(|_| last_run.was_rocketmq) else {
+
+        if !last_run.was_rocketmq {
+            let fence = last_run.fence.unwrap_or(Fence::first(end));
+            return State { fence, entries };
+        }
+
+        let Some(last) = entries.last().copied() else {
             let fence = match last_run.fence {
-                None if last_run.was_rocketmq && last_run.is_directory && end > min => {
-                    Fence { epoch: 0, confirmed, is_filling: false }
-                }
-                Some(fence) if last_run.was_rocketmq => Fence { epoch: fence.epoch, ..Fence::first(end) },
-                fence => fence.unwrap_or(Fence::first(end)),
+                Some(stale) => Fence { epoch: stale.epoch, ..Fence::first(end) },
+                None if last_run.is_directory && end > min => Fence { epoch: 0, confirmed, is_filling: false },
+                None => Fence::first(end),
             };
             return State { fence, entries };
         };
-        // A slave learns of an epoch before its log reaches it.
+
+        // A slave learns of an epoch before its log reaches that epoch.
         entries.retain(|entry| entry.start <= end);
-        let fence = Fence {
-            epoch: last.epoch.max(last_run.fence.map_or(0, |stale| stale.epoch)),
-            confirmed,
-            is_filling: last.start > end
-                || !last_run.has_backup && last_run.fence.is_some_and(|stale| stale.is_filling),
-        };
+
+        let stale_epoch = last_run.fence.map_or(0, |stale| stale.epoch);
+        let is_still_filling = !last_run.has_backup && last_run.fence.is_some_and(|stale| stale.is_filling);
+        let fence =
+            Fence { epoch: last.epoch.max(stale_epoch), confirmed, is_filling: last.start > end || is_still_filling };
         State { fence, entries }
     }
 }
@@ -90,19 +103,28 @@ impl Preflight<'_> {
 
 impl Shared {
     /// The confirm offset for the `checkpoint` file, in controller mode. RocketMQ starts to dispatch there, so this is
-    /// `None` while it is inside a record.
+    /// `None` while the offset is inside a record.
     pub(crate) fn confirm_offset_for_rocketmq(&self) -> Option<i64> {
-        let confirmed = self.epochs.get().filter(|epochs| epochs.is_controlled)?.confirmed.value();
+        let epochs = self.epochs.get()?;
+        if !epochs.is_controlled {
+            return None;
+        }
+
+        let confirmed = epochs.confirmed.value();
         let is_boundary = confirmed == self.log.appended.value()
             || confirmed <= self.log.min_offset()
             || matches!(self.log.try_probe_record(confirmed, |_| ()), Ok(Some(())));
         is_boundary.then_some(confirmed)
     }
 
-    /// Before a stop in controller mode. RocketMQ would take an epoch that the log has not reached for complete,
-    /// acknowledge its end, and so join the sync state set without the records.
+    /// Drops the epochs that the log has not reached, before a stop in controller mode. RocketMQ would take such an
+    /// epoch for complete, acknowledge its end, and so join the sync state set without the records.
     pub(crate) fn drop_unreached_epochs(&self) -> io::Result<()> {
-        let Some(epochs) = self.epochs.get().filter(|epochs| epochs.is_controlled) else { return Ok(()) };
+        let Some(epochs) = self.epochs.get() else { return Ok(()) };
+        if !epochs.is_controlled {
+            return Ok(());
+        }
+
         let files = epochs.files.lock();
         let reached = epochs.state.lock().reached(self.log.appended.value()).to_vec();
         epochs.set_entries(&files, reached)
@@ -111,8 +133,11 @@ impl Shared {
 
 impl LastRun {
     fn read(shared: &Shared, epoch_file: Option<&Path>) -> Result<LastRun, LayoutError> {
-        let (disk, root) = (&*shared.disk, &shared.options.root);
-        let (default_path, fence_path) = (root.join(ENTRIES_FILE), root.join(FENCE_FILE));
+        let disk = &*shared.disk;
+        let root = &shared.options.root;
+        let default_path = root.join(ENTRIES_FILE);
+        let fence_path = root.join(FENCE_FILE);
+
         let mut entries_path = epoch_file.map_or_else(|| default_path.clone(), Path::to_owned);
         let is_directory = epoch_file
             .is_some_and(|path| disk.read(path, 0).is_err_and(|error| error.kind() == io::ErrorKind::IsADirectory));
@@ -120,6 +145,7 @@ impl LastRun {
             entries_path.push(ENTRIES_FILE);
         }
         let backup = backup_of(&entries_path);
+
         let modified_ms = |path: &Path| disk.modified_ms(path).ok();
         let read_entries = |path: &Path| files::read(disk, path, decode_entries);
 
@@ -132,17 +158,21 @@ impl LastRun {
             Err(error) => return Err(error),
             Ok(None) if has_backup => read_entries(&backup)?,
             // DLedger mode has no `storePathEpochFile`.
-            Ok(None) if fence.is_some() => Some(read_entries(&default_path)?.ok_or_else(|| {
-                let expected = "this file (storePathEpochFile) in a store with epochs";
-                LayoutError::wrong(&entries_path, expected.into(), "none".into(), ADVICE)
-            })?),
+            Ok(None) if fence.is_some() => {
+                let Some(entries) = read_entries(&default_path)? else {
+                    let expected = "this file (storePathEpochFile) in a store with epochs";
+                    return Err(LayoutError::wrong(&entries_path, expected.into(), "none".into(), ADVICE));
+                };
+                Some(entries)
+            }
             Ok(None) => None,
         };
         let entries = entries.unwrap_or_default();
+
+        let has_entries_without_fence = fence.is_none() && !entries.is_empty();
         // RocketMQ writes `abort.bak` at each start, also if it never changes the entries.
-        let was_rocketmq = has_backup
-            || fence.is_none() && !entries.is_empty()
-            || modified_ms(&root.join("abort.bak")) > modified_ms(&fence_path);
+        let was_rocketmq =
+            has_backup || has_entries_without_fence || modified_ms(&root.join("abort.bak")) > modified_ms(&fence_path);
         Ok(LastRun { entries_path, fence, entries, has_backup, was_rocketmq, is_directory })
     }
 }
@@ -153,17 +183,22 @@ fn backup_of(path: &Path) -> PathBuf {
     backup.into()
 }
 
-/// Accepts what RocketMQ does: a CRC of 0 is not checked. Epoch 0 is dropped; it is the label that a RaptorMQ master
+/// Accepts what RocketMQ does: a CRC of 0 is not checked. Epoch 0 is dropped: that is the label which a RaptorMQ master
 /// gives to records from before its first epoch.
 fn decode_entries(bytes: &[u8]) -> Option<Vec<EpochEntry>> {
     let mut parts = std::str::from_utf8(bytes).ok()?.splitn(3, '\n');
     let count: usize = parts.next()?.trim_end().parse().ok()?;
     let crc: u32 = parts.next()?.trim_end().parse().ok()?;
     let lines = parts.next()?;
+
     let mut entries: Vec<EpochEntry> = lines.lines().map(files::decode_entry).collect::<Option<_>>()?;
     let is_intact = entries.len() == count && (crc == 0 || crc == files::crc_of(lines));
+    if !is_intact {
+        return None;
+    }
+
     entries.retain(|entry| entry.epoch != 0);
-    (is_intact && are_in_order(&entries)).then_some(entries)
+    are_in_order(&entries).then_some(entries)
 }
 
 #[cfg(test)]

@@ -13,14 +13,15 @@ use crate::commit_log::Segment;
 use crate::options::clean::CleanOptions;
 use crate::store::{Shared, Store};
 
-/// A file counts as expired this long before it does, but at most a tenth of `fileReservedTime`. Members delete it at
-/// different moments, by their own clocks, and the first to do so must not look incomplete to the others.
+/// A file counts as expired this long before it expires, but at most a tenth of `fileReservedTime`. Members delete the
+/// file at different moments, by their own clocks. The first member to do so must not look incomplete to the others.
 const EXPIRY_MARGIN_MS: i64 = 600_000;
-/// A store whose disk is at its limit is about to delete its oldest files, so it does not report them as unexpired: the
-/// length of its log divided by this. Otherwise nearly equal disks would make all members but one look incomplete.
+/// A store whose disk is at its limit is about to delete its oldest files, so it does not report them as unexpired.
+/// That margin is the length of the log divided by this number. Without the margin, nearly equal disks would make all
+/// members but one look incomplete.
 const SPACE_MARGIN_PARTS: i64 = 10;
-/// The lower bound of that margin, in files. Disks that differ by less than a file hold logs that differ by one, and by
-/// another between the deletion rounds of two members.
+/// The lower bound of that margin, in files. Disks that differ by less than a file hold logs that differ by one file,
+/// and by another file between the deletion rounds of two members.
 const SPACE_MARGIN_FILES_MIN: i64 = 2;
 
 /// The beginning of a log, and the state of its disk. Updated about once a second.
@@ -35,7 +36,7 @@ pub struct LogCoverage {
     pub unexpired_from: Option<i64>,
     /// Whether everything before `intact_from` has expired, or is about to under this store's `fileReservedTime`.
     pub lacks_only_expired: bool,
-    /// Bytes that the log can grow before the disk is close to its limit; negative when it already is.
+    /// Bytes that the log can grow before the disk is close to its limit; negative when the disk already is.
     pub spare_bytes: i64,
     /// Whether the disk is so full that unexpired files are deleted.
     pub deletes_unexpired: bool,
@@ -57,7 +58,7 @@ pub(super) struct Expiry {
 pub(crate) struct DiskSpace {
     /// See [`LogCoverage::spare_bytes`].
     pub(crate) spare_bytes: i64,
-    /// Whether the usage is close to the limit above which unexpired files are deleted, or above it.
+    /// Whether the usage is close to the limit above which unexpired files are deleted, or above that limit.
     pub(crate) is_near_limit: bool,
     /// Whether the usage is above that limit.
     pub(crate) is_scarce: bool,
@@ -67,6 +68,7 @@ impl Store {
     /// What the log covers; `None` without epochs. Does not wait for the disk.
     pub fn coverage(&self) -> Option<LogCoverage> {
         let measured = *self.shared.epochs.get()?.coverage.lock();
+
         // A file that was deleted since counts at once: an election may come before the next measurement.
         let start = measured.start.max(self.log_min_offset());
         let intact_from = measured.intact_from.max(start);
@@ -99,8 +101,9 @@ fn with_expiry_margin(options: &CleanOptions, now_ms: i64) -> i64 {
 
 impl Shared {
     pub(crate) fn update_coverage(&self, options: &CleanOptions, space: DiskSpace, now_ms: i64) {
-        let DiskSpace { spare_bytes, is_near_limit, is_scarce } = space;
         let Some(epochs) = self.epochs.get() else { return };
+
+        let DiskSpace { spare_bytes, is_near_limit, is_scarce } = space;
         let start = self.log.min_offset();
         let intact_from = self.intact_from();
         let soon_ms = with_expiry_margin(options, now_ms);
@@ -135,20 +138,26 @@ impl Shared {
     /// Records that the file which ends here is about to be deleted for its modification time. That time may be wrong,
     /// so the file counts as expired only if its records are old too.
     pub(crate) fn note_expired_file(&self, options: &CleanOptions, file_end: i64, now_ms: i64) {
-        if self.epochs.get().is_some() && self.is_record_old(options, file_end, with_expiry_margin(options, now_ms)) {
+        if self.epochs.get().is_none() {
+            return;
+        }
+
+        if self.is_record_old(options, file_end, with_expiry_margin(options, now_ms)) {
             self.note_expired(file_end);
             self.persist_expired();
         }
     }
 
-    /// Records that the files before the log have expired, if retention would delete them now. They may have been
-    /// deleted early to free space, or by a release that kept no record.
+    /// Records that the files before the log have expired, if retention would delete them now. The files may have
+    /// been deleted early to free space, or by a release that kept no record.
     pub(crate) fn expire_absent_files(&self, options: &CleanOptions, now_ms: i64) {
         let Some(epochs) = self.epochs.get() else { return };
         let intact_from = self.intact_from();
 
         let mut expiry = epochs.expiry.lock();
-        if expiry.noted_at_ms.is_some_and(|at_ms| at_ms > now_ms.saturating_add(EXPIRY_MARGIN_MS)) {
+        let is_noted_in_future =
+            expiry.noted_at_ms.is_some_and(|at_ms| at_ms > now_ms.saturating_add(EXPIRY_MARGIN_MS));
+        if is_noted_in_future {
             // The clock was ahead and has been corrected, so the files are judged again.
             expiry.before = 0;
             expiry.noted_at_ms = None;

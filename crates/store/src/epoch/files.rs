@@ -69,7 +69,9 @@ impl EpochFiles {
                 (fence, Vec::new())
             }
         };
-        Ok((EpochFiles::open_written(disk, root, entries_path)?, fence, entries))
+
+        let files = EpochFiles::open_written(disk, root, entries_path)?;
+        Ok((files, fence, entries))
     }
 
     pub(super) fn open_written(
@@ -81,6 +83,7 @@ impl EpochFiles {
         // A killed process may have left the fence file or the directory unsynced.
         let file = disk.open(&fence_path).map_err(LayoutError::io(&fence_path))?;
         file.sync().and_then(|()| disk.sync_folder(root)).map_err(LayoutError::io(&fence_path))?;
+
         Ok(EpochFiles {
             disk,
             entries_path,
@@ -93,14 +96,16 @@ impl EpochFiles {
     /// Works on a full disk too, because no master can serve until a majority has recorded its epoch.
     pub(super) fn write_entries(&self, entries: &[EpochEntry]) -> io::Result<()> {
         let text = encode_entries(entries);
-        let written = match self.disk.replace(&self.entries_path, text.as_bytes()) {
-            Err(full) if is_full(&full) => self
-                .disk
-                .replace_from_reserve(&self.entries_path, &self.reserve_path, text.as_bytes())
-                .map_err(|error| io::Error::new(full.kind(), format!("{full}; cannot use {RESERVE_FILE}: {error}"))),
-            written => written,
-        };
-        written?;
+        match self.disk.replace(&self.entries_path, text.as_bytes()) {
+            Ok(()) => {}
+            Err(full) if is_full(&full) => {
+                let replaced = self.disk.replace_from_reserve(&self.entries_path, &self.reserve_path, text.as_bytes());
+                if let Err(error) = replaced {
+                    return Err(io::Error::new(full.kind(), format!("{full}; cannot use {RESERVE_FILE}: {error}")));
+                }
+            }
+            Err(error) => return Err(error),
+        }
 
         self.reserve_space(entries);
         Ok(())
@@ -139,7 +144,7 @@ impl EpochFiles {
         self.disk.replace(&self.damage_path, format!("{number}\n").as_bytes())
     }
 
-    /// Not synced: if the file comes back after a crash, the log is only copied once more.
+    /// The removal is not synced: if the file comes back after a crash, the log is only copied once more.
     pub(super) fn remove_damage(&self) -> io::Result<()> {
         match self.disk.remove(&self.damage_path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -151,7 +156,9 @@ impl EpochFiles {
 impl Preflight<'_> {
     /// Reads the files that [`Store::enable_epochs`](crate::Store::enable_epochs) needs, and changes nothing.
     pub fn check_epochs(&self) -> Result<(), LayoutError> {
-        let (disk, root) = (&*self.shared.disk, &self.shared.options.root);
+        let disk = &*self.shared.disk;
+        let root = &self.shared.options.root;
+
         read_both(disk, root, &root.join(ENTRIES_FILE))?;
         check_damage(disk, root)
     }
@@ -181,8 +188,11 @@ fn read_both(
     entries_path: &Path,
 ) -> Result<Option<(Fence, Vec<EpochEntry>)>, LayoutError> {
     let fence_path = root.join(FENCE_FILE);
+    let fence = read(disk, &fence_path, Fence::decode)?;
+    let entries = read(disk, entries_path, decode_entries)?;
+
     let missing = |path| LayoutError::wrong(path, "this file in a store with epochs".into(), "none".into(), ADVICE);
-    match (read(disk, &fence_path, Fence::decode)?, read(disk, entries_path, decode_entries)?) {
+    match (fence, entries) {
         (Some(fence), Some(entries)) => Ok(Some((fence, entries))),
         (Some(_), None) => Err(missing(entries_path)),
         (None, Some(entries)) if !entries.is_empty() => Err(missing(&fence_path)),
@@ -196,18 +206,18 @@ fn decode_damage(bytes: &[u8]) -> Option<i64> {
 
 /// `None` when there is no such file.
 pub(super) fn read<T>(disk: &dyn Disk, path: &Path, decode: fn(&[u8]) -> Option<T>) -> Result<Option<T>, LayoutError> {
-    match disk.read(path, FILE_BYTES_MAX) {
-        Ok(bytes) => decode(&bytes).map(Some).ok_or_else(|| {
-            LayoutError::wrong(
-                path,
-                "content that matches its CRC".into(),
-                format!("{} corrupt bytes", bytes.len()),
-                ADVICE,
-            )
-        }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(LayoutError::io(path)(error)),
-    }
+    let bytes = match disk.read(path, FILE_BYTES_MAX) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(LayoutError::io(path)(error)),
+    };
+
+    let Some(content) = decode(&bytes) else {
+        let expected = "content that matches its CRC";
+        let found = format!("{} corrupt bytes", bytes.len());
+        return Err(LayoutError::wrong(path, expected.into(), found, ADVICE));
+    };
+    Ok(Some(content))
 }
 
 impl Fence {
@@ -227,9 +237,14 @@ impl Fence {
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Fence> {
         let mut rest = bytes.strip_prefix(FENCE_MAGIC)?;
-        let (epoch, confirmed) = (rest.try_get_i32().ok()?, rest.try_get_i64().ok()?);
-        Some(Fence { epoch, confirmed, is_filling: rest.try_get_u8().ok()? != 0 })
-            .filter(|fence| fence.encode() == bytes)
+        let epoch = rest.try_get_i32().ok()?;
+        let confirmed = rest.try_get_i64().ok()?;
+        let is_filling = rest.try_get_u8().ok()? != 0;
+        let fence = Fence { epoch, confirmed, is_filling };
+
+        // Encoding the fence again checks the CRC and the length.
+        let is_intact = fence.encode() == bytes;
+        is_intact.then_some(fence)
     }
 }
 
@@ -251,13 +266,16 @@ pub(super) fn decode_entry(line: &str) -> Option<EpochEntry> {
 fn decode_entries(bytes: &[u8]) -> Option<Vec<EpochEntry>> {
     let text = std::str::from_utf8(bytes).ok()?;
     let entries: Vec<EpochEntry> = text.lines().skip(2).map(decode_entry).collect::<Option<_>>()?;
-    (are_in_order(&entries) && encode_entries(&entries) == text).then_some(entries)
+
+    // Encoding the entries again checks the count and the CRC.
+    let is_intact = are_in_order(&entries) && encode_entries(&entries) == text;
+    is_intact.then_some(entries)
 }
 
-/// Epochs that have no records share their start with the next one. Only controller mode keeps them.
+/// Epochs that have no records share their start with the next epoch. Only controller mode keeps such epochs.
 pub(super) fn are_in_order(entries: &[EpochEntry]) -> bool {
     entries.first().is_none_or(|first| first.epoch > 0 && first.start >= 0)
-        && entries.is_sorted_by(|one, next| one.epoch < next.epoch && one.start <= next.start)
+        && entries.is_sorted_by(|entry, next| entry.epoch < next.epoch && entry.start <= next.start)
 }
 
 #[cfg(test)]

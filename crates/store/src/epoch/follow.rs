@@ -13,25 +13,25 @@ use crate::store::Store;
 /// A master's description of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterLog {
-    /// Its epochs; the last one is the present one.
+    /// The master's epochs. The last entry is the current epoch.
     pub entries: Vec<EpochEntry>,
-    /// Log offset of its first record.
+    /// Log offset of the master's first record.
     pub min: i64,
-    /// Log offset after its last record.
+    /// Log offset after the master's last record.
     pub end: i64,
 }
 
 /// Where a slave resumes replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resumption {
-    /// The epochs show that the logs are equal up to `log_offset`. The slave truncates everything after it.
+    /// The epochs show that the logs are equal up to `log_offset`. The slave truncates everything after that offset.
     At {
         /// The offset at which replication resumes.
         log_offset: i64,
         /// Offset of the preceding record, which both sides can compare; -1 if there is none.
         last_record: i64,
     },
-    /// The slave has nothing that the master still has. It starts again at the master's first file.
+    /// The slave has nothing that the master still has. The slave starts again at the master's first file.
     Refill,
 }
 
@@ -42,7 +42,7 @@ pub struct EmptyQueue {
     pub topic: String,
     /// Number of the queue.
     pub queue_id: i32,
-    /// Offset of its next message.
+    /// Offset of the queue's next message.
     pub next_offset: i64,
 }
 
@@ -55,20 +55,33 @@ impl Resumption {
 impl MasterLog {
     /// The master's epoch; `None` if this description is inconsistent.
     pub fn epoch(&self) -> Option<i32> {
-        let is_possible = are_in_order(&self.entries) && (0..=self.end).contains(&self.min);
-        self.entries.last().filter(|last| is_possible && last.start <= self.end).map(|last| last.epoch)
+        if !are_in_order(&self.entries) || !(0..=self.end).contains(&self.min) {
+            return None;
+        }
+
+        let last = self.entries.last()?;
+        (last.start <= self.end).then_some(last.epoch)
     }
 
-    /// Where the last epoch that both logs have ends in the shorter one. Either list may lack earlier entries, if it
-    /// comes from RocketMQ.
+    /// Where the last epoch that both logs have ends in the shorter log. Either list may lack earlier entries, if the
+    /// list comes from RocketMQ.
     pub(super) fn common_end(&self, own: &[EpochEntry], own_end: i64) -> i64 {
-        let shared = own.iter().enumerate().rev().find_map(|(own_at, entry)| {
-            let at = self.entries.binary_search_by_key(&entry.epoch, |other| other.epoch).ok()?;
-            (self.entries[at] == *entry).then_some((own_at + 1, at + 1))
-        });
-        let (own_next, next) = shared.unwrap_or_default();
-        let end = |next: Option<&EpochEntry>, end| next.map_or(end, |next| next.start);
-        end(own.get(own_next), own_end).min(end(self.entries.get(next), self.end))
+        let (own_next, master_next) = self.indexes_after_common_epoch(own).unwrap_or((0, 0));
+        let own_epoch_end = own.get(own_next).map_or(own_end, |next| next.start);
+        let master_epoch_end = self.entries.get(master_next).map_or(self.end, |next| next.start);
+        own_epoch_end.min(master_epoch_end)
+    }
+
+    /// The indexes that follow the last entry which both lists have: in `own`, and in the master's entries.
+    fn indexes_after_common_epoch(&self, own: &[EpochEntry]) -> Option<(usize, usize)> {
+        for (own_index, entry) in own.iter().enumerate().rev() {
+            if let Ok(master_index) = self.entries.binary_search_by_key(&entry.epoch, |other| other.epoch)
+                && self.entries[master_index] == *entry
+            {
+                return Some((own_index + 1, master_index + 1));
+            }
+        }
+        None
     }
 }
 
@@ -115,26 +128,41 @@ impl Store {
     ) -> Result<Arc<Term>, EpochError> {
         let epochs = self.shared.epochs()?;
         self.limit_loss(epochs, resumption, master)?;
+
         match resumption {
             Resumption::At { log_offset, .. } if log_offset == self.log_max_offset() => {}
             Resumption::At { log_offset, last_record } => {
                 self.shared.truncate(Some(epochs), log_offset, last_record)?
             }
-            Resumption::Refill => {
-                epochs.set_filling(files, true)?;
-                self.shared.skip_log_to(master.min, || self.shared.start_again_at(Some(epochs), master.min))?;
-                match Snapshot::of_refill(master.min, empty_queues).install(self) {
-                    // Such as a recreated topic that still has its old type here. The broker copies all ends later.
-                    Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
-                    other => other?,
-                }
-                files.remove_damage()?;
-            }
+            Resumption::Refill => self.start_refill(epochs, files, master, empty_queues)?,
         }
+
         self.shared.flush_if_promised()?;
-        // Written last: otherwise, after a crash, the entries would attribute the truncated records to the master.
+        // The entries are written last. Otherwise, after a crash, they would attribute the truncated records to the
+        // master.
         epochs.set_entries(files, master.entries.clone())?;
         Ok(epochs.begin(Term::of_slave(self.fenced_epoch(), self.log_max_offset())))
+    }
+
+    /// Empties the store, so that the log starts again at the master's first file.
+    fn start_refill(
+        &self,
+        epochs: &Epochs,
+        files: &EpochFiles,
+        master: &MasterLog,
+        empty_queues: &[EmptyQueue],
+    ) -> io::Result<()> {
+        epochs.set_filling(files, true)?;
+        self.shared.skip_log_to(master.min, || self.shared.start_again_at(Some(epochs), master.min))?;
+
+        match Snapshot::of_refill(master.min, empty_queues).install(self) {
+            Ok(()) => {}
+            // For example, a recreated topic still has its old type here. The broker copies all queue ends later.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
+            Err(error) => return Err(error),
+        }
+
+        files.remove_damage()
     }
 
     /// Records how much this store can have acknowledged, if its log does not show that, or is about to be dropped.
@@ -167,7 +195,12 @@ impl Store {
     pub fn note_filled(&self, term: &Term) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;
         let files = epochs.files.lock();
-        if !term.is_over() && (self.may_lack_acknowledged() || acknowledged_max(self).is_some()) {
+        if term.is_over() {
+            return Ok(());
+        }
+
+        let was_catching_up = self.may_lack_acknowledged() || acknowledged_max(self).is_some();
+        if was_catching_up {
             self.shared.note_flushed(self.shared.log.flush()?);
             epochs.note_complete(&files)?;
         }
@@ -194,9 +227,12 @@ impl Store {
     /// Fences the store at the master's epoch, and ends its term as a slave.
     pub(super) fn stop_for(&self, epochs: &Epochs, files: &EpochFiles, epoch: i32) -> Result<(), EpochError> {
         epochs.fence(files, epoch, self.shared.flushed_as_promised())?;
-        if epochs.term.read().as_ref().is_some_and(|term| term.is_master) {
+
+        let is_master = epochs.term.read().as_ref().is_some_and(|term| term.is_master);
+        if is_master {
             return Err(EpochError::Used(epoch));
         }
+
         epochs.end_term();
         Ok(())
     }
@@ -204,10 +240,13 @@ impl Store {
     fn compare(&self, epochs: &Epochs, files: &EpochFiles, master: &MasterLog) -> Result<Resumption, EpochError> {
         let epoch = master.epoch().ok_or_else(|| io::Error::other("the master's epochs are out of order"))?;
         self.stop_for(epochs, files, epoch)?;
-        let (min, end) = (self.log_min_offset(), self.log_max_offset());
+
+        let min = self.log_min_offset();
+        let end = self.log_max_offset();
         if min == end {
             return Ok(Resumption::of_empty_log(end, master));
         }
+
         let confirmed = epochs.confirmed.value().min(end);
         let diverged = |common| EpochError::Diverged { confirmed, common, master_end: master.end };
         let common = master.common_end(&self.epochs(), end);
@@ -221,6 +260,7 @@ impl Store {
         if common < master.min.max(min) {
             return Ok(Resumption::Refill);
         }
+
         let last_record = self.shared.record_before(common)?.ok_or_else(|| diverged(min))?;
         Ok(Resumption::At { log_offset: common, last_record })
     }

@@ -5,7 +5,7 @@
 //! [begins](Store::begin_epoch) the epoch or [follows](follow) its master. Who is elected, and how many replicas must
 //! have a record before it is [confirmed](Store::confirm), is decided elsewhere.
 //!
-//! Reads stop at the confirm offset, and nothing below it is [truncated](truncate).
+//! Reads stop at the confirm offset, and nothing below that offset is [truncated](truncate).
 
 use std::io;
 use std::sync::Arc;
@@ -41,9 +41,9 @@ const FULL_CATCH_UP_BYTES_MAX: i64 = 64 << 20;
 /// Where an epoch begins. What a log had before its first entry counts as epoch 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEntry {
-    /// Its number, from 1. Numbers rise, and may jump.
+    /// The epoch's number, from 1. Numbers rise, and may jump.
     pub epoch: i32,
-    /// Log offset of its first record.
+    /// Log offset of the epoch's first record.
     pub start: i64,
 }
 
@@ -54,8 +54,8 @@ pub struct LogPosition {
     pub epoch: i32,
     /// Log offset after the last record.
     pub end: i64,
-    /// The store is new, was emptied or has lost the end of its log, and has not caught up with a master since: it may
-    /// lack what it once acknowledged.
+    /// The store is new, was emptied or has lost the end of its log, and has not caught up with a master since. The
+    /// store may lack what it once acknowledged.
     pub is_filling: bool,
 }
 
@@ -110,8 +110,8 @@ pub(crate) struct Epochs {
     coverage: Mutex<LogCoverage>,
     /// Never held during disk I/O.
     expiry: Mutex<Expiry>,
-    /// While the store may lack records that it has acknowledged: an epoch and a log offset that none of them is
-    /// beyond. A restarted store takes its [catch-up target](Boot::catch_up_target) as this limit.
+    /// While the store may lack records that it has acknowledged: an epoch and a log offset that none of those
+    /// records is beyond. A restarted store takes its [catch-up target](Boot::catch_up_target) as this limit.
     lost_until: Mutex<Option<(i32, i64)>>,
     fence_at_opening: i32,
     boot: Boot,
@@ -144,24 +144,12 @@ impl Store {
     }
 
     fn enable(&self, files: EpochFiles, state: State, boot: Boot, is_controlled: bool) -> Result<(), LayoutError> {
-        let (shared, end) = (&*self.shared, self.log_max_offset());
+        let shared = &*self.shared;
+        let log_end = self.log_max_offset();
         let State { mut fence, entries } = state;
-        let is_removed = fence.confirmed > 0 && self.log_min_offset() == end;
-        if !fence.is_filling && (is_removed || fence.confirmed > end || self.recovered().lost_count > 0) {
-            let consequence = match is_controlled {
-                true => "this broker is not elected",
-                false => "this member votes only when all members are present",
-            };
-            tracing::warn!(
-                confirmed = fence.confirmed,
-                log_end = end,
-                "the log has lost records; until it has caught up, {consequence}"
-            );
-            // Durably, because the evidence is deleted once the log grows again.
-            fence.is_filling = true;
-            let written = files.write_fence(fence).and_then(|()| files.sync_fence());
-            written.map_err(LayoutError::io(&shared.options.root.join("raptormq.fence")))?;
-        }
+
+        self.mark_filling_after_loss(&files, &mut fence, log_end, is_controlled)?;
+
         let (known_damage, known_expiry) = match files.read_gap()? {
             Gap::DamagedUntil(log_offset) => (log_offset, 0),
             Gap::ExpiredBefore(log_offset) => (0, log_offset),
@@ -172,13 +160,14 @@ impl Store {
         {
             tracing::warn!(%error, "cannot write raptormq.damage; after a restart the damaged log counts as intact");
         }
+
         files.reserve_space(&entries);
         shared.epochs.get_or_init(|| Epochs {
             files: Mutex::new(files),
             state: Mutex::new(State { fence, entries }),
             term: RwLock::default(),
             unconfirmed: RwLock::default(),
-            confirmed: Watermark::new(fence.confirmed.min(end)),
+            confirmed: Watermark::new(fence.confirmed.min(log_end)),
             coverage: Mutex::default(),
             expiry: Mutex::new(Expiry {
                 before: known_expiry.min(self.log_min_offset()),
@@ -194,6 +183,41 @@ impl Store {
         Ok(())
     }
 
+    /// Marks `fence` as filling, and writes it, if the log has lost records since the last run.
+    fn mark_filling_after_loss(
+        &self,
+        files: &EpochFiles,
+        fence: &mut Fence,
+        log_end: i64,
+        is_controlled: bool,
+    ) -> Result<(), LayoutError> {
+        let is_log_removed = fence.confirmed > 0 && self.log_min_offset() == log_end;
+        if fence.is_filling {
+            return Ok(());
+        }
+
+        let has_lost_records = is_log_removed || fence.confirmed > log_end || self.recovered().lost_count > 0;
+        if !has_lost_records {
+            return Ok(());
+        }
+
+        let consequence = if is_controlled {
+            "this broker is not elected"
+        } else {
+            "this member votes only when all members are present"
+        };
+        tracing::warn!(
+            confirmed = fence.confirmed,
+            log_end,
+            "the log has lost records; until it has caught up, {consequence}"
+        );
+
+        // The mark must be durable, because the evidence is deleted once the log grows again.
+        fence.is_filling = true;
+        let written = files.write_fence(*fence).and_then(|()| files.sync_fence());
+        written.map_err(LayoutError::io(&self.shared.options.root.join("raptormq.fence")))
+    }
+
     /// Durably ends all terms of earlier epochs, and returns the end of the log. Needs no free disk space.
     pub fn fence(&self, epoch: i32) -> Result<LogPosition, EpochError> {
         let epochs = self.shared.epochs()?;
@@ -201,21 +225,23 @@ impl Store {
         Ok(self.position())
     }
 
-    /// Durably marks the store as [filling](LogPosition::is_filling), until it has caught up with a master or become
-    /// one.
+    /// Durably marks the store as [filling](LogPosition::is_filling), until the store has caught up with a master or
+    /// has become a master.
     #[doc(hidden)]
     pub fn mark_filling(&self) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;
         let files = epochs.files.lock();
+
         *epochs.lost_until.lock() = None;
         epochs.boot.clear_catch_up_target()?;
         Ok(epochs.set_filling(&files, true)?)
     }
 
-    /// Writes the fence again, and syncs it if `syncs` is set. An idle disk shows only then that it hangs.
+    /// Writes the fence again, and syncs it if `syncs` is set. Only such I/O reveals that an idle disk hangs.
     pub fn probe_disk(&self, syncs: bool) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;
         let files = epochs.files.lock();
+
         let fence = epochs.state.lock().fence;
         files.write_fence(fence)?;
         if syncs {
@@ -229,17 +255,21 @@ impl Store {
         let epochs = self.shared.epochs()?;
         let files = epochs.files.lock();
         epochs.fence(&files, epoch, self.shared.flushed_as_promised())?;
+
         let mut entries = epochs.state.lock().entries.clone();
         if epoch <= epochs.fence_at_opening || entries.last().is_some_and(|last| last.epoch >= epoch) {
             return Err(EpochError::Used(epoch));
         }
+
         self.shared.flush_if_promised()?;
         let start = self.log_max_offset();
-        // An epoch without records ends where the previous one does, so dropping it changes no comparison of
-        // ours. But it may be the only epoch that a RocketMQ slave has, which then needs to find it here.
-        entries.retain(|entry| entry.start < start || epochs.is_controlled && entry.start == start);
+
+        // An epoch without records ends where the previous one does, so dropping the empty epoch changes none of
+        // RaptorMQ's comparisons. But a RocketMQ slave may have only that epoch, and then needs to find it here.
+        entries.retain(|entry| entry.start < start || (epochs.is_controlled && entry.start == start));
         entries.push(EpochEntry { epoch, start });
         epochs.set_entries(&files, entries)?;
+
         epochs.note_complete(&files)?;
         Ok(epochs.begin(Term::of_master(epoch, start)))
     }
@@ -247,28 +277,38 @@ impl Store {
     /// Rejects appends until [`Term::resume`], and returns where the log ends.
     pub fn pause(&self, term: &Term) -> i64 {
         term.is_paused.store(true, Ordering::Release);
-        if let Some(epochs) = self.shared.epochs.get().filter(|_| !term.is_over()) {
+
+        if let Some(epochs) = self.shared.epochs.get()
+            && !term.is_over()
+        {
+            // Taking the write lock waits for the appends in progress.
             drop(epochs.term.write());
             // A flush that ended meanwhile was not admitted.
             self.shared.confirm_flushed();
         }
+
         self.log_max_offset()
     }
 
     /// Declares that every later master will have this term's log up to `log_offset`. A master under SYNC_FLUSH counts
-    /// itself among them only once it has flushed that far, and the flush then confirms the rest. Does nothing after
-    /// the term has ended.
+    /// itself among those masters only once it has flushed that far, and the flush then confirms the rest. Does nothing
+    /// after the term has ended.
     pub fn confirm(&self, term: &Term, log_offset: i64) {
         let shared = &*self.shared;
         // Read the log end before checking the term: otherwise the end could belong to a later term.
         let log_offset = log_offset.min(self.log_max_offset());
-        let Some(epochs) = shared.epochs.get().filter(|_| !term.is_over()) else { return };
+        let Some(epochs) = shared.epochs.get() else { return };
+        if term.is_over() {
+            return;
+        }
+
         if shared.dispatched.value() < log_offset {
-            // A slave acknowledged before the append finished, which holds these two locks until the queues are
+            // A slave acknowledged before the append finished. The append holds these two locks until the queues are
             // updated.
             shared.log.end();
             drop(shared.dispatch.lock());
         }
+
         term.replicated().advance(log_offset);
         shared.confirm_replicated(epochs, term);
     }
@@ -276,11 +316,14 @@ impl Store {
     /// Turns on or off that each append confirms itself, for a master that is the only replica that counts. Either way
     /// the log is confirmed up to its end, so that no append in progress confirms anything after this has returned.
     pub fn confirm_appends(&self, term: &Term, is_on: bool) {
-        if term.confirms_appends.swap(is_on, Ordering::SeqCst) != is_on {
-            // An append advances the end of the log and then reads the flag, so one side sees the other's change.
-            std::sync::atomic::fence(Ordering::SeqCst);
-            self.confirm(term, i64::MAX);
+        let was_on = term.confirms_appends.swap(is_on, Ordering::SeqCst);
+        if was_on == is_on {
+            return;
         }
+
+        // An append advances the end of the log and then reads the flag, so one side sees the other's change.
+        std::sync::atomic::fence(Ordering::SeqCst);
+        self.confirm(term, i64::MAX);
     }
 
     /// The confirm offset; `None` without epochs. A send waits for [`Term::confirmed`] instead, because its log offset
@@ -303,14 +346,17 @@ impl Store {
     pub fn position(&self) -> LogPosition {
         let state = self.shared.epochs.get().map(|epochs| epochs.state.lock());
         let end = self.log_max_offset();
-        let epoch = state.as_ref().and_then(|state| state.reached(end).last()).map_or(0, |last| last.epoch);
-        LogPosition { epoch, end, is_filling: state.is_some_and(|state| state.fence.is_filling) }
+
+        let last_reached = state.as_ref().and_then(|state| state.reached(end).last());
+        let epoch = last_reached.map_or(0, |last| last.epoch);
+        let is_filling = state.is_some_and(|state| state.fence.is_filling);
+        LogPosition { epoch, end, is_filling }
     }
 
     /// The epochs of the log, oldest first.
     pub fn epochs(&self) -> Vec<EpochEntry> {
-        let reached = |epochs: &Epochs| epochs.state.lock().reached(self.log_max_offset()).to_vec();
-        self.shared.epochs.get().map(reached).unwrap_or_default()
+        let Some(epochs) = self.shared.epochs.get() else { return Vec::new() };
+        epochs.state.lock().reached(self.log_max_offset()).to_vec()
     }
 }
 
@@ -322,8 +368,9 @@ impl Shared {
         self.epochs.get().ok_or(EpochError::Disabled)
     }
 
-    /// Whether a slave copies records although its full disk has no space for their queue entries. It does so up to the
-    /// start of its master's epoch, because that master serves nothing until a majority has reached it.
+    /// Whether a slave copies records although its full disk has no space for their queue entries. The slave does so
+    /// up to the start of its master's epoch, because that master serves nothing until a majority has reached that
+    /// offset.
     #[cold]
     pub(crate) fn catches_up_on_full_disk(&self) -> bool {
         let Ok(epochs) = self.epochs() else { return false };
@@ -332,18 +379,23 @@ impl Shared {
         }
 
         let epoch_start = epochs.state.lock().entries.last().map_or(0, |last| last.start);
-        (1..=FULL_CATCH_UP_BYTES_MAX).contains(&(epoch_start - self.log.appended.value()))
+        let missing_bytes = epoch_start - self.log.appended.value();
+        (1..=FULL_CATCH_UP_BYTES_MAX).contains(&missing_bytes)
     }
 
     /// The highest confirm offset to persist. Under SYNC_FLUSH a slave learns of confirmations before it has flushed,
-    /// and acknowledged, the records; losing those in a power failure must not look like damage.
+    /// and acknowledged, the records. Losing those records in a power failure must not look like damage.
     pub(crate) fn flushed_as_promised(&self) -> i64 {
         if self.options.sync_flush { self.log.flushed.value() } else { i64::MAX }
     }
 
     /// Confirms what waited only for the master's own flush.
     pub(crate) fn confirm_flushed(&self) {
-        let Some(epochs) = self.epochs.get().filter(|_| self.options.sync_flush) else { return };
+        let Some(epochs) = self.epochs.get() else { return };
+        if !self.options.sync_flush {
+            return;
+        }
+
         // The admission keeps a truncation out.
         if let Some(admission) = epochs.admit(|term| term.is_master)
             && let Some(term) = admission.as_deref()
@@ -355,6 +407,7 @@ impl Shared {
     fn confirm_replicated(&self, epochs: &Epochs, term: &Term) {
         // A report and a flush each advance one watermark and then read both, so one side sees the other's change.
         std::sync::atomic::fence(Ordering::SeqCst);
+
         let limit = if term.is_master { self.flushed_as_promised() } else { i64::MAX };
         let log_offset = term.replicated().value().min(limit);
         epochs.confirmed.advance(log_offset);
@@ -380,13 +433,20 @@ impl Epochs {
     /// Admits an append if the current term satisfies `is_right`. Never blocks: the write lock is only taken to end or
     /// pause a term.
     pub(crate) fn admit(&self, is_right: impl FnOnce(&Arc<Term>) -> bool) -> Option<Admission<'_>> {
-        self.term.try_read().filter(|term| term.as_ref().is_some_and(|term| !term.is_over() && is_right(term)))
+        let admission = self.term.try_read()?;
+        let term = admission.as_ref()?;
+        if term.is_over() || !is_right(term) {
+            return None;
+        }
+        Some(admission)
     }
 
     /// Confirms a finished append, if [`Store::confirm_appends`] is on.
     #[inline]
     pub(crate) fn note_appended(&self, admission: &Admission<'_>, log_end: impl FnOnce() -> i64) {
-        if let Some(term) = admission.as_deref().filter(|term| term.confirms_appends.load(Ordering::SeqCst)) {
+        if let Some(term) = admission.as_deref()
+            && term.confirms_appends.load(Ordering::SeqCst)
+        {
             let log_end = log_end();
             self.confirmed.advance(log_end);
             term.confirmed().advance(log_end);
@@ -398,19 +458,20 @@ impl Epochs {
         self.admit(|term| term.is_master).is_some()
     }
 
-    /// Writes the confirm offset, capped at `limit`, if it has changed. It is not synced, because an older value is
-    /// still valid.
+    /// Writes the confirm offset, capped at `limit`, if it has changed. The file is not synced, because an older
+    /// value is still valid.
     pub(crate) fn persist_confirmed(&self, limit: i64) {
         let Some(files) = self.files.try_lock() else { return };
-        let kept = self.state.lock().fence;
-        let fence = Fence { confirmed: self.confirmed.value().min(limit), ..kept };
+        let persisted = self.state.lock().fence;
+        let fence = Fence { confirmed: self.confirmed.value().min(limit), ..persisted };
+
         // After an error the next step tries again.
-        if fence != kept && files.write_fence(fence).is_ok() {
+        if fence != persisted && files.write_fence(fence).is_ok() {
             self.state.lock().fence = fence;
         }
     }
 
-    /// After [`Epochs::close`], once the log is on disk.
+    /// Records a clean stop. Call this after [`Epochs::close`], once the log is on disk.
     pub(crate) fn note_stopped(&self) {
         self.boot.note_stopped();
     }
@@ -428,29 +489,39 @@ impl Epochs {
         if epoch < fence.epoch {
             return Err(EpochError::Fenced { epoch, fence: fence.epoch });
         }
-        if epoch > fence.epoch {
-            self.end_term();
-            let confirmed = self.confirmed.value().min(confirmed_limit);
-            self.set_fence(files, Fence { epoch, confirmed, ..fence })?;
+        if epoch == fence.epoch {
+            return Ok(());
         }
+
+        self.end_term();
+        let confirmed = self.confirmed.value().min(confirmed_limit);
+        self.set_fence(files, Fence { epoch, confirmed, ..fence })?;
         Ok(())
     }
 
     fn begin(&self, term: Term) -> Arc<Term> {
-        let (epoch, start, confirmed) = (term.epoch, term.start, self.confirmed.value());
+        let Term { epoch, start, .. } = term;
+        let confirmed = self.confirmed.value();
         assert!(confirmed <= start, "epoch {epoch} begins at {start}, below the confirm offset {confirmed}");
-        {
-            let State { fence, entries } = &*self.state.lock();
-            assert_eq!(fence.epoch, epoch, "a term must begin in the epoch at which the store is fenced");
-            let last = entries.last().map_or(0, |last| last.epoch);
-            // The list of a RocketMQ master may lack its own epoch.
-            let is_last = are_in_order(entries) && (last == epoch || last < epoch && self.is_controlled);
-            assert!(is_last, "epoch {epoch} is not the last of {entries:?}");
-        }
+        self.assert_is_current(epoch);
+
         let term = Arc::new(term);
         let previous = self.term.write().replace(term.clone());
         assert!(previous.is_none_or(|previous| previous.is_over()), "epoch {epoch} begins during another term");
         term
+    }
+
+    /// Panics unless the fence and the entries allow a term of `epoch` to begin.
+    fn assert_is_current(&self, epoch: i32) {
+        let state = self.state.lock();
+        let State { fence, entries } = &*state;
+        assert_eq!(fence.epoch, epoch, "a term must begin in the epoch at which the store is fenced");
+
+        let last_epoch = entries.last().map_or(0, |last| last.epoch);
+        // The list of a RocketMQ master may lack that master's own epoch.
+        let may_be_unlisted = last_epoch < epoch && self.is_controlled;
+        let is_last = are_in_order(entries) && (last_epoch == epoch || may_be_unlisted);
+        assert!(is_last, "epoch {epoch} is not the last of {entries:?}");
     }
 
     fn end_term(&self) {
@@ -470,7 +541,10 @@ impl Epochs {
 
     fn set_filling(&self, files: &EpochFiles, is_filling: bool) -> io::Result<()> {
         let fence = self.state.lock().fence;
-        if fence.is_filling == is_filling { Ok(()) } else { self.set_fence(files, Fence { is_filling, ..fence }) }
+        if fence.is_filling == is_filling {
+            return Ok(());
+        }
+        self.set_fence(files, Fence { is_filling, ..fence })
     }
 
     fn set_fence(&self, files: &EpochFiles, fence: Fence) -> io::Result<()> {
@@ -482,10 +556,12 @@ impl Epochs {
     }
 
     fn set_entries(&self, files: &EpochFiles, entries: Vec<EpochEntry>) -> io::Result<()> {
-        if self.state.lock().entries != entries {
-            files.write_entries(&entries)?;
-            self.state.lock().entries = entries;
+        if self.state.lock().entries == entries {
+            return Ok(());
         }
+
+        files.write_entries(&entries)?;
+        self.state.lock().entries = entries;
         Ok(())
     }
 }

@@ -10,14 +10,17 @@ use crate::store::Shared;
 use crate::write::replication::CopyError;
 
 impl Shared {
-    /// Where the record before a log offset begins, -1 without one; `None` when the offset is inside a record.
+    /// Where the record before a log offset begins, or -1 if there is no such record. `None` when the offset is inside
+    /// a record.
     pub(crate) fn record_before(&self, log_offset: i64) -> io::Result<Option<i64>> {
         let end = self.log.end();
         if log_offset == self.log.min_offset() {
             return Ok(Some(-1));
-        } else if log_offset == end.offset {
+        }
+        if log_offset == end.offset {
             return Ok(Some(end.last_record));
         }
+
         let from = self.scan_start(log_offset)?;
         let mut record_end = from;
         let walked = self.log.walk(from, |record| {
@@ -27,16 +30,19 @@ impl Shared {
             record_end = record.log_offset + record.size as i64;
             Ok(Step::Next)
         })?;
+
         // The two ends differ if a blank record pads the rest of the file.
-        Ok([record_end, walked.end].contains(&log_offset).then_some(walked.last_record))
+        let is_boundary = log_offset == record_end || log_offset == walked.end;
+        Ok(is_boundary.then_some(walked.last_record))
     }
 
-    /// The last record boundary at or before a log offset, and where the record before it begins, as in
+    /// The last record boundary at or before a log offset, and where the record before that boundary begins, as in
     /// [`Shared::record_before`]. RocketMQ acknowledges and confirms offsets inside records.
     pub(super) fn boundary_before(&self, log_offset: i64) -> io::Result<Option<(i64, i64)>> {
         if let Some(last_record) = self.record_before(log_offset)? {
             return Ok(Some((log_offset, last_record)));
         }
+
         let mut boundary = self.scan_start(log_offset)?;
         self.log.walk(boundary, |record| {
             let record_end = record.log_offset + record.size as i64;
@@ -46,6 +52,7 @@ impl Shared {
             boundary = record_end;
             Ok(Step::Next)
         })?;
+
         Ok(self.record_before(boundary)?.map(|last_record| (boundary, last_record)))
     }
 
@@ -53,28 +60,34 @@ impl Shared {
     fn scan_start(&self, log_offset: i64) -> io::Result<i64> {
         let mut from = self.log.segment(log_offset - 1).map_or(log_offset, |segment| segment.start);
         for queue in self.queues.all() {
-            from = from.max(queue.last_before(&self.files, log_offset)?.map_or(from, |entry| entry.log_offset));
+            if let Some(entry) = queue.last_before(&self.files, log_offset)? {
+                from = from.max(entry.log_offset);
+            }
         }
         Ok(from)
     }
 
     /// Durably drops everything from a log offset on.
     ///
-    /// The log is truncated last. After an earlier crash, recovery rebuilds what the queues and the index lost; in the
-    /// opposite order they could keep entries for records that no longer exist.
+    /// The log is truncated last. After an earlier crash, recovery rebuilds what the queues and the index lost. In the
+    /// opposite order, the queues and the index could keep entries for records that no longer exist.
     pub(crate) fn truncate(&self, epochs: Option<&Epochs>, offset: i64, last_record: i64) -> io::Result<()> {
         let confirmed = epochs.map_or(0, |epochs| epochs.confirmed.value());
         assert!(offset >= confirmed, "truncation at {offset}, below the confirm offset {confirmed}");
+
         let stored_ms = self.log.try_probe_record(last_record, |record| record.store_timestamp_ms)?;
         let end = LogEnd { offset, last_record, store_timestamp_ms: stored_ms.unwrap_or(0) };
         let bytes = self.log.appended.value() - offset;
+
         self.roll_back(end, Shared::can_truncate, || {
             // With epochs, the timer reads only confirmed records.
-            if let Some(timers) = self.queues.get(crate::timer::TOPIC, 0).filter(|_| epochs.is_none())
+            if let Some(timers) = self.queues.get(crate::timer::TOPIC, 0)
+                && epochs.is_none()
                 && timers.last_entry(&self.files)?.is_some_and(|last| last.log_offset >= offset)
             {
                 self.outdate_timer()?;
             }
+
             let mut messages = 0;
             for queue in self.queues.all() {
                 messages += queue.truncate(&self.files, offset)?;
@@ -82,6 +95,7 @@ impl Shared {
             self.files.sync()?;
             self.truncate_lite_topics(end)?;
             self.index.truncate(offset, self)?;
+
             let _unconfirmed = epochs.map(|epochs| epochs.unconfirmed.write());
             self.log.truncate(end)?;
             tracing::warn!(log_end = offset, bytes, messages, "truncated unconfirmed records that the master lacks");
@@ -89,8 +103,8 @@ impl Shared {
         })
     }
 
-    /// A member truncates on a full disk too, because its master may need it for a majority. That takes no space,
-    /// unless lite topics or the extensions of queue entries must be written.
+    /// A member truncates on a full disk too, because its master may need the member for a majority. A truncation takes
+    /// no space, unless lite topics or the extensions of queue entries must be written.
     fn can_truncate(&self) -> bool {
         if self.can_write() {
             return true;
@@ -102,8 +116,8 @@ impl Shared {
 
     /// Drops everything, and restarts the log at `log_offset`.
     ///
-    /// The log is deleted first, as if its files had expired. A crash leaves a valid log or an empty one, and an empty
-    /// one is refilled again.
+    /// The log is deleted first, as if its files had expired. A crash leaves a valid log or an empty log, and an empty
+    /// log is refilled again.
     ///
     /// This does not wait for tiered storage. The master either sends the confirmed records again or has deleted them
     /// under its own limit, and only a master uploads, so waiting would just keep this member out of its group.
@@ -111,35 +125,23 @@ impl Shared {
         if !self.options.is_segment_start(log_offset) {
             return Err(io::Error::other(CopyError::NoFileStart(log_offset)));
         }
+
         let is_marked = epochs.is_none_or(|epochs| epochs.state.lock().fence.is_filling);
         assert!(is_marked, "a member must be marked as filling before its log is dropped");
-        let end = self.log.appended.value();
-        let bytes = end - self.log.min_offset();
-        let reason = match end {
-            0 => "this store is empty",
-            _ if end < log_offset => "the master has deleted the files that follow this store's log",
-            _ => "the master has records that this store lacks",
+
+        let old_end = self.log.appended.value();
+        let bytes = old_end - self.log.min_offset();
+        let reason = if old_end == 0 {
+            "this store is empty"
+        } else if old_end < log_offset {
+            "the master has deleted the files that follow this store's log"
+        } else {
+            "the master has records that this store lacks"
         };
-        self.roll_back(LogEnd { offset: log_offset, last_record: -1, store_timestamp_ms: 0 }, Shared::can_write, || {
-            self.outdate_timer()?;
-            self.settle_queues()?;
-            self.clear_lite_topics()?;
-            epochs.inspect(|epochs| epochs.confirmed.reset(epochs.confirmed.value().min(log_offset)));
-            self.log.start_again_at(log_offset)?;
-            self.damaged_until.store(0, Ordering::Release);
-            if let Some(epochs) = epochs {
-                // The caller removes the file. The slave then adopts the record of its master.
-                *epochs.expiry.lock() = Expiry::default();
-            }
-            self.index.truncate(0, self)?;
-            for of_topic in self.queues.all().chunk_by(|one, other| one.topic == other.topic) {
-                of_topic.iter().try_for_each(|queue| queue.clear(&self.files))?;
-                self.files.remove_topic(&of_topic[0].topic)?;
-            }
-            // Otherwise a crash could mix the old files with the new ones.
-            self.files.assume_unsynced();
-            self.files.sync()?;
-            self.begin_cleaning();
+
+        let new_end = LogEnd { offset: log_offset, last_record: -1, store_timestamp_ms: 0 };
+        self.roll_back(new_end, Shared::can_write, || {
+            self.drop_everything(epochs, log_offset)?;
             tracing::warn!(
                 dropped_bytes = bytes,
                 from = log_offset,
@@ -148,6 +150,37 @@ impl Shared {
             );
             Ok(())
         })
+    }
+
+    /// The change that [`Shared::start_again_at`] makes within [`Shared::roll_back`].
+    fn drop_everything(&self, epochs: Option<&Epochs>, log_offset: i64) -> io::Result<()> {
+        self.outdate_timer()?;
+        self.settle_queues()?;
+        self.clear_lite_topics()?;
+
+        if let Some(epochs) = epochs {
+            epochs.confirmed.reset(epochs.confirmed.value().min(log_offset));
+        }
+        self.log.start_again_at(log_offset)?;
+        self.damaged_until.store(0, Ordering::Release);
+        if let Some(epochs) = epochs {
+            // `Store::start_refill` removes `raptormq.damage`. The slave then adopts the expired offset of its master.
+            *epochs.expiry.lock() = Expiry::default();
+        }
+
+        self.index.truncate(0, self)?;
+        for topic_queues in self.queues.all().chunk_by(|queue, next| queue.topic == next.topic) {
+            for queue in topic_queues {
+                queue.clear(&self.files)?;
+            }
+            self.files.remove_topic(&topic_queues[0].topic)?;
+        }
+
+        // Without this sync, a crash could mix the old files with the new files.
+        self.files.assume_unsynced();
+        self.files.sync()?;
+        self.begin_cleaning();
+        Ok(())
     }
 
     /// Runs `change`, which moves the end of the log to `end`. Background work is blocked meanwhile, and the checkpoint
@@ -164,27 +197,41 @@ impl Shared {
             return Err(io::Error::other("the disk is full or has failed"));
         }
         self.log.flush()?;
-        // The master's next records may be older than the dropped ones.
-        let until_ms = end.store_timestamp_ms;
-        let changed = self.tails.forget().and_then(|()| {
-            self.checkpoint.update_with_offset(|checkpoint, queues_offset| {
-                *queues_offset = (*queues_offset).min(end.offset);
-                checkpoint.log_timestamp_ms = checkpoint.log_timestamp_ms.min(until_ms);
-                checkpoint.queues_timestamp_ms = checkpoint.queues_timestamp_ms.min(until_ms);
-                checkpoint.index_timestamp_ms = checkpoint.index_timestamp_ms.min(until_ms.max(1) - 1);
-            })?;
-            self.tails.forget_removed_records(&|last| last.log_offset >= end.offset)?;
-            change()
-        });
-        changed.inspect_err(|error| self.fuse.blow(format!("cannot truncate the commit log: {error}")))?;
+
+        let changed = self.invalidate_beyond(end).and_then(|()| change());
+        if let Err(error) = changed {
+            self.fuse.blow(format!("cannot truncate the commit log: {error}"));
+            return Err(error);
+        }
+
         self.note_truncated(end);
         *self.earliest.lock() = None;
+
         let mut dispatch = self.dispatch.lock();
-        (dispatch.store_timestamp_ms, dispatch.last_record) = (until_ms, end.last_record);
+        dispatch.store_timestamp_ms = end.store_timestamp_ms;
+        dispatch.last_record = end.last_record;
         for dirty in &mut dispatch.dirty {
-            (dirty.since_ms, dirty.since_offset) = (dirty.since_ms.min(until_ms), dirty.since_offset.min(end.offset));
+            dirty.since_ms = dirty.since_ms.min(end.store_timestamp_ms);
+            dirty.since_offset = dirty.since_offset.min(end.offset);
         }
         self.dispatched.reset(end.offset);
+        Ok(())
+    }
+
+    /// Invalidates what the checkpoint and the queue snapshot say about the log beyond `end`.
+    fn invalidate_beyond(&self, end: LogEnd) -> io::Result<()> {
+        self.tails.forget()?;
+
+        // The master's next records may be older than the dropped records.
+        let until_ms = end.store_timestamp_ms;
+        self.checkpoint.update_with_offset(|checkpoint, queues_offset| {
+            *queues_offset = (*queues_offset).min(end.offset);
+            checkpoint.log_timestamp_ms = checkpoint.log_timestamp_ms.min(until_ms);
+            checkpoint.queues_timestamp_ms = checkpoint.queues_timestamp_ms.min(until_ms);
+            checkpoint.index_timestamp_ms = checkpoint.index_timestamp_ms.min(until_ms.max(1) - 1);
+        })?;
+
+        self.tails.forget_removed_records(&|last| last.log_offset >= end.offset)?;
         Ok(())
     }
 }
