@@ -38,7 +38,7 @@ const FLAG_AT: usize = 16;
 const QUEUE_OFFSET_AT: usize = 20;
 const LOG_OFFSET_AT: usize = 28;
 const SYS_FLAG_AT: usize = 36;
-const BORN_HOST_AT: usize = 48;
+pub(crate) const BORN_HOST_AT: usize = 48;
 /// With IPv4 hosts.
 const BODY_LEN_AT: usize = 84;
 /// Bytes of a record with IPv4 hosts, a V1 topic length and neither body, topic nor properties.

@@ -12,6 +12,7 @@ pub mod remarks;
 pub mod retirement;
 pub mod roster;
 pub mod standby;
+pub mod store_host;
 pub mod tables;
 pub mod trace;
 

@@ -8,6 +8,8 @@ use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::PullMessageResponseHeader;
 use raptormq_protocol::heartbeat::MessageModel;
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::unstable::store_host;
 use raptormq_remoting::{Connection, Exchange, Output};
 use raptormq_store::{Extension, Filter, GetResult, GetStatus, Queue};
 
@@ -121,6 +123,9 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
             let Pull { group, queue, progress, queue_offset: from, .. } = pull;
             let progress = (!queue.is_lite()).then_some(progress);
             pull.reader.account(consumers, &Delivery { group, queue, progress, from: *from, result: &result, took });
+            if consumers.core.standby.state_at_start == StandbyState::Detached {
+                hide_production(&consumers.core, &mut result);
+            }
         }
         _ => {
             Counters::add(&consumers.stats.counters.pulls_missed, 1);
@@ -151,6 +156,18 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         None => code,
     };
     PullResponse { code, header, result }
+}
+
+/// Makes the records of a detached copy name this broker as their store host. Java's clients of 4.x send some retries to
+/// that host, whatever their routes say, and the copied records name production.
+#[cold]
+#[inline(never)]
+fn hide_production(core: &Core, result: &mut GetResult) {
+    let mut records = result.slices.concat();
+    store_host::replace(&mut records, core.identity.store_host);
+
+    result.slices.clear();
+    result.slices.push(records.into());
 }
 
 /// The [referral](super::referral) for an offset that this slave lacks or cannot read.
