@@ -175,6 +175,22 @@ async fn a_switch_swaps_configured_roles() {
 }
 
 #[tokio::test]
+async fn a_switch_does_not_take_a_standby_for_a_slave() {
+    let west = Group::start(&[""; 0]).await;
+    let east = Group::start(&[""]).await;
+    let master = &east.brokers[0];
+    master.acknowledges("first").await;
+    let update = format!("peerNamesrvAddr={}", west.names.namesrv_addr());
+    master.peer().ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(update)).await;
+    let standby = Broker::new(&west.names, &format!("peerNamesrvAddr={}", east.names.namesrv_addr()));
+    standby.ready().await;
+
+    let exit = west.run(&["switch", "-b", &standby.address]);
+    assert!(exit.status == Some(1) && exit.stderr.contains("raptormq standby switch"), "{exit:?}");
+    master.acknowledges("second").await;
+}
+
+#[tokio::test]
 async fn a_switch_waits_for_a_slave_that_is_ready_but_lags() {
     let group = Group::start(&["haFlowControlEnable=true\nmaxHaTransferByteInSecond=500000", SLAVE]).await;
     for _ in 0..15 {

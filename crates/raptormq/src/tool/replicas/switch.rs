@@ -7,6 +7,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use raptormq_client::{Admin, unstable};
 use raptormq_config::host_port;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
 use raptormq_protocol::unstable::{BrokerMode, MASTER_ID};
 use raptormq_remoting::{Request, Response};
 
@@ -39,6 +40,11 @@ pub(super) async fn run(admin: &Admin, address: &str) -> anyhow::Result<()> {
         slave.until_listed(MASTER_ID).await?;
         say!("{address} is already the master of {name}");
         return Ok(());
+    }
+    if let Some(state) = slave.standby_state().await? {
+        bail!(
+            "nothing was changed, because {address} is no slave, but in the state {state}; see `raptormq standby switch`"
+        );
     }
     let members = slave.members().await?;
     let master = members.get(&MASTER_ID).with_context(|| {
@@ -168,6 +174,15 @@ impl<'a> Broker<'a> {
 
     fn id(&self) -> anyhow::Result<i64> {
         self.get("brokerId").parse().with_context(|| format!("{} reports no brokerId", self.address))
+    }
+
+    /// The broker's state, unless it is a master or slave of its own side.
+    async fn standby_state(&self) -> anyhow::Result<Option<StandbyState>> {
+        let Some(status) = self.admin.runtime_info(&self.address).await?.remove("standbyStatus") else {
+            return Ok(None);
+        };
+        let StandbyStatus { state, .. } = serde_json::from_str(&status)?;
+        Ok(Some(state).filter(|state| !state.is_member()))
     }
 
     fn require_unset(&self, key: &str) -> anyhow::Result<()> {
