@@ -59,6 +59,7 @@ def test_standby_rocketmq(job: Job, release: str) -> None:
         check_isolation(sides)
         check_never_a_replica(sides)
         check_detachment(sides)
+        check_restart_during_switch(sides)
 
         applications = Applications(job, sides.release)
         applications.wait_for_traffic("dead", "abandoned", *applications.waiting)
@@ -215,6 +216,20 @@ def check_detachment(sides: Sides) -> None:
         wait_for_offset(sides, port, 7)
         job.check("OnlyInTheCopy" not in sides.call(port, ALL_TOPICS).json()["topicConfigTable"], Failure("a topic has stayed"))
     check_unlisted(sides)
+
+
+def check_restart_during_switch(sides: Sides) -> None:
+    """A restarted standby cannot know what RocketMQ has accepted meanwhile, so the switch must start again."""
+    tool = start_switch(sides)
+    waiting = [status for status in sides.status() if "waits for RocketMQ" in (status["pairingProblem"] or "")]
+    sides.job.check(len(waiting) == 1, Failure("the status does not show the unfinished switch"))
+
+    sides.ours.restart("master")
+    sides.job.check(tool.wait().status == 1 and "write permission again" in tool.output, Failure(tool.ending()))
+    sides.job.check(is_writable(sides), Failure("the failed switch has not restored the write permission"))
+
+    wait_until_copied(sides)
+    sides.job.check(not any(status["pairingProblem"] for status in sides.status()), Failure("a standby still waits"))
 
 
 def check_cancel(sides: Sides, applications: Applications) -> None:

@@ -33,7 +33,7 @@ pub async fn read_roster(client: &Client, name_servers: &[String], topics: Topic
     while let Ok(Some(outcome)) = timeout_at(deadline, calls.join_next()).await {
         let Ok(Ok(response)) = outcome else { continue };
         let elapsed_ms = i64::try_from(started.elapsed().as_millis()).unwrap_or_default();
-        if let Some(roster) = decode(&response, now_ms.saturating_add(elapsed_ms)) {
+        if let Some(roster) = decode_roster(&response, now_ms.saturating_add(elapsed_ms)) {
             rosters.push(roster);
             deadline = deadline.min(Instant::now() + STRAGGLER_TIMEOUT);
         }
@@ -53,7 +53,8 @@ fn roster_request(topics: Topics<'_>) -> Request {
     }
 }
 
-fn decode(response: &Response, now_ms: i64) -> Option<Roster> {
+/// Reads one name server's response, with its times on the clock that shows `now_ms`.
+pub fn decode_roster(response: &Response, now_ms: i64) -> Option<Roster> {
     if !response.is_success() {
         return None;
     }

@@ -5,7 +5,7 @@ pub use crate::client::versions::{known_version, version};
 pub use crate::connection::begin_call;
 pub use crate::connection::parts::accepts_parts;
 pub use crate::connection::responder::table_responder;
-pub use crate::roster::read_roster;
+pub use crate::roster::{decode_roster, read_roster};
 pub use crate::server::Watch as CertificateWatch;
 pub use crate::server::end_turns;
 pub use crate::stored_request::StoredRequest;

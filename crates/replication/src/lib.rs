@@ -123,6 +123,13 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// Whether the group has changed sides without this broker. Its log may then diverge, and none of it may be dropped
+    /// before the host has saved it. Must not block.
+    #[doc(hidden)]
+    fn is_rejoining(&self) -> bool {
+        false
+    }
+
     /// Negotiates TLS for [`serve`] and [`follow`]. `None` means plaintext only.
     fn tls(&self) -> Option<&dyn Tls> {
         None

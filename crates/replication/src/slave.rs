@@ -170,7 +170,7 @@ pub async fn follow<H: Host>(host: Arc<H>) {
 
         let text = end.to_string();
         // Repeated failures without progress are logged once for each reason.
-        let is_expected = matches!(end, Disconnect::Diverged(_)) && standby::is_rejoining(&*host);
+        let is_expected = matches!(end, Disconnect::Diverged(_)) && host.is_rejoining();
         if !is_expected && (has_grown || text != last_logged) {
             log_disconnect(&master, &end, &text);
         }

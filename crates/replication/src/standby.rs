@@ -35,9 +35,6 @@ pub struct StandbyLink {
     pub source: SourceKind,
     /// `standbyBytesPerSecond`.
     pub bytes_per_second_max: Option<u64>,
-    /// The standby's side has served without the source. Its log is expected to diverge, and none of it may be dropped
-    /// before the host has saved it.
-    pub is_rejoining: bool,
 }
 
 /// The implementation of a standby's source.
@@ -50,11 +47,6 @@ pub enum SourceKind {
         /// Where an empty standby begins. For the offset 0, RocketMQ would skip to its last file.
         log_start: i64,
     },
-}
-
-/// See [`StandbyLink::is_rejoining`].
-pub(crate) fn is_rejoining(host: &impl Host) -> bool {
-    host.standby().is_some_and(|link| link.is_rejoining)
 }
 
 /// At a standby: tells a source with a configured role that this connection is not a slave's.

@@ -56,6 +56,10 @@ impl Host for Replica {
         self.needs_sync.load(Ordering::Relaxed) && self.needs_sync.swap(false, Ordering::Relaxed)
     }
 
+    fn is_rejoining(&self) -> bool {
+        self.cluster.configured.consents_to_saving.load(Ordering::Relaxed)
+    }
+
     async fn prepare_connection(&self) -> io::Result<()> {
         if let Some(address) = self.cluster.registrar.log_master_addr() {
             standby::check_master(&self.cluster, &self.master_client, &address).await.map_err(io::Error::other)?;

@@ -45,9 +45,12 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
                 }
                 record_term(cluster);
             }
-            if standby::awaits_first_term(cluster) {
+            if let Some(first_term) = core.standby.record().first_term {
                 // Even an elected master may lack what consumers have read on the other side.
                 cluster.consumers.reused_offsets.watch(core);
+                if first_term.is_failover {
+                    cluster.consumers.reused_offsets.expect_late_returns(core.now_ms());
+                }
                 standby::note_first_term(cluster);
                 cluster.standby.look_again.notify_one();
             }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::heartbeat::MessageModel;
+use raptormq_protocol::unstable::HOUR_MS;
 use raptormq_remoting::Connection;
 
 use super::Consumers;
@@ -22,6 +23,8 @@ use crate::metadata::names;
 
 /// Running consumers return within this time. One that is ahead later has probably sought that offset.
 const RETURN_MS_MAX: i64 = 600_000;
+/// After a failover between regions, consumers may stay with the other side, or be cut off, for this long.
+const LATE_RETURN_MS_MAX: i64 = 24 * HOUR_MS;
 /// Once this many requests are remembered, no further consumer is moved.
 const SEEN_MAX: usize = 1 << 20;
 
@@ -42,6 +45,8 @@ struct State {
     seen: HashSet<u64>,
     /// The greatest offset from which each group was moved. If there is any, messages were probably lost.
     moved_from: HashMap<u64, i64>,
+    /// From this time on, a consumer is moved only if its group has not read that far in this term.
+    late_ms: i64,
     until_ms: i64,
 }
 
@@ -79,11 +84,17 @@ impl ReusedOffsets {
             });
         });
         let mut state = self.state.lock();
-        *state = State { ends, stored, until_ms: core.now_ms() + RETURN_MS_MAX, ..State::default() };
+        let until_ms = core.now_ms() + RETURN_MS_MAX;
+        *state = State { ends, stored, late_ms: until_ms, until_ms, ..State::default() };
         self.is_watching.store(true, Ordering::Release);
         drop(state);
         // Suspended pulls are only looked at again after a change of the rules.
         core.persister.rules_changed();
+    }
+
+    /// Keeps watching for the consumers of a lost region. Called after [`ReusedOffsets::watch`].
+    pub(crate) fn expect_late_returns(&self, now_ms: i64) {
+        self.state.lock().until_ms = now_ms + LATE_RETURN_MS_MAX;
     }
 
     /// Whether pulls need a [check](ReusedOffsets::check).
@@ -116,6 +127,12 @@ impl ReusedOffsets {
             return None;
         }
         let group_key = Key::Group { group, topic: &queue.topic, queue_id: queue.queue_id }.hashed();
+        // A consumer that has merely reconnected must not repeat hours of messages.
+        let is_unexplained = state.stored.contains(&group_key) && progress.pulled_max() < Some(*queue_offset);
+        let until_ms = if is_unexplained { state.until_ms } else { state.late_ms };
+        if core.now_ms() >= until_ms {
+            return None;
+        }
         let moved_from = state.moved_from.entry(group_key).or_default();
         *moved_from = i64::max(*moved_from, *queue_offset);
         drop(state);

@@ -4,6 +4,7 @@
 //! role, so a start [adjusts](StandbyFile::open) the settings before anything else reads them. A change of the state
 //! therefore restarts the broker within its process.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,6 +20,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) const FILE: &str = "raptormq.standby";
 const FILE_BYTES_MAX: u64 = 64 << 10;
+/// How many addresses of earlier sources are kept beside the present ones.
+const SOURCES_MAX: usize = 32;
 /// Standbys have ids of six digits.
 const STANDBY_ID_COUNT: i64 = 9 * STANDBY_ID_MIN;
 
@@ -51,14 +54,16 @@ pub(crate) struct Record {
     pub(crate) first_term: Option<FirstTerm>,
     /// Set at the former master of a planned switch, until it follows its successor.
     pub(crate) handover: Option<Handover>,
-    /// A planned switch has seen this standby catch up with a quiet RocketMQ master, and waits for that master to stop.
-    pub(crate) awaits_source_stop: bool,
-    /// An operator has agreed that this standby saves and drops what its source lacks. Set until it follows that source.
+    /// This broker saves and drops what its new source or its promoted master lacks. Set until it follows that one.
     pub(crate) is_rejoining: bool,
     /// The store was part of a detached copy. Set until it follows its source again.
     pub(crate) has_trial_data: bool,
     /// The promotion of the latest detached copy that this broker has left. It outlasts every change of the state.
     pub(crate) ended_copy: Option<Promotion>,
+    /// The latest promotion for which this broker has stepped aside. It outlasts every change of the state.
+    pub(crate) replaced_by: Option<Promotion>,
+    /// The addresses of the brokers that this side has copied from. They outlast every change of the state.
+    pub(crate) sources: BTreeSet<String>,
     pub(crate) assigned_role: Option<AssignedRole>,
 }
 
@@ -74,6 +79,17 @@ impl Record {
             ..Record::default()
         }
     }
+
+    /// Adds what outlasts a change of the state.
+    fn inherit(&mut self, previous: &Record) {
+        self.ended_copy = self.ended_copy.max(previous.ended_copy);
+        self.replaced_by = self.replaced_by.max(previous.replaced_by);
+        for address in &previous.sources {
+            if self.sources.len() < SOURCES_MAX {
+                self.sources.insert(address.clone());
+            }
+        }
+    }
 }
 
 /// What a promoted broker must do before it serves.
@@ -82,6 +98,8 @@ impl Record {
 pub(crate) struct FirstTerm {
     /// In controller mode, the controllers must elect this broker for a later epoch than this one.
     pub(crate) fence_epoch: i32,
+    /// Whether the other side may have messages that this broker lacks.
+    pub(crate) is_failover: bool,
 }
 
 /// The proof that a master has stopped for good, after its successor had copied everything.
@@ -268,7 +286,7 @@ impl StandbyFile {
         let previous = self.record();
         let mut record = previous.clone();
         change(&mut record);
-        record.ended_copy = record.ended_copy.max(previous.ended_copy);
+        record.inherit(&previous);
         if record == previous {
             return Ok(());
         }

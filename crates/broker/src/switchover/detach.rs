@@ -6,7 +6,7 @@ use raptormq_protocol::unstable::standby::StandbyState;
 
 use super::group::{Check, Group, RESTART_TIMEOUT, until};
 use super::survey::{self, Reporter, Survey};
-use super::{Selection, Stopped, promotion};
+use super::{Selection, Stopped, controllers, promotion};
 use crate::peers::standby::command::Command;
 use crate::peers::standby::report::Report;
 
@@ -40,6 +40,12 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
 
     let standbys = survey.in_state(&DETACHABLE);
     check(&survey, &standbys)?;
+    for standby in &standbys {
+        controllers::check(group, &survey, *standby).await?;
+        if standby.report.position.log_end == 0 {
+            group.warn(&format!("{} has copied no message; see `raptormq standby status`", standby.address));
+        }
+    }
     group.warn("no production client may use these name servers: its messages would go to the copy");
     if !group.begins("stop copying, and start an independent copy") {
         return Ok(());

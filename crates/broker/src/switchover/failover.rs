@@ -7,43 +7,73 @@ use raptormq_protocol::unstable::standby::StandbyState;
 
 use super::group::{Check, Group};
 use super::survey::{self, Contact, Reporter, Survey};
-use super::{CallFailure, FailureKind, Stopped, promotion};
+use super::{CallFailure, FailureKind, Stopped, controllers, promotion, rejoin};
+use crate::peers::standby::command::Command;
+use crate::peers::standby::report::Report;
 
 /// How long a standby may take to notice that its source is gone.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
     let survey = survey::take(group).await?;
+    survey.check_one_side_is_active()?;
     if let Some(outcome) = promotion::resume(group, &survey, &survey.active_here()).await {
         return outcome;
     }
 
-    let candidates = survey.in_state(&[StandbyState::Standby, StandbyState::Replaced]);
+    // During a drill, the copy is all that is left.
+    let candidates = survey.in_state(&[
+        StandbyState::Standby,
+        StandbyState::Replaced,
+        StandbyState::Detaching,
+        StandbyState::Detached,
+    ]);
     let target = promotion::fullest(candidates).ok_or_else(|| survey.no_standby())?;
-    check_source_is_gone(group, &survey, target.address).await?;
+    check_source_is_gone(group, &survey, target).await?;
+    controllers::check(group, &survey, target).await?;
 
-    for (address, failure) in survey.silent(true) {
+    for (address, failure) in survey.missing_here() {
         group.warn(&format!("{address} may have more than {}, but does not respond: {failure}", target.address));
+    }
+    for broker in survey.brokers.iter().filter(|broker| !broker.is_on_this_side) {
+        let may_have_more = match &broker.contact {
+            Contact::Report(report) => report.position.log_end > target.report.position.log_end,
+            Contact::Foreign => true,
+            Contact::Failed(_) => false,
+        };
+        if may_have_more {
+            let advice = "making it that side's master may lose less";
+            group.warn(&format!("{} on the other side responds, and may have more; {advice}", broker.address));
+        }
     }
     for difference in &target.report.status.differences {
         group.warn(&difference.to_string());
     }
-    if target.report.has_trial_data {
+    if detached_at_ms(target.report).is_some() {
         group.warn(&format!(
             "{} still has the messages and offsets of a trial, which become production's",
             target.address
         ));
     }
+    promotion::warn_of_role(group, &survey, target);
     state_loss(group, target);
 
     if !group.begins(&format!("promote {}", target.address)) {
         return Ok(());
     }
-    let log_end = target.report.position.log_end;
-    promotion::promote(group, &survey, (target.address, log_end), promotion::next(&survey)).await
+    rejoin::leave_all(group, &survey.in_state(&[StandbyState::Detached])).await?;
+
+    let command = Command::Promote {
+        promotion: promotion::next(&survey),
+        log_end_min: target.report.position.log_end,
+        is_sync: promotion::is_sync(survey.this_side()),
+        is_failover: true,
+    };
+    group.command(target.address, &command).await?;
+    promotion::finish(group, &survey, target.address).await
 }
 
-async fn check_source_is_gone(group: &Group<'_>, survey: &Survey, target: &str) -> Result<(), Stopped> {
+async fn check_source_is_gone(group: &Group<'_>, survey: &Survey, target: Reporter<'_>) -> Result<(), Stopped> {
     let advice = "use `raptormq standby switch`, which loses nothing, or stop it first";
 
     // A broker that rejects the operator's account is running too.
@@ -58,15 +88,31 @@ async fn check_source_is_gone(group: &Group<'_>, survey: &Survey, target: &str) 
     }
 
     // The operator's machine may be the one that is cut off.
-    let noticed = group.until_report(target, NOTICE_TIMEOUT, async |report| {
-        Check::that(report.status.problem.is_some(), || {
-            format!("{target} still follows the other side's master; {advice}")
+    let noticed = group.until_report(target.address, NOTICE_TIMEOUT, async |report| {
+        Check::that(!report.has_source, || {
+            format!("{} still follows the other side's master; {advice}", target.address)
         })
     });
     noticed.await.map(|_| ()).map_err(Stopped)
 }
 
+/// When the trial began whose data the broker still has.
+fn detached_at_ms(report: &Report) -> Option<i64> {
+    if report.state() == StandbyState::Detached {
+        return Some(report.promotion.at_ms);
+    }
+    if !report.has_trial_data {
+        return None;
+    }
+    report.ended_copy.map(|copy| copy.at_ms)
+}
+
 fn state_loss(group: &Group<'_>, Reporter { report, .. }: Reporter<'_>) {
+    if let Some(detached_at) = detached_at_ms(report).and_then(|at_ms| Timestamp::from_millisecond(at_ms).ok()) {
+        group.say(&format!("what the other side has stored since `detach`, shortly before {detached_at:.3}, is lost"));
+        return;
+    }
+
     let status = &report.status;
     match status.complete_until_ms.and_then(|until_ms| Timestamp::from_millisecond(until_ms).ok()) {
         Some(until) => group.say(&format!("messages that the other side has stored after {until:.3} are lost")),

@@ -1,7 +1,7 @@
 //! The requests and waits from which the procedures for one group are built.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raptormq_protocol::code::RequestCode;
@@ -29,6 +29,9 @@ pub(super) struct Group<'a> {
     pub(super) name_servers: &'a [String],
     /// Remembered between surveys, because the brokers that name them are unlisted while they restart.
     peer_name_servers: RefCell<BTreeSet<String>>,
+    /// This side's brokers that its name servers remember, and did not list when the command began. One that has not
+    /// responded has its failure here, and is not queried again while it is unlisted.
+    pub(super) unlisted: RefCell<BTreeMap<String, Option<CallFailure>>>,
     mode: Mode,
 }
 
@@ -48,7 +51,14 @@ pub(super) enum Check<T> {
 
 impl<'a> Group<'a> {
     pub(super) fn new(operator: &'a dyn Operator, name: &str, name_servers: &'a [String]) -> Group<'a> {
-        Group { operator, name: name.to_owned(), name_servers, peer_name_servers: RefCell::default(), mode: Mode::Real }
+        Group {
+            operator,
+            name: name.to_owned(),
+            name_servers,
+            peer_name_servers: RefCell::default(),
+            unlisted: RefCell::default(),
+            mode: Mode::Real,
+        }
     }
 
     pub(super) fn rehearsal(&self) -> Group<'a> {

@@ -4,6 +4,7 @@
 //! from what the brokers have recorded, so an interrupted procedure is finished by repeating it. The brokers check every
 //! step themselves.
 
+mod controllers;
 mod detach;
 mod failover;
 mod group;
@@ -124,7 +125,9 @@ pub async fn run(
 
     let mut groups = Vec::new();
     for (group, survey) in select(surveyed, selection)? {
-        if survey.is_paired() || selection.broker_name.is_some() {
+        // After a disaster, nothing else shows that a group whose standbys are down stays without a master.
+        let needs_standby = matches!(procedure, Procedure::Failover) && survey.missing_here().next().is_some();
+        if survey.is_paired() || needs_standby || selection.broker_name.is_some() {
             groups.push(group);
         } else {
             group.warn("is left out, because it has no running standby");
@@ -170,7 +173,7 @@ async fn run_one(group: &Group<'_>, procedure: Procedure) -> Result<(), Stopped>
     }
 }
 
-/// The groups that this side's name servers list, and then those that only the other side's do.
+/// The groups that this side's name servers list or remember, and then those that only the other side's do.
 async fn survey_all<'a>(
     operator: &'a dyn Operator,
     name_servers: &'a [String],
@@ -178,8 +181,15 @@ async fn survey_all<'a>(
     let mut surveyed = Vec::new();
     let mut peer_name_servers = BTreeSet::new();
 
-    let own_listing = survey::list(operator, name_servers).await?;
-    let groups = Vec::from_iter(own_listing.keys().map(|name| Group::new(operator, name, name_servers)));
+    let (listing, stopped) =
+        tokio::join!(survey::list(operator, name_servers), survey::list_stopped(operator, name_servers));
+    let own_groups: BTreeSet<String> = listing?.into_keys().chain(stopped.keys().cloned()).collect();
+    let groups = Vec::from_iter(own_groups.iter().map(|name| Group::new(operator, name, name_servers)));
+    for group in &groups {
+        let addresses = stopped.get(&group.name).into_iter().flatten();
+        group.unlisted.borrow_mut().extend(addresses.map(|address| (address.clone(), None)));
+    }
+
     let surveys = join_all(groups.iter().map(survey::take)).await;
     let mut peer_groups = BTreeSet::new();
     for (group, survey) in groups.into_iter().zip(surveys) {
@@ -189,7 +199,15 @@ async fn survey_all<'a>(
         surveyed.push((group, survey));
     }
 
-    for name in peer_groups.iter().filter(|name| !own_listing.contains_key(*name)) {
+    // A group without a running broker here does not name the other side's name servers itself.
+    for (group, survey) in &mut surveyed {
+        if group.peer_name_servers().is_empty() && survey.missing_here().count() == survey.brokers.len() {
+            group.note_peer_name_servers(peer_name_servers.iter());
+            *survey = survey::take(group).await?;
+        }
+    }
+
+    for name in peer_groups.difference(&own_groups) {
         let group = Group::new(operator, name, name_servers);
         group.note_peer_name_servers(peer_name_servers.iter());
         let survey = survey::take(&group).await?;

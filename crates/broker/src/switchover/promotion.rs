@@ -3,31 +3,34 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::header::ElectMasterRequestHeader;
 use raptormq_protocol::unstable::MASTER_ID;
-use raptormq_remoting::Request;
+use raptormq_protocol::unstable::standby::StandbyState;
 use raptormq_store::{Clock as _, SystemClock};
 
-use super::group::{Check, Group, QUERY_TIMEOUT, RESTART_TIMEOUT, STEP_TIMEOUT, until};
+use super::group::{Check, Group, RESTART_TIMEOUT, STEP_TIMEOUT, until};
 use super::survey::{self, Reporter, Survey};
-use super::{CallFailure, FailureKind, Stopped};
+use super::{Stopped, controllers};
 use crate::metadata::standby::Promotion;
 use crate::peers::standby::command::Command;
 use crate::peers::standby::report::Report;
 
 /// How long the other brokers of a side may take to follow its new master, before the operator gets a warning.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a side may be without a master, before the operator learns why.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The promotion after all that a survey has found.
 pub(super) fn next(survey: &Survey) -> Promotion {
     survey.latest_promotion().next(SystemClock.now_ms())
 }
 
-/// The broker with the longest log. Among equals, the one that is configured as the master.
+/// The broker with the most of production's log. Among equals, the one that is configured as the master.
 pub(super) fn fullest(candidates: Vec<Reporter<'_>>) -> Option<Reporter<'_>> {
     candidates.into_iter().max_by_key(|Reporter { report, .. }| {
-        (report.promotion, report.position.epoch, report.position.log_end, report.configured_role.is_master())
+        // A detachment has raised the promotion and the epoch, and the trial has added records.
+        let is_copy = report.has_trial_data || report.state() == StandbyState::Detached;
+        let log = (report.position.epoch, report.position.log_end);
+        (!is_copy, report.promotion, log, report.configured_role.is_master())
     })
 }
 
@@ -36,7 +39,25 @@ pub(super) fn is_sync<'a>(mut brokers: impl Iterator<Item = Reporter<'a>>) -> bo
     brokers.any(|broker| broker.report.configured_role.is_sync)
 }
 
-/// Promotes a standby of this side whose log reaches `log_end_min`, and waits until it serves.
+/// Warns if the promoted broker would wait for a slave that it lacks, or would not wait for one as its source does.
+pub(super) fn warn_of_role(group: &Group<'_>, survey: &Survey, target: Reporter<'_>) {
+    let Reporter { address, report } = target;
+    if report.controllers.is_some() {
+        return;
+    }
+
+    if !is_sync(survey.this_side()) {
+        if is_sync(survey.other_side()) {
+            group.warn(&format!(
+                "{address} will be an ASYNC_MASTER, because no standby that runs is configured as a SYNC_MASTER"
+            ));
+        }
+    } else if survey.this_side().count() == 1 {
+        group.warn(&format!("{address} will be a SYNC_MASTER without a slave, so its sends will report that"));
+    }
+}
+
+/// Promotes a standby of this side that has all of its source's log up to `log_end_min`, and waits until it serves.
 pub(super) async fn promote(
     group: &Group<'_>,
     survey: &Survey,
@@ -44,7 +65,7 @@ pub(super) async fn promote(
     promotion: Promotion,
 ) -> Result<(), Stopped> {
     let is_sync = is_sync(survey.this_side());
-    group.command(address, &Command::Promote { promotion, log_end_min, is_sync }).await?;
+    group.command(address, &Command::Promote { promotion, log_end_min, is_sync, is_failover: false }).await?;
     finish(group, survey, address).await
 }
 
@@ -94,16 +115,22 @@ pub(super) async fn finish(group: &Group<'_>, survey: &Survey, address: &str) ->
 
 /// Waits until a promoted broker accepts sends, and the `fellows` on its side have become its slaves.
 pub(super) async fn serve(group: &Group<'_>, address: &str, fellows: Vec<&str>) -> Result<(), Stopped> {
-    let serving = group.until_report(address, RESTART_TIMEOUT, async |report| {
+    let is_serving = async |report: &Report| {
         if report.accepts_sends && !report.awaits_first_term {
             return Check::Met(());
         }
-        match elect(group, report).await {
+        match controllers::elect(group, report).await {
             Ok(()) => Check::NotYet(format!("see `raptormq replicas resume -b {address}`")),
             Err(failure) => Check::NotYet(format!("its controllers have not elected it ({failure})")),
         }
-    });
-    let master = serving.await.map_err(|obstacle| {
+    };
+
+    let mut serving = group.until_report(address, SILENCE_MAX, &is_serving).await;
+    if let Err(obstacle) = &serving {
+        group.warn(&format!("still waiting for {address} to serve: {obstacle}"));
+        serving = group.until_report(address, RESTART_TIMEOUT, &is_serving).await;
+    }
+    let master = serving.map_err(|obstacle| {
         Stopped(format!("{address} was promoted, but does not serve yet: {obstacle}. Then repeat this command"))
     })?;
 
@@ -123,37 +150,4 @@ async fn await_slave(group: &Group<'_>, address: &str, master: &Report) {
     if let Err(obstacle) = joined.await {
         group.warn(&format!("{address} has not become a slave yet: {obstacle}"));
     }
-}
-
-/// In controller mode, has a promoted broker's own controllers elect it. They remember the group as it was when their side
-/// was last active, or not at all.
-async fn elect(group: &Group<'_>, report: &Report) -> Result<(), CallFailure> {
-    let Some(controllers) = report.controllers.as_ref().filter(|_| report.awaits_first_term) else { return Ok(()) };
-    let mut last_failure =
-        CallFailure { kind: FailureKind::NoResponse, text: format!("it has not registered with {controllers}") };
-    let Some(broker_id) = report.candidate_id else { return Err(last_failure) };
-
-    let header = ElectMasterRequestHeader {
-        cluster_name: &report.cluster_name,
-        broker_name: &group.name,
-        broker_id,
-        designate_elect: true,
-        invoke_time: SystemClock.now_ms(),
-        drained_epoch: None,
-    };
-    // Controllers before 0.6.0 know only the first field.
-    let request = Request::new(RequestCode::CONTROLLER_ELECT_MASTER).header(&header);
-    let request = request.field("acceptsLoss", "true").field("promotesStandby", "true");
-
-    // Only the leader accepts the request.
-    let controllers = controllers.split(';').map(str::trim).filter(|address| !address.is_empty());
-    for outcome in
-        join_all(controllers.map(|address| group.operator.call(address, request.clone(), QUERY_TIMEOUT))).await
-    {
-        match outcome {
-            Ok(_) => return Ok(()),
-            Err(failure) => last_failure = failure,
-        }
-    }
-    Err(last_failure)
 }

@@ -11,6 +11,7 @@ use crate::peers::standby::command::Command;
 
 pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
     let survey = survey::take(group).await?;
+    survey.check_one_side_is_active()?;
     if !survey.active_here().is_empty() {
         let advice = "select the side that must become a standby with -n";
         return Err(Stopped(format!("this side is active, and no later promotion has replaced it; {advice}")));
@@ -20,13 +21,19 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
     if brokers.is_empty() {
         return Err(survey.no_standby());
     }
-    let (source, promotion) = match (survey.source(), survey.foreign_source()) {
-        (Some(master), _) => (master.address, master.report.promotion),
-        (None, Some(master)) => (master.address.as_str(), Promotion::default()),
-        (None, None) => return Err(Stopped("the other side has no master to follow; start it first".to_owned())),
+    if let Some(broker) = brokers.iter().find(|broker| broker.report.peer_name_servers.is_empty()) {
+        let advice = "set it to the other side's name servers, with `mqadmin updateBrokerConfig -b` for example";
+        return Err(Stopped(format!("{} has no peerNamesrvAddr, so it could not follow; {advice}", broker.address)));
+    }
+    let Some((source, promotion)) = survey.any_source() else {
+        let advice = "start it, check peerNamesrvAddr, or use `raptormq standby failover` if that side is lost";
+        return Err(Stopped(format!("the other side has no master to follow; {advice}")));
     };
-    for (address, failure) in survey.silent(true) {
+    for (address, failure) in survey.missing_here() {
         group.warn(&format!("repeat the command for {address} when it responds: {failure}"));
+    }
+    if !survey.in_state(&[StandbyState::Detached]).is_empty() {
+        group.warn("stop the trial's clients first: these name servers may lead them to production again");
     }
 
     let addresses = Vec::from_iter(brokers.iter().map(|broker| broker.address)).join(", ");
@@ -34,15 +41,21 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
         return Ok(());
     }
 
-    // A standby would join a master of its own side that still serves. Slaves go first, so that none is elected.
+    // A standby would join a master of its own side that still serves.
+    leave_all(group, &brokers).await?;
+    try_join_all(brokers.iter().map(|broker| follow(group, broker.address, promotion))).await?;
+
+    group.say(&format!("this side is a standby of {source}"));
+    Ok(())
+}
+
+/// Waits until none of the brokers is a member of its side. Slaves go first, so that none is elected.
+pub(super) async fn leave_all(group: &Group<'_>, brokers: &[Reporter<'_>]) -> Result<(), Stopped> {
     for is_master in [false, true] {
         let members = brokers.iter().filter(|broker| broker.report.state().is_member());
         let leaving = members.filter(|member| member.report.is_master == is_master);
         try_join_all(leaving.map(|member| leave(group, *member))).await?;
     }
-    try_join_all(brokers.iter().map(|broker| follow(group, broker.address, promotion))).await?;
-
-    group.say(&format!("this side is a standby of {source}"));
     Ok(())
 }
 

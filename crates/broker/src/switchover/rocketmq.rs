@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::group::{Check, Group, QUERY_TIMEOUT, STEP_TIMEOUT, until};
-use super::survey::{self, Contact, Reporter, Survey};
+use super::survey::{self, Broker, Contact, Reporter, Survey};
 use super::{CallFailure, FailureKind, Stopped, SwitchOptions, promotion, switch};
 use crate::peers::standby::command::Command;
 use crate::peers::standby::report::Report;
@@ -37,31 +37,62 @@ pub(super) async fn switch(
     options: SwitchOptions,
 ) -> Result<(), Stopped> {
     let target_address = target.address;
+    check_reachable(survey, target)?;
     if !group.begins(&format!("promote {target_address} once RocketMQ's master has stopped")) {
         return Ok(());
     }
 
-    let mut ha_address = None;
-    if let Some(master) = survey.foreign_source() {
-        ha_address = ha_address_in(&settings_of(group, &master.address).await?);
+    if survey.foreign_source().is_some() {
         switch::await_small_lag(group, target_address).await?;
-        drain(group, target_address, options.quiet).await?;
-        group.command(target_address, &Command::AwaitSourceStop { is_set: true }).await?;
-        group.say(&format!(
-            "now stop RocketMQ's master {} for good, and keep its slaves and name servers running; to go on with it \
-             instead, use --cancel",
-            master.address
-        ));
-    } else if !target.report.awaits_source_stop {
-        return Err(Stopped("RocketMQ's master does not respond; start it, and repeat the command".to_owned()));
     }
 
-    let survey = await_stop(group, target_address, ha_address.as_deref()).await?;
+    let survey = match end_master(group, survey, target_address, options.quiet).await {
+        Ok(survey) => survey,
+        Err(reason) => return Err(give_up(group, survey, reason).await),
+    };
     let log_end = await_last_records(group, &survey, target_address).await?;
 
     // RocketMQ's name servers take the permissions from the new master's registration, but RaptorMQ's keep a drain.
     let _ = add_write_permission(group).await;
     promotion::promote(group, &survey, (target_address, log_end), promotion::next(&survey)).await
+}
+
+/// The standby may reach servers that reject this tool, or that a firewall hides from it.
+fn check_reachable(survey: &Survey, target: Reporter<'_>) -> Result<(), Stopped> {
+    let advice = "this command must reach it too, with the same TLS options and an administrator's account";
+    if survey.peer_groups.is_none() {
+        return Err(Stopped(format!("no name server of RocketMQ responds; {advice}")));
+    }
+    if survey.foreign_source().is_some() || target.report.awaits_source_stop {
+        return Ok(());
+    }
+
+    let master = target.report.status.source.as_deref().and_then(|address| survey.find(address));
+    let failure = master.and_then(Broker::failure).map(|failure| format!(" ({failure})")).unwrap_or_default();
+    Err(Stopped(format!("RocketMQ's master does not respond{failure}; {advice}")))
+}
+
+/// Has the operator stop RocketMQ's master, if it still runs. Returns the survey that shows its end.
+async fn end_master(group: &Group<'_>, survey: &Survey, target: &str, quiet: Duration) -> Result<Survey, Stopped> {
+    let Some(master) = survey.foreign_source() else { return await_stop(group, target, None).await };
+    let ha_address = ha_address_in(&settings_of(group, &master.address).await?);
+
+    drain(group, target, quiet).await?;
+    group.command(target, &Command::AwaitSourceStop { is_set: true }).await?;
+    group.say(&format!(
+        "now stop RocketMQ's master {} for good, and keep its slaves and name servers running; to go on with it instead, \
+         use --cancel",
+        master.address
+    ));
+    await_stop(group, target, ha_address.as_deref()).await
+}
+
+/// Restores the write permission after a failure. `--cancel` could not do that while the standby is down.
+async fn give_up(group: &Group<'_>, survey: &Survey, reason: Stopped) -> Stopped {
+    match restore_write_permission(group, survey).await {
+        Ok(()) => Stopped(format!("{reason}. The group has its write permission again")),
+        Err(failure) => Stopped(format!("{reason}. If RocketMQ's master is still running: {failure}")),
+    }
 }
 
 /// Sends producers elsewhere, and waits until the standby has all that they have sent.
@@ -75,7 +106,7 @@ async fn drain(group: &Group<'_>, target: &str, quiet: Duration) -> Result<(), S
     let still = until(2 * quiet + 2 * STILL_MIN, async || {
         let report = match group.report(target).await {
             Ok(report) => report,
-            Err(failure) => return Check::NotYet(failure.text),
+            Err(failure) => return Check::Met(Err(Stopped(format!("{failure}; repeat the command when it responds")))),
         };
         if report.position.log_end != log_end || report.status.lag_bytes != Some(0) {
             log_end = report.position.log_end;
@@ -84,18 +115,32 @@ async fn drain(group: &Group<'_>, target: &str, quiet: Duration) -> Result<(), S
         // A master restores the permission when it registers a changed topic. A failure was reported above.
         let _ = remove_write_permission(group).await;
 
-        Check::that(began.elapsed() >= quiet && changed_at.elapsed() >= STILL_MIN, String::new)
+        let is_still = began.elapsed() >= quiet && changed_at.elapsed() >= STILL_MIN;
+        if is_still { Check::Met(Ok(())) } else { Check::NotYet(String::new()) }
     });
-    if still.await.is_ok() {
-        return Ok(());
+    if let Ok(outcome) = still.await {
+        return outcome;
     }
 
+    await_present_end(group, target).await?;
     group.warn(
         "RocketMQ's master still stores messages. Retries and due timers do no harm. But a producer with an order \
          configuration or a fixed queue ignores the routes, and an ASYNC_MASTER may stop before it has passed on that \
          producer's last messages, so stop such producers first",
     );
     switch::await_small_lag(group, target).await
+}
+
+/// Fails unless the standby gets what RocketMQ's master has now. A small lag may be that of a slave that is stuck.
+async fn await_present_end(group: &Group<'_>, target: &str) -> Result<(), Stopped> {
+    let master_end = group.report(target).await?.source_log_end.unwrap_or(0);
+    let caught_up = group.until_report(target, STEP_TIMEOUT, async |report| {
+        Check::that(report.position.log_end >= master_end, || {
+            let sender = report.rocketmq_sender.as_deref().unwrap_or(target);
+            format!("it reads from {sender}, so check that this broker keeps up with the master")
+        })
+    });
+    caught_up.await.map(|_| ()).map_err(|obstacle| Stopped(format!("{target} does not catch up: {obstacle}")))
 }
 
 /// Waits until RocketMQ's master rejects connections, and its name servers list no master.
@@ -109,9 +154,7 @@ async fn await_stop(group: &Group<'_>, target: &str, ha_address: Option<&str>) -
             return Err(Stopped(format!("{target} does not respond; start it, and repeat the command")));
         };
         if !standby.awaits_source_stop {
-            // The last round may have removed the permission after the other command had restored it.
-            restore_write_permission(group, &survey).await?;
-            return Err(Stopped("the switch was canceled".to_owned()));
+            return Err(Stopped(format!("the switch was canceled, or {target} has restarted")));
         }
         if survey.peer_groups.is_none() {
             let reason = "no name server of RocketMQ responds, so nothing proves that its master has stopped";
@@ -127,8 +170,10 @@ async fn await_stop(group: &Group<'_>, target: &str, ha_address: Option<&str>) -
             return Ok(survey);
         }
 
-        // The next round reports name servers that do not respond.
-        let _ = remove_write_permission(group).await;
+        // The next round reports servers that do not respond.
+        if remove_write_permission(group).await.is_ok() {
+            let _ = group.command(target, &Command::KeepAwaiting).await;
+        }
         sleep(WATCH_INTERVAL).await;
     }
 }
@@ -144,10 +189,10 @@ async fn accepts_connections(address: Option<&str>) -> bool {
     matches!(timeout(QUERY_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
-/// Waits until the standby has all that the stopped master's slaves have, and returns where that ends.
+/// Waits until the standby has all that the stopped master has reported or its slaves have, and returns where that ends.
 async fn await_last_records(group: &Group<'_>, survey: &Survey, target: &str) -> Result<i64, Stopped> {
     let slaves = survey.brokers.iter().filter(|broker| !broker.is_on_this_side && broker.is_listed());
-    let mut log_end = 0;
+    let mut log_end = survey.find(target).and_then(|target| target.report()?.source_log_end).unwrap_or(0);
     for slave in slaves {
         let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO);
         let response = group.operator.call(&slave.address, request, STEP_TIMEOUT).await?;
@@ -158,7 +203,7 @@ async fn await_last_records(group: &Group<'_>, survey: &Survey, target: &str) ->
 
     let caught_up = group.until_report(target, STEP_TIMEOUT, async |report| {
         let own_end = report.position.log_end;
-        Check::that(own_end >= log_end, || format!("its log ends at offset {own_end}, and a slave's at {log_end}"))
+        Check::that(own_end >= log_end, || format!("its log ends at offset {own_end}, and RocketMQ's at {log_end}"))
     });
     caught_up.await.map_err(|obstacle| {
         Stopped(format!(

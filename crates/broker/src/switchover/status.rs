@@ -1,10 +1,16 @@
 //! The state of every broker on both sides.
 
-use raptormq_protocol::unstable::standby::StandbyStatus;
+use std::time::Duration;
+
+use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
 use serde::Serialize;
 
-use super::survey::Contact;
-use super::{Operator, Selection, Stopped, no_standbys, select, survey_all};
+use super::group::{Check, Group};
+use super::survey::{Broker, Contact, Reporter, Survey};
+use super::{Operator, Selection, Stopped, controllers, no_standbys, select, survey_all};
+
+/// How long a master may take to find a standby that has just registered.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One broker, as `raptormq standby status` shows it.
 #[derive(Clone, Debug, Serialize)]
@@ -23,6 +29,8 @@ pub struct BrokerStatus {
     pub status: Option<StandbyStatus>,
     /// Why the broker has not responded.
     pub error: Option<String>,
+    /// What would make a switch or a failover fail, and shows only in a comparison of the two sides.
+    pub pairing_problem: Option<String>,
 }
 
 /// Lists the brokers of the selected groups, those of this side first.
@@ -38,7 +46,12 @@ pub async fn status(operator: &dyn Operator, selection: Selection<'_>) -> Result
     let mut brokers = Vec::new();
     for (group, mut survey) in surveyed {
         survey.brokers.sort_by_key(|broker| (!broker.is_on_this_side, broker.address.clone()));
-        for broker in survey.brokers {
+        let mut pairing_problems = Vec::new();
+        for broker in &survey.brokers {
+            pairing_problems.push(pairing_problem(&group, &survey, broker).await);
+        }
+
+        for (broker, pairing_problem) in survey.brokers.into_iter().zip(pairing_problems) {
             let is_master = broker.report().map_or(broker.is_listed_master(), |report| report.is_master);
             let (status, error) = match broker.contact {
                 Contact::Report(report) => (Some(report.status), None),
@@ -52,8 +65,53 @@ pub async fn status(operator: &dyn Operator, selection: Selection<'_>) -> Result
                 is_master,
                 status,
                 error,
+                pairing_problem,
             });
         }
     }
     Ok(brokers)
+}
+
+async fn pairing_problem(group: &Group<'_>, survey: &Survey, broker: &Broker) -> Option<String> {
+    let report = broker.report()?;
+    if report.is_active_master() && survey.is_paired() {
+        return problem_of_master(group, survey, broker).await;
+    }
+    if report.awaits_source_stop {
+        return Some("a switch waits for RocketMQ's master to stop; finish it, or add --cancel".to_owned());
+    }
+    if report.state() != StandbyState::Standby || !broker.is_on_this_side {
+        return None;
+    }
+
+    let checked = controllers::check(group, survey, Reporter { address: &broker.address, report }).await;
+    checked.err().map(|reason| reason.to_string())
+}
+
+async fn problem_of_master(group: &Group<'_>, survey: &Survey, master: &Broker) -> Option<String> {
+    if let Err(reason) = survey.check_one_side_is_active() {
+        return master.is_on_this_side.then(|| reason.to_string());
+    }
+    if let Some(rival) = survey.foreign_source()
+        && master.is_on_this_side
+    {
+        return Some(format!("RocketMQ's master {} accepts sends beside this one; stop it for good", rival.address));
+    }
+
+    let opposite = survey.brokers.iter().filter(|broker| broker.is_on_this_side != master.is_on_this_side);
+    let opposite: Vec<&Broker> = opposite.filter(|broker| broker.report().is_some()).collect();
+    if opposite.is_empty() {
+        return Some("this master has no running standby; start one, or check its peerNamesrvAddr".to_owned());
+    }
+    if opposite.iter().any(|broker| broker.is_listed_master()) {
+        return None;
+    }
+
+    let found = group.until_report(&master.address, LOOK_TIMEOUT, async |report| {
+        Check::that(opposite.iter().any(|standby| report.peer_members.contains(&standby.address)), || {
+            let advice = "set its peerNamesrvAddr to their name servers, and let it reach those";
+            format!("this master has not found its standbys, so it could not become a standby itself; {advice}")
+        })
+    });
+    found.await.err()
 }

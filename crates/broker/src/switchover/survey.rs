@@ -8,8 +8,11 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
 use raptormq_protocol::route::ClusterInfo;
 use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::unstable::roster::{ALARM_MS, Member, PEER_IDENTITY, ROSTER_FIELD, Roster};
 use raptormq_protocol::unstable::standby::StandbyState;
 use raptormq_remoting::Request;
+use raptormq_remoting::unstable::decode_roster;
+use raptormq_store::{Clock as _, SystemClock};
 use tokio::net::lookup_host;
 
 use super::group::{Group, QUERY_TIMEOUT};
@@ -55,6 +58,13 @@ impl Broker {
         match &self.contact {
             Contact::Report(report) => Some(report),
             Contact::Foreign | Contact::Failed(_) => None,
+        }
+    }
+
+    pub(super) fn failure(&self) -> Option<&CallFailure> {
+        match &self.contact {
+            Contact::Failed(failure) => Some(failure),
+            Contact::Report(_) | Contact::Foreign => None,
         }
     }
 
@@ -113,6 +123,14 @@ impl Survey {
         })
     }
 
+    /// The address and the promotion of the other side's master, whether that is RaptorMQ or RocketMQ.
+    pub(super) fn any_source(&self) -> Option<(&str, Promotion)> {
+        if let Some(master) = self.source() {
+            return Some((master.address, master.report.promotion));
+        }
+        self.foreign_source().map(|master| (master.address.as_str(), Promotion::default()))
+    }
+
     /// This side's active brokers, unless the other side has a later promotion.
     pub(super) fn active_here(&self) -> Vec<Reporter<'_>> {
         let others = self.other_side().filter(|broker| broker.report.state() == StandbyState::Active);
@@ -124,18 +142,33 @@ impl Survey {
     }
 
     pub(super) fn latest_promotion(&self) -> Promotion {
-        let reports = self.brokers.iter().filter_map(Broker::report);
-        reports.map(|report| report.promotion.max(report.ended_copy.unwrap_or_default())).max().unwrap_or_default()
+        self.brokers.iter().filter_map(Broker::report).map(Report::latest_promotion).max().unwrap_or_default()
+    }
+
+    /// Fails if both sides have an active master, and neither will step aside.
+    pub(super) fn check_one_side_is_active(&self) -> Result<(), Stopped> {
+        let Some((other, promotion)) = self.any_source() else { return Ok(()) };
+        let is_rival = |own: &Reporter<'_>| own.report.is_active_master() && own.report.promotion == promotion;
+        let Some(own) = self.this_side().find(is_rival) else { return Ok(()) };
+
+        Err(Stopped(format!(
+            "both {} and {other} are active masters; a broker becomes a standby only if it starts with peerNamesrvAddr and an \
+             empty store, so stop the one that is not production, and move its store away",
+            own.address
+        )))
+    }
+
+    /// This side's brokers that do not respond, whether they are listed or have stopped, and why.
+    pub(super) fn missing_here(&self) -> impl Iterator<Item = (&str, &CallFailure)> {
+        let own = self.brokers.iter().filter(|broker| broker.is_on_this_side);
+        own.filter_map(|broker| Some((broker.address.as_str(), broker.failure()?)))
     }
 
     /// The listed brokers of a side that have not responded, and why.
     pub(super) fn silent(&self, is_on_this_side: bool) -> impl Iterator<Item = (&str, &CallFailure)> {
         let listed =
             self.brokers.iter().filter(move |broker| broker.is_on_this_side == is_on_this_side && broker.is_listed());
-        listed.filter_map(|broker| match &broker.contact {
-            Contact::Failed(failure) => Some((broker.address.as_str(), failure)),
-            Contact::Report(_) | Contact::Foreign => None,
-        })
+        listed.filter_map(|broker| Some((broker.address.as_str(), broker.failure()?)))
     }
 
     /// The error for a side without a broker in the state that a procedure needs.
@@ -170,10 +203,13 @@ pub(super) async fn take(group: &Group<'_>) -> Result<Survey, Stopped> {
         broker.own_id = id_in(&own_listing, &broker.address);
     }
 
+    brokers.extend(query_unlisted(group, &own_listing).await);
+
     let slaves =
         Vec::from_iter(brokers.iter().filter(|broker| broker.is_own_slave()).map(|slave| slave.address.clone()));
     for broker in &mut brokers {
-        broker.is_on_this_side = broker.is_own_slave() || is_own_master(group, broker, &slaves).await;
+        let has_stopped = broker.own_id.is_none() && broker.failure().is_some();
+        broker.is_on_this_side = broker.is_own_slave() || has_stopped || is_own_master(group, broker, &slaves).await;
         if let Some(report) = broker.report() {
             let names = if broker.is_on_this_side { &report.peer_name_servers } else { &report.name_servers };
             group.note_peer_name_servers(names.iter());
@@ -224,6 +260,53 @@ pub(super) async fn list(operator: &dyn Operator, name_servers: &[String]) -> Re
         }
     }
     listing.ok_or(last_error)
+}
+
+/// The addresses of this side's brokers that its name servers remember but do not list, by broker name.
+pub(super) async fn list_stopped(operator: &dyn Operator, name_servers: &[String]) -> BTreeMap<String, Vec<String>> {
+    let request = Request::new(RequestCode::GET_BROKER_CLUSTER_INFO).field(ROSTER_FIELD, "true");
+    let calls = name_servers.iter().map(|address| operator.call(address, request.clone(), QUERY_TIMEOUT));
+    let responses = join_all(calls).await;
+
+    let now_ms = SystemClock.now_ms();
+    let roster =
+        Roster::merge(responses.iter().flatten().filter_map(|response| decode_roster(response, now_ms)).collect());
+    let has_stopped = |member: &Member| {
+        let is_own = member.identity.as_deref() != Some(PEER_IDENTITY);
+        is_own && member.down_since_ms.is_some_and(|since_ms| now_ms.saturating_sub(since_ms) <= ALARM_MS)
+    };
+
+    let mut stopped = BTreeMap::<String, Vec<String>>::new();
+    for (name, group) in roster.groups {
+        for member in group.members.into_iter().filter(has_stopped) {
+            stopped.entry(name.clone()).or_default().push(member.address);
+        }
+    }
+    stopped
+}
+
+/// A broker is unlisted while it is down, but also while it waits for its controllers, or while name servers reject it.
+async fn query_unlisted(group: &Group<'_>, listing: &BTreeSet<(i64, String)>) -> Vec<Broker> {
+    let mut unlisted = group.unlisted.borrow().clone();
+    unlisted.retain(|address, _| id_in(listing, address).is_none());
+
+    let queries = unlisted.into_iter().map(async |(address, failure)| {
+        let contact = match failure {
+            Some(failure) => Contact::Failed(failure),
+            None => query(group, &address).await,
+        };
+        Broker { address, is_on_this_side: false, own_id: None, peer_id: None, contact }
+    });
+    let mut brokers = join_all(queries).await;
+
+    // Another broker may have the address by now.
+    brokers.retain(|broker| {
+        broker.failure().is_some() || broker.report().is_some_and(|report| report.broker_name == group.name)
+    });
+    for broker in &brokers {
+        group.unlisted.borrow_mut().insert(broker.address.clone(), broker.failure().cloned());
+    }
+    brokers
 }
 
 fn id_in(listing: &BTreeSet<(i64, String)>, address: &str) -> Option<i64> {

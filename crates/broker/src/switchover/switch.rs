@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::group::{Check, Group, RESTART_TIMEOUT, until};
 use super::survey::{self, Contact, Reporter, Survey};
-use super::{Stopped, SwitchOptions, promotion, rocketmq};
+use super::{Stopped, SwitchOptions, controllers, promotion, rocketmq};
 use crate::metadata::standby::{Handover, Promotion};
 use crate::peers::standby::command::{Command, PAUSE_MAX};
 use crate::peers::standby::report::{Position, Report};
@@ -27,6 +27,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) async fn run(group: &Group<'_>, options: SwitchOptions) -> Result<(), Stopped> {
     let survey = settled_survey(group).await?;
+    survey.check_one_side_is_active()?;
     if let Some(outcome) = promotion::resume(group, &survey, &survey.active_here()).await {
         return outcome;
     }
@@ -43,11 +44,13 @@ pub(super) async fn run(group: &Group<'_>, options: SwitchOptions) -> Result<(),
 
     let target = choose_target(&survey)?;
     check_target(group, target, options)?;
+    promotion::warn_of_role(group, &survey, target);
     if target.report.rocketmq_sender.is_some() {
         return rocketmq::switch(group, &survey, target, options).await;
     }
 
     let source = check_source(&survey)?;
+    controllers::check(group, &survey, target).await?;
     if !group.begins(&format!("move the master from {} to {}", source.address, target.address)) {
         return Ok(());
     }
@@ -62,7 +65,23 @@ pub(super) async fn run(group: &Group<'_>, options: SwitchOptions) -> Result<(),
             return Err(reason);
         }
     };
-    promotion::promote(group, &survey, (target.address, position.log_end), promotion).await
+    promotion::promote(group, &survey, (target.address, position.log_end), promotion).await?;
+
+    await_standby(group, source.address).await;
+    Ok(())
+}
+
+/// Waits until the former master follows its successor, so that a check right after the switch finds no problem.
+async fn await_standby(group: &Group<'_>, address: &str) {
+    let following = group.until_report(address, SETTLE_TIMEOUT, async |report| {
+        let Some(problem) = &report.status.problem else { return Check::Met(()) };
+        // Without the request, the broker looks within a second anyway.
+        let _ = group.command(address, &Command::Look).await;
+        Check::NotYet(problem.clone())
+    });
+    if let Err(problem) = following.await {
+        group.warn(&format!("{address} does not follow yet: {problem}"));
+    }
 }
 
 /// Surveys the group until nothing is in the way of a switch, or for long enough to blame what is.
@@ -91,7 +110,8 @@ fn is_settled(survey: &Survey) -> bool {
 
     let is_following = |broker: Reporter<'_>| broker.report.status.problem.is_none() && !broker.report.is_restarting;
     let has_source = survey.foreign_source().is_some() || check_source(survey).is_ok();
-    has_source && survey.this_side().next().is_some() && survey.this_side().all(is_following)
+    let standbys = survey.in_state(&[StandbyState::Standby]);
+    has_source && !standbys.is_empty() && standbys.into_iter().all(is_following)
 }
 
 /// The other side's former master, if it has handed over, and no later promotion has followed there.
@@ -110,7 +130,8 @@ fn choose_target(survey: &Survey) -> Result<Reporter<'_>, Stopped> {
 
     let Some(problem) = &target.report.status.problem else { return Ok(target) };
     let has_source = survey.source().is_some() || survey.foreign_source().is_some();
-    let advice = if has_source { "" } else { ". If the other side is lost, use `raptormq standby failover`" };
+    let advice =
+        if has_source { "" } else { ". Start that side's master, or use `raptormq standby failover` if it is lost" };
     Err(Stopped(format!("{} cannot take over: {problem}{advice}", target.address)))
 }
 
@@ -219,7 +240,8 @@ async fn hand_over(
 pub(super) async fn cancel(group: &Group<'_>) -> Result<(), Stopped> {
     let survey = survey::take(group).await?;
     if !survey.active_here().is_empty() {
-        let advice = "finish the switch, and then switch back with the other side's name servers";
+        let advice =
+            "finish the switch; unless the other side is RocketMQ, you can then switch back with its name servers";
         return Err(Stopped(format!("this side has been promoted; {advice}")));
     }
     if let Some((former, handover)) = handover_to_this_side(&survey) {
@@ -263,7 +285,7 @@ async fn take_back(
 
     // The former master may still be restarting as a standby.
     let is_sync = promotion::is_sync(survey.other_side());
-    let command = Command::Promote { promotion, log_end_min: *log_end, is_sync };
+    let command = Command::Promote { promotion, log_end_min: *log_end, is_sync, is_failover: false };
     let restarted = group.until_report(former.address, RESTART_TIMEOUT, async |_| Check::Met(())).await;
     restarted.map_err(Stopped)?;
     group.command(former.address, &command).await?;

@@ -279,6 +279,12 @@ impl BrokerSettings {
                 "a DLedger group cannot have or be a standby; move it to controller mode, or use `raptormq copy`",
             ));
         }
+        if self.broker.enable_controller_mode && self.broker.controller_addr.is_empty() {
+            return Err(rejected(
+                "in controller mode, this side needs controllers of its own; set controllerAddr too. RocketMQ in \
+                 controller mode cannot have a standby; use `raptormq copy`",
+            ));
+        }
         if self.broker.namesrv_addr.is_empty() && self.address_server().is_none() {
             return Err(rejected("this side needs name servers of its own; set namesrvAddr too"));
         }

@@ -114,7 +114,7 @@ async fn shake_hands<H: ControlledHost>(
         if response.is_same_record {
             session.start.check_deadline()?;
             // After a crash, the confirm offset may be older than the last acknowledgement.
-            if standby::is_rejoining(&*session.mode.host) && drops_records(store, resumption) {
+            if session.mode.host.is_rejoining() && drops_records(store, resumption) {
                 return Err(Disconnect::Diverged(
                     "this broker's side has stored records that the source lacks".to_owned(),
                 ));

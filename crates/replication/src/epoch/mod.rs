@@ -38,7 +38,7 @@ impl StreamEnd {
     pub(crate) fn of_slave(host: &impl Host, end: Disconnect) -> StreamEnd {
         if matches!(end, Disconnect::Diverged(_) | Disconnect::Epoch(EpochError::Diverged { .. })) {
             host.note_divergence(&end.to_string());
-            if crate::standby::is_rejoining(host) {
+            if host.is_rejoining() {
                 return StreamEnd { reason: end.to_string(), needs_operator: false };
             }
         }

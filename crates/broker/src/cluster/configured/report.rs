@@ -48,6 +48,8 @@ pub(super) struct Claim {
     /// Masters that differ in these two are on different [sides](crate::cluster::standby), and do not compete.
     pub(super) promotion: Promotion,
     pub(super) is_detached: bool,
+    /// The broker has left a detached copy, and its later messages are a trial's.
+    pub(super) has_trial_data: bool,
 }
 
 impl Claim {
@@ -67,6 +69,7 @@ impl Claim {
             replaced_by: cluster.core.role.successor(),
             promotion: standby.promotion,
             is_detached: standby.state == StandbyState::Detached,
+            has_trial_data: standby.has_trial_data,
         }
     }
 }
@@ -131,6 +134,10 @@ impl Report {
     pub(super) fn is_master_of_other_side(&self, own: &Report) -> bool {
         let Some((claim, own)) = self.claim.as_ref().zip(own.claim.as_ref()) else { return false };
         self.role != Role::Slave && (claim.promotion != own.promotion || claim.is_detached != own.is_detached)
+    }
+
+    pub(super) fn has_trial_data(&self) -> bool {
+        self.claim.as_ref().is_some_and(|claim| claim.has_trial_data)
     }
 
     pub(super) fn accepts_sends(&self) -> bool {

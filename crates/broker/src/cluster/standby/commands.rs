@@ -2,19 +2,18 @@
 //! the tool's view may be out of date.
 
 use std::future::pending;
-use std::sync::atomic::Ordering;
 
 use raptormq_config::TERMINAL;
 use raptormq_protocol::unstable::standby::StandbyState;
 use tokio::time::{Instant, sleep_until};
 
 use super::pause::Pause;
-use super::{has_peer, report};
+use super::{apply_consent, has_peer, report};
 use crate::cluster::Cluster;
 use crate::cluster::replica::Replica;
 use crate::core::members::MASTER_ID;
 use crate::metadata::standby::{AssignedRole, FirstTerm, Handover, MemberRole, Promotion, Record};
-use crate::peers::standby::command::{Command, CommandError, PAUSE_MAX};
+use crate::peers::standby::command::{AWAIT_STOP_MAX, Command, CommandError, PAUSE_MAX};
 use crate::peers::standby::report::Position;
 
 /// By how much a promotion raises the epoch. The old side may elect further masters before it learns of the promotion,
@@ -86,8 +85,8 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
         {
             return Ok(());
         }
-        Command::Promote { promotion, log_end_min, is_sync } => {
-            require(&record, &[StandbyState::Standby, StandbyState::Replaced])?;
+        Command::Promote { promotion, log_end_min, is_sync, is_failover } => {
+            require(&record, &[StandbyState::Standby, StandbyState::Replaced, StandbyState::Detaching])?;
             let log_end = cluster.core.store.log_max_offset();
             if log_end < log_end_min {
                 return Err(CommandError::Behind { log_end, log_end_min });
@@ -95,11 +94,11 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
             if let Some(reason) = report::why_unpromotable(cluster) {
                 return Err(CommandError::Unpromotable(reason));
             }
-            Record { registers_at_peer: true, ..promoted(cluster, promotion, is_sync)? }
+            Record { registers_at_peer: true, ..promoted(cluster, promotion, is_sync, is_failover)? }
         }
         Command::Detach { promotion, is_sync } => {
             require(&record, &[StandbyState::Detaching])?;
-            Record { state: StandbyState::Detached, ..promoted(cluster, promotion, is_sync)? }
+            Record { state: StandbyState::Detached, ..promoted(cluster, promotion, is_sync, false)? }
         }
         Command::FoundGroup => {
             require(&record, &[StandbyState::Standby])?;
@@ -110,7 +109,21 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
         }
         Command::AwaitSourceStop { is_set } => {
             require(&record, &[StandbyState::Standby])?;
-            Record { awaits_source_stop: is_set, ..record }
+            cluster.standby.progress.lock().awaits_stop_until = is_set.then(|| Instant::now() + AWAIT_STOP_MAX);
+            return Ok(());
+        }
+        Command::KeepAwaiting => {
+            if let Some(until) = &mut cluster.standby.progress.lock().awaits_stop_until {
+                *until = Instant::now() + AWAIT_STOP_MAX;
+            }
+            return Ok(());
+        }
+        Command::StepAside { promotion } => {
+            require(&record, &[StandbyState::Active])?;
+            if promotion <= record.promotion {
+                return Err(CommandError::Outdated);
+            }
+            Record { replaced_by: Some(promotion), ..record.replaced() }
         }
         Command::Outrank { promotion } => {
             require(&record, &[StandbyState::Standby])?;
@@ -118,7 +131,8 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
         }
         Command::StopCopying => {
             require(&record, &[StandbyState::Standby, StandbyState::Replaced, StandbyState::Detaching])?;
-            Record { state: StandbyState::Detaching, promotion: record.promotion, ..Record::default() }
+            let Record { promotion, has_trial_data, .. } = record;
+            Record { state: StandbyState::Detaching, promotion, has_trial_data, ..Record::default() }
         }
         Command::LeaveCopy => {
             require(&record, &[StandbyState::Detached, StandbyState::Replaced])?;
@@ -132,7 +146,7 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
     };
     file.update(|record| *record = next)?;
 
-    cluster.configured.consents_to_saving.store(file.record().is_rejoining, Ordering::Relaxed);
+    apply_consent(cluster);
     Ok(())
 }
 
@@ -184,7 +198,7 @@ fn check_handover(
 }
 
 /// The state of this broker as the first master after a promotion.
-fn promoted(cluster: &Cluster, promotion: Promotion, is_sync: bool) -> Result<Record, CommandError> {
+fn promoted(cluster: &Cluster, promotion: Promotion, is_sync: bool, is_failover: bool) -> Result<Record, CommandError> {
     let core = &*cluster.core;
     if promotion < core.standby.record().promotion {
         return Err(CommandError::Outdated);
@@ -197,7 +211,7 @@ fn promoted(cluster: &Cluster, promotion: Promotion, is_sync: bool) -> Result<Re
     Ok(Record {
         state: StandbyState::Active,
         promotion,
-        first_term: Some(FirstTerm { fence_epoch: core.store.fenced_epoch().saturating_add(EPOCH_GAP) }),
+        first_term: Some(FirstTerm { fence_epoch: core.store.fenced_epoch().saturating_add(EPOCH_GAP), is_failover }),
         assigned_role: is_configured_slave.then_some(AssignedRole { role, is_configured_master: false }),
         ..Record::default()
     })

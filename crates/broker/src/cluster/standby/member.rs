@@ -6,11 +6,12 @@ use raptormq_remoting::Client;
 
 use super::has_peer;
 use super::sides::{self, Contact, Listed, Sides};
+use crate::base::last_warning::LastWarning;
 use crate::cluster::configured::FollowError;
 use crate::cluster::replica::Replica;
 use crate::cluster::{Cluster, registration};
 use crate::core::members::MASTER_ID;
-use crate::metadata::standby::{AssignedRole, FILE, MemberRole, Record};
+use crate::metadata::standby::{AssignedRole, FILE, MemberRole, Promotion, Record};
 use crate::peers::standby::report::Report;
 
 /// At a member: its next state, if another broker proves a later promotion, or the end of its detached copy.
@@ -37,7 +38,7 @@ pub(super) fn replacement(cluster: &Cluster, sides: &Sides) -> Option<Record> {
         "the broker at {} shows that the group has gone on without this broker, which now steps aside",
         witness.address
     );
-    Some(record.replaced())
+    Some(Record { replaced_by: witness.report().map(|report| report.promotion), ..record.replaced() })
 }
 
 /// At a broker that is not a member: its next state, if its own side has a master that it must join.
@@ -53,6 +54,10 @@ pub(super) fn membership(cluster: &Cluster, sides: &Sides) -> Option<Record> {
         if master.state() == StandbyState::Detached && Some(master.promotion) <= record.ended_copy {
             return false;
         }
+        let may_be_of_other_side = master.state() == StandbyState::Active && !master.peer_name_servers.is_empty();
+        if may_be_of_other_side && !master.listed_members.contains(&own_address) {
+            return false;
+        }
         let is_unfinished = record.state == StandbyState::Standby && master.state() == StandbyState::Active;
         master.promotion > record.promotion || (master.promotion == record.promotion && is_unfinished)
     };
@@ -63,6 +68,10 @@ pub(super) fn membership(cluster: &Cluster, sides: &Sides) -> Option<Record> {
         state: master.state(),
         promotion: master.promotion,
         registers_at_peer: master.registers_at_peer,
+        // A broker that was down during a failover may have acknowledged records that the promoted one lacks.
+        is_rejoining: master.promotion > record.promotion,
+        has_trial_data: record.has_trial_data,
+        sources: master.sources.clone(),
         assigned_role: role_as_slave(cluster, master, sides),
         ..Record::default()
     })
@@ -85,7 +94,7 @@ fn role_as_slave(cluster: &Cluster, master: &Report, sides: &Sides) -> Option<As
 }
 
 /// At a member: decides where its master belongs in the name servers' listings.
-pub(super) async fn update_registration(replica: &Replica, sides: &Sides) {
+pub(super) async fn update_registration(replica: &Replica, sides: &Sides, warning: &mut LastWarning) {
     let cluster = &*replica.cluster;
     if cluster.core.standby.state() == StandbyState::Detached {
         evict_production(replica, sides).await;
@@ -101,15 +110,35 @@ pub(super) async fn update_registration(replica: &Replica, sides: &Sides) {
     }
 
     // After a switch from RocketMQ, its master may have been started again. Two masters would take turns in its listing.
-    let has_rival = sides.brokers.iter().any(|broker| broker.peer_id == Some(MASTER_ID) && broker.is_foreign());
+    let rival = sides.brokers.iter().find(|broker| broker.peer_id == Some(MASTER_ID) && broker.is_foreign());
     let is_master = cluster.core.role.master.get().is_some();
-    let is_wanted = is_master && !has_rival && cluster.core.standby.record().registers_at_peer;
+    let is_wanted = is_master && rival.is_none() && cluster.core.standby.record().registers_at_peer;
+
+    if let Some(Listed { address, .. }) = rival
+        && is_master
+    {
+        if warning.is_new(address) {
+            warn_of_rival(cluster, address);
+        }
+    } else {
+        warning.clear();
+    }
 
     // A registration begins only after a look that has reached the other side. A failed look does not end it.
     cluster.standby.registers_at_peer.send_if_modified(|registers| {
         let next = is_wanted && (*registers || sides.has_peer_listing);
         std::mem::replace(registers, next) != next
     });
+}
+
+fn warn_of_rival(cluster: &Cluster, address: &str) {
+    let advice = if cluster.core.standby.record().promotion == Promotion::default() {
+        "this broker is no standby of it, because it first started without peerNamesrvAddr; stop this broker, move its \
+         store away, and start it again"
+    } else {
+        "it gets the clients of its name servers, although this broker has replaced it; stop it for good"
+    };
+    tracing::error!(target: TERMINAL, "RocketMQ's master {address} runs beside this one: {advice}");
 }
 
 /// Whether the other side is this group's standby, as opposed to a detached copy or an unrelated cluster. `None` if this

@@ -6,12 +6,13 @@
 //! descends from.
 //!
 //! Every broker with `peerNamesrvAddr` looks at both [`sides`] each second. A [`member`] steps aside if it finds a later
-//! promotion. A standby joins its own side once that has a master, and otherwise follows the [`source`], which may be
+//! promotion, or if the promoted master [finds it](old_side) first. A standby joins its own side once that has a master, and otherwise follows the [`source`], which may be
 //! [RocketMQ's](rocketmq).
 
 mod commands;
 mod elector;
 mod member;
+mod old_side;
 mod pause;
 pub(super) mod replication;
 pub(crate) mod report;
@@ -64,7 +65,7 @@ pub(super) async fn look_first(replica: &Replica) -> Result<(), Change> {
         }
     }
 
-    cluster.configured.consents_to_saving.store(cluster.core.standby.record().is_rejoining, Ordering::Relaxed);
+    apply_consent(cluster);
     cluster.standby.has_looked.send_replace(true);
     Ok(())
 }
@@ -74,6 +75,7 @@ pub(super) async fn until_change(replica: &Arc<Replica>) -> Change {
     tokio::select! {
         change = watch_sides(replica) => change,
         () = commands::serve(replica) => Change::Saved,
+        never = old_side::watch_sources(replica) => match never {},
     }
 }
 
@@ -81,9 +83,14 @@ async fn watch_sides(replica: &Replica) -> Change {
     let cluster = &replica.cluster;
     let mut observer = Observer::new(replica);
     let mut follower = source::Follower::new(replica);
+    let mut rival_warning = LastWarning::default();
 
     loop {
         let state = cluster.core.standby.state();
+        if state.is_member() {
+            end_rejoin(cluster);
+        }
+
         if state == StandbyState::Active && !has_peer(cluster) {
             cluster.standby.registers_at_peer.send_if_modified(std::mem::take);
         } else if state.is_member() {
@@ -92,7 +99,8 @@ async fn watch_sides(replica: &Replica) -> Change {
             if let Some(record) = member::replacement(cluster, &sides) {
                 return Change::Unsaved(record);
             }
-            member::update_registration(replica, &sides).await;
+            old_side::tell_listed(replica, &sides).await;
+            member::update_registration(replica, &sides, &mut rival_warning).await;
         } else {
             let scope = if state == StandbyState::Standby { Scope::WithoutPeerSlaves } else { Scope::OwnSide };
             let sides = observer.look(scope).await;
@@ -104,6 +112,27 @@ async fn watch_sides(replica: &Replica) -> Change {
 
         // Without a request, the timeout begins the next look.
         let _ = timeout(LOOK_INTERVAL, cluster.standby.look_again.notified()).await;
+    }
+}
+
+/// Lets replication save a diverged log without an operator, for as long as the record says that this broker rejoins.
+fn apply_consent(cluster: &Cluster) {
+    cluster.configured.consents_to_saving.store(cluster.core.standby.record().is_rejoining, Ordering::Relaxed);
+}
+
+/// Ends a rejoin once the broker is connected, which needs a log that is a part of its master's, or is the master itself.
+fn end_rejoin(cluster: &Cluster) {
+    if cluster.core.is_slave() && !cluster.following.status().is_connected {
+        return;
+    }
+
+    let ended = cluster.core.standby.update(|record| {
+        record.is_rejoining = false;
+        record.has_trial_data = false;
+    });
+    match ended {
+        Ok(()) => apply_consent(cluster),
+        Err(error) => tracing::debug!(%error, "cannot write {FILE}; retrying"),
     }
 }
 

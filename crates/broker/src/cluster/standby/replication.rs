@@ -2,7 +2,6 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_replication::unstable::{SourceKind, StandbyLink};
@@ -51,8 +50,7 @@ pub(in crate::cluster) fn link(cluster: &Cluster) -> Option<StandbyLink> {
         _ => SourceKind::RaptorMq,
     };
     let rate = cluster.core.settings().broker.standby_bytes_per_second;
-    let is_rejoining = cluster.configured.consents_to_saving.load(Ordering::Relaxed);
-    Some(StandbyLink { source, bytes_per_second_max: (rate > 0).then_some(rate), is_rejoining })
+    Some(StandbyLink { source, bytes_per_second_max: (rate > 0).then_some(rate) })
 }
 
 /// Runs before each connection for the log, at any slave.

@@ -18,7 +18,7 @@ use crate::tables::peer::{self, Malformed, PeerError};
 
 /// The timeout for a name server or a broker. It covers a new connection with TLS to another region, and it is the
 /// longest delay that each of the two can add to a start.
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whom a look includes.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -130,9 +130,9 @@ impl Observer {
 
         for (address, broker) in &mut brokers {
             broker.address.clone_from(address);
-            if !shares_name_servers && (broker.is_own_slave() || broker.is_peer_slave()) {
-                cluster.standby.members.lock().note(address, broker.is_own_slave());
-            }
+        }
+        if !shares_name_servers {
+            note_members(cluster, &brokers);
         }
 
         self.query_all(&mut brokers, scope).await;
@@ -164,6 +164,20 @@ impl Observer {
                 self.foreign.insert(address.clone(), connection);
             }
             brokers.entry(address).and_modify(|broker| broker.contact = Some(contact));
+        }
+    }
+}
+
+fn note_members(cluster: &Cluster, brokers: &BTreeMap<String, Listed>) {
+    let mut members = cluster.standby.members.lock();
+    members.listed.clear();
+
+    for (address, broker) in brokers {
+        if broker.is_own_slave() {
+            members.note(address, true);
+            members.listed.insert(address.clone());
+        } else if broker.is_peer_slave() {
+            members.note(address, false);
         }
     }
 }

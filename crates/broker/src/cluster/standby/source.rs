@@ -1,6 +1,5 @@
 //! A standby chooses its source, and measures how far it is behind.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_config::TERMINAL;
@@ -11,7 +10,7 @@ use tokio::time::Instant;
 
 use super::settings::{self, RemoteSettings};
 use super::sides::{Listed, Sides};
-use super::{has_peer, rocketmq};
+use super::{apply_consent, end_rejoin, has_peer, rocketmq};
 use crate::base::last_warning::LastWarning;
 use crate::cluster::Cluster;
 use crate::cluster::replica::Replica;
@@ -62,8 +61,12 @@ impl<'a> Follower<'a> {
             }
         }
 
-        end_rejoin(cluster);
+        let has_tables = cluster.core.role.is_elected() || cluster.standby.progress.lock().tables_copied_ms.is_some();
+        if has_tables {
+            end_rejoin(cluster);
+        }
         record_lag(cluster, found.as_ref().ok().copied(), asked_ms);
+        expire_wait_for_stop(cluster, &found);
         cluster.standby.progress.lock().obstacle = found.err();
     }
 
@@ -84,7 +87,7 @@ impl<'a> Follower<'a> {
         check_fit(cluster, master, settings)?;
 
         let (source, log_end) = match master.report() {
-            Some(report) => (adopt(cluster, address, report)?, report.position.log_end),
+            Some(report) => (adopt(cluster, sides, address, report)?, report.position.log_end),
             None => {
                 let log_end = peer::log_end_of(&cluster.core, &replica.client, address).await.map_err(silent)?;
                 (self.rocketmq.choose(replica, sides, (address, settings), log_end).await?, log_end)
@@ -97,20 +100,18 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// Ends a rejoin once the standby has its source's tables and is connected, which needs a log that is a part of the source's.
-fn end_rejoin(cluster: &Cluster) {
-    let has_tables = cluster.core.role.is_elected() || cluster.standby.progress.lock().tables_copied_ms.is_some();
-    if !has_tables || !cluster.following.status().is_connected {
+/// Only while RocketMQ's name servers list no master is it known that the master accepts no sends.
+fn expire_wait_for_stop(cluster: &Cluster, found: &Result<i64, StandbyObstacle>) {
+    if matches!(found, Err(StandbyObstacle::NoSource { .. })) {
         return;
     }
 
-    let ended = cluster.core.standby.update(|record| {
-        record.is_rejoining = false;
-        record.has_trial_data = false;
-    });
-    match ended {
-        Ok(()) => cluster.configured.consents_to_saving.store(false, Ordering::Relaxed),
-        Err(error) => tracing::debug!(%error, "cannot write {FILE}; retrying"),
+    let expired = cluster.standby.progress.lock().awaits_stop_until.take_if(|until| *until <= Instant::now());
+    if expired.is_some() {
+        tracing::warn!(
+            target: TERMINAL,
+            "`raptormq standby switch` was interrupted before RocketMQ's master had stopped; repeat it, or add --cancel"
+        );
     }
 }
 
@@ -196,15 +197,25 @@ fn check_fit(cluster: &Cluster, master: &Listed, settings: &RemoteSettings) -> R
 }
 
 /// Takes the promotion of a RaptorMQ master, before any of its records is copied.
-fn adopt(cluster: &Cluster, address: &str, master: &Report) -> Result<Source, StandbyObstacle> {
+fn adopt(cluster: &Cluster, sides: &Sides, address: &str, master: &Report) -> Result<Source, StandbyObstacle> {
+    let slaves = sides.brokers.iter().filter(|broker| broker.is_peer_slave());
+    let members = slaves.map(|slave| slave.address.clone()).chain([address.to_owned()]).collect();
+
+    // An elected slave drops unconfirmed records, and these may be the last copies of what an earlier source has acknowledged.
+    let may_drop_records = cluster.core.role.is_elected() && cluster.core.store.log_max_offset() > 0;
+
     let adopted = cluster.core.standby.update(|record| {
+        record.is_rejoining |= may_drop_records && master.promotion > record.promotion;
         record.promotion = master.promotion;
         record.handover = None;
-        record.awaits_source_stop = false;
+        if !record.sources.is_superset(&members) {
+            record.sources = members;
+        }
     });
     if let Err(error) = adopted {
         return Err(StandbyObstacle::Unpromotable { error: format!("cannot write {FILE}: {error}") });
     }
+    apply_consent(cluster);
 
     cluster.standby.progress.lock().source_log_start = Some(master.log_start);
     let stream = if cluster.core.role.is_elected() {
@@ -232,6 +243,7 @@ fn record_lag(cluster: &Cluster, source_log_end: Option<i64>, asked_ms: i64) {
     }
 
     if let Some(source_log_end) = source_log_end {
+        progress.source_log_end = Some(source_log_end);
         let lag_bytes = u64::try_from(source_log_end.saturating_sub(log_end)).unwrap_or(0);
         progress.lag_bytes = Some(lag_bytes);
         if lag_bytes == 0 {

@@ -12,6 +12,10 @@ use crate::metadata::standby::Promotion;
 /// How long a master stays paused without a further command, so that a tool that dies does not leave it so.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(15);
 
+/// How long a standby waits for the stop of RocketMQ's master without a further command. Producers need as long to notice
+/// that RocketMQ has restored the write permission, which only the tool keeps away.
+pub(crate) const AWAIT_STOP_MAX: Duration = Duration::from_secs(30);
+
 /// Each command can be repeated. The response has the broker's [report](super::report). The JSON form is released.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -33,12 +37,19 @@ pub(crate) enum Command {
         log_end_min: i64,
         /// Whether it becomes a `SYNC_MASTER`, if its configuration names a slave.
         is_sync: bool,
+        is_failover: bool,
     },
     /// An empty standby becomes an ordinary member.
     FoundGroup,
-    /// Sets [`Record::awaits_source_stop`](crate::metadata::standby::Record::awaits_source_stop).
+    /// Begins or ends a standby's [wait](super::Progress::awaits_stop_until) for the stop of RocketMQ's master.
     AwaitSourceStop {
         is_set: bool,
+    },
+    /// Extends that wait, unless it has ended.
+    KeepAwaiting,
+    /// From the master with this promotion: an active broker with an earlier one stops serving.
+    StepAside {
+        promotion: Promotion,
     },
     /// A standby rejects each promotion before this one.
     Outrank {
@@ -71,7 +82,8 @@ impl Command {
             Command::HandOver { .. } => "hand the group over to the other side",
             Command::Promote { .. } => "become the master of its side",
             Command::FoundGroup => "found a new group",
-            Command::AwaitSourceStop { is_set: true } => "wait for RocketMQ's master to stop",
+            Command::StepAside { .. } => "step aside for the promoted side",
+            Command::AwaitSourceStop { is_set: true } | Command::KeepAwaiting => "wait for RocketMQ's master to stop",
             Command::AwaitSourceStop { is_set: false } | Command::Outrank { .. } => "give up a switch",
             Command::StopCopying => "stop copying",
             Command::Detach { .. } => "become the master of an independent copy",

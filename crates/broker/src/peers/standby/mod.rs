@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use raptormq_controller::Epoch;
 use raptormq_protocol::unstable::standby::SettingDifference;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use self::command::{Command, CommandError};
 use crate::core::obstacle::StandbyObstacle;
@@ -46,6 +47,8 @@ pub(crate) struct Standby {
 pub(crate) struct KnownMembers {
     pub(crate) own: BTreeSet<String>,
     pub(crate) peer: BTreeSet<String>,
+    /// Those of `own` that the last look has found. A broker may have changed sides while it was unlisted.
+    pub(crate) listed: BTreeSet<String>,
 }
 
 /// The master of the group on the other side.
@@ -77,6 +80,8 @@ pub(crate) struct Progress {
     pub(crate) obstacle: Option<StandbyObstacle>,
     pub(crate) source_address: Option<String>,
     pub(crate) source_log_start: Option<i64>,
+    /// Where the source's log ended when it last responded.
+    pub(crate) source_log_end: Option<i64>,
     pub(crate) source_retention_ms: Option<u64>,
     pub(crate) differences: Vec<SettingDifference>,
     pub(crate) lag_bytes: Option<u64>,
@@ -84,6 +89,10 @@ pub(crate) struct Progress {
     pub(crate) complete_until_ms: Option<i64>,
     /// When the last successful copy of the tables began. With elections, they arrive in the log instead.
     pub(crate) tables_copied_ms: Option<i64>,
+    /// A planned switch has seen this standby catch up with a quiet RocketMQ master, and waits for that master to stop.
+    /// The wait ends at this time, unless the master is unlisted by then, and with a restart. After either, the master
+    /// may have accepted sends that this standby does not know of.
+    pub(crate) awaits_stop_until: Option<Instant>,
 }
 
 impl Default for Standby {
@@ -93,12 +102,14 @@ impl Default for Standby {
             obstacle: Some(StandbyObstacle::Searching),
             source_address: None,
             source_log_start: None,
+            source_log_end: None,
             source_retention_ms: None,
             differences: Vec::new(),
             lag_bytes: None,
             lag_ms: None,
             complete_until_ms: None,
             tables_copied_ms: None,
+            awaits_stop_until: None,
         };
 
         Standby {

@@ -24,6 +24,8 @@ pub(crate) struct Report {
     pub(crate) awaits_source_stop: bool,
     pub(crate) registers_at_peer: bool,
     pub(crate) ended_copy: Option<Promotion>,
+    pub(crate) replaced_by: Option<Promotion>,
+    pub(crate) sources: BTreeSet<String>,
 
     pub(crate) is_master: bool,
     pub(crate) accepts_sends: bool,
@@ -33,6 +35,7 @@ pub(crate) struct Report {
     /// The broker's id at those controllers.
     pub(crate) candidate_id: Option<i64>,
     pub(crate) cluster_name: String,
+    pub(crate) broker_name: String,
     pub(crate) ha_address: String,
 
     pub(crate) position: Position,
@@ -44,9 +47,13 @@ pub(crate) struct Report {
     /// See [`KnownMembers`](super::KnownMembers).
     pub(crate) own_members: BTreeSet<String>,
     pub(crate) peer_members: BTreeSet<String>,
+    pub(crate) listed_members: BTreeSet<String>,
 
     // At a standby.
+    /// Whether the last look has found a source to follow.
+    pub(crate) has_source: bool,
     pub(crate) source_log_start: Option<i64>,
+    pub(crate) source_log_end: Option<i64>,
     /// The slave of a RocketMQ master, or that master, which sends the log.
     pub(crate) rocketmq_sender: Option<String>,
     pub(crate) shares_name_servers: bool,
@@ -71,6 +78,11 @@ pub(crate) struct Position {
 impl Report {
     pub(crate) fn state(&self) -> StandbyState {
         self.status.state
+    }
+
+    /// The latest promotion that this broker knows of.
+    pub(crate) fn latest_promotion(&self) -> Promotion {
+        self.promotion.max(self.ended_copy.max(self.replaced_by).unwrap_or_default())
     }
 
     /// Whether this is the master of production, as far as it knows.

@@ -37,7 +37,7 @@ async fn production_and_a_detached_copy_ignore_each_other_until_the_copy_rejoins
         }
         assert_eq!(bodies_at(&sides.master(EAST).await).await, ["shared", "production"]);
         assert_eq!(bodies_at(&sides.master(WEST).await).await, ["shared", "a trial's message"]);
-        sides.assert_refused(WEST, Procedure::Failover, "is detached").await;
+        sides.assert_refused(WEST, Procedure::Failover, "responds; use `raptormq standby switch`").await;
 
         sides.complete(WEST, Procedure::Rejoin).await;
         sides.caught_up(EAST).await;

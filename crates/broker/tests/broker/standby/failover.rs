@@ -2,12 +2,12 @@
 
 use raptormq_broker::unstable::switchover::Procedure;
 
-use super::operator::SWITCH;
-use super::sides::{EAST, MODES, Mode, Sides, WEST, bodies_at, has_saved};
+use super::operator::{self, SWITCH};
+use super::sides::{EAST, MODES, Mode, Sides, WEST, bodies_at, has_saved, until_caught_up, until_report};
 use crate::support::*;
 
 /// Leaves the east down, with two messages that the west lacks.
-async fn lose_the_east(sides: &mut Sides) {
+pub(super) async fn lose_the_east(sides: &mut Sides) {
     sides.master(EAST).await.send("T", 0, "copied").await;
     sides.caught_up(EAST).await;
     for rig in &mut sides.groups[WEST].rigs {
@@ -56,7 +56,7 @@ async fn the_old_side_steps_aside_and_saves_what_only_it_has() {
 /// The consumer has read both lost messages in the east, and asks the west for the next offset.
 #[tokio::test]
 async fn a_running_consumer_skips_nothing_after_a_failover() {
-    for mode in MODES {
+    for (mode, is_late) in [(Mode::Configured, false), (Mode::Controller, false), (Mode::Configured, true)] {
         let mut sides = Sides::start(mode).await;
         sides.master(EAST).await.ok(crate::group::commit(0)).await;
         lose_the_east(&mut sides).await;
@@ -65,6 +65,11 @@ async fn a_running_consumer_skips_nothing_after_a_failover() {
         let master = sides.master(WEST).await;
         for number in 1..=3 {
             master.send("T", 0, format!("new {number}")).await;
+        }
+
+        if is_late {
+            sides.groups[WEST].clock.advance(3_600_000);
+            sides.groups[WEST].rigs[sides.master_index(WEST).await].settle().await;
         }
 
         let mut offset = 3;
@@ -128,4 +133,34 @@ async fn the_fullest_standby_is_promoted_even_if_it_is_configured_as_a_slave() {
     assert_eq!(sides.master_index(WEST).await, 1);
     assert_eq!(bodies_at(&sides.master(WEST).await).await, ["at the second standby"]);
     sides.end().await;
+}
+
+/// The fuller standby is killed before it has recorded that its last record was confirmed.
+#[tokio::test]
+async fn a_fuller_standby_that_was_down_saves_what_the_promoted_one_lacks() {
+    for mode in MODES {
+        let mut sides = Sides::start(mode).await;
+        sides.groups[WEST].rigs[0].stop().await;
+        sides.master(EAST).await.send("T", 0, "at the second standby").await;
+        sides.caught_up(EAST).await;
+        sides.groups[WEST].rigs[1].kill();
+        sides.groups[EAST].rigs.iter_mut().for_each(Rig::kill);
+
+        sides.groups[WEST].rigs[0].start();
+        let output = sides.complete(WEST, Procedure::Failover).await;
+        assert!(output.contains("may have more than"), "{output}");
+
+        sides.groups[WEST].rigs[1].start();
+        let [master, slave] = [0, 1].map(|index| sides.groups[WEST].rigs[index].addr());
+        let following = async {
+            until_report(&slave, "it has joined", |report| {
+                report["state"] == "active" && report["isRejoining"] == false
+            })
+            .await;
+            until_caught_up(&slave, &master).await;
+        };
+        operator::supervised(sides.rigs(), following).await;
+        assert!(has_saved(&sides.groups[WEST].rigs[1], "at the second standby"), "{mode:?}");
+        sides.end().await;
+    }
 }

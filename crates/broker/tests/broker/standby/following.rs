@@ -117,6 +117,11 @@ async fn a_dledger_group_gets_no_standby() {
     settings.store.dleger_peers = "n0-127.0.0.1:40911".into();
     assert!(settings.settle().unwrap_err().to_string().contains("raptormq copy"));
 
+    // The file of RocketMQ's master in controller mode, without its addresses.
+    let mut settings = standby.settings.clone();
+    settings.broker.enable_controller_mode = true;
+    assert!(settings.settle().unwrap_err().to_string().contains("raptormq copy"));
+
     for names in names {
         names.shutdown().await;
     }

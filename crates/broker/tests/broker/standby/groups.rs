@@ -69,6 +69,55 @@ async fn all_groups_switch_or_none_unless_one_is_selected() {
     }
 }
 
+#[tokio::test]
+async fn a_group_whose_standby_is_down_fails_the_status_and_the_failover() {
+    let names = [name_server().await, name_server().await];
+    let west = names[WEST].namesrv_addr();
+    let mut first = pair(&names, |_| ()).await;
+    let mut second = pair(&names, |settings| settings.broker.broker_name = "broker-b".into()).await;
+
+    second[WEST].stop().await;
+    let problems = operator::problems(west).await;
+    assert!(problems.iter().any(|problem| problem.contains("has no running standby")), "{problems:?}");
+
+    first[EAST].kill();
+    second[EAST].kill();
+    let tool = Tool::default();
+    let outcome = operator::supervised(first.iter_mut(), tool.run(west, Procedure::Failover, false)).await;
+    assert!(matches!(&outcome, Outcome::Stopped(reason) if reason.starts_with("broker-b: no standby")), "{outcome:?}");
+    assert_eq!(first[WEST].peer().send("T", 0, "second").await, 1);
+    for names in names {
+        names.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn a_standby_that_has_first_started_without_its_key_is_not_taken_for_production() {
+    let names = [name_server().await, name_server().await];
+    let west = names[WEST].namesrv_addr();
+    let mut rigs = pair(&names, |_| ()).await;
+
+    rigs[WEST].stop().await;
+    rigs[EAST].stop().await;
+    std::fs::remove_dir_all(&rigs[WEST].settings.store.store_path_root_dir).unwrap();
+    let peer = std::mem::take(&mut rigs[WEST].settings.broker.peer_namesrv_addr);
+    rigs[WEST].start();
+    until("it serves", async || rigs[WEST].peer().try_send("T", "stray").await.is_success()).await;
+    rigs[WEST].settings.broker.peer_namesrv_addr = peer;
+    rigs[WEST].restart().await;
+    rigs[EAST].start();
+
+    let is_reported = async || operator::problems(west).await.iter().any(|problem| problem.contains("active masters"));
+    until("the status shows both masters", is_reported).await;
+    for procedure in [SWITCH, Procedure::Failover, Procedure::Rejoin] {
+        let outcome = Tool::default().run(west, procedure, false).await;
+        assert!(matches!(&outcome, Outcome::Stopped(reason) if reason.contains("active masters")), "{outcome:?}");
+    }
+    for names in names {
+        names.shutdown().await;
+    }
+}
+
 fn files_in(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {

@@ -6,6 +6,7 @@ mod following;
 mod groups;
 mod isolation;
 mod metrics;
+mod mishaps;
 pub(crate) mod operator;
 pub(crate) mod sides;
 mod switch;

@@ -60,6 +60,17 @@ impl Tool {
     }
 }
 
+/// What `status` has against the brokers of both sides.
+pub(crate) async fn problems(name_server: &str) -> Vec<String> {
+    let selection = Selection { name_servers: &[name_server.to_owned()], broker_name: None };
+    let brokers = switchover::status(&Tool::default(), selection).await.unwrap();
+
+    let problems = brokers
+        .into_iter()
+        .map(|broker| broker.error.or(broker.status.and_then(|status| status.problem)).or(broker.pairing_problem));
+    problems.flatten().collect()
+}
+
 impl Operator for Tool {
     fn call<'a>(
         &'a self,

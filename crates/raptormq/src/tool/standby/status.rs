@@ -49,7 +49,8 @@ fn page(brokers: &[BrokerStatus]) -> Page {
 }
 
 fn trouble(broker: &BrokerStatus) -> Option<&str> {
-    broker.error.as_deref().or(broker.status.as_ref().and_then(|status| status.problem.as_deref()))
+    let own_problem = broker.status.as_ref().and_then(|status| status.problem.as_deref());
+    broker.error.as_deref().or(own_problem).or(broker.pairing_problem.as_deref())
 }
 
 fn row(broker: &BrokerStatus) -> [String; 7] {

@@ -1,0 +1,95 @@
+//! A promoted master tells the members of the side that it has replaced to step aside.
+//!
+//! They may not find this master themselves. Their `peerNamesrvAddr` may be wrong, or their master may have taken this
+//! one's place in the listings while this one was down.
+//!
+//! A broker name alone does not prove that a broker belongs to this group, because unrelated clusters share names. So
+//! only those are told that this side has copied from, or that have registered on this side.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+
+use futures_util::future::join_all;
+use raptormq_config::TERMINAL;
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_remoting::Request;
+use tokio::time::sleep;
+
+use super::sides::{self, Contact, Sides};
+use super::{LOOK_INTERVAL, has_peer};
+use crate::cluster::replica::Replica;
+use crate::cluster::{Cluster, registration};
+use crate::peers::standby::command::Command;
+use crate::peers::standby::report::Report;
+
+/// Queries each former source until it has stepped aside. No name server may list it, because they list this master.
+pub(super) async fn watch_sources(replica: &Replica) -> Infallible {
+    let cluster = &*replica.cluster;
+    let mut settled = BTreeSet::new();
+
+    loop {
+        if is_active_master(cluster) && has_peer(cluster) {
+            let sources = cluster.core.standby.record().sources;
+            let checks =
+                sources.difference(&settled).map(async |address| (address.clone(), is_settled(replica, address).await));
+            for (address, is_settled) in join_all(checks).await {
+                if is_settled {
+                    settled.insert(address);
+                }
+            }
+        }
+        sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// Tells the replaced brokers that this side's name servers list.
+pub(super) async fn tell_listed(replica: &Replica, sides: &Sides) {
+    for broker in sides.brokers.iter().filter(|broker| broker.own_id.is_some()) {
+        if broker.report().is_some_and(|report| is_replaced(&replica.cluster, report)) {
+            tell(replica, &broker.address).await;
+        }
+    }
+}
+
+/// Whether a former source is known not to serve beside this master. One that does is told to step aside.
+async fn is_settled(replica: &Replica, address: &str) -> bool {
+    match sides::query(&replica.client, address).await {
+        Ok(Contact::Report(report)) if is_replaced(&replica.cluster, &report) => {
+            tell(replica, address).await;
+            false
+        }
+        Ok(_) => is_active_master(&replica.cluster),
+        Err(_) => false,
+    }
+}
+
+fn is_active_master(cluster: &Cluster) -> bool {
+    cluster.core.standby.state() == StandbyState::Active && !cluster.core.is_slave()
+}
+
+/// Whether this broker is a master whose promotion has replaced the other broker.
+fn is_replaced(cluster: &Cluster, other: &Report) -> bool {
+    is_active_master(cluster)
+        && other.state() == StandbyState::Active
+        && other.promotion < cluster.core.standby.record().promotion
+        && other.broker_name == cluster.core.settings().broker.broker_name
+}
+
+/// After a failure, the caller's next round finds the broker again.
+async fn tell(replica: &Replica, address: &str) {
+    let Replica { cluster, client, .. } = replica;
+    let command = Command::StepAside { promotion: cluster.core.standby.record().promotion };
+    let Ok(body) = serde_json::to_vec(&command) else { return };
+
+    let response =
+        client.call(address, Request::new(RequestCode::CHANGE_STANDBY_STATE).body(body), sides::TIMEOUT).await;
+    if !response.is_ok_and(|response| response.is_success()) {
+        return;
+    }
+    tracing::warn!(target: TERMINAL, "the replaced broker at {address} has stepped aside");
+
+    // Name servers that listed that broker as the master have rejected this one.
+    registration::evict(cluster, client, address).await;
+    cluster.registrar.topics_changed();
+}

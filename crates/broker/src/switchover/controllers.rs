@@ -1,0 +1,82 @@
+//! In controller mode, a promoted broker serves only after its side's controllers have elected it.
+
+use futures_util::future::join_all;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::{ElectMasterRequestHeader, GetReplicaInfoRequestHeader};
+use raptormq_remoting::{Request, Response};
+use raptormq_store::{Clock as _, SystemClock};
+
+use super::group::{Group, QUERY_TIMEOUT};
+use super::survey::{Reporter, Survey};
+use super::{CallFailure, FailureKind, Stopped};
+use crate::peers::standby::report::Report;
+
+/// Fails if the broker's controllers could not elect it, or would take the role from the other side's master for it.
+///
+/// A standby contacts no controllers, so nothing else shows a wrong `controllerAddr` before the promotion.
+pub(super) async fn check(group: &Group<'_>, survey: &Survey, broker: Reporter<'_>) -> Result<(), Stopped> {
+    let Reporter { address, report } = broker;
+    let Some(controllers) = &report.controllers else { return Ok(()) };
+
+    let header = GetReplicaInfoRequestHeader { broker_name: &group.name };
+    let request = Request::new(RequestCode::CONTROLLER_GET_REPLICA_INFO).header(&header);
+    let response = match call_leader(group, controllers, request).await {
+        Ok(response) => response,
+        Err(failure) if is_unknown_group(&failure) => return Ok(()),
+        Err(failure) => {
+            let advice = "start them, or correct its controllerAddr";
+            return Err(Stopped(format!("the controllers of {address} could not elect it: {failure}; {advice}")));
+        }
+    };
+
+    let Some(master) = response.fields.get("masterAddress") else { return Ok(()) };
+    let is_of_other_side = survey.find(master).is_some_and(|master| !master.is_on_this_side && master.is_listed());
+    if is_of_other_side {
+        let advice = "give it this side's own in controllerAddr";
+        return Err(Stopped(format!("{address} has the controllers of the other side's master {master}; {advice}")));
+    }
+    Ok(())
+}
+
+/// Has a promoted broker's own controllers elect it. They remember the group as it was when their side was last active,
+/// or not at all.
+pub(super) async fn elect(group: &Group<'_>, report: &Report) -> Result<(), CallFailure> {
+    let Some(controllers) = &report.controllers else { return Ok(()) };
+    if !report.awaits_first_term {
+        return Ok(());
+    }
+    let Some(broker_id) = report.candidate_id else {
+        let text = format!("it has not registered with {controllers}");
+        return Err(CallFailure { kind: FailureKind::NoResponse, text });
+    };
+
+    let header = ElectMasterRequestHeader {
+        cluster_name: &report.cluster_name,
+        broker_name: &group.name,
+        broker_id,
+        designate_elect: true,
+        invoke_time: SystemClock.now_ms(),
+        drained_epoch: None,
+    };
+    // Controllers before 0.6.0 know only the first field.
+    let request = Request::new(RequestCode::CONTROLLER_ELECT_MASTER).header(&header);
+    let request = request.field("acceptsLoss", "true").field("promotesStandby", "true");
+    call_leader(group, controllers, request).await.map(|_| ())
+}
+
+fn is_unknown_group(failure: &CallFailure) -> bool {
+    failure.kind == FailureKind::Rejected(ResponseCode::CONTROLLER_BROKER_METADATA_NOT_EXIST)
+}
+
+/// Calls all controllers, and returns the leader's response. Without a leader, the error is that of any controller.
+async fn call_leader(group: &Group<'_>, controllers: &str, request: Request) -> Result<Response, CallFailure> {
+    let addresses = controllers.split(';').map(str::trim).filter(|address| !address.is_empty());
+    let calls = addresses.map(|address| group.operator.call(address, request.clone(), QUERY_TIMEOUT));
+
+    let outcome = join_all(calls).await.into_iter().max_by_key(|outcome| match outcome {
+        Ok(_) => 2,
+        Err(CallFailure { kind: FailureKind::Rejected(code), .. }) if *code != ResponseCode::CONTROLLER_NOT_LEADER => 1,
+        Err(_) => 0,
+    });
+    outcome.unwrap_or(Err(CallFailure { kind: FailureKind::Unreachable, text: "it names no controller".to_owned() }))
+}
