@@ -264,6 +264,7 @@ def switch(sides: Sides, applications: Applications) -> None:
     until("the switch has ended", lambda: tool.status is not None)
     assert tool.status == 0, tool.ending()
     sides.job.check("already" in sides.tool(OUR_NAMESRV, *SWITCH), Failure("a repeated switch has done something"))
+    sides.tool(OUR_NAMESRV, "standby", "status")
 
 
 def check_carried_over(sides: Sides, applications: Applications) -> None:

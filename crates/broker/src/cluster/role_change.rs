@@ -45,10 +45,10 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
                 }
                 record_term(cluster);
             }
-            if let Some(first_term) = core.standby.record().first_term {
+            if standby::awaits_first_term(cluster) {
                 // Even an elected master may lack what consumers have read on the other side.
                 cluster.consumers.reused_offsets.watch(core);
-                if first_term.is_failover {
+                if core.standby.record().has_failed_over {
                     cluster.consumers.reused_offsets.expect_late_returns(core.now_ms());
                 }
                 standby::note_first_term(cluster);

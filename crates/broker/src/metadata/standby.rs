@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) const FILE: &str = "raptormq.standby";
 const FILE_BYTES_MAX: u64 = 64 << 10;
-/// How many addresses of earlier sources are kept beside the present ones.
+/// How many addresses of a source's members are remembered.
 const SOURCES_MAX: usize = 32;
 /// Standbys have ids of six digits.
 const STANDBY_ID_COUNT: i64 = 9 * STANDBY_ID_MIN;
@@ -62,8 +62,10 @@ pub(crate) struct Record {
     pub(crate) ended_copy: Option<Promotion>,
     /// The latest promotion for which this broker has stepped aside. It outlasts every change of the state.
     pub(crate) replaced_by: Option<Promotion>,
-    /// The addresses of the brokers that this side has copied from. They outlast every change of the state.
+    /// The addresses of the group that this side has last copied from. They outlast every change of the state.
     pub(crate) sources: BTreeSet<String>,
+    /// This side was promoted by a failover, so the `sources` may still be active.
+    pub(crate) has_failed_over: bool,
     pub(crate) assigned_role: Option<AssignedRole>,
 }
 
@@ -84,11 +86,17 @@ impl Record {
     fn inherit(&mut self, previous: &Record) {
         self.ended_copy = self.ended_copy.max(previous.ended_copy);
         self.replaced_by = self.replaced_by.max(previous.replaced_by);
-        for address in &previous.sources {
-            if self.sources.len() < SOURCES_MAX {
-                self.sources.insert(address.clone());
-            }
+        if self.sources.is_empty() {
+            self.sources.clone_from(&previous.sources);
         }
+    }
+
+    /// Records the members of the source. Those that are down now are kept, unless the `master` is of another group.
+    pub(crate) fn note_sources(&mut self, master: &str, slaves: impl Iterator<Item = String>) {
+        if !self.sources.contains(master) || self.sources.len() > SOURCES_MAX {
+            self.sources = BTreeSet::from([master.to_owned()]);
+        }
+        self.sources.extend(slaves);
     }
 }
 
@@ -98,8 +106,6 @@ impl Record {
 pub(crate) struct FirstTerm {
     /// In controller mode, the controllers must elect this broker for a later epoch than this one.
     pub(crate) fence_epoch: i32,
-    /// Whether the other side may have messages that this broker lacks.
-    pub(crate) is_failover: bool,
 }
 
 /// The proof that a master has stopped for good, after its successor had copied everything.

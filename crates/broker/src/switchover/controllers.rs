@@ -9,12 +9,26 @@ use raptormq_store::{Clock as _, SystemClock};
 use super::group::{Group, QUERY_TIMEOUT};
 use super::survey::{Reporter, Survey};
 use super::{CallFailure, FailureKind, Stopped};
+use crate::peers::standby::command::{Command, account_probe};
 use crate::peers::standby::report::Report;
 
 /// Fails if the broker's controllers could not elect it, or would take the role from the other side's master for it.
 ///
-/// A standby contacts no controllers, so nothing else shows a wrong `controllerAddr` before the promotion.
+/// A standby contacts no controllers, so nothing else shows a wrong address or account before the promotion.
 pub(super) async fn check(group: &Group<'_>, survey: &Survey, broker: Reporter<'_>) -> Result<(), Stopped> {
+    let Some(controllers) = &broker.report.controllers else { return Ok(()) };
+    check_address(group, survey, broker).await?;
+
+    if let Err(failure) = call_leader(group, controllers, account_probe()).await
+        && failure.kind == FailureKind::Rejected(ResponseCode::NO_PERMISSION)
+    {
+        return Err(Stopped(format!("the controllers of {} reject this command's account: {failure}", broker.address)));
+    }
+    group.command(broker.address, &Command::CheckControllers).await.map(|_| ())
+}
+
+/// The part of [`check`] that needs no administrator.
+pub(super) async fn check_address(group: &Group<'_>, survey: &Survey, broker: Reporter<'_>) -> Result<(), Stopped> {
     let Reporter { address, report } = broker;
     let Some(controllers) = &report.controllers else { return Ok(()) };
 

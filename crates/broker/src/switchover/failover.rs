@@ -7,7 +7,7 @@ use raptormq_protocol::unstable::standby::StandbyState;
 
 use super::group::{Check, Group};
 use super::survey::{self, Contact, Reporter, Survey};
-use super::{CallFailure, FailureKind, Stopped, controllers, promotion, rejoin};
+use super::{CallFailure, FailureKind, Stopped, controllers, promotion, rejoin, rocketmq};
 use crate::peers::standby::command::Command;
 use crate::peers::standby::report::Report;
 
@@ -35,17 +35,7 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
     for (address, failure) in survey.missing_here() {
         group.warn(&format!("{address} may have more than {}, but does not respond: {failure}", target.address));
     }
-    for broker in survey.brokers.iter().filter(|broker| !broker.is_on_this_side) {
-        let may_have_more = match &broker.contact {
-            Contact::Report(report) => report.position.log_end > target.report.position.log_end,
-            Contact::Foreign => true,
-            Contact::Failed(_) => false,
-        };
-        if may_have_more {
-            let advice = "making it that side's master may lose less";
-            group.warn(&format!("{} on the other side responds, and may have more; {advice}", broker.address));
-        }
-    }
+    warn_of_survivors(group, &survey, target).await;
     for difference in &target.report.status.differences {
         group.warn(&difference.to_string());
     }
@@ -61,6 +51,7 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
     if !group.begins(&format!("promote {}", target.address)) {
         return Ok(());
     }
+    rocketmq::await_rest_from_slave(group, target).await;
     rejoin::leave_all(group, &survey.in_state(&[StandbyState::Detached])).await?;
 
     let command = Command::Promote {
@@ -94,6 +85,26 @@ async fn check_source_is_gone(group: &Group<'_>, survey: &Survey, target: Report
         })
     });
     noticed.await.map(|_| ()).map_err(Stopped)
+}
+
+/// Warns of the other side's slaves that have more than the standby, and that it does not read from.
+async fn warn_of_survivors(group: &Group<'_>, survey: &Survey, target: Reporter<'_>) {
+    let Report { status, position, rocketmq_sender, .. } = target.report;
+
+    for broker in survey.brokers.iter().filter(|broker| !broker.is_on_this_side) {
+        let address = &broker.address;
+        let log_end = match &broker.contact {
+            Contact::Report(report) => Some(report.position.log_end),
+            Contact::Foreign => rocketmq::log_end_of(group, address).await.ok(),
+            Contact::Failed(_) => None,
+        };
+
+        let is_being_read = status.is_connected && rocketmq_sender.as_ref() == Some(address);
+        if log_end > Some(position.log_end) && !is_being_read {
+            let advice = "making it that side's master may lose less";
+            group.warn(&format!("{address} on the other side responds, and has a longer log; {advice}"));
+        }
+    }
 }
 
 /// When the trial began whose data the broker still has.

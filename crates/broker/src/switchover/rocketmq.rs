@@ -194,11 +194,7 @@ async fn await_last_records(group: &Group<'_>, survey: &Survey, target: &str) ->
     let slaves = survey.brokers.iter().filter(|broker| !broker.is_on_this_side && broker.is_listed());
     let mut log_end = survey.find(target).and_then(|target| target.report()?.source_log_end).unwrap_or(0);
     for slave in slaves {
-        let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO);
-        let response = group.operator.call(&slave.address, request, STEP_TIMEOUT).await?;
-        let table = json::from_slice::<KVTable>(&response.body).unwrap_or_default();
-        let slave_end = BrokerStatus::parse(&table.table).log_end;
-        log_end = log_end.max(slave_end.ok_or_else(|| Stopped(format!("{} reports no commit log", slave.address)))?);
+        log_end = log_end.max(log_end_of(group, &slave.address).await?);
     }
 
     let caught_up = group.until_report(target, STEP_TIMEOUT, async |report| {
@@ -211,6 +207,32 @@ async fn await_last_records(group: &Group<'_>, survey: &Survey, target: &str) ->
         ))
     })?;
     Ok(log_end)
+}
+
+/// Before a failover: waits for as long as the standby gets further records from a slave of the lost master.
+pub(super) async fn await_rest_from_slave(group: &Group<'_>, Reporter { address, report }: Reporter<'_>) {
+    let Some(sender) = report.rocketmq_sender.as_ref().filter(|_| report.status.is_connected) else { return };
+    let Ok(sender_end) = log_end_of(group, sender).await else { return };
+
+    let mut log_end = report.position.log_end;
+    while log_end < sender_end {
+        group.say(&format!("waiting for {address}, which still gets {} bytes from {sender}", sender_end - log_end));
+        sleep(STILL_MIN).await;
+
+        match group.report(address).await {
+            Ok(report) if report.position.log_end > log_end => log_end = report.position.log_end,
+            _ => return,
+        }
+    }
+}
+
+/// Where the commit log of one of RocketMQ's brokers ends.
+pub(super) async fn log_end_of(group: &Group<'_>, address: &str) -> Result<i64, Stopped> {
+    let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO);
+    let response = group.operator.call(address, request, STEP_TIMEOUT).await?;
+
+    let table = json::from_slice::<KVTable>(&response.body).unwrap_or_default();
+    BrokerStatus::parse(&table.table).log_end.ok_or_else(|| Stopped(format!("{address} reports no commit log")))
 }
 
 pub(super) async fn cancel(group: &Group<'_>, survey: &Survey) -> Result<(), Stopped> {

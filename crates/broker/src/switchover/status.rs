@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::group::{Check, Group};
 use super::survey::{Broker, Contact, Reporter, Survey};
 use super::{Operator, Selection, Stopped, controllers, no_standbys, select, survey_all};
+use crate::peers::standby::report::Report;
 
 /// How long a master may take to find a standby that has just registered.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -75,7 +76,7 @@ pub async fn status(operator: &dyn Operator, selection: Selection<'_>) -> Result
 async fn pairing_problem(group: &Group<'_>, survey: &Survey, broker: &Broker) -> Option<String> {
     let report = broker.report()?;
     if report.is_active_master() && survey.is_paired() {
-        return problem_of_master(group, survey, broker).await;
+        return problem_of_master(group, survey, broker, report).await;
     }
     if report.awaits_source_stop {
         return Some("a switch waits for RocketMQ's master to stop; finish it, or add --cancel".to_owned());
@@ -84,11 +85,11 @@ async fn pairing_problem(group: &Group<'_>, survey: &Survey, broker: &Broker) ->
         return None;
     }
 
-    let checked = controllers::check(group, survey, Reporter { address: &broker.address, report }).await;
+    let checked = controllers::check_address(group, survey, Reporter { address: &broker.address, report }).await;
     checked.err().map(|reason| reason.to_string())
 }
 
-async fn problem_of_master(group: &Group<'_>, survey: &Survey, master: &Broker) -> Option<String> {
+async fn problem_of_master(group: &Group<'_>, survey: &Survey, master: &Broker, report: &Report) -> Option<String> {
     if let Err(reason) = survey.check_one_side_is_active() {
         return master.is_on_this_side.then(|| reason.to_string());
     }
@@ -101,7 +102,10 @@ async fn problem_of_master(group: &Group<'_>, survey: &Survey, master: &Broker) 
     let opposite = survey.brokers.iter().filter(|broker| broker.is_on_this_side != master.is_on_this_side);
     let opposite: Vec<&Broker> = opposite.filter(|broker| broker.report().is_some()).collect();
     if opposite.is_empty() {
-        return Some("this master has no running standby; start one, or check its peerNamesrvAddr".to_owned());
+        // A master that has replaced RocketMQ keeps the key for the clients of RocketMQ's name servers.
+        let has_replaced_rocketmq = report.promotion.number > 0 && report.sources.is_empty();
+        let problem = "this master has no running standby; start one, or check its peerNamesrvAddr";
+        return (!has_replaced_rocketmq).then(|| problem.to_owned());
     }
     if opposite.iter().any(|broker| broker.is_listed_master()) {
         return None;

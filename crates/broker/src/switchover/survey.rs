@@ -1,7 +1,6 @@
 //! Finds the brokers of a group on both sides, and queries each one's state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -13,12 +12,12 @@ use raptormq_protocol::unstable::standby::StandbyState;
 use raptormq_remoting::Request;
 use raptormq_remoting::unstable::decode_roster;
 use raptormq_store::{Clock as _, SystemClock};
-use tokio::net::lookup_host;
 
 use super::group::{Group, QUERY_TIMEOUT};
 use super::{CallFailure, FailureKind, Operator, Stopped};
 use crate::metadata::standby::Promotion;
 use crate::peers::standby::report::Report;
+use crate::peers::standby::share_a_server;
 
 /// The ids and addresses that name servers list, by broker name.
 pub(super) type Listing = BTreeMap<String, BTreeSet<(i64, String)>>;
@@ -217,7 +216,7 @@ pub(super) async fn take(group: &Group<'_>) -> Result<Survey, Stopped> {
     }
 
     let peer_listing = list(group.operator, &group.peer_name_servers()).await.ok();
-    let peer_groups = peer_listing.as_ref().map(|listing| listing.keys().cloned().collect());
+    let peer_groups: Option<BTreeSet<String>> = peer_listing.as_ref().map(|listing| listing.keys().cloned().collect());
     let peer_listing = peer_listing.and_then(|mut listing| listing.remove(&group.name)).unwrap_or_default();
 
     // A source may be running while its name servers are not.
@@ -226,6 +225,9 @@ pub(super) async fn take(group: &Group<'_>) -> Result<Survey, Stopped> {
         sources.chain(peer_listing.iter().map(|(_, address)| address.clone())).collect();
     addresses.retain(|address| brokers.iter().all(|broker| broker.address != *address));
     brokers.extend(query_all(group, addresses).await);
+    if peer_groups.is_none() {
+        brokers.extend(query_earlier_sources(group, &brokers).await);
+    }
 
     for broker in &mut brokers {
         broker.peer_id = id_in(&peer_listing, &broker.address);
@@ -297,15 +299,33 @@ async fn query_unlisted(group: &Group<'_>, listing: &BTreeSet<(i64, String)>) ->
         };
         Broker { address, is_on_this_side: false, own_id: None, peer_id: None, contact }
     });
-    let mut brokers = join_all(queries).await;
 
-    // Another broker may have the address by now.
-    brokers.retain(|broker| {
-        broker.failure().is_some() || broker.report().is_some_and(|report| report.broker_name == group.name)
-    });
-    for broker in &brokers {
-        group.unlisted.borrow_mut().insert(broker.address.clone(), broker.failure().cloned());
+    let mut brokers = Vec::new();
+    for broker in join_all(queries).await {
+        // A broker of another group or cluster may have the address by now.
+        let is_own = match &broker.contact {
+            Contact::Report(report) => {
+                report.broker_name == group.name && share_a_server(group.name_servers, &report.name_servers).await
+            }
+            Contact::Foreign => false,
+            Contact::Failed(_) => true,
+        };
+        if is_own {
+            group.unlisted.borrow_mut().insert(broker.address.clone(), broker.failure().cloned());
+            brokers.push(broker);
+        }
     }
+    brokers
+}
+
+/// The group's running brokers that a standby has copied from before its restart or its detachment, unless they are `known`.
+async fn query_earlier_sources(group: &Group<'_>, known: &[Broker]) -> Vec<Broker> {
+    let standbys = known.iter().filter_map(Broker::report).filter(|report| report.state() != StandbyState::Active);
+    let mut addresses: BTreeSet<String> = standbys.flat_map(|standby| standby.sources.iter().cloned()).collect();
+    addresses.retain(|address| known.iter().all(|broker| broker.address != *address));
+
+    let mut brokers = query_all(group, addresses).await;
+    brokers.retain(|broker| broker.report().is_some_and(|report| report.broker_name == group.name));
     brokers
 }
 
@@ -357,14 +377,8 @@ async fn is_own_master(group: &Group<'_>, master: &Broker, slaves: &[String]) ->
         return false;
     }
 
-    let selected = resolve(group.name_servers).await;
-    if !selected.is_disjoint(&resolve(&report.peer_name_servers).await) {
+    if share_a_server(group.name_servers, &report.peer_name_servers).await {
         return false;
     }
-    !report.registers_at_peer || !selected.is_disjoint(&resolve(&report.name_servers).await)
-}
-
-async fn resolve(names: &[String]) -> BTreeSet<SocketAddr> {
-    let lookups = join_all(names.iter().map(|name| lookup_host(name.as_str()))).await;
-    lookups.into_iter().flatten().flatten().collect()
+    !report.registers_at_peer || share_a_server(group.name_servers, &report.name_servers).await
 }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use raptormq_protocol::unstable::standby::StandbyState;
 use tokio::time::sleep;
 
@@ -67,12 +67,16 @@ pub(super) async fn run(group: &Group<'_>, options: SwitchOptions) -> Result<(),
     };
     promotion::promote(group, &survey, (target.address, position.log_end), promotion).await?;
 
-    await_standby(group, source.address).await;
+    join_all(survey.other_side().map(|former| await_standby(group, former))).await;
     Ok(())
 }
 
-/// Waits until the former master follows its successor, so that a check right after the switch finds no problem.
-async fn await_standby(group: &Group<'_>, address: &str) {
+/// Waits until a former member follows the new master, so that a check right after the switch finds no problem.
+async fn await_standby(group: &Group<'_>, Reporter { address, report }: Reporter<'_>) {
+    if report.state() != StandbyState::Active {
+        return;
+    }
+
     let following = group.until_report(address, SETTLE_TIMEOUT, async |report| {
         let Some(problem) = &report.status.problem else { return Check::Met(()) };
         // Without the request, the broker looks within a second anyway.

@@ -3,17 +3,19 @@
 
 use std::future::pending;
 
+use futures_util::future::join_all;
 use raptormq_config::TERMINAL;
+use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::unstable::standby::StandbyState;
 use tokio::time::{Instant, sleep_until};
 
 use super::pause::Pause;
-use super::{apply_consent, has_peer, report};
+use super::{apply_consent, has_peer, report, sides};
 use crate::cluster::Cluster;
 use crate::cluster::replica::Replica;
 use crate::core::members::MASTER_ID;
 use crate::metadata::standby::{AssignedRole, FirstTerm, Handover, MemberRole, Promotion, Record};
-use crate::peers::standby::command::{AWAIT_STOP_MAX, Command, CommandError, PAUSE_MAX};
+use crate::peers::standby::command::{AWAIT_STOP_MAX, Command, CommandError, PAUSE_MAX, account_probe};
 use crate::peers::standby::report::Position;
 
 /// By how much a promotion raises the epoch. The old side may elect further masters before it learns of the promotion,
@@ -71,6 +73,7 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
             cluster.standby.look_again.notify_one();
             return Ok(());
         }
+        Command::CheckControllers => return check_controllers(replica).await,
         Command::StandBy => stand_by(cluster, record)?,
         Command::HandOver { successor, position, promotion } => {
             let handover = Handover { successor, log_end: position.log_end };
@@ -94,11 +97,11 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
             if let Some(reason) = report::why_unpromotable(cluster) {
                 return Err(CommandError::Unpromotable(reason));
             }
-            Record { registers_at_peer: true, ..promoted(cluster, promotion, is_sync, is_failover)? }
+            Record { registers_at_peer: true, has_failed_over: is_failover, ..promoted(cluster, promotion, is_sync)? }
         }
         Command::Detach { promotion, is_sync } => {
             require(&record, &[StandbyState::Detaching])?;
-            Record { state: StandbyState::Detached, ..promoted(cluster, promotion, is_sync, false)? }
+            Record { state: StandbyState::Detached, ..promoted(cluster, promotion, is_sync)? }
         }
         Command::FoundGroup => {
             require(&record, &[StandbyState::Standby])?;
@@ -164,6 +167,23 @@ fn require_peer(cluster: &Cluster) -> Result<(), CommandError> {
     if has_peer(cluster) { Ok(()) } else { Err(CommandError::NoPeer) }
 }
 
+/// Fails unless one of this broker's controllers responds to it, and accepts its account.
+async fn check_controllers(replica: &Replica) -> Result<(), CommandError> {
+    let controllers = replica.cluster.core.settings().broker.controller_addr.clone();
+    let calls =
+        controllers.split_terminator(';').map(|address| replica.client.call(address, account_probe(), sides::TIMEOUT));
+
+    let mut reason = String::new();
+    for outcome in join_all(calls).await {
+        match outcome {
+            Ok(response) if response.code != ResponseCode::NO_PERMISSION => return Ok(()),
+            Ok(response) => reason = response.remark.unwrap_or_default(),
+            Err(error) => reason = error.to_string(),
+        }
+    }
+    Err(CommandError::Controllers(reason))
+}
+
 fn stand_by(cluster: &Cluster, record: Record) -> Result<Record, CommandError> {
     require(&record, &[StandbyState::Active, StandbyState::Standby])?;
     require_peer(cluster)?;
@@ -198,7 +218,7 @@ fn check_handover(
 }
 
 /// The state of this broker as the first master after a promotion.
-fn promoted(cluster: &Cluster, promotion: Promotion, is_sync: bool, is_failover: bool) -> Result<Record, CommandError> {
+fn promoted(cluster: &Cluster, promotion: Promotion, is_sync: bool) -> Result<Record, CommandError> {
     let core = &*cluster.core;
     if promotion < core.standby.record().promotion {
         return Err(CommandError::Outdated);
@@ -211,7 +231,7 @@ fn promoted(cluster: &Cluster, promotion: Promotion, is_sync: bool, is_failover:
     Ok(Record {
         state: StandbyState::Active,
         promotion,
-        first_term: Some(FirstTerm { fence_epoch: core.store.fenced_epoch().saturating_add(EPOCH_GAP), is_failover }),
+        first_term: Some(FirstTerm { fence_epoch: core.store.fenced_epoch().saturating_add(EPOCH_GAP) }),
         assigned_role: is_configured_slave.then_some(AssignedRole { role, is_configured_master: false }),
         ..Record::default()
     })

@@ -72,6 +72,7 @@ pub(super) fn membership(cluster: &Cluster, sides: &Sides) -> Option<Record> {
         is_rejoining: master.promotion > record.promotion,
         has_trial_data: record.has_trial_data,
         sources: master.sources.clone(),
+        has_failed_over: master.has_failed_over,
         assigned_role: role_as_slave(cluster, master, sides),
         ..Record::default()
     })

@@ -4,7 +4,8 @@
 //! one's place in the listings while this one was down.
 //!
 //! A broker name alone does not prove that a broker belongs to this group, because unrelated clusters share names. So
-//! only those are told that this side has copied from, or that have registered on this side.
+//! a broker is told only if it has registered on this side, or if this side has failed over from it and still has its
+//! name servers in `peerNamesrvAddr`. Without that key, a restored copy of a standby could stop production.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -17,11 +18,12 @@ use raptormq_remoting::Request;
 use tokio::time::sleep;
 
 use super::sides::{self, Contact, Sides};
-use super::{LOOK_INTERVAL, has_peer};
+use super::{LOOK_INTERVAL, has_peer, peer_name_servers};
 use crate::cluster::replica::Replica;
 use crate::cluster::{Cluster, registration};
 use crate::peers::standby::command::Command;
 use crate::peers::standby::report::Report;
+use crate::peers::standby::share_a_server;
 
 /// Queries each former source until it has stepped aside. No name server may list it, because they list this master.
 pub(super) async fn watch_sources(replica: &Replica) -> Infallible {
@@ -30,7 +32,7 @@ pub(super) async fn watch_sources(replica: &Replica) -> Infallible {
 
     loop {
         if is_active_master(cluster) && has_peer(cluster) {
-            let sources = cluster.core.standby.record().sources;
+            let sources = unfenced_sources(cluster);
             let checks =
                 sources.difference(&settled).map(async |address| (address.clone(), is_settled(replica, address).await));
             for (address, is_settled) in join_all(checks).await {
@@ -43,10 +45,13 @@ pub(super) async fn watch_sources(replica: &Replica) -> Infallible {
     }
 }
 
-/// Tells the replaced brokers that this side's name servers list.
+/// Tells the replaced brokers that name servers list.
 pub(super) async fn tell_listed(replica: &Replica, sides: &Sides) {
-    for broker in sides.brokers.iter().filter(|broker| broker.own_id.is_some()) {
-        if broker.report().is_some_and(|report| is_replaced(&replica.cluster, report)) {
+    let sources = unfenced_sources(&replica.cluster);
+
+    for broker in &sides.brokers {
+        let is_of_this_group = broker.own_id.is_some() || sources.contains(&broker.address);
+        if is_of_this_group && broker.report().is_some_and(|report| is_replaced(&replica.cluster, report)) {
             tell(replica, &broker.address).await;
         }
     }
@@ -56,12 +61,20 @@ pub(super) async fn tell_listed(replica: &Replica, sides: &Sides) {
 async fn is_settled(replica: &Replica, address: &str) -> bool {
     match sides::query(&replica.client, address).await {
         Ok(Contact::Report(report)) if is_replaced(&replica.cluster, &report) => {
-            tell(replica, address).await;
+            if share_a_server(&report.name_servers, &peer_name_servers(&replica.cluster)).await {
+                tell(replica, address).await;
+            }
             false
         }
         Ok(_) => is_active_master(&replica.cluster),
         Err(_) => false,
     }
+}
+
+/// After a planned switch, the former sources have become standbys themselves.
+fn unfenced_sources(cluster: &Cluster) -> BTreeSet<String> {
+    let record = cluster.core.standby.record();
+    if record.has_failed_over { record.sources } else { BTreeSet::new() }
 }
 
 fn is_active_master(cluster: &Cluster) -> bool {
@@ -70,10 +83,12 @@ fn is_active_master(cluster: &Cluster) -> bool {
 
 /// Whether this broker is a master whose promotion has replaced the other broker.
 fn is_replaced(cluster: &Cluster, other: &Report) -> bool {
+    let settings = cluster.core.settings();
     is_active_master(cluster)
         && other.state() == StandbyState::Active
         && other.promotion < cluster.core.standby.record().promotion
-        && other.broker_name == cluster.core.settings().broker.broker_name
+        && other.broker_name == settings.broker.broker_name
+        && other.cluster_name == settings.broker.broker_cluster_name
 }
 
 /// After a failure, the caller's next round finds the broker again.

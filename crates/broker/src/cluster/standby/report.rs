@@ -39,6 +39,7 @@ pub(crate) fn of(cluster: &Cluster) -> Report {
         ended_copy: record.ended_copy,
         replaced_by: record.replaced_by,
         sources: record.sources,
+        has_failed_over: record.has_failed_over,
         is_master: is_member && !core.is_slave(),
         accepts_sends: is_member && core.role.takes_sends(),
         configured_role: core.standby.configured_role(),

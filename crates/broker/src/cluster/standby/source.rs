@@ -199,7 +199,6 @@ fn check_fit(cluster: &Cluster, master: &Listed, settings: &RemoteSettings) -> R
 /// Takes the promotion of a RaptorMQ master, before any of its records is copied.
 fn adopt(cluster: &Cluster, sides: &Sides, address: &str, master: &Report) -> Result<Source, StandbyObstacle> {
     let slaves = sides.brokers.iter().filter(|broker| broker.is_peer_slave());
-    let members = slaves.map(|slave| slave.address.clone()).chain([address.to_owned()]).collect();
 
     // An elected slave drops unconfirmed records, and these may be the last copies of what an earlier source has acknowledged.
     let may_drop_records = cluster.core.role.is_elected() && cluster.core.store.log_max_offset() > 0;
@@ -208,9 +207,7 @@ fn adopt(cluster: &Cluster, sides: &Sides, address: &str, master: &Report) -> Re
         record.is_rejoining |= may_drop_records && master.promotion > record.promotion;
         record.promotion = master.promotion;
         record.handover = None;
-        if !record.sources.is_superset(&members) {
-            record.sources = members;
-        }
+        record.note_sources(address, slaves.map(|slave| slave.address.clone()));
     });
     if let Err(error) = adopted {
         return Err(StandbyObstacle::Unpromotable { error: format!("cannot write {FILE}: {error}") });

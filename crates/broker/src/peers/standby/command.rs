@@ -3,7 +3,9 @@
 use std::io;
 use std::time::Duration;
 
+use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_remoting::Request;
 use serde::{Deserialize, Serialize};
 
 use super::report::Position;
@@ -70,6 +72,14 @@ pub(crate) enum Command {
     },
     /// The broker looks at both sides now.
     Look,
+    /// Changes nothing, and fails if the broker could not register with its controllers.
+    CheckControllers,
+}
+
+/// A request that changes nothing, because it lacks its fields. A controller checks the account first, and so rejects it
+/// with `NO_PERMISSION` only if the account may make no changes.
+pub(crate) fn account_probe() -> Request {
+    Request::new(RequestCode::CONTROLLER_APPLY_BROKER_ID)
 }
 
 impl Command {
@@ -90,6 +100,7 @@ impl Command {
             Command::LeaveCopy => "leave its independent copy",
             Command::Rejoin { .. } => "rejoin as a standby",
             Command::Look => "look at both sides",
+            Command::CheckControllers => "check its controllers",
         }
     }
 }
@@ -117,6 +128,8 @@ pub(crate) enum CommandError {
     Outdated,
     #[error("this standby cannot be promoted: {0}")]
     Unpromotable(String),
+    #[error("this standby could not register with its controllers: {0}; check controllerAddr, and their credentials")]
+    Controllers(String),
     #[error("cannot write to the store: {0}")]
     Io(#[from] io::Error),
     #[error("this broker is restarting, or is busy with other commands")]

@@ -4,11 +4,14 @@ pub(crate) mod command;
 pub(crate) mod report;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raptormq_controller::Epoch;
 use raptormq_protocol::unstable::standby::SettingDifference;
+use tokio::net::lookup_host;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -151,4 +154,14 @@ impl KnownMembers {
         }
         side.insert(address.to_owned());
     }
+}
+
+/// Whether two lists of `HOST:PORT` lead to a common address.
+pub(crate) async fn share_a_server(some: &[String], others: &[String]) -> bool {
+    !resolve(some).await.is_disjoint(&resolve(others).await)
+}
+
+async fn resolve(names: &[String]) -> BTreeSet<SocketAddr> {
+    let lookups = join_all(names.iter().map(|name| lookup_host(name.as_str()))).await;
+    lookups.into_iter().flatten().flatten().collect()
 }

@@ -26,6 +26,7 @@ pub(crate) struct Report {
     pub(crate) ended_copy: Option<Promotion>,
     pub(crate) replaced_by: Option<Promotion>,
     pub(crate) sources: BTreeSet<String>,
+    pub(crate) has_failed_over: bool,
 
     pub(crate) is_master: bool,
     pub(crate) accepts_sends: bool,

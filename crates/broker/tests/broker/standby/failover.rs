@@ -135,6 +135,22 @@ async fn the_fullest_standby_is_promoted_even_if_it_is_configured_as_a_slave() {
     sides.end().await;
 }
 
+#[tokio::test]
+async fn a_failover_names_a_surviving_slave_that_has_more() {
+    let mut sides = Sides::start(Mode::Configured).await;
+    for rig in &mut sides.groups[WEST].rigs {
+        rig.stop().await;
+    }
+    sides.master(EAST).await.send("T", 0, "at the slave").await;
+    sides.groups[EAST].rigs[0].kill();
+    sides.groups[WEST].rigs.iter_mut().for_each(Rig::start);
+
+    let output = sides.complete(WEST, Procedure::Failover).await;
+    let warning = format!("{} on the other side responds, and has a longer log", sides.groups[EAST].rigs[1].addr());
+    assert!(output.contains(&warning), "{output}");
+    sides.end().await;
+}
+
 /// The fuller standby is killed before it has recorded that its last record was confirmed.
 #[tokio::test]
 async fn a_fuller_standby_that_was_down_saves_what_the_promoted_one_lacks() {

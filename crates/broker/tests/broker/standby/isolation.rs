@@ -43,6 +43,11 @@ fn record_at(rig: &Rig, log_offset: u64) -> String {
     String::from_utf8_lossy(&bytes).replace('\0', "")
 }
 
+/// In controller mode, a record can be read only after the confirm offset has followed it.
+async fn until_served(standby: &str, bodies: &[&str]) {
+    until("the standby serves all messages", async || bodies_at(&Peer::new(standby)).await == bodies).await;
+}
+
 #[tokio::test]
 async fn no_request_at_a_standby_changes_its_source() {
     for mode in MODES {
@@ -59,7 +64,7 @@ async fn no_request_at_a_standby_changes_its_source() {
 
         let standby = sides.groups[WEST].rigs[0].addr();
         until_caught_up(&standby, &source.addr()).await;
-        assert_eq!(bodies_at(&Peer::new(&standby)).await, ["first", "second", "third"]);
+        until_served(&standby, &["first", "second", "third"]).await;
         let before = snapshot(&source.addr()).await;
         let log_end = report(&source.addr()).await["position"]["logEnd"].as_u64().unwrap();
 
@@ -83,7 +88,7 @@ async fn no_request_at_a_standby_changes_its_source() {
 
         source.peer().send("T", 0, "fourth").await;
         until_caught_up(&standby, &source.addr()).await;
-        assert_eq!(bodies_at(&peer).await, ["first", "second", "third", "fourth"]);
+        until_served(&standby, &["first", "second", "third", "fourth"]).await;
         sides.end().await;
     }
 }

@@ -1,5 +1,7 @@
 //! An operator's mistakes, and a second failure during a procedure.
 
+use std::time::Duration;
+
 use raptormq_broker::unstable::switchover::Procedure;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::message::record::RecordView;
@@ -7,7 +9,7 @@ use raptormq_remoting::Request;
 use serde_json::Value;
 
 use super::failover::lose_the_east;
-use super::operator::{self, SWITCH};
+use super::operator::{self, Outcome, SWITCH, Tool};
 use super::sides::{EAST, MODES, Mode, Sides, WEST, bodies_at, report, until_report};
 use crate::support::*;
 
@@ -62,7 +64,8 @@ async fn an_old_side_that_returns_while_the_new_one_is_down_steps_aside_later() 
 #[tokio::test]
 async fn a_promoted_master_does_not_stop_an_unrelated_group_of_its_name() {
     let mut sides = Sides::start(Mode::Configured).await;
-    sides.complete(WEST, SWITCH).await;
+    lose_the_east(&mut sides).await;
+    sides.complete(WEST, Procedure::Failover).await;
     let mut unrelated = Sides::start(Mode::Configured).await;
 
     let typo = format!("peerNamesrvAddr={}", unrelated.name_server(EAST));
@@ -84,6 +87,38 @@ async fn a_promoted_master_does_not_stop_an_unrelated_group_of_its_name() {
     }
     sides.end().await;
     unrelated.end().await;
+}
+
+/// As a restored backup of a standby does, if it is kept away from production in that way.
+#[tokio::test]
+async fn a_standby_with_other_peer_name_servers_does_not_stop_its_former_source() {
+    let mut sides = Sides::start(Mode::Configured).await;
+    for rig in &mut sides.groups[WEST].rigs {
+        rig.settings.broker.peer_namesrv_addr = loopback(1);
+        rig.restart().await;
+    }
+    sides.until_state(WEST, "standby").await;
+    let west = sides.name_server(WEST);
+    until("the failover finds production", async || {
+        let outcome = Tool::default().run(&west, Procedure::Failover, true).await;
+        matches!(outcome, Outcome::Stopped(reason) if reason.contains("responds; use"))
+    })
+    .await;
+
+    for rig in &mut sides.groups[EAST].rigs {
+        rig.stop().await;
+        rig.settings.broker.peer_namesrv_addr.clear();
+    }
+    sides.complete(WEST, Procedure::Failover).await;
+    sides.groups[EAST].rigs.iter_mut().for_each(Rig::start);
+    sides.master(EAST).await;
+
+    // The promoted master queries its former sources every second.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    for address in sides.addresses(EAST) {
+        assert_eq!(report(&address).await["state"], "active");
+    }
+    sides.end().await;
 }
 
 /// The drill has used up a promotion of which the east knows nothing.

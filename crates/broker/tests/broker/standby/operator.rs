@@ -79,7 +79,8 @@ impl Operator for Tool {
         limit: Duration,
     ) -> LocalBoxFuture<'a, Result<Response, CallFailure>> {
         async move {
-            let is_step = request.code == RequestCode::CHANGE_STANDBY_STATE && !request.body.ends_with(b"\"look\"");
+            let changes_nothing = matches!(&request.body[..], b"\"look\"" | b"\"checkControllers\"");
+            let is_step = request.code == RequestCode::CHANGE_STANDBY_STATE && !changes_nothing;
             let outcome = call(address, request, limit).await;
 
             self.step_count.set(self.step_count.get() + usize::from(is_step));
