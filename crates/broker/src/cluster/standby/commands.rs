@@ -2,12 +2,13 @@
 //! the tool's view may be out of date.
 
 use std::future::pending;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use raptormq_config::TERMINAL;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::unstable::standby::StandbyState;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::pause::Pause;
 use super::{apply_consent, has_peer, report, sides};
@@ -21,6 +22,9 @@ use crate::peers::standby::report::Position;
 /// By how much a promotion raises the epoch. The old side may elect further masters before it learns of the promotion,
 /// and name servers must still prefer the new side's.
 const EPOCH_GAP: i32 = 1000;
+/// How long the slaves that have become standbys may take to leave the sync state set.
+const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(4);
+const DEPARTURE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns once a command has saved another state.
 pub(super) async fn serve(replica: &Replica) {
@@ -80,6 +84,7 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
             if record.handover.as_ref() == Some(&handover) && record.promotion == promotion {
                 return Ok(());
             }
+            await_no_successor(cluster).await?;
             check_handover(cluster, pause.as_ref(), position, promotion)?;
             Record { state: StandbyState::Standby, promotion, handover: Some(handover), ..Record::default() }
         }
@@ -196,6 +201,26 @@ fn stand_by(cluster: &Cluster, record: Record) -> Result<Record, CommandError> {
         return Err(CommandError::IsMaster);
     }
     Ok(Record { state: StandbyState::Standby, promotion: record.promotion, ..Record::default() })
+}
+
+/// In controller mode: waits until the controllers could elect no other member in this master's place.
+///
+/// The tool has made the slaves standbys, but only those that it has found. A broker is unlisted while it starts.
+async fn await_no_successor(cluster: &Cluster) -> Result<(), CommandError> {
+    let core = &*cluster.core;
+    let deadline = Instant::now() + DEPARTURE_TIMEOUT;
+
+    while core.role.is_elected() && !core.is_slave() {
+        let has_slaves = !core.slaves.status(core.store.log_max_offset()).is_empty();
+        if !has_slaves && core.slaves.sync_state_size() <= 1 {
+            break;
+        }
+        if Instant::now() >= deadline {
+            return Err(CommandError::HasSlaves);
+        }
+        sleep(DEPARTURE_POLL_INTERVAL).await;
+    }
+    Ok(())
 }
 
 fn check_handover(

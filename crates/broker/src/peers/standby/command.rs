@@ -76,10 +76,10 @@ pub(crate) enum Command {
     CheckControllers,
 }
 
-/// A request that changes nothing, because it lacks its fields. A controller checks the account first, and so rejects it
-/// with `NO_PERMISSION` only if the account may make no changes.
+/// A request that no controller supports. A controller checks the account first, and so rejects the request with
+/// `NO_PERMISSION` only if the account may make no changes.
 pub(crate) fn account_probe() -> Request {
-    Request::new(RequestCode::CONTROLLER_APPLY_BROKER_ID)
+    Request::new(RequestCode::CHANGE_STANDBY_STATE)
 }
 
 impl Command {
@@ -120,6 +120,11 @@ pub(crate) enum CommandError {
     Moved,
     #[error("this master's replicas have not confirmed its last records within {0:?}")]
     Unconfirmed(Duration),
+    #[error(
+        "this master still has a slave that its controllers could elect; check that the controllers run, and repeat the \
+         command"
+    )]
+    HasSlaves,
     #[error("this standby's commit log ends at offset {log_end}, and must reach {log_end_min}")]
     Behind { log_end: i64, log_end_min: i64 },
     #[error("this broker's store is not empty")]
