@@ -85,7 +85,7 @@ def test_trial_guide(job: Job) -> None:
 
     trying, moving = (ROOT / "docs/operating/trial.md").read_text().split("\n## 4. ")
     shell.follow(trying)
-    assert "Trial" not in shell.output(f"raptormq topic list {production}"), "the copy's topic has reached RocketMQ"
+    assert "Trial" not in shell.output(f"raptormq admin topicList {production}"), "the copy's topic has reached RocketMQ"
 
     def is_stop_requested() -> bool:
         return any(STOP_REQUEST in step.read_text() for step in job.directory.glob("step-*.out"))
