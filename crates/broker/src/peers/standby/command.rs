@@ -76,10 +76,10 @@ pub(crate) enum Command {
     CheckControllers,
 }
 
-/// A request that no controller supports. A controller checks the account first, and so rejects the request with
-/// `NO_PERMISSION` only if the account may make no changes.
+/// A query for name servers. It is signed like a request for a controller, and no controller supports it. A controller
+/// checks the account first, and so responds with `NO_PERMISSION` only if the account may make no changes.
 pub(crate) fn account_probe() -> Request {
-    Request::new(RequestCode::CHANGE_STANDBY_STATE)
+    Request::new(RequestCode::GET_UNIT_TOPIC_LIST)
 }
 
 impl Command {

@@ -6,6 +6,7 @@ use raptormq_broker::unstable::switchover::Procedure;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::Request;
+use raptormq_testkit::Controllers;
 use serde_json::Value;
 
 use super::failover::lose_the_east;
@@ -214,9 +215,15 @@ async fn wrong_controllers_are_found_before_anything_changes() {
     // A name server rejects the controllers' requests.
     let typo = sides.name_server(WEST);
 
-    for (controllers, words) in
-        [(production, "has the controllers of the other side's master"), (typo, "could not elect it")]
-    {
+    let secured =
+        Controllers::start_with(1, &[("controllerWriteCredentials", r#"{"accessKey":"ops","secretKey":"12345678"}"#)])
+            .unwrap();
+
+    for (controllers, words) in [
+        (production, "has the controllers of the other side's master"),
+        (typo, "could not elect it"),
+        (secured.addresses(), "reject this command's account"),
+    ] {
         for rig in &mut sides.groups[WEST].rigs {
             rig.settings.broker.controller_addr.clone_from(&controllers);
             rig.restart().await;
@@ -224,10 +231,13 @@ async fn wrong_controllers_are_found_before_anything_changes() {
         sides.caught_up(EAST).await;
 
         let west = sides.name_server(WEST);
-        until("the status shows it", async || {
-            operator::problems(&west).await.iter().any(|problem| problem.contains(words))
-        })
-        .await;
+        // The status needs no administrator, so it does not check the accounts.
+        if controllers != secured.addresses() {
+            until("the status shows it", async || {
+                operator::problems(&west).await.iter().any(|problem| problem.contains(words))
+            })
+            .await;
+        }
         for procedure in [SWITCH, Procedure::Detach] {
             sides.assert_refused(WEST, procedure, words).await;
         }
