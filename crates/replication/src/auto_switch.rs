@@ -54,7 +54,12 @@ pub(crate) async fn read_hello(
 ) -> io::Result<Option<Applicant>> {
     let [0, 0, 0, 1, 0, last_file @ (0 | 1), 0, learner @ (0 | 1)] = head.to_be_bytes() else { return Ok(None) };
     let Ok(id) = reader.read_i64().await?.try_into() else { return Ok(None) };
-    Ok(Some(Applicant { id, is_learner: learner == 1, starts_at_last_file: last_file == 1 }))
+    Ok(Some(Applicant {
+        id,
+        is_learner: learner == 1,
+        starts_at_last_file: last_file == 1,
+        supports_batch_queues: false,
+    }))
 }
 
 /// A RocketMQ master's response to a hello.
@@ -323,7 +328,8 @@ mod tests {
         let hello = encode_hello(2, true, false);
         assert_eq!(hello, hex("00000001 0000 0001 0000000000000002"));
         let applicant = read_hello((&hello[..]).get_i64(), &mut &hello[8..]).await.unwrap();
-        assert_eq!(applicant, Some(Applicant { id: 2, is_learner: true, starts_at_last_file: false }));
+        let learner = Applicant { id: 2, is_learner: true, starts_at_last_file: false, supports_batch_queues: false };
+        assert_eq!(applicant, Some(learner));
         let classic_report = 1_i64 << 32;
         assert_eq!(read_hello(classic_report, &mut &classic_report.to_be_bytes()[..]).await.unwrap(), None);
 

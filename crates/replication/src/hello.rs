@@ -23,6 +23,7 @@ pub(crate) const GREETING: i64 = i64::from_be_bytes(*b"RaptorC1") | i64::MIN;
 
 const IS_LEARNER: u8 = 1;
 const STARTS_AT_LAST_FILE: u8 = 2;
+const SUPPORTS_BATCH_QUEUES: u8 = 4;
 
 /// What a slave asks for, in either wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub(crate) struct Applicant {
     pub(crate) is_learner: bool,
     /// An empty log begins at the master's last file (`syncFromLastFile`).
     pub(crate) starts_at_last_file: bool,
+    /// False for RocketMQ and for releases before 0.6.0.
+    pub(crate) supports_batch_queues: bool,
 }
 
 /// A slave's introduction.
@@ -55,13 +58,16 @@ pub(crate) enum Verdict {
 
 impl Hello {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let Applicant { id, is_learner, starts_at_last_file } = self.applicant;
+        let Applicant { id, is_learner, starts_at_last_file, supports_batch_queues } = self.applicant;
         let mut flags = 0;
         if is_learner {
             flags |= IS_LEARNER;
         }
         if starts_at_last_file {
             flags |= STARTS_AT_LAST_FILE;
+        }
+        if supports_batch_queues {
+            flags |= SUPPORTS_BATCH_QUEUES;
         }
 
         let mut bytes = Vec::new();
@@ -84,6 +90,7 @@ impl Hello {
                 id,
                 is_learner: flags & IS_LEARNER != 0,
                 starts_at_last_file: flags & STARTS_AT_LAST_FILE != 0,
+                supports_batch_queues: flags & SUPPORTS_BATCH_QUEUES != 0,
             },
             log_file_bytes: reader.read_u64().await?,
             cluster_name: read_text(reader).await?,
@@ -140,7 +147,12 @@ mod tests {
 
         let verdicts = [Verdict::Accepted, Verdict::NotMaster, Verdict::Rejected("no".to_owned())];
         for (flags, verdict) in verdicts.into_iter().enumerate() {
-            let applicant = Applicant { id: 2, is_learner: flags == 1, starts_at_last_file: flags == 2 };
+            let applicant = Applicant {
+                id: 2,
+                is_learner: flags == 1,
+                starts_at_last_file: flags == 2,
+                supports_batch_queues: flags == 0,
+            };
             let cluster_name = "集群".to_owned();
             let broker_name = "a".to_owned();
             let hello = Hello { epoch: 3, applicant, log_file_bytes: 1 << 30, cluster_name, broker_name };

@@ -36,6 +36,8 @@ pub(crate) struct ConnectedSlave {
     pub(crate) sent: AtomicI64,
     /// In controller mode, whether the slave is in the committed sync state set.
     pub(crate) is_member: AtomicBool,
+    /// In controller mode, whether the slave is RocketMQ or a release before 0.6.0.
+    pub(crate) lacks_batch_queues: AtomicBool,
     /// In DLedger mode, whether a majority already had the offset that the slave acknowledged last. If so, no send
     /// waited for this slave. Always set for a standby.
     is_surplus: AtomicBool,
@@ -51,6 +53,7 @@ impl ConnectedSlave {
             acked: AtomicI64::new(acked),
             sent: AtomicI64::new(acked),
             is_member: AtomicBool::new(false),
+            lacks_batch_queues: AtomicBool::new(false),
             is_surplus: AtomicBool::new(false),
             became_needed: Notify::new(),
             rate: Rate::default(),
@@ -176,6 +179,12 @@ impl Slaves {
             is_in_sync: self.is_in_sync(slave, log_end),
             bytes_per_second: slave.rate.per_second(),
         }
+    }
+
+    pub(crate) fn without_batch_queues(&self) -> Option<SocketAddr> {
+        let connected = self.connected.lock();
+        let slave = connected.iter().find(|slave| slave.lacks_batch_queues.load(Ordering::Acquire))?;
+        Some(slave.address)
     }
 
     /// Registers a slave whose log ends at `acked`, until the result is dropped.

@@ -1,5 +1,7 @@
 //! For RaptorMQ's own crates. Any release may change this module.
 
+use std::net::SocketAddr;
+
 pub use raptormq_controller::unstable::Missing;
 use ring::hmac;
 
@@ -26,6 +28,11 @@ pub fn verify(secret: &str, broker_name: &str, bytes: &[u8], signature: &[u8]) -
 /// The prefix differs from the handshake's prefixes, so that these signatures are not valid in a handshake.
 fn signed_content(broker_name: &str, bytes: &[u8]) -> Vec<u8> {
     [b"log ", broker_name.as_bytes(), b"\0", bytes].concat()
+}
+
+/// In controller mode: the remote address of a connected slave that does not support batch queues.
+pub fn slave_without_batch_queues(slaves: &Slaves) -> Option<SocketAddr> {
+    slaves.without_batch_queues()
 }
 
 /// Forgets what slaves have acknowledged, after the log was truncated.

@@ -58,7 +58,7 @@ pub(crate) fn create(
     let changes = attributes::parse(header.attributes.unwrap_or_default())
         .map_err(|failure| check_own(core, header.topic).err().unwrap_or(failure))?;
     let create = || {
-        let config = validated(core, config, &changes)?;
+        let config = validated(broker, config, &changes)?;
         require_counts(call, &config)?;
         if call.request.language == Language::JAVA {
             reject_default_counts(core, &config)?;
@@ -123,7 +123,7 @@ pub(crate) fn create_list(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<
     let complete = |config: &TopicConfig| {
         let mut config = config.clone();
         let changes = std::mem::take(&mut config.attributes);
-        validated(&broker.core, config, &changes).map(|config| (config, sets_reserve_time(&changes)))
+        validated(broker, config, &changes).map(|config| (config, sets_reserve_time(&changes)))
     };
     body.topic_config_list.iter().try_for_each(|config| complete(config).map(drop))?;
     call.apply(|| {
@@ -142,13 +142,14 @@ pub(crate) fn create_list(broker: &Broker, call: &ChangeCall<'_, '_>) -> Result<
 }
 
 /// Validates `config` and merges `changes` with the existing topic's attributes.
-fn validated(core: &Core, config: TopicConfig, changes: &Changes) -> Result<TopicConfig, Failure> {
+fn validated(broker: &Broker, config: TopicConfig, changes: &Changes) -> Result<TopicConfig, Failure> {
+    let core = &*broker.core;
     if let Err(rejection) = check_own(core, &config.topic_name) {
         // The trace topic is a system topic, but its retention is the operator's.
         let is_trace = config.topic_name == core.settings().broker.msg_trace_topic_name;
         let sets_retention = is_trace && changes.len() == 1 && sets_reserve_time(changes);
         let known = core.topics.get(&config.topic_name).filter(|_| sets_retention).ok_or(rejection)?;
-        return with_attributes(core, known.config.clone(), changes, false);
+        return with_attributes(broker, known.config.clone(), changes, false);
     }
     if let Some(known) = core.topics.get(&config.topic_name).filter(|known| known.mapping.is_some()) {
         let TopicConfig { topic_name, read_queue_nums: read, write_queue_nums: write, .. } = &known.config;
@@ -158,23 +159,24 @@ fn validated(core: &Core, config: TopicConfig, changes: &Changes) -> Result<Topi
                  numbers, or change them with updateStaticTopic or remappingStaticTopic"
             )));
         }
-        return with_attributes(core, config, changes, true);
+        return with_attributes(broker, config, changes, true);
     }
     for (number, what) in counts(&config) {
         if !(0..=QUEUES_MAX).contains(&number) {
             return Err(Failure::invalid(format!("{what} is {number}; expected 0 to {QUEUES_MAX}")));
         }
     }
-    with_attributes(core, config, changes, false)
+    with_attributes(broker, config, changes, false)
 }
 
 /// Gives `config` the existing topic's attributes with `changes`, and validates them.
 pub(super) fn with_attributes(
-    core: &Core,
+    broker: &Broker,
     mut config: TopicConfig,
     changes: &Changes,
     is_static: bool,
 ) -> Result<TopicConfig, Failure> {
+    let core = &*broker.core;
     let is_mixed = changes.iter().any(|(key, value)| key.strip_prefix('+') == Some(MESSAGE_TYPE) && value == "MIXED");
     if is_mixed && !core.settings().broker.enable_mixed_message_type {
         return Err(Failure::invalid("MIXED message type is not supported."));
@@ -182,8 +184,11 @@ pub(super) fn with_attributes(
     let known = core.topics.get(&config.topic_name);
     let current = known.as_ref().map(|topic| &topic.config.attributes);
     config.attributes = attributes::alter(attributes::OF_TOPICS, current, changes)?;
+
     let current = known.as_ref().map(|topic| &topic.policy);
-    TopicPolicy::new(&config, is_static).check(&config.topic_name, current, core.role.is_elected())?;
+    let elected = broker.cluster.elected.as_ref();
+    let older_member = elected.and_then(|elected| elected.member_without_batch_queues(&core.slaves));
+    TopicPolicy::new(&config, is_static).check(&config.topic_name, current, older_member.as_deref())?;
     Ok(config)
 }
 

@@ -50,8 +50,8 @@ pub(crate) enum Feature {
     GroupTopic,
     ReserveTime,
     DedupWindow,
-    /// The broker is in DLedger or controller mode.
-    Elections,
+    /// The broker is in DLedger or controller mode, and a member of its group is RocketMQ or a release before 0.6.0.
+    OlderMember,
     /// A delayed, timer or transactional message.
     DeferredMessage,
     ReplyMessage,
@@ -64,7 +64,7 @@ pub(crate) struct Conflict {
     /// The first is always a topic's.
     pub(crate) features: [Feature; 2],
     code: ResponseCode,
-    /// `{topic}` stands for the topic's name.
+    /// `{topic}` stands for the topic's name, and `{member}` for the address of an older member.
     remark: &'static str,
 }
 
@@ -93,9 +93,11 @@ pub(crate) const CONFLICTS: &[Conflict] = conflicts! {
     GroupTopic + DedupWindow => SYSTEM_ERROR,
         "a retry or dead-letter topic cannot have dedup.window.seconds, because each retry has the id of the original \
          message; set the attribute on the original topic";
-    // If the topic were deleted and recreated, a lagging slave would keep the old type and skip the new messages.
-    BatchQueues + Elections => SYSTEM_ERROR,
-        "queue.type=BatchCQ is not supported in DLedger or controller mode; batches can be sent to any topic";
+    // Such a member keeps the type of a deleted topic with the same name, and then skips messages or reuses offsets.
+    BatchQueues + OlderMember => SYSTEM_ERROR,
+        "queue.type=BatchCQ needs RaptorMQ 0.6.0 or later at every member of this group, but the member at {member} runs \
+         an earlier release or RocketMQ, which can build queues of the wrong type and lose messages as master; upgrade \
+         that member, or omit the attribute, because batches can be sent to any topic";
     Static + DeferredMessage => MESSAGE_ILLEGAL,
         "the static topic {topic} takes no delayed, timer or transactional messages, because its queue could move to \
          another broker before they are delivered; send them to an ordinary topic";
@@ -141,21 +143,29 @@ impl TopicPolicy {
             Feature::GroupTopic => self.is_of_group,
             Feature::ReserveTime => self.has_reserve_time,
             Feature::DedupWindow => self.dedup_seconds.is_some(),
-            Feature::Elections | Feature::DeferredMessage | Feature::ReplyMessage | Feature::LiteMessage => false,
+            Feature::OlderMember | Feature::DeferredMessage | Feature::ReplyMessage | Feature::LiteMessage => false,
         }
     }
 
     /// Rejects a topic whose features conflict. A conflict that the `current` policy has too is accepted, so that a topic
     /// which RocketMQ has created can still be updated.
-    pub(crate) fn check(&self, topic: &str, current: Option<&TopicPolicy>, has_elections: bool) -> Result<(), Failure> {
+    pub(crate) fn check(
+        &self,
+        topic: &str,
+        current: Option<&TopicPolicy>,
+        older_member: Option<&str>,
+    ) -> Result<(), Failure> {
         let applies = |policy: &TopicPolicy, conflict: &Conflict| {
-            let has = |feature| policy.has(feature) || (feature == Feature::Elections && has_elections);
+            let has = |feature| policy.has(feature) || (feature == Feature::OlderMember && older_member.is_some());
             conflict.features.into_iter().all(has)
         };
         let is_new = |conflict: &&Conflict| {
             applies(self, conflict) && !current.is_some_and(|current| applies(current, conflict))
         };
-        CONFLICTS.iter().find(is_new).map_or(Ok(()), |conflict| Err(conflict.failure(topic)))
+        let Some(conflict) = CONFLICTS.iter().find(is_new) else { return Ok(()) };
+
+        let remark = conflict.remark.replace("{member}", older_member.unwrap_or_default());
+        Err(Failure::new(conflict.code, remark.replace("{topic}", topic)))
     }
 
     /// Rejects a kind of message that the topic does not take.
@@ -191,7 +201,7 @@ mod tests {
             Feature::GroupTopic => "retry or dead-letter topic",
             Feature::ReserveTime => "`reserve.time`",
             Feature::DedupWindow => "`dedup.window.seconds`",
-            Feature::Elections => "DLedger or controller mode",
+            Feature::OlderMember => "a RocketMQ member, or one before 0.6.0, in DLedger or controller mode",
             Feature::DeferredMessage => "delayed, timer or transactional message",
             Feature::ReplyMessage => "reply message",
             Feature::LiteMessage => "message for a lite topic",

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
 use raptormq_controller::{Elector, Member};
+use raptormq_replication::Slaves;
+use raptormq_replication::unstable::slave_without_batch_queues;
 use tokio::sync::{Notify, watch};
 
 use super::client;
@@ -81,6 +83,15 @@ impl Elected {
     /// In DLedger mode: why the group elects nobody, or this member does not join it.
     fn member_problem(&self) -> Option<String> {
         raptormq_controller::unstable::problem(self.member.as_ref()?)
+    }
+
+    /// At the master: the address of a running member that is RocketMQ or a release before 0.6.0. In controller mode,
+    /// only its host is known.
+    pub(crate) fn member_without_batch_queues(&self, slaves: &Slaves) -> Option<String> {
+        match &self.member {
+            Some(member) => raptormq_controller::unstable::member_without_batch_queues(member),
+            None => slave_without_batch_queues(slaves).map(|address| address.ip().to_string()),
+        }
     }
 
     /// Whether the broker at this address is known to run RaptorMQ.

@@ -39,7 +39,6 @@ in_both_modes! {
     with_accounts_every_member_checks_permissions_and_nobody_reads_the_metadata,
     a_master_that_is_stopped_forwards_to_its_successor_until_its_producers_have_left,
     unacknowledged_pops_are_redelivered_by_the_next_master,
-    a_topic_of_batch_queues_is_rejected,
     users_reach_every_member_and_each_takes_changes_and_sends,
 }
 
@@ -237,17 +236,6 @@ async fn unacknowledged_pops_are_redelivered_by_the_next_master(mode: Mode) {
         missing.is_empty()
     })
     .await;
-}
-
-async fn a_topic_of_batch_queues_is_rejected(mode: Mode) {
-    let fields = "topic=B defaultTopic=TBW102 readQueueNums=1 writeQueueNums=1 perm=6 topicFilterType=SINGLE_TAG";
-    let request = Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC).field("attributes", "+queue.type=BatchCQ");
-    let request = fields
-        .split(' ')
-        .filter_map(|field| field.split_once('='))
-        .fold(request, |request, (key, value)| request.field(key, value));
-    let rejection = Group::in_mode(mode, 1, |_| ()).response_with(ResponseCode::SYSTEM_ERROR, request).await;
-    assert!(rejection.remark.unwrap().contains("BatchCQ"));
 }
 
 async fn users_reach_every_member_and_each_takes_changes_and_sends(mode: Mode) {

@@ -91,6 +91,9 @@ pub(crate) struct Status {
     /// The departures that the member has recorded as master.
     #[serde(default)]
     pub departures: Departures,
+    /// False from a release before 0.6.0.
+    #[serde(default)]
+    pub supports_batch_queues: bool,
 }
 
 impl Status {
@@ -455,7 +458,7 @@ impl View {
         )
     }
 
-    fn living(&self) -> impl Iterator<Item = &Status> {
+    pub(crate) fn living(&self) -> impl Iterator<Item = &Status> {
         self.others.values().filter(|other| !other.is_gone).filter_map(|other| other.status.as_ref())
     }
 

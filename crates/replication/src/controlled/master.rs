@@ -175,7 +175,8 @@ impl<H: ControlledHost> SetMaster<H> {
         (mut reports, mut writer): (Reports<impl AsyncRead + Unpin>, impl AsyncWrite + Unpin),
         (encoder, intervals): (impl Encoder, Intervals),
     ) -> Result<Infallible, Disconnect> {
-        let Attachment { applicant: Applicant { id, is_learner, .. }, acked, from, filled_at } = attachment;
+        let Attachment { applicant: Applicant { id, is_learner, supports_batch_queues, .. }, acked, from, filled_at } =
+            attachment;
         let host = self.host();
         let connection = slot.number;
         let connected = Connected { id, connection, is_learner, acked, filled_at };
@@ -185,6 +186,7 @@ impl<H: ControlledHost> SetMaster<H> {
 
         let _attached = Attached { master: self, id, connection };
         let registration = host.slaves().add(slot.address, acked);
+        registration.slave.lacks_batch_queues.store(!supports_batch_queues, Ordering::Release);
         if let Some(replaced) = self.connections.lock().insert(id, registration.slave.clone()) {
             host.slaves().remove(&replaced);
         }

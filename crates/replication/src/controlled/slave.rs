@@ -35,6 +35,7 @@ impl<H: ControlledHost> Session<'_, H> {
             id: self.id,
             is_learner: options.is_learner,
             starts_at_last_file: options.starts_at_last_file && is_empty,
+            supports_batch_queues: true,
         }
     }
 }

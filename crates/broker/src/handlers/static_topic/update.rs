@@ -47,7 +47,7 @@ pub(crate) fn update(
         let old = core.topics.mappings.get(topic);
         let detail = queue_mappings::merge(old.as_ref().map(|old| &old.detail), detail, header.force == Some(true));
         let detail = detail.map_err(Failure::system)?;
-        let config = config_of(core, &header, &detail)?;
+        let config = config_of(broker, &header, &detail)?;
         if let Some(old) = &old {
             queue_count::start_groups_in(core, topic, &added_queues(&old.detail, &detail));
         }
@@ -108,7 +108,7 @@ fn added_queues(old: &TopicQueueMappingDetail, new: &TopicQueueMappingDetail) ->
 
 /// The topic's new settings. It keeps its attributes.
 fn config_of(
-    core: &Core,
+    broker: &Broker,
     header: &CreateTopicRequestHeader<'_>,
     detail: &TopicQueueMappingDetail,
 ) -> Result<TopicConfig, Failure> {
@@ -119,10 +119,10 @@ fn config_of(
             return Err(Failure::invalid(format!("{what} is {number}; the mapping needs {needed} to {QUEUES_MAX}")));
         }
     }
-    let order = core.topics.get(header.topic).is_some_and(|topic| topic.config.order);
+    let order = broker.core.topics.get(header.topic).is_some_and(|topic| topic.config.order);
     let changes = attributes::parse(header.attributes.unwrap_or_default())?;
     let config = TopicConfig { order, ..topic::requested_config(header) };
-    topic::with_attributes(core, config, &changes, true)
+    topic::with_attributes(broker, config, &changes, true)
 }
 
 /// Waits until the sends that were accepted under earlier mappings are appended and, if readers need that, flushed.

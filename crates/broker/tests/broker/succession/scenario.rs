@@ -113,7 +113,7 @@ impl Scenario {
         site.settle().await;
         let image = after_power_loss(&site.disks[master]);
         let kinds = [&Kind::STORED[..], &[Kind::Delayed, Kind::Timer, Kind::Half]].concat();
-        for item in Round::Last.items(self.cell.topology).filter(|item| kinds.contains(&item.kind)) {
+        for item in Round::Last.items().filter(|item| kinds.contains(&item.kind)) {
             site.ok(item.send("lost")).await;
         }
         let slave = self.successor;
@@ -283,13 +283,13 @@ impl Scenario {
     }
 
     async fn prepare(&mut self, round: Round) {
-        for request in round.items(self.cell.topology).flat_map(|item| item.preparation()) {
+        for request in round.items().flat_map(|item| item.preparation()) {
             self.site.ok(request).await;
         }
     }
 
     async fn write(&mut self, round: Round) {
-        for item in round.items(self.cell.topology) {
+        for item in round.items() {
             let mut receipt = None;
             for request in item.writes() {
                 receipt = Some(self.site.ok(request).await);

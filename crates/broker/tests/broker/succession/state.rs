@@ -5,7 +5,6 @@ use raptormq_protocol::message::sys_flag;
 use raptormq_remoting::{Request, Response};
 
 use self::Kind::*;
-use super::cell::Topology;
 use crate::group::{create, log_offset};
 use crate::support::*;
 use crate::tables::probes::{body, request};
@@ -81,13 +80,11 @@ pub(super) enum Round {
 }
 
 impl Round {
-    pub(super) fn items(self, topology: Topology) -> impl Iterator<Item = Item> {
-        let mut kinds = match self {
+    pub(super) fn items(self) -> impl Iterator<Item = Item> {
+        let kinds = match self {
             Round::Expired => Kind::STORED.to_vec(),
             _ => [&Kind::STORED[..], &Kind::WAITING, &[AfterPurge], &Kind::ADMINISTRATIVE, &[Commit, Backlog]].concat(),
         };
-        // Groups with elections have no batch queues.
-        kinds.retain(|kind| *kind != BatchQueueEnd || !topology.has_elections());
         kinds.into_iter().map(move |kind| Item { kind, name: format!("{self:?}{kind:?}") })
     }
 }

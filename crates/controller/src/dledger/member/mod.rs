@@ -76,6 +76,7 @@ impl Member {
             broker_address: options.broker_address.clone(),
             election: saved.election,
             departures: saved.departures.clone(),
+            supports_batch_queues: true,
             ..Status::default()
         };
         Ok(Member(Arc::new(Shared {

@@ -10,6 +10,14 @@ pub fn problem(member: &Member) -> Option<String> {
     member.0.view.read(|view| heartbeats::problem(member.group(), view))
 }
 
+/// The client address of a running member that does not support batch queues.
+pub fn member_without_batch_queues(member: &Member) -> Option<String> {
+    member.0.view.read(|view| {
+        let older = view.living().find(|status| !status.supports_batch_queues)?;
+        Some(older.broker_address.clone())
+    })
+}
+
 /// Asks the master to hand over to this member. The master does so once this member has caught up.
 pub fn designate(member: &Member) {
     member.0.change(|view| view.designated_until = view.ticks + REQUEST_TICKS);
