@@ -7,6 +7,7 @@ pub use crate::epoch::{acknowledged_max, expired_before, is_filling, note_expire
 pub use crate::maintenance::snapshot::Snapshot;
 pub use crate::offline::check::check_allowing_index_gaps;
 pub use crate::offline::dledger::{SourceQueue, convert_with_queues, earlier_log_directories};
+pub use crate::write::queue_type::retype_unused_queues;
 pub use crate::write::saved_tail::{read_saved_tail, record_before, save_tail};
 use crate::{Arrival, Offline, Staging, Store};
 

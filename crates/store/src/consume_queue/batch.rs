@@ -4,6 +4,7 @@
 //! Java: `store/queue/BatchConsumeQueue.java`.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use super::files::QueueFiles;
@@ -118,18 +119,18 @@ impl Queue {
         Ok(())
     }
 
-    /// Sets the range of positions and updates the offsets. A queue without entries ends at offset 0.
+    /// Sets the range of positions and updates the offsets. A queue without entries ends at `empty_offset`.
     pub(super) fn set_batch_range(
         &self,
         positions: &Positions,
         files: &QueueFiles,
-        first: i64,
-        end: i64,
+        Range { start: first, end }: Range<i64>,
+        empty_offset: i64,
     ) -> io::Result<()> {
         positions.first.store(first, Ordering::Release);
         positions.end.store(end, Ordering::Release);
         let last = if end > first { self.batch_entry(files, end - 1)? } else { None };
-        let max = last.map_or(0, |entry| entry.end_offset());
+        let max = last.map_or(empty_offset, |entry| entry.end_offset());
         self.max_offset.store(max, Ordering::Release);
         self.next_offset.store(max, Ordering::Release);
         self.set_batch_first(positions, files, first)

@@ -238,7 +238,7 @@ impl Queue {
             None => self.set_tail(begin, walked.end, walked.last),
             Some(positions) => {
                 self.set_written(walked.end, walked.last);
-                self.set_batch_range(positions, files, begin, walked.end).map_err(LayoutError::io(&directory))?;
+                self.set_batch_range(positions, files, begin..walked.end, 0).map_err(LayoutError::io(&directory))?;
             }
         }
         self.origin.store(begin, Ordering::Release);
@@ -369,7 +369,9 @@ impl Queue {
                 self.next_offset.store(from, Ordering::Release);
                 self.set_local_min_offset(self.local_min_offset().min(from));
             }
-            Some(positions) => self.set_batch_range(positions, files, self.first().min(from), from)?,
+            Some(positions) => {
+                self.set_batch_range(positions, files, self.first().min(from)..from, self.local_min_offset())?;
+            }
         }
         self.settle_ext(files, from)?;
         // Another message may take that position.

@@ -211,6 +211,26 @@ impl QueueTable {
         Ok(())
     }
 
+    /// The type of a topic's queues, if it has any.
+    pub(crate) fn stored_type(&self, topic: &str) -> Option<QueueType> {
+        self.topics.pin().get(topic).map(|topic| topic.queue_type)
+    }
+
+    /// Marks a topic's queues as deleted, and puts empty queues of this type in their place. The topic is no LMQ.
+    pub(crate) fn replace_queues(&self, name: &str, queue_type: QueueType) {
+        let _changing = self.changing.lock();
+        let name = SmolStr::from(name);
+        let mut queues = TopicQueues::default();
+        for old in self.of_topic(&name) {
+            old.mark_deleted();
+            queues.get_or_insert_with(old.queue_id, || self.new_queue(&name, queue_type, old.queue_id));
+        }
+
+        self.set_type(&name, queue_type);
+        let topic = Topic { name: name.clone(), queue_type, queues: RwLock::new(queues) };
+        self.topics.pin().insert(name, Arc::new(topic));
+    }
+
     fn type_of(&self, topic: &str) -> QueueType {
         if self.batch_topics.lock().contains(topic) { QueueType::Batch } else { QueueType::Simple }
     }

@@ -6,8 +6,14 @@ use std::sync::atomic::Ordering;
 use super::Queue;
 use super::files::QueueFiles;
 use crate::base::entry::QueueEntry;
+use crate::disk::unless_full;
 
 impl Queue {
+    /// Whether the queue has assigned no offset since it was created or emptied.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.max_offset() == 0 && self.next_offset.load(Ordering::Acquire) == 0
+    }
+
     /// The last entry before a log offset.
     pub(crate) fn last_before(&self, files: &QueueFiles, log_offset: i64) -> io::Result<Option<QueueEntry>> {
         let last = self.last_entry(files)?;
@@ -20,18 +26,18 @@ impl Queue {
         Ok(entry.filter(|entry| entry.log_offset < log_offset))
     }
 
-    /// Drops the entries from a log offset on; returns how many there were.
-    pub(crate) fn truncate(&self, files: &QueueFiles, log_offset: i64) -> io::Result<i64> {
-        let min = self.local_min_offset();
+    /// Drops the entries from a log offset on; returns how many there were. `log_min` is where the log begins.
+    pub(crate) fn truncate(&self, files: &QueueFiles, log_offset: i64, log_min: i64) -> io::Result<i64> {
         let dropped = match self.cut_at_log(files, log_offset) {
             Err(_) if self.is_deleted() => 0,
             dropped => dropped?,
         };
-        if dropped > 0 && self.first() == self.end() {
-            // An empty batch queue has no entry from which to derive its offsets.
-            self.max_offset.store(min, Ordering::Release);
-            self.next_offset.store(min, Ordering::Release);
-            self.set_local_min_offset(min);
+
+        // After a restart, only an entry shows where a batch queue ends.
+        let has_lost_all_entries = dropped > 0 && self.end() <= self.origin.load(Ordering::Acquire);
+        let follows_expired = self.max_offset() > 0 && log_min > 0;
+        if self.batch.is_some() && has_lost_all_entries && follows_expired {
+            unless_full(self.continue_at(files, self.max_offset()))?;
         }
         Ok(dropped)
     }
@@ -41,7 +47,7 @@ impl Queue {
         self.reset_expired();
         self.set_tail(0, 0, None);
         if let Some(positions) = &self.batch {
-            self.set_batch_range(positions, files, 0, 0)?;
+            self.set_batch_range(positions, files, 0..0, 0)?;
         }
         if let Some(ext) = &self.ext {
             ext.clear();

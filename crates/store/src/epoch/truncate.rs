@@ -90,7 +90,7 @@ impl Shared {
 
             let mut messages = 0;
             for queue in self.queues.all() {
-                messages += queue.truncate(&self.files, offset)?;
+                messages += queue.truncate(&self.files, offset, self.log.min_offset())?;
             }
             self.files.sync()?;
             self.truncate_lite_topics(end)?;

@@ -2,6 +2,7 @@
 //! for replication, recovery and the offline check.
 
 use std::collections::VecDeque;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -73,6 +74,16 @@ pub(crate) struct LoggedRecord<'a> {
     pub(crate) queue: Arc<Queue>,
 }
 
+impl LoggedRecord<'_> {
+    /// Whether the record was written to a queue of the other type, and its queue here has had no message.
+    #[inline(always)]
+    pub(crate) fn finds_unused_queue_of_other_type(&self) -> bool {
+        written_type(self.facts) != self.queue.queue_type
+            && sys_flag::is_queued(self.record.sys_flag)
+            && self.queue.is_unused()
+    }
+}
+
 /// A cache of recent queues by queue id: consecutive records often belong to one topic.
 #[derive(Default)]
 pub(crate) struct RecentQueues([Option<Arc<Queue>>; 8]);
@@ -114,6 +125,18 @@ impl Shared {
             return None;
         };
         Some(LoggedRecord { record, properties, facts, queue })
+    }
+
+    /// Gives the record's topic the [type](super::queue_type) that the record was written to, unless the topic has had
+    /// messages. The caller excludes other appends.
+    #[cold]
+    pub(crate) fn adopt_type(&self, stored: &mut LoggedRecord<'_>) -> io::Result<()> {
+        let record = stored.record;
+        self.retype_unused_queues(record.topic, written_type(stored.facts))?;
+        if let Some(queue) = self.queues.get(record.topic, record.queue_id) {
+            stored.queue = queue;
+        }
+        Ok(())
     }
 
     /// Returns whether the record is indexed, and if so calls `each` with its key hashes.
@@ -177,12 +200,19 @@ pub(crate) fn queue_of(
     record: &RecordView<'_>,
     facts: &DispatchProperties<'_>,
 ) -> Option<Arc<Queue>> {
-    if facts.inner_count.is_some() && facts.inner_base.is_some() {
-        // Only records of batch queues have both properties. If the topic already has queues, their type stays.
+    if written_type(facts) == QueueType::Batch {
+        // If the topic already has queues, their type stays.
         let _ = queues.load_type(record.topic, QueueType::Batch);
     }
 
     queues.get_or_create(record.topic, record.queue_id).ok().filter(|queue| !queue.is_lite())
+}
+
+/// The type of the queue that a record was written to. RocketMQ's single messages in a batch queue look like those of a
+/// simple queue.
+#[inline(always)]
+fn written_type(facts: &DispatchProperties<'_>) -> QueueType {
+    if facts.inner_count.is_some() && facts.inner_base.is_some() { QueueType::Batch } else { QueueType::Simple }
 }
 
 /// A record's queue offset and message count. `None` if RocketMQ wrote a single message to a batch queue, which has no

@@ -7,6 +7,7 @@
 mod append;
 pub(crate) mod dispatch;
 pub(crate) mod lmqs;
+pub(crate) mod queue_type;
 pub(crate) mod replication;
 pub(crate) mod saved_tail;
 pub(crate) mod sizes;

@@ -14,7 +14,7 @@ use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::is_lmq;
 
 use crate::ReadError;
-use crate::base::entry::QueueEntry;
+use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::layout::BLANK_BYTES_MIN;
 use crate::base::properties::{DispatchProperties, PlainReader};
 use crate::base::term::Term;
@@ -527,7 +527,12 @@ impl Shared {
         let properties = view.properties();
         let mut facts = DispatchProperties::default();
         facts.note_all(&properties);
-        let Some(stored) = self.stored(&view, &properties, &facts, recent) else { return };
+        let Some(mut stored) = self.stored(&view, &properties, &facts, recent) else { return };
+        if stored.finds_unused_queue_of_other_type()
+            && let Err(error) = self.adopt_type(&mut stored)
+        {
+            tracing::error!(queue = ?stored.queue, %error, "cannot replace an empty queue that has the wrong queue.type");
+        }
 
         self.indexed_keys(&stored, |key| keys.push((key, record)));
         dispatch.note_put(&stored.queue, 1, view.size);
@@ -543,8 +548,9 @@ impl Shared {
         }
     }
 
-    /// Adds a topic's records from a log offset on to its own queues. The caller holds `copying`.
-    pub(crate) fn dispatch_again(&self, topic: &str, from: i64) -> io::Result<()> {
+    /// Adds a topic's records from a log offset on to its own queues, as [`Store::rebuild_queues`] describes. The caller
+    /// holds `copying`.
+    pub(crate) fn dispatch_again(&self, topic: &str, queue_type: QueueType, from: i64) -> io::Result<()> {
         self.log.for_each_from(from, |record| {
             if record.topic != topic {
                 return Ok(());
@@ -552,13 +558,20 @@ impl Shared {
 
             let properties = record.properties();
             let facts = DispatchProperties::read(&[&properties]);
-            if let Some(stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default()) {
-                self.entries_of(stored, &mut Vec::new(), |queue, new| {
-                    if queue.topic == topic {
-                        self.push_copied(&mut self.dispatch.lock(), &queue, &new);
-                    }
-                });
+            let Some(mut stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default()) else {
+                return Ok(());
+            };
+            // A read may have opened a queue with outdated settings meanwhile.
+            let is_wanted_batch_queue = queue_type == QueueType::Batch && stored.queue.queue_type == queue_type;
+            if stored.finds_unused_queue_of_other_type() && !is_wanted_batch_queue {
+                self.adopt_type(&mut stored)?;
             }
+
+            self.entries_of(stored, &mut Vec::new(), |queue, new| {
+                if queue.topic == topic {
+                    self.push_copied(&mut self.dispatch.lock(), &queue, &new);
+                }
+            });
             Ok(())
         })
     }

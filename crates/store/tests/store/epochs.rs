@@ -21,22 +21,22 @@ const KEYS: usize = 5;
 /// Lite topics of each parent.
 const LITE_TOPICS: u8 = 2;
 /// Later than everything the tests store, so that checkpoints are trusted.
-const LATER_MS: i64 = START_MS + 3_000_000;
+pub(crate) const LATER_MS: i64 = START_MS + 3_000_000;
 
-struct Member {
-    store: Store,
+pub(crate) struct Member {
+    pub(crate) store: Store,
     clock: Arc<ManualClock>,
 }
 
 impl Member {
-    fn new(options: &StoreOptions, disk: &(impl Disk + Clone), now_ms: i64) -> Member {
+    pub(crate) fn new(options: &StoreOptions, disk: &(impl Disk + Clone), now_ms: i64) -> Member {
         let clock = Arc::new(ManualClock::new(now_ms));
         let store = open_with(options.clone(), disk, &clock);
         store.enable_epochs().unwrap();
         Member { store, clock }
     }
 
-    fn step(&self) {
+    pub(crate) fn step(&self) {
         self.clock.advance(61_000);
         self.store.step(self.clock.now_ms());
     }
@@ -54,12 +54,12 @@ impl Member {
         }
     }
 
-    fn log(&self) -> MasterLog {
+    pub(crate) fn log(&self) -> MasterLog {
         MasterLog { entries: self.store.epochs(), min: self.store.log_min_offset(), end: self.store.log_max_offset() }
     }
 
     /// Copies the master's whole log, which is confirmed then.
-    fn follow(&self, master: &Member) -> Result<(), Box<dyn std::error::Error>> {
+    pub(crate) fn follow(&self, master: &Member) -> Result<(), Box<dyn std::error::Error>> {
         let log = master.log();
         master.store.confirm(&master.store.term().unwrap(), log.end);
         if master.store.confirmed().unwrap().value() < log.end {

@@ -32,6 +32,7 @@ mod read_errors;
 mod recovery;
 mod recovery_cost;
 mod recovery_table;
+mod replicated_batch_queues;
 mod reports;
 mod retention;
 mod syncfs;

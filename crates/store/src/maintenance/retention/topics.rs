@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::base::entry::QueueType;
 use crate::consume_queue::Queue;
+use crate::consume_queue::tails::LogEnds;
 use crate::store::{Shared, Store};
 
 impl Store {
@@ -59,7 +60,11 @@ impl Store {
     /// No message may be sent to the topic meanwhile.
     pub fn rebuild_queues(&self, topic: &str, queue_type: QueueType, from: i64) -> io::Result<()> {
         let shared = &*self.shared;
-        let (_copying, old) = (shared.copying.lock(), self.queues_of(topic));
+        let _copying = shared.copying.lock();
+        // Excludes truncation, and keeps the checkpoint where it is.
+        let _maintenance = shared.maintenance.lock();
+        let old = self.queues_of(topic);
+
         let mut is_partial = from < self.log_min_offset();
         for queue in &old {
             is_partial |= shared.has_message_before(queue, from)?;
@@ -67,16 +72,23 @@ impl Store {
         if is_partial {
             return Ok(());
         }
-        shared.unlist(&old, i64::MAX);
+
+        // After a crash from here on, recovery must read these records again.
         shared.tails.forget()?;
-        old.iter().try_for_each(|queue| shared.files.remove(queue))?;
-        shared.files.remove_topic(topic)?;
+        if from < self.log_max_offset() {
+            shared.lower_checkpoint_to(LogEnds::at(self.log_min_offset(), from))?;
+        }
+
+        shared.unlist(&old, i64::MAX);
+        shared.remove_queue_files(topic, &old)?;
         self.set_queue_type(topic, queue_type);
-        shared.dispatch_again(topic, from)?;
-        // The checkpoint may have passed these records.
+        shared.dispatch_again(topic, queue_type, from)?;
+
         self.sync_log()?;
-        self.queues_of(topic).iter().try_for_each(|queue| queue.write_behind(&shared.files, i64::MAX))?;
-        self.sync_queues()
+        for queue in self.queues_of(topic) {
+            queue.write_behind(&shared.files, i64::MAX)?;
+        }
+        shared.files.sync()
     }
 
     /// The log offset of a queue's last message, if it is known. Rarely reads the disk.

@@ -186,8 +186,7 @@ impl Shared {
     fn drop_removed_queues(&self) {
         for (topic, queue_id) in self.tails.removed().names() {
             let Some(queue) = self.queues.get(topic, *queue_id) else { continue };
-            let is_unused = queue.max_offset() == 0 && queue.next_offset.load(Ordering::Acquire) == 0;
-            if is_unused {
+            if queue.is_unused() {
                 self.queues.remove_queue(&queue);
             }
         }

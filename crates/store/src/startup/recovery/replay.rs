@@ -59,7 +59,7 @@ impl Shared {
     ) -> io::Result<Step> {
         let properties = record.properties();
         let facts = DispatchProperties::read(&[&properties]);
-        let Some(stored) = self.stored(record, &properties, &facts, recent) else {
+        let Some(mut stored) = self.stored(record, &properties, &facts, recent) else {
             return Ok(Step::Next);
         };
 
@@ -80,6 +80,13 @@ impl Shared {
         let is_removed = || mode.removed.is_some_and(|removed| removed.has_record(&stored.queue, record.log_offset));
         if record.log_offset < mode.queues_from || (is_passed_over && is_removed()) {
             return Ok(Step::Next);
+        }
+        if stored.finds_unused_queue_of_other_type() && !is_removed() {
+            // RocketMQ writes single messages to batch queues.
+            let is_of_batch_topic = is_passed_over && self.options.batch_topics.contains(record.topic);
+            if !is_of_batch_topic {
+                self.adopt_type(&mut stored)?;
+            }
         }
 
         let mut bit_map = Vec::new();

@@ -161,8 +161,8 @@ impl Shared {
         self.cut_dangling_entries(&unverified)
     }
 
-    /// Called before queues are truncated to the snapshot's end, because a later scan may rely on the checkpoint.
-    fn lower_checkpoint_to(&self, snapshot: LogEnds) -> io::Result<()> {
+    /// Called before queues lose their entries after the snapshot's end, because a later scan may rely on the checkpoint.
+    pub(crate) fn lower_checkpoint_to(&self, snapshot: LogEnds) -> io::Result<()> {
         let stored_ms = self.log.probe(snapshot.last_record).unwrap_or(0);
         self.checkpoint.update_with_offset(|checkpoint, queues_offset| {
             checkpoint.queues_timestamp_ms = checkpoint.queues_timestamp_ms.min(stored_ms);
