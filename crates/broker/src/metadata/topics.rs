@@ -21,6 +21,7 @@ use raptormq_protocol::body::{
 };
 use raptormq_protocol::change_log::Delta;
 use raptormq_protocol::route::TopicQueueMappingDetail;
+use raptormq_store::unstable::retype_unused_queues;
 use raptormq_store::{Queue, QueueType, Store};
 use smallvec::SmallVec;
 use smol_str::SmolStr;
@@ -147,12 +148,23 @@ impl Topic {
     #[cold]
     fn open_queue(&self, store: &Store, queue_id: i32) -> Option<Arc<Queue>> {
         let name = &self.config.topic_name;
-        store.set_queue_type(name, if self.is_batch() { QueueType::Batch } else { QueueType::Simple });
+        let is_current = self.is_current.load(Ordering::Acquire);
+        store.set_queue_type(name, self.queue_type());
+        // A topic whose creation was truncated from the log may have left empty queues.
+        if is_current && let Err(error) = retype_unused_queues(store, name, self.queue_type()) {
+            tracing::error!(topic = name, %error, "cannot replace the empty queues that have the wrong queue.type");
+            return None;
+        }
+
         // The store must know this before the first message, but the topics are passed on to it in the background.
-        if self.policy.is_compacted && self.is_current.load(Ordering::Acquire) {
+        if self.policy.is_compacted && is_current {
             store.set_compacted(name, true);
         }
         store.queue_or_create(name, queue_id).ok()
+    }
+
+    pub(crate) fn queue_type(&self) -> QueueType {
+        if self.is_batch() { QueueType::Batch } else { QueueType::Simple }
     }
 
     /// Whether its queues are batch queues.
@@ -365,6 +377,11 @@ impl Topics {
     /// The topics that have a deduplication window.
     pub(crate) fn deduplicated(&self) -> Vec<Arc<Topic>> {
         self.table.pin().values().filter(|topic| topic.dedup.is_some()).cloned().collect()
+    }
+
+    /// The topics that have batch queues.
+    pub(crate) fn with_batch_queues(&self) -> Vec<Arc<Topic>> {
+        self.table.pin().values().filter(|topic| topic.is_batch()).cloned().collect()
     }
 
     /// The topics of type LITE.

@@ -12,6 +12,7 @@ use raptormq_remoting::{Client, Request, Response};
 use super::changes::Cursor;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
 use super::deletions::follower;
+use super::deletions::queue_types::{self, Authority};
 use super::error::{CopyError, TooManyPages};
 use super::peer::{Master, PAGE, PAGES_MAX, call, text_of, total_of};
 use super::rows::{Feed, RowAccess, decode, decode_keys, encode, rules};
@@ -58,7 +59,7 @@ pub(crate) const TOPICS: Declaration = Declaration {
         apply: |state, rows| {
             state.core.topics.replace(&state.core.settings(), decode(rows)?, state.core.now_ms());
             state.core.topics_changed();
-            Ok(())
+            correct_queue_types(state.core, rows.keys())
         },
         version: Some(rules),
         feed: Some(Feed {
@@ -70,7 +71,7 @@ pub(crate) const TOPICS: Declaration = Declaration {
             apply: |core, rows, keys| {
                 core.topics.apply(&core.settings(), decode_keys(rows, keys)?, core.now_ms());
                 core.topics_changed();
-                Ok(())
+                correct_queue_types(core, keys.iter())
             },
         }),
         is_handed_over: true,
@@ -83,6 +84,14 @@ pub(crate) const TOPICS: Declaration = Declaration {
     topic_deleted: OnDeletion::Primary("removed"),
     group_deleted: OnDeletion::Primary("its pop retry topics are removed with `cleanOffset`"),
 };
+
+/// The log may have records of a later topic than the one that the journal has reached.
+fn correct_queue_types<'a>(core: &Core, topics: impl Iterator<Item = &'a String>) -> serde_json::Result<()> {
+    for topic in topics {
+        queue_types::correct(core, topic, Authority::Records).map_err(serde_json::Error::io)?;
+    }
+    Ok(())
+}
 
 async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), CopyError> {
     let core = state.core;

@@ -7,6 +7,7 @@ mod admin;
 mod background;
 mod backup;
 mod batch_deletion;
+mod batch_queues;
 mod bounds;
 mod busy;
 mod clean;

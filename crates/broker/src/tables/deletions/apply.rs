@@ -7,6 +7,7 @@ use raptormq_config::TERMINAL;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_store::QueueType;
 
+use super::queue_types::{self, Authority};
 use super::{log, purge};
 use crate::core::Core;
 use crate::metadata::topic_deletions::{Deletion, DeletionTable, FILE, queue_end};
@@ -58,41 +59,17 @@ pub(super) fn clear_tables(state: State<'_>, topic: &str) {
 }
 
 pub(super) fn delete_messages(core: &Core, topic: &str, deletion: Deletion) -> io::Result<bool> {
-    let had_batch_queues = queue_type(core, topic) == Some(QueueType::Batch);
+    // The settings count too, because a crash may have come between the deletion and the rebuild.
+    let was_batch_topic = queue_types::has_batch_queues(core, topic)
+        || core.topics.get(topic).is_some_and(|settings| settings.is_batch());
     let deleted = core.store.delete_topic_before(topic, deletion.log_offset);
     core.topics.reopen_queues(topic);
 
     // The old queues have ignored any records of a new topic with simple queues.
-    if had_batch_queues && core.role.master.get().is_none() && queue_type(core, topic).is_none() {
-        rebuild_queues(core, topic, QueueType::Simple, deletion)?;
+    if was_batch_topic && core.role.master.get().is_none() && !queue_types::has_batch_queues(core, topic) {
+        queue_types::rebuild(core, topic, QueueType::Simple, deletion.log_offset)?;
     }
     deleted
-}
-
-fn queue_type(core: &Core, topic: &str) -> Option<QueueType> {
-    core.store.queues_of(topic).first().map(|queue| queue.queue_type)
-}
-
-fn rebuild_queues(core: &Core, topic: &str, queue_type: QueueType, deletion: Deletion) -> io::Result<()> {
-    let rebuilt = core.store.rebuild_queues(topic, queue_type, deletion.log_offset);
-    core.topics.reopen_queues(topic);
-    rebuilt
-}
-
-/// Rebuilds the queues of each recreated topic that has inherited the `queue.type` of the deleted topic. If the topics'
-/// settings `are_current`, they decide the type. Otherwise the records do.
-pub(super) fn correct_queue_types(core: &Core, are_current: bool) -> io::Result<()> {
-    for (topic, deletion) in core.deletions.applied() {
-        let Some(stored_type) = queue_type(core, &topic) else { continue };
-        let Some(settings) = core.topics.get(&topic) else { continue };
-        if (stored_type == QueueType::Batch) == settings.is_batch() {
-            continue;
-        }
-
-        let wanted = if are_current && settings.is_batch() { QueueType::Batch } else { QueueType::Simple };
-        rebuild_queues(core, &topic, wanted, deletion)?;
-    }
-    Ok(())
 }
 
 /// Deletes the topic that has this name now.
@@ -208,5 +185,5 @@ pub(crate) fn recover(state: State<'_>) -> io::Result<()> {
             report_contradiction(&topic, deletion);
         }
     }
-    correct_queue_types(core, false)
+    queue_types::correct_all(core, Authority::Records)
 }

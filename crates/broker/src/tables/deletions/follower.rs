@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::inference::Inference;
+use super::queue_types::{self, Authority};
 use super::{NAME, apply};
 use crate::core::Core;
 use crate::metadata::topic_deletions::DeletionTable;
@@ -118,5 +119,5 @@ pub(crate) async fn with_topics(
         inference.observe(core).map_err(CopyError::Deletion)?;
         inference.resolve(master).await?;
     }
-    apply::correct_queue_types(core, true).map_err(CopyError::Deletion)
+    queue_types::correct_all(core, Authority::Settings).map_err(CopyError::Deletion)
 }

@@ -12,7 +12,7 @@ pub(super) fn may_lose(cell: Cell, round: Round, kind: Kind) -> bool {
     let may_lose_unflushed = cell.cuts_all_power() && !waits_for_slave;
     match kind {
         // concepts/guarantees.md, "Retention".
-        Plain | LiteBacklog if round == Round::Expired && !cell.has_bucket => true,
+        Plain | InnerBatch | LiteBacklog if round == Round::Expired && !cell.has_bucket => true,
         // operating/tiered-storage.md: only the parent topic has the messages of an LMQ that have left the disk.
         Lmq if round == Round::Expired => true,
         // concepts/guarantees.md, "Duplicates".

@@ -5,18 +5,27 @@ use raptormq_protocol::message::sys_flag;
 use raptormq_remoting::{Request, Response};
 
 use self::Kind::*;
+use crate::batch_queues::{create_batch_topic, inner_batch, unpacked_bodies};
 use crate::group::{create, log_offset};
 use crate::support::*;
 use crate::tables::probes::{body, request};
 
 /// When waiting messages are due. It is the delay of level 9.
 pub(super) const DUE_MS: i64 = 300_000;
+/// The bodies of an inner batch, after the first.
+const REST_OF_BATCH: [&str; 2] = ["second", "third"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Plain,
     QueueEnd,
+    /// Three messages in one record of a batch queue.
+    InnerBatch,
     BatchQueueEnd,
+    /// An inner batch in a topic that had simple queues before it was deleted and created again.
+    RecreatedAsBatch,
+    /// A message in a topic that had batch queues before.
+    RecreatedAsSimple,
     Compacted,
     Lmq,
     LmqEnd,
@@ -25,6 +34,7 @@ pub(super) enum Kind {
     Timer,
     Half,
     OpenPop,
+    OpenBatchPop,
     OrderedPop,
     Topic,
     DeletedTopic,
@@ -47,9 +57,12 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) const STORED: [Kind; 7] = [Plain, QueueEnd, BatchQueueEnd, Compacted, Lmq, LmqEnd, LiteBacklog];
+    pub(super) const STORED: [Kind; 8] =
+        [Plain, QueueEnd, InnerBatch, BatchQueueEnd, Compacted, Lmq, LmqEnd, LiteBacklog];
+    /// These come first, because a deletion syncs the log.
+    const RECREATED: [Kind; 2] = [RecreatedAsBatch, RecreatedAsSimple];
     /// These would keep the log from expiring.
-    const WAITING: [Kind; 5] = [Delayed, Timer, Half, OpenPop, OrderedPop];
+    const WAITING: [Kind; 6] = [Delayed, Timer, Half, OpenPop, OpenBatchPop, OrderedPop];
     /// No change may save an earlier one: a topic's deletion syncs the log, and topics and groups start a slave's copy.
     pub(super) const ADMINISTRATIVE: [Kind; 11] = [
         DeletedTopic,
@@ -83,7 +96,15 @@ impl Round {
     pub(super) fn items(self) -> impl Iterator<Item = Item> {
         let kinds = match self {
             Round::Expired => Kind::STORED.to_vec(),
-            _ => [&Kind::STORED[..], &Kind::WAITING, &[AfterPurge], &Kind::ADMINISTRATIVE, &[Commit, Backlog]].concat(),
+            _ => [
+                &Kind::RECREATED[..],
+                &Kind::STORED,
+                &Kind::WAITING,
+                &[AfterPurge],
+                &Kind::ADMINISTRATIVE,
+                &[Commit, Backlog],
+            ]
+            .concat(),
         };
         kinds.into_iter().map(move |kind| Item { kind, name: format!("{self:?}{kind:?}") })
     }
@@ -110,7 +131,10 @@ impl Item {
             Topic | Group | User => vec![],
             DeletedGroup => vec![self.create_group()],
             DeletedUser => vec![self.create_user()],
-            BatchQueueEnd => vec![topic.field("attributes", "+queue.type=BatchCQ")],
+            InnerBatch | BatchQueueEnd => vec![create_batch_topic(&self.name)],
+            RecreatedAsBatch => vec![topic, Message::new(&self.name).request("old")],
+            RecreatedAsSimple => vec![create_batch_topic(&self.name), inner_batch(&self.name, &["old", "old"])],
+            OpenBatchPop => vec![create_batch_topic(&self.name), self.create_group()],
             Compacted => vec![topic.field("attributes", "+cleanup.policy=COMPACTION")],
             LiteBacklog => vec![
                 topic.field("attributes", "+message.type=LITE"),
@@ -133,11 +157,13 @@ impl Item {
 
     pub(super) fn writes(&self) -> Vec<Request> {
         match self.kind {
-            Plain | QueueEnd | BatchQueueEnd | Compacted | Lmq | LmqEnd | Delayed | Timer | Half => {
+            Plain | QueueEnd | InnerBatch | BatchQueueEnd | Compacted | Lmq | LmqEnd | Delayed | Timer | Half => {
                 vec![self.send("first")]
             }
             LiteBacklog => vec![self.subscribe(), self.send("first")],
-            OpenPop => vec![self.send("first"), self.pop()],
+            RecreatedAsBatch => vec![self.request("215 topic=@"), create_batch_topic(&self.name), self.send("first")],
+            RecreatedAsSimple => vec![self.request("215 topic=@"), create(&self.name), self.send("first")],
+            OpenPop | OpenBatchPop => vec![self.send("first"), self.pop()],
             OrderedPop => vec![self.send("first"), self.send("second"), self.pop()],
             Topic => vec![create(&self.name)],
             DeletedTopic => vec![self.request("215 topic=@")],
@@ -167,12 +193,12 @@ impl Item {
         let is_listed = async |code: &str| Ok(body(&call(peer, request(code)).await?).contains(&self.fill(r#""@""#)));
         let continues_queue = async || {
             let sent = call(peer, self.send("next")).await?;
-            expect(queue_offset(&sent) > queue_offset(receipt), "an offset is reused")
+            expect(queue_offset(&sent) >= queue_offset(receipt) + self.message_count(), "an offset is reused")
         };
         match self.kind {
-            Plain | Delayed | Timer => receives_first(peer, pull(&self.name)).await,
+            Plain | InnerBatch | Delayed | Timer => receives_first(peer, pull(&self.name)).await,
             QueueEnd | BatchQueueEnd => continues_queue().await,
-            Compacted => {
+            Compacted | RecreatedAsBatch | RecreatedAsSimple => {
                 receives_first(peer, pull(&self.name)).await?;
                 continues_queue().await
             }
@@ -197,7 +223,7 @@ impl Item {
                 call(peer, self.request(&commit)).await?;
                 receives_first(peer, pull(&self.name)).await
             }
-            OpenPop | OrderedPop => receives_first(peer, self.pop()).await,
+            OpenPop | OpenBatchPop | OrderedPop => receives_first(peer, self.pop()).await,
             Topic => expect(is_listed("21").await?, "lost"),
             DeletedTopic => expect(!is_listed("21").await?, "revived"),
             PurgedTopic => {
@@ -231,6 +257,10 @@ impl Item {
     }
 
     pub(super) fn send(&self, body: &str) -> Request {
+        if self.sends_inner_batches() {
+            return inner_batch(&self.name, &[&[body][..], &REST_OF_BATCH].concat());
+        }
+
         let message = Message::new(&self.name);
         let message = match self.kind {
             Compacted => message.property("KEYS", body),
@@ -244,9 +274,19 @@ impl Item {
         message.request(body)
     }
 
+    fn sends_inner_batches(&self) -> bool {
+        matches!(self.kind, InnerBatch | BatchQueueEnd | RecreatedAsBatch | OpenBatchPop)
+    }
+
+    /// The number of messages in one [send](Item::send).
+    fn message_count(&self) -> i64 {
+        if self.sends_inner_batches() { 1 + REST_OF_BATCH.len() as i64 } else { 1 }
+    }
+
     fn pop(&self) -> Request {
-        let pop = "200050 topic=@ consumerGroup=@ queueId=-1 maxMsgNums=1 pollTime=0 bornTime=9000000000000 initMode=0";
-        self.request(&format!("{pop} invisibleTime={DUE_MS} order={}", self.kind == OrderedPop))
+        let pop = "200050 topic=@ consumerGroup=@ queueId=-1 pollTime=0 bornTime=9000000000000 initMode=0";
+        let count = self.message_count();
+        self.request(&format!("{pop} maxMsgNums={count} invisibleTime={DUE_MS} order={}", self.kind == OrderedPop))
     }
 
     fn purge(&self) -> Request {
@@ -289,7 +329,7 @@ async fn call(peer: &Peer, request: Request) -> Result<Response, Problem> {
 }
 
 async fn receives_first(peer: &Peer, request: Request) -> Result<(), Problem> {
-    let received = bodies(&call(peer, request).await?);
+    let received = unpacked_bodies(&call(peer, request).await?);
     expect(received.first().is_some_and(|body| body == "first"), &format!("received {received:?}"))
 }
 

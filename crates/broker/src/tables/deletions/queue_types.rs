@@ -1,0 +1,93 @@
+//! Corrects the `queue.type` of a replica's queues.
+//!
+//! A replica gets a topic's records before its settings, and before the deletion of an earlier topic with its name. The
+//! records may therefore have gone to queues of the wrong type. A simple queue then counts each batch as one message,
+//! and a batch queue ignores the records.
+
+use std::io;
+
+use raptormq_store::QueueType;
+use raptormq_store::unstable::retype_unused_queues;
+
+use super::log;
+use crate::core::Core;
+
+/// What decides the type of the rebuilt queues.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Authority {
+    /// The topic's settings were just copied from the master. Only they identify a batch topic to which RocketMQ has
+    /// written single messages.
+    Settings,
+    /// The settings may be older than the log, so the topic's first record decides.
+    Records,
+}
+
+/// [Corrects](correct) the topics that were recreated, and those that should have batch queues.
+pub(super) fn correct_all(core: &Core, authority: Authority) -> io::Result<()> {
+    for topic in core.deletions.applied().keys() {
+        correct(core, topic, authority)?;
+    }
+    for topic in core.topics.with_batch_queues() {
+        correct(core, &topic.config.topic_name, authority)?;
+    }
+    Ok(())
+}
+
+/// Replaces a topic's queues if their type differs from its settings. No message may be sent to the topic meanwhile.
+pub(crate) fn correct(core: &Core, topic: &str, authority: Authority) -> io::Result<()> {
+    let Some(stored_type) = stored_type(core, topic) else { return Ok(()) };
+    let Some(settings) = core.topics.get(topic) else { return Ok(()) };
+    if stored_type == settings.queue_type() {
+        return Ok(());
+    }
+
+    if retype_unused_queues(&core.store, topic, settings.queue_type())? {
+        core.topics.reopen_queues(topic);
+        return Ok(());
+    }
+
+    let created_after = core.deletions.identity(topic);
+    let log_start = core.store.log_min_offset();
+    let is_recreated_in_log = created_after >= log_start.max(1);
+    match (stored_type, authority) {
+        // Only records of a batch topic have entries there, so the settings are outdated.
+        (QueueType::Batch, _) if log::has_messages(core, topic) => Ok(()),
+        (QueueType::Batch, _) => rebuild(core, topic, QueueType::Simple, created_after.max(log_start)),
+        (QueueType::Simple, Authority::Records) if is_recreated_in_log => {
+            rebuild(core, topic, QueueType::Simple, created_after)
+        }
+        (QueueType::Simple, Authority::Records) => Ok(()),
+        (QueueType::Simple, Authority::Settings) => match first_log_offset(core, topic)? {
+            Some(first) => rebuild(core, topic, QueueType::Batch, first.max(created_after)),
+            None => Ok(()),
+        },
+    }
+}
+
+/// See [`Store::rebuild_queues`](raptormq_store::Store::rebuild_queues).
+pub(super) fn rebuild(core: &Core, topic: &str, queue_type: QueueType, from: i64) -> io::Result<()> {
+    let rebuilt = core.store.rebuild_queues(topic, queue_type, from);
+    core.topics.reopen_queues(topic);
+    rebuilt
+}
+
+pub(super) fn has_batch_queues(core: &Core, topic: &str) -> bool {
+    stored_type(core, topic) == Some(QueueType::Batch)
+}
+
+fn stored_type(core: &Core, topic: &str) -> Option<QueueType> {
+    core.store.queues_of(topic).first().map(|queue| queue.queue_type)
+}
+
+/// The log offset of the first message in a topic's simple queues. `None` if earlier messages have expired, because a
+/// rebuild could then lose the end of a queue.
+fn first_log_offset(core: &Core, topic: &str) -> io::Result<Option<i64>> {
+    let mut firsts = Vec::new();
+    for queue in core.store.queues_of(topic) {
+        if queue.local_min_offset() > 0 {
+            return Ok(None);
+        }
+        firsts.extend(core.store.entries(&queue, 0, 1)?.iter().map(|entry| entry.log_offset));
+    }
+    Ok(firsts.into_iter().min())
+}
