@@ -40,8 +40,6 @@ pub(crate) struct Loaded {
     pub(crate) abort: bool,
     /// When the file `lock` was last changed, before the store was locked.
     pub(crate) lock_stamp: Option<u64>,
-    /// The store's lock, until the opened store takes it over.
-    lock: Option<Box<dyn Send + Sync>>,
     /// The log range of the queue snapshot, if the snapshot is trusted.
     pub(crate) tails: Option<LogEnds>,
     /// The simple queues that were loaded from their files although the snapshot is trusted.
@@ -119,17 +117,19 @@ impl Store {
             _ => LayoutError::io(&root.join("lock"))(error).into(),
         })?;
 
-        let mut found = Loaded { lock_stamp, lock: Some(lock), ..Loaded::default() };
-        let shared = match Shared::load_if(options, disk.clone(), clock, &mut found, accept) {
+        let mut found = Loaded { lock_stamp, ..Loaded::default() };
+        let mut shared = match Shared::load_if(options, disk.clone(), clock, &mut found, accept) {
             Ok(shared) => shared,
             Err(error) => {
                 if lock_stamp.is_none() {
                     // This start created the file and must leave no changes. If removal fails, the file is harmless.
+                    // The lock is still held, or another process could take it on a file that is about to go.
                     let _ = disk.remove(&root.join("lock"));
                 }
                 return Err(error.into());
             }
         };
+        shared._lock = Some(lock);
 
         shared.release_reserve_if_needed();
         let recovered = shared.recover(&found).map_err(|error| OpenError::Io { root: root.clone(), error })?;
@@ -240,7 +240,7 @@ impl Shared {
             appended_bytes: AtomicU64::new(0),
             opened_at_ms,
             earliest: Mutex::default(),
-            _lock: found.lock.take(),
+            _lock: None,
         })
     }
 }

@@ -24,6 +24,7 @@ mod index;
 mod java;
 mod leftovers;
 mod lite;
+mod lock;
 mod log_directories;
 mod model;
 mod older_java;
