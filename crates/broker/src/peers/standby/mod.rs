@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raptormq_controller::Epoch;
 use raptormq_protocol::unstable::standby::SettingDifference;
-use tokio::net::lookup_host;
+use raptormq_remoting::resolve;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -158,10 +158,11 @@ impl KnownMembers {
 
 /// Whether two lists of `HOST:PORT` lead to a common address.
 pub(crate) async fn share_a_server(some: &[String], others: &[String]) -> bool {
-    !resolve(some).await.is_disjoint(&resolve(others).await)
+    !addresses_of(some).await.is_disjoint(&addresses_of(others).await)
 }
 
-async fn resolve(names: &[String]) -> BTreeSet<SocketAddr> {
-    let lookups = join_all(names.iter().map(|name| lookup_host(name.as_str()))).await;
+/// Leaves out the names that cannot be resolved.
+async fn addresses_of(names: &[String]) -> BTreeSet<SocketAddr> {
+    let lookups = join_all(names.iter().map(|name| resolve(name))).await;
     lookups.into_iter().flatten().flatten().collect()
 }
