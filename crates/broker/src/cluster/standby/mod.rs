@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use raptormq_config::TERMINAL;
 use raptormq_protocol::unstable::standby::StandbyState;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::elector::SourceElector;
@@ -72,14 +73,15 @@ pub(super) async fn look_first(replica: &Replica) -> Result<(), Change> {
 
 /// Watches both sides and carries out commands, until the broker's state must change.
 pub(super) async fn until_change(replica: &Arc<Replica>) -> Change {
+    let sources_due = Notify::new();
     tokio::select! {
-        change = watch_sides(replica) => change,
+        change = watch_sides(replica, &sources_due) => change,
         () = commands::serve(replica) => Change::Saved,
-        never = old_side::watch_sources(replica) => match never {},
+        never = old_side::watch_sources(replica, &sources_due) => match never {},
     }
 }
 
-async fn watch_sides(replica: &Replica) -> Change {
+async fn watch_sides(replica: &Replica, sources_due: &Notify) -> Change {
     let cluster = &replica.cluster;
     let mut observer = Observer::new(replica);
     let mut follower = source::Follower::new(replica);
@@ -89,6 +91,9 @@ async fn watch_sides(replica: &Replica) -> Change {
         let state = cluster.core.standby.state();
         if state.is_member() {
             end_rejoin(cluster);
+        }
+        if old_side::has_sources_to_watch(cluster) {
+            sources_due.notify_one();
         }
 
         if state == StandbyState::Active && !has_peer(cluster) {

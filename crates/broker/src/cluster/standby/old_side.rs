@@ -15,6 +15,7 @@ use raptormq_config::TERMINAL;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::unstable::standby::StandbyState;
 use raptormq_remoting::Request;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::sides::{self, Contact, Sides};
@@ -26,12 +27,15 @@ use crate::peers::standby::report::Report;
 use crate::peers::standby::share_a_server;
 
 /// Queries each former source until it has stepped aside. No name server may list it, because they list this master.
-pub(super) async fn watch_sources(replica: &Replica) -> Infallible {
+///
+/// `is_due` is notified while this broker [has sources to watch](has_sources_to_watch).
+pub(super) async fn watch_sources(replica: &Replica, is_due: &Notify) -> Infallible {
     let cluster = &*replica.cluster;
     let mut settled = BTreeSet::new();
 
     loop {
-        if is_active_master(cluster) && has_peer(cluster) {
+        is_due.notified().await;
+        while has_sources_to_watch(cluster) {
             let sources = unfenced_sources(cluster);
             let checks =
                 sources.difference(&settled).map(async |address| (address.clone(), is_settled(replica, address).await));
@@ -40,9 +44,13 @@ pub(super) async fn watch_sources(replica: &Replica) -> Infallible {
                     settled.insert(address);
                 }
             }
+            sleep(LOOK_INTERVAL).await;
         }
-        sleep(LOOK_INTERVAL).await;
     }
+}
+
+pub(super) fn has_sources_to_watch(cluster: &Cluster) -> bool {
+    has_peer(cluster) && is_active_master(cluster) && cluster.core.standby.record().has_failed_over
 }
 
 /// Tells the replaced brokers that name servers list.
