@@ -1,13 +1,12 @@
 //! An operator's mistakes, and a second failure during a procedure.
 
-use std::time::Duration;
-
 use raptormq_broker::unstable::switchover::Procedure;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::Request;
 use raptormq_testkit::Controllers;
 use serde_json::Value;
+use tokio::net::TcpListener;
 
 use super::failover::lose_the_east;
 use super::operator::{self, Outcome, SWITCH, Tool};
@@ -106,19 +105,23 @@ async fn a_standby_with_other_peer_name_servers_does_not_stop_its_former_source(
     })
     .await;
 
+    let master = sides.groups[EAST].rigs[0].addr();
+    let slave = sides.groups[EAST].rigs[1].addr();
     for rig in &mut sides.groups[EAST].rigs {
         rig.stop().await;
         rig.settings.broker.peer_namesrv_addr.clear();
     }
     sides.complete(WEST, Procedure::Failover).await;
-    sides.groups[EAST].rigs.iter_mut().for_each(Rig::start);
-    sides.master(EAST).await;
+    sides.groups[EAST].rigs[0].start();
+    until_report(&master, "it is active", |report| report["state"] == "active").await;
 
-    // The promoted master queries its former sources every second.
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    for address in sides.addresses(EAST) {
-        assert_eq!(report(&address).await["state"], "active");
+    // Each round of the promoted master queries all former sources, and acts on their responses before the next round.
+    // The first connection may belong to a round that began too early.
+    let listener = TcpListener::bind(&slave).await.unwrap();
+    for _ in 0..3 {
+        tokio::time::timeout(LONG, listener.accept()).await.unwrap().unwrap();
     }
+    assert_eq!(report(&master).await["state"], "active");
     sides.end().await;
 }
 
