@@ -181,9 +181,8 @@ async fn survey_all<'a>(
     let mut surveyed = Vec::new();
     let mut peer_name_servers = BTreeSet::new();
 
-    let (listing, stopped) =
-        tokio::join!(survey::list(operator, name_servers), survey::list_stopped(operator, name_servers));
-    let own_groups: BTreeSet<String> = listing?.into_keys().chain(stopped.keys().cloned()).collect();
+    let stopped = survey::list_groups(operator, name_servers).await?;
+    let own_groups: BTreeSet<String> = stopped.keys().cloned().collect();
     let groups = Vec::from_iter(own_groups.iter().map(|name| Group::new(operator, name, name_servers)));
     for group in &groups {
         let addresses = stopped.get(&group.name).into_iter().flatten();

@@ -9,8 +9,8 @@ use raptormq_protocol::route::ClusterInfo;
 use raptormq_protocol::unstable::MASTER_ID;
 use raptormq_protocol::unstable::roster::{ALARM_MS, Member, PEER_IDENTITY, ROSTER_FIELD, Roster};
 use raptormq_protocol::unstable::standby::StandbyState;
-use raptormq_remoting::Request;
 use raptormq_remoting::unstable::decode_roster;
+use raptormq_remoting::{Request, Response};
 use raptormq_store::{Clock as _, SystemClock};
 
 use super::group::{Group, QUERY_TIMEOUT};
@@ -242,49 +242,67 @@ pub(super) async fn take(group: &Group<'_>) -> Result<Survey, Stopped> {
 /// Merges what the name servers list. Fails if none of them responds.
 pub(super) async fn list(operator: &dyn Operator, name_servers: &[String]) -> Result<Listing, Stopped> {
     let request = Request::new(RequestCode::GET_BROKER_CLUSTER_INFO);
-    let calls = name_servers.iter().map(|address| operator.call(address, request.clone(), QUERY_TIMEOUT));
+    let clusters = ask_all(operator, name_servers, request, |response| {
+        let cluster = json::from_slice::<ClusterInfo>(&response.body);
+        cluster.map_err(|error| Stopped(format!("cannot read a name server's list of brokers: {error}")))
+    });
 
-    let mut listing = None;
-    let mut last_error = Stopped("no name server is known".to_owned());
-    for response in join_all(calls).await {
-        let cluster = response.map_err(Stopped::from).and_then(|response| {
-            let cluster = json::from_slice::<ClusterInfo>(&response.body);
-            cluster.map_err(|error| Stopped(format!("cannot read a name server's list of brokers: {error}")))
-        });
-        match cluster {
-            Ok(cluster) => {
-                let listing = listing.get_or_insert_with(Listing::new);
-                for (name, brokers) in cluster.broker_addr_table {
-                    listing.entry(name).or_default().extend(brokers.broker_addrs);
-                }
-            }
-            Err(error) => last_error = error,
+    let mut listing = Listing::new();
+    for cluster in clusters.await? {
+        for (name, brokers) in cluster.broker_addr_table {
+            listing.entry(name).or_default().extend(brokers.broker_addrs);
         }
     }
-    listing.ok_or(last_error)
+    Ok(listing)
 }
 
-/// The addresses of this side's brokers that its name servers remember but do not list, by broker name.
-pub(super) async fn list_stopped(operator: &dyn Operator, name_servers: &[String]) -> BTreeMap<String, Vec<String>> {
+/// This side's groups that are running or have stopped recently, each with the addresses of its stopped brokers. Fails if
+/// none of the name servers responds.
+pub(super) async fn list_groups(
+    operator: &dyn Operator,
+    name_servers: &[String],
+) -> Result<BTreeMap<String, Vec<String>>, Stopped> {
     let request = Request::new(RequestCode::GET_BROKER_CLUSTER_INFO).field(ROSTER_FIELD, "true");
-    let calls = name_servers.iter().map(|address| operator.call(address, request.clone(), QUERY_TIMEOUT));
-    let responses = join_all(calls).await;
+    let rosters = ask_all(operator, name_servers, request, |response| {
+        let roster = decode_roster(response, SystemClock.now_ms());
+        roster.ok_or_else(|| Stopped("cannot read a name server's roster of brokers".to_owned()))
+    });
+    let roster = Roster::merge(rosters.await?);
 
     let now_ms = SystemClock.now_ms();
-    let roster =
-        Roster::merge(responses.iter().flatten().filter_map(|response| decode_roster(response, now_ms)).collect());
-    let has_stopped = |member: &Member| {
+    let has_stopped = |member: &&Member| {
         let is_own = member.identity.as_deref() != Some(PEER_IDENTITY);
         is_own && member.down_since_ms.is_some_and(|since_ms| now_ms.saturating_sub(since_ms) <= ALARM_MS)
     };
 
-    let mut stopped = BTreeMap::<String, Vec<String>>::new();
+    let mut groups = BTreeMap::new();
     for (name, group) in roster.groups {
-        for member in group.members.into_iter().filter(has_stopped) {
-            stopped.entry(name.clone()).or_default().push(member.address);
+        let stopped = Vec::from_iter(group.members.iter().filter(has_stopped).map(|member| member.address.clone()));
+        if !stopped.is_empty() || group.members.iter().any(Member::is_running) {
+            groups.insert(name, stopped);
         }
     }
-    stopped
+    Ok(groups)
+}
+
+/// The decoded responses of the name servers. Fails with the last error if there is none.
+async fn ask_all<T>(
+    operator: &dyn Operator,
+    name_servers: &[String],
+    request: Request,
+    decode: impl Fn(&Response) -> Result<T, Stopped>,
+) -> Result<Vec<T>, Stopped> {
+    let calls = name_servers.iter().map(|address| operator.call(address, request.clone(), QUERY_TIMEOUT));
+
+    let mut decoded = Vec::new();
+    let mut last_error = Stopped("no name server is known".to_owned());
+    for response in join_all(calls).await {
+        match response.map_err(Stopped::from).and_then(|response| decode(&response)) {
+            Ok(value) => decoded.push(value),
+            Err(error) => last_error = error,
+        }
+    }
+    if decoded.is_empty() { Err(last_error) } else { Ok(decoded) }
 }
 
 /// A broker is unlisted while it is down, but also while it waits for its controllers, or while name servers reject it.
