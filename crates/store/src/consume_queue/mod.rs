@@ -27,6 +27,7 @@ pub(crate) mod lite;
 pub(crate) mod lmq;
 mod lmq_ends;
 pub(crate) mod load;
+mod plain_tail;
 pub(crate) mod policy;
 pub(crate) mod removed;
 pub(crate) mod table;
@@ -309,28 +310,14 @@ impl Queue {
 
     /// Like [`Queue::push`], for the entries of a batch in a [plain](Queue::is_plain) queue that is not empty.
     pub(crate) fn push_all(&self, entries: impl Iterator<Item = QueueEntry>) -> bool {
-        self.push_plain(&mut self.tail.lock(), entries)
-    }
-
-    /// The fast path of [`Queue::replay`], for the entry that follows the last one of a plain queue. Returns `None` for
-    /// any other, and otherwise whether it is time to write the tail out.
-    #[inline(always)]
-    pub(crate) fn replay_next(&self, queue_offset: i64, entry: QueueEntry) -> Option<bool> {
-        if !self.is_plain() || queue_offset == 0 || queue_offset < self.local_min_offset() {
-            return None;
-        }
         let mut tail = self.tail.lock();
-        if queue_offset != self.max_offset() || tail.last_entry(QueueType::Simple)?.log_offset >= entry.log_offset {
-            return None;
-        }
-        let is_overdue = self.push_plain(&mut tail, std::iter::once(entry));
-        self.next_offset.store(self.max_offset(), Ordering::Release);
-        Some(is_overdue)
+        entries.for_each(|entry| tail.entries.extend_from_slice(&entry.encode()));
+        self.publish_plain(&tail)
     }
 
+    /// Moves the end of a plain queue to the end of its tail. Returns whether it is time to write the tail out.
     #[inline(always)]
-    fn push_plain(&self, tail: &mut Tail, entries: impl Iterator<Item = QueueEntry>) -> bool {
-        entries.for_each(|entry| tail.entries.extend_from_slice(&entry.encode()));
+    fn publish_plain(&self, tail: &Tail) -> bool {
         let unwritten = tail.unwritten().len() / ENTRY_BYTES;
         self.max_offset.store(tail.written + unwritten as i64, Ordering::Release);
         unwritten >= UNWRITTEN_MAX

@@ -38,6 +38,12 @@ impl Dispatch {
     /// Counts a put to a queue.
     pub(crate) fn note_put(&mut self, queue: &Arc<Queue>, messages: usize, bytes: usize) {
         queue.puts.note(messages, bytes);
+        self.note_filled(queue);
+    }
+
+    /// Records that a queue has received messages.
+    #[inline]
+    pub(super) fn note_filled(&mut self, queue: &Arc<Queue>) {
         if !queue.is_filled.load(Ordering::Relaxed) {
             queue.is_filled.store(true, Ordering::Relaxed);
             self.filled.push(queue.clone());

@@ -10,21 +10,17 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use raptormq_protocol::message::record::{RecordHead, RecordView};
-use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::is_lmq;
 
 use crate::ReadError;
-use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::layout::BLANK_BYTES_MIN;
-use crate::base::properties::{DispatchProperties, PlainReader};
 use crate::base::term::Term;
 use crate::commit_log::check_parsed;
 use crate::commit_log::copy::CopiedRun;
-use crate::consume_queue::load::Replayed;
-use crate::consume_queue::{NewEntry, Queue};
+use crate::consume_queue::Queue;
 use crate::staging::Arrival;
 use crate::store::{Shared, Store};
-use crate::write::dispatch::{Dispatch, RecentQueues};
+use crate::write::copied::CheckedRecord;
 
 /// Largest record accepted, which bounds the buffer for a partial record. RocketMQ's default message limit is 4 MiB.
 const RECORD_BYTES_MAX: usize = 128 << 20;
@@ -79,36 +75,6 @@ pub enum CopyError {
     /// The device failed; nothing was appended.
     #[error("cannot write to the commit log: {0}")]
     Io(#[from] io::Error),
-}
-
-/// A valid record, with the fields that the fast path needs. A whole [`RecordView`] costs more to store than to parse.
-struct CheckedRecord<'a> {
-    bytes: &'a [u8],
-    topic: &'a str,
-    properties: &'a [u8],
-    queue_id: i32,
-    sys_flag: i32,
-    queue_offset: i64,
-    log_offset: i64,
-    store_timestamp_ms: i64,
-}
-
-/// A replicated message and its position in a queue.
-struct Copied<'a> {
-    queue: Arc<Queue>,
-    queue_offset: i64,
-    tags_code: i64,
-    record: &'a CheckedRecord<'a>,
-}
-
-/// What dispatching the records of a run collects.
-struct Dispatched<'a> {
-    properties: PlainReader<'a>,
-    /// The queues of the records that are not plain.
-    recent: RecentQueues,
-    places: Vec<Copied<'a>>,
-    /// The hashes to be indexed, each with its record.
-    keys: Vec<(i32, &'a CheckedRecord<'a>)>,
 }
 
 /// The part of the received data that can be appended in one write.
@@ -435,35 +401,7 @@ impl Shared {
 
         let copying = self.copying.lock();
         let mut dispatch = self.log.append_copy(&copied, || self.dispatch.lock())?;
-
-        let mut dispatched = Dispatched {
-            properties: PlainReader::default(),
-            recent: RecentQueues::default(),
-            places: Vec::with_capacity(run.records.len()),
-            keys: Vec::with_capacity(run.records.len()),
-        };
-        let mut overdue = false;
-        for record in &run.records {
-            if let Some(is_overdue) = self.dispatch_plain(&mut dispatch, record, &mut dispatched) {
-                overdue |= is_overdue;
-            } else {
-                self.dispatch_copied(&mut dispatch, record, &mut dispatched);
-                overdue = true;
-            }
-        }
-        let Dispatched { places, keys, .. } = dispatched;
-        if let Some(last) = last {
-            dispatch.last_record = last.log_offset;
-            dispatch.store_timestamp_ms = last.store_timestamp_ms;
-        }
-
-        // The keys are indexed in a separate loop, so that their cache misses overlap.
-        let mut index = self.index.writer();
-        for (key, record) in &keys {
-            index.put(&[*key], record.log_offset, record.store_timestamp_ms);
-        }
-        overdue |= index.is_overdue();
-        drop(index);
+        let dispatched = self.dispatch_run(&mut dispatch, &run.records);
         drop(dispatch);
         drop(copying);
 
@@ -471,194 +409,14 @@ impl Shared {
         self.appended_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         self.appended_count.fetch_add(run.records.len() as u64, Ordering::Relaxed);
 
-        if overdue {
-            self.write_overdue(places.iter().map(|place| &place.queue));
+        if dispatched.is_overdue {
+            self.write_overdue(dispatched.queues.iter());
         }
         if self.log.wants_segment() {
             self.signals.maintainer.wake();
         }
 
-        let arrivals: Vec<Arrival<'_>> = places.iter().map(Copied::arrival).collect();
-        arrived(&arrivals);
+        arrived(&dispatched.arrivals());
         Ok(())
-    }
-
-    /// The fast path of [`Shared::dispatch_copied`], for a record with plain properties that is next in its queue.
-    /// Returns whether the queue should be written now, or `None` for any other record.
-    #[inline(always)]
-    fn dispatch_plain<'a>(
-        &self,
-        dispatch: &mut Dispatch,
-        record: &'a CheckedRecord<'a>,
-        run: &mut Dispatched<'a>,
-    ) -> Option<bool> {
-        let properties = run.properties.read(record.properties)?;
-        let find = || self.queues.get(record.topic, record.queue_id).filter(|queue| !queue.is_lmq);
-        let queue = dispatch.replicated.get_or(record.topic, record.queue_id, find)?;
-        if queue.is_schedule || !sys_flag::is_queued(record.sys_flag) {
-            return None;
-        }
-
-        let tags_code = properties.tags().code(record.store_timestamp_ms);
-        // A record's size is read from an i32.
-        let entry = QueueEntry { log_offset: record.log_offset, size: record.bytes.len() as i32, tags_code };
-        let is_overdue = queue.replay_next(record.queue_offset, entry)?;
-        dispatch.note_put(&queue, 1, record.bytes.len());
-        dispatch.note_dirty(&queue, record.store_timestamp_ms, record.log_offset);
-
-        if self.options.index_enabled {
-            let key_hash = queue.key_hash;
-            let indexes_tags = self.limits.index_tags.load(Ordering::Relaxed);
-            properties.index_hashes(key_hash, indexes_tags, |key| run.keys.push((key, record)));
-        }
-        run.places.push(Copied { queue, queue_offset: record.queue_offset, tags_code, record });
-        Some(is_overdue)
-    }
-
-    /// Dispatches a record to its queues and the index.
-    #[inline(never)]
-    fn dispatch_copied<'a>(&self, dispatch: &mut Dispatch, record: &'a CheckedRecord<'a>, run: &mut Dispatched<'a>) {
-        let Dispatched { recent, places, keys, .. } = run;
-        let mut placed = |queue, new: &NewEntry<'_>| {
-            places.push(Copied { queue, queue_offset: new.queue_offset, tags_code: new.entry.tags_code, record });
-        };
-
-        let view = RecordView::parse(record.bytes).expect("the record has been checked");
-        let properties = view.properties();
-        let mut facts = DispatchProperties::default();
-        facts.note_all(&properties);
-        let Some(mut stored) = self.stored(&view, &properties, &facts, recent) else { return };
-        if stored.finds_unused_queue_of_other_type()
-            && let Err(error) = self.adopt_type(&mut stored)
-        {
-            tracing::error!(queue = ?stored.queue, %error, "cannot replace an empty queue that has the wrong queue.type");
-        }
-
-        self.indexed_keys(&stored, |key| keys.push((key, record)));
-        dispatch.note_put(&stored.queue, 1, view.size);
-        self.entries_of(stored, &mut Vec::new(), |queue, new| {
-            if self.push_copied(dispatch, &queue, &new) {
-                placed(queue, &new);
-            }
-        });
-
-        if facts.multi_dispatch.is_some() {
-            self.lite_replay().record(&view, &facts, &mut dispatch.lite, placed);
-            self.note_copied_lmqs(&view, &facts);
-        }
-    }
-
-    /// Adds a topic's records from a log offset on to its own queues, as [`Store::rebuild_queues`] describes. The caller
-    /// holds `copying`.
-    pub(crate) fn dispatch_again(&self, topic: &str, queue_type: QueueType, from: i64) -> io::Result<()> {
-        self.log.for_each_from(from, |record| {
-            if record.topic != topic {
-                return Ok(());
-            }
-
-            let properties = record.properties();
-            let facts = DispatchProperties::read(&[&properties]);
-            let Some(mut stored) = self.stored(record, &properties, &facts, &mut RecentQueues::default()) else {
-                return Ok(());
-            };
-            // A read may have opened a queue with outdated settings meanwhile.
-            let is_wanted_batch_queue = queue_type == QueueType::Batch && stored.queue.queue_type == queue_type;
-            if stored.finds_unused_queue_of_other_type() && !is_wanted_batch_queue {
-                self.adopt_type(&mut stored)?;
-            }
-
-            self.entries_of(stored, &mut Vec::new(), |queue, new| {
-                if queue.topic == topic {
-                    self.push_copied(&mut self.dispatch.lock(), &queue, &new);
-                }
-            });
-            Ok(())
-        })
-    }
-
-    /// The first message of a recreated topic may arrive before this replica has deleted the old topic.
-    #[cold]
-    fn note_restart(&self, queue: &Arc<Queue>, new: &NewEntry<'_>) {
-        if queue.restarts_with(new)
-            && let Err(error) = self.note_removed_queues(std::slice::from_ref(queue))
-        {
-            tracing::error!(?queue, %error, "cannot record the restart of a queue; delete raptormq.queues after a crash");
-        }
-    }
-
-    /// A master that lacks some timer messages reuses their queue offsets, which the local timer has passed already.
-    #[cold]
-    fn note_reused_offset(&self, queue: &Queue) {
-        if queue.topic == crate::timer::TOPIC
-            && let Err(error) = self.outdate_timer()
-        {
-            tracing::error!(%error, "cannot reset the timer, which may skip messages; empty this replica's store");
-        }
-    }
-
-    /// Adds an entry to its queue. On failure the record remains in the log but not in the queue. Returns whether the
-    /// queue may contain the entry.
-    #[inline(always)]
-    pub(super) fn push_copied(&self, dispatch: &mut Dispatch, queue: &Arc<Queue>, new: &NewEntry<'_>) -> bool {
-        let is_reused = new.queue_offset < queue.max_offset();
-        if is_reused && new.queue_offset == 0 {
-            self.note_restart(queue, new);
-        }
-
-        let replayed = queue.replay(&self.files, new, false);
-        if is_reused && matches!(replayed, Ok(Replayed::Added | Replayed::Gap)) {
-            self.note_reused_offset(queue);
-        }
-
-        let pushed = match replayed {
-            Ok(Replayed::Added) => Ok(()),
-            Ok(Replayed::Known) => {
-                tracing::warn!(
-                    ?queue,
-                    log_offset = new.entry.log_offset,
-                    "a replicated message is already in its queue"
-                );
-                Ok(())
-            }
-            Ok(Replayed::Gap) if queue.restarts_with(new) => queue.restart_with(&self.files, new),
-            Ok(Replayed::Gap) => {
-                tracing::warn!(
-                    ?queue,
-                    queue_offset = new.queue_offset,
-                    "messages of a queue are missing from the commit log"
-                );
-                queue.replay_after_gap(&self.files, new, self.log.flushed.value())
-            }
-            Ok(Replayed::Impossible) => {
-                tracing::error!(
-                    ?queue,
-                    log_offset = new.entry.log_offset,
-                    queue_offset = new.queue_offset,
-                    "skipping a replicated record with an invalid queue offset"
-                );
-                return false;
-            }
-            Err(error) => Err(error),
-        };
-        if let Err(error) = pushed {
-            tracing::error!(?queue, queue_offset = new.queue_offset, %error, "cannot add a replicated message to its queue");
-        }
-
-        dispatch.note_dirty(queue, new.store_timestamp_ms, new.entry.log_offset);
-        true
-    }
-}
-
-impl Copied<'_> {
-    fn arrival(&self) -> Arrival<'_> {
-        let record = self.record;
-        Arrival {
-            queue: &self.queue,
-            queue_offset: self.queue_offset,
-            tags_code: self.tags_code,
-            log_offset: record.log_offset,
-            store_timestamp_ms: record.store_timestamp_ms,
-            record: record.bytes,
-        }
     }
 }

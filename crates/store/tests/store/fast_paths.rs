@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use raptormq_protocol::message::batch::{self, InnerMessage};
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::memory::MemoryDisk;
-use raptormq_store::{NewBatch, NewMessage, PutError, PutStatus, Store, StoreOptions};
+use raptormq_store::{Arrival, NewBatch, NewMessage, PutError, PutStatus, Store, StoreOptions};
 
 use crate::common::*;
 
@@ -49,31 +49,39 @@ proptest! {
         batches in prop::collection::vec(
             (
                 prop::sample::select(vec!["T", "U", "SCHEDULE_TOPIC_XXXX"]),
+                0..2,
                 PROPERTIES,
                 prop::sample::select(vec!["", "CLUSTER\u{1}c\u{2}", "CLUSTER\u{1}c", "TAGS\u{1}of broker\u{2}"]),
                 prop::collection::vec((any::<i32>(), "[a-z]{0,40}", PROPERTIES), 1..6),
             ),
-            1..10,
+            1..16,
         ),
     ) {
         let disks = [(); 3].map(|()| MemoryDisk::default());
         let [singly, batched, slave] = disks.each_ref().map(open_store);
-        for (topic, of_producer, of_broker, messages) in &batches {
+        let mut sent = Vec::new();
+        for (topic, queue_id, of_producer, of_broker, messages) in &batches {
             let mut encoded = Vec::new();
             for (flag, body, own) in messages {
                 let (flag, body) = (*flag, body.as_bytes());
                 batch::encode(&InnerMessage { flag, body, properties: own }, &mut encoded).unwrap();
-                put(&singly, topic, 0, &NewMessage { flag, ..message(body, &[of_producer, own, of_broker]) });
+                let placed = put(&singly, topic, *queue_id, &NewMessage { flag, ..message(body, &[of_producer, own, of_broker]) });
+                sent.push((topic.to_string(), *queue_id, placed.queue_offset, placed.log_offset));
             }
-            let (queue, mut staging) = (batched.queue_or_create(topic, 0).unwrap(), batched.staging());
+            let (queue, mut staging) = (batched.queue_or_create(topic, *queue_id).unwrap(), batched.staging());
             let slot = staging.put_batch(&queue, &NewBatch { common: message(&encoded, &[of_producer, of_broker]) }).unwrap();
             batched.append(&mut staging);
             prop_assert_eq!(staging.placed(slot).status, PutStatus::PutOk);
         }
         let log = singly.log_part(0, usize::MAX >> 1).unwrap().unwrap();
-        let mut arrived = 0;
-        slave.append_copy(&mut slave.log_copy(), 0, &log, &mut |arrivals| arrived += arrivals.len()).unwrap();
-        prop_assert_eq!(arrived, batches.iter().map(|(.., messages)| messages.len()).sum::<usize>());
+        let mut arrived = Vec::new();
+        let mut note_arrivals = |arrivals: &[Arrival<'_>]| {
+            for Arrival { queue, queue_offset, log_offset, .. } in arrivals {
+                arrived.push((queue.topic.to_string(), queue.queue_id, *queue_offset, *log_offset));
+            }
+        };
+        slave.append_copy(&mut slave.log_copy(), 0, &log, &mut note_arrivals).unwrap();
+        prop_assert_eq!(arrived, sent);
         let expected = files(&singly, &disks[0]);
         prop_assert!(expected.len() >= 2);
         prop_assert!(files(&batched, &disks[1]) == expected, "the files of the batches differ");
