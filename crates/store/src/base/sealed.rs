@@ -40,5 +40,5 @@ pub(crate) fn unseal<'a>(magic: &[u8; 8], bytes: &'a [u8], path: &Path) -> io::R
 }
 
 pub(crate) fn corrupt(path: &Path, reason: impl Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("invalid compacted log file {}: {reason}", path.display()))
+    io::Error::new(io::ErrorKind::InvalidData, format!("invalid store file {}: {reason}", path.display()))
 }

@@ -154,7 +154,10 @@ impl LastRun {
         let entries = match read_entries(&entries_path) {
             Ok(Some(entries)) => Some(entries),
             // RocketMQ overwrites the file in place.
-            Err(error @ LayoutError::Wrong { .. }) => Some(read_entries(&backup).ok().flatten().ok_or(error)?),
+            Err(error @ LayoutError::Wrong { .. }) => match read_entries(&backup) {
+                Ok(Some(entries)) => Some(entries),
+                Ok(None) | Err(_) => return Err(error),
+            },
             Err(error) => return Err(error),
             Ok(None) if has_backup => read_entries(&backup)?,
             // DLedger mode has no `storePathEpochFile`.
@@ -171,8 +174,12 @@ impl LastRun {
 
         let has_entries_without_fence = fence.is_none() && !entries.is_empty();
         // RocketMQ writes `abort.bak` at each start, also if it never changes the entries.
-        let was_rocketmq =
-            has_backup || has_entries_without_fence || modified_ms(&root.join("abort.bak")) > modified_ms(&fence_path);
+        let has_rocketmq_started = match (modified_ms(&root.join("abort.bak")), modified_ms(&fence_path)) {
+            (Some(started_ms), Some(fenced_ms)) => started_ms > fenced_ms,
+            (Some(_), None) => true,
+            (None, _) => false,
+        };
+        let was_rocketmq = has_backup || has_entries_without_fence || has_rocketmq_started;
         Ok(LastRun { entries_path, fence, entries, has_backup, was_rocketmq, is_directory })
     }
 }

@@ -97,8 +97,12 @@ impl Shared {
         let overdue = self.dispatch(&mut dispatch, staging);
         drop(dispatch);
 
-        let (bytes, count) =
-            staging.appended().fold((0, 0), |(bytes, count), put| (bytes + put.bytes.len(), count + put.records.len()));
+        let mut bytes = 0;
+        let mut count = 0;
+        for put in staging.appended() {
+            bytes += put.bytes.len();
+            count += put.records.len();
+        }
         self.appended_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.appended_count.fetch_add(count as u64, Ordering::Relaxed);
 

@@ -119,18 +119,18 @@ impl Store {
         arrived: &mut dyn FnMut(&[Arrival<'_>]),
     ) -> Result<(), CopyError> {
         let shared = &*self.shared;
-        let is_own = |term: &Arc<Term>| copy.term.as_ref().is_some_and(|own| Arc::ptr_eq(own, term));
-        let admission = shared.epochs.get().map(|epochs| (epochs, epochs.admit(is_own)));
-        let can_write = shared.can_write() || shared.catches_up_on_full_disk();
-        if !can_write || matches!(admission, Some((_, None))) {
+        if !shared.can_write() && !shared.catches_up_on_full_disk() {
             return Err(CopyError::NotWriteable);
         }
+        let Some(epochs) = shared.epochs.get() else {
+            return shared.append_copy(copy, log_offset, bytes, arrived);
+        };
 
+        let is_own = |term: &Arc<Term>| copy.term.as_ref().is_some_and(|own| Arc::ptr_eq(own, term));
+        let Some(admission) = epochs.admit(is_own) else { return Err(CopyError::NotWriteable) };
         let copied = shared.append_copy(copy, log_offset, bytes, arrived);
         // A master copies the records that it lacks from its archive.
-        if let Some((epochs, Some(admission))) = &admission {
-            epochs.note_appended(admission, || self.log_max_offset());
-        }
+        epochs.note_appended(&admission, || self.log_max_offset());
         copied
     }
 
