@@ -9,6 +9,7 @@ from runner.cluster import NO_FAST_FAILURE, properties
 from runner.container import Container
 from runner.plan import ALL_CORES
 
+STATIC_GROWTH_PERCENT_MAX = 10
 UNITS = "raptormq-namesrv raptormq-broker@broker raptormq-proxy raptormq-console"
 MQADMIN = "NAMESRV_ADDR=127.0.0.1:9876 /usr/lib/raptormq/bin/mqadmin"
 ELECTED_UNITS = "raptormq-controller raptormq-broker@elected"
@@ -158,15 +159,17 @@ def remove(system, kind):
 
 @pytest.mark.job(cores=ALL_CORES, minutes=30, level="manual")
 def test_static(job):
-    """`cargo install --git` makes a static binary that works.
+    """`cargo install --git` makes a static binary that works, and costs at most 10 % more instructions than recorded.
 
     Installs the HEAD commit. `--only static:PROFILE` selects a profile other than release, such as dev or dist.
+    Only release is counted, because the recorded counts are of that profile.
     The binary stays in target/static/bin, for other jobs to test with RAPTORMQ_BIN.
     """
     target, binary = f"{platform.machine()}-unknown-linux-musl", ROOT / "target/static/bin/raptormq"
     commit = subprocess.check_output(["git", "-C", ROOT, "rev-parse", "HEAD"], text=True).strip()
     cargo = ["cargo", "install", "--git", ROOT.as_uri(), "--rev", commit, "--locked", "--force", "raptormq", "--target", target]
-    cargo += ["--profile", *(job.cases or ["release"]), "--root", binary.parents[1], "--target-dir", CACHE / "static"]
+    (profile,) = job.cases or ["release"]
+    cargo += ["--profile", profile, "--root", binary.parents[1], "--target-dir", CACHE / "static"]
     # These download, so they run outside the job's network.
     for command in [["rustup", "target", "add", target], cargo]:
         ended = subprocess.run(command, cwd=job.directory, capture_output=True, text=True)
@@ -177,3 +180,8 @@ def test_static(job):
     job.succeeds(job.start("alone", "chroot", binary.parents[1], "/bin/raptormq", "quickstart", HOME="/tmp", TMPDIR="/tmp"))
     job.succeeds(job.start("dist", binary, "dist", job.directory / "opt"))
     job.succeeds(job.start("script", "sh", job.directory / "opt/bin/mqbroker", "-m", RAPTORMQ_BIN=""))
+
+    if profile == "release":
+        for protocol in ["remoting", "grpc"]:
+            count = ["bench/instructions", "--only", protocol, "--allow-growth", STATIC_GROWTH_PERCENT_MAX]
+            job.succeeds(job.start(f"instructions-{protocol}", *count, RAPTORMQ_BIN=binary))

@@ -1,11 +1,13 @@
 //! Tells the compiler which commit is being built, at which optimization level, and where the files are that
-//! `raptormq dist` embeds.
+//! `raptormq dist` embeds. With musl, it also links faster comparisons and copies.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Fixed, so that the same commit is reported in the same way by every clone.
 const COMMIT_DIGITS: usize = 12;
+
+include!("musl/flags.rs");
 
 fn main() {
     // A packaged crate has copies of the files, made through the links in this directory. A checkout on a system
@@ -18,6 +20,19 @@ fn main() {
     println!("cargo::rerun-if-env-changed=RAPTORMQ_COMMIT");
     let commit = std::env::var("RAPTORMQ_COMMIT").ok().filter(|commit| !commit.is_empty()).or_else(checked_out_commit);
     println!("cargo::rustc-env=BUILD_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
+
+    let is_set = |name: &str, value: &str| std::env::var(name).is_ok_and(|actual| actual == value);
+    if is_set("CARGO_CFG_TARGET_ENV", "musl") && is_set("CARGO_CFG_TARGET_ENDIAN", "little") {
+        wrap_memory_functions();
+    }
+}
+
+/// Makes the linker send all calls of `memcmp`, `bcmp`, `memcpy` and `memmove` to `musl/memory.c`.
+fn wrap_memory_functions() {
+    println!("cargo::rerun-if-changed=musl");
+    println!("cargo::rustc-link-arg={LINKER_FLAG}");
+    // The linker reads this library before most of those that call it.
+    cc::Build::new().file("musl/memory.c").flags(COMPILER_FLAGS).link_lib_modifier("+whole-archive").compile("memory");
 }
 
 /// The commit of RaptorMQ's own repository, which includes the checkout that `cargo install --git` creates.

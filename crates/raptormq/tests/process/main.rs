@@ -25,6 +25,7 @@ mod json_output;
 mod jvm;
 mod lag;
 mod migration;
+mod musl;
 mod options;
 mod plans;
 mod preflight;
