@@ -18,6 +18,8 @@ BINARY = os.path.abspath(os.environ.get("RAPTORMQ_BIN", f"{TARGET}/release/rapto
 TOPIC = "Failover"
 GET_RUNTIME_INFO, GET_BROKER_CLUSTER_INFO, GET_CONTROLLER_METADATA, GET_SYNC_STATE_DATA = 28, 106, 1005, 1006
 TIMEOUT_S, POLL_INTERVAL_S = 180, 0.02
+# For RocketMQ's broker. The collector's options are those of runbroker.sh.
+BROKER_MEMORY = ["-Xms2g", "-Xmx2g", "-XX:+UseG1GC", "-XX:G1HeapRegionSize=16m", "-XX:G1ReservePercent=25", "-XX:+AlwaysPreTouch"]
 
 
 @dataclass(frozen=True)
@@ -80,12 +82,16 @@ class Group:
         for server in self.servers.values():
             server.launched.kill()
 
+    def call(self, port: int, code: int, body: bytes = b"", **fields: str) -> tuple[dict[str, Any], bytes]:
+        """A request to one of its servers."""
+        return call(port, code, body, **fields)
+
     def admin(self, *words: str | int) -> None:
         run(self.setup.binary, "admin", *map(str, words), stdout=subprocess.DEVNULL)
 
     def registered(self) -> dict[int, int]:
         """The port of each broker id."""
-        found = re.findall(rb'(\d+)"?:"127\.0\.0\.1:(\d+)"', call(self.namesrv, GET_BROKER_CLUSTER_INFO)[1])
+        found = re.findall(rb'(\d+)"?:"127\.0\.0\.1:(\d+)"', self.call(self.namesrv, GET_BROKER_CLUSTER_INFO)[1])
         return {int(broker_id): int(port) for broker_id, port in found}
 
     def is_complete(self) -> bool:
@@ -181,14 +187,14 @@ class FixedGroup(Group):
             self.add_broker(port, f"{keys}haListenPort={port + 1}\nbrokerRole=SLAVE\nbrokerId={broker_id}\n")
 
 
-def java_command(role: str, home: Path, memory: list[str]) -> list[str]:
+def java_command(role: str, home: Path, memory: list[str], conf: str = "conf") -> list[str]:
     """The command line of one of RocketMQ's servers."""
     lib = os.environ.get("JAVA_LIB") or fetch_jars()
     packages = ["java.nio", "java.lang", "java.util", "jdk.internal.ref", "sun.nio.ch"]
     command = ["java", KEEP_COMPILERS, *memory, *(f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in packages)]
     command += [f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", f"-Drocketmq.client.logRoot={home}/logs"]
     command += [f"-Drmq.logback.configurationFile=rmq.{role}.logback.xml", "-cp", f"{lib}/*"]
-    command += [f"org.apache.rocketmq.{role}.{role.capitalize()}Startup", "-pc" if role == "proxy" else "-c", f"{home}/conf"]
+    command += [f"org.apache.rocketmq.{role}.{role.capitalize()}Startup", "-pc" if role == "proxy" else "-c", f"{home}/{conf}"]
     return command
 
 
@@ -206,6 +212,4 @@ class FixedJavaGroup(FixedGroup):
     """Fixed roles with RocketMQ's name server and brokers."""
 
     def command(self, role: str, home: Path) -> tuple[list[str], dict[str, str]]:
-        # The collector's options are those of runbroker.sh.
-        collector = ["-XX:+UseG1GC", "-XX:G1HeapRegionSize=16m", "-XX:G1ReservePercent=25", "-XX:+AlwaysPreTouch"]
-        return java_command(role, home, ["-Xms2g", "-Xmx2g", *collector] if role == "broker" else ["-Xmx256m"]), {}
+        return java_command(role, home, BROKER_MEMORY if role == "broker" else ["-Xmx256m"]), {}

@@ -11,13 +11,13 @@ the standard input and a line in response:
 import json
 import os
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import astuple, dataclass
 from pathlib import Path
 
 from common import KEEP_COMPILERS, ROOT, TOOLS, Bench, fetch_jars, run
-from replicas import Cluster
+from replicas import Cluster, retention_keys
 from rivals import kafka_java
 
 SOURCES = Path(ROOT, "bench/peer-clients")
@@ -25,6 +25,17 @@ SOURCES = Path(ROOT, "bench/peer-clients")
 LARGE_PULL_KEYS = (
     "maxTransferCountOnMessageInMemory=1024\nmaxTransferBytesOnMessageInMemory=4194304\n"
     "maxTransferCountOnMessageInDisk=1024\nmaxTransferBytesOnMessageInDisk=4194304\n"
+)
+# For RocketMQ's broker and for ours.
+BROKER_KEYS = retention_keys(256 << 20) + LARGE_PULL_KEYS
+BROKER_KEYS += (
+    # The default sizes, which the other benchmarks reduce.
+    "mappedFileSizeConsumeQueue=6000000\nmaxHashSlotNum=5000000\nmaxIndexNum=20000000\n"
+    # RocketMQ then sends pulled messages without a copy, replicates in larger pieces, and does not sync its idle timer wheel.
+    "transferMsgByHeap=false\nhaTransferBatchSize=1048576\ntimerFlushIntervalMs=600000\n"
+    # An overloaded broker lets sends wait, as Kafka and NATS do, instead of rejecting them.
+    "waitTimeMillsInSendQueue=60000\nosPageCacheBusyTimeOutMills=60000\nslaveTimeout=60000\nsyncFlushTimeout=60000\n"
+    "haMaxGapNotInSync=2000000000\n"
 )
 
 
@@ -60,7 +71,7 @@ class Program:
 
     def __init__(self, bench: Bench, command: list[str]) -> None:
         self.log = Path(bench.work, "client.log")
-        with open(self.log, "w") as log:
+        with open(self.log, "a") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
 
     def ask(self, *words: object) -> str:
@@ -85,11 +96,13 @@ class Program:
         self.process.wait()
 
 
-def java_client(bench: Bench, main: str, jars: str) -> Program:
-    run("javac", "-nowarn", "-proc:none", "-d", bench.work, "-cp", jars, SOURCES / "Round.java", SOURCES / f"{main}.java")
+def java_client(bench: Bench, main: str, jars: str, properties: Sequence[str] = ()) -> Program:
+    classes = Path(bench.work, main)
+    run("javac", "-nowarn", "-proc:none", "-d", classes, "-cp", jars, "-sourcepath", SOURCES, SOURCES / f"{main}.java")
     # The collector with the highest throughput. Its pauses are short, because few objects survive.
     memory = ["-Xms2g", "-Xmx2g", "-XX:+UseParallelGC", "-XX:+AlwaysPreTouch"]
-    return Program(bench, ["java", KEEP_COMPILERS, *memory, f"-Duser.home={bench.work}", "-cp", f"{bench.work}:{jars}", main])
+    options = [KEEP_COMPILERS, *memory, f"-Duser.home={bench.work}", *properties]
+    return Program(bench, ["java", *options, "-cp", f"{classes}:{jars}", main])
 
 
 def kafka_client(bench: Bench) -> Program:

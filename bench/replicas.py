@@ -112,9 +112,15 @@ class Brokers:
     def renew(self) -> None:
         if time.monotonic() >= self.first_cleaning:
             self.delete_logs()
+        self.create_topic()
+
+    def create_topic(self) -> None:
         self.topic = next(TOPICS)
         self.group.create_topic(self.topic, QUEUES, self.is_batch_queue)
-        wait_until("the topic has a route", lambda: call(self.group.namesrv, GET_ROUTE, topic=self.topic)[0]["code"] == 0)
+        self.wait_for_route(self.topic)
+
+    def wait_for_route(self, topic: str) -> None:
+        wait_until("the topic has a route", lambda: self.group.call(self.group.namesrv, GET_ROUTE, topic=topic)[0]["code"] == 0)
 
     def delete_logs(self) -> None:
         """If one replica kept an older file than the others, it would become the master, and they would copy its log."""
@@ -140,7 +146,7 @@ class Brokers:
 
     def stored(self) -> list[int]:
         def end(port: int, queue: int) -> int:
-            return int(call(port, MAX_OFFSET, topic=self.topic, queueId=str(queue))[0]["extFields"]["offset"])
+            return int(self.group.call(port, MAX_OFFSET, topic=self.topic, queueId=str(queue))[0]["extFields"]["offset"])
 
         return [sum(end(port, queue) for queue in range(QUEUES)) for port in self.group.brokers]
 
