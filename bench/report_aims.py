@@ -3,7 +3,20 @@
 import math
 from collections.abc import Callable, Iterable, Iterator
 
-from report_page import CONTROL_RATIO, PEER_RATIO, Output, Outputs, Row, fill, number, peer_cells, recorded_counts, table
+from report_page import (
+    CONTROL_RATIO,
+    PEER_RATIO,
+    ROCKETMQ_RATIO,
+    SECURITY_COST,
+    Output,
+    Outputs,
+    Row,
+    fill,
+    number,
+    peer_cells,
+    recorded_counts,
+    table,
+)
 
 RUST, BATCH_QUEUE, JAVA = "ours, Rust client", "ours, Rust client, BatchCQ", "ours, Java client"
 # The title, the result and the verdict.
@@ -65,6 +78,11 @@ def quorum_aims(quorum: Output) -> Iterator[Aim]:
     yield at_least("1.5 times the baseline's rate at 32 × 1 with fsync", rates, 1.5)
 
 
+def production_aims(sends: Output) -> Iterator[Aim]:
+    yield at_most("TLS and access control add at most half to the CPU per send", column(sends, SECURITY_COST), 50, "{:.0f} %")
+    yield at_least("with them, a send takes six times less CPU than at RocketMQ", column(sends, ROCKETMQ_RATIO), 6, "{:.1f}")
+
+
 def tenant_aims(tenants: Output) -> Iterator[Aim]:
     """The confidence interval decides."""
     ends = [number(end) for row in tenants.rows(CONTROL_RATIO) for end in row["95 % interval"].split(" to ")]
@@ -113,6 +131,7 @@ def instruction_aims() -> Iterator[Aim]:
 AIMS: dict[str, Callable[[Output], Iterator[Aim]]] = {
     "peers": peer_aims,
     "quorum": quorum_aims,
+    "production": production_aims,
     "tenants": tenant_aims,
     "tiered": upload_aims,
     "idle-clients": idle_client_aims,

@@ -16,6 +16,8 @@ from client_counts import ALLOCATIONS
 
 NOT_MEASURED = "Not measured for this build."
 PEER_RATIO = "the better peer ÷ ours, CPU"
+SECURITY_COST = "security adds"
+ROCKETMQ_RATIO = "RocketMQ ÷ ours"
 CONTROL_RATIO = "p99 ÷ the control's"
 # The cells of a row, by the headings of their columns.
 Row = dict[str, str]
@@ -91,6 +93,13 @@ def against_rocketmq(broker: Output, proxy: Output) -> Iterator[str]:
     rows += [[row["broker"], row["ours"], row["Java"]] for row in broker.rows("broker") if not row["broker"].startswith("peak")]
     yield table(["", "RaptorMQ", "RocketMQ"], rows)
     yield source(broker, proxy)
+
+
+def production(sends: Output) -> Iterator[str]:
+    for heading, labels in [("JIT", 2), (SECURITY_COST, 1)]:
+        if rows := sends.rows(heading):
+            yield select(rows, list(rows[0]), labels)
+    yield source(sends)
 
 
 def peer_cells(peers: Output) -> dict[str, list[Row]]:
@@ -203,6 +212,7 @@ def standby(link: Output) -> Iterator[str]:
 
 BLOCKS: dict[str, tuple[Callable[..., Iterator[str]], list[str]]] = {
     "against_rocketmq": (against_rocketmq, ["rocketmq", "grpc"]),
+    "production": (production, ["production"]),
     "java_client": (own_clients, ["java-client"]),
     "own_clients": (own_clients, ["peers"]),
     "three_replicas": (three_replicas, ["quorum"]),
