@@ -300,7 +300,11 @@ impl Write for Wire<'_> {
     }
 
     fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.0.try_write_vectored(slices)
+        match slices {
+            // Most responses are one record, for which `send` takes a shorter path through the kernel than `writev`.
+            [record] => self.0.try_write(record),
+            records => self.0.try_write_vectored(records),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
