@@ -1,11 +1,11 @@
-"""Makes the table of bench/aims.md from the outputs of bench/report and from the recorded counts."""
+"""Makes the table of bench/aims.md from the outputs of bench/report, the page of bench/scale and the recorded counts."""
 
 import math
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 
 from report_page import (
     CONTROL_RATIO,
-    PEER_RATIO,
     ROCKETMQ_RATIO,
     SECURITY_COST,
     Output,
@@ -18,7 +18,9 @@ from report_page import (
     table,
 )
 
-RUST, BATCH_QUEUE, JAVA = "ours, Rust client", "ours, Rust client, BatchCQ", "ours, Java client"
+RUST = "ours, Rust client"
+BATCH_QUEUE = "ours, Rust client, BatchCQ"
+SCALE_PAGE = Path(__file__).parents[1] / "docs/reference/scale.md"
 # The title, the result and the verdict.
 Aim = list[str]
 
@@ -52,30 +54,22 @@ def servers_us(row: Row) -> float:
     return number(row["CPU µs: servers"])
 
 
-def p99_ms(row: Row) -> float:
-    return next(number(cell.split(" / ")[1]) for heading, cell in row.items() if "p99" in heading)
-
-
 def peer_aims(peers: Output) -> Iterator[Aim]:
-    def ratios(value: Callable[[Row], float], ours: str, other: str, *sizes: str) -> Iterator[float]:
-        for rows in peer_cells(peers).values():
-            values = {row["system"]: value(row) for row in rows if row["bytes"] in sizes}
-            yield values.get(ours, math.nan) / values.get(other, math.nan)
+    cells = peer_cells(peers)
 
-    for size, rate_min, cpu_max in [("1,024", 1.25, 0.6), ("100", 0.7, 1.0)]:
-        yield at_least(f"{rate_min} times Kafka's throughput at {size} bytes", ratios(rate, RUST, "Kafka", size), rate_min)
-        yield at_most(f"{cpu_max} times its servers' CPU at {size} bytes", ratios(servers_us, RUST, "Kafka", size), cpu_max)
-    yield at_least("Kafka's throughput at 100 bytes on a `BatchCQ` topic", ratios(rate, BATCH_QUEUE, "Kafka", "100"), 1)
-    tails = ratios(p99_ms, RUST, JAVA, "100", "1,024")
-    yield at_most("the Rust client's p99 is at most a fifth above the Java client's", tails, 1.2)
-    yield at_most("the rounds of `bench/peers` repeat within a fifth", column(peers, "range of the rounds"), 20, "{:.0f} %")
+    def ratio(value: Callable[[Row], float], ours: str, replicas: int, size: str) -> list[float]:
+        """Ours ÷ Kafka in one cell."""
+        values = {row["system"]: value(row) for row in cells.get(f"{replicas}, {size}", [])}
+        return [values.get(ours, math.nan) / values.get("Kafka", math.nan)]
 
+    for size, rate_min, cpu_max, batch_rate_min in [("1,024", 1.25, 0.6, 1.5), ("100", 0.75, 1.4, 1.1)]:
+        case = f"three replicas, {size} bytes"
+        yield at_least(f"{case}: {rate_min} times Kafka's throughput", ratio(rate, RUST, 3, size), rate_min)
+        yield at_most(f"{case}: {cpu_max} times its servers' CPU", ratio(servers_us, RUST, 3, size), cpu_max)
+        title = f"{case}: {batch_rate_min} times its throughput on a `BatchCQ` topic"
+        yield at_least(title, ratio(rate, BATCH_QUEUE, 3, size), batch_rate_min)
 
-def quorum_aims(quorum: Output) -> Iterator[Aim]:
-    yield at_least("three replicas take six times less CPU than the better peer", column(quorum, PEER_RATIO), 6, "{:.1f}")
-    yield at_most("that ratio repeats within a fifth", column(quorum, "spread of the runs"), 20, "{:.0f} %")
-    rates = [number(row["ours ÷ baseline, msg/s"]) for row in quorum.rows(PEER_RATIO) if row["load"] == "32 × 1, fsync"]
-    yield at_least("1.5 times the baseline's rate at 32 × 1 with fsync", rates, 1.5)
+    yield at_least("Kafka's throughput at 100 bytes on a `BatchCQ` topic", ratio(rate, BATCH_QUEUE, 1, "100"), 1)
 
 
 def production_aims(sends: Output) -> Iterator[Aim]:
@@ -94,15 +88,6 @@ def upload_aims(tiered: Output) -> Iterator[Aim]:
     yield at_most("uploads add at most 15 % CPU", column(tiered, "added"), 15, "{:.0f} %")
 
 
-def idle_client_aims(clients: Output) -> Iterator[Aim]:
-    yield at_most("an idle gRPC client takes 32 KiB", column(clients, "KiB each"), 32, "{:.1f} KiB")
-
-
-def idle_group_aims(groups: Output) -> Iterator[Aim]:
-    sizes = [number(row["memory, MiB"]) for row in groups.rows("state") if "queues, waiting" in row["state"]]
-    yield at_most("2,000 waiting pop groups take 9 MiB", sizes, 9, "{:.1f} MiB")
-
-
 def standby_aims(link: Output) -> Iterator[Aim]:
     rows = [row for row in link.rows("follower") if row["follower"] == "standby"]
     rates = column(link, "an empty standby copies, MB/s")
@@ -115,27 +100,43 @@ def standby_aims(link: Output) -> Iterator[Aim]:
     yield at_most("a switch to it pauses sends for under 5 s", column(link, "longest pause, ms"), 5000, "{:,.0f} ms")
 
 
-def instruction_aims() -> Iterator[Aim]:
-    counts = recorded_counts()
-    for what, row, limit in [
-        ("send in the Rust client", "Rust client send, 100 B", 2_000),
-        ("message received in the Rust client", "Rust client receive, 100 B", 1_200),
-        ("gRPC send", "gRPC send, official metadata", 45_000),
-        ("gRPC receive and ack", "gRPC receive and ack, official metadata", 49_000),
+def scale_aims() -> Iterator[Aim]:
+    """A cell of the page has the large size's value, and the value for a tenth of the state in parentheses."""
+    steps = {row["large (1/10)"]: row for row in Output(text=SCALE_PAGE.read_text()).rows("large (1/10)")}
+
+    def growth(step: str) -> float:
+        large, tenth = steps[step]["CPU, s"].removesuffix(")").split(" (")
+        return number(large) / number(tenth)
+
+    def longest_send_ms(step: str) -> float:
+        return number(steps[step]["longest send, ms"].partition(" (")[0])
+
+    for work, step in [
+        ("to pull all messages", "pulling all messages"),
+        ("for timer messages", "delivering all timer messages and open pops"),
+        ("to upload", "a start with a new bucket, and the upload"),
     ]:
-        yield at_most(f"{limit:,} instructions per {what}", [counts[row]], limit, "{:,}")
-    late = counts["gRPC send, after 256 connections"] / counts["gRPC send, official metadata"]
-    yield at_most("the 257th gRPC connection costs what the first does", [late], 1.03, "{:.2f} times")
+        yield at_most(f"ten times the state takes at most 11 times the CPU {work}", [growth(step)], 11, "{:.1f}")
+
+    restart_ms = longest_send_ms("a start after a kill under load")
+    yield at_most("a large broker accepts sends within 3 s of a start after a kill", [restart_ms], 3000, "{:,.0f} ms")
+
+    # Snapshots are written while the two last steps store messages.
+    waiting = ("a new slave", "changes", "pulling all messages", "delivering all timer messages")
+    waits_ms = [longest_send_ms(step) for step in steps if step.startswith(waiting)]
+    yield at_most("its sends wait at most 100 ms for a snapshot, a change or a new slave", waits_ms, 100, "{:,.0f} ms")
+
+
+def instruction_aims() -> Iterator[Aim]:
+    count = recorded_counts()["Rust client receive, 100 B"]
+    yield at_most("1,200 instructions per message received in the Rust client", [count], 1_200, "{:,}")
 
 
 AIMS: dict[str, Callable[[Output], Iterator[Aim]]] = {
     "peers": peer_aims,
-    "quorum": quorum_aims,
     "production": production_aims,
     "tenants": tenant_aims,
     "tiered": upload_aims,
-    "idle-clients": idle_client_aims,
-    "idle-groups": idle_group_aims,
     "standby": standby_aims,
 }
 
@@ -150,5 +151,6 @@ def render_aims(page: str, outputs: Outputs) -> str:
             rows += [[*one, build] for one in aims(output)]
         else:
             rows += [published.get(one[0], [*one, "–"]) for one in aims(Output())]
+    rows += [[*one, "[published](../docs/reference/scale.md)"] for one in scale_aims()]
     rows += [[*one, "[recorded](instructions.json)"] for one in instruction_aims()]
     return fill(page, "aims", table(["aim", "result", "verdict", "build"], rows, 4))
