@@ -16,7 +16,7 @@ use crate::core::Core;
 use crate::tables::rows::Rows;
 
 /// The maximum body size of a record.
-const PART_BYTES_MAX: u64 = 256 << 10;
+pub(super) const PART_BYTES_MAX: u64 = 256 << 10;
 
 /// By table.
 pub(super) type Entry = BTreeMap<String, EntryRows>;
@@ -44,8 +44,15 @@ impl Kind {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastRecord {
     pub(super) kind: Kind,
-    queue_offset: i64,
+    pub(super) queue_offset: i64,
     pub(super) log_offset: i64,
+}
+
+/// Where an entry begins in the log, and the size of its records.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Extent {
+    pub(super) log_offset: i64,
+    pub(super) bytes: i64,
 }
 
 /// Serializes as the rows that the base has after the changes, or without a base as the changes.
@@ -140,6 +147,31 @@ pub(super) fn read(store: &Store, queue: &Arc<Queue>, last: LastRecord) -> io::R
         }
     }
     Ok(None)
+}
+
+/// The extent of the entry that ends with `last`. Returns `None` if its beginning was deleted with an old log file.
+pub(super) fn extent(store: &Store, queue: &Arc<Queue>, last: LastRecord) -> io::Result<Option<Extent>> {
+    if last.log_offset < store.log_min_offset() {
+        return Ok(None);
+    }
+
+    let record = store.local_record(last.log_offset).map_err(io::Error::other)?;
+    let part_number = RecordView::parse(&record).map_err(io::Error::other)?.flag;
+    let first = last.queue_offset - i64::from(part_number);
+    if first < queue.min_offset() {
+        return Ok(None);
+    }
+
+    let log_offset = queue_entry_at(store, queue, first)?.log_offset;
+    if log_offset < store.log_min_offset() {
+        return Ok(None);
+    }
+
+    let mut bytes = 0;
+    for queue_offset in first..=last.queue_offset {
+        bytes += i64::from(queue_entry_at(store, queue, queue_offset)?.size);
+    }
+    Ok(Some(Extent { log_offset, bytes }))
 }
 
 fn queue_entry_at(store: &Store, queue: &Arc<Queue>, queue_offset: i64) -> io::Result<QueueEntry> {

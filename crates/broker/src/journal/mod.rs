@@ -8,6 +8,7 @@
 mod entry;
 pub(crate) mod floor;
 pub(crate) mod handover;
+pub(crate) mod large_snapshot;
 mod lite_offsets;
 mod users;
 
@@ -23,6 +24,7 @@ use raptormq_store::{Queue, Term};
 
 use self::entry::{Entry, EntryRows, Kind};
 use self::floor::Floor;
+use self::large_snapshot::LargeSnapshot;
 use crate::core::Core;
 use crate::metadata::change_feed::Revision;
 use crate::metadata::names;
@@ -52,6 +54,7 @@ pub(crate) struct Journal {
     next: i64,
     /// Log offset of the snapshot that the tables began with.
     snapshot: Option<i64>,
+    large_snapshot: LargeSnapshot,
     /// The entries since that snapshot, and their rows.
     changes_count: usize,
     changed_row_count: usize,
@@ -75,7 +78,10 @@ impl Journal {
         state.core.lite_offsets.follows_rocketmq.store(false, Ordering::Relaxed);
         lite_offsets::catch_up(state.core)?;
         let queue = queue(state.core)?;
-        self.read(state, floor, &queue, state.core.store.visible_end(&queue)?)?;
+        // An unreadable journal must not hold up retention.
+        self.read(state, floor, &queue, state.core.store.visible_end(&queue)?)
+            .inspect_err(|_| large_snapshot::release_unneeded(&state.core.store, floor))?;
+        self.large_snapshot.update(state.core, floor, self.snapshot);
         self.take(state)?;
         state.deferred.has_own_offsets.store(false, Ordering::Release);
         Ok(())
@@ -115,13 +121,22 @@ impl Journal {
             return Ok(());
         }
         *self = Journal::default();
+        large_snapshot::release_unneeded(&state.core.store, floor);
         let mut lost = tables::journaled().filter(|(_, table)| table.is_perishable);
         Ok(lost.try_for_each(|(_, table)| (table.apply)(state, &Rows::new()))?)
     }
 
-    /// Appends what has changed at the master, if anything has or a slave has connected.
-    pub(crate) fn write(&mut self, state: State<'_>, term: &Term) -> io::Result<()> {
-        let kind = if self.needs_snapshot(state.core) { Kind::Snapshot } else { Kind::Changes };
+    /// Appends what has changed at the master, if anything has or a slave has connected. An older member is RocketMQ or
+    /// a release before 0.6.0.
+    pub(crate) fn write(
+        &mut self,
+        state: State<'_>,
+        floor: &Floor,
+        term: &Term,
+        has_older_member: bool,
+    ) -> io::Result<()> {
+        self.large_snapshot.update(state.core, floor, self.snapshot);
+        let kind = if self.needs_snapshot(state.core, has_older_member) { Kind::Snapshot } else { Kind::Changes };
         let sealer = users::sealer(state.core);
         if self.seals_users != sealer.is_some() {
             self.seals_users = sealer.is_some();
@@ -179,11 +194,18 @@ impl Journal {
         self.lite_offsets.write(state.core)
     }
 
-    fn needs_snapshot(&self, core: &Core) -> bool {
+    fn needs_snapshot(&self, core: &Core, has_older_member: bool) -> bool {
+        let Some(log_offset) = self.snapshot else { return true };
+
         let row_count: usize = self.tables.values().map(Rows::len).sum();
-        // Retention never deletes the last file, so that file must contain a snapshot.
-        self.snapshot.is_none_or(|log_offset| log_offset < core.store.log_last_file_start())
-            || self.changes_count >= if self.changed_row_count >= row_count { CHANGES_MIN } else { CHANGES_MAX }
+        let changes_max = if self.changed_row_count >= row_count { CHANGES_MIN } else { CHANGES_MAX };
+        if self.changes_count >= changes_max {
+            return true;
+        }
+
+        // Retention never deletes the last file. An older member does not keep the files of a large snapshot too.
+        let is_in_last_file = log_offset >= core.store.log_last_file_start();
+        !is_in_last_file && (has_older_member || !self.large_snapshot.is_recent(core))
     }
 
     fn read(&mut self, state: State<'_>, floor: &Floor, queue: &Arc<Queue>, end: i64) -> io::Result<()> {

@@ -103,6 +103,9 @@ fn admit(
 ) -> Result<(), LayoutError> {
     let root = Path::new(&settings.store.store_path_root_dir);
     store.set_index_tags(settings.store.index_tags_enable);
+    if settings.elects_master() {
+        raptormq_store::unstable::keep_tables(store);
+    }
     if settings.tier_url().is_some() {
         store.keep_until_archived();
         store.keep_pending();

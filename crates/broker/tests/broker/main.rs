@@ -33,6 +33,7 @@ mod guarantees;
 mod health;
 mod identity;
 mod import;
+mod large_tables;
 mod layers;
 mod lifecycle;
 mod lite;

@@ -119,7 +119,11 @@ fn delete_some(state: State<'_>, mut topics: BTreeSet<String>) -> io::Result<BTr
 pub(super) async fn write_changes(quorum: &Quorum, context: &Context) -> io::Result<()> {
     let rules = context.cluster.core.persister.rules();
     let term = Arc::clone(&quorum.term);
-    context.blocking(move |context, journal| journal.write(context.cluster.tables(), &term)).await?;
+    let writing = context.blocking(move |Context { cluster, elected }, journal| {
+        let has_older_member = elected.member_without_batch_queues(&cluster.core.slaves).is_some();
+        journal.write(cluster.tables(), &elected.floor, &term, has_older_member)
+    });
+    writing.await?;
     until_confirmed(quorum, &context.cluster.core).await?;
     quorum.confirm_rules(rules);
     Ok(())

@@ -2,7 +2,7 @@
 //!
 //! [`Shared::clean_step`] checks the time and the disk usage, and deletes at most one log file, the oldest. The queues
 //! and the index are then trimmed to the new start of the log. The [policy](crate::options::clean) decides what may be deleted, within the limit
-//! that the [`archive`], [`compaction`] and [`pending`] messages set.
+//! that the [`archive`], [`compaction`], [`pending`] messages and the broker's [`tables`] set.
 //! Locks that appends need are held only to update a number or a list.
 
 use std::collections::VecDeque;
@@ -26,6 +26,7 @@ mod lmqs;
 pub(crate) mod pending;
 mod queues;
 mod reserve;
+pub(crate) mod tables;
 mod topics;
 
 use archive::DeletionLimit;
@@ -53,6 +54,8 @@ pub(crate) struct Clean {
     is_full: AtomicBool,
     /// Pending timer messages need the log from this offset on.
     retained_from: AtomicI64,
+    /// See [`tables`].
+    tables_from: AtomicI64,
     pub(crate) limit: DeletionLimit,
     pub(crate) compaction: AwaitedCompaction,
     pub(crate) pending: PendingGuard,
@@ -132,6 +135,7 @@ impl Clean {
             is_urgent: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             retained_from: AtomicI64::new(i64::MAX),
+            tables_from: AtomicI64::new(i64::MAX),
             limit: DeletionLimit::default(),
             compaction: AwaitedCompaction::default(),
             pending: PendingGuard::default(),
@@ -342,7 +346,8 @@ impl Shared {
                 false => self.clean.is_kept(next_start),
             };
             let is_forced = options.is_forcible && need.is_scarce && !may_hand_over;
-            let is_due = is_old && !is_kept || is_forced;
+            let has_tables = self.clean.tables_from.load(Ordering::Acquire) < next_start;
+            let is_due = !has_tables && (is_old && !is_kept || is_forced);
             if !is_due {
                 self.clean.limit.stop_waiting();
                 match pending.keeps() && options.is_forcible && need.reclaim {
