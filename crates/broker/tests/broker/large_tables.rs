@@ -63,6 +63,26 @@ async fn every_member_keeps_the_files_of_a_large_snapshot_until_the_next_one(mod
     }
 }
 
+#[tokio::test]
+async fn a_slave_that_begins_at_the_last_file_gets_a_large_snapshot_too() {
+    let mut group = with_large_snapshot(Mode::Controller, 1).await;
+    fill_files(&group, 5).await;
+    let snapshots = snapshot_offsets(&group.rigs[0]);
+
+    let controllers = group.rigs[0].settings.broker.controller_addr.clone();
+    let slave = Rig::with_clock(group.clock.clone(), |settings| {
+        settings.broker.enable_controller_mode = true;
+        settings.broker.controller_addr = controllers;
+        settings.store.mapped_file_size_commit_log = FILE_BYTES as u64;
+        settings.store.sync_from_last_file = true;
+    });
+    group.rigs.push(slave);
+
+    wait_for_topic(&group.rigs[1], "t0").await;
+    assert!(status(&group.rigs[1], "commitLogMinOffset").await > 0);
+    assert_eq!(snapshot_offsets(&group.rigs[0]), snapshots);
+}
+
 /// A group whose last snapshot has all topics.
 async fn with_large_snapshot(mode: Mode, member_count: usize) -> Group {
     let group = Group::in_mode(mode, member_count, |settings| {

@@ -190,8 +190,9 @@ async fn serve<H: ControlledHost>(
 
     let mut log = MasterLog { entries: store.epochs(), min: store.log_min_offset(), end: store.log_max_offset() };
     if applicant.starts_at_last_file {
-        let last_file_start = log.end - log.end % store.log_file_bytes() as i64;
-        log.min = log.min.max(last_file_start);
+        // Large tables may begin in an earlier file.
+        let needed_from = log.end.min(raptormq_store::unstable::tables_from(store));
+        log.min = log.min.max(needed_from - needed_from % store.log_file_bytes() as i64);
     }
 
     // Both handshakes use the longer, configured timeout. A slave may have much to truncate before its first report,
