@@ -44,8 +44,19 @@ pub(crate) struct Quorum {
     pub(crate) is_sync_requested: AtomicBool,
     /// The value of [`Persister::rules`](crate::metadata::persister::Persister::rules) that a quorum has confirmed.
     rules: Watermark,
+    /// The [`Topic::change_count`](crate::metadata::topics::Topic::change_count) up to which a quorum has the topics.
+    topic_changes: Watermark,
     /// See [`after_confirmation`]. There is at most one for each deleted group.
     pub(crate) follow_ups: parking_lot::Mutex<Vec<FollowUp>>,
+}
+
+/// A version of the metadata, which a quorum must have in addition to the log.
+#[derive(Clone, Copy)]
+enum Needed {
+    /// All topics and groups, at this value of [`Persister::rules`](crate::metadata::persister::Persister::rules).
+    Rules(u64),
+    /// The topic with this [`Topic::change_count`](crate::metadata::topics::Topic::change_count).
+    Topic(u64),
 }
 
 type FollowUp = Box<dyn FnOnce(&Core) + Send>;
@@ -95,7 +106,7 @@ pub(crate) fn on_confirmation(core: &Core, scope: Scope, next: impl FnOnce(Resul
     }
     let rules = if scope == Scope::Log { core.persister.rules() } else { u64::MAX };
     let deadline = deadline(core);
-    quorum.runtime.clone().spawn(async move { next(quorum.has(log_end, rules, deadline).await) });
+    quorum.runtime.clone().spawn(async move { next(quorum.has(log_end, Needed::Rules(rules), deadline).await) });
 }
 
 /// Makes a change that a failover would not undo once the quorum has the earlier changes, and never if the term ends
@@ -106,32 +117,35 @@ pub(crate) fn after_confirmation(core: &Core, change: impl FnOnce(&Core) + Send 
     quorum.follow_ups.lock().push(Box::new(change));
 }
 
-/// Waits until a quorum has a message that was appended in `term`, and its topic, which existed at version `rules`.
+/// Waits until a quorum has a message that was appended in `term`, and its topic, which has this
+/// [`change_count`](crate::metadata::topics::Topic::change_count). Changes of other topics are not awaited.
 pub(crate) async fn has_message(
     quorum: Option<&Quorum>,
     term: &Term,
     log_end: i64,
-    rules: u64,
+    topic_change_count: u64,
     deadline: Instant,
 ) -> Result<(), Failure> {
     // One report confirms many sends, so most of them need not set up a wait.
-    if is_confirmed(quorum, term, log_end, rules) {
+    if is_confirmed(quorum, term, log_end, topic_change_count) {
         return Ok(());
     }
     let quorum = quorum.filter(|quorum| quorum.term.epoch == term.epoch).ok_or_else(unconfirmed)?;
-    quorum.has(log_end, rules, deadline).await
+    quorum.has(log_end, Needed::Topic(topic_change_count), deadline).await
 }
 
 /// Whether a send that was just appended in `term` can be acknowledged without [waiting](has_message).
 #[inline(never)]
-pub(crate) fn has_message_now(core: &Core, term: &Term, log_end: i64) -> bool {
-    is_confirmed(core.quorum.load().as_deref(), term, log_end, core.persister.rules())
+pub(crate) fn has_message_now(core: &Core, term: &Term, log_end: i64, topic_change_count: u64) -> bool {
+    is_confirmed(core.quorum.load().as_deref(), term, log_end, topic_change_count)
         && replicas::check_sync_state_size(core, replicas::sync_state_size_min(&core.settings())).is_ok()
 }
 
-/// Whether the quorum of `term` has its log up to `log_end`, and the topics and groups of version `rules`.
-fn is_confirmed(quorum: Option<&Quorum>, term: &Term, log_end: i64, rules: u64) -> bool {
-    let has_topic = |quorum: &Quorum| quorum.term.epoch == term.epoch && quorum.rules.value().cast_unsigned() >= rules;
+/// Whether the quorum of `term` has its log up to `log_end`, and the topic with this change count.
+fn is_confirmed(quorum: Option<&Quorum>, term: &Term, log_end: i64, topic_change_count: u64) -> bool {
+    let has_topic = |quorum: &Quorum| {
+        quorum.term.epoch == term.epoch && quorum.topic_changes.value() >= topic_change_count.cast_signed()
+    };
     term.confirmed().value() >= log_end && quorum.is_some_and(has_topic)
 }
 
@@ -157,6 +171,8 @@ impl Quorum {
             metadata_requested: Notify::new(),
             is_sync_requested: AtomicBool::new(false),
             rules: Watermark::new(0),
+            // At first, the quorum may lack even the topics that were loaded at the start.
+            topic_changes: Watermark::new(-1),
             follow_ups: parking_lot::Mutex::default(),
         }
     }
@@ -176,18 +192,24 @@ impl Quorum {
         let deadline = deadline(core);
         Ok(async move {
             let _first = self.probe_order.lock().await;
-            self.has(log_end, 0, deadline).await.map_err(|_| unchanged(reason))
+            self.has(log_end, Needed::Rules(0), deadline).await.map_err(|_| unchanged(reason))
         })
     }
 
-    async fn has(&self, log_end: i64, rules: u64, deadline: Instant) -> Result<(), Failure> {
+    async fn has(&self, log_end: i64, needed: Needed, deadline: Instant) -> Result<(), Failure> {
+        let (versions, version) = match needed {
+            Needed::Rules(rules) => (&self.rules, rules),
+            Needed::Topic(change_count) => (&self.topic_changes, change_count),
+        };
+        let version = i64::try_from(version).unwrap_or(i64::MAX);
+
         let confirmed = async {
             self.term.confirmed().reached(log_end).await.is_ok()
-                && (self.rules.value().cast_unsigned() >= rules
+                && (versions.value() >= version
                     || tokio::select! {
                         biased;
                         // This is earlier than the end of a round that also deletes topics or syncs the log.
-                        Ok(()) = self.rules.reached(i64::try_from(rules).unwrap_or(i64::MAX)) => true,
+                        Ok(()) = versions.reached(version) => true,
                         has_metadata = self.has_metadata() => has_metadata,
                         () = self.term.over() => false,
                     })
@@ -206,9 +228,10 @@ impl Quorum {
         }
     }
 
-    /// Records that a quorum has the topics and groups of this version.
-    pub(crate) fn confirm_rules(&self, rules: u64) {
+    /// Records that a quorum has the topics and groups of these versions.
+    pub(crate) fn confirm_definitions(&self, rules: u64, topic_change_count: u64) {
         self.rules.advance(rules.cast_signed());
+        self.topic_changes.advance(topic_change_count.cast_signed());
     }
 
     /// Triggers an immediate write of the metadata, and waits until a quorum has it.

@@ -50,6 +50,8 @@ pub(super) struct PendingSend {
     pub(super) slaves: Option<SyncRule>,
     /// The elected master's term. Its quorum must have the message, regardless of its `WAIT` property.
     pub(super) term: Option<Arc<Term>>,
+    /// The quorum must have this form of the topic too.
+    pub(super) topic_change_count: u64,
     pub(super) _permit: Permit,
 }
 
@@ -93,8 +95,6 @@ impl PendingSends {
 struct Deadlines {
     flushed: Instant,
     replicated: Instant,
-    /// The metadata version to wait for. Later topic changes are not awaited.
-    rules: u64,
     /// Held, so that the sends that were confirmed before a handover are still acknowledged after it.
     quorum: Option<Arc<Quorum>>,
     sync_state_size_min: usize,
@@ -107,7 +107,6 @@ impl Deadlines {
         Deadlines {
             flushed: now + Duration::from_millis(store.sync_flush_timeout),
             replicated: now + Duration::from_millis(store.slave_timeout),
-            rules: core.persister.rules(),
             quorum: core.quorum.get(),
             sync_state_size_min: replicas::sync_state_size_min(&settings),
         }
@@ -137,7 +136,7 @@ impl PendingSend {
                 deadlines.quorum.as_deref(),
                 term,
                 self.log_end,
-                deadlines.rules,
+                self.topic_change_count,
                 deadlines.replicated,
             )
             .await

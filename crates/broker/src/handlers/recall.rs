@@ -84,6 +84,8 @@ pub(crate) fn recall(
         waits_for_flush: broker.core.identity.is_sync_flush,
         waits_for_slaves: rule,
         waits_for_topic: false,
+        // The recalled message has already waited for its topic.
+        topic_change_count: 0,
     })))
 }
 

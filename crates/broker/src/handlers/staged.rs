@@ -43,6 +43,8 @@ pub(crate) struct StagedSend {
     pub(crate) waits_for_slaves: Option<SyncRule>,
     /// The response waits until the newly created topic is persisted.
     pub(crate) waits_for_topic: bool,
+    /// The [`change_count`](crate::metadata::topics::Topic::change_count) of the message's topic.
+    pub(crate) topic_change_count: u64,
 }
 
 /// The kinds of send that need different responses.

@@ -68,6 +68,9 @@ pub(crate) struct Topic {
     pub(crate) is_from_purge: bool,
     /// `None` unless the topic is static.
     pub(crate) mapping: Option<Arc<Mapping>>,
+    /// The table's [`Revision::change_count`] since which the topic has this form. A quorum that has the topics of that
+    /// revision can serve the topic's messages.
+    pub(crate) change_count: u64,
     /// Whether this is still the table's entry for the name.
     is_current: AtomicBool,
     /// The store's queues by queue id, opened on demand. For most topics they are stored inline, which avoids a cache
@@ -105,6 +108,7 @@ impl Topic {
             has_special_sends,
             is_from_purge: false,
             mapping,
+            change_count: 0,
             is_current,
             queues,
             readable,
@@ -267,7 +271,7 @@ impl Topics {
             configs.insert(name.clone(), TopicConfig { topic_name: name, ..config });
         }
         for config in configs.into_values() {
-            topics.insert_entry(config);
+            topics.insert_entry(config, 0);
         }
         topics
     }
@@ -277,7 +281,7 @@ impl Topics {
         for (name, detail) in persisted.topic_queue_mapping_info_map {
             self.mappings.set(&name, Some(TopicQueueMappingDetail { topic: Some(name.clone()), ..detail }), 0);
             let config = self.table.pin().get(name.as_str()).map(|topic| topic.config.clone());
-            config.map(|config| self.insert_entry(config));
+            config.map(|config| self.insert_entry(config, 0));
         }
         self.mappings.mark_loaded(persisted.data_version);
         self
@@ -321,15 +325,15 @@ impl Topics {
     }
 
     fn insert(&self, feed: &mut ChangeFeed, config: TopicConfig) -> Arc<Topic> {
-        let topic = self.insert_entry(config);
+        let topic = self.insert_entry(config, feed.revision().change_count + 1);
         feed.record(&topic.config.topic_name, self.len());
         topic
     }
 
-    fn insert_entry(&self, config: TopicConfig) -> Arc<Topic> {
+    fn insert_entry(&self, config: TopicConfig, change_count: u64) -> Arc<Topic> {
         self.invalidate(&config.topic_name);
         let mapping = self.mappings.get(&config.topic_name);
-        let mut topic = Topic { is_current: AtomicBool::new(true), ..Topic::new(config, mapping) };
+        let mut topic = Topic { change_count, is_current: AtomicBool::new(true), ..Topic::new(config, mapping) };
         // A deletion has removed its topic from the table, so only a purge replaces the entry meanwhile.
         topic.is_from_purge = self.is_being_deleted(&topic.config.topic_name);
         topic.has_special_sends |= topic.is_from_purge;
@@ -610,7 +614,7 @@ impl Topics {
     /// Makes a topic look up its queues again, after those of an earlier topic with its name were deleted.
     pub(crate) fn reopen_queues(&self, name: &str) {
         let _feed = self.feed.lock();
-        self.table.pin().get(name).map(|topic| self.insert_entry(topic.config.clone()));
+        self.table.pin().get(name).map(|topic| self.insert_entry(topic.config.clone(), topic.change_count));
     }
 
     /// Sets the epoch that is reported to the name servers.

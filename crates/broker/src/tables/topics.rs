@@ -9,6 +9,7 @@ use raptormq_protocol::header::GetAllTopicConfigRequestHeader;
 use raptormq_protocol::json;
 use raptormq_remoting::{Client, Request, Response};
 
+use super::State;
 use super::changes::Cursor;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Polling};
 use super::deletions::follower;
@@ -31,7 +32,7 @@ pub(super) const QUEUE_MAPPINGS: Declaration = Declaration {
             }
             Ok(())
         },
-        version: Some(rules),
+        version: Some(version),
         feed: None,
         is_handed_over: true,
         is_perishable: false,
@@ -61,7 +62,7 @@ pub(crate) const TOPICS: Declaration = Declaration {
             state.core.topics_changed();
             correct_queue_types(state.core, rows.keys())
         },
-        version: Some(rules),
+        version: Some(version),
         feed: Some(Feed {
             revision: |core| core.topics.revision(),
             read: |core, old| {
@@ -91,6 +92,11 @@ fn correct_queue_types<'a>(core: &Core, topics: impl Iterator<Item = &'a String>
         queue_types::correct(core, topic, Authority::Records).map_err(serde_json::Error::io)?;
     }
     Ok(())
+}
+
+/// The topics' own count is needed, because a change is reported to the persister only after it has taken effect.
+fn version(state: State<'_>) -> u64 {
+    rules(state) + state.core.topics.revision().change_count
 }
 
 async fn copy(Master { state, client, address: master, .. }: Master<'_>, cursor: &mut Cursor) -> Result<(), CopyError> {

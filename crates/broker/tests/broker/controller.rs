@@ -95,6 +95,36 @@ async fn with_faulty_slave(lag_max_ms: u64) -> (Group, FaultyDisk, TempDir) {
 }
 
 #[tokio::test]
+async fn a_send_waits_for_the_journal_only_if_its_own_topic_has_changed() {
+    let directory = TempDir::new().unwrap();
+    let disk = FaultyDisk::new(MemoryDisk::default(), None);
+    let group = Group::on_disks(
+        Mode::Controller,
+        1,
+        |_| Arc::new(disk.clone()),
+        |settings| {
+            settings.store.store_path_broker_identity =
+                directory.path().join("brokerIdentity").to_str().unwrap().into();
+            settings.store.slave_timeout = 500;
+        },
+    );
+    group.ok(create("Old")).await;
+    let peer = group.master().await;
+
+    // The journal's thread syncs the log after a change, and cannot write the next change meanwhile.
+    disk.hang(true);
+    let _first = peer.begin(&create("First")).await;
+    until("the journal hangs", async || disk.hanging().iter().any(|thread| thread == "broker-metadata")).await;
+    let _second = peer.begin(&create("New")).await;
+    until("the topic exists", async || peer.call(about(RequestCode::GET_TOPIC_CONFIG, "New")).await.is_success()).await;
+
+    assert_eq!(peer.try_send("Old", "acknowledged").await.code, ResponseCode::SUCCESS);
+    assert_eq!(peer.try_send("New", "unconfirmed").await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+    disk.hang(false);
+    group.ok(Message::new("New").request("acknowledged")).await;
+}
+
+#[tokio::test]
 async fn a_send_is_held_while_a_stopping_master_waits_for_a_silent_slave() {
     let (mut group, disk, _directory) = with_faulty_slave(60_000).await;
     let peer = group.rigs[0].peer();

@@ -12,12 +12,13 @@ use super::context::Context;
 use crate::base::last_warning::LastWarning;
 use crate::core::Core;
 use crate::core::quorum::{Quorum, append_marker};
+use crate::metadata::change_feed::Tracked as _;
 use crate::metadata::names::SYNC_QUEUE_ID;
 use crate::tables::{State, deletions};
 
 /// How often changed offsets are appended. They can fall back by this much when the master fails.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long topics are deleted between two writes. Sends wait until every change of the topics is written.
+/// For how long topics are deleted between two writes. Sends to a new or changed topic wait for the next write.
 const DELETION_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// Writes the metadata periodically and on request, until the future is dropped.
@@ -118,6 +119,7 @@ fn delete_some(state: State<'_>, mut topics: BTreeSet<String>) -> io::Result<BTr
 /// Appends the changed metadata and waits until a quorum has it.
 pub(super) async fn write_changes(quorum: &Quorum, context: &Context) -> io::Result<()> {
     let rules = context.cluster.core.persister.rules();
+    let topic_change_count = context.cluster.core.topics.revision().change_count;
     let term = Arc::clone(&quorum.term);
     let writing = context.blocking(move |Context { cluster, elected }, journal| {
         let has_older_member = elected.member_without_batch_queues(&cluster.core.slaves).is_some();
@@ -125,7 +127,7 @@ pub(super) async fn write_changes(quorum: &Quorum, context: &Context) -> io::Res
     });
     writing.await?;
     until_confirmed(quorum, &context.cluster.core).await?;
-    quorum.confirm_rules(rules);
+    quorum.confirm_definitions(rules, topic_change_count);
     Ok(())
 }
 

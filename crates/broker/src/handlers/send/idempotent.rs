@@ -128,6 +128,7 @@ pub(super) fn finish(broker: &Arc<Broker>, peer: &Connection, send: WithdrawnSen
         flush: if staged.waits_for_flush { Flush::Waited } else { Flush::Done },
         slaves,
         term,
+        topic_change_count: staged.topic_change_count,
         _permit: core.limits.sends.acquire(),
     };
     pending.push(broker, pending_send);

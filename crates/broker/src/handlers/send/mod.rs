@@ -320,6 +320,7 @@ fn stage(
         waits_for_flush: identity.is_sync_flush && parsed.waits,
         waits_for_slaves: rule,
         waits_for_topic: target.is_new,
+        topic_change_count: target.topic.change_count,
     })
 }
 

@@ -71,7 +71,9 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
         });
     let is_of_timer = matches!(staged_response.kind, SendKind::Timed | SendKind::Recall);
     let awaits_quorum = staging.term().is_some_and(|term| {
-        core.role.sends_await_quorum() && !(flush == Flush::Done && quorum::has_message_now(core, term, placed.log_end))
+        core.role.sends_await_quorum()
+            && !(flush == Flush::Done
+                && quorum::has_message_now(core, term, placed.log_end, staged_response.topic_change_count))
     });
     let waits =
         is_of_timer || flush == Flush::Waited || staged_response.waits_for_topic || slaves.is_some() || awaits_quorum;
@@ -94,6 +96,7 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
             flush,
             slaves,
             term: staging.term().cloned(),
+            topic_change_count: staged_response.topic_change_count,
             _permit: core.limits.sends.acquire(),
         };
         if staged_response.waits_for_topic {

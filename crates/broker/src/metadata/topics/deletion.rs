@@ -28,10 +28,11 @@ impl Topics {
     /// Returns `None` if the topic does not exist.
     pub(crate) fn purge<T>(&self, name: &str, purge: impl FnOnce() -> T) -> Option<T> {
         let _deletion = self.deletion.lock();
-        let feed = self.feed.lock();
+        let mut feed = self.feed.lock();
         let topic = self.table.pin().get(name).cloned()?;
         self.deleted_name.send_replace(Some(name.into()));
-        self.insert_entry(topic.config.clone());
+        // This counts as a change, so that later sends wait until a quorum knows that the purge was made.
+        self.insert(&mut feed, topic.config.clone());
         drop(feed);
 
         let outcome = purge();
