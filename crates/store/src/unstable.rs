@@ -1,5 +1,6 @@
 //! For RaptorMQ's own crates and tests. Any release may change this module.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::consume_queue::tails::TailsFile;
@@ -10,11 +11,16 @@ pub use crate::offline::check::check_allowing_index_gaps;
 pub use crate::offline::dledger::{SourceQueue, convert_with_queues, earlier_log_directories};
 pub use crate::write::queue_type::retype_unused_queues;
 pub use crate::write::saved_tail::{read_saved_tail, record_before, save_tail};
-use crate::{Arrival, Offline, Staging, Store};
+use crate::{Arrival, Offline, Queue, Staging, Store};
 
 /// Stops the background flushes, so that dropping the store flushes nothing.
 pub fn stop_flushing(store: &Store) {
     store.shared.signals.is_flusher_stopped.store(true, Ordering::Release);
+}
+
+/// Like [`Store::queues`], for the topics that `is_chosen` selects. The other topics' queues are not visited.
+pub fn queues_of_topics(store: &Store, is_chosen: &dyn Fn(&str) -> bool) -> Vec<Arc<Queue>> {
+    store.shared.queues.of_topics(is_chosen)
 }
 
 /// How often replication has restarted the log since the store was opened, in order to skip a part or to refill it.

@@ -26,6 +26,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_config::BrokerConfig;
 use raptormq_protocol::body::BrokerStatsData;
+use raptormq_store::unstable::queues_of_topics;
 use raptormq_store::{Puts, Queue};
 
 use self::events::Events;
@@ -158,8 +159,8 @@ impl Stats {
 
     /// How many messages the broker itself has put since the last sample.
     fn unsampled_system_puts(&self, core: &Core) -> u64 {
-        let mut queues = core.store.queues();
-        queues.retain(|queue| count_of_puts(&queue.puts).times > 0 && is_put_by_broker(core, &queue.topic));
+        let mut queues = queues_of_topics(&core.store, &|topic| is_put_by_broker(core, topic));
+        queues.retain(|queue| count_of_puts(&queue.puts).times > 0);
         let samples = self.samples.lock();
         let unsampled = queues.iter().map(|queue| {
             let sampled = samples.get(&put(&queue.topic, queue.queue_id)).map_or(0, |series| series.last().messages);

@@ -45,6 +45,8 @@ pub(crate) struct QueueTable {
     /// The lite topics. They are found by name like any queue, but are in no list of queues.
     pub(crate) lite: LiteTable,
     next_serial: AtomicU64,
+    /// Number of queues, without lite topics.
+    count: AtomicUsize,
     /// Number of LMQs, without lite topics.
     lmq_count: AtomicUsize,
     /// Where the removed LMQs continue.
@@ -137,6 +139,7 @@ impl QueueTable {
         let ext_file_bytes = if is_extended { self.ext_file_bytes } else { 0 };
         let ext = (ext_file_bytes > 0).then(|| QueueExt::new(ext_file_bytes).into());
         let queue = Queue { ext, ..new_queue(topic, queue_type, queue_id, serial) };
+        self.count.fetch_add(1, Ordering::Relaxed);
         if queue.is_lmq {
             self.lmq_count.fetch_add(1, Ordering::Relaxed);
         }
@@ -223,6 +226,7 @@ impl QueueTable {
         let mut queues = TopicQueues::default();
         for old in self.of_topic(&name) {
             old.mark_deleted();
+            self.count.fetch_sub(1, Ordering::Relaxed);
             queues.get_or_insert_with(old.queue_id, || self.new_queue(&name, queue_type, old.queue_id));
         }
 
@@ -292,6 +296,7 @@ impl QueueTable {
     pub(crate) fn clear(&self) {
         let _changing = self.changing.lock();
         self.topics.pin().clear();
+        self.count.store(0, Ordering::Relaxed);
         self.lmq_count.store(0, Ordering::Relaxed);
     }
 
@@ -310,6 +315,7 @@ impl QueueTable {
             topics.remove(&queue.topic);
         }
         queue.mark_deleted();
+        self.count.fetch_sub(1, Ordering::Relaxed);
         self.lmq_count.fetch_sub(usize::from(queue.is_lmq), Ordering::Relaxed);
         true
     }
@@ -341,18 +347,24 @@ impl QueueTable {
         drop(queues);
         topics.remove(&queue.topic);
         queue.mark_deleted();
+        self.count.fetch_sub(1, Ordering::Relaxed);
         self.lmq_count.fetch_sub(1, Ordering::Relaxed);
         remove_files().map(|()| true)
     }
 
     /// The number of [all](QueueTable::all) queues.
     pub(crate) fn count(&self) -> usize {
-        self.topics.pin().values().map(|topic| topic.queues.read().0.len()).sum()
+        self.count.load(Ordering::Relaxed)
     }
 
     /// Every queue, by topic and id.
     pub(crate) fn all(&self) -> Vec<Arc<Queue>> {
         self.all_of(|_| true)
+    }
+
+    /// The queues of the topics that `is_chosen` selects, by topic and id.
+    pub(crate) fn of_topics(&self, is_chosen: &dyn Fn(&str) -> bool) -> Vec<Arc<Queue>> {
+        self.all_of(|topic| is_chosen(&topic.name))
     }
 
     /// The queues of a type, by topic and id.

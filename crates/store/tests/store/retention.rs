@@ -547,3 +547,26 @@ fn a_file_that_cannot_be_removed_is_tried_again_later() {
     // redeleteHangedFileInterval is two minutes; until then everything is still readable.
     assert_eq!(deleted_at, [120_000, 121_000]);
 }
+
+#[test]
+fn queues_are_counted_and_chosen_by_their_topics() {
+    let disk = MemoryDisk::default();
+    let store = open(&disk, &clock());
+    fill(&store, "Deleted", 2, 2);
+    fill(&store, "Few", 3, 3);
+    fill(&store, "Many", 20, 20);
+    store.delete_topic("Deleted").unwrap();
+    assert_eq!(store.statistics().queue_count, 23);
+
+    let visited_count = AtomicUsize::new(0);
+    let is_chosen = |topic: &str| {
+        visited_count.fetch_add(1, Ordering::Relaxed);
+        topic == "Few"
+    };
+    assert_eq!(raptormq_store::unstable::queues_of_topics(&store, &is_chosen).len(), 3);
+    assert_eq!(visited_count.into_inner(), 2);
+
+    store.close().unwrap();
+    drop(store);
+    assert_eq!(open(&disk, &clock()).statistics().queue_count, 23);
+}
