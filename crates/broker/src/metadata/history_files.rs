@@ -117,6 +117,14 @@ pub(crate) fn write<C>(persister: &Persister<C>, offsets: &Offsets) -> Result<()
     Ok(())
 }
 
+/// Writes the history if it has changed, and seals it with the offsets that are on disk.
+pub(crate) fn write_history<C>(persister: &Persister<C>, histories: &Histories) -> Result<(), String> {
+    if !histories.is_dirty() {
+        return Ok(());
+    }
+    seal(persister, histories, histories.written.offsets.load(Relaxed))
+}
+
 fn seal<C>(persister: &Persister<C>, histories: &Histories, offsets: i64) -> Result<(), String> {
     let (version, written) = (histories.version(), &histories.written);
     // A clean stop merges the log into the file.
@@ -214,6 +222,19 @@ mod tests {
             write(&persister, &offsets).unwrap();
             assert!(read(&disk, LOG).is_none() && is_restored());
         }
+    }
+
+    #[test]
+    fn a_history_that_is_written_alone_still_explains_the_offsets() {
+        let disk = MemoryDisk::default();
+        let (persister, offsets) = with_log(&disk, 40);
+        let offsets_file = read(&disk, "/store/config/consumerOffset.json");
+        offsets.histories.change("i", "T2", |history| history.observe(0, 7));
+        offsets.commit("h", "T2", QueueOffset::new(0, 6), 1);
+
+        write_history(&persister, &offsets.histories).unwrap();
+        assert_eq!(read(&disk, "/store/config/consumerOffset.json"), offsets_file);
+        assert_eq!(start(&disk).1.histories.snapshot(), offsets.histories.snapshot());
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub(crate) const OFFSETS: Declaration = Declaration {
             interval: |all| all.offsets,
             take_dirty: |state| {
                 let core = state.core;
-                core.offsets.take_dirty() || core.offsets.histories.is_dirty() || core.lite_offsets.is_unsaved()
+                core.offsets.take_dirty() || core.lite_offsets.is_unsaved()
             },
         }),
         is_written_at_stop: true,
@@ -89,7 +89,16 @@ fn for_restore(state: State<'_>) -> ConsumerOffsetSerializeWrapper {
 
 pub(crate) const HISTORY: Declaration = Declaration {
     name: "history",
-    file: File::With(history_files::HISTORY.file_name(), OFFSETS.name),
+    // A write of the offsets includes the history.
+    file: File::Custom(CustomFile {
+        id: history_files::HISTORY,
+        write: |state| history_files::write_history(&state.core.persister, &state.core.offsets.histories),
+        periodic: Some(Periodic {
+            interval: |all| all.offsets,
+            take_dirty: |state| state.core.offsets.histories.is_dirty(),
+        }),
+        is_written_at_stop: false,
+    }),
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.core.offsets.histories.snapshot()),
         apply: |state, rows| {

@@ -45,7 +45,6 @@ pub(crate) enum Table {
     Topics,
     Groups,
     Offsets,
-    /// Only written with the offsets.
     History,
     DelayOffsets,
     RequestModes,
