@@ -22,7 +22,7 @@ pub(super) struct Follower {
     pub(super) is_current: bool,
     /// The catalog's version when the local copy was last known to have all of it.
     pub(super) durable_version: u64,
-    /// Queues that may have left the catalog.
+    /// The queues that have changed in the catalog, or have left it, since the last publication.
     pub(super) changed: Vec<(SmolStr, i32)>,
     /// See [`agreement::Agreement::has_diverged`].
     pub(super) has_diverged: bool,
@@ -33,8 +33,12 @@ pub(super) struct Follower {
 
 /// Everything that the starts and ends of the queues depend on.
 #[derive(Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(test, derive(Default))]
 struct Inputs {
     catalog_version: u64,
+    catalog_shortenings: u64,
+    /// The log offset at which the catalog ends.
+    uploaded_to: i64,
     verified_to: i64,
     log_start: i64,
     is_master: bool,
@@ -43,6 +47,22 @@ struct Inputs {
     retention_version: (u64, i64),
     expiry_period: i64,
 }
+
+impl Inputs {
+    /// Whether the catalog has merely grown since `earlier`, so that only its changed queues have to be published.
+    fn continues(self, earlier: Inputs) -> bool {
+        let Inputs { catalog_version, uploaded_to, verified_to, .. } = self;
+        let is_verified = |inputs: Inputs| inputs.verified_to == inputs.uploaded_to;
+
+        self == Inputs { catalog_version, uploaded_to, verified_to, ..earlier }
+            && is_verified(earlier)
+            && is_verified(self)
+            && (self.log_start..=verified_to).contains(&earlier.verified_to)
+    }
+}
+
+/// A queue's topic, id and state.
+type CatalogQueue<'a> = (&'a SmolStr, i32, &'a QueueState);
 
 /// What the store is told about one queue, unless that is deleted.
 struct Publication {
@@ -66,9 +86,9 @@ pub(super) fn update(shared: &Shared, host: &dyn Host) -> Result<()> {
     let (mut follower, store) = (shared.follower.lock(), host.store());
     retention::update(shared, host);
     clock::advance(shared, host);
-    let (catalog_version, progress) = {
+    let (catalog_version, catalog_shortenings, progress) = {
         let catalog = shared.catalog.read();
-        (catalog.version(), catalog.progress().log_offset)
+        (catalog.version(), catalog.shortenings(), catalog.progress().log_offset)
     };
     // An empty catalog proves nothing against what was verified: the URL may be wrong.
     let is_current = follower.is_current && catalog_version > 0;
@@ -87,6 +107,8 @@ pub(super) fn update(shared: &Shared, host: &dyn Host) -> Result<()> {
 
     let inputs = Inputs {
         catalog_version,
+        catalog_shortenings,
+        uploaded_to: progress,
         verified_to,
         log_start: store.log_min_offset(),
         is_master: state.master_from.is_some(),
@@ -96,8 +118,9 @@ pub(super) fn update(shared: &Shared, host: &dyn Host) -> Result<()> {
         expiry_period: shared.clock.expiry_now_ms(host) / EXPIRY_INTERVAL_MS,
     };
     let mut continued = Ok(());
-    if follower.published != Some(inputs) {
-        continued = publish(shared, host, inputs, std::mem::take(&mut follower.changed));
+    if follower.published != Some(inputs) || !follower.changed.is_empty() {
+        let changed = std::mem::take(&mut follower.changed);
+        continued = publish(shared, host, inputs, follower.published, changed);
         follower.published = continued.is_ok().then_some(inputs);
     }
     let fits_catalog = state.fits_catalog(shared.catalog_id());
@@ -133,13 +156,21 @@ fn is_complete(follower: &Follower, store: &Store, state: &State, catalog: &Cata
         || follower.is_current && is_unrelated
 }
 
-fn publish(shared: &Shared, host: &dyn Host, inputs: Inputs, mut gone: Vec<(SmolStr, i32)>) -> Result<()> {
+fn publish(
+    shared: &Shared,
+    host: &dyn Host,
+    inputs: Inputs,
+    published: Option<Inputs>,
+    changed: Vec<(SmolStr, i32)>,
+) -> Result<()> {
     let store = host.store();
-    let publications = {
-        let catalog = shared.catalog.read();
-        gone.retain(|(topic, queue_id)| catalog.queue(topic, *queue_id).is_none());
-        publications(shared, host, &catalog, inputs)
-    };
+    let catalog = shared.catalog.read();
+    let (kept, gone): (Vec<_>, Vec<_>) =
+        changed.into_iter().partition(|(topic, queue_id)| catalog.queue(topic, *queue_id).is_some());
+    let publications =
+        publications(shared, host, &catalog, inputs, outdated_queues(&catalog, inputs, published, &kept));
+    drop(catalog);
+
     gone.iter().for_each(|(topic, queue_id)| store.set_archived_from(topic, *queue_id, None));
     let (mut result, mut has_continued) = (Ok(()), false);
     for Publication { topic, queue_id, last_log_offset, start, end } in publications {
@@ -159,14 +190,33 @@ fn publish(shared: &Shared, host: &dyn Host, inputs: Inputs, mut gone: Vec<(Smol
     result.map_err(|error| Error::new(ErrorKind::Local, format!("cannot continue an archived queue: {error}")))
 }
 
-fn publications(shared: &Shared, host: &dyn Host, catalog: &Catalog, inputs: Inputs) -> Vec<Publication> {
+/// The queues for which the store may have outdated offsets. A segment has few of a large broker's queues.
+fn outdated_queues<'a>(
+    catalog: &'a Catalog,
+    inputs: Inputs,
+    published: Option<Inputs>,
+    changed: &'a [(SmolStr, i32)],
+) -> Vec<CatalogQueue<'a>> {
+    if !published.is_some_and(|published| inputs.continues(published)) {
+        return catalog.queues().collect();
+    }
+    changed.iter().filter_map(|(topic, queue_id)| Some((topic, *queue_id, catalog.queue(topic, *queue_id)?))).collect()
+}
+
+fn publications(
+    shared: &Shared,
+    host: &dyn Host,
+    catalog: &Catalog,
+    inputs: Inputs,
+    queues: Vec<CatalogQueue<'_>>,
+) -> Vec<Publication> {
     // For each segment, the latest store time up to its end, and that end.
     let latest = catalog.segments().iter().scan(i64::MIN, |latest_ms, segment| {
         *latest_ms = segment.last_ms.max(*latest_ms);
         Some((*latest_ms, segment.log.end))
     });
     let latest = Vec::from_iter(latest);
-    let publication = |(topic, queue_id, queue): (&SmolStr, i32, &QueueState)| {
+    let publication = |(topic, queue_id, queue): CatalogQueue<'_>| {
         let expiry_ms = shared.expiry_ms(host, catalog, topic);
         let expired = &latest[..latest.partition_point(|(latest_ms, _)| *latest_ms < expiry_ms)];
         let expired_to = expired.last().map_or(0, |(_, log_end)| *log_end);
@@ -179,7 +229,7 @@ fn publications(shared: &Shared, host: &dyn Host, catalog: &Catalog, inputs: Inp
             end: end_before_log(queue, inputs).map(|end| (queue.queue_type, end)),
         }
     };
-    catalog.queues().map(publication).collect()
+    queues.into_iter().map(publication).collect()
 }
 
 /// An offset of the queue before which every record is before `log_offset`.
@@ -199,4 +249,58 @@ fn end_before_log(queue: &QueueState, inputs: Inputs) -> Option<i64> {
     }
     let known_to = if inputs.is_master { inputs.verified_to } else { inputs.log_start };
     (queue.last_log_offset < known_to).then_some(queue.offsets.end)
+}
+
+#[cfg(test)]
+mod tests {
+    use raptormq_store::QueueType;
+
+    use super::*;
+    use crate::catalog::Change;
+    use crate::segment::{ObjectId, Run, Segment};
+
+    fn catalog_with_queues(count: i32) -> Catalog {
+        let segment = Segment {
+            id: ObjectId { generation: 1, number: 1 },
+            log: 0..100,
+            first_ms: 0,
+            last_ms: 0,
+            bytes: 100,
+            table_at: 100,
+            directory_at: 100,
+            last_record: None,
+        };
+        let run = |queue_id: i32| Run {
+            topic: "T".into(),
+            queue_id,
+            queue_type: QueueType::Simple,
+            offsets: 0..1,
+            first_log_offset: queue_id.into(),
+            last_log_offset: queue_id.into(),
+            last_ms: 0,
+            bytes: 1,
+        };
+
+        let mut catalog = Catalog::default();
+        catalog.apply(&[Change::Add(segment, (0..count).map(run).collect())]).unwrap();
+        catalog
+    }
+
+    #[test]
+    fn a_new_segment_publishes_only_its_queues_and_any_other_change_all() {
+        let catalog = catalog_with_queues(50);
+        let changed = [("T".into(), 7)];
+        let count = |inputs, published| outdated_queues(&catalog, inputs, published, &changed).len();
+        let before = Inputs { catalog_version: 1, uploaded_to: 50, verified_to: 50, ..Inputs::default() };
+        let grown = Inputs { catalog_version: 2, uploaded_to: 100, verified_to: 100, ..before };
+        assert_eq!(count(grown, Some(before)), 1);
+
+        assert_eq!(count(grown, None), 50);
+        assert_eq!(count(before, Some(grown)), 50, "the catalog was rewound");
+        assert_eq!(count(grown, Some(Inputs { verified_to: 0, ..before })), 50);
+        assert_eq!(count(Inputs { verified_to: 50, ..grown }, Some(before)), 50);
+        assert_eq!(count(Inputs { catalog_shortenings: 1, ..grown }, Some(before)), 50);
+        assert_eq!(count(Inputs { expiry_period: 1, ..grown }, Some(before)), 50);
+        assert_eq!(count(Inputs { log_start: 10, ..grown }, Some(before)), 50);
+    }
 }
