@@ -16,6 +16,8 @@ from scaling.state import Size
 from scaling.wire import Connection, sends
 
 EXPIRED_AGE_S = 100 * state.HOUR_S
+SEGMENT_BYTES_MAX = 256 << 20
+UPLOAD_INTERVAL_DEFAULT_MS = 300_000
 NEW_SLAVE = "a new slave, until it is in sync"
 UPLOAD = "a start with a new bucket, and the upload"
 TRANSACTION_CHECKS = "checking and committing all transactions"
@@ -160,11 +162,18 @@ class Steps:
         bucket.mkdir()
         log_end = cluster.status("commitLogMaxOffset")
         cluster.server.launched.stop()
-        cluster.set_for_next_start(tieredStoreUrl=bucket.as_uri(), tieredStoreUploadInterval=5000, transactionCheckInterval=5000)
+        cluster.set_for_next_start(tieredStoreUrl=bucket.as_uri(), transactionCheckInterval=5000)
         with self.measure(UPLOAD):
             cluster.start(cluster.master)
             state.wait_for_timers(cluster, self.size)
-            cluster.wait("the log is uploaded", lambda: cluster.status("tieredStoreUploadedOffset") >= log_end)
+            self.wait_for_upload(log_end - SEGMENT_BYTES_MAX)
+            # Only the last segment waits for the interval. A short one would also multiply the uploads of the tables.
+            cluster.configure(tieredStoreUploadInterval=5000)
+            self.wait_for_upload(log_end)
+            cluster.configure(tieredStoreUploadInterval=UPLOAD_INTERVAL_DEFAULT_MS)
+
+    def wait_for_upload(self, log_offset: int) -> None:
+        self.cluster.wait("the log is uploaded", lambda: self.cluster.status("tieredStoreUploadedOffset") >= log_offset)
 
     def consumption(self) -> None:
         port = self.cluster.master
