@@ -425,19 +425,18 @@ impl<'a> Read<'a> {
             return Ok(());
         }
         let start = self.window.start + position.start as i64;
-        // The following records are probably needed next, so first check the rest of the window at once.
         let log = &self.store.shared.log;
-        let mut end = self.window.bytes.len();
-        if !log.is_cached(start, end - position.start)? {
-            end = position.end;
-            if !log.is_cached(start, position.len())? {
-                if self.mode == ReadMode::Memory {
-                    return Err(ReadError::Io(io::ErrorKind::WouldBlock.into()));
-                }
-                end = position.end.max(position.start + FETCH_BYTES).min(self.window.bytes.len());
-                log.fetch(start, end - position.start, READ_AHEAD_BYTES)?;
-            }
+        let window_end = self.window.bytes.len();
+        if let Some(end) = cached_end(position, window_end, |bytes| log.is_cached(start, bytes))? {
+            self.loaded = position.start..end;
+            return Ok(());
         }
+
+        if self.mode == ReadMode::Memory {
+            return Err(ReadError::Io(io::ErrorKind::WouldBlock.into()));
+        }
+        let end = fetch_end(position, window_end);
+        log.fetch(start, end - position.start, READ_AHEAD_BYTES)?;
         self.loaded = position.start..end;
         Ok(())
     }
@@ -517,5 +516,52 @@ impl<'a> Read<'a> {
         self.result.behind_bytes = self.log_end - self.last_log_offset;
         self.result.suggest_slave = self.result.behind_bytes > self.store.shared.limits.in_memory_bytes.get() as i64;
         std::mem::replace(&mut self.result, GetResult::no_queue())
+    }
+}
+
+/// How far the window is in memory from a record on; `None` if the record is not. The following records are probably
+/// needed next, so longer ranges are tried first. `is_cached` gets the length of a range.
+#[inline]
+fn cached_end(
+    record: &Range<usize>,
+    window_end: usize,
+    mut is_cached: impl FnMut(usize) -> Result<bool, ReadError>,
+) -> Result<Option<usize>, ReadError> {
+    for end in [window_end, fetch_end(record, window_end), record.end] {
+        if is_cached(end - record.start)? {
+            return Ok(Some(end));
+        }
+    }
+    Ok(None)
+}
+
+/// The end of the window range that is fetched for a record.
+#[inline]
+fn fetch_end(record: &Range<usize>, window_end: usize) -> usize {
+    record.end.max(record.start + FETCH_BYTES).min(window_end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_distant_page_that_is_not_in_memory_causes_no_query_for_each_record() {
+        const RECORD_BYTES: usize = 128;
+        let missing_from = WINDOW_BYTES / 2;
+        let mut query_count = 0;
+        let mut start = 0;
+
+        loop {
+            let is_cached = |bytes| {
+                query_count += 1;
+                Ok(start + bytes <= missing_from)
+            };
+            let Some(end) = cached_end(&(start..start + RECORD_BYTES), WINDOW_BYTES, is_cached).unwrap() else { break };
+            start = end;
+        }
+
+        assert_eq!(start, missing_from);
+        assert_eq!(query_count, 2 * missing_from / FETCH_BYTES + 3);
     }
 }
