@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::Queue;
 use super::files::QueueFiles;
+use crate::base::entry::QueueEntry;
 
 impl Queue {
     /// Trims the queue to its first message at or after `log_min`, and deletes the earlier files. Returns how many were
@@ -52,13 +53,21 @@ impl Queue {
         let mut first_log_offset = log_min;
         let mut first = end;
         if last.is_none_or(|last| last.log_end() > log_min) {
-            first = self.partition_point(files, self.first()..end, |entry| {
+            let mut is_in_log = |entry: &QueueEntry| {
                 let is_there = !entry.is_blank() && entry.log_offset >= log_min;
                 if is_there {
                     first_log_offset = entry.log_offset;
                 }
                 Ok(is_there)
-            })?;
+            };
+
+            // After a start, this is checked for all queues, and most of them have lost nothing.
+            let old_first = self.first();
+            let second = end.min(old_first + 1);
+            first = self.partition_point(files, old_first..second, &mut is_in_log)?;
+            if first > old_first {
+                first = self.partition_point(files, second..end, is_in_log)?;
+            }
         }
         match &self.batch {
             None => self.set_local_min_offset(first),

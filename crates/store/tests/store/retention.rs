@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_store::clock::ManualClock;
+use raptormq_store::disk::faulty::FaultyDisk;
 use raptormq_store::disk::memory::{Fate, Fault, MemoryDisk, Plan};
 use raptormq_store::disk::{Disk, Entry, LogFile, Space, Usage};
 use raptormq_store::{CleanOptions, GetStatus, Hours, PutStatus, Store, StoreOptions};
@@ -60,6 +61,32 @@ fn settle(store: &Store, clock: &ManualClock) {
 
 fn clock_ms(clock: &ManualClock) -> i64 {
     raptormq_store::Clock::now_ms(clock)
+}
+
+#[test]
+fn a_queue_that_loses_nothing_is_not_searched() {
+    let call_count = |message_count| {
+        let memory = MemoryDisk::default();
+        let disk = FaultyDisk::new(memory.clone(), None);
+        let clock = clock();
+        let open = || Store::open_manual(options(no_hour()), Arc::new(disk.clone()), clock.clone()).unwrap();
+        let store = open();
+        fill(&store, "Expired", 1, 5);
+        fill(&store, "Kept", 1, message_count);
+        store.close().unwrap();
+        drop(store);
+
+        let store = open();
+        settle(&store, &clock);
+        let before = disk.calls();
+        age(&memory, 1, 0);
+        store.delete_expired_files();
+        store.step(clock_ms(&clock));
+        assert_eq!(store.log_min_offset(), SEGMENT);
+        assert_eq!(store.queue("Expired", 0).unwrap().min_offset(), 4);
+        disk.calls() - before
+    };
+    assert_eq!(call_count(3), call_count(200));
 }
 
 #[test]
