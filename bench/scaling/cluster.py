@@ -3,6 +3,7 @@
 import json
 import shutil
 import struct
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -15,6 +16,8 @@ from replicas import retention_keys
 from scaling.wire import TIMEOUT_S, Connection
 
 UPDATE_CONFIG, STATUS = 25, 28
+# Periodic work makes a few read calls in a second.
+IDLE_READS_MAX = 50
 NEVER_MS = 20 * 86_400_000
 KEYS = {
     # A request that holds the I/O thread then delays every send.
@@ -102,6 +105,18 @@ class Cluster(ControlledGroup):
 
     def status(self, name: str) -> int:
         return int(json.loads(self.call(request(STATUS, {})))["table"].get(name, 0))
+
+    def wait_until_reads_end(self) -> None:
+        def read_count() -> int:
+            fields = Path(f"/proc/{self.server.process.pid}/io").read_text().split()
+            return int(fields[fields.index("syscr:") + 1])
+
+        def is_idle() -> bool:
+            before = read_count()
+            time.sleep(1)
+            return read_count() - before <= IDLE_READS_MAX
+
+        self.wait("the master has stopped reading", is_idle)
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
         until(what, condition, TIMEOUT_S)

@@ -126,6 +126,7 @@ class Steps:
             self.cluster.call(request(DELETE_EXPIRED_FILES, {}))
             self.cluster.wait("the expired files are deleted", lambda: not any(file.exists() for file in files))
             # The queues are trimmed afterwards.
+            self.cluster.wait_until_reads_end()
             self.cluster.server.settle()
 
     def failover(self) -> None:
