@@ -49,12 +49,30 @@ impl<'a> Records<'a> {
 
     fn load(&self, log_offset: i64, len_min: usize, len_max: usize) -> Result<Bytes, ReadError> {
         let log = &self.store.shared.log;
+        let is_old = log_offset < self.store.fresh_from(log.appended.value());
+        if is_old && len_max <= len_min {
+            return self.copy(log_offset, len_min);
+        }
+
         let window = log.window(log_offset, len_min, len_max)?;
         // A device error while reading a mapping would kill the process.
-        if log_offset < self.store.fresh_from(log.appended.value()) && !log.is_cached(log_offset, window.len())? {
+        if is_old && !log.is_cached(log_offset, window.len())? {
             log.fetch(log_offset, window.len(), 0)?;
         }
         Ok(window)
+    }
+
+    /// Reads a record that has no neighbor. Through a mapping, it would cost a query, a page fault and the unmapping.
+    fn copy(&self, log_offset: i64, len: usize) -> Result<Bytes, ReadError> {
+        let log = &self.store.shared.log;
+        let segment = log.segment(log_offset).ok_or(ReadError::NotThere(log_offset))?;
+        if log_offset + len as i64 > segment.end.min(log.appended.value()) {
+            return Err(ReadError::NotThere(log_offset));
+        }
+
+        let mut bytes = vec![0; len];
+        segment.file.read_at((log_offset - segment.start) as u64, &mut bytes)?;
+        Ok(bytes.into())
     }
 }
 

@@ -1,6 +1,6 @@
 //! The work for a part of the commit log does not depend on the messages that wait elsewhere.
 
-use raptormq_store::disk::faulty::FaultyDisk;
+use raptormq_store::disk::faulty::{FaultKind, FaultPlan, FaultyDisk};
 
 use super::*;
 
@@ -51,4 +51,40 @@ fn emptying_a_file_takes_the_same_reads_with_ten_times_as_many_other_messages() 
     let calls = disk_calls(600);
     assert_eq!(calls[..2], [1, 1]);
     assert_eq!(disk_calls(6000), calls);
+}
+
+/// Delivers one message after a restart. Returns the numbers of the calls that this makes, and the disk.
+fn deliver_old_message(plan: Option<FaultPlan>) -> (std::ops::Range<usize>, FaultyDisk) {
+    let memory = MemoryDisk::default();
+    let rig = Rig::on(&memory, 0);
+    rig.send("a", 1000);
+    let timer = rig.load();
+    rig.run(&timer, 0);
+    rig.flush(&timer);
+    rig.store.close().unwrap();
+    drop((timer, rig));
+
+    let disk = FaultyDisk::new(memory, plan);
+    let rig = Rig::on(&disk, 2000);
+    let timer = rig.load();
+    let first = disk.calls();
+    let delivered = rig.work(&mut Dequeue::new(&timer, &rig.store));
+    assert!(delivered.is_ok() || plan.is_some(), "{delivered:?}");
+    (first..disk.calls(), disk)
+}
+
+#[test]
+fn a_lone_old_message_is_read_with_one_call_and_not_mapped() {
+    let (numbers, _) = deliver_old_message(None);
+
+    // A fault reveals the name of each call.
+    let mut log_calls = Vec::new();
+    for first in numbers {
+        let (_, disk) = deliver_old_message(Some(FaultPlan { first, goes_on: false, kind: FaultKind::Device }));
+        let struck = disk.struck().remove(0);
+        if struck.path.starts_with("/store/commitlog") && struck.call != "write_at" {
+            log_calls.push(struck.call);
+        }
+    }
+    assert_eq!(log_calls, ["read_at"]);
 }
