@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from common import Bench
 from frames import request
+from launcher import until
 
 from scaling import administration, arrival, state
 from scaling.administration import DELETE_EXPIRED_FILES, DELETE_TOPIC
@@ -13,11 +14,12 @@ from scaling.clients import Clients, producer_heartbeat
 from scaling.cluster import Cluster
 from scaling.meter import Meter, Row
 from scaling.state import Size
-from scaling.wire import Connection, sends
+from scaling.wire import TIMEOUT_S, Connection, sends
 
 EXPIRED_AGE_S = 100 * state.HOUR_S
 SEGMENT_BYTES_MAX = 256 << 20
 UPLOAD_INTERVAL_DEFAULT_MS = 300_000
+UPLOAD_POLL_S = 1
 NEW_SLAVE = "a new slave, until it is in sync"
 UPLOAD = "a start with a new bucket, and the upload"
 TRANSACTION_CHECKS = "checking and committing all transactions"
@@ -174,7 +176,11 @@ class Steps:
             cluster.configure(tieredStoreUploadInterval=UPLOAD_INTERVAL_DEFAULT_MS)
 
     def wait_for_upload(self, log_offset: int) -> None:
-        self.cluster.wait("the log is uploaded", lambda: self.cluster.status("tieredStoreUploadedOffset") >= log_offset)
+        def is_uploaded() -> bool:
+            return self.cluster.status("tieredStoreUploadedOffset") >= log_offset
+
+        # Each query visits all topics, so frequent ones would add a cost that grows with the square of the size.
+        until("the log is uploaded", is_uploaded, TIMEOUT_S, UPLOAD_POLL_S)
 
     def consumption(self) -> None:
         port = self.cluster.master
