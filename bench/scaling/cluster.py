@@ -93,18 +93,18 @@ class Cluster(ControlledGroup):
             file.write(lines(keys))
 
     def configure(self, **keys: object) -> None:
-        self.call(request(UPDATE_CONFIG, {}, lines(keys).encode()))
+        self.call_master(request(UPDATE_CONFIG, {}, lines(keys).encode()))
 
     def set_clock_forward(self, seconds: int) -> None:
         with open(self.work / "machine", "r+b") as file:
             file.write(struct.pack("q", seconds))
 
-    def call(self, frame: bytes) -> bytes:
+    def call_master(self, frame: bytes) -> bytes:
         with Connection(self.master) as connection:
             return connection.call(frame)[1]
 
     def status(self, name: str) -> int:
-        return int(json.loads(self.call(request(STATUS, {})))["table"].get(name, 0))
+        return int(json.loads(self.call_master(request(STATUS, {})))["table"].get(name, 0))
 
     def wait_until_reads_end(self) -> None:
         def read_count() -> int:

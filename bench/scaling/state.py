@@ -101,7 +101,7 @@ def fill_expiring_files(cluster: Cluster) -> int:
     padding = bytes(cluster.file_bytes // 32)
     count = 0
     while cluster.status("commitLogMaxOffset") < EXPIRING_FILES * cluster.file_bytes:
-        cluster.call(batch(EXPIRING, 0, range(count, count + 1), padding))
+        cluster.call_master(batch(EXPIRING, 0, range(count, count + 1), padding))
         count += 1
     return count
 

@@ -93,15 +93,15 @@ class Steps:
     def requests(self) -> None:
         for name, frame in administration.queries(self.cluster, self.size).items():
             with self.measure(f"queries: {name}"):
-                self.cluster.call(frame)
+                self.cluster.call_master(frame)
         for name, code in administration.TABLES.items():
             with self.measure(f"whole tables: {name}"):
                 administration.get_table(self.cluster.master, code)
         for name, frame in administration.changes(self.size).items():
             with self.measure(f"changes: {name}"):
-                self.cluster.call(frame)
+                self.cluster.call_master(frame)
         with self.measure("deleting a topic that a tenth of the groups popped"):
-            self.cluster.call(request(DELETE_TOPIC, {"topic": state.RETIRED}))
+            self.cluster.call_master(request(DELETE_TOPIC, {"topic": state.RETIRED}))
         self.cluster.server.settle()
 
     def monitoring(self) -> None:
@@ -125,7 +125,7 @@ class Steps:
         with self.measure(name):
             for file in reversed(files):
                 os.utime(file, (written_s, written_s))
-            self.cluster.call(request(DELETE_EXPIRED_FILES, {}))
+            self.cluster.call_master(request(DELETE_EXPIRED_FILES, {}))
             self.cluster.wait("the expired files are deleted", lambda: not any(file.exists() for file in files))
             # The queues are trimmed afterwards.
             self.cluster.wait_until_reads_end()
@@ -145,8 +145,8 @@ class Steps:
         cluster = self.cluster
         cluster.server.launched.stop()
         self.start("a clean start")
-        cluster.call(next(sends(state.LONG_LIVED, [1])))
-        cluster.call(request(DELETE_TOPIC, {"topic": state.LONG_LIVED}))
+        cluster.call_master(next(sends(state.LONG_LIVED, [1])))
+        cluster.call_master(request(DELETE_TOPIC, {"topic": state.LONG_LIVED}))
         cluster.server.launched.kill()
         self.start("a start after a topic's deletion and a kill")
         with Connection(cluster.master) as master:
