@@ -123,6 +123,7 @@ async fn shake_hands<H: ControlledHost>(
 
             let queues = &response.empty_queues;
             let term = if is_refill { comparison.refill(queues)? } else { comparison.follow(queues)? };
+            response.continue_batch_queues(store, &log)?;
             return Ok(InEpoch { term, filled_at: Some(log.end) });
         }
         if store.log_min_offset() == store.log_max_offset() {

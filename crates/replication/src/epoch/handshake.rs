@@ -4,25 +4,34 @@
 //! master  first log offset (8), log end (8), count (4), for each epoch: number (4), start (8)
 //! slave   whether it is refilled (1), log offset of the last record that it keeps or -1 (8), that record's digest (32)
 //! master  whether it has the same record (1), count (4),
-//!         for each empty queue: length (1), topic, id (4), next offset (8)
+//!         for each empty simple queue: length (1), topic, id (4), next offset (8)
 //! ```
+//!
+//! A slave that is refilled sets the bit [`BATCH_QUEUES`] in its first byte. The master then sets it in its own, and
+//! adds a second list with its empty batch queues. Releases before 0.6.0 only compare that byte with 0.
 //!
 //! In controller mode, a slave whose record differs may send another request for an earlier record.
 
 use std::io;
 
 use bytes::BufMut as _;
-use raptormq_store::{EmptyQueue, EpochEntry, MasterLog, ReadError, Resumption, Store};
+use raptormq_store::unstable::{continue_empty_queues, empty_queues};
+use raptormq_store::{EmptyQueue, EpochEntry, MasterLog, QueueType, ReadError, Resumption, Store};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// Maximum number of epochs or queues in a list.
 const COUNT_MAX: u32 = 4 << 20;
+/// In the first byte of a request or a response: the slave is refilled, or the master has the same record.
+const YES: u8 = 1;
+/// In the same byte: the slave can read the list of empty batch queues, or that list follows.
+const BATCH_QUEUES: u8 = 2;
 
 /// The slave's request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) is_refill: bool,
+    wants_batch_queues: bool,
     pub(crate) last_record: i64,
     pub(crate) digest: [u8; SHA256_OUTPUT_LEN],
 }
@@ -32,6 +41,19 @@ pub(crate) struct Request {
 pub(crate) struct Response {
     pub(crate) is_same_record: bool,
     pub(crate) empty_queues: Vec<EmptyQueue>,
+    /// `None` unless the slave has asked for them, and the master knows that request.
+    empty_batch_queues: Option<Vec<EmptyQueue>>,
+}
+
+fn first_byte(is_yes: bool, has_batch_queues: bool) -> u8 {
+    let mut byte = 0;
+    if is_yes {
+        byte |= YES;
+    }
+    if has_batch_queues {
+        byte |= BATCH_QUEUES;
+    }
+    byte
 }
 
 fn digest(record: &[u8]) -> [u8; SHA256_OUTPUT_LEN] {
@@ -68,7 +90,8 @@ pub(crate) async fn read_log(reader: &mut (impl AsyncRead + Unpin)) -> io::Resul
 impl Request {
     /// Asks the master whether it has the last record that this slave would keep.
     pub(crate) fn new(store: &Store, resumption: Resumption, is_refill: bool) -> io::Result<Request> {
-        let mut request = Request { is_refill, last_record: -1, digest: Default::default() };
+        let mut request =
+            Request { is_refill, wants_batch_queues: is_refill, last_record: -1, digest: Default::default() };
         if let Resumption::At { last_record, .. } = resumption
             && last_record >= store.log_min_offset()
         {
@@ -79,15 +102,16 @@ impl Request {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        [&[u8::from(self.is_refill)][..], &self.last_record.to_be_bytes(), &self.digest].concat()
+        let flags = first_byte(self.is_refill, self.wants_batch_queues);
+        [&[flags][..], &self.last_record.to_be_bytes(), &self.digest].concat()
     }
 
     pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Request> {
-        let is_refill = reader.read_u8().await? != 0;
+        let flags = reader.read_u8().await?;
         let last_record = reader.read_i64().await?;
         let mut digest = [0; SHA256_OUTPUT_LEN];
         reader.read_exact(&mut digest).await?;
-        Ok(Request { is_refill, last_record, digest })
+        Ok(Request { is_refill: flags & YES != 0, wants_batch_queues: flags & BATCH_QUEUES != 0, last_record, digest })
     }
 }
 
@@ -100,37 +124,62 @@ impl Response {
             // A record from before the master's log cannot be compared, and counts as the same.
             Err(_) => request.last_record < store.log_min_offset(),
         };
-        let empty_queues = if request.is_refill { store.empty_queues(log.min)? } else { Vec::new() };
-        Ok(Response { is_same_record, empty_queues })
+
+        let mut response = Response { is_same_record, empty_queues: Vec::new(), empty_batch_queues: None };
+        if request.is_refill {
+            response.empty_queues = empty_queues(store, log.min, QueueType::Simple)?;
+        }
+        if request.wants_batch_queues {
+            response.empty_batch_queues = Some(empty_queues(store, log.min, QueueType::Batch)?);
+        }
+        Ok(response)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut bytes = vec![u8::from(self.is_same_record)];
-        bytes.put_u32(self.empty_queues.len() as u32);
-        for queue in &self.empty_queues {
-            // A topic is a directory name, so it has at most 255 bytes.
-            bytes.put_u8(queue.topic.len() as u8);
-            bytes.put_slice(queue.topic.as_bytes());
-            bytes.put_i32(queue.queue_id);
-            bytes.put_i64(queue.next_offset);
+        let mut bytes = vec![first_byte(self.is_same_record, self.empty_batch_queues.is_some())];
+        encode_queues(&self.empty_queues, &mut bytes);
+        if let Some(queues) = &self.empty_batch_queues {
+            encode_queues(queues, &mut bytes);
         }
         bytes
     }
 
     pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Response> {
-        let is_same_record = reader.read_u8().await? != 0;
-
-        let mut empty_queues = Vec::new();
-        for _ in 0..read_count(reader).await? {
-            let mut topic = vec![0; usize::from(reader.read_u8().await?)];
-            reader.read_exact(&mut topic).await?;
-            let topic = String::from_utf8(topic).map_err(io::Error::other)?;
-            let queue_id = reader.read_i32().await?;
-            let next_offset = reader.read_i64().await?;
-            empty_queues.push(EmptyQueue { topic, queue_id, next_offset });
-        }
-        Ok(Response { is_same_record, empty_queues })
+        let flags = reader.read_u8().await?;
+        let empty_queues = read_queues(reader).await?;
+        let empty_batch_queues = if flags & BATCH_QUEUES != 0 { Some(read_queues(reader).await?) } else { None };
+        Ok(Response { is_same_record: flags & YES != 0, empty_queues, empty_batch_queues })
     }
+
+    /// At a slave that has begun its refill. This precedes the copy, after which the slave could be elected.
+    pub(crate) fn continue_batch_queues(&self, store: &Store, log: &MasterLog) -> io::Result<()> {
+        let Some(queues) = &self.empty_batch_queues else { return Ok(()) };
+        continue_empty_queues(store, log.min, QueueType::Batch, queues)
+    }
+}
+
+fn encode_queues(queues: &[EmptyQueue], bytes: &mut Vec<u8>) {
+    bytes.put_u32(queues.len() as u32);
+    for queue in queues {
+        // A topic is a directory name, so it has at most 255 bytes.
+        bytes.put_u8(queue.topic.len() as u8);
+        bytes.put_slice(queue.topic.as_bytes());
+        bytes.put_i32(queue.queue_id);
+        bytes.put_i64(queue.next_offset);
+    }
+}
+
+async fn read_queues(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<EmptyQueue>> {
+    let mut queues = Vec::new();
+    for _ in 0..read_count(reader).await? {
+        let mut topic = vec![0; usize::from(reader.read_u8().await?)];
+        reader.read_exact(&mut topic).await?;
+        let topic = String::from_utf8(topic).map_err(io::Error::other)?;
+        let queue_id = reader.read_i32().await?;
+        let next_offset = reader.read_i64().await?;
+        queues.push(EmptyQueue { topic, queue_id, next_offset });
+    }
+    Ok(queues)
 }
 
 async fn read_count(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<u32> {
@@ -153,9 +202,10 @@ mod tests {
         }
 
         let log = MasterLog { entries: vec![EpochEntry { epoch: 3, start: 7 }], min: 1, end: 9 };
-        let request = Request { is_refill: true, last_record: -1, digest: digest(b"record") };
+        let request = Request { is_refill: true, wants_batch_queues: true, last_record: -1, digest: digest(b"record") };
         let empty_queues = vec![EmptyQueue { topic: "T".to_owned(), queue_id: 2, next_offset: 5 }];
-        let response = Response { is_same_record: true, empty_queues };
+        let empty_batch_queues = Some(vec![EmptyQueue { topic: "B".to_owned(), queue_id: 1, next_offset: 8 }]);
+        let response = Response { is_same_record: true, empty_queues, empty_batch_queues };
 
         let bytes = [encode_log(&log), request.encode(), response.encode()].concat();
         assert_eq!(read(&bytes).await.unwrap(), (log, request, response));
@@ -163,5 +213,16 @@ mod tests {
             assert!(read(&bytes[..len]).await.is_err());
         }
         assert!(read(&[0xFF; 100]).await.unwrap_err().to_string().contains("4294967295 entries"));
+    }
+
+    #[tokio::test]
+    async fn an_earlier_release_neither_asks_for_batch_queues_nor_sends_them() {
+        let request = Request::read(&mut &[1; 41][..]).await.unwrap();
+        assert!(request.is_refill && !request.wants_batch_queues);
+
+        let bytes = [1, 0, 0, 0, 0];
+        let response = Response::read(&mut &bytes[..]).await.unwrap();
+        assert_eq!(response, Response { is_same_record: true, empty_queues: Vec::new(), empty_batch_queues: None });
+        assert_eq!(response.encode(), bytes);
     }
 }

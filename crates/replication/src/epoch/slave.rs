@@ -129,5 +129,6 @@ async fn shake_hands(
     start.check_deadline()?;
     let queues = &response.empty_queues;
     let term = if is_refill { store.refill(&log, queues)? } else { store.follow(&log, queues)? };
+    response.continue_batch_queues(store, &log)?;
     Ok(InEpoch { term, filled_at: Some(log.end) })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raptormq_replication::{Master, StreamEnd, follow_epoch};
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
-use raptormq_store::{EpochError, Stopped};
+use raptormq_store::{EpochError, QueueType, Stopped};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -64,6 +64,29 @@ async fn a_send_of_a_deposed_master_is_not_acknowledged_by_the_records_that_repl
     until("both show the new ones", async || [visible(&a), visible(&b)] == [115, 115]).await;
     assert_eq!(waiting.await, Err(Stopped));
     assert_same(&b.store, &a.store);
+}
+
+#[tokio::test]
+async fn a_refilled_slave_has_the_ends_of_expired_queues_before_it_can_be_elected() {
+    let expired = [("Simple", QueueType::Simple, 5), ("Batch", QueueType::Batch, 8)];
+    let a = node(None, |_| ());
+    a.store.begin_log_after(1).unwrap();
+    let b = member(0, 0);
+    for (topic, queue_type, end) in expired {
+        a.store.continue_queue_at(topic, 0, queue_type, end).unwrap();
+    }
+    // An earlier topic with this name had simple queues.
+    b.store.queue_or_create("Batch", 0).unwrap();
+    put(&a.store, 5, 100);
+    a.store.enable_epochs().unwrap();
+
+    connect(&lead(&Arc::new(a), 1, 3), &b, 1);
+    until("the slave has the log", async || visible(&b) == 5).await;
+
+    for (topic, queue_type, end) in expired {
+        let queue = b.store.queue(topic, 0).unwrap();
+        assert_eq!((queue.queue_type, queue.max_offset()), (queue_type, end));
+    }
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ use crate::base::entry::QueueType;
 use crate::base::term::Term;
 use crate::maintenance::snapshot::Snapshot;
 use crate::store::Store;
+use crate::write::queue_type::retype_unused_queues;
 
 /// A master's description of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,13 +156,7 @@ impl Store {
         epochs.set_filling(files, true)?;
         self.shared.skip_log_to(master.min, || self.shared.start_again_at(Some(epochs), master.min))?;
 
-        match Snapshot::of_refill(master.min, empty_queues).install(self) {
-            Ok(()) => {}
-            // For example, a recreated topic still has its old type here. The broker copies all queue ends later.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
-            Err(error) => return Err(error),
-        }
-
+        continue_empty_queues(self, master.min, QueueType::Simple, empty_queues)?;
         files.remove_damage()
     }
 
@@ -209,19 +204,7 @@ impl Store {
 
     /// The simple queues that once had messages, but have no confirmed message at or after `log_min`.
     pub fn empty_queues(&self, log_min: i64) -> io::Result<Vec<EmptyQueue>> {
-        let files = &self.shared.files;
-        let mut empty = Vec::new();
-        for queue in self.shared.queues.of_type(QueueType::Simple) {
-            let next_offset = self.visible_end(&queue)?;
-            let is_empty = next_offset <= queue.local_min_offset()
-                || queue
-                    .entry(files, next_offset - 1)?
-                    .is_some_and(|last| !last.is_blank() && last.log_offset < log_min);
-            if is_empty && next_offset > 0 {
-                empty.push(EmptyQueue { topic: queue.topic.to_string(), queue_id: queue.queue_id, next_offset });
-            }
-        }
-        Ok(empty)
+        empty_queues(self, log_min, QueueType::Simple)
     }
 
     /// Fences the store at the master's epoch, and ends its term as a slave.
@@ -263,6 +246,41 @@ impl Store {
 
         let last_record = self.shared.record_before(common)?.ok_or_else(|| diverged(min))?;
         Ok(Resumption::At { log_offset: common, last_record })
+    }
+}
+
+/// The queues of a type that once had messages, but have no confirmed message at or after `log_min`.
+pub fn empty_queues(store: &Store, log_min: i64, queue_type: QueueType) -> io::Result<Vec<EmptyQueue>> {
+    let mut empty = Vec::new();
+    for queue in store.shared.queues.of_type(queue_type) {
+        let next_offset = store.visible_end(&queue)?;
+        let is_empty = next_offset <= queue.local_min_offset()
+            || store.shared.entry_at(&queue, next_offset - 1)?.is_some_and(|last| last.log_offset < log_min);
+        if is_empty && next_offset > 0 {
+            empty.push(EmptyQueue { topic: queue.topic.to_string(), queue_id: queue.queue_id, next_offset });
+        }
+    }
+    Ok(empty)
+}
+
+/// In a store that was just emptied for a refill from `log_min` on: durably continues the master's [`empty_queues`].
+pub fn continue_empty_queues(
+    store: &Store,
+    log_min: i64,
+    queue_type: QueueType,
+    queues: &[EmptyQueue],
+) -> io::Result<()> {
+    let mut snapshot = Snapshot::at(log_min);
+    for queue in queues {
+        // The emptied queues may belong to an earlier topic with this name.
+        retype_unused_queues(store, &queue.topic, queue_type)?;
+        snapshot.add_queue(&queue.topic, queue.queue_id, queue_type, queue.next_offset);
+    }
+
+    match snapshot.install(store) {
+        // The other queues are continued. The broker copies all queue ends again later.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+        installed => installed,
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) use coverage::DiskSpace;
 use coverage::Expiry;
 pub use coverage::{LogCoverage, expired_before, note_expired_at_master};
 use files::{EpochFiles, Fence, Gap, are_in_order};
-pub use follow::{EmptyQueue, MasterLog, Resumption, acknowledged_max};
+pub use follow::{EmptyQueue, MasterLog, Resumption, acknowledged_max, continue_empty_queues, empty_queues};
 
 /// How much of the log a slave copies while a full disk keeps the queue entries for that part in memory.
 const FULL_CATCH_UP_BYTES_MAX: i64 = 64 << 20;

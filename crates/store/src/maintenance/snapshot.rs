@@ -6,7 +6,6 @@ use raptormq_protocol::names::is_lmq;
 
 use crate::base::entry::QueueType;
 use crate::consume_queue::lmq;
-use crate::epoch::EmptyQueue;
 use crate::store::Store;
 
 /// Where the queues ended at one log offset. A store whose log begins there would otherwise use their offsets again.
@@ -29,15 +28,6 @@ impl Snapshot {
     /// One without queues.
     pub fn at(log_offset: i64) -> Snapshot {
         Snapshot { log_offset, queues: Vec::new(), lmqs: Vec::new() }
-    }
-
-    /// The part that an elected master sends before its log.
-    pub(crate) fn of_refill(log_offset: i64, queues: &[EmptyQueue]) -> Snapshot {
-        let mut snapshot = Snapshot::at(log_offset);
-        for queue in queues {
-            snapshot.add_queue(&queue.topic, queue.queue_id, QueueType::Simple, queue.next_offset);
-        }
-        snapshot
     }
 
     /// Adds a queue, whose next message has the offset `end`.

@@ -1,7 +1,7 @@
 //! Batch queues at a member of a group with elections: truncation, refills, and topics that change their type.
 
 use raptormq_store::disk::memory::{MemoryDisk, Plan};
-use raptormq_store::unstable::{Snapshot, retype_unused_queues};
+use raptormq_store::unstable::{Snapshot, empty_queues, retype_unused_queues};
 use raptormq_store::{QueueType, StoreOptions};
 
 use crate::batch_queue::put_batch;
@@ -149,6 +149,23 @@ fn a_batch_queue_that_a_truncation_empties_keeps_the_offsets_of_its_expired_mess
         assert_eq!(type_and_end(member), (QueueType::Batch, 6));
         assert!(bodies(&member.store, "B", 0).is_empty());
     });
+}
+
+#[test]
+fn a_batch_queue_is_empty_for_a_refill_that_begins_after_its_last_batch() {
+    let master = first_master(&MemoryDisk::default());
+    send(&master, QueueType::Batch, 1);
+    let last_batch = master.store.log_max_offset();
+    send(&master, QueueType::Batch, 1);
+    master.store.confirm(&master.store.term().unwrap(), master.store.log_max_offset());
+    master.step();
+
+    let ends_before = |log_min| {
+        let queues = empty_queues(&master.store, log_min, QueueType::Batch).unwrap();
+        Vec::from_iter(queues.into_iter().map(|queue| queue.next_offset))
+    };
+    assert!(ends_before(last_batch).is_empty());
+    assert_eq!(ends_before(master.store.log_max_offset()), [6]);
 }
 
 #[test]
