@@ -25,6 +25,7 @@ use crate::base::last_warning::LastWarning;
 use crate::metadata::names;
 use crate::peers::copy_status::CopyFailure;
 use crate::tables::State;
+use crate::tables::deletions::queue_types;
 use crate::tables::peer::{self, INTERVAL_SHORT, Link, PeerError, TIMEOUT};
 use crate::tables::polling::{self, Session, Version};
 use crate::tables::users::UsersError;
@@ -235,9 +236,10 @@ impl LastCopy<'_> {
                 tracing::warn!(
                     target: TERMINAL,
                     "topic {name} has messages, but its settings were not copied from the master; creating it with \
-                     defaults. If this broker becomes the master, repeat that topic's updateTopic"
+                     defaults. If this broker becomes the master, repeat that topic's updateTopic, without queue.type"
                 );
                 core.topics.create_for_group(name, count, 0, core.now_ms());
+                queue_types::adopt_stored_type(core, name);
             } else {
                 continue;
             }
@@ -268,6 +270,7 @@ impl Drop for LastCopy<'_> {
     fn drop(&mut self) {
         self.session.deletions.settle(self.state);
         self.add_new_queues();
+        queue_types::adopt_stored_types(self.state.core);
     }
 }
 

@@ -15,6 +15,7 @@ use std::sync::{Arc, OnceLock};
 use foldhash::quality::RandomState;
 use parking_lot::{Mutex, MutexGuard};
 use raptormq_config::BrokerSettings;
+use raptormq_protocol::attributes::{BATCH_QUEUES, QUEUE_TYPE};
 pub(crate) use raptormq_protocol::attributes::{has_batch_queues as is_batch, is_compacted};
 use raptormq_protocol::body::{
     DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
@@ -514,6 +515,20 @@ impl Topics {
             self.insert(&mut feed, TopicConfig { order, ..topic.config.clone() });
             feed.version.next(now_ms);
         }
+    }
+
+    /// Sets a topic's `queue.type`, unless the topic has been removed.
+    pub(crate) fn set_queue_type(&self, name: &str, queue_type: QueueType, now_ms: i64) {
+        let mut feed = self.feed.lock();
+        let Some(topic) = self.get(name) else { return };
+
+        let mut config = topic.config.clone();
+        match queue_type {
+            QueueType::Batch => config.attributes.insert(QUEUE_TYPE.to_owned(), BATCH_QUEUES.to_owned()),
+            QueueType::Simple => config.attributes.remove(QUEUE_TYPE),
+        };
+        self.insert(&mut feed, config);
+        feed.version.next(now_ms);
     }
 
     /// Creates or replaces a topic.

@@ -9,6 +9,7 @@ use raptormq_protocol::route::{LogicQueueMappingItem, TopicQueueMappingDetail};
 use raptormq_remoting::Request;
 use raptormq_testkit::Cluster;
 
+use crate::batch_queues::{create_batch_topic, inner_batch, unpacked_bodies};
 use crate::group::{Group, Mode, about, create};
 use crate::support::*;
 
@@ -256,17 +257,22 @@ async fn slave_takes_over(last: usize, is_restarted: bool) {
     for step in &STEPS[1..=last] {
         step.run(&master.peer()).await;
     }
+    take_over_with_the_log(&mut master, &mut slave, is_restarted).await;
+    STEPS[last].check(&slave.peer()).await;
+}
+
+/// Kills the master as soon as the slave has its log, and makes the slave the master.
+async fn take_over_with_the_log(master: &mut Rig, slave: &mut Rig, is_restarted: bool) {
     let log_end = async |rig: &Rig| rig.peer().runtime().await["commitLogMaxOffset"].clone();
-    until("the slave has the log", async || log_end(&slave).await == log_end(&master).await).await;
+    until("the slave has the log", async || log_end(slave).await == log_end(master).await).await;
     master.kill();
     if is_restarted {
         slave.kill();
         (slave.settings.store.broker_role, slave.settings.broker.broker_id) = (BrokerRole::AsyncMaster, 0);
         slave.start();
     } else {
-        promote(&slave).await;
+        promote(slave).await;
     }
-    STEPS[last].check(&slave.peer()).await;
 }
 
 #[tokio::test]
@@ -274,6 +280,49 @@ async fn a_slave_that_is_promoted_or_restarted_as_master() {
     for last in 1..=3 {
         tokio::join!(slave_takes_over(last, false), slave_takes_over(last, true));
     }
+}
+
+/// The slave has only the log of the new topics. `was_batch_topic` is `None` if no earlier topic had the name.
+async fn slave_takes_over_new_queue_type(was_batch_topic: Option<bool>, is_restarted: bool) {
+    let fill = async |peer: &Peer, is_batch_topic: bool, bodies: &[&str]| {
+        if is_batch_topic {
+            peer.ok(create_batch_topic("B")).await;
+            peer.ok(inner_batch("B", bodies)).await;
+            return;
+        }
+        peer.ok(create("B")).await;
+        for body in bodies {
+            peer.ok(Message::new("B").request(body)).await;
+        }
+    };
+
+    let (_names, mut master, mut slave) = filled_pair(|_| ()).await;
+    if let Some(was_batch_topic) = was_batch_topic {
+        fill(&master.peer(), was_batch_topic, &["old"]).await;
+        let is_served = async || unpacked_bodies(&slave.peer().try_pull(Pull::new("B", 0)).await) == ["old"];
+        until("the slave has the old topic", is_served).await;
+        master.peer().ok(about(RequestCode::DELETE_TOPIC_IN_BROKER, "B")).await;
+    }
+
+    fill(&master.peer(), was_batch_topic != Some(true), &["a", "b", "c"]).await;
+    take_over_with_the_log(&mut master, &mut slave, is_restarted).await;
+
+    let peer = slave.peer();
+    let sent = peer.ok(inner_batch("B", &["d", "e"])).await;
+    assert_eq!(sent.fields.get("queueOffset"), Some("3"), "{was_batch_topic:?}");
+    assert_eq!(unpacked_bodies(&peer.try_pull(Pull::new("B", 0)).await), ["a", "b", "c", "d", "e"]);
+
+    let settings = peer.ok(about(RequestCode::GET_TOPIC_CONFIG, "B")).await;
+    assert_eq!(String::from_utf8_lossy(&settings.body).contains("BatchCQ"), was_batch_topic != Some(true));
+}
+
+#[tokio::test]
+async fn a_slave_that_takes_over_gives_a_new_topic_the_queue_type_of_its_messages() {
+    for was_batch_topic in [Some(false), Some(true)] {
+        slave_takes_over_new_queue_type(was_batch_topic, false).await;
+        slave_takes_over_new_queue_type(was_batch_topic, true).await;
+    }
+    slave_takes_over_new_queue_type(None, false).await;
 }
 
 /// Each master is killed after its step, and misses the next one.

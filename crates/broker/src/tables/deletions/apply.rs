@@ -65,8 +65,13 @@ pub(super) fn delete_messages(core: &Core, topic: &str, deletion: Deletion) -> i
     let deleted = core.store.delete_topic_before(topic, deletion.log_offset);
     core.topics.reopen_queues(topic);
 
-    // The old queues have ignored any records of a new topic with simple queues.
-    if was_batch_topic && core.role.master.get().is_none() && !queue_types::has_batch_queues(core, topic) {
+    if core.role.master.get().is_some() {
+        return deleted;
+    }
+
+    // Old batch queues have ignored the messages of a new topic, and old simple queues have miscounted its batches.
+    let has_ignored_messages = was_batch_topic && !queue_types::has_batch_queues(core, topic);
+    if has_ignored_messages || queue_types::has_batches_in_simple_queues(core, topic)? {
         queue_types::rebuild(core, topic, QueueType::Simple, deletion.log_offset)?;
     }
     deleted
@@ -185,5 +190,7 @@ pub(crate) fn recover(state: State<'_>) -> io::Result<()> {
             report_contradiction(&topic, deletion);
         }
     }
-    queue_types::correct_all(core, Authority::Records)
+    queue_types::correct_all(core, Authority::Records)?;
+    queue_types::adopt_stored_types(core);
+    Ok(())
 }

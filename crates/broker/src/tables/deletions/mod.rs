@@ -18,7 +18,7 @@ pub(super) mod follower;
 mod inference;
 mod log;
 pub(crate) mod purge;
-pub(super) mod queue_types;
+pub(crate) mod queue_types;
 pub(super) mod readers;
 
 use std::io;

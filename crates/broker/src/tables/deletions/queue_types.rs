@@ -6,6 +6,8 @@
 
 use std::io;
 
+use raptormq_protocol::message::properties::name;
+use raptormq_protocol::message::record::RecordView;
 use raptormq_store::QueueType;
 use raptormq_store::unstable::retype_unused_queues;
 
@@ -62,6 +64,45 @@ pub(crate) fn correct(core: &Core, topic: &str, authority: Authority) -> io::Res
             None => Ok(()),
         },
     }
+}
+
+/// Without elections, a slave's settings may be those of a deleted topic when it becomes the master. No copy will correct
+/// them then, so each recreated topic's messages decide.
+pub(crate) fn adopt_stored_types(core: &Core) {
+    if core.role.is_elected() {
+        return;
+    }
+    for topic in core.deletions.applied().keys() {
+        adopt_stored_type(core, topic);
+    }
+}
+
+/// Sets `queue.type` in a topic's settings to the type of the queues that have its messages.
+pub(crate) fn adopt_stored_type(core: &Core, topic: &str) {
+    let Some(stored_type) = stored_type(core, topic) else { return };
+    let Some(settings) = core.topics.get(topic) else { return };
+    if stored_type == settings.queue_type() || !log::has_messages(core, topic) {
+        return;
+    }
+
+    tracing::info!(topic, ?stored_type, "setting queue.type to that of the topic's messages");
+    core.topics.set_queue_type(topic, stored_type, core.now_ms());
+    core.topics_changed();
+}
+
+/// Whether a topic has simple queues, although one of them begins with a batch queue's record.
+pub(super) fn has_batches_in_simple_queues(core: &Core, topic: &str) -> io::Result<bool> {
+    for queue in core.store.queues_of(topic) {
+        if queue.queue_type == QueueType::Batch {
+            return Ok(false);
+        }
+        let Some(first) = core.store.entries(&queue, queue.local_min_offset(), 1)?.pop() else { continue };
+        let Ok(record) = core.store.local_record(first.log_offset) else { continue };
+        if RecordView::parse(&record).is_ok_and(|view| view.properties().contains(name::INNER_BASE)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// See [`Store::rebuild_queues`](raptormq_store::Store::rebuild_queues).
