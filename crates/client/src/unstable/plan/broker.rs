@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_protocol::attributes::{
-    BATCH_QUEUES, DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY, PRIORITY_FACTOR, QUEUE_TYPE,
-};
+use raptormq_protocol::attributes::{DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY, PRIORITY_FACTOR};
 use raptormq_protocol::command::Version;
 use raptormq_protocol::names;
+use raptormq_protocol::unstable::BrokerStatus;
 use raptormq_protocol::unstable::releases::Feature;
-use raptormq_protocol::unstable::{BrokerMode, BrokerStatus};
 
 use super::{Cause, Difference, Ignored};
 use crate::{Admin, Result};
@@ -75,7 +73,6 @@ impl Broker {
     fn missing_for(&self, name: &str, value: &str) -> Option<&'static str> {
         let lacks = |feature: Feature| self.rocketmq_version.is_some_and(|version| !feature.is_in(version));
         let is_type = |word: &str| name == MESSAGE_TYPE && value == word;
-        let is_elected = BrokerMode::parse(&self.config).is_some_and(BrokerMode::is_elected);
         Some(match name {
             DEDUP_WINDOW if self.rocketmq_version.is_some() => "RaptorMQ",
             _ if (name.starts_with("lite.") || is_type(LITE)) && lacks(Feature::LiteTopics) => {
@@ -87,9 +84,6 @@ impl Broker {
             _ if name.contains('.') && lacks(Feature::TopicAttributes) => "RaptorMQ or RocketMQ 5",
             _ if GROUP_POLICIES.contains(&name) && lacks(Feature::GroupPolicies) => "RaptorMQ or RocketMQ 5",
             _ if is_type("MIXED") && self.is_set("enableMixedMessageType", "false") => "enableMixedMessageType=true",
-            QUEUE_TYPE if value == BATCH_QUEUES && self.rocketmq_version.is_none() && is_elected => {
-                "a broker that is not in DLedger or controller mode"
-            }
             _ => return None,
         })
     }
