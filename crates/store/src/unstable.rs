@@ -7,7 +7,9 @@ use crate::consume_queue::tails::TailsFile;
 pub use crate::epoch::{
     acknowledged_max, continue_empty_queues, empty_queues, expired_before, is_filling, note_expired_at_master,
 };
-pub use crate::maintenance::retention::tables::{keep_tables, keep_tables_from, tables_from};
+pub use crate::maintenance::retention::tables::{
+    is_retention_blocked_by_tables, keep_tables, keep_tables_from, tables_from,
+};
 pub use crate::maintenance::snapshot::Snapshot;
 pub use crate::offline::check::check_allowing_index_gaps;
 pub use crate::offline::dledger::{SourceQueue, convert_with_queues, earlier_log_directories};

@@ -8,7 +8,7 @@
 mod entry;
 pub(crate) mod floor;
 pub(crate) mod handover;
-pub(crate) mod large_snapshot;
+pub(crate) mod last_snapshot;
 mod lite_offsets;
 mod users;
 
@@ -24,7 +24,7 @@ use raptormq_store::{Queue, Term};
 
 use self::entry::{Entry, EntryRows, Kind};
 use self::floor::Floor;
-use self::large_snapshot::LargeSnapshot;
+use self::last_snapshot::LastSnapshot;
 use crate::core::Core;
 use crate::metadata::change_feed::Revision;
 use crate::metadata::names;
@@ -54,7 +54,7 @@ pub(crate) struct Journal {
     next: i64,
     /// Log offset of the snapshot that the tables began with.
     snapshot: Option<i64>,
-    large_snapshot: LargeSnapshot,
+    last_snapshot: LastSnapshot,
     /// The entries since that snapshot, and their rows.
     changes_count: usize,
     changed_row_count: usize,
@@ -80,9 +80,12 @@ impl Journal {
         let queue = queue(state.core)?;
         // An unreadable journal must not hold up retention.
         self.read(state, floor, &queue, state.core.store.visible_end(&queue)?)
-            .inspect_err(|_| large_snapshot::release_unneeded(&state.core.store, floor))?;
-        self.large_snapshot.update(state.core, floor, self.snapshot);
-        self.take(state)?;
+            .inspect_err(|_| last_snapshot::release_unneeded(&state.core.store, floor))?;
+
+        // Applying the deletion of a topic may need the records that follow it, so retention waits for that too.
+        let taken = self.take(state);
+        self.last_snapshot.update(state.core, floor, self.snapshot, self.next);
+        taken?;
         state.deferred.has_own_offsets.store(false, Ordering::Release);
         Ok(())
     }
@@ -121,7 +124,7 @@ impl Journal {
             return Ok(());
         }
         *self = Journal::default();
-        large_snapshot::release_unneeded(&state.core.store, floor);
+        last_snapshot::release_unneeded(&state.core.store, floor);
         let mut lost = tables::journaled().filter(|(_, table)| table.is_perishable);
         Ok(lost.try_for_each(|(_, table)| (table.apply)(state, &Rows::new()))?)
     }
@@ -135,7 +138,7 @@ impl Journal {
         term: &Term,
         has_older_member: bool,
     ) -> io::Result<()> {
-        self.large_snapshot.update(state.core, floor, self.snapshot);
+        self.last_snapshot.update(state.core, floor, self.snapshot, i64::MAX);
         let kind = if self.needs_snapshot(state.core, has_older_member) { Kind::Snapshot } else { Kind::Changes };
         let sealer = users::sealer(state.core);
         if self.seals_users != sealer.is_some() {
@@ -182,6 +185,9 @@ impl Journal {
         if !entry.is_empty() || slaves.iter().any(|slave| !self.slaves.contains(slave)) {
             let encoded = users::encode(&entry, sealer)?;
             let complete = entry::with_bases(encoded.as_ref().unwrap_or(&entry), &bases);
+            if kind == Kind::Snapshot {
+                last_snapshot::keep_next(&state.core.store);
+            }
             let log_offset = entry::append(state.core, &queue(state.core)?, kind, &complete)?;
             if kind == Kind::Snapshot {
                 let kept: Vec<&str> = bases.into_keys().collect();
@@ -199,13 +205,13 @@ impl Journal {
 
         let row_count: usize = self.tables.values().map(Rows::len).sum();
         let changes_max = if self.changed_row_count >= row_count { CHANGES_MIN } else { CHANGES_MAX };
-        if self.changes_count >= changes_max {
+        if self.changes_count >= changes_max || self.last_snapshot.is_cut_off(core) {
             return true;
         }
 
         // Retention never deletes the last file. An older member does not keep the files of a large snapshot too.
         let is_in_last_file = log_offset >= core.store.log_last_file_start();
-        !is_in_last_file && (has_older_member || !self.large_snapshot.is_recent(core))
+        !is_in_last_file && (has_older_member || !self.last_snapshot.may_postpone_next(core))
     }
 
     fn read(&mut self, state: State<'_>, floor: &Floor, queue: &Arc<Queue>, end: i64) -> io::Result<()> {

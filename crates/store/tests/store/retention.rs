@@ -11,6 +11,7 @@ use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::faulty::FaultyDisk;
 use raptormq_store::disk::memory::{Fate, Fault, MemoryDisk, Plan};
 use raptormq_store::disk::{Disk, Entry, LogFile, Space, Usage};
+use raptormq_store::unstable::{is_retention_blocked_by_tables, keep_tables_from};
 use raptormq_store::{CleanOptions, GetStatus, Hours, PutStatus, Store, StoreOptions};
 
 use crate::common::*;
@@ -186,6 +187,29 @@ fn files_are_deleted_one_after_another_and_a_limited_number_per_round() {
     // A clock that goes back delays nothing.
     store.step(START_MS - HOUR_MS);
     assert_eq!(store.log_min_offset(), 7 * SEGMENT);
+}
+
+#[test]
+fn the_files_of_the_tables_are_kept_until_the_disk_is_full() {
+    let disk = MemoryDisk::default();
+    let clock = clock();
+    let store = open_with(options(no_hour()), &disk, &clock);
+    fill(&store, "T", 1, 36);
+
+    keep_tables_from(&store, 2 * SEGMENT + 1);
+    disk.set_usage(Path::new("/store"), percent(88));
+    settle(&store, &clock);
+    assert_eq!(store.log_min_offset(), 2 * SEGMENT);
+    assert!(is_retention_blocked_by_tables(&store));
+
+    keep_tables_from(&store, 4 * SEGMENT);
+    assert!(!is_retention_blocked_by_tables(&store));
+    settle(&store, &clock);
+    assert_eq!(store.log_min_offset(), 4 * SEGMENT);
+
+    disk.set_usage(Path::new("/store"), percent(95));
+    settle(&store, &clock);
+    assert_eq!(store.log_min_offset(), store.log_last_file_start());
 }
 
 #[test]

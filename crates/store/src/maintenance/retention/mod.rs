@@ -56,6 +56,7 @@ pub(crate) struct Clean {
     retained_from: AtomicI64,
     /// See [`tables`].
     tables_from: AtomicI64,
+    is_blocked_by_tables: AtomicBool,
     pub(crate) limit: DeletionLimit,
     pub(crate) compaction: AwaitedCompaction,
     pub(crate) pending: PendingGuard,
@@ -136,6 +137,7 @@ impl Clean {
             is_full: AtomicBool::new(false),
             retained_from: AtomicI64::new(i64::MAX),
             tables_from: AtomicI64::new(i64::MAX),
+            is_blocked_by_tables: AtomicBool::new(false),
             limit: DeletionLimit::default(),
             compaction: AwaitedCompaction::default(),
             pending: PendingGuard::default(),
@@ -346,7 +348,7 @@ impl Shared {
                 false => self.clean.is_kept(next_start),
             };
             let is_forced = options.is_forcible && need.is_scarce && !may_hand_over;
-            let has_tables = self.clean.tables_from.load(Ordering::Acquire) < next_start;
+            let has_tables = self.clean.keeps_for_tables(next_start, is_forced);
             let is_due = !has_tables && (is_old && !is_kept || is_forced);
             if !is_due {
                 self.clean.limit.stop_waiting();

@@ -1,8 +1,9 @@
 //! With elections, the broker's tables are records in the log. Retention keeps the files that the broker needs to read
-//! them, even if the disk is full.
+//! them. It gives them up only when the disk is full, because a master could then write no newer copy of the tables.
 
 use std::sync::atomic::Ordering;
 
+use super::Clean;
 use crate::startup::preflight::Preflight;
 use crate::store::Store;
 
@@ -13,10 +14,27 @@ pub fn keep_tables(store: &Preflight<'_>) {
 
 /// Makes retention keep the log from this offset on. With `i64::MAX`, it keeps only the last file.
 pub fn keep_tables_from(store: &Store, log_offset: i64) {
-    store.shared.clean.tables_from.store(log_offset, Ordering::Release);
+    let clean = &store.shared.clean;
+    if clean.tables_from.swap(log_offset, Ordering::AcqRel) != log_offset {
+        clean.is_blocked_by_tables.store(false, Ordering::Release);
+    }
+}
+
+/// Whether the disk is short of space, and retention keeps the oldest file only for the tables.
+pub fn is_retention_blocked_by_tables(store: &Store) -> bool {
+    store.shared.clean.is_blocked_by_tables.load(Ordering::Acquire)
 }
 
 /// The offset that [`keep_tables_from`] has set.
 pub fn tables_from(store: &Store) -> i64 {
     store.shared.clean.tables_from.load(Ordering::Acquire)
+}
+
+impl Clean {
+    /// Whether the tables keep the oldest file, which ends at `file_end`. `is_forced` means that space is scarce.
+    pub(super) fn keeps_for_tables(&self, file_end: i64, is_forced: bool) -> bool {
+        let has_tables = self.tables_from.load(Ordering::Acquire) < file_end;
+        self.is_blocked_by_tables.store(has_tables && is_forced, Ordering::Release);
+        has_tables && !(is_forced && self.is_full())
+    }
 }

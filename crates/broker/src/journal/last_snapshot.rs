@@ -1,0 +1,141 @@
+//! Keeps the last snapshot of the tables in the log.
+//!
+//! Every member keeps its log from the last snapshot that is confirmed and applied. So that older files can expire, a
+//! master usually writes a snapshot into each new file. If the tables are large for the files, snapshots would then
+//! outweigh the messages, so the master postpones them.
+
+use std::io;
+
+use raptormq_store::Store;
+use raptormq_store::unstable::{is_retention_blocked_by_tables, keep_tables_from, tables_from};
+
+use super::entry::{self, Extent, Kind, PART_BYTES_MAX};
+use super::floor::Floor;
+use crate::core::Core;
+use crate::metadata::names;
+
+/// A large snapshot is repeated when the log has grown by this multiple of its size.
+const SPACING_FACTOR: i64 = 16;
+/// It is also repeated when it has this age, so that its file can expire although the log grows slowly.
+const AGE_MS_MAX: u64 = 60_000;
+
+/// What is known about the journal's last snapshot.
+#[derive(Default)]
+pub(super) struct LastSnapshot {
+    /// The snapshot for which retention was last adjusted, once it was confirmed and applied.
+    settled: Option<i64>,
+    found: Found,
+    found_ms: i64,
+}
+
+#[derive(Clone, Copy, Default)]
+enum Found {
+    /// There is no snapshot, or the journal is unreadable.
+    #[default]
+    Nothing,
+    Whole(Extent),
+    /// Retention has deleted the snapshot's first parts.
+    OnlyEnd,
+}
+
+impl LastSnapshot {
+    /// Adjusts retention, unless that was done for the snapshot at this log offset. The broker has applied the journal
+    /// before the queue offset `applied_end`.
+    pub(super) fn update(&mut self, core: &Core, floor: &Floor, snapshot: Option<i64>, applied_end: i64) {
+        if snapshot.is_some() && snapshot == self.settled {
+            return;
+        }
+
+        let kept = keep(&core.store, floor, applied_end);
+        let settled = if kept.is_last_pending { None } else { snapshot };
+        *self = LastSnapshot { settled, found: kept.last, found_ms: core.now_ms() };
+    }
+
+    /// Whether the log lacks the snapshot's start, so that a new member could not read the tables.
+    pub(super) fn is_cut_off(&self, core: &Core) -> bool {
+        match self.found {
+            Found::Nothing => false,
+            Found::Whole(extent) => extent.log_offset < core.store.log_min_offset(),
+            Found::OnlyEnd => true,
+        }
+    }
+
+    /// Whether the snapshot is large, and can still stand in for a snapshot in the last log file.
+    pub(super) fn may_postpone_next(&self, core: &Core) -> bool {
+        let Found::Whole(extent) = self.found else { return false };
+        let grown_bytes = core.store.log_max_offset() - extent.log_offset;
+        is_large(&core.store, extent)
+            && grown_bytes < extent.bytes * SPACING_FACTOR
+            && core.now_ms().abs_diff(self.found_ms) < AGE_MS_MAX
+            && !is_retention_blocked_by_tables(&core.store)
+    }
+}
+
+/// The snapshots from the last one that is confirmed and applied. Later ones may still be truncated.
+#[derive(Default)]
+struct Kept {
+    /// The start of the first whole snapshot among them.
+    from: Option<i64>,
+    last: Found,
+    /// Whether the last snapshot is unconfirmed or not applied.
+    is_last_pending: bool,
+}
+
+/// Lets retention delete the part of the log that the journal does not need. A member starts by keeping all of it.
+pub(crate) fn release_unneeded(store: &Store, floor: &Floor) {
+    keep(store, floor, i64::MAX);
+}
+
+/// At a master: keeps the snapshot that is appended next, also if no earlier snapshot holds retention back.
+pub(super) fn keep_next(store: &Store) {
+    keep_tables_from(store, tables_from(store).min(store.log_max_offset()));
+}
+
+fn keep(store: &Store, floor: &Floor, applied_end: i64) -> Kept {
+    match find(store, floor, applied_end) {
+        Ok(kept) => {
+            keep_tables_from(store, kept.from.unwrap_or(i64::MAX));
+            kept
+        }
+        Err(error) => {
+            tracing::warn!(%error, "cannot find the last snapshot of the tables; keeping its log files until the next one");
+            Kept::default()
+        }
+    }
+}
+
+fn find(store: &Store, floor: &Floor, applied_end: i64) -> io::Result<Kept> {
+    let mut kept = Kept::default();
+    let Some(queue) = store.queue(names::METADATA_TOPIC, names::JOURNAL_QUEUE_ID) else { return Ok(kept) };
+    let settled_end = store.visible_end(&queue)?.min(applied_end);
+    let mut end = queue.max_offset();
+    let mut is_last = true;
+
+    loop {
+        let entries = entry::since_snapshot(store, &queue, queue.min_offset()..end)?;
+        let Some(snapshot) = entries.first().filter(|first| first.kind == Kind::Snapshot) else { return Ok(kept) };
+        if is_last && entries.last().is_some_and(|last| floor.is_above(store, last.log_offset)) {
+            return Ok(kept);
+        }
+
+        let extent = entry::extent(store, &queue, *snapshot)?;
+        let is_settled = snapshot.queue_offset < settled_end;
+        if let Some(extent) = extent {
+            kept.from = Some(extent.log_offset);
+        }
+        if is_last {
+            kept.last = extent.map_or(Found::OnlyEnd, Found::Whole);
+            kept.is_last_pending = !is_settled;
+        }
+        if is_settled {
+            return Ok(kept);
+        }
+
+        end = snapshot.queue_offset;
+        is_last = false;
+    }
+}
+
+fn is_large(store: &Store, Extent { bytes, .. }: Extent) -> bool {
+    bytes > PART_BYTES_MAX.cast_signed() && bytes * SPACING_FACTOR > store.log_file_bytes().cast_signed()
+}
