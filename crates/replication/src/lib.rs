@@ -89,7 +89,8 @@ pub trait Host: Send + Sync + 'static {
         String::new()
     }
 
-    /// Whether this broker cannot read its group's messages in tiered storage, or its encrypted users. Must not block.
+    /// Whether this broker cannot read its group's messages in tiered storage, its encrypted users, or its tables. Must
+    /// not block.
     #[doc(hidden)]
     fn lacks_archive(&self) -> bool {
         false

@@ -161,6 +161,10 @@ fn of_connected_slave(cluster: &Cluster) -> Option<Obstacle> {
         return Some(Obstacle::Stalled);
     }
 
+    if cluster.elected.as_ref().is_some_and(|elected| *elected.lacks_snapshot.borrow()) {
+        return Some(Obstacle::NoSnapshot);
+    }
+
     // A slave whose own settings exclude the older files, or whose consumers are past them, can replace its master.
     let is_by_choice = settings.store.sync_from_last_file
         || consumed::has_deleted_only_consumed(cluster)

@@ -84,7 +84,9 @@ impl Host for Replica {
     }
 
     fn lacks_archive(&self) -> bool {
-        self.cluster.tiering.cannot_use_bucket() || self.cluster.table_copies.has_unreadable_users()
+        let Cluster { tiering, table_copies, elected, .. } = &*self.cluster;
+        let lacks_snapshot = elected.as_ref().is_some_and(|elected| *elected.lacks_snapshot.borrow());
+        tiering.cannot_use_bucket() || table_copies.has_unreadable_users() || lacks_snapshot
     }
 
     fn sends_whole_log(&self) -> bool {

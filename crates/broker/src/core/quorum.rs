@@ -42,6 +42,8 @@ pub(crate) struct Quorum {
     pub(crate) metadata_requested: Notify,
     /// Set before a request for [`Scope::SyncedMetadata`] is counted.
     pub(crate) is_sync_requested: AtomicBool,
+    /// See [`request_snapshot`].
+    pub(crate) snapshot_needed_from: AtomicI64,
     /// The value of [`Persister::rules`](crate::metadata::persister::Persister::rules) that a quorum has confirmed.
     rules: Watermark,
     /// The [`Topic::change_count`](crate::metadata::topics::Topic::change_count) up to which a quorum has the topics.
@@ -85,6 +87,19 @@ pub(crate) fn metadata_replicated(core: &Core) -> oneshot::Receiver<Result<(), F
     // The receiver may have been dropped.
     on_confirmation(core, Scope::SyncedMetadata, |outcome| drop(sender.send(outcome)));
     receiver
+}
+
+/// Makes an elected master write a snapshot of its tables, unless a slave whose log begins at this offset can read the
+/// last one.
+pub(crate) fn request_snapshot(core: &Core, log_start: i64) {
+    let Some(quorum) = core.quorum.get() else { return };
+    // No snapshot could satisfy a log that begins after this one ends.
+    if log_start > core.store.log_max_offset() {
+        return;
+    }
+
+    quorum.snapshot_needed_from.fetch_max(log_start, Ordering::AcqRel);
+    quorum.metadata_requested.notify_one();
 }
 
 /// The blocking form of [`metadata_replicated`].
@@ -170,6 +185,7 @@ impl Quorum {
             metadata_confirmed: Watermark::new(0),
             metadata_requested: Notify::new(),
             is_sync_requested: AtomicBool::new(false),
+            snapshot_needed_from: AtomicI64::new(0),
             rules: Watermark::new(0),
             // At first, the quorum may lack even the topics that were loaded at the start.
             topic_changes: Watermark::new(-1),

@@ -30,15 +30,20 @@ pub(super) struct LastSnapshot {
 
 #[derive(Clone, Copy, Default)]
 enum Found {
-    /// There is no snapshot, or the journal is unreadable.
+    /// The journal has never had a snapshot, is out of date, or is unreadable.
     #[default]
     Nothing,
     Whole(Extent),
-    /// Retention has deleted the snapshot's first parts.
-    OnlyEnd,
+    /// The log begins after the snapshot's start.
+    CutOff,
 }
 
 impl LastSnapshot {
+    /// Finds the snapshot in a log that was just opened, and lets retention delete the files before it.
+    pub(super) fn at_start(store: &Store, floor: &Floor) -> LastSnapshot {
+        LastSnapshot { found: keep(store, floor, i64::MAX).last, ..LastSnapshot::default() }
+    }
+
     /// Adjusts retention, unless that was done for the snapshot at this log offset. The broker has applied the journal
     /// before the queue offset `applied_end`.
     pub(super) fn update(&mut self, core: &Core, floor: &Floor, snapshot: Option<i64>, applied_end: i64) {
@@ -51,12 +56,17 @@ impl LastSnapshot {
         *self = LastSnapshot { settled, found: kept.last, found_ms: core.now_ms() };
     }
 
-    /// Whether the log lacks the snapshot's start, so that a new member could not read the tables.
-    pub(super) fn is_cut_off(&self, core: &Core) -> bool {
+    /// Whether this broker's log lacked the snapshot's start when the snapshot was looked up.
+    pub(super) fn was_cut_off(&self) -> bool {
+        matches!(self.found, Found::CutOff)
+    }
+
+    /// Whether a member whose log begins at this offset cannot read the snapshot.
+    pub(super) fn begins_before(&self, log_start: i64) -> bool {
         match self.found {
             Found::Nothing => false,
-            Found::Whole(extent) => extent.log_offset < core.store.log_min_offset(),
-            Found::OnlyEnd => true,
+            Found::Whole(extent) => extent.log_offset < log_start,
+            Found::CutOff => true,
         }
     }
 
@@ -81,12 +91,12 @@ struct Kept {
     is_last_pending: bool,
 }
 
-/// Lets retention delete the part of the log that the journal does not need. A member starts by keeping all of it.
-pub(crate) fn release_unneeded(store: &Store, floor: &Floor) {
+/// Lets retention delete the part of the log that the journal does not need.
+pub(super) fn release_unneeded(store: &Store, floor: &Floor) {
     keep(store, floor, i64::MAX);
 }
 
-/// At a master: keeps the snapshot that is appended next, also if no earlier snapshot holds retention back.
+/// Keeps the snapshot that is appended next, also if no earlier snapshot holds retention back.
 pub(super) fn keep_next(store: &Store) {
     keep_tables_from(store, tables_from(store).min(store.log_max_offset()));
 }
@@ -94,7 +104,11 @@ pub(super) fn keep_next(store: &Store) {
 fn keep(store: &Store, floor: &Floor, applied_end: i64) -> Kept {
     match find(store, floor, applied_end) {
         Ok(kept) => {
-            keep_tables_from(store, kept.from.unwrap_or(i64::MAX));
+            match kept.last {
+                // The first parts of the next snapshot must outlast the arrival of its end.
+                Found::CutOff => keep_next(store),
+                Found::Nothing | Found::Whole(_) => keep_tables_from(store, kept.from.unwrap_or(i64::MAX)),
+            }
             kept
         }
         Err(error) => {
@@ -113,10 +127,18 @@ fn find(store: &Store, floor: &Floor, applied_end: i64) -> io::Result<Kept> {
 
     loop {
         let entries = entry::since_snapshot(store, &queue, queue.min_offset()..end)?;
-        let Some(snapshot) = entries.first().filter(|first| first.kind == Kind::Snapshot) else { return Ok(kept) };
-        if is_last && entries.last().is_some_and(|last| floor.is_above(store, last.log_offset)) {
+        let last_log_offset = entries.last().map_or(store.log_min_offset(), |last| last.log_offset);
+        if is_last && floor.is_above(store, last_log_offset) {
             return Ok(kept);
         }
+
+        let Some(snapshot) = entries.first().filter(|first| first.kind == Kind::Snapshot) else {
+            // A journal begins with a snapshot, so that snapshot is among the deleted records.
+            if is_last && queue.min_offset() > 0 {
+                kept.last = Found::CutOff;
+            }
+            return Ok(kept);
+        };
 
         let extent = entry::extent(store, &queue, *snapshot)?;
         let is_settled = snapshot.queue_offset < settled_end;
@@ -124,7 +146,7 @@ fn find(store: &Store, floor: &Floor, applied_end: i64) -> io::Result<Kept> {
             kept.from = Some(extent.log_offset);
         }
         if is_last {
-            kept.last = extent.map_or(Found::OnlyEnd, Found::Whole);
+            kept.last = extent.map_or(Found::CutOff, Found::Whole);
             kept.is_last_pending = !is_settled;
         }
         if is_settled {

@@ -8,7 +8,7 @@
 mod entry;
 pub(crate) mod floor;
 pub(crate) mod handover;
-pub(crate) mod last_snapshot;
+mod last_snapshot;
 mod lite_offsets;
 mod users;
 
@@ -20,7 +20,7 @@ use std::sync::atomic::Ordering;
 
 use raptormq_controller::Epoch;
 use raptormq_protocol::change_log::Delta;
-use raptormq_store::{Queue, Term};
+use raptormq_store::{Queue, Store, Term};
 
 use self::entry::{Entry, EntryRows, Kind};
 use self::floor::Floor;
@@ -69,7 +69,26 @@ pub(crate) struct Journal {
     lite_offsets: lite_offsets::Writer,
 }
 
+/// What a master knows about the members that read its journal.
+#[derive(Clone, Copy)]
+pub(crate) struct Readers {
+    /// Whether one of them is RocketMQ or a release before 0.6.0.
+    pub(crate) has_older_member: bool,
+    /// The latest start of a log whose member has asked for a snapshot.
+    pub(crate) log_start: i64,
+}
+
 impl Journal {
+    /// Opens the journal of a member that has just started, and has kept its whole log so far.
+    pub(crate) fn open(store: &Store, floor: &Floor) -> Journal {
+        Journal { last_snapshot: LastSnapshot::at_start(store, floor), ..Journal::default() }
+    }
+
+    /// Whether this member cannot follow the changes of the tables, because its log lacks the snapshot before them.
+    pub(crate) fn lacks_snapshot(&self) -> bool {
+        self.snapshot.is_none() && self.last_snapshot.was_cut_off()
+    }
+
     /// Applies the confirmed entries at a slave.
     pub(crate) fn catch_up(&mut self, state: State<'_>, floor: &Floor) -> io::Result<()> {
         if !state.core.is_slave() {
@@ -97,12 +116,18 @@ impl Journal {
         }
         assert!(!state.core.role.is_writable(), "a master loads the journal before it accepts changes");
         let queue = queue(state.core)?;
+        let lacked_snapshot = self.lacks_snapshot();
         let read = self.read(state, floor, &queue, queue.max_offset());
         self.is_of_master = true;
         read?;
         tables::deletions::verify(state.core);
         self.lite_offsets = lite_offsets::Writer::take_over(state.core)?;
-        if self.snapshot.is_none() {
+        if self.snapshot.is_none() && lacked_snapshot {
+            tracing::warn!(
+                "the commit log lacks the last snapshot of the metadata; using this broker's topics, groups and offsets, \
+                 which may be out of date"
+            );
+        } else if self.snapshot.is_none() {
             tracing::info!("the commit log has no current metadata; using this broker's topics, groups and offsets");
         }
         for name in self.tables.keys() {
@@ -129,17 +154,10 @@ impl Journal {
         Ok(lost.try_for_each(|(_, table)| (table.apply)(state, &Rows::new()))?)
     }
 
-    /// Appends what has changed at the master, if anything has or a slave has connected. An older member is RocketMQ or
-    /// a release before 0.6.0.
-    pub(crate) fn write(
-        &mut self,
-        state: State<'_>,
-        floor: &Floor,
-        term: &Term,
-        has_older_member: bool,
-    ) -> io::Result<()> {
+    /// Appends what has changed at the master, if anything has or a slave has connected.
+    pub(crate) fn write(&mut self, state: State<'_>, floor: &Floor, term: &Term, readers: Readers) -> io::Result<()> {
         self.last_snapshot.update(state.core, floor, self.snapshot, i64::MAX);
-        let kind = if self.needs_snapshot(state.core, has_older_member) { Kind::Snapshot } else { Kind::Changes };
+        let kind = if self.needs_snapshot(state.core, readers) { Kind::Snapshot } else { Kind::Changes };
         let sealer = users::sealer(state.core);
         if self.seals_users != sealer.is_some() {
             self.seals_users = sealer.is_some();
@@ -200,18 +218,22 @@ impl Journal {
         self.lite_offsets.write(state.core)
     }
 
-    fn needs_snapshot(&self, core: &Core, has_older_member: bool) -> bool {
+    fn needs_snapshot(&self, core: &Core, readers: Readers) -> bool {
         let Some(log_offset) = self.snapshot else { return true };
 
         let row_count: usize = self.tables.values().map(Rows::len).sum();
         let changes_max = if self.changed_row_count >= row_count { CHANGES_MIN } else { CHANGES_MAX };
-        if self.changes_count >= changes_max || self.last_snapshot.is_cut_off(core) {
+        if self.changes_count >= changes_max {
+            return true;
+        }
+
+        if self.last_snapshot.begins_before(core.store.log_min_offset().max(readers.log_start)) {
             return true;
         }
 
         // Retention never deletes the last file. An older member does not keep the files of a large snapshot too.
         let is_in_last_file = log_offset >= core.store.log_last_file_start();
-        !is_in_last_file && (has_older_member || !self.last_snapshot.may_postpone_next(core))
+        !is_in_last_file && (readers.has_older_member || !self.last_snapshot.may_postpone_next(core))
     }
 
     fn read(&mut self, state: State<'_>, floor: &Floor, queue: &Arc<Queue>, end: i64) -> io::Result<()> {

@@ -7,6 +7,7 @@ use raptormq_config::BrokerSettings;
 use raptormq_controller::{Elector, Member};
 use raptormq_replication::Slaves;
 use raptormq_replication::unstable::slave_without_batch_queues;
+use raptormq_store::Store;
 use tokio::sync::{Notify, watch};
 
 use super::client;
@@ -25,7 +26,9 @@ pub(crate) struct Elected {
     /// `None` in controller mode.
     pub(crate) member: Option<Member>,
     pub(crate) forwarder: Forwarder,
-    pub(crate) journal: Mutex<Journal>,
+    journal: Mutex<Journal>,
+    /// [`Journal::lacks_snapshot`], for those who cannot wait for the journal's lock.
+    pub(crate) lacks_snapshot: watch::Sender<bool>,
     pub(crate) floor: Floor,
     pub(crate) pulse: Pulse,
     /// Notified when the broker shuts down.
@@ -47,11 +50,27 @@ impl Elected {
             member,
             forwarder: Forwarder::new(client::with_signer(settings, None)?),
             journal: Mutex::default(),
+            lacks_snapshot: watch::Sender::new(false),
             floor,
             pulse: Pulse::default(),
             is_leaving: Notify::new(),
             has_left: watch::Sender::new(true),
         }))
+    }
+
+    /// Opens the journal. This must precede the first election, which considers what the member lacks.
+    pub(crate) fn open_journal(&self, store: &Store) {
+        self.with_journal(|journal| *journal = Journal::open(store, &self.floor));
+    }
+
+    /// Runs work that may wait for the disk.
+    pub(crate) fn with_journal<T>(&self, work: impl FnOnce(&mut Journal) -> T) -> T {
+        let mut journal = self.journal.lock();
+        let result = work(&mut journal);
+
+        let lacks_snapshot = journal.lacks_snapshot();
+        self.lacks_snapshot.send_if_modified(|known| std::mem::replace(known, lacks_snapshot) != lacks_snapshot);
+        result
     }
 
     /// Prepares for shutdown: a master hands over its role, and keeps forwarding requests for a while.

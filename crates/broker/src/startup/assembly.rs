@@ -33,7 +33,6 @@ use crate::deferred::schedule::Schedule;
 use crate::deferred::timer::Timer;
 use crate::deferred::transaction::Transactions;
 use crate::error::StartError;
-use crate::journal::last_snapshot;
 use crate::lite::Lite;
 use crate::metadata::groups::Groups;
 use crate::metadata::history_files;
@@ -154,7 +153,7 @@ impl Broker {
         let member = member.transpose().map_err(LaunchError::already_checked);
         let (elected, candidacy) = member.inspect_err(|_| drop(store.close()))?.unzip();
         if let Some(elected) = &elected {
-            last_snapshot::release_unneeded(&store, &elected.floor);
+            elected.open_journal(&store);
         }
 
         let stats = Arc::new(Stats::new(&settings.broker));

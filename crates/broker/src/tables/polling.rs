@@ -20,7 +20,7 @@ use super::queue_ends::{self, QueueEnds};
 use super::rows::{self, Rows};
 use super::session_sync::{SessionChanges, SessionSync};
 use super::{State, TABLES, definitions, users};
-use crate::core::Core;
+use crate::core::{Core, quorum};
 use crate::metadata::change_feed::{Revision, Tracked as _};
 use crate::metadata::lineage;
 use crate::metadata::persister::Table;
@@ -30,6 +30,7 @@ const SESSIONS: &str = "sessions";
 const QUEUE_ENDS: &str = "queueEnds";
 const LMQ_ENDS: &str = "lmqEnds";
 const LITE_BACKLOG: &str = "liteBacklog";
+const SNAPSHOT: &str = "snapshot";
 const VERSION: &str = "version";
 
 /// The state that a slave keeps between two rounds of copies.
@@ -283,6 +284,9 @@ pub(crate) struct Query {
     /// For [`LITE_BACKLOG`]: the names or entries that the other broker asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     lite_backlog: Option<backlog::Question>,
+    /// For [`SNAPSHOT`]: where the slave's commit log begins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    snapshot_from: Option<i64>,
 }
 
 /// The body of the response to GET_TABLE_ROWS.
@@ -324,6 +328,11 @@ impl Query {
         Query { lmqs_from: Some((log_start, from)), ..Query::of(LMQ_ENDS) }
     }
 
+    /// Asks for a snapshot in the [journal](crate::journal). The response has no rows.
+    pub(crate) fn snapshot(log_start: i64) -> Query {
+        Query { snapshot_from: Some(log_start), ..Query::of(SNAPSHOT) }
+    }
+
     /// If this queries the [`Version`]: the request that the slave has served, and how long to wait for another.
     pub(crate) fn long_poll(&self) -> Option<(Option<u64>, Duration)> {
         if self.table != VERSION {
@@ -363,6 +372,9 @@ impl Query {
             Ok(Page::Sessions(SessionChanges::since(core, self.since)))
         } else if self.table == VERSION {
             Ok(Page::Version(version(core)?))
+        } else if let Some(log_start) = self.snapshot_from {
+            quorum::request_snapshot(core, log_start);
+            Ok(Page::Unchanged)
         } else if let Some(question) = &self.lite_backlog {
             question.answer(core).map(Page::LiteBacklog)
         } else if let Some((log_start, from)) = self.lmqs_from {

@@ -20,6 +20,8 @@ const MESSAGE_BYTES: usize = 130 << 10;
 in_both_modes! {
     a_large_snapshot_is_not_repeated_in_each_file,
     every_member_keeps_the_files_of_a_large_snapshot_until_the_next_one,
+    a_slave_without_the_start_of_the_snapshot_gets_another_one,
+    a_member_without_the_start_of_the_snapshot_does_not_replace_the_tables,
 }
 
 async fn a_large_snapshot_is_not_repeated_in_each_file(mode: Mode) {
@@ -60,6 +62,46 @@ async fn every_member_keeps_the_files_of_a_large_snapshot_until_the_next_one(mod
     group.clock.advance(60_000);
     for rig in &group.rigs {
         expire_up_to(rig, snapshot_end + 3 * FILE_BYTES).await;
+    }
+}
+
+async fn a_slave_without_the_start_of_the_snapshot_gets_another_one(mode: Mode) {
+    let mut group = with_large_snapshot(mode, 3).await;
+    fill_files(&group, 3).await;
+    let master = group.settled().await;
+    let slave = (master + 1) % 3;
+    let before = snapshot_offsets(&group.rigs[master]).len();
+
+    group.rigs[slave].stop();
+    cut_off_snapshot(&group.rigs[slave]);
+    group.ok(create("Last")).await;
+    group.rigs[slave].start();
+
+    wait_for_topic(&group.rigs[slave], "Last").await;
+    group.settled().await;
+    assert_eq!(snapshot_offsets(&group.rigs[master]).len(), before + 1);
+}
+
+/// Each member is the incomplete one once, so that no tie between the members decides the test.
+async fn a_member_without_the_start_of_the_snapshot_does_not_replace_the_tables(mode: Mode) {
+    for incomplete in 0..3 {
+        let mut group = with_large_snapshot(mode, 3).await;
+        fill_files(&group, 3).await;
+        group.ok(create("Last")).await;
+        group.settled().await;
+
+        group.rigs.iter_mut().for_each(Rig::kill);
+        cut_off_snapshot(&group.rigs[incomplete]);
+        // Expired files decide no election.
+        group.rigs.iter().for_each(backdate_files);
+        remove_topic_files(&group.rigs[incomplete]);
+        group.rigs.iter_mut().for_each(Rig::start);
+
+        group.ok(about(RequestCode::GET_TOPIC_CONFIG, "t0")).await;
+        for rig in &group.rigs {
+            wait_for_topic(rig, "t0").await;
+            wait_for_topic(rig, "Last").await;
+        }
     }
 }
 
@@ -122,6 +164,18 @@ fn snapshot_offsets(rig: &Rig) -> Vec<i64> {
     offsets
 }
 
+/// Deletes the files before the one in which the last snapshot ends, as a full disk or an earlier release does.
+fn cut_off_snapshot(rig: &Rig) {
+    let snapshot_end = *snapshot_offsets(rig).last().unwrap();
+    for entry in std::fs::read_dir(rig.store_path("commitlog")).unwrap() {
+        let path = entry.unwrap().path();
+        let Ok(file_start) = path.file_name().unwrap().to_str().unwrap().parse::<i64>() else { continue };
+        if file_start + FILE_BYTES <= snapshot_end {
+            std::fs::remove_file(path).unwrap();
+        }
+    }
+}
+
 /// Lets all files expire, and waits until the log begins at this offset or later.
 async fn expire_up_to(rig: &Rig, log_offset: i64) {
     until("the files are deleted", async || {
@@ -133,6 +187,11 @@ async fn expire_up_to(rig: &Rig, log_offset: i64) {
 
 /// A round that this begins deletes up to ten files.
 async fn request_expiry(rig: &Rig) {
+    backdate_files(rig);
+    rig.peer().ok(Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
+}
+
+fn backdate_files(rig: &Rig) {
     let long_ago = SystemTime::now() - Duration::from_secs(73 * 3600);
     for entry in std::fs::read_dir(rig.store_path("commitlog")).unwrap() {
         // An earlier round may be deleting the file.
@@ -140,7 +199,6 @@ async fn request_expiry(rig: &Rig) {
             file.set_modified(long_ago).unwrap();
         }
     }
-    rig.peer().ok(Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
 }
 
 fn remove_topic_files(rig: &Rig) {

@@ -25,7 +25,8 @@ impl Missing {
     pub const DISABLED_LMQS: Missing = Missing(1 << 3);
     /// The entries of lite topics whose messages are only in the bucket.
     pub const LITE_BACKLOG: Missing = Missing(1 << 4);
-    /// The messages in a bucket that the replica cannot use, or users that it cannot decrypt.
+    /// The messages in a bucket that the replica cannot use, users that it cannot decrypt, or tables whose snapshot is
+    /// not in its log.
     pub const UNREADABLE: Missing = Missing(1 << 5);
     /// The `tieredStoreUrl` of the master, whose bucket may have records that the replica's log lacks.
     pub const BUCKET_URL: Missing = Missing(1 << 6);

@@ -26,6 +26,6 @@ impl Context {
         work: impl FnOnce(&Context, &mut Journal) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let context = self.clone();
-        tokio::task::spawn_blocking(move || work(&context, &mut context.elected.journal.lock())).await?
+        tokio::task::spawn_blocking(move || context.elected.with_journal(|journal| work(&context, journal))).await?
     }
 }

@@ -12,6 +12,7 @@ use super::context::Context;
 use crate::base::last_warning::LastWarning;
 use crate::core::Core;
 use crate::core::quorum::{Quorum, append_marker};
+use crate::journal::Readers;
 use crate::metadata::change_feed::Tracked as _;
 use crate::metadata::names::SYNC_QUEUE_ID;
 use crate::tables::{State, deletions};
@@ -121,9 +122,10 @@ pub(super) async fn write_changes(quorum: &Quorum, context: &Context) -> io::Res
     let rules = context.cluster.core.persister.rules();
     let topic_change_count = context.cluster.core.topics.revision().change_count;
     let term = Arc::clone(&quorum.term);
+    let log_start = quorum.snapshot_needed_from.load(Ordering::Acquire);
     let writing = context.blocking(move |Context { cluster, elected }, journal| {
         let has_older_member = elected.member_without_batch_queues(&cluster.core.slaves).is_some();
-        journal.write(cluster.tables(), &elected.floor, &term, has_older_member)
+        journal.write(cluster.tables(), &elected.floor, &term, Readers { has_older_member, log_start })
     });
     writing.await?;
     until_confirmed(quorum, &context.cluster.core).await?;

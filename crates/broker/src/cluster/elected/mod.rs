@@ -13,6 +13,7 @@ pub(crate) mod dledger;
 pub(crate) mod forwarding;
 mod master_address;
 mod metadata_writer;
+mod missing_snapshot;
 pub(crate) mod opening;
 mod rocketmq_master;
 mod roles;

@@ -10,7 +10,7 @@ use raptormq_store::{Store, Term};
 use tokio::time::sleep;
 
 use super::context::Context;
-use super::{metadata_writer, rocketmq_master};
+use super::{metadata_writer, missing_snapshot, rocketmq_master};
 use crate::cluster::role_change::{NextRole, transition};
 use crate::cluster::{bucket_master, rocksdb_master, snapshot};
 use crate::core::quorum::{Destination, Quorum};
@@ -124,6 +124,7 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
     if journal_queue.is_some_and(|queue| queue.max_offset() > 0) {
         term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     }
+    missing_snapshot::wait_while_interim(context).await;
     let taken = context
         .blocking(move |context, journal| {
             journal.take_over(context.cluster.tables(), &context.elected.floor, &own_term)
@@ -223,6 +224,7 @@ async fn follow(context: &Context, client: &Client, epoch: Epoch, master_address
         biased;
         () = rocketmq_master::located(context, epoch) => rocketmq_master::copy_tables(context, client).await,
         () = follow_journal(context) => {}
+        () = missing_snapshot::request_replacements(context, client, master_address) => {}
     }
 }
 

@@ -107,6 +107,10 @@ pub(crate) enum Obstacle {
     OutsideSyncStateSet,
     #[error("lacks unexpired log files that the master has; see the broker's log")]
     IncompleteLog,
+    #[error(
+        "its commit log lacks the last snapshot of the topics, groups and offsets; waiting for the master's next one"
+    )]
+    NoSnapshot,
 
     // A broker that is not a member of its side.
     #[error(transparent)]
@@ -173,7 +177,7 @@ impl Obstacle {
             Self::Missing(_) => Remedy::GiveUpMissing,
             Self::Standby(obstacle) => obstacle.remedy(),
 
-            Self::Copying { .. } | Self::ReadingCatalog => Remedy::EndsByItself,
+            Self::Copying { .. } | Self::ReadingCatalog | Self::NoSnapshot => Remedy::EndsByItself,
             // This member's own users may have passwords and permissions that were revoked, so they cannot be used.
             Self::UnreadableUsers => Remedy::RepairCause,
             Self::Bucket { loss: None, .. } | Self::NoElection { .. } => Remedy::RepairCause,

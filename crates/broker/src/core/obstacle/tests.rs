@@ -39,6 +39,7 @@ fn every_obstacle() -> Vec<Obstacle> {
         Obstacle::OutOfContact,
         Obstacle::OutsideSyncStateSet,
         Obstacle::IncompleteLog,
+        Obstacle::NoSnapshot,
         Obstacle::Missing(MissingPart::CompactedTopics { count: 2, first: "TOPIC".into() }),
         Obstacle::Missing(MissingPart::UnknownCompactedTopics),
         Obstacle::Missing(MissingPart::QueueEnds),

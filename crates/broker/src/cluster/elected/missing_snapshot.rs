@@ -1,0 +1,53 @@
+//! A member whose log lacks the last snapshot of the tables, for example after its disk was full.
+//!
+//! Such a member cannot apply the journal's later changes, so its own tables may be out of date. Elections prefer the
+//! other members until the master has written another snapshot.
+
+use std::time::Duration;
+
+use raptormq_controller::Role;
+use raptormq_remoting::Client;
+use tokio::time::sleep;
+
+use super::context::Context;
+use crate::base::last_warning::LastWarning;
+use crate::cluster::group_clients;
+use crate::tables::peer::TIMEOUT;
+use crate::tables::polling::Query;
+
+/// How often a slave repeats its request. The master writes only one snapshot for each start of the slave's log.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// At a slave: asks the master for a snapshot whenever the log lacks one. Never returns.
+pub(super) async fn request_replacements(context: &Context, client: &Client, master_address: &str) {
+    let Context { cluster, elected } = context;
+    let client = group_clients::group_client(cluster, client, true);
+    let mut lacks_snapshot = elected.lacks_snapshot.subscribe();
+    let mut warning = LastWarning::default();
+
+    loop {
+        // The wait cannot fail, because the sender lives as long as `context`.
+        drop(lacks_snapshot.wait_for(|is_lacking| *is_lacking).await);
+
+        let query = Query::snapshot(cluster.core.store.log_min_offset());
+        if let Err(error) = query.send(&client, master_address, TIMEOUT).await
+            && warning.is_new(&error)
+        {
+            tracing::warn!(%error, "cannot ask the master for a snapshot of the topics, groups and offsets; retrying");
+        }
+        sleep(REQUEST_INTERVAL).await;
+    }
+}
+
+/// At a new master: waits while the member may only be passing the end of its log on to a more complete one, as it does
+/// in DLedger mode. If it loaded its own tables meanwhile, its snapshot of them would replace the successor's.
+pub(super) async fn wait_while_interim(context: &Context) {
+    let elected = &context.elected;
+    let lacks_snapshot = *elected.lacks_snapshot.borrow();
+    if !lacks_snapshot || elected.member.is_none() {
+        return;
+    }
+
+    let mut roles = elected.elector.role();
+    drop(roles.wait_for(|role| matches!(role, Role::Master { is_accepting: true, .. })).await);
+}
