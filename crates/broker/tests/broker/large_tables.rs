@@ -72,7 +72,7 @@ async fn a_slave_without_the_start_of_the_snapshot_gets_another_one(mode: Mode) 
     let slave = (master + 1) % 3;
     let before = snapshot_offsets(&group.rigs[master]).len();
 
-    group.rigs[slave].stop();
+    group.rigs[slave].stop().await;
     cut_off_snapshot(&group.rigs[slave]);
     group.ok(create("Last")).await;
     group.rigs[slave].start();

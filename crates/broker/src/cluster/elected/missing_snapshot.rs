@@ -17,6 +17,8 @@ use crate::tables::polling::Query;
 
 /// How often a slave repeats its request. The master writes only one snapshot for each start of the slave's log.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+/// The time for the other members to join the sync state set, and for the controllers to choose one of them.
+const HANDOVER_WAIT: Duration = Duration::from_secs(10);
 
 /// At a slave: asks the master for a snapshot whenever the log lacks one. Never returns.
 pub(super) async fn request_replacements(context: &Context, client: &Client, master_address: &str) {
@@ -39,15 +41,21 @@ pub(super) async fn request_replacements(context: &Context, client: &Client, mas
     }
 }
 
-/// At a new master: waits while the member may only be passing the end of its log on to a more complete one, as it does
-/// in DLedger mode. If it loaded its own tables meanwhile, its snapshot of them would replace the successor's.
-pub(super) async fn wait_while_interim(context: &Context) {
+/// At a new master that lacks the snapshot: waits for the role to pass to a member that has it. If this master loaded
+/// its own tables meanwhile, its snapshot of them would replace the successor's tables.
+pub(super) async fn wait_for_better_master(context: &Context) {
     let elected = &context.elected;
     let lacks_snapshot = *elected.lacks_snapshot.borrow();
-    if !lacks_snapshot || elected.member.is_none() {
+    if !lacks_snapshot {
         return;
     }
 
+    if elected.controlled.is_some() {
+        sleep(HANDOVER_WAIT).await;
+        return;
+    }
+
+    // A DLedger master accepts no sends while it is passing the end of its log on to a more complete member.
     let mut roles = elected.elector.role();
     drop(roles.wait_for(|role| matches!(role, Role::Master { is_accepting: true, .. })).await);
 }

@@ -124,7 +124,7 @@ async fn serve(context: &Context, client: &Client, term: &Arc<Term>) -> io::Resu
     if journal_queue.is_some_and(|queue| queue.max_offset() > 0) {
         term.confirmed().reached(term.start).await.map_err(io::Error::other)?;
     }
-    missing_snapshot::wait_while_interim(context).await;
+    missing_snapshot::wait_for_better_master(context).await;
     let taken = context
         .blocking(move |context, journal| {
             journal.take_over(context.cluster.tables(), &context.elected.floor, &own_term)
