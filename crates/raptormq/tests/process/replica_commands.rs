@@ -117,7 +117,7 @@ async fn topic_create_makes_a_batch_topic_in_a_group_with_elections() {
     let group = Group::dledger().await;
     let names = group.names.namesrv_addr();
     until("the topic is created", async || {
-        let words = ["topic", "create", "Batches", "--attribute", "queue.type=BatchCQ", "-n", names];
+        let words = ["topic", "create", "Batches", "--attribute", "queue.type=BatchCQ", "--broker", "a", "-n", names];
         let exit = run(group.names.directory(), &words);
         if exit.status == Some(0) { Ok(()) } else { Err(format!("{exit:?}")) }
     })

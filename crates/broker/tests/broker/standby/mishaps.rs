@@ -221,6 +221,12 @@ async fn wrong_controllers_are_found_before_anything_changes() {
     let secured =
         Controllers::start_with(1, &[("controllerWriteCredentials", r#"{"accessKey":"ops","secretKey":"12345678"}"#)])
             .unwrap();
+    let controller = Peer::new(secured.addresses());
+    until("the secured controller leads", async || {
+        let metadata = controller.call(Request::new(RequestCode::CONTROLLER_GET_METADATA_INFO)).await;
+        metadata.fields.get("isLeader") == Some("true")
+    })
+    .await;
 
     for (controllers, words) in [
         (production, "has the controllers of the other side's master"),

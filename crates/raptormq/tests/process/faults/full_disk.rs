@@ -394,6 +394,15 @@ async fn elected(peers: &[Peer]) -> usize {
     .await
 }
 
+async fn wait_until_disk_is_found_full(peer: &Peer) {
+    let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO).field("healthChecks", "true");
+    until("the broker has noticed its full disk", async || {
+        let status: serde_json::Value = serde_json::from_slice(&peer.ok(request.clone()).await.body).unwrap();
+        status["table"]["health.disk"].as_str().unwrap().contains("full or not writable")
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_dledger_group_with_completely_full_disks_elects_masters_that_serve_consumers() {
     let homes = [(); 3].map(|()| tempfile::tempdir().unwrap());
@@ -428,6 +437,8 @@ async fn a_dledger_group_with_completely_full_disks_elects_masters_that_serve_co
 
         master = elected(&peers).await;
         assert_eq!(consume(&peers[master]).await.get(&(0, 0)), confirmed.get(&(0, 0)));
+        // An earlier send could still fit into the master's log, and not into that of the member that returns.
+        wait_until_disk_is_found_full(&peers[master]).await;
         until("sends are rejected", async || {
             let response = peers[master].call(send("rejected".to_owned(), 1)).await;
             response.remark.is_some_and(|remark| remark.contains("disk is full"))
