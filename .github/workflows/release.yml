@@ -27,6 +27,8 @@ jobs:
           - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-gnu }
           - { runner: ubuntu-24.04-arm, target: aarch64-unknown-linux-musl }
     runs-on: ${{ matrix.runner }}
+    # Nothing else is made from a static binary, so the other files are published without it.
+    continue-on-error: ${{ endsWith(matrix.target, '-musl') }}
     # Debian 12 decides which glibc the binary needs, and supplies the image's tools. compile.sh selects the compiler.
     container: rust:1.95.0-bookworm
     timeout-minutes: 120
