@@ -190,6 +190,23 @@ fn files_are_deleted_one_after_another_and_a_limited_number_per_round() {
 }
 
 #[test]
+fn a_full_disk_deletes_expired_files_of_the_tables_without_forced_deletion() {
+    let disk = MemoryDisk::default();
+    let clock = clock();
+    let store = open_with(options(CleanOptions { is_forcible: false, ..no_hour() }), &disk, &clock);
+    fill(&store, "T", 1, 36);
+    keep_tables_from(&store, 0);
+
+    disk.set_usage(Path::new("/store"), percent(95));
+    settle(&store, &clock);
+    assert_eq!(store.log_min_offset(), 0);
+
+    age(&disk, 3, START_MS - 72 * HOUR_MS);
+    settle(&store, &clock);
+    assert_eq!(store.log_min_offset(), 3 * SEGMENT);
+}
+
+#[test]
 fn the_files_of_the_tables_are_kept_until_the_disk_is_full() {
     let disk = MemoryDisk::default();
     let clock = clock();

@@ -348,8 +348,9 @@ impl Shared {
                 false => self.clean.is_kept(next_start),
             };
             let is_forced = options.is_forcible && need.is_scarce && !may_hand_over;
-            let has_tables = self.clean.keeps_for_tables(next_start, is_forced);
-            let is_due = !has_tables && (is_old && !is_kept || is_forced);
+            let is_unneeded = is_old && !is_kept || is_forced;
+            let has_tables = self.clean.keeps_for_tables(next_start, is_unneeded && need.is_scarce);
+            let is_due = is_unneeded && !has_tables;
             if !is_due {
                 self.clean.limit.stop_waiting();
                 match pending.keeps() && options.is_forcible && need.reclaim {

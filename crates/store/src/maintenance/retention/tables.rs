@@ -31,10 +31,11 @@ pub fn tables_from(store: &Store) -> i64 {
 }
 
 impl Clean {
-    /// Whether the tables keep the oldest file, which ends at `file_end`. `is_forced` means that space is scarce.
-    pub(super) fn keeps_for_tables(&self, file_end: i64, is_forced: bool) -> bool {
+    /// Whether the tables keep the oldest file, which ends at `file_end`. `needs_space` means that space is scarce, and
+    /// that nothing else keeps the file.
+    pub(super) fn keeps_for_tables(&self, file_end: i64, needs_space: bool) -> bool {
         let has_tables = self.tables_from.load(Ordering::Acquire) < file_end;
-        self.is_blocked_by_tables.store(has_tables && is_forced, Ordering::Release);
-        has_tables && !(is_forced && self.is_full())
+        self.is_blocked_by_tables.store(has_tables && needs_space, Ordering::Release);
+        has_tables && !(needs_space && self.is_full())
     }
 }
