@@ -79,6 +79,21 @@ pub(super) fn with_bases<'a>(entry: &'a Entry, bases: &BTreeMap<&str, &'a Rows>)
     tables
 }
 
+pub(super) fn apply_changes(rows: &mut Rows, changes: EntryRows) {
+    if rows.is_empty() {
+        // This needs no search for each row.
+        *rows = changes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+        return;
+    }
+
+    for (key, value) in changes {
+        match value {
+            Some(value) => rows.insert(key, value),
+            None => rows.remove(&key),
+        };
+    }
+}
+
 /// Appends an entry and returns the log offset of its first record, so that a snapshot that spans two files is written
 /// again. For an entry larger than half a file, that could repeat forever, so the last record's offset is returned.
 pub(super) fn append(core: &Core, queue: &Arc<Queue>, kind: Kind, entry: &impl Serialize) -> io::Result<i64> {

@@ -120,7 +120,10 @@ fn keep(store: &Store, floor: &Floor, applied_end: i64) -> Kept {
 
 fn find(store: &Store, floor: &Floor, applied_end: i64) -> io::Result<Kept> {
     let mut kept = Kept::default();
-    let Some(queue) = store.queue(names::METADATA_TOPIC, names::JOURNAL_QUEUE_ID) else { return Ok(kept) };
+    let Some(queue) = store.queue(names::METADATA_TOPIC, names::JOURNAL_QUEUE_ID) else {
+        kept.last = without_snapshot(store, floor, store.log_min_offset());
+        return Ok(kept);
+    };
     let settled_end = store.visible_end(&queue)?.min(applied_end);
     let mut end = queue.max_offset();
     let mut is_last = true;
@@ -128,17 +131,15 @@ fn find(store: &Store, floor: &Floor, applied_end: i64) -> io::Result<Kept> {
     loop {
         let entries = entry::since_snapshot(store, &queue, queue.min_offset()..end)?;
         let last_log_offset = entries.last().map_or(store.log_min_offset(), |last| last.log_offset);
-        if is_last && floor.is_above(store, last_log_offset) {
-            return Ok(kept);
-        }
-
         let Some(snapshot) = entries.first().filter(|first| first.kind == Kind::Snapshot) else {
-            // A journal begins with a snapshot, so that snapshot is among the deleted records.
-            if is_last && queue.min_offset() > 0 {
-                kept.last = Found::CutOff;
+            if is_last {
+                kept.last = without_snapshot(store, floor, last_log_offset);
             }
             return Ok(kept);
         };
+        if is_last && floor.is_above(store, last_log_offset) {
+            return Ok(kept);
+        }
 
         let extent = entry::extent(store, &queue, *snapshot)?;
         let is_settled = snapshot.queue_offset < settled_end;
@@ -156,6 +157,14 @@ fn find(store: &Store, floor: &Floor, applied_end: i64) -> io::Result<Kept> {
         end = snapshot.queue_offset;
         is_last = false;
     }
+}
+
+/// What it means that the log has no snapshot. The journal ends at this log offset, or before it.
+///
+/// The journal's queue cannot tell whether a snapshot was deleted, because the queue may have been rebuilt since.
+fn without_snapshot(store: &Store, floor: &Floor, journal_end: i64) -> Found {
+    let has_whole_log = store.log_min_offset() == 0;
+    if has_whole_log || floor.is_above(store, journal_end) { Found::Nothing } else { Found::CutOff }
 }
 
 fn is_large(store: &Store, Extent { bytes, .. }: Extent) -> bool {

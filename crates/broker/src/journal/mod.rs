@@ -10,6 +10,7 @@ pub(crate) mod floor;
 pub(crate) mod handover;
 mod last_snapshot;
 mod lite_offsets;
+mod salvage;
 mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,6 +128,7 @@ impl Journal {
                 "the commit log lacks the last snapshot of the metadata; using this broker's topics, groups and offsets, \
                  which may be out of date"
             );
+            salvage::apply_remaining_changes(state, &queue)?;
         } else if self.snapshot.is_none() {
             tracing::info!("the commit log has no current metadata; using this broker's topics, groups and offsets");
         }
@@ -303,18 +305,7 @@ impl Journal {
             (self.changes_count, self.changed_row_count) = (0, 0);
         }
         for (name, changes) in entry {
-            let rows = self.tables.entry(name).or_default();
-            if rows.is_empty() {
-                // This needs no search for each row.
-                *rows = changes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-                continue;
-            }
-            for (key, value) in changes {
-                match value {
-                    Some(value) => rows.insert(key, value),
-                    None => rows.remove(&key),
-                };
-            }
+            entry::apply_changes(self.tables.entry(name).or_default(), changes);
         }
     }
 

@@ -22,6 +22,7 @@ in_both_modes! {
     every_member_keeps_the_files_of_a_large_snapshot_until_the_next_one,
     a_slave_without_the_start_of_the_snapshot_gets_another_one,
     a_member_without_the_start_of_the_snapshot_does_not_replace_the_tables,
+    a_lone_member_without_the_start_of_the_snapshot_applies_the_later_changes,
 }
 
 async fn a_large_snapshot_is_not_repeated_in_each_file(mode: Mode) {
@@ -105,6 +106,44 @@ async fn a_member_without_the_start_of_the_snapshot_does_not_replace_the_tables(
     }
 }
 
+async fn a_lone_member_without_the_start_of_the_snapshot_applies_the_later_changes(mode: Mode) {
+    let mut group = with_large_snapshot(mode, 1).await;
+    group.ok(create("Last")).await;
+
+    group.rigs[0].kill();
+    cut_off_snapshot(&group.rigs[0]);
+    remove_topic_files(&group.rigs[0]);
+    group.rigs[0].start();
+
+    group.ok(about(RequestCode::GET_TOPIC_CONFIG, "Last")).await;
+}
+
+#[tokio::test]
+async fn a_member_without_any_record_of_the_journal_does_not_replace_the_tables() {
+    let mut group = with_large_snapshot(Mode::Dledger, 3).await;
+    let body = "x".repeat(MESSAGE_BYTES);
+    for _ in 0..3 {
+        group.ok(Message::new("T").request(&body)).await;
+    }
+    group.settled().await;
+
+    group.rigs.iter_mut().for_each(Rig::kill);
+    group.rigs.iter().for_each(backdate_files);
+    let incomplete = &group.rigs[0];
+    let snapshot_end = *snapshot_offsets(incomplete).last().unwrap();
+    remove_files_before(incomplete, snapshot_end + 2 * FILE_BYTES);
+    remove_topic_files(incomplete);
+    // The queues are written lazily, so a killed broker may have none.
+    let queues = incomplete.store_path("consumequeue");
+    if queues.exists() {
+        std::fs::remove_dir_all(queues).unwrap();
+    }
+    group.rigs.iter_mut().for_each(Rig::start);
+
+    group.ok(about(RequestCode::GET_TOPIC_CONFIG, "t0")).await;
+    wait_for_topic(&group.rigs[0], "t0").await;
+}
+
 #[tokio::test]
 async fn a_slave_that_begins_at_the_last_file_gets_a_large_snapshot_too() {
     let mut group = with_large_snapshot(Mode::Controller, 1).await;
@@ -166,11 +205,15 @@ fn snapshot_offsets(rig: &Rig) -> Vec<i64> {
 
 /// Deletes the files before the one in which the last snapshot ends, as a full disk or an earlier release does.
 fn cut_off_snapshot(rig: &Rig) {
-    let snapshot_end = *snapshot_offsets(rig).last().unwrap();
+    remove_files_before(rig, *snapshot_offsets(rig).last().unwrap());
+}
+
+/// Deletes the log files before the one with this offset.
+fn remove_files_before(rig: &Rig, log_offset: i64) {
     for entry in std::fs::read_dir(rig.store_path("commitlog")).unwrap() {
         let path = entry.unwrap().path();
         let Ok(file_start) = path.file_name().unwrap().to_str().unwrap().parse::<i64>() else { continue };
-        if file_start + FILE_BYTES <= snapshot_end {
+        if file_start + FILE_BYTES <= log_offset {
             std::fs::remove_file(path).unwrap();
         }
     }
