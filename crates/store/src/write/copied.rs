@@ -1,7 +1,7 @@
 //! Dispatching replicated records to their queues and the index.
 //!
-//! A producer's batch arrives as consecutive records of one queue. The fast path looks that queue up and locks it once
-//! for all of them.
+//! A producer's batch arrives as consecutive records of one queue. The fast path locks that queue once for all of them,
+//! and looks it up once for all of its records in a run.
 
 use std::io;
 use std::sync::Arc;
@@ -18,6 +18,9 @@ use crate::staging::Arrival;
 use crate::store::Shared;
 use crate::write::dispatch::{Dispatch, RecentQueues};
 
+/// How many queues of a run the fast path remembers.
+const KNOWN_QUEUES_MAX: usize = 16;
+
 /// A valid record, with the fields that the fast path needs. A whole [`RecordView`] costs more to store than to parse.
 pub(super) struct CheckedRecord<'a> {
     pub(super) bytes: &'a [u8],
@@ -31,13 +34,17 @@ pub(super) struct CheckedRecord<'a> {
 }
 
 impl CheckedRecord<'_> {
+    /// Whether both records are of one queue. A record of another topic between them makes this false.
+    #[inline(always)]
+    fn shares_queue_with(&self, other: &CheckedRecord<'_>) -> bool {
+        // Consecutive records of a topic share the text of its name.
+        self.queue_id == other.queue_id && std::ptr::eq(self.topic, other.topic)
+    }
+
     /// Whether this record comes directly after `previous` in their queue.
     #[inline(always)]
     fn follows(&self, previous: &CheckedRecord<'_>) -> bool {
-        // Consecutive records of a topic share the text of its name.
-        self.queue_id == previous.queue_id
-            && std::ptr::eq(self.topic, previous.topic)
-            && self.queue_offset == previous.queue_offset + 1
+        self.shares_queue_with(previous) && self.queue_offset == previous.queue_offset + 1
     }
 }
 
@@ -52,7 +59,7 @@ struct Place<'a> {
 
 /// What dispatching the records of a run collects.
 pub(super) struct Dispatched<'a> {
-    /// The queues that have received entries. A queue may appear several times.
+    /// The queues of the records. A queue may appear several times.
     pub(super) queues: Vec<Arc<Queue>>,
     /// Whether a queue or the index should be written now.
     pub(super) is_overdue: bool,
@@ -60,6 +67,8 @@ pub(super) struct Dispatched<'a> {
     /// The hashes to be indexed, each with its record.
     keys: Vec<(i32, &'a CheckedRecord<'a>)>,
     properties: PlainReader<'a>,
+    /// By queue id: a record of the fast path, with the index of its queue in `queues`.
+    known: [Option<(&'a CheckedRecord<'a>, usize)>; KNOWN_QUEUES_MAX],
     /// The queues of the records that are not plain.
     recent: RecentQueues,
 }
@@ -72,6 +81,7 @@ impl<'a> Dispatched<'a> {
             places: Vec::with_capacity(record_count),
             keys: Vec::with_capacity(record_count),
             properties: PlainReader::default(),
+            known: [None; KNOWN_QUEUES_MAX],
             recent: RecentQueues::default(),
         }
     }
@@ -128,11 +138,8 @@ impl Shared {
         run: &mut Dispatched<'a>,
     ) -> usize {
         let first = &records[0];
-        let find = || self.queues.get(first.topic, first.queue_id).filter(|queue| !queue.is_lmq);
-        let Some(queue) = dispatch.replicated.get_or(first.topic, first.queue_id, find) else { return 0 };
-        if queue.is_schedule {
-            return 0;
-        }
+        let Some(queue_index) = self.find_ordinary_queue(dispatch, first, run) else { return 0 };
+        let queue = &run.queues[queue_index];
         let Some(mut tail) = queue.plain_tail(first.queue_offset, first.log_offset) else { return 0 };
 
         let indexes_tags = self.limits.index_tags.load(Ordering::Relaxed);
@@ -145,7 +152,7 @@ impl Shared {
             // A record's size is read from an i32.
             tail.push(QueueEntry { log_offset: record.log_offset, size: record.bytes.len() as i32, tags_code });
             queue.puts.note(1, record.bytes.len());
-            run.places.push(Place { queue: run.queues.len(), queue_offset: record.queue_offset, tags_code, record });
+            run.places.push(Place { queue: queue_index, queue_offset: record.queue_offset, tags_code, record });
             if self.options.index_enabled {
                 properties.index_hashes(queue.key_hash, indexes_tags, |key| run.keys.push((key, record)));
             }
@@ -161,16 +168,45 @@ impl Shared {
         }
 
         run.is_overdue |= tail.publish();
-        dispatch.note_filled(&queue);
-        dispatch.note_dirty(&queue, first.store_timestamp_ms, first.log_offset);
-        run.queues.push(queue);
+        dispatch.note_filled(queue);
+        dispatch.note_dirty(queue, first.store_timestamp_ms, first.log_offset);
         count
+    }
+
+    /// The index of the record's queue in [`Dispatched::queues`]; `None` for a new queue, an LMQ or a queue of delayed
+    /// messages.
+    #[inline(always)]
+    fn find_ordinary_queue<'a>(
+        &self,
+        dispatch: &mut Dispatch,
+        record: &'a CheckedRecord<'a>,
+        run: &mut Dispatched<'a>,
+    ) -> Option<usize> {
+        let known = &mut run.known[record.queue_id as usize % KNOWN_QUEUES_MAX];
+        if let Some((earlier, index)) = *known
+            && record.shares_queue_with(earlier)
+        {
+            return Some(index);
+        }
+
+        let find = || self.queues.get(record.topic, record.queue_id).filter(|queue| !queue.is_lmq);
+        let queue = dispatch.replicated.get_or(record.topic, record.queue_id, find)?;
+        if queue.is_schedule {
+            return None;
+        }
+
+        let index = run.queues.len();
+        run.queues.push(queue);
+        *known = Some((record, index));
+        Some(index)
     }
 
     /// Dispatches a record to its queues and the index.
     #[inline(never)]
     fn dispatch_copied<'a>(&self, dispatch: &mut Dispatch, record: &'a CheckedRecord<'a>, run: &mut Dispatched<'a>) {
         run.is_overdue = true;
+        // This record may replace its queue.
+        run.known = [None; KNOWN_QUEUES_MAX];
 
         let Dispatched { recent, queues, places, keys, .. } = run;
         let mut placed = |queue, new: &NewEntry<'_>| {
