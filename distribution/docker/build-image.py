@@ -9,11 +9,13 @@ import gzip
 import hashlib
 import io
 import json
+import os
 import shlex
 import subprocess
 import sys
 import tarfile
 import tempfile
+import time
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -57,7 +59,10 @@ def main() -> None:
         tars = [pack(Path(work, layer.name).resolve(), layer) for layer in layers]
     packed = [gzip.compress(tar, options.gzip, mtime=0) for tar in tars]
     rootfs = {"type": "layers", "diff_ids": [digest(tar) for tar in tars]}
+    created = creation_time(options.binary)
+    history = [{"created": created, "created_by": f"COPY /layers/{layer.name} {layer.target}"} for layer in layers]
     image = {"architecture": architecture, "os": "linux", "config": config, "rootfs": rootfs}
+    image |= {"created": created, "history": history}
     name = options.tag if ":" in options.tag.rpartition("/")[2] else f"{options.tag}:latest"
     write(options.archive, name, image, packed)
     compressed, unpacked = (sum(map(len, blobs)) / 1e6 for blobs in (packed, tars))
@@ -70,6 +75,25 @@ def architecture_of(binary: Path) -> str:
     if not header.startswith(b"\x7fELF") or header[18:] not in ARCHITECTURES:
         raise ValueError(f"{binary} is not a Linux executable for amd64 or arm64; specify a raptormq binary")
     return ARCHITECTURES[header[18:]]
+
+
+def creation_time(binary: Path) -> str:
+    """The time of the binary's build, so that the same binary gives the same image."""
+    seconds = os.environ.get("SOURCE_DATE_EPOCH") or str(int(binary.stat().st_mtime))
+    if not seconds.isdecimal():
+        raise ValueError(f"SOURCE_DATE_EPOCH is {seconds!r}; set it to the seconds since 1970, or unset it")
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(int(seconds)))
+
+
+def full_name(name: str) -> str:
+    """Adds the registry and the namespace that Docker assumes. Its containerd image store finds only such names."""
+    registry, slash, repository = name.partition("/")
+    has_registry = slash and ("." in registry or ":" in registry or registry == "localhost")
+    if not has_registry:
+        registry, repository = "docker.io", name
+    if registry == "docker.io" and "/" not in repository:
+        repository = f"library/{repository}"
+    return f"{registry}/{repository}"
 
 
 def last_stage(dockerfile: str) -> tuple[list[Layer], Json]:
@@ -97,7 +121,7 @@ def last_stage(dockerfile: str) -> tuple[list[Layer], Json]:
                 config["Entrypoint"] = json.loads(line.removeprefix("ENTRYPOINT"))
             case ["HEALTHCHECK", *_]:
                 check = {"Test": ["CMD", *json.loads(line.partition(" CMD ")[2])], "Retries": int(flags.pop("retries"))}
-                times_ns = {key.title().replace("-", ""): int(time.removesuffix("s")) * 10**9 for key, time in flags.items()}
+                times_ns = {key.title().replace("-", ""): int(text.removesuffix("s")) * 10**9 for key, text in flags.items()}
                 config["Healthcheck"] = check | times_ns
             case _:
                 raise ValueError(f"unsupported Dockerfile instruction, use a container engine: {line}")
@@ -122,7 +146,8 @@ def write(archive: Path, name: str, image: Json, layers: list[bytes]) -> None:
     described = [describe("layer.v1.tar+gzip", layer) for layer in layers]
     head = {"schemaVersion": 2, "mediaType": f"{MEDIA}.manifest.v1+json"}
     manifest = encode({**head, "config": describe("config.v1+json", config), "layers": described})
-    entry = describe("manifest.v1+json", manifest) | {"annotations": {"org.opencontainers.image.ref.name": name}}
+    names = {"org.opencontainers.image.ref.name": name, "io.containerd.image.name": full_name(name)}
+    entry = describe("manifest.v1+json", manifest) | {"annotations": names}
     files = {
         "oci-layout": encode({"imageLayoutVersion": "1.0.0"}),
         "index.json": encode({"schemaVersion": 2, "manifests": [entry]}),

@@ -1,7 +1,9 @@
 # Two name servers, two masters and two slaves on this machine: run `docker compose up` in the `docker` directory that
 # `raptormq dist` writes. Clients use 127.0.0.1:9876;127.0.0.1:9877. REPLICATION=2m-2s-sync makes sends wait for the slaves.
+# The service namesrv-1 builds the image, so no service pulls it.
 x-broker: &broker
   image: raptormq
+  pull_policy: never
   network_mode: host
   restart: on-failure
   stop_grace_period: 60s
@@ -19,11 +21,13 @@ x-broker: &broker
 services:
   namesrv-1:
     image: raptormq
+    pull_policy: never
     build: { context: .., dockerfile: docker/Dockerfile }
     network_mode: host
     command: [sh, mqnamesrv]
   namesrv-2:
     image: raptormq
+    pull_policy: never
     network_mode: host
     command: [sh, -c, "echo listenPort=9877 > /tmp/namesrv.conf; exec sh mqnamesrv -c /tmp/namesrv.conf"]
   broker-a: { <<: *broker, command: [broker-a, "10911"], volumes: ["broker-a:/home/rocketmq/store"] }

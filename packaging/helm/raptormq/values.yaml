@@ -121,7 +121,7 @@ broker:
   persistence: {enabled: true, size: 50Gi, storageClass: ""}
   # The page cache counts toward a memory limit, so a low limit slows down consumers that lag.
   resources:
-    requests: {cpu: 500m, memory: 1Gi}
+    requests: {cpu: 250m, memory: 1Gi}
   disruptionBudget: {enabled: true, maxUnavailable: 1}
   probes:
     # The startup and liveness probes also pass while a broker recovers its store or waits for a master.
@@ -140,7 +140,7 @@ proxy:
   # Remoting clients outside Kubernetes also need config.remotingAccessAddr: the address at which they reach port 8080.
   service: {type: ClusterIP, annotations: {}}
   resources:
-    requests: {cpu: 250m, memory: 256Mi}
+    requests: {cpu: 100m, memory: 256Mi}
   disruptionBudget: {enabled: true, maxUnavailable: 1}
   probes:
     startup: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 60}
