@@ -1,23 +1,16 @@
-"""Builds the container image of the binary under test, and unpacks it with tools that are not ours."""
+"""Builds the container image of a binary, without an engine."""
 
-import json
+from pathlib import Path
 
 from runner import CACHE, RAPTORMQ, Word
 from runner.job import Job
 
+BUILD: list[Word] = ["distribution/docker/build-image.py", "--system", CACHE / "image/system"]
 
-class UnpackedImage:
-    def __init__(self, job: Job, gzip_level: int) -> None:
-        self.job, self.archive, self.directory = job, job.directory / "image.tar", job.directory / "bundle"
-        self.build: list[Word] = ["distribution/docker/build-image.py", "--system", CACHE / "image/system", "--gzip", gzip_level]
-        layout = job.directory / "layout"
-        layout.mkdir()
-        self.tool(*self.build, RAPTORMQ, self.archive)
-        self.tool("tar", "-C", layout, "-xf", self.archive)
-        self.tool("umoci", "raw", "unpack", "--image", f"{layout}:raptormq:latest", self.directory)
-        self.config = json.loads(self.tool("skopeo", "inspect", "--config", "--raw", f"docker-archive:{self.archive}"))["config"]
 
-    def tool(self, *command: Word) -> str:
-        process = self.job.run("tool", *command)
-        assert process.status == 0, process.ending()
-        return process.output
+def build_image(job: Job, *options: Word, binary: Word = RAPTORMQ, name: str = "image") -> Path:
+    """Returns the archive."""
+    archive = job.directory / f"{name}.tar"
+    build = job.run("build-image", *BUILD, *options, binary, archive)
+    assert build.status == 0, build.ending()
+    return archive

@@ -21,7 +21,10 @@ LOADGEN = CACHE / "loadgen/loadgen"
 PYTHON = CACHE / "python/bin/python"
 GO = CACHE / "go"
 KUBERNETES = CACHE / "kubernetes"
+ENGINES = CACHE / "engines"
+DEBIAN_IMAGE = CACHE / "debian-image/debian.tar"
 MINIO = CACHE / "minio/minio"
+MAVEN_REPOSITORY = CACHE / "junit/repository"
 OPENED = ["java.nio", "sun.nio.ch", "java.lang", "java.util", "jdk.internal.ref"]
 
 Recipes = dict[str, tuple[list[str], str]]
@@ -150,22 +153,82 @@ GATE_RECIPES: Recipes = {
     for name in ["jvm", "java-cluster", *(f"java-{version}" for version in JAVA_CLIENTS), "java-grpc", "python-grpc"]
     + ["programs", "exchange-archive", "pages", "storecheck"]
 }
-# Only the job `helm` needs these programs, and micromamba. They are static, so their packages' dependencies are left out.
+# Only the jobs with the chart need these programs, and micromamba. They are static, so their packages' dependencies are left out.
 KUBERNETES_RECIPES: Recipes = {
     "kubernetes": (
         [],
         """thrice micromamba create -q -y --no-deps -r "$1/mamba" -p "$1/mamba/env" --override-channels -c conda-forge \\
-          kubernetes-helm=4.2.0 kubernetes-server=1.34.3 etcd=3.4.16
-        mv "$1"/mamba/env/bin/{helm,kube-apiserver,kube-controller-manager,etcd} "$1"; rm -r "$1/mamba" """,
+          kubernetes-helm=4.2.0 kubernetes-{server,node,client}=1.34.3 etcd=3.4.16 coredns=1.8.4
+        mv "$1"/mamba/env/bin/{helm,kube-{apiserver,controller-manager,scheduler,proxy},kubelet,kubectl,etcd,coredns} "$1"
+        rm -r "$1/mamba" """,
     ),
 }
-# The same holds for the jobs of tiered storage.
+# Debian 12's Docker is too old for Compose 2 and the containerd image store, so some packages come from Debian 13.
+DEBIAN_13 = """cd "$1"; mkdir -p apt/lists/partial
+mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
+echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" > apt/sources.list
+debian_13() { apt-get -qq -o Dir::Etc::SourceList="$PWD/apt/sources.list" -o Dir::Etc::SourceParts=/dev/null \\
+  -o Dir::State="$PWD/apt" -o Dir::State::status=/dev/null -o Dir::Cache="$PWD/apt" -o APT::Sandbox::User=root "$@"; }
+thrice debian_13 update
+"""
+# Unpacked, not installed: the packages would start services. Debian 13's runc needs a newer C library.
+ENGINE_RECIPES: Recipes = {
+    ENGINES.name: (
+        [],
+        "thrice apt-get update -qq\n"
+        + DEBIAN_13
+        + """thrice debian_13 download docker.io docker-cli docker-buildx docker-compose containerd tini
+        thrice apt-get -qq download runc containernetworking-plugins busybox-static iptables libip4tc2 libip6tc2 \\
+          libnetfilter-conntrack3 libnfnetlink0
+        for package in *.deb; do dpkg -x "$package" debian; done
+        rm -r apt *.deb; mkdir bin
+        ln -s "$1"/debian/usr/sbin/{dockerd,docker-proxy,runc} "$1"/debian/usr/bin/{docker,containerd*,ctr} bin
+        ln -s "$1/debian/usr/bin/tini-static" bin/docker-init
+        libraries=$(echo "$1"/debian/usr/lib/*-linux-gnu)
+        for name in {iptables,ip6tables}{,-save,-restore}; do
+          printf '#!/bin/sh\\nLD_LIBRARY_PATH=%s XTABLES_LIBDIR=%s/xtables exec %s %s "$@"\\n' "$libraries" "$libraries" \\
+            "$1/debian/usr/sbin/xtables-nft-multi" "$name" > "bin/$name"
+          chmod +x "bin/$name"
+        done""",
+    ),
+}
+# A stand-in for debian:stable-slim. Its only apt source has the packages that the Dockerfile downloads, so that the
+# unchanged Dockerfile builds without a network.
+DEBIAN_IMAGE_RECIPES: Recipes = {
+    DEBIAN_IMAGE.parent.name: (
+        ["../distribution/docker/system-layer.sh"],
+        DEBIAN_13
+        + """thrice apt-get -qq download debootstrap; dpkg -x debootstrap_*.deb .
+        DEBOOTSTRAP_DIR=$1/usr/share/debootstrap usr/sbin/debootstrap --variant=minbase trixie "$1/root" "$mirror"
+        mkdir -p root/srv/mirror/partial
+        thrice debian_13 -y -o Dir::Cache::Archives="$1/root/srv/mirror" --download-only --no-install-recommends install \\
+          base-files bash binutils busybox ca-certificates coreutils curl libc-bin libc6 libgcc-s1 libtinfo6 \\
+          netcat-traditional openssl
+        (cd root/srv/mirror; dpkg-scanpackages . > Packages)
+        echo 'deb [trusted=yes] copy:/srv/mirror ./' > root/etc/apt/sources.list
+        rm -f root/var/cache/apt/archives/*.deb root/var/lib/apt/lists/*_*
+        tar -C root --one-file-system -cf debian.tar .
+        rm -r --one-file-system root apt usr *.deb""",
+    ),
+}
+# As with Kubernetes, only the jobs of tiered storage need this program.
 S3_RECIPES: Recipes = {
     "minio": (
         [],
         f"""thrice micromamba create -q -y --no-deps -r "$1/mamba" -p "$1/mamba/env" --override-channels -c conda-forge \\
           {MINIO_PACKAGE}
         mv "$1/mamba/env/bin/minio" "$1"; rm -r "$1/mamba" """,
+    ),
+}
+# A Maven repository with which examples/testing builds offline. Surefire fetches its JUnit runner only if it has test
+# classes, so the recipe runs Maven's tests, with a tag that none of them has.
+JUNIT_RECIPES: Recipes = {
+    "junit": (
+        ["../examples/testing/pom.xml"],
+        """mkdir "$1/project"; cp -r ../examples/testing/{pom.xml,src} "$1/project"
+        MAVEN_OPTS=-XX:TieredStopAtLevel=1 thrice mvn -q -B -ntp -U -Dmaven.repo.local="$1/repository" -f "$1/project" \\
+          test -Dgroups=unused
+        rm -r "$1/project" """,
     ),
 }
 # Only the jobs of other platforms need these. The arm64 standard library is built from rust-src.

@@ -1,4 +1,4 @@
-"""A Kubernetes control plane on the job's loopback address, and Helm. `kubelet` runs its pods."""
+"""A Kubernetes control plane on the job's loopback address, and Helm. `kubelet.Node` runs its pods."""
 
 import json
 import secrets
@@ -17,7 +17,9 @@ Json = dict[str, Any]
 NAMESPACE = "messaging"
 PORT = 6443
 TIMEOUT_S = 120
+SERVICE_NETWORK = "10.96.0.0/24"
 CONTROLLERS = "statefulset,deployment,replicaset,disruption,serviceaccount,endpointslice,garbagecollector"
+CONTROLLERS += ",persistentvolume-binder,pvc-protection,pv-protection"
 # The API groups of the resources that are not in the core group.
 GROUPS = {
     "statefulsets": "apps/v1",
@@ -36,19 +38,20 @@ class Kubernetes:
     def __init__(self, job: Job) -> None:
         self.job, self.directory, self._token = job, job.directory / "kubernetes", secrets.token_hex()
         self.directory.mkdir()
-        self._kubeconfig = self.directory / "kubeconfig"
+        self.kubeconfig = self.directory / "kubeconfig"
         job.join_network()
         self._start_api_server()
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ["enforce", "warn"]}
         self.call("POST", "/api/v1/namespaces", {"metadata": {"name": NAMESPACE, "labels": labels}})
-        options = [f"--kubeconfig={self._kubeconfig}", f"--controllers={CONTROLLERS}", "--leader-elect=false", "--secure-port=0"]
-        job.start("controller-manager", KUBERNETES / "kube-controller-manager", *options)
+        options = [f"--kubeconfig={self.kubeconfig}", "--leader-elect=false", "--secure-port=0"]
+        job.start("controller-manager", KUBERNETES / "kube-controller-manager", *options, f"--controllers={CONTROLLERS}")
+        job.start("scheduler", KUBERNETES / "kube-scheduler", *options)
 
     def helm(self, *words: Word, values: Json | None = None) -> Process:
         file = self.directory / "values.json"
         file.write_text(json.dumps(values or {}))
         options: list[Word] = [] if values is None else ["--values", file]
-        return self.job.run("helm", KUBERNETES / "helm", *words, *options, "-n", NAMESPACE, KUBECONFIG=self._kubeconfig)
+        return self.job.run("helm", KUBERNETES / "helm", *words, *options, "-n", NAMESPACE, KUBECONFIG=self.kubeconfig)
 
     def items(self, resource: str) -> dict[str, Json]:
         """The namespace's objects of one type, by name."""
@@ -82,13 +85,15 @@ class Kubernetes:
         tokens.write_text(f"{self._token},admin,admin,system:masters\n")
         cluster = {"server": f"https://127.0.0.1:{PORT}", "certificate-authority": str(certificate)}
         kubeconfig = {
+            "apiVersion": "v1",
+            "kind": "Config",
             "clusters": [{"name": "ci", "cluster": cluster}],
             "users": [{"name": "ci", "user": {"token": self._token}}],
             "contexts": [{"name": "ci", "context": {"cluster": "ci", "user": "ci"}}],
             "current-context": "ci",
         }
-        self._kubeconfig.touch(0o600)
-        self._kubeconfig.write_text(json.dumps(kubeconfig))
+        self.kubeconfig.touch(0o600)
+        self.kubeconfig.write_text(json.dumps(kubeconfig))
         # In memory, so that a busy disk causes no timeouts.
         etcd = 'mount --mkdir -t tmpfs none "$1" && exec "$0" --data-dir "$1/data"'
         self.job.start("etcd", "sh", "-c", etcd, KUBERNETES / "etcd", self.directory / "etcd").wait_for_port(2379)
@@ -103,7 +108,10 @@ class Kubernetes:
             "service-account-issuer": "https://kubernetes.default.svc",
             "service-account-key-file": certificate,
             "service-account-signing-key-file": key,
-            "service-cluster-ip-range": "10.96.0.0/24",
+            "service-cluster-ip-range": SERVICE_NETWORK,
+            "kubelet-preferred-address-types": "InternalIP",
+            # The controller that would remove a new node's taint does not run.
+            "disable-admission-plugins": "TaintNodesByCondition",
             # These two save CPU time.
             "watch-cache": "false",
             "enable-priority-and-fairness": "false",

@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from runner.container import Container, Root
+from runner.container import Container
 from runner.job import Job
+from runner.unshared import Root, UnsharedContainer
 
 FILES = """
 mkdir "$1"; cd "$1"
@@ -47,7 +48,7 @@ def booted(job: Job, name: str, packages: Path) -> Iterator[Container]:
     job.succeeds(job.start("cgroup", "unshare", "--cgroup", "mount", "--mkdir", "-t", "cgroup2", "none", groups))
     own = shlex.quote(str(group))
     setup = f"{MOUNTS}volume {shlex.quote(str(packages))} /packages; mkdir {own}; echo 0 > {own}/cgroup.procs"
-    system = Container(job, name, root, ["unshare", "--cgroup", "sh", "-ec", BOOT], setup)
+    system = UnsharedContainer(job, name, root, ["unshare", "--cgroup", "sh", "-ec", BOOT], setup)
     try:
         system.eventually("systemctl is-system-running")
         yield system

@@ -1,4 +1,4 @@
-"""The Helm chart at a real Kubernetes control plane. Its pods run in namespaces, through failovers and maintenance."""
+"""The Helm chart on a real Kubernetes with one node, through failovers and maintenance, with Java's client under load."""
 
 import base64
 import itertools
@@ -13,14 +13,19 @@ from functools import cached_property, partial
 from http import HTTPStatus
 
 import pytest
-from runner import IS_LONG, ROOT, kits
+from runner import IS_LONG, RAPTORMQ, ROOT, kits
 from runner.cluster import NO_FAST_FAILURE
-from runner.image import UnpackedImage
-from runner.kubelet import DNS_CACHE_S, DOMAIN, Node
-from runner.kubernetes import Json, Kubernetes
-from runner.machine import Process
+from runner.container_host import ContainerHost
+from runner.image import build_image
+from runner.kubelet import DOMAIN, Node
+from runner.kubernetes import NAMESPACE, Json, Kubernetes
+from runner.last_release import last_release_binary, last_release_commit
+from runner.machine import Process, until_delivered
+from runner.node_services import DNS_CACHE_S
+from runner.result import Failure
 
 CHART = ROOT / "packaging/helm/raptormq"
+VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 MANUAL = ROOT / "docs/operating/kubernetes.md"
 BROKER_CONFIG = {"mappedFileSizeCommitLog": 64 << 20, "maxHashSlotNum": 50_000, "maxIndexNum": 200_000, **NO_FAST_FAILURE}
 SECRET_KEYS = ["admin-password", "server-password", "replication-secret", "console-password"]
@@ -39,14 +44,7 @@ VALUES = {
 }
 # The pod in which the tests run commands.
 TOOLS = "mq-broker-b-0"
-# Prints a line for each send: its outcome, its number, the time, and the receipt or the error.
-PRODUCER = f"""set -f
-for ((number = 1; ; number++)); do
-  word=acknowledged
-  text=$(raptormq send -n mq-proxy.{DOMAIN}:8080 --access-key shop Orders "order $number" 2>&1) || word=failed
-  echo $word $number $SECONDS $text
-  sleep 0.3
-done"""
+CONSUMER_GROUPS = ["direct", "proxied"]
 # The longest time without an acknowledged send. It allows for a busy machine.
 PAUSE_MAX_S = 30
 DENIED = "NO_PERMISSION|CODE: 16|WriteCredentials"
@@ -75,26 +73,52 @@ def test_helm_kit(job):
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=0.5, minutes=4, needs=["binary", "kits", "helm_kit"], has_long_form=True)
+@pytest.mark.interop
+@pytest.mark.job(cores=0.6, minutes=10, needs=["binary", "kits", "helm_kit", "engines_kit"], has_long_form=True)
 def test_helm(job):
-    """The chart installs at a real API server, and its pods lose nothing in failovers and in the manual's procedures. Long form:
-    the rotation of all secrets."""
+    """The chart installs under a real kubelet, and Java's client loses nothing in failovers and in the manual's procedures. Long
+    form: the rotation of all secrets."""
     # The controllers that `grow_and_open` starts before it adds them.
     job.expected_errors.append("to add it, run `raptormq controllers add`")
-    chart = Chart(job)
     cases = {case.__name__: case for case in [lint, bad_values, pod_options, manual, cluster, own_secrets]}
-    for name in job.cases or cases:
-        cases[name](chart)
-        job.result.passed += 1
+    with ContainerHost(job) as host:
+        chart = Chart(host)
+        for name in job.cases or cases:
+            cases[name](chart)
+            job.result.passed += 1
+
+
+@pytest.mark.interop
+@pytest.mark.job(cores=0.6, minutes=4, needs=["binary", "kits", "helm_kit", "engines_kit", "last_release"])
+def test_helm_upgrade(job):
+    """Java's client loses nothing in an upgrade from the last release's chart and image."""
+    extract = 'git archive "$1" packaging/helm | tar -x -C "$0"'
+    job.succeeds(job.start("old-chart", "sh", "-ec", extract, job.directory, last_release_commit()))
+
+    with ContainerHost(job) as host:
+        chart = Chart(host)
+        chart.node.import_image(build_image(job, "--gzip", 0, "--tag", "raptormq:old", binary=last_release_binary()))
+        notes = chart.deploy(VALUES | {"image": {"tag": "old"}}, job.directory / CHART.relative_to(ROOT))
+        application = start_application(chart, notes)
+
+        with application.is_undisturbed("upgrade from the last release"):
+            chart.deploy(VALUES | {"image": {"tag": VERSION}})
+        for pod in chart.node.pods.values():
+            job.check(f"raptormq {VERSION} " in pod.sh("raptormq --version"), Failure(f"{pod.name} is not upgraded"))
+        chart.console_shows("mq-console-0", chart.passwords()["console-password"], "Orders")
 
 
 class Chart:
-    def __init__(self, job):
-        self.job, self.kubernetes = job, Kubernetes(job)
+    def __init__(self, host):
+        self.host = host
+        self.job = host.job
+        self.kubernetes = Kubernetes(host.job)
 
     @cached_property
     def node(self):
-        return Node(self.kubernetes, UnpackedImage(self.job, gzip_level=0))
+        node = Node(self.kubernetes, self.host)
+        node.import_image(build_image(self.job, "--gzip", 0, "--tag", f"raptormq:{VERSION}"))
+        return node
 
     def helm(self, *words, values=None):
         """The API server warns of a pod template that violates the Pod Security Standard, and of unknown fields."""
@@ -106,15 +130,15 @@ class Chart:
         helm = self.kubernetes.helm(command, "test", CHART, values=values)
         assert helm.status == 1 and reason in helm.output, helm.ending()
 
-    def deploy(self, values):
+    def deploy(self, values, chart=CHART):
         """Installs or upgrades the release, and waits for the rollout. Returns the chart's notes."""
         self.settle()
-        notes = self.helm("upgrade", "--install", "test", CHART, values=values)
+        notes = self.helm("upgrade", "--install", "test", chart, values=values)
         self.node.until("the rollout is complete", self.is_rolled_out)
         return notes
 
     def settle(self):
-        """The chart's check before an upgrade depends on readiness, which changes only while the node works."""
+        """The chart's check before an upgrade depends on readiness."""
         self.node.until("the running pods are ready", lambda: all(pod.is_ready for pod in self.node.pods.values()))
 
     def is_rolled_out(self):
@@ -130,9 +154,13 @@ class Chart:
         self.helm("uninstall", "test")
         self.node.until("all pods have stopped", lambda: not self.node.pods)
 
+    def on_node(self, command):
+        """Runs `raptormq` without credentials."""
+        return self.host.run("client", RAPTORMQ, *command.split())
+
     def eventually(self, pod, line):
         """Like `kubectl exec`, until the command succeeds."""
-        self.node.until(f"in {pod}: {line}", lambda: self.node.pods[pod].container.exec(line).status == 0)
+        self.node.until(f"in {pod}: {line}", lambda: self.node.pods[pod].exec(line).status == 0)
 
     def mqadmin(self, command):
         """Waits for the name servers first, because `-c` skips a broker that has not registered at a new one yet."""
@@ -140,7 +168,7 @@ class Chart:
         brokers = {address for name, address in pods.items() if re.match("mq-(broker|added)", name)}
 
         def lists_all(name_server):
-            table = self.node.pods[TOOLS].container.exec(f"mqadmin clusterList -n {pods[name_server]}:9876").output
+            table = self.node.pods[TOOLS].exec(f"mqadmin clusterList -n {pods[name_server]}:9876").output
             return brokers <= set(re.findall(r"([\d.]+):10911", table))
 
         self.node.until("all brokers are registered", lambda: lists_all("mq-namesrv-0") and lists_all("mq-namesrv-1"))
@@ -176,7 +204,7 @@ class Chart:
         found = []
 
         def is_listed():
-            table = self.node.pods[TOOLS].container.exec("mqadmin clusterList").output
+            table = self.node.pods[TOOLS].exec("mqadmin clusterList").output
             listed = re.findall(rf"{group} +0 +([\d.]+):10911", table)
             found[:] = [name for name, address in self.addresses().items() if address in listed and name != other_than]
             return found
@@ -197,24 +225,33 @@ def login(password):
     return {"Authorization": "Basic " + base64.b64encode(f"admin:{password}".encode()).decode()}
 
 
-Send = namedtuple("Send", "is_acknowledged number time_s text")
+Send = namedtuple("Send", "is_acknowledged number time_ms text")
 
 
-class Producer:
+class Application:
+    """Java's producer and consumers, on the node."""
+
     def __init__(self, chart):
         self.chart = chart
-        # This ROCKETMQ_HOME has no conf/tools.yml, so a command without --access-key is not signed.
-        env = ["ROCKETMQ_HOME=/tmp", "RAPTORMQ_SECRET_KEY=shop-password"]
-        self.container = chart.node.run_client("producer", ["bash", "-c", PRODUCER], env)
+        addresses = [f"mq-proxy.{DOMAIN}:8080", f"mq-namesrv.{DOMAIN}:9876"]
+        self.process = chart.host.start(
+            "client", *kits.java(chart.job.directory), "Rollouts", *addresses, "shop", "shop-password"
+        )
         # The numbers of the messages that were read from a group before its removal.
         self.consumed = set()
 
     def sends(self):
-        found = re.findall(r"^(acknowledged|failed) (\d+) (\d+)(.*)\n", self.container.process.output, re.MULTILINE)
-        return [Send(word == "acknowledged", number, int(time_s), text) for word, number, time_s, text in found]
+        assert self.process.status is None, self.process.ending()
+        found = re.findall(r"^(acknowledged|failed) (\d+) (\d+)(.*)\n", self.process.output, re.MULTILINE)
+        return [Send(word == "acknowledged", number, int(time_ms), text) for word, number, time_ms, text in found]
 
     def acknowledged(self):
         return {send.number for send in self.sends() if send.is_acknowledged}
+
+    def deliveries(self, group):
+        """The time of each message's first delivery, by its number."""
+        found = re.findall(rf"^got {group} (\d+) (\d+)\n", self.process.output, re.MULTILINE)
+        return {number: int(time_ms) for number, time_ms in reversed(found)}
 
     @contextmanager
     def is_undisturbed(self, procedure):
@@ -223,17 +260,25 @@ class Producer:
         first = max(index for index, send in enumerate(self.sends()) if send.is_acknowledged)
         yield
         self.sends_more()
+
         sends = self.sends()[first:]
         errors = [send.text for send in sends if not send.is_acknowledged]
-        times_s = [send.time_s for send in sends if send.is_acknowledged]
-        pause_s = max(later - earlier for earlier, later in itertools.pairwise(times_s))
-        summary = (
-            f"{procedure}: {len(errors)} of {len(sends)} sends failed in {times_s[-1] - times_s[0]} s, longest pause {pause_s} s"
-        )
-        print(summary, *errors[:3], sep="\n  ", flush=True)
+        acknowledged = [send for send in sends if send.is_acknowledged]
+        pause_s = max(later.time_ms - earlier.time_ms for earlier, later in itertools.pairwise(acknowledged)) / 1000
+        summary = f"{procedure}: {len(errors)} of {len(sends)} sends failed, longest pause {pause_s:.1f} s"
         assert pause_s <= PAUSE_MAX_S, f"{summary}: {errors[-3:]}"
         assert not [error for error in errors if re.search(DENIED, error)], f"{summary}: {errors}"
+
         self.check_none_lost()
+        delays = [f"{group}: longest delay {self.await_deliveries(group, acknowledged):.1f} s" for group in CONSUMER_GROUPS]
+        print(summary, *delays, *errors[:3], sep="\n  ", flush=True)
+
+    def await_deliveries(self, group, sends):
+        """Returns the longest time from a send's acknowledgment to its delivery, in seconds."""
+        numbers = {send.number for send in sends}
+        until_delivered(f"the group {group} has all messages", lambda: numbers <= self.deliveries(group).keys())
+        times_ms = self.deliveries(group)
+        return max(times_ms[send.number] - send.time_ms for send in sends) / 1000
 
     def sends_more(self):
         before = len(self.acknowledged())
@@ -246,7 +291,7 @@ class Producer:
 
         def has_all():
             # A name server with an outdated route can send the reader to a slave that lags.
-            reader = self.chart.node.pods[TOOLS].container.exec("raptormq recv Orders --from first --no-follow")
+            reader = self.chart.node.pods[TOOLS].exec("raptormq recv Orders --from first --no-follow")
             missing.difference_update(re.findall(r"order (\d+)", reader.output))
             return not missing
 
@@ -259,8 +304,7 @@ class Producer:
 
 def lint(chart):
     chart.helm("lint", "--strict", CHART)
-    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-    assert f"\nversion: {version}\nappVersion: {version}\n" in (CHART / "Chart.yaml").read_text(), "update Chart.yaml"
+    assert f"\nversion: {VERSION}\nappVersion: {VERSION}\n" in (CHART / "Chart.yaml").read_text(), "update Chart.yaml"
 
 
 def bad_values(chart):
@@ -378,90 +422,101 @@ def manual(chart: Chart) -> None:
     chart.helm("uninstall", "mq", "--wait")
 
 
-def cluster(chart):
-    notes = chart.deploy(VALUES)
-    passwords = chart.passwords()
+def start_application(chart, notes):
     # The commands of the notes. The topic is only on broker-a, so that a send cannot avoid its failover.
     commands = re.findall(r"exec (\S+) -- (mqadmin .*)", notes.replace("PASSWORD", "shop-password"))
     assert len(commands) == 3, notes
     master = chart.master_address()
     for pod, command in commands:
         chart.eventually(pod, re.sub("(?<=updateTopic) -c DefaultCluster", f" -b {master}", command) + " --strict-exit")
-    producer = Producer(chart)
-    producer.sends_more()
-    check_access(chart, producer, passwords)
+    for group in CONSUMER_GROUPS:
+        chart.mqadmin(f"grantRole -c DefaultCluster -u shop -r consumer -t Orders -g {group}")
+
+    application = Application(chart)
+    application.sends_more()
+    return application
+
+
+def cluster(chart):
+    application = start_application(chart, chart.deploy(VALUES))
+    passwords = chart.passwords()
+    check_access(chart, passwords)
     change = "mqadmin updateBrokerConfig -b 127.0.0.1:10911 -k fileReservedTime -v 7d"
     chart.eventually(TOOLS, f"{change} 2>&1 | grep 'only until the next start.*Helm'")
-    fail_over(chart, producer)
+    chart.node.pods[TOOLS].sh("raptormq doctor -c /run/raptormq/conf/broker.properties")
+    with application.is_undisturbed("kill the master"):
+        chart.node.kill(chart.master())
+        chart.node.until("the killed broker is ready", chart.is_rolled_out)
+    fail_over(chart, application)
     add_service_monitor(chart)
-    with producer.is_undisturbed("add a group"):
-        add_group(chart, producer)
-    with producer.is_undisturbed("remove a group"):
-        remove_group(chart, producer)
-    with producer.is_undisturbed("stop a broker for maintenance"):
+    with application.is_undisturbed("add a group"):
+        add_group(chart, application)
+    with application.is_undisturbed("remove a group"):
+        remove_group(chart, application)
+    with application.is_undisturbed("stop a broker for maintenance"):
         maintain(chart, "mq-broker-a-0")
-    with producer.is_undisturbed("drain a node"):
+    with application.is_undisturbed("drain a node"):
         drain_node(chart)
     chart.console_shows("mq-console-0", passwords["console-password"], "Orders")
     values = VALUES
     if IS_LONG:
-        with producer.is_undisturbed("rotate the secrets"):
+        with application.is_undisturbed("rotate the secrets"):
             values = VALUES | {"auth": switch_secrets(chart)}
     # To save a rollout, this is also the last one of the rotation.
-    with producer.is_undisturbed("upgrade"):
+    with application.is_undisturbed("upgrade"):
         upgrade(chart, values)
         if IS_LONG:
             retire_secrets(chart, passwords)
-    producer.container.kill()
+    chart.host.output("pkill", "-f", "Rollouts")
     chart.uninstall()
     assert chart.passwords() == passwords
 
 
-def check_access(chart, producer, passwords):
+def check_access(chart, passwords):
     def is_rejected(command):
-        unsigned = producer.container.exec(command)
+        unsigned = chart.on_node(command)
         assert unsigned.status == 1, unsigned.ending()
         return re.search(DENIED, unsigned.output)
 
     for command in [
-        f"raptormq send -n mq-proxy.{DOMAIN}:8080 Orders unsigned",
-        f"raptormq send -n mq-namesrv.{DOMAIN}:9876 Orders unsigned",
-        f"raptormq admin wipeWritePerm -n mq-namesrv.{DOMAIN}:9876 -b broker-a",
-        f"raptormq admin updateControllerConfig -a mq-controller-headless.{DOMAIN}:9878 -k enableElectUncleanMaster -v true",
+        f"send -n mq-proxy.{DOMAIN}:8080 Orders unsigned",
+        f"send -n mq-namesrv.{DOMAIN}:9876 Orders unsigned",
+        f"admin wipeWritePerm -n mq-namesrv.{DOMAIN}:9876 -b broker-a",
+        f"admin updateControllerConfig -a mq-controller-headless.{DOMAIN}:9878 -k enableElectUncleanMaster -v true",
     ]:
         chart.node.until(f"{command} is rejected", partial(is_rejected, command))
     visible = json.dumps([chart.kubernetes.items("configmaps"), chart.kubernetes.items("pods")])
     for pod in chart.node.pods.values():
-        visible += pod.container.sh("test ! -w /home/rocketmq; cat /proc/1/cmdline /proc/1/environ")
-        visible += pod.container.process.output
+        visible += pod.sh("test ! -w /home/rocketmq; cat /proc/1/cmdline /proc/1/environ")
+        visible += pod.process.output
     assert not [key for key, password in passwords.items() if password in visible]
 
 
-def fail_over(chart, producer):
+def fail_over(chart, application):
     node, old = chart.node, chart.master()
-    address, identity = node.pods[old].address, node.pods[old].container.sh("cat /data/store/brokerIdentity")
-    node.is_cordoned = True
+    address, identity = node.pods[old].address, node.pods[old].sh("cat /data/store/brokerIdentity")
+    node.set_cordoned(True)
     node.crash(old)
     new = chart.master(other_than=old)
-    producer.sends_more()
-    producer.check_none_lost()
+    application.sends_more()
+    application.check_none_lost()
 
     budget = "poddisruptionbudgets/mq-broker-a"
     node.until("the budget is used up", lambda: chart.kubernetes.call("GET", budget)["status"]["currentHealthy"] == 1)
     assert not chart.evict(new)
     check_upgrade_without(chart, old)
 
-    node.is_cordoned = False
+    node.set_cordoned(False)
     node.until(f"{old} is back", chart.is_rolled_out)
     assert node.pods[old].address != address
-    assert node.pods[old].container.sh("cat /data/store/brokerIdentity") == identity
+    assert node.pods[old].sh("cat /data/store/brokerIdentity") == identity
     # A ready slave can take over.
-    node.is_cordoned = True
+    node.set_cordoned(True)
     node.crash(new)
     assert chart.master(other_than=new) == old
-    producer.sends_more()
+    application.sends_more()
     check_upgrade_without(chart, new)
-    node.is_cordoned = False
+    node.set_cordoned(False)
     node.until(f"{new} is back", chart.is_rolled_out)
 
 
@@ -505,39 +560,58 @@ def add_service_monitor(chart):
         assert status == HTTPStatus.OK and "# TYPE r" in page, f"{name}: {status} {page}"
 
 
-def add_group(chart, producer):
+def add_group(chart, application):
     """The new name sorts first, which must not make the proxies take their users from this group."""
+    export, copy_users, apply = commands_to_add_group()
+    in_pod = export.splitlines()[0]
     before = chart.addresses()
+    chart.mqadmin("updateTopic -c DefaultCluster -t Everywhere")
+    chart.host.output("bash", "-ec", export)
+
     chart.deploy(VALUES | {"broker": VALUES["broker"] | {"groups": [*VALUES["broker"]["groups"], {"name": "added"}]}})
     assert before.items() <= chart.addresses().items(), "adding a group has restarted a pod"
-    old, new = chart.master_address(), chart.master_address("added")
+    new = chart.master_address("added")
     # An unknown user makes a proxy fetch the users at once.
     for name, address in before.items():
         if name.startswith("mq-proxy"):
-            assert producer.container.exec(f"raptormq send -n {address}:8080 --access-key nobody Orders a").status == 1
-    producer.sends_more()
-    for command in [f"copyUser -f {old} -t {new}", f"copyAcl -f {old} -t {new}", f"updateTopic -b {new} -t Orders"]:
-        chart.mqadmin(command)
-    chart.node.until("the group gets messages", lambda: any(is_at_added(send) for send in producer.sends()))
+            assert chart.on_node(f"send -n {address}:8080 --access-key nobody --secret-key none Orders a").status == 1
+    application.sends_more()
+
+    chart.host.output("bash", "-ec", f"{in_pod}\n{copy_users}")
+    definitions = chart.job.directory / "definitions.yaml"
+    definitions.write_text(re.sub(r"(?m)^brokers: \[", "brokers: [added, ", definitions.read_text()))
+    chart.host.output("bash", "-ec", apply)
+    chart.eventually(TOOLS, "mqadmin topicRoute -t Everywhere | grep added")
+    # This topic was only on broker-a, so the definitions keep it there.
+    chart.mqadmin(f"updateTopic -b {new} -t Orders")
+    chart.node.until("the group gets messages", lambda: any(is_at_added(send) for send in application.sends()))
+
+
+def commands_to_add_group():
+    """The manual's three blocks of commands, with this cluster's names."""
+    section = MANUAL.read_text().partition("### Adding a broker group")[2].partition("\n### ")[0]
+    for printed, here in {"-n mq ": f"-n {NAMESPACE} ", "mq-raptormq-": "mq-", "broker-b": "added"}.items():
+        section = section.replace(printed, here)
+    return [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?) *```", section, re.DOTALL)]
 
 
 def is_at_added(send):
     return send.is_acknowledged and re.search(r"\badded\b", send.text)
 
 
-def remove_group(chart, producer):
+def remove_group(chart, application):
     chart.mqadmin("wipeWritePerm -b added")
     # A change of master must not bring the producer back.
     chart.drain([chart.master("added")])
-    first = len(producer.sends())
+    first = len(application.sends())
 
     def has_moved():
-        sends = producer.sends()[first:][-20:]
-        return len(sends) == 20 and not any(is_at_added(send) for send in sends)
+        sends = application.sends()[first:][-60:]
+        return len(sends) == 60 and not any(is_at_added(send) for send in sends)
 
     chart.node.until("the producer has left the group", has_moved)
-    producer.consumed = producer.check_none_lost() & {send.number for send in producer.sends() if is_at_added(send)}
-    chart.eventually(TOOLS, "raptormq retire added --drain-only --allow-data-loss --quiet-seconds 1")
+    application.consumed = application.check_none_lost() & {send.number for send in application.sends() if is_at_added(send)}
+    chart.eventually(TOOLS, "raptormq retire added --drain-only --quiet-seconds 1")
     chart.deploy(VALUES | {"broker": VALUES["broker"] | {"retiredGroups": ["added"]}})
     chart.eventually(TOOLS, "raptormq retire added")
 
@@ -552,7 +626,7 @@ def maintain(chart: Chart, pod: str) -> None:
     chart.settle()
     others = {name: address for name, address in chart.addresses().items() if name != pod}
     restart_with(VALUES | {"broker": VALUES["broker"] | {"maintenancePods": [pod]}})
-    container = chart.node.pods[pod].container.prints("stopped for maintenance")
+    container = chart.node.pods[pod].prints("stopped for maintenance")
     # The file `abort` exists while a broker runs.
     container.sh("test ! -e /data/store/abort; raptormq store check /data/store -c /run/raptormq/conf/broker.properties")
     probe = shlex.join(chart.node.pods[pod].spec["livenessProbe"]["exec"]["command"])
@@ -597,7 +671,7 @@ def retire_secrets(chart, old_passwords):
     for user in ["admin", "servers"]:
         chart.mqadmin(f"deleteUser -c DefaultCluster -u {user}")
     for name, pod in chart.node.pods.items():
-        settings = pod.container.sh("cat $ROCKETMQ_HOME/conf/*")
+        settings = pod.sh("cat $ROCKETMQ_HOME/conf/*")
         assert not [key for key, password in old_passwords.items() if password in settings], name
     chart.console_shows("mq-console-0", NEW_PASSWORDS["console-password"], "Orders")
     status, _ = chart.node.pods["mq-console-0"].get("http", "/api/v1/topics", login(old_passwords["console-password"]))

@@ -1,76 +1,170 @@
-"""The image, unpacked by umoci and started with the commands, variables and mounts that users of apache/rocketmq give it."""
+"""The image under Docker, with the manual's commands and those that users of apache/rocketmq give it."""
 
+import json
 import os
 import re
 import shlex
-from functools import cached_property
+import tomllib
 
 import pytest
-from runner import RAPTORMQ, ROOT, grpc
-from runner.bridge import HOST, Bridge, inside
+from runner import RAPTORMQ, ROOT, grpc, kits
 from runner.cluster import NO_FAST_FAILURE, properties
-from runner.container import Container, Root
-from runner.image import UnpackedImage
+from runner.container_host import ADDRESS
+from runner.docker import running_docker
+from runner.guide import check_all_received, reported, wait_for_more
+from runner.image import BUILD, build_image
 from runner.kits import java
 from runner.machine import until
 
 COMPRESSED_BYTES_MAX = 40_000_000
-CURL_CANNOT_CONNECT = 7
+# The connection is refused, or the userland proxy closes or resets it.
+CURL_NO_SERVER = [7, 52, 56]
 NAMESRV = "rmqnamesrv:9876"
 # Queries the proxy's gRPC health service; the response ends with SERVING.
 GRPC_CHECK = r"""printf '\0\0\0\0\0' | curl -s --noproxy '*' --http2-prior-knowledge -H content-type:application/grpc \
   --data-binary @- http://127.0.0.1:8081/grpc.health.v1.Health/Check | od -An -tx1 | grep '08 01$'"""
+MANUAL = ROOT / "docs/operating/install.md"
+# Docker 29's image store, and port mappings that use only DNAT.
+NEWER_ENGINE = {"features": {"containerd-snapshotter": True}, "userland-proxy": False}
+# The host's address on its LAN, and another machine there.
+LAN_ADDRESS = "198.51.100.1"
+ADD_LAPTOP = f"""
+ip netns add laptop
+ip link add lan up type veth peer name eth0 netns laptop
+ip address add {LAN_ADDRESS}/24 dev lan
+ip -n laptop link set lo up
+ip -n laptop link set eth0 up
+ip -n laptop address add 198.51.100.2/24 dev eth0
+"""
+ON_LAPTOP = ["nsenter", "--net=/run/netns/laptop"]
+ON_HOST = []
 
 
-@pytest.mark.job(cores=0.5, minutes=1.5, needs=["binary", "kits"])
+@pytest.mark.job(cores=0.5, minutes=1, stage="build")
+def test_engines_kit(job):
+    """Downloads Docker and containerd."""
+    kits.install(job.directory, kits.ENGINE_RECIPES)
+    job.result.passed += 1
+
+
+@pytest.mark.job(cores=0.5, minutes=3, needs=["engines_kit"], stage="build")
+def test_debian_image_kit(job):
+    """Builds the Dockerfile's base image from Debian's packages."""
+    kits.install(job.directory, kits.DEBIAN_IMAGE_RECIPES)
+    job.result.passed += 1
+
+
+@pytest.mark.job(cores=0.7, minutes=3, needs=["binary", "kits", "engines_kit"])
 def test_image(job):
-    """The image works with the manual's commands, mounts and port mappings."""
-    image = Image(job)
+    """Under Docker, the image works with the manual's commands, mounts and port mappings."""
     of_rocketmq = [quick_start, compose, chart, operator, operator_controllers, in_testcontainers, old_version, other_users]
-    cases = {case.__name__: case for case in [contents, *of_rocketmq, standalone, standalone_on_lan, bridged_cluster, size]}
-    for name in job.cases or cases:
-        cases[name](image)
-        job.result.passed += 1
+    of_manual = [standalone, standalone_on_lan, one_for_each_role, bridged_cluster]
+    run_cases(job, {}, [contents, first_words, *of_rocketmq, *of_manual, size])
 
 
-class Image(UnpackedImage):
-    def __init__(self, job):
-        super().__init__(job, gzip_level=1)
-        self.health = shlex.join(self.config["Healthcheck"]["Test"][1:])
+@pytest.mark.job(cores=0.7, minutes=1, needs=["binary", "kits", "engines_kit"])
+def test_image_newer_engine(job):
+    """The default archive also runs from Docker's containerd image store, and without the userland proxy."""
+    run_cases(job, NEWER_ENGINE, [contents, standalone])
 
-    @cached_property
-    def bridge(self):
-        return Bridge(self.job)
 
-    def run(self, name, command, mounts=None, user=None, network="", **env):
-        """Like `docker run`. A mount is a directory, or the contents of a file owned by root."""
-        setup = []
+@pytest.mark.interop
+@pytest.mark.job(cores=0.7, minutes=3, needs=["binary", "kits", "debian_image_kit"])
+def test_compose(job):
+    """The shipped compose file builds the Dockerfile, and Java's client loses nothing when a master is killed."""
+    installation = job.directory / "installation"
+    job.succeeds(job.start("dist", RAPTORMQ, "dist", installation))
+    with running_docker(job) as docker:
+
+        def compose(*words):
+            return docker("compose", *words, directory=installation / "docker")
+
+        docker("import", kits.DEBIAN_IMAGE, "debian:stable-slim")
+        output = compose("up", "--detach", "--wait")
+        assert not re.search("Pulling|Warning", output), output
+
+        namesrv = "127.0.0.1:9876;127.0.0.1:9877"
+        docker.host.output(RAPTORMQ, "admin", "updateTopic", "-n", namesrv, "-c", "DefaultCluster", "-t", "Orders")
+        docker.host.output(
+            RAPTORMQ, "admin", "updateTopic", "-n", namesrv, "-b", "127.0.0.1:10911", "-t", "Steps", "-r", 1, "-w", 1
+        )
+        client = job.start("java-client", *java(job.directory), "Switches", namesrv, "Orders", "Steps")
+        wait_for_more([client], "got")
+
+        compose("kill", "broker-a")
+        compose("up", "--detach", "--wait")
+        wait_for_more([client], "sent")
+
+        # The volumes outlive the containers.
+        compose("up", "--detach", "--wait", "--force-recreate")
+        wait_for_more([client], "sent")
+        check_all_received(job, client, reported(client, "sent"))
+
+
+def run_cases(job, settings, cases):
+    by_name = {case.__name__: case for case in cases}
+    with running_docker(job, settings) as docker:
+        image = Image(job, docker)
+        for name in job.cases or by_name:
+            by_name[name](image)
+            docker.remove_containers()
+            docker("volume", "prune", "--all", "--force")
+            job.result.passed += 1
+
+
+class Image:
+    def __init__(self, job, docker):
+        self.job = job
+        self.docker = docker
+        self.archive = build_image(job, "--gzip", 1)
+        docker("load", "--input", self.archive)
+        [self.description] = json.loads(docker("image", "inspect", "raptormq"))
+        self.health = shlex.join(self.description["Config"]["Healthcheck"]["Test"][1:])
+
+    def run(self, name, command, mounts=None, user=None, options="--network host", **env):
+        """A mount is a directory, or the contents of a file owned by root."""
+        words = [*options.split(), "--hostname", name]
+        if options == "--network host":
+            words += [f"--add-host={host}:{ADDRESS}" for host in {"rmqnamesrv", "rmqbroker", name}]
+        if user is not None:
+            words += ["--user", f"{user}:{user}"]
+        words += [f"--env={key}={value}" for key, value in env.items()]
+
         for at, source in (mounts or {}).items():
             if isinstance(source, str):
                 text, source = source, self.job.directory / f"{name}-{os.path.basename(at)}"
                 source.write_text(text)
-            setup.append(shlex.join(["volume", str(source), at]))
-        uid = int(self.config["User"].split(":")[0]) if user is None else user
-        users = [line.split(":") for line in (self.directory / "etc/passwd").read_text().splitlines()]
-        home = next((fields[5] for fields in users if fields[2] == str(uid)), "/")
-        variables = [f"HOME={home}", *self.config["Env"], *properties(env).splitlines()]
-        root = Root(self.directory, uid, self.config["WorkingDir"], variables, network)
-        return Container(self.job, name, root, self.config["Entrypoint"] + shlex.split(command), "\n".join(setup))
+            words += ["--volume", f"{source}:{at}"]
+        return self.docker.run(name, *words, "raptormq", *shlex.split(command))
 
-    def expect_route(self, namespace, namesrv, *brokers):
-        """Waits until a client in the namespace is sent to exactly these addresses."""
+    def run_manual(self, beginning):
+        """Runs the manual's block of commands that begins like this."""
+        [block] = re.findall(rf"```sh\n({re.escape(beginning)}.*?)```", MANUAL.read_text(), re.DOTALL)
+        self.docker.host.output("sh", "-ec", block)
+
+    def neighbor(self, name, options=""):
+        """The prefix for a client in another container."""
+        return self.run(name, "sleep infinity", options=options).network()
+
+    def expect_route(self, place, namesrv, *brokers):
+        """Waits until a client in this place is sent to exactly these addresses."""
 
         def is_routed():
-            output = self.job.run(
-                "route", *inside(namespace), RAPTORMQ, "admin", "topicRoute", "-t", "TBW102", "-n", namesrv
-            ).output
-            return set(re.findall(r"[\d.]+:\d{5}", output)) == set(brokers)
+            route = self.docker.host.run("route", *place, RAPTORMQ, "admin", "topicRoute", "-t", "TBW102", "-n", namesrv)
+            return set(re.findall(r"[\d.]+:\d{5}", route.output)) == set(brokers)
 
-        until(f"{namespace or 'the host'} is sent to {brokers}", is_routed)
+        until(f"{place or 'the host'} is sent to {brokers}", is_routed)
 
-    def java_client(self, namespace, namesrv, cases):
+    def eventually(self, place, *command, prints=""):
+        def succeeds():
+            client = self.docker.host.run("client", *place, *command)
+            return client.status == 0 and prints in client.output
+
+        until(f"{place or 'the host'} runs {command}", succeeds)
+
+    def java_client(self, place, namesrv, cases):
         kit = [*java(self.job.directory, "java-5.3.3"), "kit.Kit", "--namesrv", namesrv, "--case", cases]
-        return self.job.start("java-client", *inside(namespace), *kit)
+        return self.docker.host.start("java-client", *place, *kit)
 
     def volume(self, name, owner=3000):
         directory = self.job.directory / f"ours-volume-{name}"
@@ -102,9 +196,32 @@ def contents(image):
     assert idle.exec(image.health).status == 1
     assert "no JVM" in idle.exec("java -jar app.jar").output
     idle.kill()
-    assert image.run("no-command", "").prints("Specify a role").ended() == 2
-    rejected = image.job.run("no-binary", *image.build, "README.md", image.job.directory / "no.tar")
+
+    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    assert image.description["Config"]["Labels"]["org.opencontainers.image.version"] == version, "update the Dockerfile"
+    assert not image.description["Created"].startswith("1970")
+    assert "/layers/program" in image.docker("history", "raptormq")
+    image.docker("tag", "raptormq", "registry.invalid/raptormq:1")
+    rejected = image.job.run("no-binary", *BUILD, "README.md", image.job.directory / "no.tar")
     assert rejected.status == 1 and "not a Linux executable" in rejected.output
+
+
+def first_words(image):
+    for number, (command, text, status) in enumerate(
+        [
+            ("", "Specify a role", 2),
+            ("--version", "raptormq ", 0),
+            ("quickstart --brief", "missing", 0),
+            ("admin help clusterList", "clusterList", 0),
+            # BusyBox has this program, and raptormq a command of the same name.
+            ("find /etc/passwd", "/etc/passwd", 0),
+            ("no-such-word", "not found", 127),
+        ]
+    ):
+        assert image.run(f"first-word-{number}", command).prints(text).ended() == status, command
+
+    of_root = {"/home/rocketmq/store": image.volume("of-root", owner=0)}
+    assert image.run("volume-of-root", "standalone", of_root).prints("Permission denied").ended() != 0
 
 
 def quick_start(image):
@@ -114,7 +231,7 @@ def quick_start(image):
     broker = image.run("rmqbroker", f"sh mqbroker --enable-proxy -c {conf}", mounts, NAMESRV_ADDR=NAMESRV)
     broker.eventually("grep '127.0.0.1:10911] boot success' /home/rocketmq/logs/rocketmqlogs/proxy.log")
     broker.eventually(image.health)
-    image.tool("sh", "-c", GRPC_CHECK)
+    image.docker.host.output("sh", "-c", GRPC_CHECK)
     round_trip_message(broker)
     broker.eventually("sh tools.sh org.apache.rocketmq.example.quickstart.Producer | grep -c SEND_OK")
     broker.stop()
@@ -242,7 +359,7 @@ def in_testcontainers(image):
         both.eventually(f"./mqadmin updateBrokerConfig -b localhost:10911 -k {key} -v {value} | grep success")
     both.eventually("./mqadmin topicRoute -n localhost:9876 -t TBW102 | grep localhost:29011")
     # The mapped port.
-    both.sh("busybox nc -ll -p 29011 -e nc 127.0.0.1 10911 &")
+    both.sh("busybox nc -ll -p 29011 -e nc 127.0.0.1 10911 &> /dev/null &")
     round_trip_message(both)
     both.stop()
 
@@ -275,83 +392,94 @@ def other_users(image):
 
 
 def standalone(image):
-    """The line of docs/operating/install.md, with other host ports wherever the protocol allows them."""
-    job, bridge = image.job, image.bridge
-    address, _ = bridge.attach("raptormq"), bridge.attach("neighbor")
-    mounts = {"/home/rocketmq/store": image.volume("standalone"), "/patient.conf": properties(NO_FAST_FAILURE)}
-    server = image.run("standalone", "standalone -c /patient.conf --insecure", mounts, network="raptormq")
-    server.prints("Console: http://127.0.0.1:8082/").eventually(image.health)
-    ports = {19876: 9876, 10911: 10911, 18081: 8081, 18082: 8082}
-    proxies = [bridge.publish_by_proxy(host_port, address, port) for host_port, port in ports.items()]
-    image.expect_route("", "127.0.0.1:19876", "127.0.0.1:10911")
-    image.expect_route("neighbor", f"{address}:9876", f"{address}:10911")
-    job.count(image.java_client("", "127.0.0.1:19876", "query"))
-    job.count(image.java_client("neighbor", f"{address}:9876", "normal"))
+    job = image.job
+    image.run_manual("docker run -d --name raptormq ")
+    server = image.docker.container("raptormq").prints("Console: http://127.0.0.1:8082/")
+    server.becomes_healthy()
+    address = server.address()
+    neighbor = image.neighbor("neighbor")
+    image.expect_route(ON_HOST, "127.0.0.1:9876", "127.0.0.1:10911")
+    image.expect_route(neighbor, f"{address}:9876", f"{address}:10911")
+
+    for key, value in NO_FAST_FAILURE.items():
+        server.sh(f"mqadmin updateBrokerConfig -b 127.0.0.1:10911 -k {key} -v {value}")
+    job.count(image.java_client(ON_HOST, "127.0.0.1:9876", "query"))
+    job.count(image.java_client(neighbor, f"{address}:9876", "normal"))
     server.eventually("sh mqadmin updateTopic -n localhost:9876 -c DefaultCluster -t KitNormal_mapped | grep success")
-    job.count(
-        job.start("grpc-client", *grpc.PROGRAMS["python"], "--proxy", "127.0.0.1:18081", "--suffix", "mapped", "--case", "normal")
-    )
-    topics = ["curl", "-sS", "--noproxy", "*", "http://127.0.0.1:18082/api/v1/topics"]
-    until("the console lists the topic", lambda: "KitNormal_mapped" in job.run("curl", *topics).output)
+    grpc_client = [*grpc.PROGRAMS["python"], "--proxy", "127.0.0.1:8081", "--suffix", "mapped", "--case", "normal"]
+    job.count(job.start("grpc-client", *grpc_client))
+    topics = ["curl", "-fsS", "--noproxy", "*", "http://127.0.0.1:8082/api/v1/topics"]
+    image.eventually(ON_HOST, *topics, prints="KitNormal_mapped")
     server.eventually("raptormq send Orders persisted")
-    server.stop()
-    for proxy in proxies:
-        proxy.stop()
+    server.kill()
+    image.docker.remove("raptormq")
 
-    # A new container with the same volume, DNAT, and no flag for the console.
-    server = image.run("standalone-again", "", mounts, network="raptormq", NODE_ROLE="standalone").prints("add --login")
-    for host_port, port in ports.items():
-        bridge.publish_by_dnat(host_port, address, port)
-    image.expect_route("", "127.0.0.1:19876", "127.0.0.1:10911")
+    # A new container with the same volume, a memory limit, another port for the name server, and no flag for the console.
+    volume = "--volume raptormq:/home/rocketmq/store"
+    options = f"{volume} --memory 256m -p 19876:9876 -p 10911:10911 -p 8082:8082"
+    server = image.run("standalone-again", "", options=options, NODE_ROLE="standalone").prints("add --login")
+    image.expect_route(ON_HOST, "127.0.0.1:19876", "127.0.0.1:10911")
     read = [RAPTORMQ, "recv", "-n", "127.0.0.1:19876", "Orders", "--from", "first", "--no-follow"]
-    until("the host reads the old message", lambda: "persisted" in job.run("recv", *read).output)
-    assert job.run("curl", *topics).status == CURL_CANNOT_CONNECT
+    image.eventually(ON_HOST, *read, prints="persisted")
+    assert job.run("curl", *topics).status in CURL_NO_SERVER
     server.stop()
-    bridge.unpublish_dnat()
 
-    server = image.run("standalone-plain", "raptormq standalone", mounts, network="raptormq").prints("Console: ")
+    server = image.run("standalone-plain", "raptormq standalone", options=volume).prints("Console: ")
     server.eventually("raptormq recv Orders --from first --no-follow | grep persisted")
     server.stop()
 
 
 def standalone_on_lan(image):
     """The name server cannot know the host's address, so other machines need --advertise."""
-    bridge = image.bridge
-    address, _ = bridge.attach("advertised"), bridge.attach("beside")
-    bridge.add_machine("laptop")
-    server = image.run("advertised", f"standalone --advertise {HOST} -o 10000", network="advertised").prints("Console: ")
-    for port in [19876, 20911]:
-        bridge.publish_by_dnat(port, address, port)
-    for namespace, namesrv, broker in [("laptop", HOST, HOST), ("", "127.0.0.1", HOST), ("beside", address, address)]:
-        image.expect_route(namespace, f"{namesrv}:19876", f"{broker}:20911")
-        send = [*inside(namespace), RAPTORMQ, "send", "-n", f"{namesrv}:19876", "Orders", "hello"]
-        until(f"{namespace or 'the host'} sends", lambda send=send: image.job.run("send", *send).status == 0)
+    image.docker.host.output("sh", "-ec", ADD_LAPTOP)
+    command = f"standalone --advertise {LAN_ADDRESS} -o 10000"
+    server = image.run("advertised", command, options="-p 19876:19876 -p 20911:20911").prints("Console: ")
+    address = server.address()
+
+    for place, namesrv, broker in [
+        (ON_LAPTOP, LAN_ADDRESS, LAN_ADDRESS),
+        (ON_HOST, "127.0.0.1", LAN_ADDRESS),
+        (image.neighbor("beside"), address, address),
+    ]:
+        image.expect_route(place, f"{namesrv}:19876", f"{broker}:20911")
+        image.eventually(place, RAPTORMQ, "send", "-n", f"{namesrv}:19876", "Orders", "hello")
     server.stop()
-    bridge.unpublish_dnat()
+
+
+def one_for_each_role(image):
+    image.run_manual("printf 'brokerName=")
+    servers = [image.docker.container(name) for name in ["rmqconsole", "rmqbroker", "rmqnamesrv"]]
+    for server in servers:
+        server.becomes_healthy()
+
+    round_trip_message(servers[1], through="127.0.0.1:8080")
+    image.eventually(ON_HOST, RAPTORMQ, "send", "-n", "127.0.0.1:9876", "TestTopic", "from the host")
+    round_trip_message(image.run("application", "sleep infinity", options="--network rocketmq"))
+    image.eventually(ON_HOST, "curl", "-fsS", "--noproxy", "*", "http://127.0.0.1:8082/api/v1/topics", prints="TestTopic")
+    for server in servers:
+        server.stop()
 
 
 def bridged_cluster(image):
-    """Each role in its own container. The brokers advertise 127.0.0.1, which suits only the host."""
-    bridge = image.bridge
-    ips = {name: bridge.attach(name) for name in ["namesrv", "master", "slave", "proxy"]}
-    namesrv = f"{ips['namesrv']}:9876"
+    """A master, a slave and a proxy in their own containers. The brokers advertise 127.0.0.1, which suits only the host."""
+    image.docker("network", "create", "bridged")
 
-    def run(name, role, **settings):
+    def run(name, role, options="", **settings):
         command = f"{role} -c /server.conf" if settings else role
-        return image.run(f"bridged-{name}", command, {"/server.conf": properties(settings)}, network=name, NAMESRV_ADDR=namesrv)
+        mounts = {"/server.conf": properties(settings)}
+        return image.run(name, command, mounts, options=f"--network bridged {options}", NAMESRV_ADDR="namesrv:9876")
 
-    name_server = run("namesrv", "namesrv", adaptBrokerAddress="true").prints("boot success")
+    name_server = run("namesrv", "namesrv", "-p 9876:9876", adaptBrokerAddress="true").prints("boot success")
     group = {"brokerName": "broker-a", "brokerIP1": "127.0.0.1", **NO_FAST_FAILURE}
     master = run("master", "broker", **group).prints("boot success")
-    bridge.publish_by_dnat(9876, ips["namesrv"], 9876)
-    image.expect_route("", "127.0.0.1:9876", "127.0.0.1:10911")
+    image.expect_route(ON_HOST, "127.0.0.1:9876", "127.0.0.1:10911")
     proxy = run("proxy", "proxy")
     proxy.eventually("sh mqadmin updateTopic -c DefaultCluster -t Orders | grep success")
     proxy.eventually("raptormq send -n 127.0.0.1:8080 Orders replicated")
+
     slave = run("slave", "broker", brokerId=1, brokerRole="SLAVE", listenPort=11911, **group)
-    image.expect_route("", "127.0.0.1:9876", "127.0.0.1:10911", "127.0.0.1:11911")
-    image.expect_route("proxy", namesrv, f"{ips['master']}:10911", f"{ips['slave']}:11911")
+    image.expect_route(ON_HOST, "127.0.0.1:9876", "127.0.0.1:10911", "127.0.0.1:11911")
+    image.expect_route(proxy.network(), f"{name_server.address()}:9876", f"{master.address()}:10911", f"{slave.address()}:11911")
     slave.eventually("head -c 9999 ~/store/commitlog/0*0 | grep -q replicated && grep Orders ~/store/config/topics.json")
     for server in [proxy, slave, master, name_server]:
         server.stop()
-    bridge.unpublish_dnat()

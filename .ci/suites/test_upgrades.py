@@ -1,15 +1,14 @@
 """Upgrades from the last release that the randomized cluster test does not cover."""
 
 import itertools
-import os
 import re
-from pathlib import Path
 
 import pytest
-from runner import RAPTORMQ, ROOT, TARGET, Word
+from runner import RAPTORMQ, Word
 from runner.cluster import BROKER, BROKER_A, NAMESRV, OURS, PORT_A, PORT_SLAVE, Cluster, booted, properties
 from runner.controlled import PORTS, ControlledCluster, address, until_served
 from runner.job import Job
+from runner.last_release import last_release_binary
 from runner.ledger import TOPIC, send_fields
 from runner.machine import Process
 from runner.remoting import MAX_OFFSET, SEND, RejectedError, call
@@ -112,12 +111,9 @@ def start_old_broker(cluster: Cluster, name: str, settings: dict[str, Word]) -> 
     home = cluster.home(name)
     conf = home / "conf/old.conf"
     conf.write_text(properties({**BROKER, **settings, "storePathRootDir": home / "store"}))
-    return booted(cluster.job.start(f"old-{name}", *OURS, home, "broker", "-n", NAMESRV, "-c", conf, RAPTORMQ_BIN=old_binary()))
-
-
-def old_binary() -> str | Path:
-    (commit,) = re.findall(r'LAST_RELEASE: &str = "(\w+)"', (ROOT / "xtask/src/harness/runner.rs").read_text())
-    return os.environ.get("RAPTORMQ_OLD_BIN") or TARGET / commit / "target/debug/raptormq"
+    return booted(
+        cluster.job.start(f"old-{name}", *OURS, home, "broker", "-n", NAMESRV, "-c", conf, RAPTORMQ_BIN=last_release_binary())
+    )
 
 
 def send(job: Job, port: int, topic: str) -> str:
