@@ -443,7 +443,8 @@ def cluster(chart):
     check_access(chart, passwords)
     change = "mqadmin updateBrokerConfig -b 127.0.0.1:10911 -k fileReservedTime -v 7d"
     chart.eventually(TOOLS, f"{change} 2>&1 | grep 'only until the next start.*Helm'")
-    chart.node.pods[TOOLS].sh("raptormq doctor -c /run/raptormq/conf/broker.properties")
+    for pod in ["mq-broker-a-0", "mq-broker-a-1"]:
+        chart.node.pods[pod].sh("raptormq doctor")
     with application.is_undisturbed("kill the master"):
         chart.node.kill(chart.master())
         chart.node.until("the killed broker is ready", chart.is_rolled_out)

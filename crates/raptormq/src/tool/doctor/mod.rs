@@ -20,13 +20,13 @@ mod running;
 mod stopped;
 mod tier;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use raptormq_config::{BrokerSettings, ConfigError};
 
 use self::report::{Finding, Report};
-use self::running::Running;
+use self::running::{Reported, Running};
 use crate::argv::Invocation;
 use crate::jvm::{self, Program};
 use crate::machine;
@@ -112,12 +112,7 @@ pub(crate) fn examined_program(invocation: &Invocation) -> Option<Program> {
 }
 
 async fn examine(report: &mut Report, options: &Options, invocation: &Invocation) {
-    let mut settings = BrokerSettings::new(&machine::environment(&invocation.system_properties));
-    let loaded = read(&mut settings, options, invocation);
-    if options.config_file.is_none() {
-        running::adopt_identity(&mut settings, invocation).await;
-    }
-    let target = Target { settings, file: options.config_file.as_ref().map(|file| quoted(file.display())) };
+    let (target, loaded) = find_target(options, invocation).await;
     let settings = &target.settings;
     let warnings = match loaded {
         Ok(warnings) => warnings,
@@ -142,14 +137,31 @@ async fn examine(report: &mut Report, options: &Options, invocation: &Invocation
     network::examine(report, &target, invocation, running.is_some()).await;
 }
 
-/// Loads the settings and returns the warnings that startup would print.
-fn read(settings: &mut BrokerSettings, options: &Options, invocation: &Invocation) -> Result<Vec<String>, ConfigError> {
-    let (file, namesrv_addr) = (options.config_file.as_deref(), options.namesrv_addr.as_deref());
-    let mut warnings = broker::load(settings, invocation.system_properties.clone(), file, namesrv_addr)?;
-    warnings.extend(home::STORE.misplaced_warning(
-        invocation,
-        &settings.environment().home,
-        &settings.store.store_path_root_dir,
-    ));
-    Ok(warnings)
+/// The warnings that startup would print.
+type Loaded = Result<Vec<String>, ConfigError>;
+
+/// The broker of the named file. Without a file, the broker that is running, or else one with the default settings.
+async fn find_target(options: &Options, invocation: &Invocation) -> (Target, Loaded) {
+    let named = read(options.config_file.as_deref(), options, invocation);
+    if options.config_file.is_some() {
+        return named;
+    }
+    let Some(reported) = Reported::query(&named.0.settings, invocation).await else { return named };
+
+    let (mut target, loaded) = read(reported.file(), options, invocation);
+    reported.adopt_identity(&mut target.settings);
+    (target, loaded)
+}
+
+fn read(file: Option<&Path>, options: &Options, invocation: &Invocation) -> (Target, Loaded) {
+    let mut settings = BrokerSettings::new(&machine::environment(&invocation.system_properties));
+    let system_properties = invocation.system_properties.clone();
+    let mut loaded = broker::load(&mut settings, system_properties, file, options.namesrv_addr.as_deref());
+    if let Ok(warnings) = &mut loaded {
+        let store = &settings.store.store_path_root_dir;
+        warnings.extend(home::STORE.misplaced_warning(invocation, &settings.environment().home, store));
+    }
+
+    let file = file.map(|file| quoted(file.display()));
+    (Target { settings, file }, loaded)
 }

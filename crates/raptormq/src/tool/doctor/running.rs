@@ -1,8 +1,10 @@
 //! Queries a running broker for the resources that it uses and for its health checks.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 
 use raptormq_client::{Admin, HealthCheck};
 use raptormq_config::{BrokerSettings, Properties};
@@ -27,8 +29,8 @@ const RESOURCE_KEYS: [&str; 9] = [
     "metricsPromExporterPort",
 ];
 
-/// The keys that say which broker this is, and where clients find it.
-const IDENTITY_KEYS: [&str; 8] = [
+/// The keys that say which broker this is, where clients find it, and how it replicates.
+const IDENTITY_KEYS: [&str; 15] = [
     "brokerClusterName",
     "brokerName",
     "brokerId",
@@ -37,25 +39,48 @@ const IDENTITY_KEYS: [&str; 8] = [
     "bindAddress",
     "namesrvAddr",
     "storePathRootDir",
+    "inSyncReplicas",
+    "enableControllerMode",
+    "controllerAddr",
+    "enableDLegerCommitLog",
+    "dLegerGroup",
+    "dLegerPeers",
+    "dLegerSelfId",
 ];
 
-/// Replaces defaults with the identity of the broker that runs on the configured port, such as that of `standalone`.
-/// Without a configuration file, that is the broker which the operator means.
-pub(super) async fn adopt_identity(settings: &mut BrokerSettings, invocation: &Invocation) {
-    let Some(address) = occupied_address(settings) else { return };
-    let Ok(builder) = network::client_builder(settings, invocation) else { return };
-    let Ok(client) = builder.connect().await else { return };
-    let config = client.admin().broker_config(&address.to_string()).await;
-    client.shutdown().await;
-    let Ok(mut config) = config else { return };
+/// The settings of the broker that runs on the configured port, such as that of `standalone` or of a pod. Without a
+/// configuration file, that is the broker which the operator means.
+pub(super) struct Reported(BTreeMap<String, String>);
 
-    config.retain(|key, _| IDENTITY_KEYS.contains(&key.as_str()) && settings.origin(key).is_none());
-    if !settings.broker.namesrv_addr.is_empty() {
-        config.remove("namesrvAddr");
+impl Reported {
+    pub(super) async fn query(settings: &BrokerSettings, invocation: &Invocation) -> Option<Reported> {
+        let address = occupied_address(settings)?;
+        let client = network::client_builder(settings, invocation).ok()?.connect().await.ok()?;
+        let config = client.admin().broker_config(&address.to_string()).await;
+        client.shutdown().await;
+        config.ok().map(Reported)
     }
-    let pairs = config.iter().map(|(key, value)| (key.as_str(), value));
-    // Nothing changes if another version reports a value that this one cannot read.
-    let _ = settings.load(&Properties::from_pairs("the running broker", pairs));
+
+    /// The broker's configuration file, if this process can read it. The broker may have another working directory, or
+    /// run in a container.
+    pub(super) fn file(&self) -> Option<&Path> {
+        let path = Path::new(self.0.get("brokerConfigPath")?);
+        let is_readable = path.is_absolute() && path.is_file() && File::open(path).is_ok();
+        is_readable.then_some(path)
+    }
+
+    /// Replaces defaults with the broker's identity.
+    pub(super) fn adopt_identity(&self, settings: &mut BrokerSettings) {
+        let mut config = self.0.clone();
+        config.retain(|key, _| IDENTITY_KEYS.contains(&key.as_str()) && settings.origin(key).is_none());
+        if !settings.broker.namesrv_addr.is_empty() {
+            config.remove("namesrvAddr");
+        }
+
+        let pairs = config.iter().map(|(key, value)| (key.as_str(), value));
+        // Nothing changes if another version reports a value that this one cannot read.
+        let _ = settings.load(&Properties::from_pairs("the running broker", pairs));
+    }
 }
 
 /// The local address of the broker's port, if a process listens there.
