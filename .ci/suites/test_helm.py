@@ -155,8 +155,8 @@ class Chart:
         self.node.until("all pods have stopped", lambda: not self.node.pods)
 
     def on_node(self, command):
-        """Runs `raptormq` without credentials."""
-        return self.host.run("client", RAPTORMQ, *command.split())
+        """Runs `raptormq`. A command without --access-key is not signed."""
+        return self.host.run("client", "env", "RAPTORMQ_SECRET_KEY=wrong", RAPTORMQ, *command.split())
 
     def eventually(self, pod, line):
         """Like `kubectl exec`, until the command succeeds."""
@@ -575,7 +575,7 @@ def add_group(chart, application):
     # An unknown user makes a proxy fetch the users at once.
     for name, address in before.items():
         if name.startswith("mq-proxy"):
-            assert chart.on_node(f"send -n {address}:8080 --access-key nobody --secret-key none Orders a").status == 1
+            assert chart.on_node(f"send -n {address}:8080 --access-key nobody Orders a").status == 1
     application.sends_more()
 
     chart.host.output("bash", "-ec", f"{in_pod}\n{copy_users}")
