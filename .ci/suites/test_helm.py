@@ -74,7 +74,7 @@ def test_helm_kit(job):
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.6, minutes=10, needs=["binary", "kits", "helm_kit", "engines_kit"], has_long_form=True)
+@pytest.mark.job(cores=0.7, minutes=7, needs=["binary", "kits", "helm_kit", "engines_kit"], has_long_form=True)
 def test_helm(job):
     """The chart installs under a real kubelet, and Java's client loses nothing in failovers and in the manual's procedures. Long
     form: the rotation of all secrets."""

@@ -54,7 +54,7 @@ def test_debian_image_kit(job):
     job.result.passed += 1
 
 
-@pytest.mark.job(cores=0.7, minutes=3, needs=["binary", "kits", "engines_kit"])
+@pytest.mark.job(cores=0.4, minutes=4, needs=["binary", "kits", "engines_kit"])
 def test_image(job):
     """Under Docker, the image works with the manual's commands, mounts and port mappings."""
     of_rocketmq = [quick_start, compose, chart, operator, operator_controllers, in_testcontainers, old_version, other_users]
@@ -62,14 +62,14 @@ def test_image(job):
     run_cases(job, {}, [contents, first_words, *of_rocketmq, *of_manual, size])
 
 
-@pytest.mark.job(cores=0.7, minutes=1, needs=["binary", "kits", "engines_kit"])
+@pytest.mark.job(cores=0.4, minutes=1, needs=["binary", "kits", "engines_kit"])
 def test_image_newer_engine(job):
     """The default archive also runs from Docker's containerd image store, and without the userland proxy."""
     run_cases(job, NEWER_ENGINE, [contents, standalone])
 
 
 @pytest.mark.interop
-@pytest.mark.job(cores=0.7, minutes=3, needs=["binary", "kits", "debian_image_kit"])
+@pytest.mark.job(cores=0.4, minutes=2, needs=["binary", "kits", "debian_image_kit"])
 def test_compose(job):
     """The shipped compose file builds the Dockerfile, and Java's client loses nothing when a master is killed."""
     installation = job.directory / "installation"
