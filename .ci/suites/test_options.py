@@ -7,6 +7,7 @@ from runner import INTEROP, RAPTORMQ
 from runner.cluster import ACL_2, BROKER_A, NAMESRV, OURS, Cluster
 from runner.kits import java
 from runner.machine import until
+from runner.result import Failure
 
 JVM_OPTIONS = [
     "-XX:TieredStopAtLevel=1",
@@ -37,3 +38,15 @@ def test_doctor_beside_standalone(job):
     until("standalone is ready", lambda: "gRPC clients" in server.output)
     job.succeeds(job.start("doctor", *OURS, home, "doctor"))
     server.stop()
+
+
+@pytest.mark.job(cores=0.15, minutes=0.5, needs=["binary"])
+def test_doctor_without_an_account(job):
+    """Without a file, `doctor` does not judge a broker that denies it by the default settings."""
+    with Cluster(job) as cluster:
+        cluster.namesrv()
+        cluster.broker("a", listenPort=10911, authenticationEnabled="true", authorizationEnabled="true", **ACL_2)
+
+        doctor = job.run("doctor", *OURS, job.directory / "operator", "doctor")
+        has_only_that_failure = "does not report its settings" in doctor.output and "failures: 1, warnings: 0" in doctor.output
+        job.check(doctor.status == 1 and has_only_that_failure, Failure(doctor.ending()))

@@ -112,7 +112,11 @@ pub(crate) fn examined_program(invocation: &Invocation) -> Option<Program> {
 }
 
 async fn examine(report: &mut Report, options: &Options, invocation: &Invocation) {
-    let (target, loaded) = find_target(options, invocation).await;
+    let (target, loaded) = match find_target(options, invocation).await {
+        Ok(found) => found,
+        // The default settings would give wrong advice about that broker's store.
+        Err(finding) => return report.add("configuration", finding),
+    };
     let settings = &target.settings;
     let warnings = match loaded {
         Ok(warnings) => warnings,
@@ -141,16 +145,16 @@ async fn examine(report: &mut Report, options: &Options, invocation: &Invocation
 type Loaded = Result<Vec<String>, ConfigError>;
 
 /// The broker of the named file. Without a file, the broker that is running, or else one with the default settings.
-async fn find_target(options: &Options, invocation: &Invocation) -> (Target, Loaded) {
-    let named = read(options.config_file.as_deref(), options, invocation);
+async fn find_target(options: &Options, invocation: &Invocation) -> Result<(Target, Loaded), Finding> {
+    let (target, loaded) = read(options.config_file.as_deref(), options, invocation);
     if options.config_file.is_some() {
-        return named;
+        return Ok((target, loaded));
     }
-    let Some(reported) = Reported::query(&named.0.settings, invocation).await else { return named };
+    let Some(reported) = Reported::query(&target.settings, invocation).await? else { return Ok((target, loaded)) };
 
     let (mut target, loaded) = read(reported.file(), options, invocation);
     reported.adopt_identity(&mut target.settings);
-    (target, loaded)
+    Ok((target, loaded))
 }
 
 fn read(file: Option<&Path>, options: &Options, invocation: &Invocation) -> (Target, Loaded) {

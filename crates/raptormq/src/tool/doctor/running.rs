@@ -53,12 +53,25 @@ const IDENTITY_KEYS: [&str; 15] = [
 pub(super) struct Reported(BTreeMap<String, String>);
 
 impl Reported {
-    pub(super) async fn query(settings: &BrokerSettings, invocation: &Invocation) -> Option<Reported> {
-        let address = occupied_address(settings)?;
-        let client = network::client_builder(settings, invocation).ok()?.connect().await.ok()?;
+    /// `None` if no broker responds. Fails if the broker's access control rejects the query.
+    pub(super) async fn query(settings: &BrokerSettings, invocation: &Invocation) -> Result<Option<Reported>, Finding> {
+        let Some(address) = occupied_address(settings) else { return Ok(None) };
+        let Ok(builder) = network::client_builder(settings, invocation) else { return Ok(None) };
+        let Ok(client) = builder.connect().await else { return Ok(None) };
         let config = client.admin().broker_config(&address.to_string()).await;
         client.shutdown().await;
-        config.ok().map(Reported)
+
+        match config {
+            Err(error) if error.kind() == raptormq_client::ErrorKind::NotPermitted => {
+                let text = format!(
+                    "the running broker does not report its settings: {}; name its file, or add an administrator's \
+                     account to conf/tools.yml",
+                    error.text()
+                );
+                Err(Finding::Failure(text, "raptormq doctor -c FILE".to_owned()))
+            }
+            config => Ok(config.ok().map(Reported)),
+        }
     }
 
     /// The broker's configuration file, if this process can read it. The broker may have another working directory, or
@@ -72,7 +85,9 @@ impl Reported {
     /// Replaces defaults with the broker's identity.
     pub(super) fn adopt_identity(&self, settings: &mut BrokerSettings) {
         let mut config = self.0.clone();
-        config.retain(|key, _| IDENTITY_KEYS.contains(&key.as_str()) && settings.origin(key).is_none());
+        // The name identifies the running broker, even if its file has been edited since.
+        let is_adopted = |key: &str| key == "brokerName" || settings.origin(key).is_none();
+        config.retain(|key, _| IDENTITY_KEYS.contains(&key.as_str()) && is_adopted(key));
         if !settings.broker.namesrv_addr.is_empty() {
             config.remove("namesrvAddr");
         }
