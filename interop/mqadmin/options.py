@@ -134,6 +134,9 @@ def cases(options: list[Option], usual: dict[Option, str]) -> Iterator[tuple[str
             others = {other: value for other, value in others.items() if other.group != option.group}
 
         for variant, value in VARIANTS.items():
+            # On a fast machine, the response can arrive before the timer has noticed the timeout.
+            if option.long == "timeoutMillis" and value == "0":
+                continue
             if value is None and option in usual:
                 yield f"{option.word}:{variant}", others
             # Any other address would name a host that is not part of the test.
