@@ -61,7 +61,7 @@ def main() -> None:
     rootfs = {"type": "layers", "diff_ids": [digest(tar) for tar in tars]}
     created = creation_time(options.binary)
     history = [{"created": created, "created_by": f"COPY /layers/{layer.name} {layer.target}"} for layer in layers]
-    image = {"architecture": architecture, "os": "linux", "config": config, "rootfs": rootfs}
+    image: Json = {"architecture": architecture, "os": "linux", "config": config, "rootfs": rootfs}
     image |= {"created": created, "history": history}
     name = options.tag if ":" in options.tag.rpartition("/")[2] else f"{options.tag}:latest"
     write(options.archive, name, image, packed)
