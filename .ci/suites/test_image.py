@@ -116,8 +116,7 @@ class Image:
     def __init__(self, job, docker):
         self.job = job
         self.docker = docker
-        self.archive = build_image(job, "--gzip", 1)
-        docker("load", "--input", self.archive)
+        docker("load", "--input", build_image(job, "--gzip", 0))
         [self.description] = json.loads(docker("image", "inspect", "raptormq"))
         self.health = shlex.join(self.description["Config"]["Healthcheck"]["Test"][1:])
 
@@ -180,7 +179,8 @@ def round_trip_message(container, through=NAMESRV):
 
 
 def size(image):
-    assert image.archive.stat().st_size <= COMPRESSED_BYTES_MAX
+    """With the default compression, as it is shipped. The other cases use a faster one."""
+    assert build_image(image.job, name="shipped").stat().st_size <= COMPRESSED_BYTES_MAX
 
 
 def contents(image):
