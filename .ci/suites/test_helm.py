@@ -98,7 +98,9 @@ def test_helm_upgrade(job):
     with ContainerHost(job) as host:
         chart = Chart(host)
         chart.node.import_image(build_image(job, "--gzip", 0, "--tag", "raptormq:old", binary=last_release_binary()))
-        notes = chart.deploy(VALUES | {"image": {"tag": "old"}}, job.directory / CHART.relative_to(ROOT))
+        # That chart's default requests do not fit two cores.
+        small = {name: VALUES[name] | {"resources": {"requests": {"cpu": "100m"}}} for name in ["broker", "proxy"]}
+        notes = chart.deploy(VALUES | small | {"image": {"tag": "old"}}, job.directory / CHART.relative_to(ROOT))
         application = start_application(chart, notes)
 
         with application.is_undisturbed("upgrade from the last release"):
