@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 from frames import ONE_WAY, request
 
@@ -77,7 +78,9 @@ def commit_when_checked(producer: Connection, count: int) -> None:
             raise WrongResult("the broker has stopped checking, although transactions are open") from None
         if header["code"] == CHECK_TRANSACTION:
             ending = {"producerGroup": PRODUCERS, "commitOrRollback": COMMIT, "fromTransactionCheck": "true"}
-            producer.socket.sendall(request(END_TRANSACTION, header["extFields"] | ending, flag=ONE_WAY))
+            writer.submit(producer.socket.sendall, request(END_TRANSACTION, header["extFields"] | ending, flag=ONE_WAY))
         return numbers_in(record)
 
-    receive_all("the producer", range(count), receive)
+    # A broker stops reading from a client that does not read, so a blocked write must not stop the reads.
+    with ThreadPoolExecutor(1) as writer:
+        receive_all("the producer", range(count), receive)
