@@ -2,10 +2,12 @@
 
 import os
 import sys
+import tomllib
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 INTEROP = ROOT / "interop"
+VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 CACHE = Path(os.environ["RAPTORMQ_CI_CACHE"])
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 # The first is set in the full run and in the campaign, and the second only in the campaign. A job's programs inherit them.

@@ -13,8 +13,9 @@ import psutil
 
 from runner import Word
 from runner.cluster import OURS, Cluster, booted
+from runner.control_groups import own_groups, remove_group
 from runner.job import Job
-from runner.machine import Process, until
+from runner.machine import Process
 
 MIB = 1 << 20
 
@@ -51,8 +52,7 @@ class CappedCluster(Cluster):
         self.capped: dict[str, Capped] = {}
         self._bytes_max = bytes_max
         self._groups: list[Path] = []
-        own = re.search(r"^\d+:memory:/(.*)", Path("/proc/self/cgroup").read_text(), re.MULTILINE)
-        self._parent = Path("/sys/fs/cgroup/memory", own[1]) if own else None
+        self._parent = own_groups().get("memory")
         self.is_enforced = self._parent is not None and os.access(self._parent, os.W_OK)
 
     def __exit__(self, *_: object) -> None:
@@ -65,8 +65,7 @@ class CappedCluster(Cluster):
         while self._ours:
             self._ours.pop().kill()
         while self._groups:
-            until("the control group is empty", lambda: not (self._groups[-1] / "cgroup.procs").read_text())
-            self._groups.pop().rmdir()
+            remove_group(self._groups.pop())
 
     def boot(self, name: str, words: list[Word]) -> None:
         if name == "namesrv":

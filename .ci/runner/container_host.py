@@ -6,20 +6,15 @@ It shares the job's network. Its control groups lie below the caller's, so the c
 import os
 import shutil
 import uuid
-from functools import partial
 from pathlib import Path
 from typing import Self
 
-import psutil
-
 from runner import Word
+from runner.control_groups import CGROUPS, create_group, own_groups, remove_group
 from runner.job import Job
 from runner.kits import ENGINES
-from runner.machine import Process, until
+from runner.machine import ADDRESS, Process, pid_in_job, until
 
-CGROUPS = Path("/sys/fs/cgroup")
-# The address of the job's network.
-ADDRESS = "192.0.2.9"
 HOSTNAME = "node"
 
 JOIN_GROUPS = 'while [ "$1" != -- ]; do echo $$ > "$1/cgroup.procs"; shift; done; shift; exec "$@"'
@@ -74,16 +69,6 @@ def check_machine() -> None:
         raise OSError(f"the jobs with containers must create control groups, but {CGROUPS} is read-only. {advice}")
 
 
-def own_groups() -> dict[str, Path]:
-    """This process's control group in each hierarchy of cgroup v1."""
-    groups = {}
-    for line in Path("/proc/self/cgroup").read_text().splitlines():
-        _, controllers, path = line.split(":", 2)
-        if controllers:
-            groups[controllers] = CGROUPS / controllers.removeprefix("name=") / path.lstrip("/")
-    return groups
-
-
 class ContainerHost:
     """Runs during the `with` block. Everything that was started on it ends with it."""
 
@@ -107,10 +92,8 @@ class ContainerHost:
             self._remove_groups()
             raise OSError(f"this machine cannot run containers: {self._process.ending()}")
 
-        self._init = psutil.Process(self._process.nsenter.pid).children()[0].children()[0]
-        pids = Path(f"/proc/{self._init.pid}/status").read_text().partition("NSpid:")[2].splitlines()[0].split()
-        pid_in_job = pids[-2]
-        self._enter = [*self._join_groups(), "nsenter", f"--target={pid_in_job}", *namespaces]
+        self._init = self._process.nested_init()
+        self._enter = [*self._join_groups(), "nsenter", f"--target={pid_in_job(self._init)}", *namespaces]
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -132,28 +115,9 @@ class ContainerHost:
         assert process.status == 0, f"{' '.join(map(str, command))}\n{process.ending()}"
         return process.output
 
-    def _join_groups(self) -> list[Word]:
-        return ["sh", "-ec", JOIN_GROUPS, "sh", *self._groups.values(), "--"]
-
     def _remove_groups(self) -> None:
         for group in self._groups.values():
-            until(f"{group} is empty", partial(try_to_remove, group))
+            remove_group(group)
 
-
-def create_group(group: Path) -> None:
-    group.mkdir()
-
-    # A cpuset accepts no process without these.
-    for name in ["cpuset.cpus", "cpuset.mems"]:
-        if (group / name).exists():
-            (group / name).write_text((group.parent / name).read_text())
-
-
-def try_to_remove(group: Path) -> bool:
-    """False while the group, or one below it, has a process."""
-    try:
-        for directory, _, _ in os.walk(group, topdown=False):
-            os.rmdir(directory)
-    except OSError:
-        return False
-    return True
+    def _join_groups(self) -> list[Word]:
+        return ["sh", "-ec", JOIN_GROUPS, "sh", *self._groups.values(), "--"]

@@ -10,7 +10,7 @@ from typing import Any
 from runner import Word
 from runner.job import Job
 from runner.kits import KUBERNETES
-from runner.machine import Process, until
+from runner.machine import ADDRESS, Process, until
 
 Json = dict[str, Any]
 
@@ -100,7 +100,7 @@ class Kubernetes:
         options = {
             "etcd-servers": "http://127.0.0.1:2379",
             "bind-address": "127.0.0.1",
-            "advertise-address": "192.0.2.9",
+            "advertise-address": ADDRESS,
             "secure-port": PORT,
             "tls-cert-file": certificate,
             "tls-private-key-file": key,

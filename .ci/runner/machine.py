@@ -19,12 +19,14 @@ from runner import CACHE, RAPTORMQ, ROOT, Word
 # The shortest request timeout of our command-line tools.
 REQUEST_TIMEOUT_S = 3
 CLONE_NEWNET = 0x40000000
-# Clients derive their ID from a non-loopback address. The shell is process 1, and exits when its input is closed.
+# The address of a job's network. Clients derive their ID from a non-loopback address.
+ADDRESS = "192.0.2.9"
+# The shell is process 1, and exits when its input is closed.
 # mqadmin writes to /tmp/rocketmq, where root's files would make the tests fail for other users.
-INIT = """
+INIT = f"""
 ip link set lo up
 ip link add eth0 type veth peer name eth1
-ip address add 192.0.2.9/24 dev eth0
+ip address add {ADDRESS}/24 dev eth0
 ip link set eth0 up
 ip link set eth1 up
 mkdir -p /run/netns
@@ -57,6 +59,19 @@ class Process(launcher.Process):
         if self.status is None:
             for child in psutil.Process(self.nsenter.pid).children():
                 child.send_signal(number)
+
+    def nested_init(self) -> psutil.Process:
+        """Process 1 of the PID namespace that this command has created, as `unshare --pid --fork` does."""
+        assert self.status is None, self.ending()
+        unshare = psutil.Process(self.nsenter.pid).children()[0]
+        return unshare.children()[0]
+
+
+def pid_in_job(nested: psutil.Process) -> int:
+    """The id that a process of a nested PID namespace has in its job's namespace."""
+    status = Path(f"/proc/{nested.pid}/status").read_text()
+    pids = status.partition("NSpid:")[2].splitlines()[0].split()
+    return int(pids[-2])
 
 
 class Machine:

@@ -4,11 +4,11 @@ import json
 from pathlib import Path
 
 from runner import Word
-from runner.container_host import ADDRESS, HOSTNAME, ContainerHost
+from runner.container_host import HOSTNAME, ContainerHost
 from runner.docker import CLOSED_PORT
 from runner.kits import ENGINES, KUBERNETES
 from runner.kubernetes import SERVICE_NETWORK, Kubernetes
-from runner.machine import until
+from runner.machine import ADDRESS, until
 
 # How long CoreDNS keeps an answer. A usual cluster has 30 s.
 DNS_CACHE_S = 2

@@ -4,12 +4,10 @@ import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
-import psutil
-
 from runner import Word
 from runner.container import Container
 from runner.job import Job
-from runner.machine import Process, until
+from runner.machine import ADDRESS, Process, pid_in_job, until
 
 # A container's writes go to `upper`, so the image's directory is not modified.
 ROOT_MOUNTS = """
@@ -21,8 +19,8 @@ umask 022
 cd "$1"
 overlay "$2" root .
 hostname "$3"
-printf '127.0.0.1 localhost\\n192.0.2.9 %s\\n' "$3" > root/etc/hosts
-shift 3
+printf '127.0.0.1 localhost\\n%s %s\\n' "$4" "$3" > root/etc/hosts
+shift 4
 mount -t proc none root/proc
 mount --bind -o ro root/proc/sys root/proc/sys
 mount -t tmpfs -o mode=755 none root/dev
@@ -54,22 +52,17 @@ class UnsharedContainer(Container):
         self._as_user = [f"-S{root.uid}", f"-G{root.uid}", "/usr/bin/env", "-i", *root.env]
         self._workdir = root.workdir
         unshare = ["unshare", "--mount", "--pid", "--uts", "--ipc", "--fork", "--kill-child"]
-        script: list[Word] = ["sh", "-ec", ROOT_MOUNTS + setup + SWITCH, "sh", directory, root.directory, name]
+        script: list[Word] = ["sh", "-ec", ROOT_MOUNTS + setup + SWITCH, "sh", directory, root.directory, name, ADDRESS]
         announce = ["/bin/sh", "-c", 'echo entered; exec "$@"', "sh"]
         process = job.start(name, *unshare, *script, f"--wd={root.workdir}", *self._as_user, *announce, *command)
         super().__init__(name, process)
         self.prints("entered")
 
     def spawn(self, line: str) -> Process:
-        status = Path(f"/proc/{self._init().pid}/status").read_text()
-        pid_in_job = status.partition("NSpid:")[2].splitlines()[0].split()[-2]
-        enter = ["nsenter", f"--target={pid_in_job}", "--mount", "--pid", "--uts", "--net", "--root", *self._as_user]
+        init_pid = pid_in_job(self.process.nested_init())
+        enter = ["nsenter", f"--target={init_pid}", "--mount", "--pid", "--uts", "--net", "--root", *self._as_user]
         return self.job.start(f"{self.name}-exec", *enter, "/bin/bash", "-ec", f"cd {shlex.quote(self._workdir)}\n{line}")
 
     def kill(self) -> None:
-        self._init().kill()
+        self.process.nested_init().kill()
         until(f"{self.name} ends", lambda: self.process.status is not None)
-
-    def _init(self) -> psutil.Process:
-        assert self.process.status is None, self.process.ending()
-        return psutil.Process(self.process.nsenter.pid).children()[0].children()[0]

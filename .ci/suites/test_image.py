@@ -4,10 +4,9 @@ import json
 import os
 import re
 import shlex
-import tomllib
 
 import pytest
-from runner import RAPTORMQ, ROOT, grpc, kits
+from runner import RAPTORMQ, ROOT, VERSION, grpc, kits
 from runner.cluster import NO_FAST_FAILURE, properties
 from runner.container_host import ADDRESS
 from runner.docker import running_docker
@@ -197,8 +196,7 @@ def contents(image):
     assert "no JVM" in idle.exec("java -jar app.jar").output
     idle.kill()
 
-    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
-    assert image.description["Config"]["Labels"]["org.opencontainers.image.version"] == version, "update the Dockerfile"
+    assert image.description["Config"]["Labels"]["org.opencontainers.image.version"] == VERSION, "update the Dockerfile"
     assert not image.description["Created"].startswith("1970")
     assert "/layers/program" in image.docker("history", "raptormq")
     image.docker("tag", "raptormq", "registry.invalid/raptormq:1")
