@@ -3,16 +3,14 @@
 import json
 import os
 import platform
-import tomllib
 
 import pytest
-from runner import CACHE, RAPTORMQ, ROOT, Word, kits
+from runner import CACHE, RAPTORMQ, ROOT, VERSION, Word, kits
 from runner.job import Job
 from runner.kubernetes import CERTIFICATE
 from runner.machine import Process, until
 from runner.result import Failure
 
-VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 TARGET = f"{platform.machine()}-unknown-linux-gnu"
 HOST = "127.0.0.1:5000"
 IMAGE = f"{HOST}/owner/raptormq:{VERSION}"
@@ -97,7 +95,8 @@ def check_tag(checkout: Checkout) -> None:
 
 
 def build(checkout: Checkout) -> None:
-    checkout.sh(f"DPKG_DEB_COMPRESSOR_LEVEL=0 package.sh {TARGET} --system {CACHE}/image/system --gzip 1; assemble.sh")
+    github = f"GITHUB_SERVER_URL=https://{HOST} GITHUB_REPOSITORY=owner/raptormq"
+    checkout.sh(f"{github} DPKG_DEB_COMPRESSOR_LEVEL=0 package.sh {TARGET} --system {CACHE}/image/system --gzip 1; assemble.sh")
     verified = checkout.sh("cd target/artifacts; sha256sum --check SHA256SUMS")
     for suffix in [".tar.gz", ".deb", ".rpm", ".tar", "-chart.tgz"]:
         assert f"{suffix}: OK" in verified, verified
@@ -112,6 +111,7 @@ def push(checkout: Checkout) -> None:
 
 def pull(checkout: Checkout) -> None:
     checkout.sh(f"skopeo copy --src-creds publisher:secret docker://{IMAGE} oci:pulled:image")
+    assert f'"org.opencontainers.image.source": "https://{HOST}/owner/raptormq"' in checkout.sh("skopeo inspect oci:pulled:image")
     assert VERSION in checkout.sh("umoci raw unpack --image pulled:image root; chroot root /usr/bin/raptormq --version")
     checkout.sh(f"helm registry login {HOST} --username publisher --password secret")
     chart = f"oci://{HOST}/owner/charts/raptormq --version {VERSION}"

@@ -45,11 +45,14 @@ def main() -> None:
     parser.add_argument("binary", type=Path, nargs="?", default=DEFAULT_BINARY, help="for amd64 or arm64; default: %(default)s")
     parser.add_argument("archive", type=Path, help="the file to write")
     parser.add_argument("--tag", default="raptormq:latest", metavar="NAME:TAG", help="default: %(default)s")
+    parser.add_argument("--source", metavar="URL", help="the repository, for the label org.opencontainers.image.source")
     parser.add_argument("--system", type=Path, metavar="DIR", help="output of system-layer.sh; avoids the download")
     parser.add_argument("--gzip", type=int, choices=range(10), default=6, metavar="LEVEL", help="default: %(default)s")
     options = parser.parse_intermixed_args()
     architecture = architecture_of(options.binary)
     layers, config = last_stage((HERE / "Dockerfile").read_text())
+    if options.source:
+        config["Labels"]["org.opencontainers.image.source"] = options.source
     with tempfile.TemporaryDirectory() as work:
         if options.system:
             Path(work, "system").symlink_to(options.system.resolve(strict=True))

@@ -29,5 +29,8 @@ if [[ $target == *-musl ]]; then
   build_packages "$architecture-static" 1.static
 else
   build_packages "$architecture" 1
-  distribution/docker/build-image.py --tag "$image:$version" "${@:2}" "$binary" "$artifacts/raptormq-$version-image-$architecture.tar"
+  # GitHub links an image to the repository that its label names.
+  source_url=${GITHUB_REPOSITORY:+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY}
+  distribution/docker/build-image.py --tag "$image:$version" --source "$source_url" "${@:2}" \
+    "$binary" "$artifacts/raptormq-$version-image-$architecture.tar"
 fi
