@@ -50,9 +50,13 @@ impl LayoutError {
     }
 }
 
-fn advice_on(error: &io::Error) -> &'static str {
-    match error.kind() {
-        io::ErrorKind::PermissionDenied => "run as the user who owns it, or grant this user read and write permission",
+fn advice_on(error: &io::Error) -> String {
+    let advice = match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            // In a container, the user has no name that the host knows.
+            let uid = rustix::process::geteuid().as_raw();
+            return format!("run as the user who owns it, or grant this user (uid {uid}) read and write permission");
+        }
         io::ErrorKind::ReadOnlyFilesystem => "remount the file system read-write, or use another disk",
         io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
             "a file is in the place of a directory: move it away, or change storePathRootDir"
@@ -63,7 +67,8 @@ fn advice_on(error: &io::Error) -> &'static str {
         io::ErrorKind::StorageFull => "free some disk space",
         io::ErrorKind::NotFound => "restore it, or change storePathRootDir",
         _ => "check the disk, or change storePathRootDir",
-    }
+    };
+    advice.to_owned()
 }
 
 /// Upper bound for the start offset of a log or queue file, so that adding a length cannot overflow. No disk is this

@@ -170,7 +170,7 @@ const SIZES_AND_NAMES: &[Case] = &[
 ];
 
 const FORBIDDEN: &[Case] = &[
-    ("", forbid, &["Permission denied (os error 13)", "grant this user"], true),
+    ("", forbid, &["Permission denied (os error 13)", "grant this user (uid "], true),
     ("commitlog", forbid, &["Permission denied (os error 13)", "grant this user"], true),
     ("consumequeue", forbid, &["Permission denied (os error 13)", "grant this user"], true),
     ("config", forbid, &["Permission denied (os error 13)", "grant this user"], true),
