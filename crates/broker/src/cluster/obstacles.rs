@@ -161,7 +161,7 @@ fn of_connected_slave(cluster: &Cluster) -> Option<Obstacle> {
         return Some(Obstacle::Stalled);
     }
 
-    if cluster.elected.as_ref().is_some_and(|elected| *elected.lacks_snapshot.borrow()) {
+    if cluster.elected.as_ref().is_some_and(|elected| elected.lacks_snapshot()) {
         return Some(Obstacle::NoSnapshot);
     }
 

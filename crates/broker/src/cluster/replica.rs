@@ -85,7 +85,7 @@ impl Host for Replica {
 
     fn lacks_archive(&self) -> bool {
         let Cluster { tiering, table_copies, elected, .. } = &*self.cluster;
-        let lacks_snapshot = elected.as_ref().is_some_and(|elected| *elected.lacks_snapshot.borrow());
+        let lacks_snapshot = elected.as_ref().is_some_and(|elected| elected.lacks_snapshot());
         tiering.cannot_use_bucket() || table_copies.has_unreadable_users() || lacks_snapshot
     }
 

@@ -28,7 +28,7 @@ pub(crate) struct Elected {
     pub(crate) forwarder: Forwarder,
     journal: Mutex<Journal>,
     /// [`Journal::lacks_snapshot`], for those who cannot wait for the journal's lock.
-    pub(crate) lacks_snapshot: watch::Sender<bool>,
+    lacks_snapshot: watch::Sender<bool>,
     pub(crate) floor: Floor,
     pub(crate) pulse: Pulse,
     /// Notified when the broker shuts down.
@@ -71,6 +71,16 @@ impl Elected {
         let lacks_snapshot = journal.lacks_snapshot();
         self.lacks_snapshot.send_if_modified(|known| std::mem::replace(known, lacks_snapshot) != lacks_snapshot);
         result
+    }
+
+    /// Whether this member's log lacks the snapshot of the tables. Does not wait for the journal.
+    pub(crate) fn lacks_snapshot(&self) -> bool {
+        *self.lacks_snapshot.borrow()
+    }
+
+    pub(crate) async fn until_snapshot_is_missing(&self) {
+        // The sender lives as long as `self`.
+        drop(self.lacks_snapshot.subscribe().wait_for(|is_lacking| *is_lacking).await);
     }
 
     /// Prepares for shutdown: a master hands over its role, and keeps forwarding requests for a while.

@@ -24,12 +24,10 @@ const HANDOVER_WAIT: Duration = Duration::from_secs(10);
 pub(super) async fn request_replacements(context: &Context, client: &Client, master_address: &str) {
     let Context { cluster, elected } = context;
     let client = group_clients::group_client(cluster, client, true);
-    let mut lacks_snapshot = elected.lacks_snapshot.subscribe();
     let mut warning = LastWarning::default();
 
     loop {
-        // The wait cannot fail, because the sender lives as long as `context`.
-        drop(lacks_snapshot.wait_for(|is_lacking| *is_lacking).await);
+        elected.until_snapshot_is_missing().await;
 
         let query = Query::snapshot(cluster.core.store.log_min_offset());
         if let Err(error) = query.send(&client, master_address, TIMEOUT).await
@@ -45,8 +43,7 @@ pub(super) async fn request_replacements(context: &Context, client: &Client, mas
 /// its own tables meanwhile, its snapshot of them would replace the successor's tables.
 pub(super) async fn wait_for_better_master(context: &Context) {
     let elected = &context.elected;
-    let lacks_snapshot = *elected.lacks_snapshot.borrow();
-    if !lacks_snapshot {
+    if !elected.lacks_snapshot() {
         return;
     }
 
