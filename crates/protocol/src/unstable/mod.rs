@@ -1,5 +1,6 @@
 //! For RaptorMQ's own crates. Any release may change this module.
 
+pub mod attached_subscription;
 mod broker_status;
 pub mod disagreement;
 pub mod group_names;

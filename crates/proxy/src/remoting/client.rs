@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::register::Registration;
 use super::relay::Relay;
+use super::reported_subscriptions::ReportedSubscriptions;
 use super::{Failure, anonymous};
 use crate::access::{Caller, Origin};
 use crate::brokers::{Attributed, Brokers};
@@ -37,6 +38,7 @@ pub(super) struct Client {
     /// For requests that name no broker: the broker of each topic that had exactly one when last seen.
     pub(super) only_brokers: RefCell<HashMap<String, String>>,
     pub(super) registration: Arc<Registration>,
+    pub(super) reported_subscriptions: ReportedSubscriptions,
     has_left: watch::Sender<bool>,
 }
 
@@ -45,9 +47,18 @@ impl Client {
         let registration = Arc::<Registration>::default();
         let relay = Relay { proxy: proxy.clone(), client: connection.clone(), registration: registration.clone() };
         let brokers = proxy.brokers.with_own_connections(language, Arc::new(relay));
-        let (used, only_brokers, has_left) = Default::default();
         let account = connection::Connection::new(&proxy.memory, connection.peer_addr());
-        Client { proxy, connection, account, brokers, used, only_brokers, registration, has_left }
+        Client {
+            proxy,
+            connection,
+            account,
+            brokers,
+            used: RefCell::default(),
+            only_brokers: RefCell::default(),
+            registration,
+            reported_subscriptions: ReportedSubscriptions::default(),
+            has_left: watch::Sender::new(false),
+        }
     }
 
     /// Checks the signature and permissions. Returns the request to forward, whose identity fields are set only by the

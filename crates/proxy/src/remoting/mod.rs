@@ -16,6 +16,7 @@ mod pop;
 mod pull;
 mod register;
 mod relay;
+mod reported_subscriptions;
 mod route;
 mod target;
 mod transaction;

@@ -9,8 +9,8 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_remoting::Response;
 use tokio::time::timeout;
 
-use super::Client;
 use super::client::NO_SPACE;
+use super::{Client, reported_subscriptions};
 use crate::brokers::fields::set_field;
 use crate::brokers::{Attributed, BrokerError};
 
@@ -22,6 +22,33 @@ const COMMIT_OFFSET: i32 = 0x1;
 
 /// The caller must queue the response at once.
 pub(super) async fn call(
+    client: &Client,
+    broker: &str,
+    request: &Attributed,
+    broker_timeout: Duration,
+) -> Result<Response, BrokerError> {
+    let response = call_paced(client, broker, request, broker_timeout).await?;
+    if !reported_subscriptions::needs_heartbeat(response.code) {
+        return Ok(response);
+    }
+    Box::pin(repeat_with_subscription(client, broker, request, response, broker_timeout)).await
+}
+
+/// Returns the `rejection` if the consumer's subscription is unknown here too.
+async fn repeat_with_subscription(
+    client: &Client,
+    broker: &str,
+    request: &Attributed,
+    rejection: Response,
+    broker_timeout: Duration,
+) -> Result<Response, BrokerError> {
+    match reported_subscriptions::attach(client, request).await {
+        Some(repeated) => call_paced(client, broker, &repeated, broker_timeout).await,
+        None => Ok(rejection),
+    }
+}
+
+async fn call_paced(
     client: &Client,
     broker: &str,
     request: &Attributed,

@@ -64,6 +64,11 @@ struct Link {
 }
 
 impl Registration {
+    /// Whether the client has sent a heartbeat on this connection.
+    pub(super) fn has_heartbeat(&self) -> bool {
+        self.0.lock().heartbeat.is_some()
+    }
+
     /// Whether a broker has just accepted an identical heartbeat.
     pub(super) fn is_repeated(&self, digest: u64) -> bool {
         self.0

@@ -8,6 +8,7 @@ use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, MessageModel, SubscriptionData};
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::unstable::attached_subscription;
 use raptormq_store::{Arrival, Extension};
 
 use crate::base::failure::{Failure, Forbidden};
@@ -125,6 +126,10 @@ impl PullFilter {
 
 /// The filter that the request carries.
 pub(super) fn own_filter(consumers: &Consumers, header: &PullMessageRequestHeader<'_>) -> Result<PullFilter, Failure> {
+    if header.sys_flag & attached_subscription::FLAG != 0 {
+        Admission::Pull.check_subscription(&consumers.core, header.consumer_group, header.topic)?;
+    }
+
     let parse_failure =
         || Failure::new(ResponseCode::SUBSCRIPTION_PARSE_FAILED, "parse the consumer's subscription failed");
     let (text, kind) = (header.subscription.unwrap_or_default(), header.expression_type.unwrap_or_default());

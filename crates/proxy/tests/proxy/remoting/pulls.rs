@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_testkit::raw::{Outcome, frame};
+use raptormq_testkit::requests::Pull;
 use raptormq_testkit::{Raw, until};
 use serde_json::json;
 
@@ -50,4 +51,43 @@ async fn pulls_that_complete_at_once_are_slowed_down_and_keep_their_connection()
         received_count == PULL_COUNT
     })
     .await;
+}
+
+/// The running information of a Java consumer that subscribes to one tag of T.
+const REPORT: &[u8] = br#"{"mqTable":{{"brokerName":"broker-a","queueId":0,"topic":"T"}:{"commitOffset":0}},"subscriptionSet":[
+    {"codeSet":[-795015792],"expressionType":"TAG","subString":"wanted","subVersion":7,"tagsSet":["wanted"],"topic":"T"}]}"#;
+
+fn pull_without_subscription(sub_version: i64) -> Request {
+    let pull = Pull { group: "G", flags: 0, expression: "", sub_version, ..Pull::new("T", 0) };
+    pull.request().field("bname", "broker-a")
+}
+
+#[tokio::test]
+async fn a_consumer_that_pulls_before_its_first_heartbeat_is_asked_for_its_subscriptions() {
+    let (cluster, proxy) = started(&[]).await;
+    let broker = Peer::new(cluster.broker_addr());
+    for tag in ["other", "wanted"] {
+        broker.send_tagged("T", 0, tag, tag).await;
+    }
+
+    let consumer = Peer::responding(proxy.remoting_address().unwrap().to_string(), REPORT);
+    for _ in 0..2 {
+        assert_eq!(Pulled::of(consumer.ok(pull_without_subscription(7)).await).texts(), ["wanted"]);
+    }
+    let requests = Vec::from_iter(consumer.unread_notices().await.into_iter().map(|notice| notice.code));
+    assert_eq!(requests, [Code::GET_CONSUMER_RUNNING_INFO]);
+
+    let (code, _) = consumer.rejected(pull_without_subscription(8)).await;
+    assert_eq!(code, ResponseCode::SUBSCRIPTION_NOT_EXIST, "the consumer has subscribed again since its report");
+
+    let forbid = Request::new(Code::UPDATE_AND_GET_GROUP_FORBIDDEN).field("group", "G").field("topic", "T");
+    broker.ok(forbid.field("readable", "false")).await;
+    assert_eq!(consumer.rejected(pull_without_subscription(7)).await.0, ResponseCode::NO_PERMISSION);
+}
+
+#[tokio::test]
+async fn a_consumer_that_reports_no_subscriptions_gets_the_rejection_of_its_broker() {
+    let (_cluster, proxy) = started(&[]).await;
+    let consumer = Peer::responding(proxy.remoting_address().unwrap().to_string(), b"not JSON");
+    assert_eq!(consumer.rejected(pull_without_subscription(7)).await.0, ResponseCode::SUBSCRIPTION_NOT_EXIST);
 }
