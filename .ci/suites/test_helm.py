@@ -6,14 +6,13 @@ import json
 import re
 import shlex
 import textwrap
-import tomllib
 from collections import namedtuple
 from contextlib import contextmanager
 from functools import cached_property, partial
 from http import HTTPStatus
 
 import pytest
-from runner import IS_LONG, RAPTORMQ, ROOT, kits
+from runner import IS_LONG, RAPTORMQ, ROOT, VERSION, kits
 from runner.cluster import NO_FAST_FAILURE
 from runner.container_host import ContainerHost
 from runner.image import build_image
@@ -25,7 +24,6 @@ from runner.node_services import DNS_CACHE_S
 from runner.result import Failure
 
 CHART = ROOT / "packaging/helm/raptormq"
-VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 MANUAL = ROOT / "docs/operating/kubernetes.md"
 BROKER_CONFIG = {"mappedFileSizeCommitLog": 64 << 20, "maxHashSlotNum": 50_000, "maxIndexNum": 200_000, **NO_FAST_FAILURE}
 SECRET_KEYS = ["admin-password", "server-password", "replication-secret", "console-password"]
@@ -38,7 +36,7 @@ VALUES = {
     "controller": SHORT_DELAY,
     "broker": {
         "groups": [{"name": "broker-a"}, {"name": "broker-b", "replicas": 1, "disruptionBudget": {"enabled": False}}],
-        "config": {**BROKER_CONFIG, "forwardSendsOnStopMillis": 2000},
+        "config": BROKER_CONFIG,
     },
     "proxy": {"config": {"topicRouteServiceCacheRefreshSeconds": 2}},
 }

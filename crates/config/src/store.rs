@@ -523,8 +523,8 @@ config! {
         /// TLS for replication and elections, with the certificates of the tls.* keys. `permissive` uses it with every
         /// peer that supports it, `enforcing` rejects the others.
         pub ha_tls_mode: TlsMode = "haTlsMode" => TlsMode::Disabled, hidden, fixed, own;
-        /// Milliseconds for which a DLedger master that is shutting down forwards sends to its successor, as long as
-        /// producers still use it. Clients refresh their routes every 30 s.
+        /// Milliseconds for which an elected master that is shutting down forwards requests to its successor, as long
+        /// as clients still use it. Clients refresh their routes every 30 s.
         pub forward_sends_on_stop_millis: u64 = "forwardSendsOnStopMillis" in Milliseconds [0..=600000] => 35_000, dynamic, own;
     }
 }

@@ -30,9 +30,7 @@ const TARGET_INTERVAL: Duration = Duration::from_secs(2);
 /// Checks that this slave serves pulls now.
 #[inline(never)]
 pub(crate) fn check(core: &Core) -> Result<(), Failure> {
-    if core.role.has_diverged() {
-        return Err(Failure::slave_has_diverged());
-    }
+    check_log(core)?;
     match core.standby.state() {
         StandbyState::Standby if setting(core) == Some(true) => return Ok(()),
         // The other side may have other messages at these offsets, and commits here would be discarded.
@@ -50,6 +48,14 @@ pub(crate) fn check(core: &Core) -> Result<(), Failure> {
              master's; pull from the master, or set slaveReadEnable=true here",
         )),
     }
+}
+
+/// Checks that this slave's log is a prefix of its master's.
+pub(crate) fn check_log(core: &Core) -> Result<(), Failure> {
+    if core.role.has_diverged() {
+        return Err(Failure::slave_has_diverged());
+    }
+    Ok(())
 }
 
 /// The value of `slaveReadEnable`, if it is set.

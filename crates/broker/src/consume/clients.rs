@@ -86,7 +86,7 @@ impl Member {
         self.profile.lock().clone()
     }
 
-    pub(super) fn is_proxied(&self) -> bool {
+    pub(crate) fn is_proxied(&self) -> bool {
         self.origin.is_some()
     }
 

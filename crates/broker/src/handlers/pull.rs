@@ -10,6 +10,7 @@ use raptormq_remoting::Response;
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
+use crate::cluster::elected::last_consumers;
 use crate::cluster::slave_reads;
 use crate::consume::pull::referral::Puller;
 use crate::consume::pull::validation::pull_flag;
@@ -60,7 +61,12 @@ fn accept_at_slave(
         header.sys_flag &= !pull_flag::COMMIT_OFFSET;
     }
 
-    let outcome = slave_reads::check(&broker.core).and_then(|()| execute(broker, call, &header, is_lite));
+    let checked = if last_consumers::admit(&broker.cluster, header.consumer_group, call.peer) {
+        slave_reads::check_log(&broker.core)
+    } else {
+        slave_reads::check(&broker.core)
+    };
+    let outcome = checked.and_then(|()| execute(broker, call, &header, is_lite));
     let Err(failure) = outcome else { return outcome };
     // The leader of a static topic's queue would mistake a referral for the end of the physical queue.
     if super::static_topic::is_physical(call) {

@@ -1,11 +1,12 @@
 //! The connection over which a member passes requests on to its elected master.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_remoting::{Client, Request, Response};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::core::quorum::Destination;
@@ -21,6 +22,8 @@ const SYNC_SET_WAIT: Duration = Duration::from_millis(2500);
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum total size of forwarded requests in flight.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
+/// What a pop counts at least, against a limit of its own that is as large. That allows for 16,384 of them.
+const POP_BYTES_MIN: usize = 4096;
 
 pub(crate) struct Forwarder {
     pub(crate) destination: watch::Sender<Destination>,
@@ -28,6 +31,9 @@ pub(crate) struct Forwarder {
     /// [`crate::access::sign_for_forwarding`].
     client: Client,
     pub(crate) capacity: Arc<Semaphore>,
+    /// Separate from `capacity`, because a stop does not wait for long polls.
+    pop_capacity: Arc<Semaphore>,
+    is_lingering: AtomicBool,
     pub(crate) last_request: Mutex<Instant>,
 }
 
@@ -37,6 +43,8 @@ impl Forwarder {
             destination: watch::Sender::new(Destination::Awaited(Instant::now() + HOLD_MAX)),
             client,
             capacity: Arc::new(Semaphore::new(BYTES_MAX)),
+            pop_capacity: Arc::new(Semaphore::new(BYTES_MAX)),
+            is_lingering: AtomicBool::new(false),
             last_request: Mutex::new(Instant::now()),
         }
     }
@@ -73,6 +81,40 @@ impl Forwarder {
         if is_oneway {
             return self.client.oneway(&master, &request).await.ok().and(None);
         }
+        self.call(master, request, TIMEOUT).await
+    }
+
+    /// Whether this broker has handed over its role before a stop, and still serves its clients.
+    pub(crate) fn is_lingering(&self) -> bool {
+        self.is_lingering.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn begin_lingering(&self) {
+        self.is_lingering.store(true, Ordering::Release);
+    }
+
+    /// Whether a pop is in flight.
+    pub(crate) fn has_pops(&self) -> bool {
+        self.pop_capacity.available_permits() < BYTES_MAX
+    }
+
+    /// Returns `None` if too many pops are in flight.
+    pub(crate) fn admit_pop(&self, request: &Request) -> Option<OwnedSemaphorePermit> {
+        let bytes = (request.body.len() + request.fields.text_bytes()).max(POP_BYTES_MIN);
+        Arc::clone(&self.pop_capacity).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
+    }
+
+    /// Returns the master's response to a pop that may wait there for `poll_time`.
+    pub(crate) async fn pop(&self, request: Request, poll_time: Duration) -> Option<Response> {
+        let master = self.master().await?;
+        let response = self.call(master, request, poll_time + TIMEOUT).await;
+
+        // The consumer is about to pop again.
+        *self.last_request.lock() = Instant::now();
+        response
+    }
+
+    async fn call(&self, master: String, request: Request, timeout: Duration) -> Option<Response> {
         let mut destination = self.destination.subscribe();
         let replaced = async {
             drop(destination.wait_for(|now| !matches!(now, Destination::Master(now) if *now == master)).await);
@@ -80,7 +122,7 @@ impl Forwarder {
             sleep(HOLD_MAX).await;
         };
         tokio::select! {
-            response = self.client.call(&master, request, TIMEOUT) => response.ok(),
+            response = self.client.call(&master, request, timeout) => response.ok(),
             () = replaced => None,
         }
     }

@@ -38,6 +38,7 @@ in_both_modes! {
     the_next_master_checks_open_transactions_and_commits_none_twice,
     with_accounts_every_member_checks_permissions_and_nobody_reads_the_metadata,
     a_master_that_is_stopped_forwards_to_its_successor_until_its_producers_have_left,
+    a_master_that_is_stopped_serves_its_consumers_until_they_have_left,
     unacknowledged_pops_are_redelivered_by_the_next_master,
     users_reach_every_member_and_each_takes_changes_and_sends,
 }
@@ -194,6 +195,49 @@ async fn a_master_that_is_stopped_forwards_to_its_successor_until_its_producers_
     };
     tokio::join!(rig.stop(), sending);
     assert!(offset(&group.ok(about(RequestCode::GET_MAX_OFFSET, "T")).await) >= acknowledged);
+}
+
+async fn a_master_that_is_stopped_serves_its_consumers_until_they_have_left(mode: Mode) {
+    let mut group = Group::in_mode(mode, 3, |settings| settings.store.forward_sends_on_stop_millis = 600_000);
+    group.ok(create("T")).await;
+    let master = group.settled().await;
+    let mut rig = group.rigs.remove(master);
+
+    let consumer = rig.peer();
+    let stranger = rig.peer();
+    consumer.heartbeat("consumer", &[("g", &[("T", "*")]), ("poppers", &[("T", "*")])]).await;
+    let own_port = format!("{:08X}", rig.settings.server.listen_port);
+    let pull = Pull { flags: 0, expression: "", sub_version: 7, ..Pull::new("T", 0) }.waiting(80_000);
+    let pop = Request::new(RequestCode::POP_MESSAGE).header(&PopMessageRequestHeader {
+        consumer_group: "poppers",
+        topic: "T",
+        max_msg_nums: 32,
+        invisible_time: 60_000,
+        ..Default::default()
+    });
+
+    let consuming = async {
+        until("another broker stores a message", async || {
+            let sent = consumer.call(Message::new("T").queue(1).request("probe")).await;
+            sent.fields.get("msgId").is_some_and(|id| id[8..16] != own_port)
+        })
+        .await;
+        // An empty pop shows that the hand-over is complete.
+        until("a pop is forwarded", async || {
+            consumer.call(pop.clone()).await.code != ResponseCode::SLAVE_NOT_AVAILABLE
+        })
+        .await;
+
+        let suspended = consumer.begin(&pull.request()).await;
+        consumer.wait_for_suspended(1).await;
+        consumer.ok(Message::new("T").request("after the hand-over")).await;
+        assert_eq!(bodies(&suspended.await.unwrap()), ["after the hand-over"]);
+        assert_eq!(bodies(&consumer.ok(pop.clone()).await), ["after the hand-over"]);
+
+        assert_eq!(stranger.call(pop.clone()).await.code, ResponseCode::SLAVE_NOT_AVAILABLE);
+        consumer.disconnect();
+    };
+    tokio::join!(rig.stop(), consuming);
 }
 
 async fn unacknowledged_pops_are_redelivered_by_the_next_master(mode: Mode) {

@@ -12,6 +12,7 @@ use raptormq_protocol::send_back;
 use raptormq_remoting::{Client, Request, Responder, Response};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::last_consumers;
 use crate::access::{self, Incoming};
 use crate::base::failure::{Failure, NOT_MASTER};
 use crate::base::responses::is_send;
@@ -94,7 +95,7 @@ pub(crate) fn forward(cluster: &Cluster, call: Incoming<'_, '_>, responder: Resp
     Ok(())
 }
 
-fn copy_request(call: Incoming<'_, '_>) -> Request {
+pub(super) fn copy_request(call: Incoming<'_, '_>) -> Request {
     let mut request = Request::new(RequestCode(call.request.code)).body(call.request.body.to_vec());
     for (key, value) in call.request.fields.iter() {
         request = request.field(key, value);
@@ -135,7 +136,8 @@ fn may_relay(request: RequestCode, reply: ResponseCode) -> bool {
 /// `forwardSendsOnStopMillis`.
 pub(super) async fn linger(forwarder: &Forwarder, cluster: &Cluster, client: &Client) {
     let millis = cluster.core.settings().store.forward_sends_on_stop_millis;
-    tracing::info!(millis, "forwarding sends to the new master while producers still use this broker");
+    tracing::info!(millis, "forwarding requests to the new master while clients still use this broker");
+    forwarder.begin_lingering();
     *forwarder.last_request.lock() = Instant::now();
 
     let lingering = async {
@@ -148,14 +150,16 @@ pub(super) async fn linger(forwarder: &Forwarder, cluster: &Cluster, client: &Cl
         }
     };
 
-    // Whether or not this times out, wait for the requests in flight.
+    // Whether or not this times out, wait for the requests in flight, except for pops.
     let _ = timeout_at(Instant::now() + Duration::from_millis(millis), lingering).await;
     drop(forwarder.capacity.acquire_many(BYTES_MAX as u32).await);
 }
 
-/// Whether a request was forwarded recently, or a producer is still registered.
+/// Whether a request was forwarded recently, a producer is still registered, or a consumer waits for messages.
 fn is_used(forwarder: &Forwarder, cluster: &Cluster) -> bool {
-    forwarder.last_request.lock().elapsed() < QUIET || !cluster.consumers.clients.all_producers().is_empty()
+    forwarder.last_request.lock().elapsed() < QUIET
+        || !cluster.consumers.clients.all_producers().is_empty()
+        || last_consumers::is_any_waiting(cluster)
 }
 
 #[cfg(test)]

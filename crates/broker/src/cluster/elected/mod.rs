@@ -4,13 +4,14 @@
 //! do. From there on both modes are the same: `raptormq_replication` copies the log, and [`roles`] does the rest for
 //! each role. Responses wait for a [`quorum`](crate::core::quorum), and metadata travels in the log
 //! ([`crate::journal`], [`metadata_writer`]), unless the master is [RocketMQ's](rocketmq_master). Other members send
-//! requests on to the master ([`forwarding`]).
+//! requests on to the master ([`forwarding`]), and a stopping master serves its [`last_consumers`].
 
 pub(crate) mod consumed;
 mod context;
 pub(crate) mod controlled;
 pub(crate) mod dledger;
 pub(crate) mod forwarding;
+pub(crate) mod last_consumers;
 mod master_address;
 mod metadata_writer;
 mod missing_snapshot;
