@@ -45,6 +45,33 @@ async fn a_released_export_is_delivered_at_once_and_is_no_duplicate() {
 }
 
 #[tokio::test]
+async fn a_dead_letter_keeps_its_retry_history_only_in_a_topic_of_a_group() {
+    let site = Site::start(&[]).await;
+    for topic in ["%DLQ%billing", "Repair", "Copied"] {
+        site.create(topic, 1, "");
+    }
+    let history = ["RETRY_TOPIC", "ORIGIN_MESSAGE_ID", "ORIGIN_GROUP", "__RAPTORMQ_ATTEMPTS"];
+    let mut dead_letter = json!({ "body": "poison", "properties": { "1ST_POP_TIME": "1" } });
+    for name in history {
+        dead_letter["properties"][name] = "1".into();
+    }
+    let kept = |topic: &str| {
+        let message = json_lines(&site.export(topic)).remove(0);
+        Vec::from_iter(history.into_iter().filter(|name| message["properties"][name].is_string()))
+    };
+
+    for topic in ["%DLQ%billing", "Repair"] {
+        assert_eq!(site.import(topic, dead_letter.to_string()).status, Some(0));
+    }
+    assert_eq!(kept("%DLQ%billing"), history);
+    assert_eq!(kept("Repair"), [""; 0]);
+
+    // A message that was never popped again has its group from the application.
+    site.succeed("copy --topic %DLQ%billing --to-topic Copied --until last");
+    assert_eq!(kept("Copied"), ["ORIGIN_GROUP"]);
+}
+
+#[tokio::test]
 async fn a_file_imports_however_it_was_saved() {
     let site = Site::start(&[]).await;
     site.create("Orders", 1, "");

@@ -241,7 +241,7 @@ impl<'a> QueueCopier<'a> {
         let mut previous_offset = self.last.map_or(NO_OFFSET, |last| last.source_offset);
         let mut copies = Vec::with_capacity(originals.len());
         for original in originals {
-            copies.push(self.origin.copy_of(original, previous_offset));
+            copies.push(self.origin.copy_of(original, previous_offset, &self.writer.target.queue.topic));
             previous_offset = original.offset;
         }
         copies

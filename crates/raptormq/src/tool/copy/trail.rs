@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::job::PAGE_BYTES_MAX;
 use super::page::{self, Limit, Page, Stored};
-use crate::tool::resend::properties::{COPY_SOURCE, may_be_delivered_again};
+use crate::tool::resend::properties::{COPY_SOURCE, of_delivered};
 use crate::tool::resend::queue::RemoteQueue;
 use crate::tool::resend::{CONTENT_FLAGS, Outgoing};
 
@@ -68,17 +68,11 @@ impl Origin {
     }
 
     /// The copy of a message.
-    pub(super) fn copy_of(&self, message: &Stored, previous_offset: i64) -> Outgoing {
-        let mut text = String::with_capacity(message.properties.len() + self.prefix.len() + ADDED_BYTES);
-        let mut has_cluster = false;
-        for (name, value) in Properties(&String::from_utf8_lossy(&message.properties)).iter() {
-            has_cluster |= name == name::CLUSTER;
-            if may_be_delivered_again(name) {
-                properties::append(&mut text, name, value);
-            }
-        }
+    pub(super) fn copy_of(&self, message: &Stored, previous_offset: i64, target_topic: &str) -> Outgoing {
+        let mut text = of_delivered(Properties(&String::from_utf8_lossy(&message.properties)), target_topic);
+        text.reserve(self.prefix.len() + ADDED_BYTES);
 
-        if !has_cluster {
+        if Properties(&text).get(name::CLUSTER).is_none() {
             // Without this property, a deduplication window could drop the copy and its mark. The broker replaces it.
             properties::append(&mut text, name::CLUSTER, "source");
         }

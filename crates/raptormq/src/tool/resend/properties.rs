@@ -1,6 +1,7 @@
 //! Decides which properties of a stored message may be sent again.
 
-use raptormq_protocol::message::properties::{self, name};
+use raptormq_protocol::message::properties::{self, Properties, name};
+use raptormq_protocol::names::is_group_topic;
 
 /// The property in which `raptormq copy` records the source of a copy.
 pub(in crate::tool) const COPY_SOURCE: &str = "__RAPTORMQ_COPY";
@@ -51,19 +52,30 @@ const OF_DELIVERY: &[&str] = &[
     COPY_SOURCE,
 ];
 
+/// Properties of a retry or a dead letter. In an ordinary topic, they would tie the next retry to the old topic.
+const OF_RETRY: &[&str] = &[name::RETRY_TOPIC, name::ORIGIN_MESSAGE_ID, name::ATTEMPTS];
+
 /// Whether a property must be removed before a stored message is sent again.
 pub(in crate::tool) fn is_of_storage(name: &str) -> bool {
     OF_STORAGE.contains(&name)
 }
 
-/// Whether a message that was read from its topic keeps this property when it is sent again.
-pub(in crate::tool) fn may_be_delivered_again(name: &str) -> bool {
-    !is_of_storage(name) && !OF_DELIVERY.contains(&name)
+/// The properties of a message that was read from its topic, for a new message that is delivered at once.
+pub(in crate::tool) fn of_delivered(stored: Properties<'_>, target_topic: &str) -> String {
+    let keeps_retries = is_group_topic(target_topic);
+    let mut text = String::with_capacity(stored.0.len());
+    for (key, value) in stored.iter() {
+        let is_spent = is_of_storage(key) || OF_DELIVERY.contains(&key);
+        if !is_spent && (keeps_retries || !is_of_retry(stored, key)) {
+            properties::append(&mut text, key, value);
+        }
+    }
+    text
 }
 
-/// Encodes the properties of a message that was read from its topic, so that the new message is delivered at once.
-pub(in crate::tool) fn of_delivered<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    properties::encode(pairs.into_iter().filter(|(name, _)| may_be_delivered_again(name)))
+fn is_of_retry(stored: Properties<'_>, key: &str) -> bool {
+    // A broker sets the group on the retries of a pop. On other messages, the group is a user property.
+    OF_RETRY.contains(&key) || (key == name::ORIGIN_GROUP && stored.get(name::FIRST_POP_TIME).is_some())
 }
 
 #[cfg(test)]
@@ -73,7 +85,8 @@ mod tests {
     #[test]
     fn a_delivered_message_is_neither_delayed_nor_transactional_again() {
         let names = ["DELAY", "TAGS", "TIMER_DELIVER_MS", "TRAN_MSG", "PGROUP", "UNIQ_KEY", "REAL_TOPIC", "region"];
-        let kept = of_delivered(names.map(|name| (name, "1")));
+        let stored = properties::encode(names.map(|name| (name, "1")));
+        let kept = of_delivered(Properties(&stored), "Orders");
         assert_eq!(kept, properties::encode([("TAGS", "1"), ("UNIQ_KEY", "1"), ("region", "1")]));
     }
 }

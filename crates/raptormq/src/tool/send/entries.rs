@@ -7,7 +7,7 @@ use anyhow::{anyhow, ensure};
 use jiff::{Timestamp, Zoned};
 use raptormq_protocol::message::compress::{self, Compression};
 use raptormq_protocol::message::id::{Month, UniqueIdGenerator};
-use raptormq_protocol::message::properties::{self, name};
+use raptormq_protocol::message::properties::{self, Properties, name};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -32,9 +32,10 @@ pub(super) struct Entry {
 }
 
 /// Starts reading. The first error is the last item.
-pub(super) fn read(sources: LineSources) -> std::io::Result<mpsc::Receiver<anyhow::Result<Entry>>> {
+pub(super) fn read(sources: LineSources, topic: &str) -> std::io::Result<mpsc::Receiver<anyhow::Result<Entry>>> {
     let (sender, receiver) = mpsc::channel(LINES_MAX);
     let parser = Parser {
+        topic: topic.to_owned(),
         ids: UniqueIdGenerator::new(Ipv4Addr::LOCALHOST.into(), std::process::id(), fastrand::u32(..), month_of),
         memory: Arc::new(Semaphore::new(READ_AHEAD_BYTES_MAX as usize)),
         runtime: Handle::current(),
@@ -56,6 +57,8 @@ pub(super) fn read(sources: LineSources) -> std::io::Result<mpsc::Receiver<anyho
 }
 
 struct Parser {
+    /// The topic that gets the messages.
+    topic: String,
     ids: UniqueIdGenerator,
     memory: Arc<Semaphore>,
     runtime: Handle,
@@ -70,7 +73,8 @@ impl Parser {
             parsed.properties.set(name::UNIQ_KEY, &self.ids.next(now_ms));
         }
 
-        let properties = resend::properties::of_delivered(parsed.properties.iter());
+        let exported = properties::encode(parsed.properties.iter());
+        let properties = resend::properties::of_delivered(Properties(&exported), &self.topic);
         ensure!(
             properties.len() <= properties::BYTES_MAX,
             "the properties have {} bytes, and the limit is {}; move some into the body",

@@ -174,7 +174,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
 
 async fn send_json(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {
     raptormq_client::names::check_topic(&options.topic)?;
-    let entries = entries::read(LineSources::open(&options.lines)?)?;
+    let entries = entries::read(LineSources::open(&options.lines)?, &options.topic)?;
     let client = connect(invocation, options).await?;
     let name = suggestion::look_up(&client, &options.topic).await;
     let sent = import::send_all(&client, options, entries, &name).await;
