@@ -9,6 +9,7 @@ use raptormq_protocol::message::properties::{self, NAME_VALUE_SEPARATOR, PROPERT
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::names;
+use crate::unstable::COPY_SOURCE;
 
 /// The default limit for a body before compression (Java: `DefaultMQProducer.maxMessageSize`).
 pub(crate) const BODY_BYTES_MAX: usize = 4 << 20;
@@ -49,6 +50,9 @@ impl Message {
         // A broker sets the group on the retries of a pop.
         let was_retried = stored.property(name::FIRST_POP_TIME).is_some();
         let copied = copied.filter(|(key, _)| !(was_retried && *key == name::ORIGIN_GROUP));
+        // `raptormq copy` would take the new message for its own, and resume after that message.
+        let copied = copied.filter(|(key, _)| *key != COPY_SOURCE);
+
         let copy = Message::new(&stored.topic, stored.body.clone()).flag(stored.flag);
         copied.fold(copy, |copy, (key, value)| copy.put(key, value.to_owned()))
     }

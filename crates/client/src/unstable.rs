@@ -20,6 +20,9 @@ use raptormq_remoting::{Request, Response};
 
 use crate::{Admin, Message, Result, names};
 
+/// The property in which `raptormq copy` records the source of a copy.
+pub const COPY_SOURCE: &str = "__RAPTORMQ_COPY";
+
 /// Sends a request that [`Admin`] has no method for.
 ///
 /// # Errors

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use raptormq_client::unstable::COPY_SOURCE;
 use raptormq_client::{Message, MessageExt};
 use raptormq_protocol::message::PropertyList;
 use raptormq_protocol::message::properties::{self, name};
@@ -34,7 +35,9 @@ impl Content {
 
     /// The web UI sends back all properties that it displayed, including system properties.
     pub(super) fn without_system_properties(mut self) -> Content {
-        self.properties.iter_mut().for_each(|all| all.retain(|key, _| !name::ALL.contains(&key.as_str())));
+        if let Some(all) = &mut self.properties {
+            all.retain(|key, _| !name::ALL.contains(&key.as_str()) && key != COPY_SOURCE);
+        }
         self
     }
 

@@ -9,7 +9,7 @@ use raptormq_client::{Client, Message};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::Response;
 use raptormq_testkit::process::{self, Exit, Process};
-use raptormq_testkit::{Impostor, until_blocking};
+use raptormq_testkit::{Impostor, Peer, until_blocking};
 use serde_json::Value;
 
 use crate::common::{raptormq, standalone_with};
@@ -141,6 +141,26 @@ async fn a_killed_copier_resumes_after_the_last_copy() {
     copier.signal("TERM");
     let ended = copier.wait();
     assert!(ended.status == Some(0) && ended.stdout.contains("an earlier run"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn a_resent_dead_letter_is_not_taken_for_the_last_copy() {
+    let sites = Sites::start(1, &[]).await;
+    sites.fill(0..3, 1);
+    assert_eq!(sites.copy("--until last").status, Some(0));
+
+    commit(&sites.target, "billing", &[3]).await;
+    let address = sites.target.cluster.broker_addr();
+    let first = Peer::new(address).pull("Orders", 0, 0).await.messages.remove(0);
+    let admin = Client::connect(sites.target.cluster.namesrv_addr()).await.unwrap().admin();
+    admin.dead_letter_message(address, "billing", &first).await.unwrap();
+    until_blocking("the dead letter is readable", || !sites.target.export("%DLQ%billing").is_empty());
+    sites.target.succeed("group dead-letters resend billing --via topic --yes");
+
+    sites.fill(3..4, 1);
+    let ended = sites.copy("--until last");
+    assert_eq!(ended.status, Some(0), "{ended:?}");
+    assert_eq!(sites.target.numbers("Orders"), [[0, 1, 2, 0, 3]]);
 }
 
 #[tokio::test]

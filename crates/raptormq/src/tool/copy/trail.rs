@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use raptormq_client::MessageQueue;
+use raptormq_client::unstable::COPY_SOURCE;
 use raptormq_protocol::message::properties::{self, NAME_VALUE_SEPARATOR, PROPERTY_SEPARATOR, Properties, name};
 use raptormq_protocol::message::record::body_crc;
 use tokio::time::Instant;
 
 use super::job::PAGE_BYTES_MAX;
 use super::page::{self, Limit, Page, Stored};
-use crate::tool::resend::properties::{COPY_SOURCE, of_delivered};
+use crate::tool::resend::properties::of_delivered;
 use crate::tool::resend::queue::RemoteQueue;
 use crate::tool::resend::{CONTENT_FLAGS, Outgoing};
 

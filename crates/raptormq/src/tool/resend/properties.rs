@@ -1,10 +1,8 @@
 //! Decides which properties of a stored message may be sent again.
 
+use raptormq_client::unstable::COPY_SOURCE;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::names::is_group_topic;
-
-/// The property in which `raptormq copy` records the source of a copy.
-pub(in crate::tool) const COPY_SOURCE: &str = "__RAPTORMQ_COPY";
 
 /// Properties that a broker has added, or that would delay the message or make it a half message again.
 const OF_STORAGE: &[&str] = &[
