@@ -17,6 +17,7 @@ use raptormq_protocol::body::TopicConfig;
 use serde_json::Value;
 
 use crate::api::ENDPOINTS;
+use crate::cluster::order::Resize;
 use crate::cluster::plans::{self, Request, Step};
 use crate::cluster::{Cluster, RATE_SPAN_MIN, Targets, health};
 use crate::console::Console;
@@ -56,6 +57,7 @@ pub struct TopicStep {
     pub request: TopicConfig,
     /// The effects of the request.
     pub plan: Plan,
+    resize: Option<Resize>,
 }
 
 impl Api {
@@ -171,10 +173,19 @@ impl Api {
         let targets = Targets::of(None, Some(broker));
         let mut steps = plans::topic(&self.cluster, &targets, request).await.map_err(error_of)?;
         let (server, step) = steps.0.pop().with_context(|| format!("{broker} is not registered"))?;
-        let Step { request: Request::Topic(request), plan, .. } = step.map_err(error_of)? else {
+        let Step { request: Request::Topic(request), plan, resize, .. } = step.map_err(error_of)? else {
             bail!("the plan for {broker} is not about a topic");
         };
-        Ok(TopicStep { address: server.address, request: *request, plan })
+        Ok(TopicStep { address: server.address, request: *request, plan, resize })
+    }
+
+    /// Adapts the topic's order configuration, if there is one, to a step that its broker has accepted.
+    ///
+    /// # Errors
+    /// A name server does not respond, or rejects the change.
+    pub async fn update_order(&self, step: &TopicStep) -> anyhow::Result<()> {
+        let Some(resize) = &step.resize else { return Ok(()) };
+        resize.update_order(&self.cluster.admin).await.map_err(error_of)
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod limits;
 pub(crate) mod node;
+pub(crate) mod order;
 pub(crate) mod partial;
 pub(crate) mod permissions;
 pub(crate) mod plans;

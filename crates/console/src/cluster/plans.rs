@@ -6,6 +6,7 @@ use raptormq_protocol::attributes::{CLEANUP_POLICY, DEDUP_WINDOW, is_compacted};
 use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
 
+use super::order::Resize;
 use super::{Cluster, Server, Targets, concurrently, topics};
 use crate::failure::{Code, Failure, Outcomes, Result};
 
@@ -17,6 +18,7 @@ pub(crate) struct Step {
     /// Whether the broker already has the topic or group.
     pub(crate) exists: bool,
     pub(crate) plan: Plan,
+    pub(crate) resize: Option<Resize>,
 }
 
 pub(crate) enum Request {
@@ -36,7 +38,16 @@ impl Steps {
                 return Err(Code::Invalid.because(format!("{}: {rejection}", server.name)));
             }
         }
-        let results = concurrently(&self.0, |(server, step)| apply_at(cluster, server, step)).await;
+
+        let mut results = concurrently(&self.0, |(server, step)| apply_at(cluster, server, step)).await;
+        for ((_, step), result) in self.0.iter().zip(&mut results) {
+            if result.is_ok()
+                && let Ok(Step { resize: Some(resize), .. }) = step
+                && let Err(failure) = resize.update_order(&cluster.admin).await
+            {
+                *result = Err(failure);
+            }
+        }
         Ok(Outcomes(self.0.iter().map(|(server, _)| server.name.clone()).zip(results).collect()))
     }
 }
@@ -95,7 +106,8 @@ async fn topic_at(
     }
     let broker = Broker::read(&cluster.admin, &server.address).await.ok();
     let plan = plan::topic(broker.as_ref(), layout, current.as_ref(), &request);
-    Ok(Step { request: Request::Topic(Box::new(request)), exists: current.is_some(), plan })
+    let resize = Resize::of(&server.name, current.as_ref(), &request);
+    Ok(Step { request: Request::Topic(Box::new(request)), exists: current.is_some(), plan, resize })
 }
 
 /// What a route tells of the topic's settings on a broker.
@@ -127,7 +139,7 @@ async fn group_at(cluster: &Cluster, server: &Server, name: &str, edit: &GroupEd
     let current = current.unwrap_or_default();
     let broker = Broker::read(&cluster.admin, &server.address).await.ok();
     let plan = plan::group(broker.as_ref(), current.as_ref(), &request);
-    Ok(Step { request: Request::Group(Box::new(request)), exists: current.is_some(), plan })
+    Ok(Step { request: Request::Group(Box::new(request)), exists: current.is_some(), plan, resize: None })
 }
 
 /// Plans the deletion of a topic on `servers`. `owners` are the names of its brokers.

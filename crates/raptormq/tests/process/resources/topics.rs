@@ -104,6 +104,28 @@ async fn a_setting_that_loses_messages_needs_consent() {
 }
 
 #[tokio::test]
+async fn the_order_configuration_follows_the_queues() {
+    let brokers = Brokers::start().await;
+    brokers.ok("topic create T --queues 4");
+    brokers.admin.put_kv_config("ORDER_TOPIC_CONFIG", "T", "broker-b:4;gone:4;broker-a:3").await.unwrap();
+
+    for (change, expected) in [
+        ("--queues 2 --dry-run", "broker-b:4;gone:4;broker-a:3"),
+        ("--queues 8", "broker-b:8;gone:4;broker-a:3"),
+        ("--queues 2 --yes", "broker-b:2;gone:4;broker-a:2"),
+        ("--queues 5 --broker broker-a", "broker-b:2;gone:4;broker-a:5"),
+    ] {
+        brokers.ok(&format!("topic set T {change}"));
+        assert_eq!(brokers.admin.kv_config("ORDER_TOPIC_CONFIG", "T").await.unwrap(), expected, "{change}");
+    }
+
+    let console = raptormq_console::unstable::Api::new(brokers.admin.client()).unwrap();
+    let request = json!({ "topic": "T", "readQueues": 1, "writeQueues": 1, "perm": 6 });
+    console.call("POST topic/save", request).await.unwrap();
+    assert_eq!(brokers.admin.kv_config("ORDER_TOPIC_CONFIG", "T").await.unwrap(), "broker-b:1;gone:4;broker-a:1");
+}
+
+#[tokio::test]
 async fn the_planner_protects_special_topics() {
     let brokers = Brokers::start().await;
     brokers.ok("topic create Table --compacted");

@@ -243,6 +243,7 @@ fn check(changes: &[Change]) -> anyhow::Result<()> {
 
 async fn apply(session: &Session, changes: &[Change]) -> anyhow::Result<()> {
     let admin = session.client.admin();
+    let mut order_outcome = Ok(());
     for (index, Change { broker, step }) in changes.iter().enumerate() {
         match with_spinner("waiting for the brokers", admin.configure_topic(&step.address, &step.request)).await {
             Ok(None) => {}
@@ -252,8 +253,11 @@ async fn apply(session: &Session, changes: &[Change]) -> anyhow::Result<()> {
                 bail!("{broker}: {}; only {} changed", account::describe(&error), broker_names(&changes[..index]))
             }
         }
+
+        // A stopped name server must not keep the change from the other brokers. The last error has the latest counts.
+        order_outcome = session.api.update_order(step).await.and(order_outcome);
     }
-    Ok(())
+    order_outcome
 }
 
 /// Brokers register a topic after they respond, and the next command of a script needs its route.
