@@ -154,9 +154,20 @@ pub(super) async fn show(call: &Call, request: TopicRequest) -> Result<Json<Topi
     let mut errors = snapshot.gaps_in(name, &servers);
     let configs = cluster.query_each(&servers, &mut errors, |address| cluster.admin.topic_config(address, name)).await;
     let responding: Vec<_> = configs.iter().map(|(server, _)| Server::clone(server)).collect();
-    let stats = cluster.query_each(&responding, &mut errors, |address| sizes::measure(&cluster.admin, address, name));
-    let (stats, sizes): (Vec<_>, Vec<_>) = stats.await.into_iter().map(|(_, measured)| measured).unzip();
-    let queues: BTreeMap<_, _> = stats.into_iter().flat_map(|stats| stats.offset_table).collect_tree();
+
+    let measured =
+        cluster.query_each(&responding, &mut errors, |address| sizes::measure(&cluster.admin, address, name)).await;
+    let mut queues = BTreeMap::new();
+    let mut sizes = Vec::new();
+    for (server, (mut stats, size)) in measured {
+        let Some((_, config)) = configs.iter().find(|(queried, _)| *queried == server) else { continue };
+        match topics::add_unlisted_queues(&cluster.admin, server, config, &mut stats).await {
+            Ok(()) => queues.extend(stats.offset_table),
+            Err(error) => errors.add(server.server_error(error.into())),
+        }
+        sizes.push(size);
+    }
+
     let names = topics::groups(cluster, &responding, name, &mut errors).await;
     let inspections =
         concurrently(&names, |group| groups::inspect(cluster, &responding, None, group, Some(name))).await;

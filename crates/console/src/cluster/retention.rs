@@ -6,7 +6,7 @@ use raptormq_client::{Admin, Error, MessageQueue, QueueRange};
 use raptormq_protocol::attributes;
 use raptormq_protocol::body::TopicConfig;
 
-use super::{Server, concurrently};
+use super::{Server, concurrently, topics};
 
 /// The consume queue entries that are read to find the size of a range.
 const SAMPLE_ENTRIES: i64 = 1000;
@@ -26,8 +26,10 @@ pub(crate) async fn older_than(
     age_ms: u64,
 ) -> Result<Vec<OldMessages>, Error> {
     let (address, time_ms) = (&server.address, crate::now_ms().saturating_sub_unsigned(age_ms).max(0));
-    let queues = admin.topic_stats(address, &topic.topic_name).await?.offset_table;
-    let filled = queues.into_iter().filter(|(_, stored)| stored.max_offset > stored.min_offset);
+    let mut stats = admin.topic_stats(address, &topic.topic_name).await?;
+    topics::add_unlisted_queues(admin, server, topic, &mut stats).await?;
+
+    let filled = stats.offset_table.into_iter().filter(|(_, stored)| stored.max_offset > stored.min_offset);
     let all = concurrently(filled, |(queue, stored)| async move {
         // Beyond the last message, RocketMQ may return that message's offset.
         let end = match (1..time_ms).contains(&stored.last_update_timestamp) {

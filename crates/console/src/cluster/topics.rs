@@ -2,20 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use raptormq_client::ErrorKind;
+use raptormq_client::{Admin, Error, ErrorKind, MessageQueue};
 use raptormq_protocol::attributes::{LITE, MESSAGE_TYPE, PRIORITY};
-use raptormq_protocol::body::{TopicConfig, TopicStatsTable};
+use raptormq_protocol::body::{TopicConfig, TopicOffset, TopicStatsTable};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::TopicRouteData;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
 use super::snapshot::Snapshot;
-use super::{Cluster, Server, plans};
+use super::{Cluster, Server, concurrently, plans};
 use crate::failure::{Code, Errors, Result};
 
 pub(crate) const UNSPECIFIED: &str = "UNSPECIFIED";
 pub(crate) const MESSAGE_TYPES: [&str; 8] =
     [UNSPECIFIED, "NORMAL", "DELAY", "FIFO", "TRANSACTION", "MIXED", PRIORITY, LITE];
+
+/// The most queues of a topic on one broker whose offsets are queried one by one.
+const UNLISTED_QUEUES_MAX: usize = 4096;
 
 /// The kind of messages that a topic accepts.
 #[derive(Clone, Copy, Serialize)]
@@ -63,6 +66,34 @@ pub(crate) async fn stats(cluster: &Cluster, servers: &[Server], topic: &str, er
         all.topic_put_tps += stats.topic_put_tps;
     }
     all
+}
+
+/// Adds the queues that a broker's statistics lack. RocketMQ 4 lists only the write queues.
+pub(crate) async fn add_unlisted_queues(
+    admin: &Admin,
+    server: &Server,
+    config: &TopicConfig,
+    stats: &mut TopicStatsTable,
+) -> Result<(), Error> {
+    let mut unlisted = Vec::new();
+    for queue_id in (config.write_queue_nums..config.read_queue_nums).take(UNLISTED_QUEUES_MAX) {
+        let queue = MessageQueue { topic: config.topic_name.clone(), broker_name: server.name.clone(), queue_id };
+        if !stats.offset_table.contains_key(&queue) {
+            unlisted.push(queue);
+        }
+    }
+
+    let ranges = concurrently(&unlisted, |queue| queue_range(admin, &server.address, queue)).await;
+    for (queue, range) in unlisted.into_iter().zip(ranges) {
+        stats.offset_table.insert(queue, range?);
+    }
+    Ok(())
+}
+
+async fn queue_range(admin: &Admin, address: &str, queue: &MessageQueue) -> Result<TopicOffset, Error> {
+    let min_offset = admin.min_offset(address, queue).await?.max(0);
+    let max_offset = admin.max_offset(address, queue).await?.max(min_offset);
+    Ok(TopicOffset { min_offset, max_offset, last_update_timestamp: 0 })
 }
 
 pub(crate) async fn groups(

@@ -1,7 +1,9 @@
 //! `raptormq topic`.
 
 use raptormq_protocol::body::TopicConfig;
-use raptormq_testkit::{Cluster, Peer, process, until_blocking};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_remoting::Response;
+use raptormq_testkit::{Cluster, Impostor, Peer, process, until_blocking};
 use serde_json::json;
 
 use super::{Brokers, assert_has};
@@ -123,6 +125,33 @@ async fn the_order_configuration_follows_the_queues() {
     let request = json!({ "topic": "T", "readQueues": 1, "writeQueues": 1, "perm": 6 });
     console.call("POST topic/save", request).await.unwrap();
     assert_eq!(brokers.admin.kv_config("ORDER_TOPIC_CONFIG", "T").await.unwrap(), "broker-b:1;gone:4;broker-a:1");
+}
+
+#[tokio::test]
+async fn a_preview_counts_the_read_queues_that_the_statistics_lack() {
+    let brokers = Brokers::start().await;
+    let hidden = Cluster::builder().set("brokerName", "old").start().await.unwrap();
+    let peer = Peer::new(hidden.broker_addr());
+    peer.create_topic("T", 2).await;
+    for queue_id in [0, 1, 1] {
+        peer.send("T", queue_id, "x").await;
+    }
+    let shrinking =
+        TopicConfig { topic_name: "T".into(), read_queue_nums: 2, write_queue_nums: 1, ..TopicConfig::default() };
+    brokers.admin.put_topic(hidden.broker_addr(), &shrinking).await.unwrap();
+
+    // RocketMQ 4 lists only the write queues.
+    let old = Impostor::start(hidden.broker_addr(), |request| {
+        if request.code != RequestCode::GET_TOPIC_STATS_INFO || request.fields.get("topic") != Some("T") {
+            return None;
+        }
+        let stats = r#"{"offsetTable":{{"brokerName":"old","queueId":0,"topic":"T"}:{"maxOffset":1}}}"#;
+        Some(Response::new(ResponseCode::SUCCESS).body(stats))
+    });
+    old.register(brokers.a.namesrv_addr(), "old").await;
+
+    assert_has(&brokers.ok("topic set T --queues 1 --dry-run"), &["can no longer be consumed (2 messages)"]);
+    assert_has(&brokers.ok("topic delete T --dry-run"), &["with 3 messages"]);
 }
 
 #[tokio::test]
