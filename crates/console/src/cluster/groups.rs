@@ -357,13 +357,42 @@ pub(crate) async fn reset_at(
     Ok(plan)
 }
 
-/// Deletes a group on these brokers with its offsets, its retry topic and its dead letters.
+/// Deletes a group on these brokers with its offsets, its dead letters, and its retry topic unless that is shared.
 pub(crate) async fn delete(cluster: &Cluster, servers: &[Server], group: &str) -> Result<()> {
     plans::check_group_deletion(group)?;
+    let unshared = with_unshared_retry_topic(cluster, servers, group).await?;
     cluster
         .change(servers, |address| Box::pin(cluster.slow_admin.delete_group(address, group, true)))
         .await
         .into_result()?;
-    topics::delete(cluster, servers, &names::retry_topic(group)).await?;
-    topics::delete(cluster, servers, &names::dead_letter_topic(group)).await
+
+    // Both deletions are attempted, because the group is no longer listed for a second attempt.
+    let mut retries = Ok(());
+    if !unshared.is_empty() {
+        retries = topics::delete(cluster, &unshared, &names::retry_topic(group)).await;
+    }
+    let dead_letters = topics::delete(cluster, servers, &names::dead_letter_topic(group)).await;
+    retries.and(dead_letters)
+}
+
+/// The brokers at which no other group pops the group's retry topic. The retry topic of group `a_b` is also the pop
+/// retry topic of group `a` for topic `b`.
+async fn with_unshared_retry_topic(cluster: &Cluster, servers: &[Server], group: &str) -> Result<Vec<Server>> {
+    if !group.contains('_') {
+        return Ok(servers.to_vec());
+    }
+
+    let topic = names::retry_topic(group);
+    let mut errors = Errors::default();
+    let readers =
+        cluster.query_each(servers, &mut errors, |address| cluster.admin.groups_of_topic(address, &topic)).await;
+    errors.check_empty()?;
+
+    let mut unshared = Vec::new();
+    for (server, others) in readers {
+        if !others.iter().any(|other| group.starts_with(&format!("{other}_"))) {
+            unshared.push(server.clone());
+        }
+    }
+    Ok(unshared)
 }

@@ -1,5 +1,6 @@
 //! `raptormq group`, without its dead letters.
 
+use raptormq_client::MessageQueue;
 use raptormq_testkit::Peer;
 use serde_json::json;
 
@@ -26,6 +27,25 @@ async fn a_group_is_listed_described_and_deleted() {
     brokers.ends("group delete TOOLS_CONSUMER --yes", 1, "system group");
     assert_has(&brokers.ok("group delete billing --yes"), &["deleted group billing on broker-a, broker-b\n"]);
     assert_eq!(brokers.json("group list")["rows"], json!([]));
+}
+
+#[tokio::test]
+async fn a_deletion_keeps_the_retry_topic_where_another_group_pops_it() {
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+    brokers.ok("admin updateSubGroup -c DefaultCluster -g billing_Orders");
+    let topic = "%RETRY%billing_Orders";
+    let on_a = Peer::new(brokers.a.broker_addr());
+    on_a.create_topic(topic, 1).await;
+    Peer::new(brokers.b.broker_addr()).create_topic(topic, 1).await;
+    on_a.send(topic, 0, "retry").await;
+    let queue = MessageQueue { topic: topic.into(), broker_name: "broker-a".into(), queue_id: 0 };
+    brokers.admin.commit_offset(brokers.a.broker_addr(), "billing", &queue, 0).await.unwrap();
+
+    brokers.ok("group delete billing_Orders --yes");
+    assert_eq!(on_a.max_offset(topic, 0).await, 1);
+    assert!(brokers.admin.topic_config(brokers.b.broker_addr(), topic).await.is_err());
+    brokers.ends("group describe billing_Orders", 3, "does not exist");
 }
 
 #[tokio::test]
