@@ -119,15 +119,31 @@ pub(crate) async fn delete(cluster: &Cluster, servers: &[Server], topic: &str) -
         .change(&targets, |address| Box::pin(cluster.slow_admin.delete_topic_in_broker(address, topic)))
         .await
         .into_result()?;
-    let remaining: BTreeSet<_> =
-        route.iter().filter(|server| !targets.contains(server)).map(|server| &server.cluster).collect_tree();
-    if remaining.is_empty() {
-        return Ok(cluster.admin.delete_topic_in_name_servers(topic, None).await?);
+
+    let mut remaining = BTreeSet::new();
+    for server in &route {
+        if !targets.contains(server) && may_have(cluster, server, topic).await {
+            remaining.insert(&server.cluster);
+        }
     }
-    let emptied: BTreeSet<_> =
-        route.iter().map(|server| &server.cluster).filter(|name| !remaining.contains(name)).collect_tree();
-    for name in emptied {
-        cluster.admin.delete_topic_in_name_servers(topic, Some(name)).await?;
+
+    // Each request names its cluster, so that the roster remembers the topic in a cluster that is down.
+    let selected: BTreeSet<_> = servers.iter().map(|server| &server.cluster).collect_tree();
+    for name in selected.difference(&remaining) {
+        // Older name servers ignore the cluster, so a needless request would remove the remaining routes.
+        if remaining.is_empty() || route.iter().any(|server| server.cluster == **name) {
+            cluster.admin.delete_topic_in_name_servers(topic, Some(name.as_str())).await?;
+        }
     }
     Ok(())
+}
+
+/// A broker that has deleted a topic stays in the route for as long as another broker of its cluster has the topic.
+async fn may_have(cluster: &Cluster, server: &Server, topic: &str) -> bool {
+    if server.check_master().and(cluster.check_responsive(server)).is_err() {
+        return true;
+    }
+
+    let config = cluster.admin.topic_config(&server.address, topic).await;
+    !config.is_err_and(|error| error.kind() == ErrorKind::TopicNotExist)
 }

@@ -224,5 +224,7 @@ async fn a_stopped_cluster_is_still_a_choice() {
 
     brokers.ok("topic delete Near --yes");
     brokers.ok("topic delete T --cluster DefaultCluster --yes");
+    brokers.ends("topic describe T", 4, "broker-b has been down");
+    brokers.ends("topic describe Near", 3, "does not exist");
     brokers.ok("group delete billing --cluster DefaultCluster --yes");
 }
