@@ -9,7 +9,7 @@ use raptormq_protocol::names::{RETRY_PREFIX, retry_topic};
 use serde::{Deserialize, Serialize};
 
 use super::{QUEUES, Rows};
-use crate::cluster::{Server, Targets, groups, topics};
+use crate::cluster::{Server, Targets, groups, stopped, topics};
 use crate::failure::{Code, Errors, Outcomes, Result};
 use crate::http::call::{Call, NATURAL, expected, missing};
 use crate::http::reply::Partial;
@@ -90,12 +90,21 @@ async fn reset_topic(call: &Call, request: &ResetOffsetsRequest, timestamp: i64)
     let (snapshot, servers) = (cluster.uncached_snapshot().await, cluster.brokers_of(topic).await?);
     snapshot.group(group)?;
     let mut errors = snapshot.missing_from(topic, &servers);
+
+    let mut masters = Vec::new();
+    for server in &servers {
+        match server.check_master() {
+            Ok(()) => masters.push(server.clone()),
+            Err(failure) => errors.add(server.server_error(stopped::unregistered(failure.message))),
+        }
+    }
+
     let header = ResetOffsetRequestHeader { topic, group, queue_id: -1, offset: None, timestamp, is_force: true };
-    let states = group_states(call, &servers, group).await;
+    let states = group_states(call, &masters, group).await;
     let plans = if request.dry_run.0 {
-        cluster.query_each(&servers, &mut errors, |address| cluster.admin.plan_reset(address, group, topic, timestamp))
+        cluster.query_each(&masters, &mut errors, |address| cluster.admin.plan_reset(address, group, topic, timestamp))
     } else {
-        cluster.query_each(&servers, &mut errors, |address| groups::reset_at(&cluster.slow_admin, address, &header))
+        cluster.query_each(&masters, &mut errors, |address| groups::reset_at(&cluster.slow_admin, address, &header))
     };
     let rows = plans.await.into_iter().flat_map(|(_, plan)| plan).map(|row| OffsetReset {
         broker: row.queue.broker_name,

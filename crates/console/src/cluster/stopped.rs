@@ -104,7 +104,7 @@ pub(super) fn roster_only(roster: &Roster, sighted: &[Server]) -> Vec<Server> {
 }
 
 /// The failure of a broker that is not registered.
-pub(super) fn unregistered(message: String) -> Failure {
+pub(crate) fn unregistered(message: String) -> Failure {
     Failure { reason: Some(Reason::Unregistered), ..Code::Cluster.because(message) }
 }
 

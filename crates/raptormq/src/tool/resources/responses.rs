@@ -1,6 +1,7 @@
 //! The parts of the console's responses that several commands read. `docs/reference/console-api.md` describes them.
 
 use anyhow::bail;
+use raptormq_protocol::unstable::MASTER_ID;
 use serde::Deserialize;
 
 #[derive(Deserialize)]
@@ -38,6 +39,7 @@ pub(super) struct Broker {
     pub(super) name: String,
     pub(super) id: i64,
     pub(super) address: String,
+    registered: bool,
     pub(super) version: Option<String>,
     pub(super) raptormq_version: Option<String>,
     pub(super) disk_ratio: Option<f64>,
@@ -71,6 +73,12 @@ pub(super) struct Outcomes {
 pub(super) struct Outcome {
     pub(super) ok: bool,
     pub(super) detail: String,
+}
+
+impl Broker {
+    pub(super) fn is_registered_master_of(&self, name: &str) -> bool {
+        self.registered && self.id == MASTER_ID && self.name == name
+    }
 }
 
 impl Outcomes {

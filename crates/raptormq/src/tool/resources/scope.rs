@@ -6,6 +6,7 @@ use anyhow::ensure;
 use raptormq_client::Client;
 use raptormq_client::unstable::roster::{self, GroupState, Topics};
 
+use super::session::Session;
 use super::{EXIT_INCOMPLETE, error_with_status};
 use crate::tool::{EXIT_USAGE, suggestion};
 
@@ -32,7 +33,15 @@ pub(super) struct ClusterScope {
 pub(super) struct Candidate {
     cluster: String,
     broker: String,
-    is_available: bool,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    Available,
+    /// Only slaves are registered, and they accept no change.
+    NoMaster,
+    Unavailable,
 }
 
 impl Scope {
@@ -41,10 +50,11 @@ impl Scope {
             && (self.broker.is_empty() || self.broker.iter().any(|name| name == broker))
     }
 
-    /// The names of the selected brokers that are available, sorted. There is at least one.
+    /// The names of the selected brokers that are available, sorted. There is at least one. Warns of the selected
+    /// brokers that have no master.
     ///
     /// The unavailable candidates count as choices. Otherwise the outage of one cluster would send a change to another.
-    pub(super) fn select(&self, candidates: &[Candidate]) -> anyhow::Result<Vec<String>> {
+    pub(super) fn select(&self, session: &mut Session, candidates: &[Candidate]) -> anyhow::Result<Vec<String>> {
         ensure!(!candidates.is_empty(), "no broker is registered with the name servers; start one");
         let clusters: BTreeSet<&str> = candidates.iter().map(|one| one.cluster.as_str()).collect();
         let brokers: BTreeSet<&str> = candidates.iter().map(|one| one.broker.as_str()).collect();
@@ -60,8 +70,15 @@ impl Scope {
             return Err(error_with_status(EXIT_USAGE, message));
         }
 
-        let selected = candidates.iter().filter(|one| one.is_available && self.includes(&one.cluster, &one.broker));
-        let names: BTreeSet<&str> = selected.map(|one| one.broker.as_str()).collect();
+        let mut names = BTreeSet::new();
+        for Candidate { broker, state, .. } in candidates.iter().filter(|one| self.includes(&one.cluster, &one.broker))
+        {
+            match state {
+                State::Available => _ = names.insert(broker.as_str()),
+                State::NoMaster => session.warn_of_missing(broker, &format!("{broker} has no master")),
+                State::Unavailable => {}
+            }
+        }
         if names.is_empty() {
             let message = "nothing was changed, because none of the selected brokers is available; \
                            `raptormq cluster status` shows them";
@@ -72,12 +89,13 @@ impl Scope {
 }
 
 impl Candidate {
-    pub(super) fn available(cluster: &str, broker: &str) -> Candidate {
-        Candidate { cluster: cluster.to_owned(), broker: broker.to_owned(), is_available: true }
+    pub(super) fn registered(cluster: &str, broker: &str, has_master: bool) -> Candidate {
+        let state = if has_master { State::Available } else { State::NoMaster };
+        Candidate { cluster: cluster.to_owned(), broker: broker.to_owned(), state }
     }
 
     pub(super) fn unavailable(cluster: &str, broker: &str) -> Candidate {
-        Candidate { is_available: false, ..Candidate::available(cluster, broker) }
+        Candidate { cluster: cluster.to_owned(), broker: broker.to_owned(), state: State::Unavailable }
     }
 }
 

@@ -88,8 +88,7 @@ impl Session {
             }
 
             let has_master = brokers.iter().any(|broker| {
-                broker.name == error.broker
-                    && broker.id == MASTER_ID
+                broker.is_registered_master_of(&error.broker)
                     && errors.iter().all(|other| other.address != broker.address)
             });
             // The other name servers, or the master, have everything that this server has.

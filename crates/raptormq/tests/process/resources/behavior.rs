@@ -184,7 +184,7 @@ async fn a_stopped_broker_is_named_by_the_commands_that_need_it() {
 
 /// A slave that was behind its stopped master made a topic seem empty, with status 0.
 #[tokio::test]
-async fn a_result_from_a_slave_is_incomplete() {
+async fn a_group_without_a_master_makes_results_incomplete_and_misses_changes() {
     let mut brokers = Brokers::start().await;
     brokers.add_orders().await;
     let slave = brokers.a.slave(1, &[]).await.unwrap();
@@ -204,5 +204,19 @@ async fn a_result_from_a_slave_is_incomplete() {
 
     for line in ["topic describe Orders", "group describe billing", "group dead-letters list billing"] {
         brokers.ends(line, 4, "broker-a has had no master");
+    }
+
+    brokers.ends("topic set Orders --queues 2 --broker broker-a", 4, "none of the selected brokers is available");
+    brokers.ends("topic purge Orders --yes", 1, "nothing was changed");
+    for (line, output) in [
+        ("topic create New", "on broker-b\n"),
+        ("topic set Orders --queues 2", "changed topic Orders on broker-b\n"),
+        ("group seek billing --to last --dry-run", "skips 2 messages"),
+        ("group seek billing --to last --yes", "moved group billing in Orders\n"),
+        ("group seek billing --to last --topic Orders --dry-run", "skips 0 messages"),
+        ("group delete billing --yes", "deleted group billing on broker-b\n"),
+        ("topic delete Orders --yes", "deleted topic Orders on broker-b\n"),
+    ] {
+        assert_has(&brokers.ends(line, 4, "no master"), &[output]);
     }
 }

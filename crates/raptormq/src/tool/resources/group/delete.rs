@@ -36,7 +36,8 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
     let all = session.call::<Rows<Broker>>("GET brokers", json!({})).await?.body;
     // The roster does not list groups, so any stopped broker may have this one.
     session.warn_within(&scope, &all.errors).await?;
-    let brokers = scope.select(&candidates(session, &detail.group, &all).await)?;
+    let candidates = candidates(session, &detail.group, &all).await;
+    let brokers = scope.select(session, &candidates)?;
     for error in &detail.errors {
         if brokers.contains(&error.broker) && error.reason != Some(ErrorReason::Unregistered) {
             bail!("nothing was changed, because the messages on {} cannot be counted: {}", error.broker, error.cause);
@@ -85,7 +86,8 @@ async fn candidates(session: &Session, group: &Group, all: &Rows<Broker>) -> Vec
     let mut candidates = scope::stopped_brokers(&session.client, None).await;
     for broker in &all.rows {
         if group.brokers.contains(&broker.name) {
-            candidates.push(Candidate::available(&broker.cluster, &broker.name));
+            let has_master = all.rows.iter().any(|member| member.is_registered_master_of(&broker.name));
+            candidates.push(Candidate::registered(&broker.cluster, &broker.name, has_master));
         } else if broker.id == MASTER_ID && all.errors.iter().any(|error| error.address == broker.address) {
             candidates.push(Candidate::unavailable(&broker.cluster, &broker.name));
         }

@@ -107,6 +107,7 @@ async fn select_topics(session: &mut Session, group: &Group, named: &[String]) -
     Ok(topics)
 }
 
+/// A change continues after a failure, because the failed broker may not have the other topics.
 async fn reset_all<'t>(
     session: &mut Session,
     options: &Options,
@@ -114,24 +115,40 @@ async fn reset_all<'t>(
     stage: Stage,
 ) -> anyhow::Result<Vec<Reset<'t>>> {
     let mut resets = Vec::new();
+    let mut first_error = None;
     for topic in topics {
-        let arguments = json!({
-            "group": options.group.name,
-            "topic": topic.name,
-            "time": options.target_ms,
-            "dryRun": stage == Stage::Preview,
-        });
-        let response = session.call::<Moves>("POST group/reset", arguments).await?;
-        if let Err(error) = responses::check_registered_brokers(&response.body.errors) {
-            let advice =
-                if stage == Stage::Change { "; other queues may have moved, so repeat the command" } else { "" };
-            return Err(anyhow!("topic {} on {error}{advice}", topic.name));
+        match reset(session, options, topic, stage).await {
+            Ok(reset) => resets.push(reset),
+            Err(error) if stage == Stage::Preview => return Err(error),
+            Err(error) => first_error = first_error.or(Some(error)),
         }
-
-        session.warn_of(&response.body.errors).await?;
-        resets.push(Reset { topic, moves: response.body, json: response.json });
     }
-    Ok(resets)
+
+    match first_error {
+        Some(error) => Err(anyhow!("{error}; other queues may have moved, so repeat the command")),
+        None => Ok(resets),
+    }
+}
+
+async fn reset<'t>(
+    session: &mut Session,
+    options: &Options,
+    topic: &'t Topic,
+    stage: Stage,
+) -> anyhow::Result<Reset<'t>> {
+    let arguments = json!({
+        "group": options.group.name,
+        "topic": topic.name,
+        "time": options.target_ms,
+        "dryRun": stage == Stage::Preview,
+    });
+    let response = session.call::<Moves>("POST group/reset", arguments).await?;
+    if let Err(error) = responses::check_registered_brokers(&response.body.errors) {
+        return Err(anyhow!("topic {} on {error}", topic.name));
+    }
+
+    session.warn_of(&response.body.errors).await?;
+    Ok(Reset { topic, moves: response.body, json: response.json })
 }
 
 fn preview(options: &Options, resets: &[Reset<'_>]) -> Page {

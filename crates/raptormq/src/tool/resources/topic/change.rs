@@ -10,6 +10,7 @@ use raptormq_client::{Admin, ErrorKind};
 use raptormq_console::unstable::TopicStep;
 use raptormq_protocol::attributes::{CLEANUP_POLICY, COMPACTION, RESERVE_TIME};
 use raptormq_protocol::body::TopicConfig;
+use raptormq_protocol::unstable::MASTER_ID;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -115,7 +116,7 @@ pub(super) async fn set(session: &mut Session, options: &SetOptions) -> anyhow::
     session.warn_within(&options.scope, &detail.errors).await?;
 
     let mut changes = Vec::new();
-    for broker in detail.select(&options.scope)? {
+    for broker in detail.select(session, &options.scope)? {
         let current = session.client.admin().topic_config(broker.address(), name).await?;
         let change = Change::plan(session, broker.broker.clone(), &options.request(&current)).await?;
         if !change.step.plan.differences.is_empty() {
@@ -200,7 +201,7 @@ fn check_distinct(settings: &Settings, others: &[String]) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// The registered brokers that `scope` selects. Warns of those that are down.
+/// The registered brokers that `scope` selects. Warns of those that are down or have no master.
 async fn select_brokers(session: &mut Session, scope: &Scope) -> anyhow::Result<Vec<String>> {
     let coverage = Coverage { needs_all_brokers: true, ..Coverage::default() };
     for gap in coverage.gaps(&session.client).await {
@@ -211,8 +212,11 @@ async fn select_brokers(session: &mut Session, scope: &Scope) -> anyhow::Result<
 
     let registered = session.client.admin().cluster_info().await?.broker_addr_table;
     let mut candidates = scope::stopped_brokers(&session.client, None).await;
-    candidates.extend(registered.values().map(|one| Candidate::available(&one.cluster, &one.broker_name)));
-    scope.select(&candidates)
+    for group in registered.values() {
+        let has_master = group.broker_addrs.contains_key(&MASTER_ID);
+        candidates.push(Candidate::registered(&group.cluster, &group.broker_name, has_master));
+    }
+    scope.select(session, &candidates)
 }
 
 /// A topic's settings on a broker, if it exists there.

@@ -31,7 +31,7 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
     let found = lookup::find(session, name).await?;
     let detail = &found.body;
     session.warn_within(&scope, &detail.errors).await?;
-    let selected = detail.select(&scope)?;
+    let selected = detail.select(session, &scope)?;
     check(session, detail, &selected).await?;
 
     let brokers = Vec::from_iter(selected.iter().map(|one| one.broker.as_str()));

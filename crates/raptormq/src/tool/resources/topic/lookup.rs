@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_console::unstable::NotFound;
+use raptormq_protocol::unstable::MASTER_ID;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -143,10 +144,14 @@ impl Topic {
 
 impl Detail {
     /// The topic's brokers that `scope` selects.
-    pub(super) fn select(&self, scope: &Scope) -> anyhow::Result<Vec<&TopicBroker>> {
+    pub(super) fn select(&self, session: &mut Session, scope: &Scope) -> anyhow::Result<Vec<&TopicBroker>> {
         let mut candidates = self.stopped.clone();
-        candidates.extend(self.brokers.iter().map(|one| Candidate::available(&one.cluster, &one.broker)));
-        let names = scope.select(&candidates)?;
+        for group in &self.brokers {
+            let has_master = group.addresses.contains_key(&MASTER_ID);
+            candidates.push(Candidate::registered(&group.cluster, &group.broker, has_master));
+        }
+
+        let names = scope.select(session, &candidates)?;
         Ok(self.brokers.iter().filter(|one| names.contains(&one.broker)).collect())
     }
 

@@ -51,7 +51,7 @@ struct Broker {
 pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Result<()> {
     let name = &options.topic;
     let detail = lookup::find(session, name).await?.body;
-    let selected = detail.select(&options.cluster.scope())?;
+    let selected = detail.select(session, &options.cluster.scope())?;
     let clusters: BTreeSet<&str> = selected.iter().map(|one| one.cluster.as_str()).collect();
 
     let mut arguments = json!({ "topic": name, "clusters": clusters, "id": options.resume });
