@@ -51,6 +51,7 @@ pub(crate) mod standby;
 pub(crate) mod store;
 pub(crate) mod suggestion;
 mod time;
+mod unreadable;
 
 use std::process::ExitCode;
 

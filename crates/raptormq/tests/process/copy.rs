@@ -164,6 +164,23 @@ async fn a_resent_dead_letter_is_not_taken_for_the_last_copy() {
 }
 
 #[tokio::test]
+async fn an_unreadable_source_broker_is_named_and_prevents_the_finish() {
+    let sites = Sites::start(1, &[]).await;
+    sites.fill(0..3, 1);
+    commit(&sites.source, "billing", &[1]).await;
+    let _closed = Site::start(&[("brokerName", "closed"), ("namesrvAddr", sites.source.cluster.namesrv_addr())]).await;
+    until_blocking("the second broker has the topic", || {
+        sites.source.run("topic create Orders --queues 1 --permission write --broker closed").status == Some(0)
+    });
+
+    let problem = "topic Orders is not readable on closed";
+    let ended = sites.copy("--finish --group billing");
+    assert!(ended.status == Some(1) && ended.stderr.contains(problem), "{ended:?}");
+    assert_eq!(sites.target.export("Orders"), "");
+    assert!(sites.source.succeed("recv Orders --until last").stderr.contains(problem));
+}
+
+#[tokio::test]
 async fn each_range_is_replayed_completely_and_once() {
     let site = Site::start(&[]).await;
     site.create("Orders", 2, "");

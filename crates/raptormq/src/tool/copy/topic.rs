@@ -9,7 +9,7 @@ use raptormq_client::{Client, ErrorKind, MessageQueue};
 use super::explain;
 use super::job::Job;
 use crate::tool::resend::queue::{Layout, RemoteQueue};
-use crate::tool::suggestion;
+use crate::tool::{suggestion, unreadable};
 
 /// A source queue, and the queue that gets its copies.
 pub(super) struct Pair {
@@ -39,6 +39,15 @@ impl TopicPair {
         if let Some(outage) = self.source.outage().await {
             ensure!(job.end.is_none(), "{outage}, so the copy would be incomplete; start that broker");
             job.progress.warn(format_args!("{outage}; its messages are copied when it returns"));
+        }
+        if let Some(problem) = unreadable::describe(&self.source.client, &self.source.name).await {
+            ensure!(
+                job.end.is_none(),
+                "at the source, {problem}, so the copy would be incomplete; allow reading with \
+                 `raptormq topic set --permission`"
+            );
+            job.progress
+                .warn(format_args!("at the source, {problem}; those messages are copied once they are readable"));
         }
 
         let sources = self.source.queues().await?;

@@ -19,6 +19,7 @@ use super::printer::Printer;
 use super::signals::Signals;
 use super::suggestion::{self, TopicName};
 use super::time::{self, End};
+use super::unreadable;
 use crate::argv::Invocation;
 
 const EXAMPLES: &str = "\
@@ -113,6 +114,9 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     }
     signals
         .starting(async {
+            if let Some(problem) = unreadable::describe(&client, &options.topic).await {
+                eprintln!("warning: {problem}, so messages may be missing");
+            }
             warn_of_start_position(&client, options).await;
             anyhow::Ok(())
         })
