@@ -1,6 +1,6 @@
 //! Keeps a topic's order configuration in step with its queues.
 //!
-//! Producers of an ordered topic hash their keys over the queue counts in that configuration, not over those of the route.
+//! Producers of an ordered topic hash their keys over the counts in that configuration, not over the route's.
 
 use raptormq_client::{Admin, ResponseCode};
 use raptormq_protocol::body::TopicConfig;
