@@ -318,6 +318,39 @@ fn what_was_snapshotted_before_a_deletion_counts_only_with_the_list_of_removed_q
 }
 
 #[test]
+fn a_deleted_topic_stays_deleted_if_the_snapshot_is_discarded_and_there_is_no_checkpoint() {
+    let disk = MemoryDisk::default();
+    let clock = clock();
+    let store = open(&disk, &clock);
+    for topic in ["Deleted", "Recreated", "T"] {
+        put(&store, topic, 0, &message(b"old", &[]));
+    }
+    store.step(START_MS + 100_000);
+
+    store.delete_topic("Deleted").unwrap();
+    store.delete_topic("Recreated").unwrap();
+    put(&store, "Recreated", 0, &message(b"new", &[]));
+    while store.log_max_offset() <= 2 * 4096 {
+        assert_eq!(put(&store, "T", 1, &message(b"later", &[])).status, PutStatus::PutOk);
+    }
+
+    let disk = disk.after_kill();
+    drop(store);
+    disk.remove(Path::new("/store/checkpoint")).unwrap();
+    for file in disk.list(Path::new(LOG)).unwrap() {
+        if file.name.parse().is_ok_and(|start: i64| start >= 2 * 4096) {
+            disk.remove(&Path::new(LOG).join(file.name)).unwrap();
+        }
+    }
+
+    let store = open(&disk, &clock);
+    assert_eq!(store.recovered().case, "crash, checkpoint missing, torn or too old");
+    assert!(bodies(&store, "Deleted", 0).is_empty());
+    assert_eq!(bodies(&store, "Recreated", 0), [b"new"]);
+    assert_eq!(bodies(&store, "T", 0), [b"old"]);
+}
+
+#[test]
 fn no_entry_is_written_before_its_message_is_on_disk() {
     let (disk, clock) = (MemoryDisk::default(), clock());
     let store = open(&disk, &clock);

@@ -167,7 +167,7 @@ impl Shared {
             let known = known.into_iter().filter(|queue| !removed.contains(&queue.topic, queue.queue_id));
             let known: Vec<_> = known.map(|queue| (queue.max_offset(), queue)).collect();
 
-            match self.replay_log(tails, &found.reloaded, ends, recovered) {
+            match self.replay_log(found, tails, ends, recovered) {
                 Ok(Some(replayed)) => return Ok(ReplayOutcome { known, ..replayed }),
                 Err(error) if tails.is_none() || self.fuse.is_blown() => return Err(error),
                 Err(error) => tracing::warn!(%error, "cannot read a consume queue"),

@@ -11,6 +11,7 @@ use crate::commit_log::recover::Walked;
 use crate::consume_queue::Queue;
 use crate::consume_queue::ends::QueueEnd;
 use crate::consume_queue::tails::LogEnds;
+use crate::startup::open::Loaded;
 use crate::startup::recovery_table::{
     self as table, CheckpointState, Content, End, EndAction, From, Indexed, Log, NextFile, Observed, QueueAction,
     QueueState, Start, Stop, Tails,
@@ -37,8 +38,8 @@ impl Shared {
     /// snapshot.
     pub(super) fn replay_log(
         &self,
+        found: &Loaded,
         tails: Option<LogEnds>,
-        reloaded: &[Arc<Queue>],
         ends: &[QueueEnd],
         recovered: &mut Recovered,
     ) -> io::Result<Option<ReplayOutcome>> {
@@ -47,6 +48,9 @@ impl Shared {
         let progress = Progress::new(self.clock.now_ms(), from);
         let mut keeps_checkpointed_entries = row.from != From::First;
         let removed = self.tails.removed();
+        // The removals still apply after their snapshot has been discarded, unless a queue turns out to have a gap.
+        let mut is_tentative_rebuild =
+            row.from == From::First && found.tails.is_some() && removed.names().next().is_some();
 
         loop {
             if row.entries == QueueAction::Cut && !keeps_checkpointed_entries {
@@ -54,7 +58,7 @@ impl Shared {
                 // case of another crash.
                 self.checkpoint.update(|checkpoint| checkpoint.queues_timestamp_ms = 0)?;
             }
-            self.cut_unverified_entries(row.entries, tails, reloaded, queues_from)?;
+            self.cut_unverified_entries(row.entries, tails, &found.reloaded, queues_from)?;
             self.restore_ends(ends)?;
             if recovered.stop() == Stop::Unclean {
                 // An entry must not be written before its message is durable, and the killed process may not have
@@ -63,9 +67,13 @@ impl Shared {
             }
 
             recovered.walked_from = from;
-            let earlier = file_starts.iter().copied().find(|start| *start < queues_from);
+            let earlier = if is_tentative_rebuild {
+                Some(queues_from)
+            } else {
+                file_starts.iter().copied().find(|start| *start < queues_from)
+            };
             let may_start_earlier = is_from_snapshot || earlier.is_some();
-            let skips_removed = may_start_earlier && keeps_checkpointed_entries;
+            let skips_removed = is_tentative_rebuild || (may_start_earlier && keeps_checkpointed_entries);
             let mode = ReplayMode {
                 may_start_earlier,
                 is_from_snapshot,
@@ -84,6 +92,7 @@ impl Shared {
                 from = earlier;
                 queues_from = earlier;
                 keeps_checkpointed_entries = false;
+                is_tentative_rebuild = false;
                 continue;
             }
 
