@@ -69,7 +69,11 @@ impl IndexCheck {
                 .filter(|available| available % ENTRY_BYTES as u64 == 0)
                 .map(|available| available / ENTRY_BYTES as u64);
             let Some(entries) = entries.and_then(|entries| u32::try_from(entries).ok()) else {
-                let reason = format!("invalid length of {} bytes for an index file with {slots} slots", entry.len);
+                let reason = format!(
+                    "invalid length of {} bytes for an index file with {slots} slots; if the broker has another \
+                     maxHashSlotNum, give it with --index-slots",
+                    entry.len
+                );
                 check.violation(&path, 0, reason);
                 continue;
             };
