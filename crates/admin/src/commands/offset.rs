@@ -162,7 +162,7 @@ async fn check_only_rewinds(session: &Session<'_>, route: &TopicRouteData, reset
         }
 
         let plan = session.admin.plan_reset(address, reset.group, reset.topic, reset.time_ms).await?;
-        let skipped = skipped_count(&plan);
+        let skipped = skipped_count(session, address, reset.topic, &plan).await;
         if skipped > 0 {
             return Err(Failure::argument(format!(
                 "-f false forbids moving forward, but {broker} would skip {skipped} messages; give an earlier time, or \
@@ -189,11 +189,22 @@ async fn describe_effect(session: &Session<'_>, route: &TopicRouteData, address:
     }
 
     let repeated: i64 = plan.iter().map(|queue| (queue.consumer_offset - queue.timestamp_offset).max(0)).sum();
-    format!(": up to {} messages are skipped, and up to {repeated} are consumed again", skipped_count(&plan))
+    let skipped = skipped_count(session, address, reset.topic, &plan).await;
+    format!(": up to {skipped} messages are skipped, and up to {repeated} are consumed again")
 }
 
-fn skipped_count(plan: &[QueueReset]) -> i64 {
-    plan.iter().map(|queue| (queue.timestamp_offset - queue.consumer_offset).max(0)).sum()
+/// The number of messages that a plan moves the group past. Expired messages count only if the queues' starts cannot
+/// be read.
+async fn skipped_count(session: &Session<'_>, address: &str, topic: &str, plan: &[QueueReset]) -> i64 {
+    let ranges = session.admin.topic_stats(address, topic).await.unwrap_or_default().offset_table;
+
+    let mut count = 0;
+    for planned in plan {
+        let min_offset = ranges.get(&planned.queue).map_or(0, |range| range.min_offset);
+        let next_offset = planned.consumer_offset.max(min_offset);
+        count += (planned.timestamp_offset - next_offset).max(0);
+    }
+    count
 }
 
 /// Rejects an offset beyond the queue, if its end can be read. A broker checks a reset, but not a commit.

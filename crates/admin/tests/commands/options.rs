@@ -109,6 +109,36 @@ async fn a_dry_run_of_a_reset_counts_the_messages() {
 }
 
 #[tokio::test]
+async fn a_reset_does_not_count_expired_messages_as_skipped() {
+    let builder = Cluster::builder().set("mappedFileSizeCommitLog", "16384").set("cleanResourceInterval", "100");
+    let cluster = builder.start().await.unwrap();
+    let broker = cluster.broker_addr();
+    create_topic(&cluster, "Orders").await;
+    ok(&cluster, &format!("updateSubGroup {ALL} -g billing")).await;
+    for _ in 0..8 {
+        ok(&cluster, &format!("sendMessage -t Orders -p {}", "x".repeat(3000))).await;
+    }
+    ok(&cluster, &format!("{RESET} -s 0 -b {broker} -q 0 -o 1")).await;
+
+    ok(&cluster, &format!("updateBrokerConfig -b {broker} -k fileReservedTime -v 0")).await;
+    let min_offset = async || -> i64 {
+        let status = ok(&cluster, "topicStatus -t Orders").await;
+        status.lines().nth(1).unwrap().split_whitespace().nth(2).unwrap().parse().unwrap()
+    };
+    until("the group's next message has expired", async || {
+        ok(&cluster, &format!("deleteExpiredCommitLog -b {broker}")).await;
+        min_offset().await > 1
+    })
+    .await;
+
+    let remaining = 8 - min_offset().await;
+    let error = rejected(&cluster, &format!("{RESET} -s now -f false")).await;
+    assert!(error.contains(&format!("would skip {remaining} messages")), "{error}");
+    assert!(ok(&cluster, &format!("{RESET} -s 0 --dry-run")).await.contains("up to 0 messages are skipped"));
+    ok(&cluster, &format!("{RESET} -s 0 -f false")).await;
+}
+
+#[tokio::test]
 async fn no_message_after_the_end_time_is_printed() {
     let cluster = with_backlog().await;
     let end_ms = time_between_messages().await;
