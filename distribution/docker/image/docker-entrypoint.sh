@@ -7,7 +7,7 @@ case ${1:-} in
   nameserver) shift; exec sh "$here/run.sh" namesrv "$@" ;;
   standalone) shift; exec sh "$here/run.sh" standalone --in-container "$@" ;;
   namesrv | broker | proxy | controller | console) exec sh "$here/run.sh" "$@" ;;
-  --version | -V | --help | -h) exec raptormq "$@" ;;
+  --version | -V | help | --help | -h) exec raptormq "$@" ;;
   */*) exec "$@" ;;
   [!-]*)
     if ! command -v "$1" > /dev/null && raptormq help "$1" > /dev/null 2>&1; then
