@@ -77,6 +77,9 @@ impl Script {
             }
             for (name, value) in words.iter().map_while(|word| assignment(word)) {
                 if let Some((_, property)) = EQUIVALENTS.iter().find(|(variable, _)| *variable == name) {
+                    if runs_other_program(&command, words) {
+                        continue;
+                    }
                     script.mention(property, &origin);
                 }
                 if UNREAD_VARIABLES.contains(&name) && std::env::var(name).as_deref() != Ok(value) {
@@ -175,6 +178,12 @@ fn skip_keywords<'a>(command: &'a Command, depth: &mut usize) -> &'a [String] {
     words
 }
 
+/// Whether a command runs another program than the JVM. The assignments in front of it apply only to that program.
+fn runs_other_program(command: &Command, words: &[String]) -> bool {
+    let has_program = words.iter().any(|word| assignment(word).is_none());
+    has_program && !command.words.iter().any(|word| word == "export" || word == "$@")
+}
+
 fn assignment(word: &str) -> Option<(&str, &str)> {
     word.split_once('=').filter(|(name, _)| is_name(name))
 }
@@ -235,6 +244,8 @@ mod tests {
             ("cat <<END\ndon't\nEND\nJAVA_OPT=-Duser.home=/a", "user.home=?"),
             ("JAVA_OPT=“-Dtls.a=1 –Dtls.b=2”", "tls.a=? tls.b=?"),
             ("export TZ=Asia/Tokyo", "user.timezone=Asia/Tokyo"),
+            ("TZ=Asia/Tokyo date", ""),
+            ("TZ=Asia/Tokyo java $@", "user.timezone=Asia/Tokyo"),
             ("JAVA_OPT=\"-Da=`hostname` -Db=$NO_SUCH/x\"; JAVA_OPTS=-Dc=1", "a=? b=? c=?"),
             ("JAVA_OPT=-Da=1\nif true; then JAVA_OPT=\"$JAVA_OPT -Db=2\"; fi", "a=1 b=?"),
             ("D=/a\n[ -d /b ] && \\\n D=/b\nJAVA_OPT=-Da=$D", "a=?"),
