@@ -20,6 +20,9 @@ const LOCATING_PROPERTIES: [&str; 5] = [
     "RMQ_PROXY_HOME",
 ];
 
+/// Entries of a directory that hold no data. A broker that fails to start leaves the last three.
+const WITHOUT_DATA: [&str; 4] = ["lost+found", "lock", "checkpoint", "raptormq.queues"];
+
 /// A file or directory of a server's data, and the key that sets it.
 struct Location {
     key: &'static str,
@@ -36,9 +39,20 @@ impl Location {
 /// Whether a path is a file or contains one. Images and installation guides create empty directories in advance.
 fn has_data(path: &Path) -> bool {
     let Ok(entries) = path.read_dir() else { return path.exists() };
-    let mut entries = entries.flatten().filter(|entry| entry.file_name() != "lost+found");
+    let mut entries = entries.flatten().filter(|entry| !WITHOUT_DATA.iter().any(|name| entry.file_name() == *name));
     // A link may lead to a disk that is not mounted at present.
     entries.any(|entry| entry.path().is_symlink() || has_data(&entry.path()))
+}
+
+/// Whether a RaptorMQ server has kept its data in a directory. Brokers and controllers add entries with the product's
+/// name, and name servers add a roster.
+fn has_own_data(directory: &Path) -> bool {
+    let entries = directory.read_dir().into_iter().flatten().flatten();
+    let mut names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let is_of_server = |name: String| {
+        name.ends_with(".roster") || (name.starts_with("raptormq") && !name.starts_with("raptormq.import"))
+    };
+    names.any(is_of_server) && has_data(directory)
 }
 
 /// Fails if the option is a disk limit with which unexpired files are deleted earlier than in 0.5.0.
@@ -72,28 +86,33 @@ pub(super) fn check_disk_limit(
 }
 
 /// Fails if the property `name`, in which the two invocations differ, moves a server away from its data.
+///
+/// If a server has already run in the selected location, the data in the previous location comes from a start that did
+/// not read the script. The result is then only a warning.
 pub(super) fn check_location(
     program: Program,
     name: &str,
     before: &Invocation,
     after: &Invocation,
-) -> Result<(), String> {
+) -> Result<Option<String>, String> {
     if !LOCATING_PROPERTIES.contains(&name) {
-        return Ok(());
+        return Ok(None);
     }
 
+    let previous = locations(program, before);
     let selected = locations(program, after);
-    for previous in locations(program, before) {
-        if has_data(&previous.path) && !selected.iter().any(|location| location.path == previous.path) {
-            return Err(format!(
-                "{} has data, and the option would select another location. Set {} in the configuration file to the \
-                 location that you want",
-                previous.path.display(),
-                previous.key
-            ));
-        }
-    }
-    Ok(())
+    let Some(left) = only_in(&previous, &selected).find(|location| has_data(&location.path)) else { return Ok(None) };
+    let left_path = left.path.display();
+    let advice = format!("Set {} in the configuration file to the location that you want", left.key);
+
+    let Some(used) = only_in(&selected, &previous).find(|location| has_own_data(&location.path)) else {
+        return Err(format!("{left_path} has data, and the option would select another location. {advice}"));
+    };
+    Ok(Some(format!("-D{name} selects {}, so the data in {left_path} is not used. {advice}", used.path.display())))
+}
+
+fn only_in<'a>(locations: &'a [Location], others: &[Location]) -> impl Iterator<Item = &'a Location> {
+    locations.iter().filter(|location| others.iter().all(|other| other.path != location.path))
 }
 
 /// Where a server keeps its data. Errors in its settings are ignored here, because the start reports them.

@@ -89,8 +89,13 @@ pub(crate) fn prepare(program: Option<Program>, invocation: &mut Invocation) -> 
                 warnings
                     .push(format!("{origin}: -D{name} is overridden by the command line, JAVA_OPT or JAVA_OPT_EXT"));
             }
-        } else if let Err(reason) = add_option(program, invocation, &name, value) {
-            warnings.push(format!("{origin}: -D{name} is ignored, because {reason}"));
+            continue;
+        }
+
+        match add_option(program, invocation, &name, value) {
+            Ok(None) => {}
+            Ok(Some(warning)) => warnings.push(format!("{origin}: {warning}")),
+            Err(reason) => warnings.push(format!("{origin}: -D{name} is ignored, because {reason}")),
         }
     }
 
@@ -125,21 +130,21 @@ fn rocketmq_options_in(text: &str) -> impl Iterator<Item = &str> {
     names.filter(|name| ROCKETMQ_PREFIXES.iter().any(|prefix| name.starts_with(prefix)))
 }
 
-/// Adds an option of a script to the system properties, or returns why it cannot apply.
+/// Adds an option of a script to the system properties and returns its warning, or returns why it cannot apply.
 pub(crate) fn add_option(
     program: Program,
     invocation: &mut Invocation,
     name: &str,
     value: Option<String>,
-) -> Result<(), String> {
+) -> Result<Option<String>, String> {
     let Some(value) = value else { return Err(script::NOT_PLAIN.to_owned()) };
     existing_data::check_disk_limit(program, invocation, name, &value)?;
 
     let mut changed = invocation.clone();
     changed.system_properties.insert(name.to_owned(), value);
-    existing_data::check_location(program, name, invocation, &changed)?;
+    let warning = existing_data::check_location(program, name, invocation, &changed)?;
     *invocation = changed;
-    Ok(())
+    Ok(warning)
 }
 
 /// `ROCKETMQ_HOME`, and the installation of this binary. During a migration, the two can differ.

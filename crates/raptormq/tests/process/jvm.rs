@@ -1,6 +1,7 @@
 //! What RocketMQ's JVM and scripts supplied, and the check of a RocketMQ installation.
 
 use std::collections::BTreeMap;
+use std::io::PipeWriter;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -22,6 +23,14 @@ fn add_options(home: &Path, name: &str, options: &str) {
 
 fn run_script(home: &Path, name: &str, words: &[&str]) -> Exit {
     process::run(script(home, name).args(words).env("ROCKETMQ_HOME", home.join("mq")))
+}
+
+/// Starts a shell that waits for input, and stands in for a JVM of the installation `mq`.
+fn start_jvm(home: &Path, arguments: &str) -> (Process, PipeWriter) {
+    let (input, writer) = std::io::pipe().unwrap();
+    let mut jvm = Command::new("sh");
+    jvm.args(["-c", "read line", "java"]).args(arguments.split(' ')).current_dir(home.join("mq"));
+    (Process::start(jvm.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped())), writer)
 }
 
 fn assert_contains(text: &str, parts: &[&str]) {
@@ -95,6 +104,60 @@ fn an_option_in_a_script_does_not_move_a_server_away_from_its_data() {
         assert!(kept.status == Some(0) && !kept.stdout.contains("/elsewhere/"), "{kept:?}");
         assert_contains(&kept.stderr, &["-Duser.home is ignored", "has data"]);
     }
+}
+
+#[test]
+fn a_start_without_the_script_does_not_move_a_broker_away_from_its_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    add_options(home, "runbroker.sh", "-Duser.home=$HOME/elsewhere");
+    let port = free_broker_port();
+    let config = format!("listenPort={port}\nbindAddress=127.0.0.1\nmappedFileSizeCommitLog=1048576");
+    let without_script = || launcher(home).role("broker", &config).unwrap();
+    let assert_stays = || {
+        let printed = run_script(home, "mqbroker", &["-p"]);
+        assert_contains(&printed.stdout, &["/elsewhere/store"]);
+        printed.stderr
+    };
+
+    let mut with_script = without_script();
+    with_script.env("ROCKETMQ_HOME", home.join("mq"));
+    let broker = Server::start(with_script);
+    assert_ne!(process::run(&mut without_script()).status, Some(0));
+    broker.stop("TERM");
+    assert!(!assert_stays().contains("user.home"));
+
+    Server::start(without_script()).stop("TERM");
+    assert_contains(&assert_stays(), &["-Duser.home selects", "/store is not used"]);
+}
+
+#[test]
+fn an_option_in_a_script_applies_if_the_server_has_run_in_its_location() {
+    for (name, data) in
+        [("mqnamesrv", "namesrv/kvConfig.json.roster"), ("mqcontroller", "DLedgerController/raptormq-n0/log")]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let home = directory.path();
+        add_options(home, "runserver.sh", "-Duser.home=$HOME/elsewhere");
+        write(home, data, "{}");
+        write(&home.join("elsewhere"), data, "{}");
+
+        let printed = run_script(home, name, &["-p"]);
+        assert_contains(&printed.stdout, &["/elsewhere/"]);
+        assert_contains(&printed.stderr, &["-Duser.home selects"]);
+    }
+}
+
+#[test]
+fn an_option_in_a_script_does_not_move_a_broker_back_to_rocketmqs_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    add_options(home, "runbroker.sh", "-Duser.home=$HOME/elsewhere");
+    write(home, "store/config/topics.json", "{}");
+    write(home, "elsewhere/store/config/topics.json", "{}");
+
+    let kept = run_script(home, "mqbroker", &["-p"]);
+    assert!(kept.status == Some(0) && !kept.stdout.contains("/elsewhere/"), "{kept:?}");
 }
 
 #[test]
@@ -187,12 +250,8 @@ fn the_check_follows_a_running_server_to_an_unreachable_port() {
 
     add_options(home, "runbroker.sh", "");
     write(home, "mq/conf/slave.conf", &format!("{group}brokerId=1\nbrokerRole=SLAVE\nstorePathRootDir=~/slave"));
-    // A shell that waits for input stands in for the JVM.
-    let arguments = "java -Drocketmq.zone=z -cp .:conf org.apache.rocketmq.broker.BrokerStartup -c conf/slave.conf";
-    let (input, _writer) = std::io::pipe().unwrap();
-    let mut jvm = Command::new("sh");
-    jvm.args(["-c", "read line"]).args(arguments.split(' ')).current_dir(home.join("mq"));
-    let _jvm = Process::start(jvm.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let _jvm =
+        start_jvm(home, "-Drocketmq.zone=z -cp .:conf org.apache.rocketmq.broker.BrokerStartup -c conf/slave.conf");
 
     let checked = process::run(raptormq(home).args(["doctor", "--rocketmq", "mq"]));
     assert_contains(
@@ -204,4 +263,16 @@ fn the_check_follows_a_running_server_to_an_unreachable_port() {
             "(haListenPort) is unreachable",
         ],
     );
+}
+
+#[test]
+fn the_check_says_that_it_has_found_no_broker() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    add_options(home, "runbroker.sh", "");
+    write(home, "mq/conf/broker.conf", "");
+    let _jvm = start_jvm(home, "-cp .:conf org.apache.rocketmq.namesrv.NamesrvStartup");
+
+    let checked = run(home, &["doctor", "--rocketmq", "mq"]);
+    assert_contains(&checked.stdout, &["is its namesrv", "no broker is checked"]);
 }

@@ -7,6 +7,7 @@ use crate::argv::Invocation;
 use crate::jvm::script::{Script, ScriptOption};
 use crate::jvm::{self, Program};
 use crate::role::load::JVM_PREFIXES;
+use crate::role::proxy;
 use crate::tool::doctor::report::{Finding, Report};
 use crate::tool::doctor::{Options, controllers};
 
@@ -54,6 +55,12 @@ pub(super) fn find(report: &mut Report, installation: &Installation, options: &O
         if let Some(address) = &options.namesrv_addr {
             words.insert(0, format!("--namesrvAddr={address}"));
         }
+    }
+
+    if options.config_file.is_none() && !servers.iter().any(Server::has_broker) {
+        let text = "none of its brokers is running here, so no broker is checked";
+        let command = "raptormq doctor --rocketmq DIR -c FILE  # for each stopped broker of this machine";
+        report.add("installation", Finding::Warning(text.to_owned(), command.to_owned()));
     }
     servers
 }
@@ -124,6 +131,14 @@ impl Server {
         Server { program, invocation, is_running: false }
     }
 
+    fn has_broker(&self) -> bool {
+        match self.program {
+            Program::Broker => true,
+            Program::Proxy => proxy::inspect(&self.invocation).is_ok_and(|(settings, _)| settings.broker.is_some()),
+            Program::Namesrv | Program::Controller | Program::Tools => false,
+        }
+    }
+
     fn uses(&self, file: &Path) -> bool {
         let mut named =
             FILE_OPTIONS.iter().filter_map(|(short, long)| jvm::option_value(&self.invocation.words, short, long));
@@ -157,10 +172,15 @@ impl Server {
 
         for (name, ScriptOption { value, origin }) in options {
             let Some(value) = value else { continue };
-            if let Err(reason) = jvm::add_option(self.program, &mut self.invocation, &name, Some(value.clone())) {
-                let text = format!("{origin}: RaptorMQ would ignore -D{name}, because {reason}");
-                report.add("option", Finding::Failure(text, edit(self.file(installation))));
-                self.invocation.system_properties.insert(name, value);
+            let command = edit(self.file(installation));
+            match jvm::add_option(self.program, &mut self.invocation, &name, Some(value.clone())) {
+                Ok(None) => {}
+                Ok(Some(warning)) => report.add("option", Finding::Warning(format!("{origin}: {warning}"), command)),
+                Err(reason) => {
+                    let text = format!("{origin}: RaptorMQ would ignore -D{name}, because {reason}");
+                    report.add("option", Finding::Failure(text, command));
+                    self.invocation.system_properties.insert(name, value);
+                }
             }
         }
     }
