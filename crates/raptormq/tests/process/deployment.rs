@@ -115,7 +115,7 @@ fn two_masters_and_two_slaves_replicate_synchronously() {
 }
 
 /// Runs a shell script in new PID and network namespaces. Returns `None` if this user cannot create them.
-fn in_namespaces(home: &Path, lines: &str) -> Option<Exit> {
+pub(crate) fn in_namespaces(home: &Path, lines: &str) -> Option<Exit> {
     let unshare = |lines: &str| {
         let mut command = Launcher::new("unshare", home).command();
         command.args(["--user", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]);

@@ -10,6 +10,7 @@ use raptormq_testkit::process::Server;
 use raptormq_testkit::{Cluster, free_broker_port, signal, until_blocking};
 
 use crate::common::{launcher, raptormq, run, standalone};
+use crate::deployment::in_namespaces;
 
 /// A name that commands must quote.
 const CONF: &str = "the broker's.conf";
@@ -46,6 +47,55 @@ fn shell(home: &Path, line: &str) -> String {
     let output = launcher(home).wrap(["sh", "-c", &line]).command().output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// Starts a server in `work` on the default ports, with `config` in `b.conf`. Returns what the doctor prints without a
+/// file in the home directory, or `None` if this user cannot create namespaces.
+fn examine_without_a_file(home: &Path, server: &str, config: &str) -> Option<String> {
+    fs::create_dir(home.join("work")).unwrap();
+    fs::write(home.join("work/b.conf"), format!("mappedFileSizeCommitLog=1048576\n{config}")).unwrap();
+    symlink(env!("CARGO_BIN_EXE_raptormq"), home.join("raptormq")).unwrap();
+
+    let lines = format!(
+        r#"
+        (cd work; exec ../raptormq {server}) > server.log 2>&1 &
+        attempts=600
+        until grep -q 'boot success\|gRPC clients' server.log; do
+          attempts=$((attempts - 1)); [ $attempts -gt 0 ] || {{ cat server.log; exit 9; }}; sleep 0.1
+        done
+        ./raptormq doctor
+        "#
+    );
+    Some(in_namespaces(home, &lines)?.stdout)
+}
+
+#[test]
+fn the_doctor_asks_for_the_file_of_a_broker_that_it_cannot_query() {
+    for config in ["bindAddress=127.0.0.2", "tls.server.mode=enforcing"] {
+        let home = tempfile::tempdir().unwrap();
+        let Some(output) = examine_without_a_file(home.path(), "broker -c b.conf", config) else { return };
+        assert!(output.contains("$ raptormq doctor -c FILE"), "{output}");
+        assert!(output.ends_with("failures: 1, warnings: 0\n"), "{output}");
+    }
+}
+
+#[test]
+fn the_doctor_resolves_relative_paths_as_the_running_broker_does() {
+    for (server, store) in [("broker -c b.conf", "data"), ("standalone -c b.conf", "raptormq-data/store")] {
+        let directory = tempfile::tempdir().unwrap();
+        let home = directory.path();
+        let mut config = "flushDiskTyp=SYNC_FLUSH\n".to_owned();
+        if store == "data" {
+            config.push_str("storePathRootDir=data");
+        }
+        // A store of the same name in the doctor's own directory would be rejected.
+        fs::create_dir_all(home.join(store)).unwrap();
+        fs::write(home.join(store).join("commitlog"), "not a directory").unwrap();
+
+        let Some(output) = examine_without_a_file(home, server, &config) else { return };
+        assert!(output.contains("/work/b.conf") && output.contains("flushDiskTyp"), "{output}");
+        assert!(output.contains("a broker accepts it") && output.contains("running on port 10911"), "{output}");
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod controllers;
 mod findings;
 mod host;
 mod installation;
+mod listener;
 mod network;
 mod permissions;
 mod preflight;
@@ -112,7 +113,7 @@ pub(crate) fn examined_program(invocation: &Invocation) -> Option<Program> {
 }
 
 async fn examine(report: &mut Report, options: &Options, invocation: &Invocation) {
-    let (target, loaded) = match find_target(options, invocation).await {
+    let (target, loaded) = match find_target(report, options, invocation).await {
         Ok(found) => found,
         // The default settings would give wrong advice about that broker's store.
         Err(finding) => return report.add("configuration", finding),
@@ -145,14 +146,23 @@ async fn examine(report: &mut Report, options: &Options, invocation: &Invocation
 type Loaded = Result<Vec<String>, ConfigError>;
 
 /// The broker of the named file. Without a file, the broker that is running, or else one with the default settings.
-async fn find_target(options: &Options, invocation: &Invocation) -> Result<(Target, Loaded), Finding> {
+async fn find_target(
+    report: &mut Report,
+    options: &Options,
+    invocation: &Invocation,
+) -> Result<(Target, Loaded), Finding> {
     let (target, loaded) = read(options.config_file.as_deref(), options, invocation);
     if options.config_file.is_some() {
         return Ok((target, loaded));
     }
     let Some(reported) = Reported::query(&target.settings, invocation).await? else { return Ok((target, loaded)) };
 
-    let (mut target, loaded) = read(reported.file(), options, invocation);
+    if let Some(directory) = reported.enter_working_directory(target.settings.server.listen_port)? {
+        let text = format!("relative paths start at {}, the broker's working directory", directory.display());
+        report.add("configuration", Finding::Ok(text));
+    }
+
+    let (mut target, loaded) = read(reported.file().as_deref(), options, invocation);
     reported.adopt_identity(&mut target.settings);
     Ok((target, loaded))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raptormq_client::{Admin, HealthCheck};
 use raptormq_config::{BrokerSettings, Properties};
@@ -12,7 +12,7 @@ use raptormq_protocol::unstable::BrokerStatus;
 
 use super::network::{self, bound_ip};
 use super::report::{Finding, Report};
-use super::{Target, tier};
+use super::{Target, listener, tier};
 use crate::argv::Invocation;
 use crate::tool::shell::quoted;
 
@@ -48,37 +48,89 @@ const IDENTITY_KEYS: [&str; 15] = [
     "dLegerSelfId",
 ];
 
+/// The keys with the paths of a broker's file and store. Some have several paths, separated by commas.
+const PATH_KEYS: [&str; 6] = [
+    "brokerConfigPath",
+    "storePathRootDir",
+    "storePathCommitLog",
+    "readOnlyCommitLogStorePaths",
+    "storePathEpochFile",
+    "storePathBrokerIdentity",
+];
+
+/// The command for a running broker whose settings cannot be determined.
+const NAME_FILE: &str = "raptormq doctor -c FILE  # in the broker's working directory";
+
 /// The settings of the broker that runs on the configured port, such as that of `standalone` or of a pod. Without a
 /// configuration file, that is the broker which the operator means.
 pub(super) struct Reported(BTreeMap<String, String>);
 
 impl Reported {
-    /// `None` if no broker responds. Fails if the broker's access control rejects the query.
+    /// `None` if the port is free. Fails if the process on the port does not report its settings.
     pub(super) async fn query(settings: &BrokerSettings, invocation: &Invocation) -> Result<Option<Reported>, Finding> {
         let Some(address) = occupied_address(settings) else { return Ok(None) };
-        let Ok(builder) = network::client_builder(settings, invocation) else { return Ok(None) };
-        let Ok(client) = builder.connect().await else { return Ok(None) };
+        let unreported = |reason: &str| {
+            let text = format!(
+                "port {} is in use, but no broker reports its settings at {address}: {reason}; name the broker's file, \
+                 which may have another bindAddress or require TLS",
+                address.port()
+            );
+            Finding::Failure(text, NAME_FILE.to_owned())
+        };
+
+        let builder = network::client_builder(settings, invocation).map_err(|error| unreported(&error.to_string()))?;
+        let client = builder.connect().await.map_err(|error| unreported(error.text()))?;
         let config = client.admin().broker_config(&address.to_string()).await;
         client.shutdown().await;
 
         match config {
+            Ok(config) => Ok(Some(Reported(config))),
             Err(error) if error.kind() == raptormq_client::ErrorKind::NotPermitted => {
                 let text = format!(
                     "the running broker does not report its settings: {}; name its file, or add an administrator's \
                      account to conf/tools.yml",
                     error.text()
                 );
-                Err(Finding::Failure(text, "raptormq doctor -c FILE".to_owned()))
+                Err(Finding::Failure(text, NAME_FILE.to_owned()))
             }
-            config => Ok(config.ok().map(Reported)),
+            Err(error) => Err(unreported(error.text())),
         }
     }
 
-    /// The broker's configuration file, if this process can read it. The broker may have another working directory, or
-    /// run in a container.
-    pub(super) fn file(&self) -> Option<&Path> {
-        let path = Path::new(self.0.get("brokerConfigPath")?);
-        let is_readable = path.is_absolute() && path.is_file() && File::open(path).is_ok();
+    /// If the broker on `port` has relative paths, makes its working directory that of this process, and returns it.
+    pub(super) fn enter_working_directory(&self, port: u16) -> Result<Option<PathBuf>, Finding> {
+        let Some((key, path)) = self.relative_path() else { return Ok(None) };
+
+        // In a container, or behind a forwarded port, the directory is not the one that the broker sees.
+        let store = self.0.get("storePathRootDir").map_or("", String::as_str);
+        if let Some(directory) = listener::working_directory(port)
+            && directory.join(store).is_dir()
+            && std::env::set_current_dir(&directory).is_ok()
+        {
+            return Ok(Some(directory));
+        }
+
+        let text = format!(
+            "the running broker has the relative path {path} in {key}, and its working directory is unknown; run the \
+             check as the broker's user, or name its file"
+        );
+        Err(Finding::Failure(text, NAME_FILE.to_owned()))
+    }
+
+    /// The first relative path, with its key.
+    fn relative_path(&self) -> Option<(&'static str, &str)> {
+        PATH_KEYS.into_iter().find_map(|key| {
+            let mut paths = self.0.get(key)?.split(',').map(str::trim);
+            let relative = paths.find(|path| !path.is_empty() && Path::new(path).is_relative())?;
+            Some((key, relative))
+        })
+    }
+
+    /// The broker's configuration file, if this process can read it. The broker may run in a container. Call
+    /// [`Reported::enter_working_directory`] first.
+    pub(super) fn file(&self) -> Option<PathBuf> {
+        let path = std::path::absolute(self.0.get("brokerConfigPath")?).ok()?;
+        let is_readable = path.is_file() && File::open(&path).is_ok();
         is_readable.then_some(path)
     }
 
