@@ -1,7 +1,7 @@
 //! Redirects the consumers of a purged, or deleted and recreated, topic to the start of its queues. They are listed in
 //! [`deleted_topics`](crate::metadata::deleted_topics).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::heartbeat::MessageModel;
@@ -10,7 +10,7 @@ use raptormq_remoting::Connection;
 use super::Consumers;
 use super::pull::Pull;
 use crate::core::Core;
-use crate::metadata::deleted_topics::{OldQueue, Puller, Reader};
+use crate::metadata::deleted_topics::{Broadcaster, OldQueue, Puller, Reader};
 use crate::metadata::names;
 use crate::metadata::persister::Table;
 
@@ -23,8 +23,22 @@ pub(crate) struct OldReader {
     queue: OldQueue,
 }
 
-/// The present readers of a topic.
-pub(crate) fn readers(consumers: &Consumers, topic: &str) -> Vec<OldReader> {
+/// A topic that is about to be deleted or purged.
+pub(crate) struct OldTopic {
+    pub(crate) readers: Vec<OldReader>,
+    /// The ends of the queues that have had messages, by id.
+    queue_ends: BTreeMap<i32, i64>,
+}
+
+/// The present readers and queues of a topic.
+pub(crate) fn survey(consumers: &Consumers, topic: &str) -> OldTopic {
+    let queues = consumers.core.store.queues_of(topic);
+    let used_queues = queues.iter().filter(|queue| queue.max_offset() > 0);
+    let queue_ends = used_queues.map(|queue| (queue.queue_id, queue.max_offset())).collect_tree();
+    OldTopic { readers: readers(consumers, topic), queue_ends }
+}
+
+fn readers(consumers: &Consumers, topic: &str) -> Vec<OldReader> {
     let core = &*consumers.core;
     let mut offsets = Vec::new();
     core.offsets.for_each_in_topic(topic, |group, queue_id, progress| {
@@ -45,14 +59,17 @@ pub(crate) fn readers(consumers: &Consumers, topic: &str) -> Vec<OldReader> {
     readers
 }
 
-/// Records the [`readers`] of a topic whose offsets are about to be deleted.
-pub(crate) fn note_readers(core: &Core, topic: &str, readers: &[OldReader]) {
+/// Records the [`survey`] of a topic whose offsets are about to be deleted.
+pub(crate) fn note_deletion(core: &Core, topic: &str, old: &OldTopic) {
     // Record the topic even if it has no readers: its timer and delayed messages must not recreate its queues.
     if !core.is_slave() {
         core.deleted_topics.note_topic(topic, core.now_ms());
     }
 
-    for OldReader { group, queue_id, queue, .. } in readers {
+    if !old.queue_ends.is_empty() {
+        core.deleted_topics.note_queue_ends(topic, &old.queue_ends, core.now_ms());
+    }
+    for OldReader { group, queue_id, queue, .. } in &old.readers {
         if queue.max_offset > 0 {
             core.deleted_topics.note(Reader { topic, group, queue_id: *queue_id }, queue.clone(), core.now_ms());
         }
@@ -78,41 +95,49 @@ pub(crate) fn has_old_offset(consumers: &Consumers, pull: &Pull, peer: &Connecti
     if pull.progress.is_current() {
         return false;
     }
-    let reader = Reader { topic: &pull.queue.topic, group: &pull.group.group_name, queue_id: pull.queue.queue_id };
-    let deleted_topics = &consumers.core.deleted_topics;
-    let Some(old_end) = deleted_topics.old_end(reader).filter(|end| *end > 0) else {
-        pull.progress.note_current();
-        return false;
-    };
-    if pull.queue_offset > pull.queue.max_offset() {
-        return true;
-    }
 
+    let reader = Reader { topic: &pull.queue.topic, group: &pull.group.group_name, queue_id: pull.queue.queue_id };
     let group = consumers.clients.consumer_group(reader.group);
     let member = group.as_ref().and_then(|group| group.member_at(peer));
     let is_broadcasting = group.is_some_and(|group| group.mode().message_model == MessageModel::Broadcasting);
     let puller = match &member {
-        Some(member) if is_broadcasting => Puller::Broadcaster(&member.client_id),
+        Some(member) if is_broadcasting => {
+            Puller::Broadcaster(Broadcaster { client_id: &member.client_id, connection_id: peer.id() })
+        }
         Some(_) => Puller::Group,
         None => Puller::Unknown,
     };
-    if !deleted_topics.may_have_old_offset(reader, puller) {
+
+    let Core { deleted_topics, persister, .. } = &*consumers.core;
+    if is_broadcasting && !names::is_system_group(reader.group) && deleted_topics.list_broadcasters(reader) {
+        persister.changed(Table::DeletedTopics);
+    }
+    let Some(old_end) = deleted_topics.old_end(reader).filter(|end| *end > 0) else {
+        pull.progress.note_current();
         return false;
+    };
+
+    let offset = pull.queue_offset;
+    if offset > pull.queue.max_offset() {
+        return true;
+    }
+    if (1..=old_end).contains(&offset) && deleted_topics.may_be_old_offset(reader, puller, offset) {
+        return true;
     }
 
-    let is_old = (1..=old_end).contains(&pull.queue_offset);
-    if !is_old && deleted_topics.note_returned(reader, puller) {
-        consumers.core.persister.changed(Table::DeletedTopics);
+    if deleted_topics.note_returned(reader, puller, offset) {
+        persister.changed(Table::DeletedTopics);
     }
-    is_old
+    false
 }
 
-/// Whether a commit is left over from a purged queue. Java's lite pull consumer keeps committing its old offset until the
-/// new queue has delivered a message, and would skip that many messages after a restart.
-#[inline]
+/// Whether a commit is left over from a purged or deleted queue. Java's lite pull consumer keeps committing its old offset
+/// until the new queue has delivered a message, and would skip that many messages after a restart.
 pub(crate) fn is_old_commit(core: &Core, topic: &str, queue_id: i32, offset: i64) -> bool {
-    let queue_end = || core.store.queue(topic, queue_id).map_or(0, |queue| queue.max_offset());
-    core.deletions.has_purges() && offset > queue_end() && core.deletions.has_purged(topic)
+    // The offsets of a static topic are not those of its physical queues.
+    (core.deletions.has_purged(topic) || core.deleted_topics.has_topic(topic))
+        && offset > core.store.max_possible_offset(topic, queue_id)
+        && core.topics.mappings.get(topic).is_none()
 }
 
 /// Whether the group was reading an earlier topic of this name, so that it is not new to this one.
@@ -122,7 +147,7 @@ pub(crate) fn was_read_by(core: &Core, topic: &str, group: &str) -> bool {
 
 /// Records that an administrator has reset the group's offset in the new queue, so no redirect is needed.
 pub(crate) fn note_reset(core: &Core, topic: &str, group: &str, queue_id: i32) {
-    if core.deleted_topics.note_returned(Reader { topic, group, queue_id }, Puller::Group) {
+    if core.deleted_topics.note_returned(Reader { topic, group, queue_id }, Puller::Group, 0) {
         core.persister.changed(Table::DeletedTopics);
     }
 }

@@ -99,9 +99,11 @@ pub(crate) fn search_offset(
     };
     let Some(queue) = queue else { return Ok(call.success_with(&OffsetResponseHeader { offset: 0 })) };
     let timestamp_ms = header.timestamp;
+    let connection_id = call.peer.id();
     let pool = broker.consumers.read_pools.for_time(&broker.core.store, timestamp_ms);
     Ok(call.respond_later(broker, pool, move |broker| {
         let offset = broker.core.store.offset_by_time(&queue, timestamp_ms, boundary).map_err(disk_failure)?;
+        broker.core.deleted_topics.note_reported(connection_id, &queue.topic, queue.queue_id, offset);
         let response = OffsetResponseHeader { offset };
         Ok(move |to, out: &mut Output| responses::write_slices(&response, Vec::new(), to, out))
     }))
@@ -126,6 +128,7 @@ pub(crate) fn max_offset(
     super::compaction::require_end(&broker.core, header.topic, header.queue_id)?;
     let offset =
         find_queue(&broker.core, header.topic, header.queue_id).map_or(Ok(0), |queue| end_of(&broker.core, &queue))?;
+    broker.core.deleted_topics.note_reported(call.peer.id(), header.topic, header.queue_id, offset);
     Ok(call.success_with(&OffsetResponseHeader { offset }))
 }
 

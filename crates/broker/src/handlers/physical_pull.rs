@@ -1,6 +1,7 @@
 //! A pull from a physical queue, for ordinary and static topics.
 
 use raptormq_protocol::header::PullMessageRequestHeader;
+use raptormq_store::Queue;
 
 use super::call::{Call, Reply};
 use super::pull_result::serve;
@@ -51,9 +52,7 @@ pub(super) fn run(
         if is_committing && Some(header.commit_offset) == here && progress.consumed() == here {
             progress.take_reset();
         }
-    } else if is_committing
-        && !recreated_topics::is_old_commit(&broker.core, header.topic, header.queue_id, header.commit_offset)
-    {
+    } else if is_committing && !has_old_commit(broker, header, &pull.queue) {
         let is_first = progress.consumed().is_none();
         broker.core.offsets.commit_to(progress, header.commit_offset, broker.core.now_ms());
         if is_first {
@@ -62,4 +61,11 @@ pub(super) fn run(
         }
     }
     serve(broker, call, header, pull)
+}
+
+/// An ordinary commit lies within the queue, and costs no lookup.
+#[inline(always)]
+fn has_old_commit(broker: &Broker, header: &PullMessageRequestHeader<'_>, queue: &Queue) -> bool {
+    header.commit_offset > queue.max_offset()
+        && recreated_topics::is_old_commit(&broker.core, header.topic, header.queue_id, header.commit_offset)
 }

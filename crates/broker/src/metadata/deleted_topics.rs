@@ -14,8 +14,13 @@ use serde::{Deserialize, Serialize};
 const RETENTION_MS: i64 = 72 * 3_600_000;
 /// Maximum number of remembered topics; the oldest is evicted first.
 const TOPICS_MAX: usize = 4096;
-/// A queue is no longer listed for a broadcasting group once this many members have returned.
+/// No further member of a broadcasting group is awaited once this many have returned.
 const RETURNED_MAX: usize = 16_384;
+/// How far the offset that a member has saved can lie below the end of the deleted queue. Java's push consumer pulls at
+/// most this far ahead of its oldest unfinished message.
+const SAVED_OFFSET_SPAN: i64 = 2000;
+/// The most offsets that are remembered as [reported](DeletedTopics::note_reported), for all topics together.
+const REPORTED_MAX: usize = 65_536;
 
 /// The file's content, by topic.
 pub(crate) type ReaderTable = BTreeMap<String, OldReaders>;
@@ -29,6 +34,10 @@ pub(crate) struct OldReaders {
     pub(crate) is_certain: bool,
     /// By group and queue id.
     groups: BTreeMap<String, BTreeMap<i32, OldQueue>>,
+    /// The ends of the deleted queues, by id. A broker does not know a broadcasting group that has not pulled since the
+    /// broker's start, so such a group is listed at its next pull.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    queue_ends: BTreeMap<i32, i64>,
 }
 
 /// A queue of a deleted topic, as one group read it.
@@ -41,8 +50,24 @@ pub(crate) struct OldQueue {
     /// during the deletion, so the queue stays listed until the deletion expires.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     returned_ids: BTreeSet<String>,
-    /// The end of the queue; 0 if a slave has only inferred the deletion.
+    /// The last pull of each returned member since this broker's start.
+    #[serde(skip)]
+    last_pulls: BTreeMap<String, LastPull>,
+    /// The end of the queue; 0 if a slave has only inferred the deletion, or if no member is awaited any more.
     pub(crate) max_offset: i64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastPull {
+    connection_id: u64,
+    offset: i64,
+}
+
+/// A member of a broadcasting group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Broadcaster<'a> {
+    pub(crate) client_id: &'a str,
+    pub(crate) connection_id: u64,
 }
 
 impl OldQueue {
@@ -53,6 +78,20 @@ impl OldQueue {
     fn is_broadcast(&self) -> bool {
         !self.client_ids.is_empty() || !self.returned_ids.is_empty()
     }
+
+    fn await_nobody(&mut self) {
+        *self = OldQueue::default();
+    }
+
+    /// Whether a member that has returned has since restarted with its old offset. Some of Java's consumers keep that
+    /// offset in their file until they have passed it in the new queue.
+    fn has_relapsed(&self, member: Broadcaster<'_>, offset: i64) -> bool {
+        match self.last_pulls.get(member.client_id) {
+            Some(last) if last.connection_id == member.connection_id => false,
+            Some(last) => offset > last.offset && offset >= self.max_offset - SAVED_OFFSET_SPAN,
+            None => offset == self.max_offset,
+        }
+    }
 }
 
 /// Whose offset a pull has.
@@ -60,8 +99,8 @@ impl OldQueue {
 pub(crate) enum Puller<'a> {
     /// That of the whole group.
     Group,
-    /// That of the member of a broadcasting group with this client id.
-    Broadcaster(&'a str),
+    /// That of one member.
+    Broadcaster(Broadcaster<'a>),
     /// The connection has sent no heartbeat, so it can be either.
     Unknown,
 }
@@ -79,12 +118,14 @@ pub(crate) struct Reader<'a> {
 pub(crate) struct DeletedTopics {
     table: Mutex<ReaderTable>,
     version: AtomicU64,
+    /// The offset that a connection was last told, by connection id, topic and queue id.
+    reported: Mutex<BTreeMap<(u64, String, i32), i64>>,
 }
 
 impl DeletedTopics {
     /// Restores the persisted table.
     pub(crate) fn new(persisted: ReaderTable) -> DeletedTopics {
-        DeletedTopics { table: Mutex::new(persisted), version: AtomicU64::new(0) }
+        DeletedTopics { table: Mutex::new(persisted), version: AtomicU64::new(0), reported: Mutex::default() }
     }
 
     /// A number that changes whenever the table does.
@@ -101,6 +142,60 @@ impl DeletedTopics {
     /// Records at a master that a topic is being deleted, whether or not it has readers.
     pub(crate) fn note_topic(&self, topic: &str, now_ms: i64) {
         entry(&mut self.lock_to_change(), topic, now_ms).is_certain = true;
+    }
+
+    /// Records the ends of the queues of a topic that is being deleted. The members of broadcasting groups that have
+    /// returned after an earlier deletion must return again.
+    pub(crate) fn note_queue_ends(&self, topic: &str, ends: &BTreeMap<i32, i64>, now_ms: i64) {
+        let mut topics = self.lock_to_change();
+        let deletion = entry(&mut topics, topic, now_ms);
+        for (queue_id, end) in ends {
+            let known = deletion.queue_ends.entry(*queue_id).or_default();
+            *known = (*known).max(*end);
+        }
+
+        deletion.groups.retain(|_, queues| {
+            queues.retain(|queue_id, old| !(old.is_broadcast() && ends.contains_key(queue_id)));
+            !queues.is_empty()
+        });
+    }
+
+    /// Lists a broadcasting group for a deleted queue, unless it is listed. Returns whether the table has changed.
+    pub(crate) fn list_broadcasters(&self, reader: Reader<'_>) -> bool {
+        if self.old_end(reader).is_some() {
+            return false;
+        }
+
+        let mut topics = self.table.lock();
+        let Some(deletion) = topics.get_mut(reader.topic) else { return false };
+        let Some(&end) = deletion.queue_ends.get(&reader.queue_id) else { return false };
+        let queues = deletion.groups.entry(reader.group.to_owned()).or_default();
+        queues.entry(reader.queue_id).or_insert_with(|| OldQueue::new(BTreeSet::new(), end));
+        self.version.fetch_add(1, Ordering::Release);
+        true
+    }
+
+    /// Records that a connection has been told an offset of a queue, as a new member is before its first pull.
+    pub(crate) fn note_reported(&self, connection_id: u64, topic: &str, queue_id: i32, offset: i64) {
+        if !self.has_topic(topic) {
+            return;
+        }
+
+        let mut reported = self.reported.lock();
+        reported.insert((connection_id, topic.to_owned(), queue_id), offset);
+        if reported.len() > REPORTED_MAX {
+            // This is an entry of the oldest connection.
+            reported.pop_first();
+        }
+    }
+
+    fn was_reported(&self, connection_id: u64, reader: Reader<'_>, offset: i64) -> bool {
+        self.reported.lock().get(&(connection_id, reader.topic.to_owned(), reader.queue_id)) == Some(&offset)
+    }
+
+    /// Whether a topic of this name was deleted or purged recently.
+    pub(crate) fn has_topic(&self, topic: &str) -> bool {
+        self.table.lock().contains_key(topic)
     }
 
     /// Whether a master is known to have deleted the topic. It may have been created again.
@@ -121,47 +216,61 @@ impl DeletedTopics {
         self.inspect(reader, |old| old.max_offset)
     }
 
-    /// Whether the puller has yet to return to the start of the queue.
-    pub(crate) fn may_have_old_offset(&self, reader: Reader<'_>, puller: Puller<'_>) -> bool {
-        let is_awaited = self.inspect(reader, |old| match puller {
+    /// Whether an offset that both the deleted and the new queue have may be left over from the deleted queue.
+    pub(crate) fn may_be_old_offset(&self, reader: Reader<'_>, puller: Puller<'_>, offset: i64) -> bool {
+        let is_suspect = self.inspect(reader, |old| match puller {
             Puller::Group => true,
-            Puller::Broadcaster(client_id) => !old.returned_ids.contains(client_id),
+            Puller::Broadcaster(member) => {
+                !old.returned_ids.contains(member.client_id) || old.has_relapsed(member, offset)
+            }
             // A member that has reconnected gets messages twice rather than not at all, but not for three days.
             Puller::Unknown => !old.client_ids.is_empty() || old.returned_ids.is_empty(),
         });
-        is_awaited.unwrap_or(false)
+        if is_suspect != Some(true) {
+            return false;
+        }
+
+        match puller {
+            Puller::Broadcaster(member) => !self.was_reported(member.connection_id, reader, offset),
+            Puller::Group | Puller::Unknown => true,
+        }
     }
 
     fn inspect<T>(&self, reader: Reader<'_>, look: impl FnOnce(&OldQueue) -> T) -> Option<T> {
         self.table.lock().get(reader.topic)?.groups.get(reader.group)?.get(&reader.queue_id).map(look)
     }
 
-    /// Records that the puller has an offset of the new queue. Returns whether the table has changed.
-    pub(crate) fn note_returned(&self, reader: Reader<'_>, puller: Puller<'_>) -> bool {
-        let mut topics = self.lock_to_change();
+    /// Records that the puller has this offset of the new queue. Returns whether the table has changed.
+    pub(crate) fn note_returned(&self, reader: Reader<'_>, puller: Puller<'_>, offset: i64) -> bool {
+        let mut topics = self.table.lock();
         let Some(deletion) = topics.get_mut(reader.topic) else { return false };
         let Some(queues) = deletion.groups.get_mut(reader.group) else { return false };
         let Some(old) = queues.get_mut(&reader.queue_id) else { return false };
 
         match puller {
-            Puller::Unknown if old.is_broadcast() => return false,
-            Puller::Broadcaster(client_id) => {
-                old.client_ids.remove(client_id);
-                old.returned_ids.insert(client_id.to_owned());
-                if old.returned_ids.len() < RETURNED_MAX {
-                    return true;
+            Puller::Broadcaster(member) => {
+                let last_pull = LastPull { connection_id: member.connection_id, offset };
+                old.last_pulls.insert(member.client_id.to_owned(), last_pull);
+                old.client_ids.remove(member.client_id);
+                if !old.returned_ids.insert(member.client_id.to_owned()) {
+                    return false;
+                }
+                if old.returned_ids.len() >= RETURNED_MAX {
+                    old.await_nobody();
                 }
             }
-            Puller::Group | Puller::Unknown => {}
+            Puller::Unknown if old.is_broadcast() => return false,
+            // The next pull would list the group again if it were removed.
+            Puller::Group if old.is_broadcast() => old.await_nobody(),
+            Puller::Group | Puller::Unknown => {
+                queues.remove(&reader.queue_id);
+                if queues.is_empty() {
+                    deletion.groups.remove(reader.group);
+                }
+            }
         }
 
-        queues.remove(&reader.queue_id);
-        if queues.is_empty() {
-            deletion.groups.remove(reader.group);
-        }
-        if deletion.groups.is_empty() {
-            topics.remove(reader.topic);
-        }
+        self.version.fetch_add(1, Ordering::Release);
         true
     }
 
@@ -175,7 +284,7 @@ impl DeletedTopics {
         let mut was_noted = false;
         self.lock_to_change().retain(|_, deletion| {
             was_noted |= deletion.groups.remove(group).is_some();
-            deletion.is_certain || !deletion.groups.is_empty()
+            deletion.is_certain || !deletion.groups.is_empty() || !deletion.queue_ends.is_empty()
         });
         was_noted
     }

@@ -25,6 +25,15 @@ async fn recreate(peer: &Peer, count: usize) {
     peer.send_together("T", count).await;
 }
 
+/// Connects a member of the broadcasting group `g`.
+async fn broadcaster(rig: &Rig, client_id: &str) -> Peer {
+    let peer = rig.peer();
+    let data = ConsumerData { message_model: MessageModel::Broadcasting, ..consumer("g", &[("T", "*")]) };
+    let data = HeartbeatData { client_id: client_id.into(), consumer_data_set: vec![data], ..Default::default() };
+    peer.ok(heartbeat_request(&data)).await;
+    peer
+}
+
 #[track_caller]
 fn moved_to(response: &Response) -> i64 {
     assert_eq!(response.code, ResponseCode::PULL_OFFSET_MOVED, "{:?}", response.remark);
@@ -115,4 +124,73 @@ async fn an_offset_that_an_administrator_sets_in_the_new_topic_counts() {
     peer.get(RequestCode::INVOKE_BROKER_TO_RESET_OFFSET, &reset).await;
     assert_eq!(moved_to(&peer.try_pull(Pull::new("T", 5)).await), 3);
     assert_eq!(read(&peer, 3).await, 5);
+}
+
+#[tokio::test]
+async fn an_old_commit_is_ignored_after_the_group_has_returned() {
+    let rig = Rig::new();
+    let peer = rig.peer();
+    read_five(&peer).await;
+    recreate(&peer, 2).await;
+    assert_eq!(read(&peer, 0).await, 2);
+
+    for (committed, expected) in [(1, 1), (5, 1), (2, 2)] {
+        let commit = UpdateConsumerOffsetRequestHeader {
+            consumer_group: "g",
+            topic: "T",
+            queue_id: Some(0),
+            commit_offset: Some(committed),
+        };
+        peer.get(RequestCode::UPDATE_CONSUMER_OFFSET, &commit).await;
+        assert_eq!(peer.consumer_offset("g", "T", 0).await, Some(expected), "after a commit of {committed}");
+    }
+}
+
+#[tokio::test]
+async fn a_broadcaster_that_restarts_with_its_old_offset_is_sent_to_the_start_again() {
+    for restarts_broker in [false, true] {
+        let mut rig = Rig::new();
+        let running = broadcaster(&rig, "c").await;
+        read_five(&running).await;
+        recreate(&running, 8).await;
+        assert_eq!(read(&running, 0).await, 8);
+        if restarts_broker {
+            rig.restart().await;
+        }
+
+        let restarted = broadcaster(&rig, "c").await;
+        assert_eq!(moved_to(&restarted.try_pull(Pull::new("T", 5)).await), 0);
+        assert_eq!(read(&restarted, 0).await, 8);
+        assert_eq!(read(&restarted, 5).await, 3);
+
+        // The member has now reached that offset in the new queue.
+        assert_eq!(read(&broadcaster(&rig, "c").await, 5).await, 3);
+    }
+}
+
+#[tokio::test]
+async fn a_broadcaster_that_a_restarted_broker_has_not_seen_is_sent_to_the_start_after_each_deletion() {
+    let mut rig = Rig::new();
+    read_five(&broadcaster(&rig, "c").await).await;
+
+    for old_offset in [5, 3] {
+        rig.restart().await;
+        recreate(&rig.peer(), 8).await;
+        let member = broadcaster(&rig, "c").await;
+        assert_eq!(moved_to(&member.try_pull(Pull::new("T", old_offset)).await), 0);
+        assert_eq!(read(&member, 0).await, 8);
+    }
+}
+
+#[tokio::test]
+async fn a_new_broadcaster_starts_at_the_end_that_it_was_told() {
+    let rig = Rig::new();
+    let old = broadcaster(&rig, "old").await;
+    read_five(&old).await;
+    recreate(&old, 3).await;
+
+    let new = broadcaster(&rig, "new").await;
+    assert_eq!(new.max_offset("T", 0).await, 3);
+    assert_eq!(new.try_pull(Pull::new("T", 3)).await.code, ResponseCode::PULL_NOT_FOUND);
+    assert_eq!(moved_to(&old.try_pull(Pull::new("T", 3)).await), 0);
 }

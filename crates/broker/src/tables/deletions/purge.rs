@@ -115,7 +115,7 @@ fn purge_one(state: State<'_>, topic: &str, purge: Purge) -> io::Result<()> {
 pub(super) fn apply(state: State<'_>, topic: &str, deletion: Deletion) -> io::Result<bool> {
     let core = state.core;
     let old_queues = core.store.queues_of(topic);
-    let readers = recreated_topics::readers(state.consumers, topic);
+    let old_topic = recreated_topics::survey(state.consumers, topic);
     // This table needs the lite topics, which are about to be deleted.
     LITE_OFFSETS.topic_deleted.run(state, topic);
 
@@ -125,10 +125,10 @@ pub(super) fn apply(state: State<'_>, topic: &str, deletion: Deletion) -> io::Re
     }
 
     if !is_reflected(core, deletion) {
-        recreated_topics::note_readers(core, topic, &readers);
+        recreated_topics::note_deletion(core, topic, &old_topic);
         clear_tables(state, topic);
         // Without an offset, a group that returns days later would start at the end.
-        for reader in readers.iter().filter(|reader| reader.has_offset) {
+        for reader in old_topic.readers.iter().filter(|reader| reader.has_offset) {
             core.offsets.commit(&reader.group, topic, QueueOffset::new(reader.queue_id, 0), core.now_ms());
         }
     }

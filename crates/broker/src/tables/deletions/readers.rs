@@ -41,7 +41,7 @@ pub(crate) const READERS: Declaration = Declaration {
     polling: Polling::Rows,
     bucket: Bucket::File(|state| json::to_pretty(&state.core.deleted_topics.snapshot())),
     topic_deleted: OnDeletion::Change("its readers are added", |state, topic| {
-        recreated_topics::note_readers(state.core, topic, &recreated_topics::readers(state.consumers, topic))
+        recreated_topics::note_deletion(state.core, topic, &recreated_topics::survey(state.consumers, topic))
     }),
     group_deleted: OnDeletion::Change("removed with `cleanOffset`", |state, group| {
         if group.with_offsets && state.core.deleted_topics.forget_group(&group.name) {
