@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use raptormq_grpc::unstable as pb;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
@@ -46,7 +47,7 @@ enum Unusable {
     OtherTls,
     #[error("its access control settings differ from this proxy's")]
     OtherAccessControl,
-    #[error("cannot connect to its gRPC port: {0}")]
+    #[error("its gRPC port does not respond: {0}")]
     Unreachable(ErrorKind),
 }
 
@@ -154,7 +155,15 @@ impl Candidate {
     }
 }
 
+/// Connects, and waits until the proxy reacts to the end of the connection. The kernel alone accepts connections for a
+/// frozen process.
 async fn probe(address: &str) -> io::Result<()> {
     let resolved = raptormq_remoting::resolve(address).await?;
-    TcpStream::connect(resolved.as_slice()).await.map(drop)
+    let mut stream = TcpStream::connect(resolved.as_slice()).await?;
+
+    // A reset is a reaction too.
+    if stream.shutdown().await.is_ok() {
+        drop(stream.read(&mut [0]).await);
+    }
+    Ok(())
 }

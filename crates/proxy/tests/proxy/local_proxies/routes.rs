@@ -73,6 +73,19 @@ async fn all_proxies_choose_the_same_proxy_for_a_broker_without_one() {
 }
 
 #[tokio::test]
+async fn a_frozen_proxy_is_not_advertised() {
+    let cluster = name_server().await;
+    let [a, mut b] = pair(&cluster, &[ADVERTISE, CREDENTIALS], "").await;
+    let port = b.port();
+    b.proxy = None;
+    assert_serves_both(&a).await;
+
+    // The kernel accepts connections for this listener, as for that of a frozen process.
+    let _frozen = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
+    assert_serves_both(&a).await;
+}
+
+#[tokio::test]
 async fn a_proxy_with_a_closed_port_or_other_security_settings_is_not_advertised() {
     let cluster = name_server().await;
     let [a, mut b] = pair(&cluster, &[ADVERTISE, CREDENTIALS], "").await;
