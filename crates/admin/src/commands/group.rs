@@ -357,16 +357,36 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     }
     let members = targets::members(session, cluster).await?;
     for topic in [retry_topic(group), dead_letter_topic(group)] {
+        if topic == retry_topic(group) && shares_retry_topic(session, &masters, group).await? {
+            session.report(&format!("keeping {topic}, because it has the pop retries of another group"));
+            continue;
+        }
+
         for address in &members {
             let work = session.admin.delete_topic_in_broker(address, &topic);
             if let Err(failure) = session.change(format_args!("delete topic {topic} on broker {address}"), work).await {
                 session.report_failure(&failure);
             }
         }
-        let work = session.admin.delete_topic_in_name_servers(&topic, None);
+        let work = session.admin.delete_topic_in_name_servers(&topic, Some(cluster));
         session.change(format_args!("remove topic {topic} from the name servers"), work).await?;
     }
     Ok(())
+}
+
+/// The retry topic of group `a_b` is also the pop retry topic of group `a` for topic `b`.
+async fn shares_retry_topic(session: &Session<'_>, masters: &BTreeSet<String>, group: &str) -> Result<bool> {
+    if !group.contains('_') {
+        return Ok(false);
+    }
+
+    for address in masters {
+        let readers = session.admin.groups_of_topic(address, &retry_topic(group)).await?;
+        if readers.iter().any(|other| group.starts_with(&format!("{other}_"))) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Says how many dead letters are deleted together with the group.

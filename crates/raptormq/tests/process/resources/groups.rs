@@ -42,6 +42,10 @@ async fn a_deletion_keeps_the_retry_topic_where_another_group_pops_it() {
     let queue = MessageQueue { topic: topic.into(), broker_name: "broker-a".into(), queue_id: 0 };
     brokers.admin.commit_offset(brokers.a.broker_addr(), "billing", &queue, 0).await.unwrap();
 
+    brokers.ok("admin deleteSubGroup -c DefaultCluster -g billing_Orders -r true");
+    assert_eq!(on_a.max_offset(topic, 0).await, 1);
+
+    brokers.ok("admin updateSubGroup -c DefaultCluster -g billing_Orders");
     brokers.ok("group delete billing_Orders --yes");
     assert_eq!(on_a.max_offset(topic, 0).await, 1);
     assert!(brokers.admin.topic_config(brokers.b.broker_addr(), topic).await.is_err());
