@@ -41,6 +41,7 @@ RECONNECTIONS = 2
 STOP_REQUEST = "now stop RocketMQ's master"
 # The applications refresh their routes each second.
 SWITCH = ["standby", "switch", "--quiet-seconds", "2"]
+DRAIN_NOTICE = "producers get no queues"
 
 
 @pytest.mark.interop
@@ -69,6 +70,19 @@ def test_standby_rocketmq(job: Job, release: str) -> None:
         if release == "4.7.1":
             go_back(sides, applications)
         applications.stop()
+
+
+@pytest.mark.interop
+@pytest.mark.job(cores=0.4, minutes=4, needs=["binary", "kits"])
+def test_standby_rocketmq_mishaps(job: Job) -> None:
+    """A switch or a failover from RocketMQ 5.3.3 meets a second failure, and promotes nothing."""
+    with Cluster(job) as ours:
+        sides = Sides(ours, RELEASES["5.3.3"])
+        fill(sides)
+        sides.start_standbys()
+        wait_until_copied(sides)
+
+        check_slave_lost_during_drain(sides)
 
 
 @pytest.mark.interop
@@ -232,6 +246,23 @@ def check_restart_during_switch(sides: Sides) -> None:
     sides.job.check(not any(status["pairingProblem"] for status in sides.status()), Failure("a standby still waits"))
 
 
+def check_slave_lost_during_drain(sides: Sides) -> None:
+    job = sides.job
+    tool = start_drain(sides)
+    sides.stop_java("slave")
+    check_unreplicated_until_reported(sides)
+    # The master stores a message that it cannot replicate.
+    until("the standbys report their lag", lambda: all(status["lagBytes"] for status in sides.status()), interval_s=1)
+
+    until("the switch has ended", lambda: tool.status is not None or STOP_REQUEST in tool.output)
+    job.check(tool.status == 1 and "start its slave" in tool.output, Failure(tool.ending()))
+    job.check(is_writable(sides), Failure("the failed switch has not restored the write permission"))
+
+    sides.start_java("slave")
+    wait_for_slave(sides)
+    wait_until_copied(sides)
+
+
 def check_cancel(sides: Sides, applications: Applications) -> None:
     tool = start_switch(sides)
     sides.job.check(not is_writable(sides), Failure("the switch has left the write permission"))
@@ -306,6 +337,14 @@ def start_switch(sides: Sides) -> Process:
     """Returns once the command waits for RocketMQ's master to stop."""
     tool = sides.start_tool(OUR_NAMESRV, *SWITCH)
     until("the switch waits for the stop", lambda: tool.status is not None or STOP_REQUEST in tool.output)
+    assert tool.status is None, tool.ending()
+    return tool
+
+
+def start_drain(sides: Sides) -> Process:
+    """Returns while the command waits for producers to leave, which it does for longer than the job runs."""
+    tool = sides.start_tool(OUR_NAMESRV, "standby", "switch", "--quiet-seconds", 3600)
+    until("the switch waits for the producers", lambda: tool.status is not None or DRAIN_NOTICE in tool.output)
     assert tool.status is None, tool.ending()
     return tool
 

@@ -21,7 +21,11 @@ pub(crate) fn state(broker: &Broker, _call: &PoolCall<'_, '_>) -> Result<Respons
 /// CHANGE_STANDBY_STATE (29035). The response has the report after the step.
 pub(crate) fn change(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
     let command: Command = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
-    if !matches!(command, Command::Look | Command::KeepAwaiting | Command::CheckControllers) {
+    let is_routine = matches!(
+        command,
+        Command::Look | Command::KeepAwaiting | Command::NoteSourceEnd { .. } | Command::CheckControllers
+    );
+    if !is_routine {
         tracing::warn!(target: TERMINAL, "{} has asked this broker to {}", call.peer.peer_addr(), command.action());
     }
 

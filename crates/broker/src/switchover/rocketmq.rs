@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use raptormq_config::{Properties, host_port};
-use raptormq_protocol::body::KVTable;
+use raptormq_protocol::body::{HARuntimeInfo, KVTable};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
 use raptormq_protocol::unstable::BrokerStatus;
@@ -77,7 +77,7 @@ async fn end_master(group: &Group<'_>, survey: &Survey, target: &str, quiet: Dur
     let Some(master) = survey.foreign_source() else { return await_stop(group, target, None).await };
     let ha_address = ha_address_in(&settings_of(group, &master.address).await?);
 
-    drain(group, target, quiet).await?;
+    drain(group, &master.address, target, quiet).await?;
     group.command(target, &Command::AwaitSourceStop { is_set: true }).await?;
     group.say(&format!(
         "now stop RocketMQ's master {} for good, and keep its slaves and name servers running; to go on with it instead, \
@@ -96,7 +96,7 @@ async fn give_up(group: &Group<'_>, survey: &Survey, reason: Stopped) -> Stopped
 }
 
 /// Sends producers elsewhere, and waits until the standby has all that they have sent.
-async fn drain(group: &Group<'_>, target: &str, quiet: Duration) -> Result<(), Stopped> {
+async fn drain(group: &Group<'_>, master: &str, target: &str, quiet: Duration) -> Result<(), Stopped> {
     remove_write_permission(group).await?;
     group.say(&format!("producers get no queues of this group now; waiting {} s for them to notice", quiet.as_secs()));
 
@@ -104,9 +104,9 @@ async fn drain(group: &Group<'_>, target: &str, quiet: Duration) -> Result<(), S
     let mut log_end = 0;
     let mut changed_at = began;
     let still = until(2 * quiet + 2 * STILL_MIN, async || {
-        let report = match group.report(target).await {
+        let report = match switch::await_following(group, target).await {
             Ok(report) => report,
-            Err(failure) => return Check::Met(Err(Stopped(format!("{failure}; repeat the command when it responds")))),
+            Err(reason) => return Check::Met(Err(reason)),
         };
         if report.position.log_end != log_end || report.status.lag_bytes != Some(0) {
             log_end = report.position.log_end;
@@ -119,10 +119,11 @@ async fn drain(group: &Group<'_>, target: &str, quiet: Duration) -> Result<(), S
         if is_still { Check::Met(Ok(())) } else { Check::NotYet(String::new()) }
     });
     if let Ok(outcome) = still.await {
-        return outcome;
+        outcome?;
+        return await_present_end(group, master, target).await;
     }
 
-    await_present_end(group, target).await?;
+    await_present_end(group, master, target).await?;
     group.warn(
         "RocketMQ's master still stores messages. Retries and due timers do no harm. But a producer with an order \
          configuration or a fixed queue ignores the routes, and an ASYNC_MASTER may stop before it has passed on that \
@@ -131,12 +132,16 @@ async fn drain(group: &Group<'_>, target: &str, quiet: Duration) -> Result<(), S
     switch::await_small_lag(group, target).await
 }
 
-/// Fails unless the standby gets what RocketMQ's master has now. A small lag may be that of a slave that is stuck.
-async fn await_present_end(group: &Group<'_>, target: &str) -> Result<(), Stopped> {
-    let master_end = group.report(target).await?.source_log_end.unwrap_or(0);
+/// Fails unless the standby gets what RocketMQ's master has now. A small lag may be out of date, or be that of a slave that is
+/// stuck.
+async fn await_present_end(group: &Group<'_>, master: &str, target: &str) -> Result<(), Stopped> {
+    let master_end = log_end_of(group, master).await?;
     let caught_up = group.until_report(target, STEP_TIMEOUT, async |report| {
         Check::that(report.position.log_end >= master_end, || {
-            let sender = report.rocketmq_sender.as_deref().unwrap_or(target);
+            if let Some(problem) = &report.status.problem {
+                return problem.clone();
+            }
+            let sender = report.rocketmq_sender.as_deref().unwrap_or(master);
             format!("it reads from {sender}, so check that this broker keeps up with the master")
         })
     });
@@ -170,11 +175,23 @@ async fn await_stop(group: &Group<'_>, target: &str, ha_address: Option<&str>) -
             return Ok(survey);
         }
 
+        note_master_end(group, &survey, Reporter { address: target, report: standby }).await;
         // The next round reports servers that do not respond.
         if remove_write_permission(group).await.is_ok() {
             let _ = group.command(target, &Command::KeepAwaiting).await;
         }
         sleep(WATCH_INTERVAL).await;
+    }
+}
+
+/// Tells the standby how far the master's log has grown, because the standby may have lost its own link to that master.
+async fn note_master_end(group: &Group<'_>, survey: &Survey, standby: Reporter<'_>) {
+    let Some(master) = survey.foreign_source() else { return };
+    // The master may stop at any moment.
+    let Ok(Ok(log_end)) = timeout(QUERY_TIMEOUT, log_end_of(group, &master.address)).await else { return };
+
+    if Some(log_end) > standby.report.source_log_end {
+        let _ = group.command(standby.address, &Command::NoteSourceEnd { log_end }).await;
     }
 }
 
@@ -228,6 +245,15 @@ pub(super) async fn await_rest_from_slave(group: &Group<'_>, Reporter { address,
 
 /// Where the commit log of one of RocketMQ's brokers ends.
 pub(super) async fn log_end_of(group: &Group<'_>, address: &str) -> Result<i64, Stopped> {
+    // RocketMQ 5 reads its whole timer wheel for the runtime information, so its master gets a cheaper query.
+    let request = Request::new(RequestCode::GET_BROKER_HA_STATUS);
+    if let Ok(response) = group.operator.call(address, request, QUERY_TIMEOUT).await
+        && let Ok(status) = json::from_slice::<HARuntimeInfo>(&response.body)
+        && status.master
+    {
+        return Ok(status.master_commit_log_max_offset);
+    }
+
     let request = Request::new(RequestCode::GET_BROKER_RUNTIME_INFO);
     let response = group.operator.call(address, request, STEP_TIMEOUT).await?;
 

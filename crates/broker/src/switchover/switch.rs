@@ -191,12 +191,7 @@ fn check_source(survey: &Survey) -> Result<Reporter<'_>, Stopped> {
 /// Waits for as long as the standby follows. Nothing has been changed yet, so the operator may interrupt this.
 pub(super) async fn await_small_lag(group: &Group<'_>, address: &str) -> Result<(), Stopped> {
     loop {
-        let following = group.until_report(address, SETTLE_TIMEOUT, async |report| match &report.status.problem {
-            Some(problem) => Check::NotYet(problem.clone()),
-            None => Check::that(report.status.lag_bytes.is_some(), || "its lag is unknown".to_owned()),
-        });
-        let report = following.await.map_err(|problem| Stopped(format!("{address} cannot take over: {problem}")))?;
-
+        let report = await_following(group, address).await?;
         let lag_bytes = report.status.lag_bytes.unwrap_or(u64::MAX);
         if lag_bytes <= LAG_BYTES_MAX || report.status.lag_ms.is_some_and(|lag_ms| lag_ms <= LAG_MS_MAX) {
             return Ok(());
@@ -204,6 +199,15 @@ pub(super) async fn await_small_lag(group: &Group<'_>, address: &str) -> Result<
         group.say(&format!("waiting for {address}, which lacks {lag_bytes} bytes"));
         sleep(PROGRESS_INTERVAL).await;
     }
+}
+
+/// Returns the standby's report once it has no problem. Until then, its lag may be out of date.
+pub(super) async fn await_following(group: &Group<'_>, address: &str) -> Result<Report, Stopped> {
+    let following = group.until_report(address, SETTLE_TIMEOUT, async |report| match &report.status.problem {
+        Some(problem) => Check::NotYet(problem.clone()),
+        None => Check::that(report.status.lag_bytes.is_some(), || "its lag is unknown".to_owned()),
+    });
+    following.await.map_err(|problem| Stopped(format!("{address} cannot take over: {problem}")))
 }
 
 /// Makes every member of the source a standby. Returns the position at which its master has stopped.

@@ -126,6 +126,11 @@ async fn carry_out(replica: &Replica, command: Command, pause: &mut Option<Pause
             }
             return Ok(());
         }
+        Command::NoteSourceEnd { log_end } => {
+            let mut progress = cluster.standby.progress.lock();
+            progress.source_log_end = progress.source_log_end.max(Some(log_end));
+            return Ok(());
+        }
         Command::StepAside { promotion } => {
             require(&record, &[StandbyState::Active])?;
             if promotion <= record.promotion {

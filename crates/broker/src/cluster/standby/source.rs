@@ -29,13 +29,21 @@ pub(super) struct Follower<'a> {
     replica: &'a Replica,
     /// The source's address, when its settings were read, and those settings.
     settings: Option<(String, Instant, RemoteSettings)>,
+    /// Where the source's log ends, if the source has responded in this look. The standby may be unable to follow it anyway.
+    source_log_end: Option<i64>,
     rocketmq: rocketmq::Chooser,
     warning: LastWarning,
 }
 
 impl<'a> Follower<'a> {
     pub(super) fn new(replica: &'a Replica) -> Follower<'a> {
-        Follower { replica, settings: None, rocketmq: rocketmq::Chooser::default(), warning: LastWarning::default() }
+        Follower {
+            replica,
+            settings: None,
+            source_log_end: None,
+            rocketmq: rocketmq::Chooser::default(),
+            warning: LastWarning::default(),
+        }
     }
 
     /// Points replication at the present source, and records the lag.
@@ -45,7 +53,7 @@ impl<'a> Follower<'a> {
         let found = self.find(sides).await;
 
         match &found {
-            Ok(_) => {
+            Ok(()) => {
                 if self.warning.clear() {
                     tracing::info!(target: TERMINAL, "this standby has found its source");
                 }
@@ -65,13 +73,12 @@ impl<'a> Follower<'a> {
         if has_tables {
             end_rejoin(cluster);
         }
-        record_lag(cluster, found.as_ref().ok().copied(), asked_ms);
+        record_lag(cluster, self.source_log_end.take(), asked_ms);
         expire_wait_for_stop(cluster, &found);
         cluster.standby.progress.lock().obstacle = found.err();
     }
 
-    /// Returns where the source's log ends.
-    async fn find(&mut self, sides: &Sides) -> Result<i64, StandbyObstacle> {
+    async fn find(&mut self, sides: &Sides) -> Result<(), StandbyObstacle> {
         let replica = self.replica;
         let cluster = &*replica.cluster;
         let master = choose(cluster, sides)?;
@@ -86,22 +93,25 @@ impl<'a> Follower<'a> {
         let (_, _, settings) = self.settings.insert(settings);
         check_fit(cluster, master, settings)?;
 
-        let (source, log_end) = match master.report() {
-            Some(report) => (adopt(cluster, sides, address, report)?, report.position.log_end),
-            None => {
-                let log_end = peer::log_end_of(&cluster.core, &replica.client, address).await.map_err(silent)?;
-                (self.rocketmq.choose(replica, sides, (address, settings), log_end).await?, log_end)
-            }
+        let log_end = match master.report() {
+            Some(report) => report.position.log_end,
+            None => peer::log_end_of(&cluster.core, &replica.client, address).await.map_err(silent)?,
+        };
+        self.source_log_end = Some(log_end);
+
+        let source = match master.report() {
+            Some(report) => adopt(cluster, sides, address, report)?,
+            None => self.rocketmq.choose(replica, sides, (address, settings), log_end).await?,
         };
 
         cluster.standby.progress.lock().source_address = Some(address.clone());
         cluster.standby.source.send_if_modified(|known| known.replace(source.clone()) != Some(source));
-        Ok(log_end)
+        Ok(())
     }
 }
 
 /// Only while RocketMQ's name servers list no master is it known that the master accepts no sends.
-fn expire_wait_for_stop(cluster: &Cluster, found: &Result<i64, StandbyObstacle>) {
+fn expire_wait_for_stop(cluster: &Cluster, found: &Result<(), StandbyObstacle>) {
     if matches!(found, Err(StandbyObstacle::NoSource { .. })) {
         return;
     }

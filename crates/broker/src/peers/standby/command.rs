@@ -49,6 +49,10 @@ pub(crate) enum Command {
     },
     /// Extends that wait, unless it has ended.
     KeepAwaiting,
+    /// The tool has seen the source's log reach this offset. The standby remembers that for a repeated command.
+    NoteSourceEnd {
+        log_end: i64,
+    },
     /// From the master with this promotion: an active broker with an earlier one stops serving.
     StepAside {
         promotion: Promotion,
@@ -95,6 +99,7 @@ impl Command {
             Command::StepAside { .. } => "step aside for the promoted side",
             Command::AwaitSourceStop { is_set: true } | Command::KeepAwaiting => "wait for RocketMQ's master to stop",
             Command::AwaitSourceStop { is_set: false } | Command::Outrank { .. } => "give up a switch",
+            Command::NoteSourceEnd { .. } => "note the end of its source's log",
             Command::StopCopying => "stop copying",
             Command::Detach { .. } => "become the master of an independent copy",
             Command::LeaveCopy => "leave its independent copy",
