@@ -32,12 +32,12 @@ pub(crate) fn change(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
     let cluster = Arc::clone(&broker.cluster);
     let permit = broker.core.limits.admin.acquire();
     let responder = call.responder();
-    let outcome = cluster.standby.submit(command);
-    task::spawn_local(async move {
+    let responding = broker.cluster.standby.submit_request(command, move |outcome| {
         let _permit = permit;
-        let outcome = outcome.await.map_err(|error| Failure::system(error.to_string()));
+        let outcome = outcome.map_err(|error| Failure::system(error.to_string()));
         respond(responder, outcome.and_then(|()| report_response(&cluster)));
     });
+    task::spawn_local(responding);
     Ok(Reply::Done)
 }
 

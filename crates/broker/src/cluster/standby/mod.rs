@@ -42,6 +42,8 @@ use crate::metadata::standby::{FILE, Record};
 
 /// How often a broker looks at both sides.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a restart waits for the I/O threads to respond to the last commands.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The end of the broker's present state.
 pub(super) enum Change {
@@ -160,6 +162,9 @@ pub(super) async fn restart(cluster: &Cluster, change: Change) {
             sleep(LOOK_INTERVAL).await;
         }
     }
+
+    // Without the response to a step, the tool would stop halfway through its procedure.
+    let _ = timeout(RESPONSE_TIMEOUT, cluster.standby.finish_requests()).await;
 
     tracing::warn!(target: TERMINAL, "this broker is now {}; restarting within its process", core.standby.state());
     cluster.standby.has_changed_state.store(true, Ordering::Release);

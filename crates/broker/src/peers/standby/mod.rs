@@ -40,6 +40,8 @@ pub(crate) struct Standby {
     pub(crate) commands: mpsc::Sender<PendingCommand>,
     /// Taken by the thread `broker-ha`.
     pub(crate) inbox: Mutex<Option<mpsc::Receiver<PendingCommand>>>,
+    /// Has a receiver for each command whose response is not yet written.
+    pending_responses: watch::Sender<()>,
     /// The broker restarts because its state has changed, so its store must stay.
     pub(crate) has_changed_state: AtomicBool,
 }
@@ -124,6 +126,7 @@ impl Default for Standby {
             progress: Mutex::new(progress),
             commands,
             inbox: Mutex::new(Some(inbox)),
+            pending_responses: watch::Sender::new(()),
             has_changed_state: false.into(),
         }
     }
@@ -142,6 +145,27 @@ impl Standby {
         // If the queue is full or closed, `done` is dropped.
         let _ = self.commands.try_send((command, done));
         async { outcome.await.unwrap_or(Err(CommandError::Restarting)) }
+    }
+
+    /// Like [`submit`](Self::submit), and holds back a restart until `respond` has got the outcome.
+    pub(crate) fn submit_request<F: FnOnce(Result<(), CommandError>)>(
+        &self,
+        command: Command,
+        respond: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        let pending_response = self.pending_responses.subscribe();
+        let outcome = self.submit(command);
+        async move {
+            respond(outcome.await);
+            drop(pending_response);
+        }
+    }
+
+    /// Before a restart: rejects the waiting commands, and waits until each request has its response. A server that shuts
+    /// down sends only the responses that are already written.
+    pub(crate) async fn finish_requests(&self) {
+        drop(self.inbox.lock().take());
+        self.pending_responses.closed().await;
     }
 }
 
@@ -165,4 +189,31 @@ pub(crate) async fn share_a_server(some: &[String], others: &[String]) -> bool {
 async fn addresses_of(names: &[String]) -> BTreeSet<SocketAddr> {
     let lookups = join_all(names.iter().map(|name| resolve(name))).await;
     lookups.into_iter().flatten().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_restart_waits_for_the_response_to_a_command_that_was_carried_out() {
+        let standby = Standby::default();
+        let responding = standby.submit_request(Command::StandBy, |outcome| assert!(outcome.is_ok()));
+        let (_, done) = standby.inbox.lock().as_mut().unwrap().try_recv().unwrap();
+        done.send(Ok(())).unwrap();
+        assert!(standby.finish_requests().now_or_never().is_none());
+
+        responding.await;
+        assert!(standby.finish_requests().now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_restart_rejects_a_waiting_command() {
+        let standby = Standby::default();
+        let responding =
+            standby.submit_request(Command::Look, |outcome| assert!(matches!(outcome, Err(CommandError::Restarting))));
+        tokio::join!(responding, standby.finish_requests());
+    }
 }
