@@ -46,6 +46,9 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
             group.warn(&format!("{} has copied no message; see `raptormq standby status`", standby.address));
         }
     }
+    if let Some(target) = promotion::fullest(standbys.clone()) {
+        promotion::warn_of_role(group, &survey, target);
+    }
     group.warn("no production client may use these name servers: its messages would go to the copy");
     if !group.begins("stop copying, and start an independent copy") {
         return Ok(());

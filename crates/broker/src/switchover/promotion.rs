@@ -39,21 +39,47 @@ pub(super) fn is_sync<'a>(mut brokers: impl Iterator<Item = Reporter<'a>>) -> bo
     brokers.any(|broker| broker.report.configured_role.is_sync)
 }
 
+/// Fails if the promoted broker would reject every send, because its side has only `broker_count` brokers.
+pub(super) fn check_broker_count(target: Reporter<'_>, broker_count: usize) -> Result<(), Stopped> {
+    let size_min = target.report.sync_state_size_min;
+    if broker_count >= size_min {
+        return Ok(());
+    }
+
+    Err(Stopped(format!(
+        "as the master, {} would reject every send, because it has minInSyncReplicas={size_min}, and this side has only \
+         {broker_count} of those brokers ready; start the others, or lower that key on this side",
+        target.address
+    )))
+}
+
 /// Warns if the promoted broker would wait for a slave that it lacks, or would not wait for one as its source does.
 pub(super) fn warn_of_role(group: &Group<'_>, survey: &Survey, target: Reporter<'_>) {
     let Reporter { address, report } = target;
-    if report.controllers.is_some() {
+    let broker_count = survey.this_side().count();
+    if let Err(reason) = check_broker_count(target, broker_count) {
+        group.warn(&reason.to_string());
         return;
     }
 
-    if !is_sync(survey.this_side()) {
+    let is_elected = report.controllers.is_some();
+    if !is_elected && !is_sync(survey.this_side()) {
         if is_sync(survey.other_side()) {
             group.warn(&format!(
                 "{address} will be an ASYNC_MASTER, because no standby that runs is configured as a SYNC_MASTER"
             ));
         }
-    } else if survey.this_side().count() == 1 {
+        return;
+    }
+
+    if !is_elected && broker_count == 1 {
         group.warn(&format!("{address} will be a SYNC_MASTER without a slave, so its sends will report that"));
+    } else if let Some(replica_count) = report.in_sync_replicas
+        && broker_count < replica_count
+    {
+        group.warn(&format!(
+            "{address} has inSyncReplicas={replica_count}, but fewer brokers run on this side, so its sends may fail"
+        ));
     }
 }
 

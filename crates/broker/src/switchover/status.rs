@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::group::{Check, Group};
 use super::survey::{Broker, Contact, Reporter, Survey};
-use super::{Operator, Selection, Stopped, controllers, no_standbys, select, survey_all};
+use super::{Operator, Selection, Stopped, controllers, no_standbys, promotion, select, survey_all};
 use crate::peers::standby::report::Report;
 
 /// How long a master may take to find a standby that has just registered.
@@ -85,7 +85,11 @@ async fn pairing_problem(group: &Group<'_>, survey: &Survey, broker: &Broker) ->
         return None;
     }
 
-    let checked = controllers::check_address(group, survey, Reporter { address: &broker.address, report }).await;
+    let standby = Reporter { address: &broker.address, report };
+    if let Err(reason) = promotion::check_broker_count(standby, survey.this_side().count()) {
+        return Some(reason.to_string());
+    }
+    let checked = controllers::check_address(group, survey, standby).await;
     checked.err().map(|reason| reason.to_string())
 }
 

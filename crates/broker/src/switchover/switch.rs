@@ -44,6 +44,8 @@ pub(super) async fn run(group: &Group<'_>, options: SwitchOptions) -> Result<(),
 
     let target = choose_target(&survey)?;
     check_target(group, target, options)?;
+    let following = survey.this_side().filter(|standby| standby.report.status.problem.is_none());
+    promotion::check_broker_count(target, following.count())?;
     promotion::warn_of_role(group, &survey, target);
     if target.report.rocketmq_sender.is_some() {
         return rocketmq::switch(group, &survey, target, options).await;

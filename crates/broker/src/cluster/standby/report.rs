@@ -5,6 +5,7 @@ use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
 use super::peer_name_servers;
 use crate::cluster::{Cluster, obstacles};
 use crate::core::obstacle::{Obstacle, StandbyObstacle};
+use crate::core::replicas;
 use crate::metadata::master_state::{self, FINDING, REMEDY};
 use crate::peers::standby::Stream;
 use crate::peers::standby::report::{Position, Report};
@@ -45,6 +46,9 @@ pub(crate) fn of(cluster: &Cluster) -> Report {
         configured_role: core.standby.configured_role(),
         controllers: settings.broker.enable_controller_mode.then(|| settings.broker.controller_addr.clone()),
         candidate_id: cluster.controlled().and_then(|controlled| controlled.candidate_id()),
+        sync_state_size_min: replicas::sync_state_size_min(&settings),
+        in_sync_replicas: (!replicas::sends_await_quorum(&settings))
+            .then_some(settings.store.in_sync_replicas as usize),
         cluster_name: settings.broker.broker_cluster_name.clone(),
         broker_name: settings.broker.broker_name.clone(),
         ha_address: cluster.registrar.ha_server_addr(),

@@ -35,6 +35,10 @@ pub(crate) struct Report {
     pub(crate) controllers: Option<String>,
     /// The broker's id at those controllers.
     pub(crate) candidate_id: Option<i64>,
+    /// As a master in controller mode, the broker rejects sends while its side has fewer brokers than this.
+    pub(crate) sync_state_size_min: usize,
+    /// `inSyncReplicas`, unless the sync state set takes its place.
+    pub(crate) in_sync_replicas: Option<usize>,
     pub(crate) cluster_name: String,
     pub(crate) broker_name: String,
     pub(crate) ha_address: String,

@@ -256,6 +256,32 @@ async fn wrong_controllers_are_found_before_anything_changes() {
     sides.end().await;
 }
 
+#[tokio::test]
+async fn a_side_with_too_few_brokers_for_a_send_gets_no_switch() {
+    let mut sides = Sides::start(Mode::Controller).await;
+    let west = sides.name_server(WEST);
+    for rig in &sides.groups[WEST].rigs {
+        rig.peer().ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("minInSyncReplicas=2")).await;
+    }
+    assert_eq!(Tool::default().run(&west, SWITCH, true).await, Outcome::Done);
+
+    let words = "would reject every send, because it has minInSyncReplicas=2";
+    sides.groups[WEST].rigs[1].stop().await;
+    sides.assert_refused(WEST, SWITCH, words).await;
+    sides.master(EAST).await.send("T", 0, "still in the east").await;
+    let problems = operator::problems(&west).await;
+    assert!(problems.iter().any(|problem| problem.contains(words)), "{problems:?}");
+
+    let tool = Tool::default();
+    until("a detachment is possible", async || tool.run(&west, Procedure::Detach, true).await == Outcome::Done).await;
+    assert!(tool.output.borrow().contains(words), "{}", tool.output.borrow());
+
+    sides.groups[EAST].rigs.iter_mut().for_each(Rig::kill);
+    let output = sides.complete(WEST, Procedure::Failover).await;
+    assert!(output.contains(words), "{output}");
+    sides.end().await;
+}
+
 /// The source's master remembers the address as that of its own slave.
 #[tokio::test]
 async fn a_new_standby_at_the_address_of_a_former_slave_stays_a_standby() {
