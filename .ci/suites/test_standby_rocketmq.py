@@ -25,6 +25,7 @@ from runner.trial import (
     SLAVE,
     STANDBYS,
     TOPIC,
+    UPDATE_CONFIG,
     Applications,
     Sides,
     address,
@@ -82,6 +83,7 @@ def test_standby_rocketmq_mishaps(job: Job) -> None:
         sides.start_standbys()
         wait_until_copied(sides)
 
+        check_interrupted_drain(sides)
         check_slave_lost_during_drain(sides)
 
 
@@ -244,6 +246,22 @@ def check_restart_during_switch(sides: Sides) -> None:
 
     wait_until_copied(sides)
     sides.job.check(not any(status["pairingProblem"] for status in sides.status()), Failure("a standby still waits"))
+
+
+def check_interrupted_drain(sides: Sides) -> None:
+    start_drain(sides).kill()
+    status = sides.start_tool(OUR_NAMESRV, "standby", "status").wait()
+    sides.job.check(status.status == 1 and "Unless you have removed" in status.output, Failure(status.ending()))
+
+    sides.tool(OUR_NAMESRV, "standby", "switch", "--cancel")
+    sides.tool(OUR_NAMESRV, "standby", "status")
+
+    # No switch makes the master itself read-only.
+    sides.call(MASTER, UPDATE_CONFIG, b"brokerPermission=4\n")
+    until("the group is read-only", lambda: not is_writable(sides))
+    sides.tool(OUR_NAMESRV, "standby", "status")
+    sides.call(MASTER, UPDATE_CONFIG, b"brokerPermission=6\n")
+    until("the group is writable", lambda: is_writable(sides))
 
 
 def check_slave_lost_during_drain(sides: Sides) -> None:

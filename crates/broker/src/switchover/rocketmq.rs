@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use raptormq_config::{Properties, host_port};
-use raptormq_protocol::body::{HARuntimeInfo, KVTable};
+use raptormq_protocol::body::{HARuntimeInfo, KVTable, PERM_WRITE};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
+use raptormq_protocol::route::TopicRouteData;
 use raptormq_protocol::unstable::BrokerStatus;
 use raptormq_protocol::unstable::standby::StandbyState;
 use raptormq_remoting::Request;
@@ -17,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::group::{Check, Group, QUERY_TIMEOUT, STEP_TIMEOUT, until};
 use super::survey::{self, Broker, Contact, Reporter, Survey};
 use super::{CallFailure, FailureKind, Stopped, SwitchOptions, promotion, switch};
+use crate::metadata::names::SELF_TEST_TOPIC;
 use crate::peers::standby::command::Command;
 use crate::peers::standby::report::Report;
 
@@ -277,6 +280,30 @@ pub(super) async fn cancel(group: &Group<'_>, survey: &Survey) -> Result<(), Sto
     restore_write_permission(group, survey).await?;
     group.say("no switch is in progress, and producers may use RocketMQ's master");
     Ok(())
+}
+
+/// Whether a name server withholds a write permission that the master grants. A switch and `mqadmin wipeWritePerm` leave
+/// the same traces.
+pub(super) async fn is_drained(group: &Group<'_>, master: &str) -> bool {
+    let names = group.peer_name_servers();
+    let listings = join_all(names.iter().map(|name| lists_as_read_only(group, name))).await;
+    if !listings.contains(&true) {
+        return false;
+    }
+
+    let Ok(settings) = settings_of(group, master).await else { return true };
+    let permission = settings.get("brokerPermission").and_then(|permission| permission.trim().parse::<i32>().ok());
+    permission.is_none_or(|permission| permission & PERM_WRITE != 0)
+}
+
+/// Queries the route of a topic that every broker registers as writable.
+async fn lists_as_read_only(group: &Group<'_>, name_server: &str) -> bool {
+    let header = GetRouteInfoRequestHeader { topic: SELF_TEST_TOPIC, accept_standard_json_only: None };
+    let request = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).header(&header);
+    let Ok(response) = group.operator.call(name_server, request, QUERY_TIMEOUT).await else { return false };
+
+    let route = json::from_slice::<TopicRouteData>(&response.body).unwrap_or_default();
+    route.queue_datas.iter().any(|queues| queues.broker_name == group.name && queues.perm & PERM_WRITE == 0)
 }
 
 async fn remove_write_permission(group: &Group<'_>) -> Result<(), CallFailure> {

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::group::{Check, Group};
 use super::survey::{Broker, Contact, Reporter, Survey};
-use super::{Operator, Selection, Stopped, controllers, no_standbys, promotion, select, survey_all};
+use super::{Operator, Selection, Stopped, controllers, no_standbys, promotion, rocketmq, select, survey_all};
 use crate::peers::standby::report::Report;
 
 /// How long a master may take to find a standby that has just registered.
@@ -74,6 +74,10 @@ pub async fn status(operator: &dyn Operator, selection: Selection<'_>) -> Result
 }
 
 async fn pairing_problem(group: &Group<'_>, survey: &Survey, broker: &Broker) -> Option<String> {
+    if survey.foreign_source().is_some_and(|master| master.address == broker.address) {
+        return problem_of_rocketmq(group, survey, &broker.address).await;
+    }
+
     let report = broker.report()?;
     if report.is_active_master() && survey.is_paired() {
         return problem_of_master(group, survey, broker, report).await;
@@ -91,6 +95,18 @@ async fn pairing_problem(group: &Group<'_>, survey: &Survey, broker: &Broker) ->
     }
     let checked = controllers::check_address(group, survey, standby).await;
     checked.err().map(|reason| reason.to_string())
+}
+
+async fn problem_of_rocketmq(group: &Group<'_>, survey: &Survey, master: &str) -> Option<String> {
+    let has_standby = survey.brokers.iter().any(|broker| broker.is_on_this_side) && survey.active_here().is_empty();
+    // A standby that waits for the stop reports the switch itself.
+    if !has_standby || rocketmq::awaiting_stop(survey).is_some() || !rocketmq::is_drained(group, master).await {
+        return None;
+    }
+
+    let problem = "its name servers give producers no queues of this group. Unless you have removed the write permission \
+                   yourself, a switch is running or was interrupted; finish it, or add --cancel";
+    Some(problem.to_owned())
 }
 
 async fn problem_of_master(group: &Group<'_>, survey: &Survey, master: &Broker, report: &Report) -> Option<String> {
