@@ -85,6 +85,7 @@ def test_standby_rocketmq_mishaps(job: Job) -> None:
 
         check_interrupted_drain(sides)
         check_slave_lost_during_drain(sides)
+        check_return_during_failover(sides)
 
 
 @pytest.mark.interop
@@ -281,6 +282,24 @@ def check_slave_lost_during_drain(sides: Sides) -> None:
     wait_until_copied(sides)
 
 
+def check_return_during_failover(sides: Sides) -> None:
+    """The standbys need longer for each message than the command pauses between its queries."""
+    message_bytes = LOG_FILE_BYTES // 10
+    throttle(sides, message_bytes // 8)
+    for _ in range(50):
+        assert sides.send(MASTER, ARCHIVE, bytes(message_bytes)) == SEND_OK
+    sides.stop_java("broker")
+
+    tool = sides.start_tool(OUR_NAMESRV, "standby", "failover", "--allow-data-loss")
+    until("the failover keeps waiting", lambda: tool.status is not None or tool.output.count("still gets") > 3)
+    assert tool.status is None, tool.ending()
+
+    sides.start_java("broker", brokerRole="SYNC_MASTER")
+    throttle(sides, 0)
+    sides.job.check(tool.wait().status == 1 and "responds; use" in tool.output, Failure(tool.ending()))
+    wait_until_copied(sides)
+
+
 def check_cancel(sides: Sides, applications: Applications) -> None:
     tool = start_switch(sides)
     sides.job.check(not is_writable(sides), Failure("the switch has left the write permission"))
@@ -365,6 +384,11 @@ def start_drain(sides: Sides) -> Process:
     until("the switch waits for the producers", lambda: tool.status is not None or DRAIN_NOTICE in tool.output)
     assert tool.status is None, tool.ending()
     return tool
+
+
+def throttle(sides: Sides, bytes_per_second: int) -> None:
+    for port in STANDBYS.values():
+        sides.call(port, UPDATE_CONFIG, f"standbyBytesPerSecond={bytes_per_second}\n".encode())
 
 
 def wait_for_slave(sides: Sides) -> None:

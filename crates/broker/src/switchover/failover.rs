@@ -51,7 +51,7 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
     if !group.begins(&format!("promote {}", target.address)) {
         return Ok(());
     }
-    rocketmq::await_rest_from_slave(group, target).await;
+    copy_rest_from_rocketmq(group, target).await?;
     rejoin::leave_all(group, &survey.in_state(&[StandbyState::Detached])).await?;
 
     let command = Command::Promote {
@@ -85,6 +85,19 @@ async fn check_source_is_gone(group: &Group<'_>, survey: &Survey, target: Report
         })
     });
     noticed.await.map(|_| ()).map_err(Stopped)
+}
+
+/// Lets the standby read what a slave of RocketMQ's lost master still has. Fails if that master returns meanwhile.
+async fn copy_rest_from_rocketmq(group: &Group<'_>, target: Reporter<'_>) -> Result<(), Stopped> {
+    let Some(sender) = &target.report.rocketmq_sender else { return Ok(()) };
+    if !target.report.status.is_connected {
+        return Ok(());
+    }
+
+    if let Err(reason) = rocketmq::await_rest_from_slave(group, target, sender).await {
+        group.warn(&format!("no longer waiting for {} to copy the log of {sender}: {reason}", target.address));
+    }
+    check_source_is_gone(group, &survey::take(group).await?, target).await
 }
 
 /// Warns of the other side's slaves that have more than the standby, and that it does not read from.

@@ -229,21 +229,35 @@ async fn await_last_records(group: &Group<'_>, survey: &Survey, target: &str) ->
     Ok(log_end)
 }
 
-/// Before a failover: waits for as long as the standby gets further records from a slave of the lost master.
-pub(super) async fn await_rest_from_slave(group: &Group<'_>, Reporter { address, report }: Reporter<'_>) {
-    let Some(sender) = report.rocketmq_sender.as_ref().filter(|_| report.status.is_connected) else { return };
-    let Ok(sender_end) = log_end_of(group, sender).await else { return };
+/// Before a failover: waits until the standby has all that `sender`, a slave of the lost master, has. Fails if the standby
+/// gets no record for too long.
+pub(super) async fn await_rest_from_slave(
+    group: &Group<'_>,
+    standby: Reporter<'_>,
+    sender: &str,
+) -> Result<(), Stopped> {
+    let address = standby.address;
+    let sender_end = log_end_of(group, sender).await?;
 
-    let mut log_end = report.position.log_end;
+    let mut log_end = standby.report.position.log_end;
+    let mut changed_at = Instant::now();
     while log_end < sender_end {
-        group.say(&format!("waiting for {address}, which still gets {} bytes from {sender}", sender_end - log_end));
+        let missing_bytes = sender_end - log_end;
+        if changed_at.elapsed() >= STEP_TIMEOUT {
+            let waited_s = STEP_TIMEOUT.as_secs();
+            return Err(Stopped(format!("it lacks {missing_bytes} bytes, and has got no record for {waited_s} s")));
+        }
+        group.say(&format!("waiting for {address}, which still gets {missing_bytes} bytes from {sender}"));
         sleep(STILL_MIN).await;
 
-        match group.report(address).await {
-            Ok(report) if report.position.log_end > log_end => log_end = report.position.log_end,
-            _ => return,
+        if let Ok(report) = group.report(address).await
+            && report.position.log_end > log_end
+        {
+            log_end = report.position.log_end;
+            changed_at = Instant::now();
         }
     }
+    Ok(())
 }
 
 /// Where the commit log of one of RocketMQ's brokers ends.
