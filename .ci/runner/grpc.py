@@ -89,6 +89,27 @@ class Run:
         return Failure(f"{self.client}-{reason}", client_failure(reason).is_final, f"{self.client}-{reason.split()[0]}")
 
 
+@dataclass
+class Tls:
+    proxy_settings: dict[str, object]
+    client_env: dict[str, Word]
+
+
+def create_certificate(job: Job, *addresses: str) -> Tls:
+    """Creates an authority, and one certificate for the proxies at these IP addresses."""
+    ca, ca_key, cert, key = (str(job.directory / name) for name in ["ca.pem", "ca.key", "proxy.pem", "proxy.key"])
+    names = ",".join(["DNS:localhost", *(f"IP:{address}" for address in addresses)])
+    new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj".split()
+    leaf = ["-addext", f"subjectAltName={names}", "-addext", "basicConstraints=CA:false"]
+    job.succeeds(job.start("openssl", *new, "/CN=ca", "-out", ca, "-keyout", ca_key))
+    job.succeeds(job.start("openssl", *new, "/CN=proxy", "-out", cert, "-keyout", key, "-CA", ca, "-CAkey", ca_key, *leaf))
+
+    return Tls(
+        proxy_settings={"tlsTestModeEnable": False, "tlsCertPath": cert, "tlsKeyPath": key},
+        client_env={"KIT_TLS": 1, "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH": ca, "SSL_CERT_FILE": ca},
+    )
+
+
 def choose(job: Job, clients: Iterable[str] = CASES, only: str = "") -> list[Case]:
     cases = [(client, case) for client in clients for case in CASES[client].split() if case in only.split() or not only]
     return requested(job, cases)

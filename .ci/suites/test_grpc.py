@@ -152,20 +152,15 @@ def test_grpc_two_proxies(job):
 @pytest.mark.job(cores=0.2, minutes=1.5)
 def test_grpc_secured(job):
     """TLS and signatures in local mode. The Python, Node and Rust clients check the certificate."""
-    ca, ca_key, cert, key = (str(job.directory / name) for name in ["ca.pem", "ca.key", "proxy.pem", "proxy.key"])
-    new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj".split()
-    leaf = ["-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost", "-addext", "basicConstraints=CA:false"]
-    job.succeeds(job.start("openssl", *new, "/CN=ca", "-out", ca, "-keyout", ca_key))
-    job.succeeds(job.start("openssl", *new, "/CN=proxy", "-out", cert, "-keyout", key, "-CA", ca, "-CAkey", ca_key, *leaf))
-    tls = {"KIT_TLS": 1, "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH": ca, "SSL_CERT_FILE": ca}
+    tls = grpc.create_certificate(job, "127.0.0.1")
     with Cluster(job) as cluster:
-        file = cluster.proxy_file("a", tlsTestModeEnable=False, tlsCertPath=cert, tlsKeyPath=key)
+        file = cluster.proxy_file("a", **tls.proxy_settings)
         start_secured(cluster, "--enable-proxy", "-pc", file)
         cases = grpc.choose(job, only="normal push txn invisible")
         grpc.prepare(cluster, cases)
-        grpc.run(job, cases, **SIGNED, **tls)
+        grpc.run(job, cases, **SIGNED, **tls.client_env)
         users.check_none_rejected(job)
-        check_unauthorized_are_rejected(job, cases, **tls)
+        check_unauthorized_are_rejected(job, cases, **tls.client_env)
 
 
 def run_without_topics(cluster, cases):

@@ -33,6 +33,20 @@ def test_local_proxies(job, credentials):
         users.check_none_rejected(job)
 
 
+@pytest.mark.job(cores=0.3, minutes=1.5)
+def test_local_proxies_tls(job):
+    """Java, Go and Python use two local proxies that require TLS. Python checks the certificate at both addresses."""
+    tls = grpc.create_certificate(job, *HOSTS.values())
+    cases = grpc.choose(job, CLIENTS, "normal push txn")
+
+    with Cluster(job) as cluster:
+        cluster.namesrv()
+        start_brokers(cluster, "inner", **tls.proxy_settings, **{"tls.server.mode": "enforcing"})
+        grpc.prepare(cluster, cases)
+        grpc.run(job, cases, **SIGNED, **tls.client_env)
+        users.check_none_rejected(job)
+
+
 @pytest.mark.job(cores=0.3, minutes=2)
 @pytest.mark.parametrize(("credentials", "namesrv"), [("inner", "ours"), ("none", "java")])
 def test_local_proxies_outage(job, credentials, namesrv):
@@ -55,14 +69,14 @@ def test_local_proxies_outage(job, credentials, namesrv):
             job.count(client)
 
 
-def start_brokers(cluster, credentials):
+def start_brokers(cluster, credentials, **proxy_settings):
     settings = grpc.BROKER | users.CHECKING
     if credentials == "none":
         del settings["innerClientAuthenticationCredentials"]
 
     users.sign_as_root(cluster.job)
     for name, host in HOSTS.items():
-        file = cluster.proxy_file(name, grpcAdvertiseLocalProxies=True)
+        file = cluster.proxy_file(name, grpcAdvertiseLocalProxies=True, **proxy_settings)
         identity = {"brokerName": f"broker-{name}", "brokerIP1": host, "bindAddress": host}
         cluster.broker(name, "--enable-proxy", "-pc", file, **identity, **settings)
         cluster.registered(f"{host}:{PORT_A}")
