@@ -204,7 +204,7 @@ async fn a_master_that_is_stopped_serves_its_consumers_until_they_have_left(mode
     let mut rig = group.rigs.remove(master);
 
     let consumer = rig.peer();
-    let stranger = rig.peer();
+    let non_member = rig.peer();
     consumer.heartbeat("consumer", &[("g", &[("T", "*")]), ("poppers", &[("T", "*")])]).await;
     let own_port = format!("{:08X}", rig.settings.server.listen_port);
     let pull = Pull { flags: 0, expression: "", sub_version: 7, ..Pull::new("T", 0) }.waiting(80_000);
@@ -234,7 +234,7 @@ async fn a_master_that_is_stopped_serves_its_consumers_until_they_have_left(mode
         assert_eq!(bodies(&suspended.await.unwrap()), ["after the hand-over"]);
         assert_eq!(bodies(&consumer.ok(pop.clone()).await), ["after the hand-over"]);
 
-        assert_eq!(stranger.call(pop.clone()).await.code, ResponseCode::SLAVE_NOT_AVAILABLE);
+        assert_eq!(non_member.call(pop.clone()).await.code, ResponseCode::SLAVE_NOT_AVAILABLE);
         consumer.disconnect();
     };
     tokio::join!(rig.stop(), consuming);
