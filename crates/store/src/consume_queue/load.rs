@@ -314,6 +314,12 @@ impl Queue {
         Ok(last.filter(|entry| !entry.is_blank()))
     }
 
+    /// The log offset of the message at queue offset 0, if loading the queue's files has found that message.
+    pub(crate) fn log_offset_of_message_zero(&self) -> Option<i64> {
+        let log_offset = self.first_log_offset.load(Ordering::Acquire);
+        (log_offset >= 0 && self.local_min_offset() == 0).then_some(log_offset)
+    }
+
     /// Drops the entries of messages at `log_offset` and after it. Returns how many there were.
     pub(crate) fn cut_at_log(&self, files: &QueueFiles, log_offset: i64) -> io::Result<i64> {
         let end = self.end();

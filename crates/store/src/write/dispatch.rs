@@ -217,7 +217,7 @@ pub(crate) fn queue_of(
 /// The type of the queue that a record was written to. RocketMQ's single messages in a batch queue look like those of a
 /// simple queue.
 #[inline(always)]
-fn written_type(facts: &DispatchProperties<'_>) -> QueueType {
+pub(crate) fn written_type(facts: &DispatchProperties<'_>) -> QueueType {
     if facts.inner_count.is_some() && facts.inner_base.is_some() { QueueType::Batch } else { QueueType::Simple }
 }
 

@@ -1,5 +1,8 @@
 //! Batch queues at a member of a group with elections: truncation, refills, and topics that change their type.
 
+use std::path::Path;
+
+use raptormq_store::disk::Disk;
 use raptormq_store::disk::memory::{MemoryDisk, Plan};
 use raptormq_store::unstable::{Snapshot, empty_queues, retype_unused_queues};
 use raptormq_store::{QueueType, StoreOptions};
@@ -8,6 +11,7 @@ use crate::batch_queue::put_batch;
 use crate::common::*;
 use crate::epochs::{LATER_MS, Member};
 use crate::older_java::violations;
+use crate::reports::{capture_logs, with};
 
 /// The type of a topic, and that of the next topic with its name.
 const CHANGES: [(QueueType, QueueType); 2] =
@@ -103,6 +107,15 @@ fn check_crashes(disk: &MemoryDisk, check: impl Fn(&Member)) {
         true
     });
     assert!(image_count > 10);
+}
+
+/// What a kill leaves, without the files that would let recovery skip the records of deleted topics.
+fn killed_for_full_scan(disk: &MemoryDisk) -> MemoryDisk {
+    let killed = disk.after_kill();
+    for path in ["/store/raptormq.queues", "/store/checkpoint"] {
+        killed.remove(Path::new(path)).unwrap();
+    }
+    killed
 }
 
 #[test]
@@ -288,4 +301,93 @@ fn a_crash_during_a_rebuild_loses_no_message_of_the_recreated_topic() {
             assert_same_queue(member, &master);
         });
     }
+}
+
+#[test]
+fn a_scan_of_deleted_topics_keeps_the_type_and_the_messages_of_the_current_topic() {
+    use QueueType::{Batch, Simple};
+
+    for types in [&[Batch, Simple][..], &[Simple, Batch], &[Simple, Batch, Simple], &[Batch, Simple, Batch]] {
+        for record_count in [1, 2, 7] {
+            let disk = MemoryDisk::default();
+            let master = first_master(&disk);
+            let (current_type, deleted_types) = types.split_last().unwrap();
+            for deleted_type in deleted_types {
+                send(&master, *deleted_type, 2);
+                master.store.delete_topic("B").unwrap();
+            }
+            send(&master, *current_type, record_count);
+            master.store.confirm(&master.store.term().unwrap(), master.store.log_max_offset());
+
+            // The first step leaves the queue in `raptormq.removed`, and the last has dropped it.
+            for _ in 0..3 {
+                put(&master.store, "T", 0, &message(&[0; 100], &[]));
+                master.step();
+
+                let (member, lines) = capture_logs(|| restarted(&killed_for_full_scan(&disk)));
+                assert_eq!(member.store.recovered().lost_count, 0, "{types:?}");
+                assert!(with(&lines, "ERROR").is_empty(), "{types:?}: {lines:#?}");
+                assert_same_queue(&member, &master);
+            }
+            assert!(disk.open(Path::new("/store/raptormq.removed")).is_err());
+        }
+    }
+}
+
+#[test]
+fn a_lost_message_of_a_topic_that_changed_its_type_is_counted() {
+    for (old_type, new_type) in CHANGES {
+        for kept_count in [0, 1] {
+            let disk = MemoryDisk::default();
+            let master = first_master(&disk);
+            // The deleted queue is the longer one.
+            send(&master, old_type, 7);
+            master.store.delete_topic("B").unwrap();
+            send(&master, new_type, kept_count);
+            let lost_from = master.store.log_max_offset() as usize;
+            send(&master, new_type, 1);
+            master.step();
+
+            let killed = killed_for_full_scan(&disk);
+            killed.remove(Path::new("/store/raptormq.removed")).unwrap();
+            killed.damage(Path::new("/store/commitlog/00000000000000000000"), |bytes| bytes[lost_from..].fill(0));
+
+            let lost_count = if new_type == QueueType::Batch { 3 } else { 1 };
+            assert_eq!(restarted(&killed).store.recovered().lost_count, lost_count, "{new_type:?}");
+        }
+    }
+}
+
+#[test]
+fn batches_that_a_slave_had_in_a_simple_queue_are_not_reported_as_lost() {
+    let master = first_master(&MemoryDisk::default());
+    send(&master, QueueType::Simple, 2);
+    master.store.delete_topic("B").unwrap();
+    send(&master, QueueType::Batch, 3);
+
+    let disk = MemoryDisk::default();
+    let slave = member(&disk);
+    slave.follow(&master).unwrap();
+    slave.step();
+
+    let (member, lines) = capture_logs(|| restarted(&killed_for_full_scan(&disk)));
+    assert_eq!(member.store.recovered().lost_count, 0);
+    assert!(with(&lines, "ERROR").is_empty(), "{lines:#?}");
+}
+
+#[test]
+fn an_lmq_keeps_the_messages_of_a_topic_that_was_recreated_with_batch_queues() {
+    let options = StoreOptions { light_enabled: true, ..options() };
+    let disk = MemoryDisk::default();
+    let store = open_with(options.clone(), &disk, &clock());
+    put(&store, "B", 0, &message(b"old", &["INNER_MULTI_DISPATCH\u{1}%LMQ%a\u{2}"]));
+    store.delete_topic("B").unwrap();
+    store.set_queue_type("B", QueueType::Batch);
+    put_batch(&store, &["new"]);
+    store.step(START_MS + 100_000);
+
+    let options = StoreOptions { batch_topics: ["B".to_owned()].into(), ..options };
+    let store = open_with(options, &killed_for_full_scan(&disk), &clock());
+    assert_eq!(store.recovered().lost_count, 0);
+    assert_eq!(bodies(&store, "%LMQ%a", 0), [b"old"]);
 }

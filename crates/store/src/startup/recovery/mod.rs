@@ -7,6 +7,7 @@
 
 mod replay;
 mod scan;
+mod topic_starts;
 
 use std::io;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ use crate::startup::open::Loaded;
 use crate::startup::recovery_table::{End, EndAction, QueueAction, Stop};
 use crate::store::Shared;
 use crate::write::dispatch::Dispatch;
+
+use self::topic_starts::TopicStarts;
 
 /// A checkpoint this far ahead of the clock is ignored.
 const CHECKPOINT_AHEAD_MAX_MS: i64 = 3_600_000;
@@ -66,9 +69,22 @@ struct ReplayOutcome {
     walked: Walked,
     entries: QueueAction,
     end: &'static End,
-    /// The previous end offsets of the queues that were loaded from their files.
-    known: Vec<(i64, Arc<Queue>)>,
+    /// The queues that were loaded from their files.
+    known: Vec<KnownQueue>,
     first_lite_record: Option<i64>,
+}
+
+/// A queue, and where it ended before the scan.
+struct KnownQueue {
+    queue: Arc<Queue>,
+    max_offset: i64,
+    last_entry: Option<QueueEntry>,
+}
+
+impl KnownQueue {
+    fn new(queue: Arc<Queue>) -> KnownQueue {
+        KnownQueue { max_offset: queue.max_offset(), last_entry: queue.cached_last_entry(), queue }
+    }
 }
 
 impl Recovered {
@@ -146,8 +162,9 @@ impl Shared {
 
         self.cut_queues(&self.queues_to_cut(outcome.entries, &found.reloaded), walked.end)?;
         self.drop_removed_queues();
-        recovered.lost_count =
-            outcome.known.iter().map(|(previous_end, queue)| (previous_end - queue.max_offset()).max(0) as u64).sum();
+        for known in &outcome.known {
+            recovered.lost_count += self.lost_count(known)?;
+        }
 
         self.index.cut(walked.end, self)?;
         if found.abort && !self.disk.can_sync_all(&self.options.root) {
@@ -157,17 +174,38 @@ impl Shared {
         Ok(())
     }
 
+    /// How many messages a queue had before the scan, and lacks now.
+    fn lost_count(&self, known: &KnownQueue) -> io::Result<u64> {
+        let queue = &known.queue;
+        // Offsets in a queue of the other type are not comparable, but log offsets are.
+        if queue.is_deleted()
+            && let Some(known_last) = known.last_entry
+            && let Some(replacement) = self.queues.get(&queue.topic, queue.queue_id)
+            && replacement.last_entry(&self.files)?.is_some_and(|last| last.log_offset >= known_last.log_offset)
+        {
+            return Ok(0);
+        }
+
+        Ok((known.max_offset - queue.max_offset()).max(0) as u64)
+    }
+
     /// Scans the log. If the queues do not match their snapshot, loads them from their files and scans again.
     fn replay_loaded(&self, found: &Loaded, ends: &[QueueEnd], recovered: &mut Recovered) -> io::Result<ReplayOutcome> {
         let mut tails = found.tails;
         let removed = self.tails.removed();
+        let mut topic_starts = TopicStarts::default();
+        if tails.is_some() {
+            topic_starts.add(&self.queues, &self.queues_to_cut(QueueAction::FromSnapshot, &found.reloaded));
+        }
+
         loop {
             // Queues from a trusted snapshot lose nothing.
-            let known = if tails.is_some() { Vec::new() } else { self.queues.all() };
-            let known = known.into_iter().filter(|queue| !removed.contains(&queue.topic, queue.queue_id));
-            let known: Vec<_> = known.map(|queue| (queue.max_offset(), queue)).collect();
+            let loaded = if tails.is_some() { Vec::new() } else { self.queues.all() };
+            topic_starts.add(&self.queues, &loaded);
+            let known = loaded.into_iter().filter(|queue| !removed.contains(&queue.topic, queue.queue_id));
+            let known: Vec<_> = known.map(KnownQueue::new).collect();
 
-            match self.replay_log(found, tails, ends, recovered) {
+            match self.replay_log(found, tails, ends, &topic_starts, recovered) {
                 Ok(Some(replayed)) => return Ok(ReplayOutcome { known, ..replayed }),
                 Err(error) if tails.is_none() || self.fuse.is_blown() => return Err(error),
                 Err(error) => tracing::warn!(%error, "cannot read a consume queue"),

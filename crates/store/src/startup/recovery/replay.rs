@@ -17,7 +17,9 @@ use crate::consume_queue::removed::RemovedQueues;
 use crate::consume_queue::{NewEntry, Queue};
 use crate::disk::unless_full;
 use crate::store::Shared;
-use crate::write::dispatch::RecentQueues;
+use crate::write::dispatch::{LoggedRecord, RecentQueues, written_type};
+
+use super::topic_starts::TopicStarts;
 
 /// The clock is checked each time this many bytes have been scanned.
 const PROGRESS_BYTES: i64 = 8 << 20;
@@ -36,6 +38,8 @@ pub(super) struct ReplayMode<'a> {
     /// The queues whose records are skipped. A rebuild skips no records, because a replica may have removed a queue
     /// that its master continues.
     pub(super) removed: Option<&'a RemovedQueues>,
+    /// Records of the other queue type before these starts belong to deleted topics.
+    pub(super) topic_starts: &'a TopicStarts,
 }
 
 /// Progress reporting for long scans.
@@ -76,11 +80,19 @@ impl Shared {
             unless_full(self.index.write_if_overdue())?;
         }
 
-        let is_passed_over = stored.queue.queue_type == QueueType::Batch && facts.inner_count.is_none();
-        let is_removed = || mode.removed.is_some_and(|removed| removed.has_record(&stored.queue, record.log_offset));
-        if record.log_offset < mode.queues_from || (is_passed_over && is_removed()) {
+        if record.log_offset < mode.queues_from {
             return Ok(Step::Next);
         }
+
+        let is_passed_over = stored.queue.queue_type == QueueType::Batch && facts.inner_count.is_none();
+        let is_removed = || mode.removed.is_some_and(|removed| removed.has_record(&stored.queue, record.log_offset));
+        let record_type = written_type(&facts);
+        let is_of_deleted_topic = record_type != stored.queue.queue_type
+            && ((is_passed_over && is_removed()) || mode.topic_starts.is_before_start(&self.log, record));
+        if is_of_deleted_topic {
+            return if facts.multi_dispatch.is_some() { self.replay_lmq_entries(stored, mode) } else { Ok(Step::Next) };
+        }
+
         if stored.finds_unused_queue_of_other_type() && !is_removed() {
             // RocketMQ writes single messages to batch queues.
             let is_of_batch_topic = is_passed_over && self.options.batch_topics.contains(record.topic);
@@ -93,8 +105,9 @@ impl Shared {
         let mut entries = SmallVec::<[_; 1]>::new();
         self.entries_of(stored, &mut bit_map, |queue, new| entries.push((queue, new)));
         for (number, (queue, new)) in entries.into_iter().enumerate() {
-            let (step, is_added) = self.replay_entry(&queue, &new, mode)?;
             // The entries after the first are LMQ entries for the same message.
+            let is_of_other_type = number == 0 && queue.queue_type != record_type;
+            let (step, is_added) = self.replay_entry(&queue, &new, mode, is_of_other_type)?;
             progress.rebuilt.set(progress.rebuilt.get() + u64::from(is_added && number == 0));
             if let Step::Stop = step {
                 return Ok(step);
@@ -103,8 +116,31 @@ impl Shared {
         Ok(Step::Next)
     }
 
+    /// Replays a record of a deleted topic into its LMQs, which outlive the topic.
+    fn replay_lmq_entries(&self, mut stored: LoggedRecord<'_>, mode: ReplayMode<'_>) -> io::Result<Step> {
+        // A batch queue would pass over the record, and with it the LMQ entries.
+        stored.queue = Arc::new(self.queues.detached(&stored.queue.topic));
+        let mut bit_map = Vec::new();
+        let mut entries = Vec::new();
+        self.entries_of(stored, &mut bit_map, |queue, new| entries.push((queue, new)));
+
+        for (lmq, new) in entries.iter().skip(1) {
+            if let (Step::Stop, _) = self.replay_entry(lmq, new, mode, false)? {
+                return Ok(Step::Stop);
+            }
+        }
+        Ok(Step::Next)
+    }
+
     /// Replays an entry into its queue. Returns whether to continue, and whether the entry was added.
-    fn replay_entry(&self, queue: &Arc<Queue>, new: &NewEntry<'_>, mode: ReplayMode<'_>) -> io::Result<(Step, bool)> {
+    /// `is_of_other_type` is whether the record was written to a queue of the other type.
+    fn replay_entry(
+        &self,
+        queue: &Arc<Queue>,
+        new: &NewEntry<'_>,
+        mode: ReplayMode<'_>,
+        is_of_other_type: bool,
+    ) -> io::Result<(Step, bool)> {
         let log_offset = new.entry.log_offset;
         let queue_offset = new.queue_offset;
         let end = queue.end();
@@ -158,7 +194,10 @@ impl Shared {
                 Ok((Step::Next, true))
             }
             Replayed::Gap => {
-                tracing::error!(?queue, queue_offset, "messages of a queue are missing from the commit log");
+                // Each batch leaves a gap in a simple queue, until the broker rebuilds that queue.
+                if !is_of_other_type {
+                    tracing::error!(?queue, queue_offset, "messages of a queue are missing from the commit log");
+                }
                 queue.replay_after_gap(&self.files, new, i64::MAX)?;
                 Ok((Step::Next, true))
             }

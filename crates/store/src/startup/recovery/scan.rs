@@ -20,6 +20,7 @@ use crate::store::Shared;
 use crate::write::dispatch::RecentQueues;
 
 use super::replay::{Progress, ReplayMode};
+use super::topic_starts::TopicStarts;
 use super::{Recovered, ReplayOutcome};
 
 /// Where the first scan of the log starts.
@@ -41,6 +42,7 @@ impl Shared {
         found: &Loaded,
         tails: Option<LogEnds>,
         ends: &[QueueEnd],
+        topic_starts: &TopicStarts,
         recovered: &mut Recovered,
     ) -> io::Result<Option<ReplayOutcome>> {
         let ScanStart { row, mut queues_from, mut from, file_starts } = self.select_scan_start(tails, recovered)?;
@@ -79,6 +81,7 @@ impl Shared {
                 is_from_snapshot,
                 queues_from,
                 removed: if skips_removed { Some(&removed) } else { None },
+                topic_starts,
             };
             let (walked, end) = self.walk_on(from, mode, recovered, &progress)?;
             if is_from_snapshot && (walked.was_stopped || self.may_have_entries_from(walked.end)?) {
