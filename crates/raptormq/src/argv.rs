@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::{OnceLock, mpsc};
 
@@ -23,6 +24,8 @@ pub(crate) struct Invocation {
     pub(crate) system_properties: BTreeMap<String, String>,
     /// The warnings about start scripts and the time zone. They are printed before a server has opened its log.
     pub(crate) printed_warnings: Vec<String>,
+    /// The data directories that differ from the usual ones because of a start script's options.
+    pub(crate) selected_directories: Vec<PathBuf>,
     /// The saved context that the command connects with. Parsing the options decides whether there is one.
     pub(crate) context: OnceLock<Context>,
     /// Set if the command is only asked for its [`definition`].

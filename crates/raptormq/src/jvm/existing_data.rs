@@ -20,8 +20,15 @@ const LOCATING_PROPERTIES: [&str; 5] = [
     "RMQ_PROXY_HOME",
 ];
 
+/// The keys whose locations get a [`SELECTED_FILE`]. The other locations are files, or allow no further files.
+const ROOT_KEYS: [&str; 3] = ["storePathRootDir", "kvConfigPath", "controllerStorePath"];
+
+/// An empty file in a directory in which a server has started because of its script's options. The name is hidden,
+/// because a broker takes the files `raptormq.*` for parts of a store that it has run on.
+const SELECTED_FILE: &str = ".raptormq-selected";
+
 /// Entries of a directory that hold no data. A broker that fails to start leaves the last three.
-const WITHOUT_DATA: [&str; 4] = ["lost+found", "lock", "checkpoint", "raptormq.queues"];
+const WITHOUT_DATA: [&str; 5] = ["lost+found", SELECTED_FILE, "lock", "checkpoint", "raptormq.queues"];
 
 /// A file or directory of a server's data, and the key that sets it.
 struct Location {
@@ -44,15 +51,9 @@ fn has_data(path: &Path) -> bool {
     entries.any(|entry| entry.path().is_symlink() || has_data(&entry.path()))
 }
 
-/// Whether a RaptorMQ server has kept its data in a directory. Brokers and controllers add entries with the product's
-/// name, and name servers add a roster.
-fn has_own_data(directory: &Path) -> bool {
-    let entries = directory.read_dir().into_iter().flatten().flatten();
-    let mut names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-    let is_of_server = |name: String| {
-        name.ends_with(".roster") || (name.starts_with("raptormq") && !name.starts_with("raptormq.import"))
-    };
-    names.any(is_of_server) && has_data(directory)
+/// Whether a directory has the data of a server that followed its script.
+fn has_selected_data(directory: &Path) -> bool {
+    directory.join(SELECTED_FILE).exists() && has_data(directory)
 }
 
 /// Fails if the option is a disk limit with which unexpired files are deleted earlier than in 0.5.0.
@@ -87,8 +88,8 @@ pub(super) fn check_disk_limit(
 
 /// Fails if the property `name`, in which the two invocations differ, moves a server away from its data.
 ///
-/// If a server has already run in the selected location, the data in the previous location comes from a start that did
-/// not read the script. The result is then only a warning.
+/// If the script has already taken a server to the selected location, the data in the previous location comes from a
+/// start that did not read the script. The result is then only a warning.
 pub(super) fn check_location(
     program: Program,
     name: &str,
@@ -105,10 +106,37 @@ pub(super) fn check_location(
     let left_path = left.path.display();
     let advice = format!("Set {} in the configuration file to the location that you want", left.key);
 
-    let Some(used) = only_in(&selected, &previous).find(|location| has_own_data(&location.path)) else {
+    let Some(used) = only_in(&selected, &previous).find(|location| has_selected_data(&location.path)) else {
         return Err(format!("{left_path} has data, and the option would select another location. {advice}"));
     };
     Ok(Some(format!("-D{name} selects {}, so the data in {left_path} is not used. {advice}", used.path.display())))
+}
+
+/// The directories that a server uses only because of the properties which `after` adds.
+pub(super) fn selected_directories(program: Program, before: &Invocation, after: &Invocation) -> Vec<PathBuf> {
+    let is_unchanged = |name: &&str| before.system_properties.get(*name) == after.system_properties.get(*name);
+    if LOCATING_PROPERTIES.iter().all(is_unchanged) {
+        return Vec::new();
+    }
+
+    let previous = locations(program, before);
+    let selected = locations(program, after);
+    let roots = only_in(&selected, &previous).filter(|location| ROOT_KEYS.contains(&location.key));
+    roots.map(|location| location.path.clone()).collect()
+}
+
+/// Marks the directories that the script has selected for a starting server, so that later starts return there.
+pub(crate) fn mark_selected(invocation: &Invocation) {
+    for directory in &invocation.selected_directories {
+        let path = directory.join(SELECTED_FILE);
+        if path.exists() {
+            continue;
+        }
+
+        if let Err(error) = std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&path, "")) {
+            tracing::warn!(path = %path.display(), %error, "cannot mark the location that the start script selects");
+        }
+    }
 }
 
 fn only_in<'a>(locations: &'a [Location], others: &[Location]) -> impl Iterator<Item = &'a Location> {

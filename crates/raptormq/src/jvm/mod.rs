@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+pub(crate) use self::existing_data::mark_selected;
 use self::script::{Script, ScriptOption};
 use crate::argv::Invocation;
 use crate::role::home::image;
@@ -82,6 +83,7 @@ pub(crate) fn prepare(program: Option<Program>, invocation: &mut Invocation) -> 
         options.extend(script.options);
     }
 
+    let without_script = invocation.clone();
     for (name, ScriptOption { value, origin }) in options {
         if let Some(given_value) = given.get(&name) {
             // For a tool, overriding an option is the usual way to address another cluster.
@@ -98,6 +100,7 @@ pub(crate) fn prepare(program: Option<Program>, invocation: &mut Invocation) -> 
             Err(reason) => warnings.push(format!("{origin}: -D{name} is ignored, because {reason}")),
         }
     }
+    invocation.selected_directories = existing_data::selected_directories(program, &without_script, invocation);
 
     warnings.extend(unused_variables(program, invocation));
     if program != Program::Tools {

@@ -132,15 +132,17 @@ fn a_start_without_the_script_does_not_move_a_broker_away_from_its_data() {
 }
 
 #[test]
-fn an_option_in_a_script_applies_if_the_server_has_run_in_its_location() {
-    for (name, data) in
-        [("mqnamesrv", "namesrv/kvConfig.json.roster"), ("mqcontroller", "DLedgerController/raptormq-n0/log")]
+fn an_option_in_a_script_applies_if_it_has_taken_the_server_to_its_location() {
+    for (name, root, file) in
+        [("mqnamesrv", "namesrv", "kvConfig.json.roster"), ("mqcontroller", "DLedgerController", "raptormq-n0/log")]
     {
         let directory = tempfile::tempdir().unwrap();
         let home = directory.path();
         add_options(home, "runserver.sh", "-Duser.home=$HOME/elsewhere");
-        write(home, data, "{}");
-        write(&home.join("elsewhere"), data, "{}");
+        let selected = home.join("elsewhere").join(root);
+        write(&home.join(root), file, "{}");
+        write(&selected, file, "{}");
+        write(&selected, ".raptormq-selected", "");
 
         let printed = run_script(home, name, &["-p"]);
         assert_contains(&printed.stdout, &["/elsewhere/"]);
@@ -149,15 +151,18 @@ fn an_option_in_a_script_applies_if_the_server_has_run_in_its_location() {
 }
 
 #[test]
-fn an_option_in_a_script_does_not_move_a_broker_back_to_rocketmqs_store() {
+fn an_option_in_a_script_does_not_move_a_broker_back_to_an_earlier_store() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path();
     add_options(home, "runbroker.sh", "-Duser.home=$HOME/elsewhere");
     write(home, "store/config/topics.json", "{}");
-    write(home, "elsewhere/store/config/topics.json", "{}");
 
-    let kept = run_script(home, "mqbroker", &["-p"]);
-    assert!(kept.status == Some(0) && !kept.stdout.contains("/elsewhere/"), "{kept:?}");
+    // RocketMQ leaves the first file. A release that ignored scripts, started with another path, adds the second.
+    for file in ["config/topics.json", "raptormq.queues"] {
+        write(&home.join("elsewhere/store"), file, "{}");
+        let kept = run_script(home, "mqbroker", &["-p"]);
+        assert!(kept.status == Some(0) && !kept.stdout.contains("/elsewhere/"), "{kept:?}");
+    }
 }
 
 #[test]
