@@ -1,7 +1,7 @@
 //! Reads a topic without joining a group or committing offsets. Intended for tools and replays.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::FutureExt;
@@ -46,12 +46,22 @@ pub struct ReaderBuilder {
     from: ConsumeFrom,
     group: Option<String>,
     until_end: bool,
+    /// If set, a queue ends at a pull that is not permitted, and this cell gets the first such error.
+    pub(crate) rejection: Option<Arc<OnceLock<Error>>>,
 }
 
 impl ReaderBuilder {
     pub(crate) fn new(client: Client, topic: String) -> ReaderBuilder {
-        let (filter, filter_kind) = (String::new(), EXPRESSION_TAG);
-        ReaderBuilder { client, topic, filter, filter_kind, from: ConsumeFrom::Last, group: None, until_end: false }
+        ReaderBuilder {
+            client,
+            topic,
+            filter: String::new(),
+            filter_kind: EXPRESSION_TAG,
+            from: ConsumeFrom::Last,
+            group: None,
+            until_end: false,
+            rejection: None,
+        }
     }
 
     /// Reads only messages with these tags: `"TagA || TagB"`.
@@ -105,7 +115,7 @@ impl ReaderBuilder {
         }
         let (messages, receiver) = mpsc::channel(WAITING_MAX);
         let mut watcher = QueueWatcher {
-            source: Arc::new(Source { client: self.client, subscription, messages }),
+            source: Arc::new(Source { client: self.client, subscription, messages, rejection: self.rejection }),
             from: self.from,
             group: self.group,
             until_end: self.until_end,
@@ -184,6 +194,8 @@ struct Source {
     client: Client,
     subscription: SubscriptionData,
     messages: mpsc::Sender<MessageView>,
+    /// See [`ReaderBuilder::rejection`].
+    rejection: Option<Arc<OnceLock<Error>>>,
 }
 
 /// Discovers new queues and starts a pull task for each.
@@ -300,6 +312,15 @@ impl Source {
                     }
                 }
                 Err(error) => {
+                    // A slave may not have copied the account's permissions yet, so the master decides.
+                    if let Some(rejection) = &self.rejection
+                        && error.kind() == ErrorKind::NotPermitted
+                        && broker_id == MASTER_ID
+                    {
+                        rejection.get_or_init(|| error);
+                        return;
+                    }
+
                     tracing::warn!(%queue, %error, "pull failed");
                     self.client.suspect_route(&queue.topic);
                     broker_id = MASTER_ID;

@@ -12,13 +12,15 @@ pub mod plan;
 
 pub mod roster;
 
+use std::sync::{Arc, OnceLock};
+
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::names::GROUP_BYTES_MAX;
 use raptormq_protocol::unstable::group_names::is_legal_for_group;
 use raptormq_remoting::{Request, Response};
 
-use crate::{Admin, Message, Result, names};
+use crate::{Admin, Error, Message, ReaderBuilder, Result, names};
 
 /// The property in which `raptormq copy` records the source of a copy.
 pub const COPY_SOURCE: &str = "__RAPTORMQ_COPY";
@@ -34,6 +36,12 @@ pub async fn call(admin: &Admin, address: &str, request: Request) -> Result<Resp
 /// Makes a send to a retry topic state this limit of retries, which RocketMQ 4.7 requires.
 pub fn with_retry_limit(message: Message, limit: i32) -> Message {
     message.put(name::MAX_RECONSUME_TIMES, limit.to_string())
+}
+
+/// Makes a reader give up the queues that it may not pull, instead of retrying. `rejection` gets the first such error.
+pub fn ending_at_rejection(mut reader: ReaderBuilder, rejection: Arc<OnceLock<Error>>) -> ReaderBuilder {
+    reader.rejection = Some(rejection);
+    reader
 }
 
 /// A copy whose consume statistics and time spans may lack all times but the delay, which saves the broker's disk reads.

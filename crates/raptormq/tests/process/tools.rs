@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Stdio;
 
-use raptormq_testkit::process::{Exit, Process};
+use raptormq_testkit::process::{Exit, Process, Server};
 use raptormq_testkit::{free_broker_port, until_blocking};
 
 use crate::common::{raptormq, run, standalone, standalone_with, start_role};
@@ -376,4 +376,63 @@ fn each_tool_says_how_to_sign_and_finds_the_account_of_tools_yml() {
         assert!(!ended.stderr.contains("username cannot be null"), "{line}: {ended:?}");
         assert_eq!(ended.status, Some(0), "{line}: {ended:?}");
     }
+}
+
+/// A server that checks permissions. It has the Super user `servers`, and the user `app` without permissions.
+struct Guarded {
+    _server: Server,
+    namesrv: String,
+    home: tempfile::TempDir,
+}
+
+impl Guarded {
+    fn start() -> Guarded {
+        let home = tempfile::tempdir().unwrap();
+        let config = r#"authenticationEnabled=true
+            authorizationEnabled=true
+            innerClientAuthenticationCredentials={"accessKey":"servers","secretKey":"hush-servers"}"#;
+        std::fs::write(home.path().join("broker.conf"), config).unwrap();
+        std::fs::create_dir(home.path().join("conf")).unwrap();
+
+        let (server, namesrv) = standalone_with(home.path(), &["-c", "broker.conf"]);
+        let guarded = Guarded { _server: server, namesrv, home };
+        guarded.succeed("servers", "admin createUser -c DefaultCluster -u app -p hush-app");
+        guarded
+    }
+
+    fn run(&self, user: &str, line: &str) -> Exit {
+        let home = self.home.path();
+        std::fs::write(home.join("conf/tools.yml"), format!("accessKey: {user}\nsecretKey: hush-{user}")).unwrap();
+
+        let mut command = raptormq(home);
+        command.env("ROCKETMQ_HOME", home).args(line.split(' ')).args(["-n", &self.namesrv]);
+        raptormq_testkit::process::run(&mut command)
+    }
+
+    fn succeed(&self, user: &str, line: &str) -> String {
+        let ended = self.run(user, line);
+        assert_eq!(ended.status, Some(0), "{line}: {ended:?}");
+        ended.stdout
+    }
+
+    fn allow(&self, resources: &str, actions: &str) {
+        let line = format!("admin createAcl -c DefaultCluster -s User:app -r {resources} -a {actions} -d Allow");
+        self.succeed("servers", &line);
+    }
+}
+
+#[test]
+fn reading_a_range_fails_if_pulls_are_not_permitted() {
+    let server = Guarded::start();
+    server.succeed("servers", "topic create Orders");
+    server.succeed("servers", "send Orders hello");
+    server.allow("Topic:Orders", "Sub,Get");
+
+    for range in ["--until last", "--until 0s", "--from first --no-follow"] {
+        let ended = server.run("app", &format!("recv Orders {range}"));
+        assert!(ended.status == Some(1) && ended.stderr.contains("Group:TOOLS_CONSUMER"), "{range}: {ended:?}");
+    }
+
+    server.allow("Group:TOOLS_CONSUMER", "Sub");
+    assert_eq!(server.succeed("app", "recv Orders --until last"), "hello\n");
 }

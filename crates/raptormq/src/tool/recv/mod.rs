@@ -4,11 +4,13 @@ mod until;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use raptormq_client::unstable::coverage::{self, Coverage};
+use raptormq_client::unstable::ending_at_rejection;
 use raptormq_client::unstable::roster::{self, Topics};
-use raptormq_client::{Client, ConsumeFrom, MessageView, Retry};
+use raptormq_client::{Client, ConsumeFrom, Error, MessageView, Retry};
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, group_of_retry_topic};
 use tokio::sync::{mpsc, oneshot};
 
@@ -122,6 +124,7 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
         })
         .await?;
 
+    let rejection = Arc::new(OnceLock::new());
     let mut messages = match &options.group {
         Some(_) if options.no_follow && !options.no_commit => {
             anyhow::bail!("--no-follow with --group requires --no-commit; to stop a group member, use -c instead")
@@ -130,7 +133,7 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
             anyhow::bail!("--until with --group requires --no-commit; to stop a group member, use -c instead")
         }
         Some(group) if !options.no_commit => signals.starting(Source::member(&client, group, options)).await?,
-        _ => signals.starting(Source::reader(&client, options)).await?,
+        _ => signals.starting(Source::reader(&client, options, Arc::clone(&rejection))).await?,
     };
     let mut until = signals.interrupting(end_of_range(&client, options)).await.flatten();
     let printer = Printer::start()?;
@@ -156,6 +159,12 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     messages.end(unread).await;
     client.shutdown().await;
 
+    // A reached count is a complete result.
+    if let Some(error) = rejection.get()
+        && left > 0
+    {
+        anyhow::bail!("the output is incomplete, because reading is not permitted: {}", account::describe(error));
+    }
     anyhow::ensure!(!is_interrupted || options.until.is_none(), "interrupted before --until; the output is incomplete");
     Ok(ExitCode::SUCCESS)
 }
@@ -255,7 +264,8 @@ enum Source {
 }
 
 impl Source {
-    async fn reader(client: &Client, options: &Options) -> anyhow::Result<Source> {
+    /// Unless the command waits for new messages, `rejection` gets the error of a pull that is not permitted.
+    async fn reader(client: &Client, options: &Options, rejection: Arc<OnceLock<Error>>) -> anyhow::Result<Source> {
         let mut reader = client.reader(&options.topic).tags(&options.tag).from(options.start());
         if let Some(condition) = &options.sql {
             reader = reader.sql(condition);
@@ -264,7 +274,7 @@ impl Source {
             reader = reader.from_group(group);
         }
         if !options.follows() {
-            reader = reader.until_end();
+            reader = ending_at_rejection(reader.until_end(), rejection);
         }
         Ok(Source::Reader(reader.open().await?))
     }
