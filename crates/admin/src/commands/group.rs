@@ -381,7 +381,11 @@ async fn shares_retry_topic(session: &Session<'_>, masters: &BTreeSet<String>, g
     }
 
     for address in masters {
-        let readers = session.admin.groups_of_topic(address, &retry_topic(group)).await?;
+        let readers = match session.admin.groups_of_topic(address, &retry_topic(group)).await {
+            // An account may have the permission to delete a group, but not to read it.
+            Err(error) if error.kind() == ErrorKind::NotPermitted => continue,
+            readers => readers?,
+        };
         if readers.iter().any(|other| group.starts_with(&format!("{other}_"))) {
             return Ok(true);
         }

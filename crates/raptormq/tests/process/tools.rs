@@ -436,3 +436,17 @@ fn reading_a_range_fails_if_pulls_are_not_permitted() {
     server.allow("Group:TOOLS_CONSUMER", "Sub");
     assert_eq!(server.succeed("app", "recv Orders --until last"), "hello\n");
 }
+
+#[test]
+fn deleting_a_group_needs_no_permission_to_read_it() {
+    let server = Guarded::start();
+    server.succeed("servers", "admin updateSubGroup -c DefaultCluster -g order_billing");
+    for topic in ["%RETRY%order_billing", "%DLQ%order_billing"] {
+        server.succeed("servers", &format!("admin updateTopic -c DefaultCluster -t {topic}"));
+        until_blocking("the topic has a route", || server.succeed("servers", "admin topicList").contains(topic));
+    }
+    server.allow("Group:order_billing,Topic:%DLQ%order_billing", "Delete");
+
+    server.succeed("app", "admin deleteSubGroup -c DefaultCluster -g order_billing");
+    assert!(!server.succeed("servers", "admin topicList").contains("order_billing"));
+}
