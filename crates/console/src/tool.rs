@@ -17,7 +17,7 @@ use raptormq_protocol::body::TopicConfig;
 use serde_json::Value;
 
 use crate::api::ENDPOINTS;
-use crate::cluster::order::Resize;
+use crate::cluster::order::{self, Resize};
 use crate::cluster::plans::{self, Request, Step};
 use crate::cluster::{Cluster, RATE_SPAN_MIN, Targets, health};
 use crate::console::Console;
@@ -179,13 +179,13 @@ impl Api {
         Ok(TopicStep { address: server.address, request: *request, plan, resize })
     }
 
-    /// Adapts the topic's order configuration, if there is one, to a step that its broker has accepted.
+    /// Adapts the topic's order configuration, if there is one, to the steps that its brokers have accepted.
     ///
     /// # Errors
     /// A name server does not respond, or rejects the change.
-    pub async fn update_order(&self, step: &TopicStep) -> anyhow::Result<()> {
-        let Some(resize) = &step.resize else { return Ok(()) };
-        resize.update_order(&self.cluster.admin).await.map_err(error_of)
+    pub async fn update_order(&self, steps: &[&TopicStep]) -> anyhow::Result<()> {
+        let resizes = Vec::from_iter(steps.iter().filter_map(|step| step.resize.as_ref()));
+        order::update(&self.cluster.admin, &resizes).await.map_err(error_of)
     }
 }
 

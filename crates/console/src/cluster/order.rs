@@ -29,41 +29,43 @@ impl Resize {
         Some(Resize { topic: request.topic_name.clone(), broker: broker.to_owned(), old_count, new_count })
     }
 
-    /// Updates the broker's entry, if the topic has an order configuration. Calls for one topic must not overlap.
-    pub(crate) async fn update_order(&self, admin: &Admin) -> Result<()> {
-        let Resize { topic, broker, .. } = self;
-        let known = match admin.kv_config(ORDER_TOPIC_CONFIG, topic).await {
-            Ok(known) => known,
-            Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => return Ok(()),
-            Err(error) => {
-                return Err(Code::Cluster.because(format!(
-                    "{broker} was changed, but the order configuration of {topic} cannot be read: {error}; \
-                     if the topic has one, correct it with mqadmin updateOrderConf"
-                )));
-            }
-        };
-        let Some(updated) = self.applied_to(&known) else { return Ok(()) };
-
-        admin.put_kv_config(ORDER_TOPIC_CONFIG, topic, &updated).await.map_err(|error| {
-            Code::Cluster.because(format!(
-                "{broker} was changed, but not the order configuration at every name server: {error}; \
-                 run mqadmin updateOrderConf -m put -t {topic} -v '{updated}'"
-            ))
-        })
-    }
-
-    /// `None` if the configuration stays as it is.
-    fn applied_to(&self, order: &str) -> Option<String> {
-        let mut entries = Vec::from_iter(parse_queue_counts(order));
-        let (_, count) = entries.iter_mut().find(|(broker, _)| *broker == self.broker)?;
-
+    /// The broker's new count in an order configuration that lists `count` of its queues.
+    fn applied_to(&self, count: i32) -> i32 {
         // An entry may list fewer queues than the broker has on purpose, such as one for a total order.
-        let listed_all = Some(*count) == self.old_count;
-        if !listed_all && *count <= self.new_count {
-            return None;
-        }
-
-        *count = self.new_count;
-        Some(queue_counts_text(entries))
+        if Some(count) == self.old_count { self.new_count } else { count.min(self.new_count) }
     }
+}
+
+/// Adapts a topic's order configuration, if there is one, to changes that its brokers have accepted. All entries are
+/// written at once, because each new configuration moves keys.
+pub(crate) async fn update(admin: &Admin, resizes: &[&Resize]) -> Result<()> {
+    let Some(Resize { topic, .. }) = resizes.first() else { return Ok(()) };
+    let known = match admin.kv_config(ORDER_TOPIC_CONFIG, topic).await {
+        Ok(known) => known,
+        Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => return Ok(()),
+        Err(error) => {
+            return Err(Code::Cluster.because(format!(
+                "the queues were changed, but the order configuration of {topic} cannot be read: {error}; \
+                 if the topic has one, correct it with mqadmin updateOrderConf"
+            )));
+        }
+    };
+
+    let mut entries = Vec::from_iter(parse_queue_counts(&known));
+    for (broker, count) in &mut entries {
+        if let Some(resize) = resizes.iter().find(|resize| resize.broker == *broker) {
+            *count = resize.applied_to(*count);
+        }
+    }
+    if entries.iter().copied().eq(parse_queue_counts(&known)) {
+        return Ok(());
+    }
+
+    let updated = queue_counts_text(entries);
+    admin.put_kv_config(ORDER_TOPIC_CONFIG, topic, &updated).await.map_err(|error| {
+        Code::Cluster.because(format!(
+            "the queues were changed, but not the order configuration at every name server: {error}; \
+             run mqadmin updateOrderConf -m put -t {topic} -v '{updated}'"
+        ))
+    })
 }

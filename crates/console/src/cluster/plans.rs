@@ -6,7 +6,7 @@ use raptormq_protocol::attributes::{CLEANUP_POLICY, DEDUP_WINDOW, is_compacted};
 use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
 
-use super::order::Resize;
+use super::order::{self, Resize};
 use super::{Cluster, Server, Targets, concurrently, topics};
 use crate::failure::{Code, Failure, Outcomes, Result};
 
@@ -40,12 +40,20 @@ impl Steps {
         }
 
         let mut results = concurrently(&self.0, |(server, step)| apply_at(cluster, server, step)).await;
+        let mut resizes = Vec::new();
+        let mut resize_results = Vec::new();
         for ((_, step), result) in self.0.iter().zip(&mut results) {
             if result.is_ok()
                 && let Ok(Step { resize: Some(resize), .. }) = step
-                && let Err(failure) = resize.update_order(&cluster.admin).await
             {
-                *result = Err(failure);
+                resizes.push(resize);
+                resize_results.push(result);
+            }
+        }
+
+        if let Err(failure) = order::update(&cluster.admin, &resizes).await {
+            for result in resize_results {
+                *result = Err(failure.clone());
             }
         }
         Ok(Outcomes(self.0.iter().map(|(server, _)| server.name.clone()).zip(results).collect()))

@@ -1,5 +1,6 @@
 //! `raptormq topic`.
 
+use raptormq_client::Client;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::Response;
@@ -125,6 +126,22 @@ async fn the_order_configuration_follows_the_queues() {
     let request = json!({ "topic": "T", "readQueues": 1, "writeQueues": 1, "perm": 6 });
     console.call("POST topic/save", request).await.unwrap();
     assert_eq!(brokers.admin.kv_config("ORDER_TOPIC_CONFIG", "T").await.unwrap(), "broker-b:1;gone:4;broker-a:1");
+}
+
+#[tokio::test]
+async fn a_rejected_order_configuration_is_printed_with_all_new_counts() {
+    let account = r#"{"accessKey":"servers","secretKey":"hush-inner"}"#;
+    let signing =
+        |name| Cluster::builder().set("brokerName", name).set("innerClientAuthenticationCredentials", account);
+    let a = signing("broker-a").set_namesrv("namesrvWriteCredentials", &format!("[{account}]")).start().await.unwrap();
+    let b = signing("broker-b").set("namesrvAddr", a.namesrv_addr()).start().await.unwrap();
+    let client = Client::builder().namesrv(a.namesrv_addr()).credentials("servers", "hush-inner");
+    let brokers = Brokers { a, b, admin: client.connect().await.unwrap().admin() };
+    brokers.wait_for_brokers(2).await;
+
+    brokers.ok("topic create T --queues 4");
+    brokers.admin.put_kv_config("ORDER_TOPIC_CONFIG", "T", "broker-b:4;broker-a:4").await.unwrap();
+    brokers.ends("topic set T --queues 2 --yes", 1, "updateOrderConf -m put -t T -v 'broker-b:2;broker-a:2'");
 }
 
 #[tokio::test]

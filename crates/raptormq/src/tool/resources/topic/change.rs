@@ -247,21 +247,22 @@ fn check(changes: &[Change]) -> anyhow::Result<()> {
 
 async fn apply(session: &Session, changes: &[Change]) -> anyhow::Result<()> {
     let admin = session.client.admin();
-    let mut order_outcome = Ok(());
+    let mut accepted = Vec::new();
     for (index, Change { broker, step }) in changes.iter().enumerate() {
         match with_spinner("waiting for the brokers", admin.configure_topic(&step.address, &step.request)).await {
             Ok(None) => {}
             Ok(Some(remark)) => warn(format!("{broker}: {remark}")),
             Err(error) if index == 0 => bail!("{broker}: {}", account::describe(&error)),
             Err(error) => {
+                if let Err(problem) = session.api.update_order(&accepted).await {
+                    warn(problem.to_string());
+                }
                 bail!("{broker}: {}; only {} changed", account::describe(&error), broker_names(&changes[..index]))
             }
         }
-
-        // A stopped name server must not keep the change from the other brokers. The last error has the latest counts.
-        order_outcome = session.api.update_order(step).await.and(order_outcome);
+        accepted.push(step);
     }
-    order_outcome
+    session.api.update_order(&accepted).await
 }
 
 /// Brokers register a topic after they respond, and the next command of a script needs its route.
