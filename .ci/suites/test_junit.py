@@ -1,6 +1,7 @@
 """The JUnit extension and the Testcontainers class of examples/testing, in the example's own Maven build."""
 
 import shutil
+import socket
 import sys
 
 import pytest
@@ -36,6 +37,24 @@ if sys.argv[1] == "standalone" and (number := claim_number()) < {CLASS_COUNT}:
 os.execv("{RAPTORMQ}", ["raptormq", *sys.argv[1:]])
 """
 BAD_OPTION = f'#!/bin/sh\nexec {RAPTORMQ} "$@" --configFile /no/such/broker.conf\n'
+DISCONNECT_TEST = """
+package example;
+
+class DisconnectTest {
+    @org.junit.jupiter.api.Test
+    void theBrokerClosesAConnectionThatItsClientHasEnded() throws Exception {
+        try (var raptorMq = new RaptorMqContainer("raptormq:latest").withTopic("Orders")) {
+            raptorMq.start();
+            try (var socket = new java.net.Socket(raptorMq.getHost(), raptorMq.getMappedPort(10911))) {
+                // The broker closes an idle connection after 120 s.
+                socket.setSoTimeout(60_000);
+                socket.shutdownOutput();
+                org.junit.jupiter.api.Assertions.assertEquals(-1, socket.getInputStream().read());
+            }
+        }
+    }
+}
+"""
 
 
 @pytest.mark.job(cores=0.5, minutes=1, stage="build")
@@ -74,12 +93,14 @@ def test_junit(job):
 @pytest.mark.job(cores=1, minutes=1, needs=["binary", "kits", "junit_kit", "engines_kit"])
 def test_testcontainers(job):
     """Spring Boot tests run in parallel with the Testcontainers class, under Docker."""
-    copy_example(job, "ContainerTest")
+    tests = copy_example(job, "ContainerTest")
+    (tests / "DisconnectTest.java").write_text(DISCONNECT_TEST)
     with running_docker(job) as docker:
         docker("load", "--input", build_image(job, "--gzip", 0))
         # Testcontainers' own helper images cannot be pulled here.
         offline = {"TESTCONTAINERS_RYUK_DISABLED": "true", "TESTCONTAINERS_CHECKS_DISABLE": "true"}
         check_parallel_classes(job, "-Dtest=*ContainerTest", DOCKER_HOST=docker.address, **offline)
+        check_named_host(job, DOCKER_HOST=docker.address, **offline)
         job.check(not docker("ps", "--all", "--quiet"), Failure("a container is left"))
 
 
@@ -101,6 +122,16 @@ def check_parallel_classes(job, *options, **env):
     build = maven(job, "parallel", *options, *PARALLELISM, PATIENT_SEND, **env)
     has_passed = build.status == 0 and f"Tests run: {2 * CLASS_COUNT}, Failures: 0, Errors: 0, Skipped: 0" in build.output
     job.check(has_passed, Failure(build.ending(), is_final=not is_rpc_timeout(build.output)))
+
+
+def check_named_host(job, **env):
+    """Only the tests' JVM can resolve the Docker host's name. The broker notices a disconnect."""
+    hosts = job.directory / "hosts"
+    hosts.write_text(f"127.0.0.1 localhost docker-host {socket.gethostname()}\n")
+    named = {"TESTCONTAINERS_HOST_OVERRIDE": "docker-host", "JAVA_TOOL_OPTIONS": f"-Djdk.net.hosts.file={hosts}"}
+
+    build = maven(job, "named-host", "-Dtest=DisconnectTest", **named, **env)
+    job.check(build.status == 0 and "Tests run: 1, Failures: 0, Errors: 0, Skipped: 0" in build.output, Failure(build.ending()))
 
 
 def script(job, name, text):

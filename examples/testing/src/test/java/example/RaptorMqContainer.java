@@ -4,6 +4,7 @@ import com.github.dockerjava.api.command.InspectContainerResponse;
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
+import org.testcontainers.DockerClientFactory;
 import org.testcontainers.containers.ContainerLaunchException;
 import org.testcontainers.containers.GenericContainer;
 import org.testcontainers.containers.wait.strategy.Wait;
@@ -29,6 +30,9 @@ public final class RaptorMqContainer extends GenericContainer<RaptorMqContainer>
     public RaptorMqContainer(String image) {
         super(DockerImageName.parse(image));
         withExposedPorts(NAME_SERVER_PORT, BROKER_PORT, GRPC_PORT);
+
+        // Commands in the container get the Docker host's name from the name server too, and may be unable to resolve it.
+        withExtraHost(DockerClientFactory.instance().dockerHostIpAddress(), "127.0.0.1");
 
         // The server needs its mapped port, which Docker picks at the container's start. So the container waits for a script.
         withCommand("sh", "-c", "until [ -s " + SCRIPT + " ]; do sleep 0.01; done; . " + SCRIPT);
@@ -59,10 +63,11 @@ public final class RaptorMqContainer extends GenericContainer<RaptorMqContainer>
     protected void containerIsStarting(InspectContainerResponse container) {
         // Remoting clients get the broker's address from the name server, so the broker must register its mapped port.
         // A broker listens on the port that it registers. Docker still delivers to BROKER_PORT, so nc forwards from there.
+        // With -q 0, the broker notices when a client disconnects.
         // gRPC clients need none of this, because they keep the address that they connected to.
         String script = """
                 echo listenPort=%1$s > /tmp/broker.conf
-                busybox nc -ll -p %2$s -e nc 127.0.0.1 %1$s &
+                busybox nc -ll -p %2$s -e nc -q 0 127.0.0.1 %1$s &
                 exec raptormq standalone --in-container --advertise %3$s --configFile /tmp/broker.conf
                 """.formatted(getMappedPort(BROKER_PORT), BROKER_PORT, getHost());
         copyFileToContainer(Transferable.of(script), SCRIPT);
