@@ -16,8 +16,10 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::unstable::standby::StandbyState;
 use raptormq_remoting::{Client, Request};
 
+use super::elected::last_consumers;
 use super::{Cluster, membership};
 use crate::base::failure::Failure;
+use crate::consume::long_polling::SuspendedPull;
 use crate::core::Core;
 use crate::core::members::MASTER_ID;
 use crate::tables::peer;
@@ -117,7 +119,10 @@ async fn watch_master(cluster: &Cluster, client: &Client) {
         if core.is_slave()
             && let Err(failure) = check(core)
         {
-            cluster.consumers.suspended_pulls.reject_all(&failure);
+            let is_log_readable = check_log(core).is_ok();
+            cluster.consumers.suspended_pulls.reject_unless(&failure, |SuspendedPull { pull, responder, .. }| {
+                is_log_readable && last_consumers::admit(cluster, &pull.group.group_name, responder.connection())
+            });
         }
 
         // A master has nothing to decide until it is demoted.

@@ -162,15 +162,15 @@ impl SuspendedPulls {
         }
     }
 
-    /// Responds to all suspended pulls with this failure.
-    pub(crate) fn reject_all(&self, failure: &Failure) {
+    /// Responds with this failure to the suspended pulls that `is_served` does not select. It runs under the table's lock.
+    pub(crate) fn reject_unless(&self, failure: &Failure, is_served: impl Fn(&SuspendedPull) -> bool) {
         let mut table = self.table.lock();
-        let mut all = Vec::new();
-        while let Some(key) = table.holds.keys().next().copied() {
-            all.extend(table.remove(key));
-        }
+        let unserved = table.holds.iter().filter(|(_, suspended)| !is_served(suspended));
+        let keys: Vec<PullKey> = unserved.map(|(key, _)| *key).collect();
+        let rejected: Vec<_> = keys.into_iter().filter_map(|key| table.remove(key)).collect();
         drop(table);
-        for suspended in all {
+
+        for suspended in rejected {
             reject_pending(suspended.responder, failure);
         }
     }

@@ -84,7 +84,7 @@ impl Forwarder {
         self.call(master, request, TIMEOUT).await
     }
 
-    /// Whether this broker has handed over its role before a stop, and still serves its clients.
+    /// Whether this broker was the master when it began to stop. It serves its clients during and after the hand-over.
     pub(crate) fn is_lingering(&self) -> bool {
         self.is_lingering.load(Ordering::Acquire)
     }

@@ -216,6 +216,10 @@ async fn a_master_that_is_stopped_serves_its_consumers_until_they_have_left(mode
         ..Default::default()
     });
 
+    let early_pull = Pull { queue_id: 2, ..pull }.request();
+    let suspended_early = consumer.begin(&early_pull).await;
+    consumer.wait_for_suspended(1).await;
+
     let consuming = async {
         until("another broker stores a message", async || {
             let sent = consumer.call(Message::new("T").queue(1).request("probe")).await;
@@ -228,11 +232,17 @@ async fn a_master_that_is_stopped_serves_its_consumers_until_they_have_left(mode
         })
         .await;
 
+        // A long poll outlasts the checks with which a slave rejects its suspended pulls.
+        assert_eq!(consumer.try_pull(pull.waiting(1_500)).await.code, ResponseCode::PULL_NOT_FOUND);
+
         let suspended = consumer.begin(&pull.request()).await;
-        consumer.wait_for_suspended(1).await;
+        consumer.wait_for_suspended(2).await;
         consumer.ok(Message::new("T").request("after the hand-over")).await;
         assert_eq!(bodies(&suspended.await.unwrap()), ["after the hand-over"]);
         assert_eq!(bodies(&consumer.ok(pop.clone()).await), ["after the hand-over"]);
+
+        consumer.ok(Message::new("T").queue(2).request("for the early pull")).await;
+        assert_eq!(bodies(&suspended_early.await.unwrap()), ["for the early pull"]);
 
         assert_eq!(non_member.call(pop.clone()).await.code, ResponseCode::SLAVE_NOT_AVAILABLE);
         consumer.disconnect();

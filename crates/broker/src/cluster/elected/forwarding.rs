@@ -137,7 +137,6 @@ fn may_relay(request: RequestCode, reply: ResponseCode) -> bool {
 pub(super) async fn linger(forwarder: &Forwarder, cluster: &Cluster, client: &Client) {
     let millis = cluster.core.settings().store.forward_sends_on_stop_millis;
     tracing::info!(millis, "forwarding requests to the new master while clients still use this broker");
-    forwarder.begin_lingering();
     *forwarder.last_request.lock() = Instant::now();
 
     let lingering = async {

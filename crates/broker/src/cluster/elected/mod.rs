@@ -116,6 +116,11 @@ async fn leave_on_request(context: &Context, client: &Client) {
     elected.is_leaving.notified().await;
 
     let was_master = !cluster.core.is_slave();
+    if was_master {
+        // A Java consumer pauses for 3 s if one of its pulls is rejected during the hand-over.
+        elected.forwarder.begin_lingering();
+    }
+
     elected.elector.leave().await;
     if was_master {
         forwarding::linger(&elected.forwarder, cluster, client).await;
