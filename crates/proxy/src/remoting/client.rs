@@ -13,6 +13,7 @@ use raptormq_protocol::header::{FieldSink as _, FieldValue};
 use raptormq_remoting::{Connection, Response};
 use tokio::sync::watch;
 
+use super::limits::RequestLimits;
 use super::register::Registration;
 use super::relay::Relay;
 use super::reported_subscriptions::ReportedSubscriptions;
@@ -117,6 +118,14 @@ impl Client {
             () = self.left() => {}
         }
         self.account.end();
+    }
+
+    /// Ends the client's long polls before a stopping proxy closes the connection.
+    pub(super) async fn leave_when_drained(self: Rc<Self>, limits: Arc<RequestLimits>) {
+        tokio::select! {
+            () = limits.drained() => self.leave(),
+            () = self.left() => {}
+        }
     }
 
     pub(super) fn leave(&self) {

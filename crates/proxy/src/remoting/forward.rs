@@ -36,7 +36,7 @@ pub(super) async fn oneway(client: &Client, broker: &str, request: Attributed) -
     Ok(Response::new(ResponseCode::SUCCESS))
 }
 
-/// Ends when the client disconnects, so that the brokers notice immediately.
+/// Ends when the client disconnects, so that the brokers notice immediately, and when the proxy stops.
 pub(super) async fn poll(
     client: &Client,
     broker: &str,
@@ -56,7 +56,8 @@ pub(super) async fn poll(
     };
     let response = tokio::select! {
         response = call => response?,
-        () = client.left() => return Err(Failure::system("the client has disconnected")),
+        // A client that has disconnected gets no response.
+        () = client.left() => return Err(Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, "the proxy is stopping")),
     };
     // The permissions may have ended while the request was waiting.
     if caller.name().is_some() && !response.body.is_empty() {

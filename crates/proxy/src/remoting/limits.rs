@@ -6,13 +6,15 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::ProxySettings;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{Command, Version};
 use raptormq_remoting::Request;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::timeout;
 
 use super::{Failure, RequestKind};
 
@@ -23,6 +25,8 @@ const SHARE_FACTOR: usize = 3;
 const UNVERIFIED_BYTES_MIN: usize = 4096;
 /// This much of each client's heartbeat is not counted, so that large heartbeats cannot keep the usual ones out.
 const FREE_HEARTBEAT_BYTES: usize = 64 << 10;
+/// How long a stopping proxy waits for the responses to the long polls that it has ended.
+const POLL_END_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct RequestLimits {
     sends: Limit,
@@ -35,6 +39,7 @@ pub(crate) struct RequestLimits {
     unverified: Arc<Semaphore>,
     is_stopping: AtomicBool,
     is_draining: AtomicBool,
+    is_drained: watch::Sender<bool>,
 }
 
 struct Limit {
@@ -92,6 +97,7 @@ impl RequestLimits {
             unverified: Arc::new(Semaphore::new(server.frame_bytes_max as usize)),
             is_stopping: AtomicBool::new(false),
             is_draining: AtomicBool::new(false),
+            is_drained: watch::Sender::new(false),
         }
     }
 
@@ -147,13 +153,23 @@ impl RequestLimits {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Stops accepting requests, and waits for all but long polls to complete.
+    /// Stops accepting requests, waits for all but long polls to complete, and then ends the long polls.
     pub(crate) async fn drain(&self) {
         self.ask_to_reconnect();
         self.is_draining.store(true, Ordering::Relaxed);
         for limit in [&self.sends, &self.others] {
             drop(limit.semaphore.acquire_many(limit.size).await);
         }
+
+        // If the connection merely closed, a 4.x client would wait 30 s for the response to its pull.
+        self.is_drained.send_replace(true);
+        drop(timeout(POLL_END_TIMEOUT, self.polls.semaphore.acquire_many(self.polls.size)).await);
+    }
+
+    /// Waits until a stopping proxy has only long polls left.
+    pub(super) async fn drained(&self) {
+        // `self` owns the sender, so this cannot fail.
+        drop(self.is_drained.subscribe().wait_for(|is_drained| *is_drained).await);
     }
 }
 

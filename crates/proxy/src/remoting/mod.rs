@@ -139,6 +139,7 @@ impl Thread {
             let client = Rc::new(Client::new(self.proxy.clone(), peer.clone(), command.language));
             task::spawn_local(register::follow_masters(client.clone()));
             task::spawn_local(client.clone().close_when_evicted());
+            task::spawn_local(client.clone().leave_when_drained(self.limits.clone()));
             client
         };
         let client = self.clients.borrow_mut().entry(peer.id()).or_insert_with(new).clone();

@@ -91,3 +91,14 @@ async fn a_consumer_that_reports_no_subscriptions_gets_the_rejection_of_its_brok
     let consumer = Peer::responding(proxy.remoting_address().unwrap().to_string(), b"not JSON");
     assert_eq!(consumer.rejected(pull_without_subscription(7)).await.0, ResponseCode::SUBSCRIPTION_NOT_EXIST);
 }
+
+#[tokio::test]
+async fn a_proxy_that_stops_responds_to_long_polls_before_it_closes_their_connection() {
+    let (cluster, proxy) = started(&[]).await;
+    let mut consumer = Raw::connect(&proxy.remoting_address().unwrap().to_string()).await.unwrap();
+    consumer.say(&encoded(&long_poll(), 0)).await;
+    Peer::new(cluster.broker_addr()).wait_for_suspended(1).await;
+
+    let (_, outcome) = tokio::join!(crate::stopping::stop(proxy), consumer.outcome());
+    assert!(matches!(outcome, Outcome::Answered(ResponseCode::SERVICE_NOT_AVAILABLE, _)), "{outcome:?}");
+}
