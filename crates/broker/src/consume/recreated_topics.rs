@@ -105,7 +105,7 @@ pub(crate) fn has_old_offset(consumers: &Consumers, pull: &Pull, peer: &Connecti
             Puller::Broadcaster(Broadcaster { client_id: &member.client_id, connection_id: peer.id() })
         }
         Some(_) => Puller::Group,
-        None => Puller::Unknown,
+        None => Puller::Unknown { connection_id: peer.id() },
     };
 
     let Core { deleted_topics, persister, .. } = &*consumers.core;
@@ -118,10 +118,12 @@ pub(crate) fn has_old_offset(consumers: &Consumers, pull: &Pull, peer: &Connecti
     };
 
     let offset = pull.queue_offset;
-    if offset > pull.queue.max_offset() {
-        return true;
-    }
-    if (1..=old_end).contains(&offset) && deleted_topics.may_be_old_offset(reader, puller, offset) {
+    let is_old = offset > pull.queue.max_offset()
+        || ((1..=old_end).contains(&offset) && deleted_topics.may_be_old_offset(reader, puller, offset));
+    if is_old {
+        if let Puller::Broadcaster(member) = puller {
+            deleted_topics.note_redirected(reader, member, offset);
+        }
         return true;
     }
 

@@ -75,14 +75,18 @@ pub(super) fn commit(
     queue_id: i32,
     offset: i64,
 ) -> Result<Reply, Failure> {
-    let header = UpdateConsumerOffsetRequestHeader { queue_id: Some(queue_id), commit_offset: Some(offset), ..*header };
     let progress = broker.core.offsets.progress(header.consumer_group, header.topic, queue_id);
     let is_first = progress.as_ref().is_none_or(|progress| progress.consumed().is_none());
     let awaits_reset = progress.as_ref().is_some_and(|progress| progress.is_reset())
         && broker.core.settings().broker.use_server_side_reset_offset;
-    if awaits_reset || recreated_topics::is_old_commit(&broker.core, header.topic, queue_id, offset) {
+    let is_old = recreated_topics::is_old_commit(&broker.core, header.topic, queue_id, offset);
+    if awaits_reset || (is_old && !is_first) {
         return Ok(ignore_after_reset(call));
     }
+
+    // Without any offset, the group would count as new after a restart, and could start at the end.
+    let offset = if is_old { 0 } else { offset };
+    let header = UpdateConsumerOffsetRequestHeader { queue_id: Some(queue_id), commit_offset: Some(offset), ..*header };
     group_state::history::note_commit(&broker.pops, &header, call.peer);
     match progress {
         Some(progress) => {

@@ -16,8 +16,8 @@ const RETENTION_MS: i64 = 72 * 3_600_000;
 const TOPICS_MAX: usize = 4096;
 /// No further member of a broadcasting group is awaited once this many have returned.
 const RETURNED_MAX: usize = 16_384;
-/// How far the offset that a member has saved can lie below the end of the deleted queue. Java's push consumer pulls at
-/// most this far ahead of its oldest unfinished message.
+/// How far the offset that a member has saved can lie below its last pull from the deleted queue. Java's consumers pull
+/// at most this far ahead of their oldest unfinished message.
 const SAVED_OFFSET_SPAN: i64 = 2000;
 /// The most offsets that are remembered as [reported](DeletedTopics::note_reported), for all topics together.
 const REPORTED_MAX: usize = 65_536;
@@ -50,9 +50,18 @@ pub(crate) struct OldQueue {
     /// during the deletion, so the queue stays listed until the deletion expires.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     returned_ids: BTreeSet<String>,
+    /// The offset from which each member was first sent to the start. It lies below the end if the member was lagging.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    old_offsets: BTreeMap<String, i64>,
     /// The last pull of each returned member since this broker's start.
     #[serde(skip)]
     last_pulls: BTreeMap<String, LastPull>,
+    /// The connections that have pulled from the start before their first heartbeat.
+    #[serde(skip)]
+    returned_connections: BTreeSet<u64>,
+    /// The group broadcasts, and was [listed](DeletedTopics::list_broadcasters) after the deletion.
+    #[serde(skip)]
+    is_listed_late: bool,
     /// The end of the queue; 0 if a slave has only inferred the deletion, or if no member is awaited any more.
     pub(crate) max_offset: i64,
 }
@@ -76,7 +85,7 @@ impl OldQueue {
     }
 
     fn is_broadcast(&self) -> bool {
-        !self.client_ids.is_empty() || !self.returned_ids.is_empty()
+        self.is_listed_late || !self.client_ids.is_empty() || !self.returned_ids.is_empty()
     }
 
     fn await_nobody(&mut self) {
@@ -86,10 +95,15 @@ impl OldQueue {
     /// Whether a member that has returned has since restarted with its old offset. Some of Java's consumers keep that
     /// offset in their file until they have passed it in the new queue.
     fn has_relapsed(&self, member: Broadcaster<'_>, offset: i64) -> bool {
+        let old_offset = self.old_offsets.get(member.client_id).copied().unwrap_or(self.max_offset);
+        let old_positions = [old_offset, self.max_offset];
+        let may_be_saved =
+            old_positions.iter().any(|old| (old.saturating_sub(SAVED_OFFSET_SPAN)..=*old).contains(&offset));
+
         match self.last_pulls.get(member.client_id) {
             Some(last) if last.connection_id == member.connection_id => false,
-            Some(last) => offset > last.offset && offset >= self.max_offset - SAVED_OFFSET_SPAN,
-            None => offset == self.max_offset,
+            Some(last) => offset > last.offset && may_be_saved,
+            None => old_positions.contains(&offset),
         }
     }
 }
@@ -102,7 +116,7 @@ pub(crate) enum Puller<'a> {
     /// That of one member.
     Broadcaster(Broadcaster<'a>),
     /// The connection has sent no heartbeat, so it can be either.
-    Unknown,
+    Unknown { connection_id: u64 },
 }
 
 /// A group and the queue that it pulls from.
@@ -170,7 +184,8 @@ impl DeletedTopics {
         let Some(deletion) = topics.get_mut(reader.topic) else { return false };
         let Some(&end) = deletion.queue_ends.get(&reader.queue_id) else { return false };
         let queues = deletion.groups.entry(reader.group.to_owned()).or_default();
-        queues.entry(reader.queue_id).or_insert_with(|| OldQueue::new(BTreeSet::new(), end));
+        let listed = OldQueue { is_listed_late: true, max_offset: end, ..OldQueue::default() };
+        queues.entry(reader.queue_id).or_insert(listed);
         self.version.fetch_add(1, Ordering::Release);
         true
     }
@@ -220,11 +235,16 @@ impl DeletedTopics {
     pub(crate) fn may_be_old_offset(&self, reader: Reader<'_>, puller: Puller<'_>, offset: i64) -> bool {
         let is_suspect = self.inspect(reader, |old| match puller {
             Puller::Group => true,
+            Puller::Broadcaster(Broadcaster { connection_id, .. }) | Puller::Unknown { connection_id }
+                if old.returned_connections.contains(&connection_id) =>
+            {
+                false
+            }
             Puller::Broadcaster(member) => {
                 !old.returned_ids.contains(member.client_id) || old.has_relapsed(member, offset)
             }
             // A member that has reconnected gets messages twice rather than not at all, but not for three days.
-            Puller::Unknown => !old.client_ids.is_empty() || old.returned_ids.is_empty(),
+            Puller::Unknown { .. } => !old.client_ids.is_empty() || old.returned_ids.is_empty(),
         });
         if is_suspect != Some(true) {
             return false;
@@ -232,12 +252,23 @@ impl DeletedTopics {
 
         match puller {
             Puller::Broadcaster(member) => !self.was_reported(member.connection_id, reader, offset),
-            Puller::Group | Puller::Unknown => true,
+            Puller::Group | Puller::Unknown { .. } => true,
         }
     }
 
     fn inspect<T>(&self, reader: Reader<'_>, look: impl FnOnce(&OldQueue) -> T) -> Option<T> {
         self.table.lock().get(reader.topic)?.groups.get(reader.group)?.get(&reader.queue_id).map(look)
+    }
+
+    /// Records that a member is sent to the start from this offset. The offset is persisted with the member's return.
+    pub(crate) fn note_redirected(&self, reader: Reader<'_>, member: Broadcaster<'_>, offset: i64) {
+        let mut topics = self.table.lock();
+        let queues = topics.get_mut(reader.topic).and_then(|deletion| deletion.groups.get_mut(reader.group));
+        let Some(old) = queues.and_then(|queues| queues.get_mut(&reader.queue_id)) else { return };
+
+        if !old.returned_ids.contains(member.client_id) && old.old_offsets.len() < RETURNED_MAX {
+            old.old_offsets.insert(member.client_id.to_owned(), offset);
+        }
     }
 
     /// Records that the puller has this offset of the new queue. Returns whether the table has changed.
@@ -259,10 +290,18 @@ impl DeletedTopics {
                     old.await_nobody();
                 }
             }
-            Puller::Unknown if old.is_broadcast() => return false,
+            Puller::Unknown { connection_id } if old.is_broadcast() => {
+                if offset == 0 {
+                    old.returned_connections.insert(connection_id);
+                }
+                if old.returned_connections.len() > RETURNED_MAX {
+                    old.returned_connections.pop_first();
+                }
+                return false;
+            }
             // The next pull would list the group again if it were removed.
             Puller::Group if old.is_broadcast() => old.await_nobody(),
-            Puller::Group | Puller::Unknown => {
+            Puller::Group | Puller::Unknown { .. } => {
                 queues.remove(&reader.queue_id);
                 if queues.is_empty() {
                     deletion.groups.remove(reader.group);

@@ -194,3 +194,62 @@ async fn a_new_broadcaster_starts_at_the_end_that_it_was_told() {
     assert_eq!(new.try_pull(Pull::new("T", 3)).await.code, ResponseCode::PULL_NOT_FOUND);
     assert_eq!(moved_to(&old.try_pull(Pull::new("T", 3)).await), 0);
 }
+
+#[tokio::test]
+async fn a_group_that_commits_only_its_old_offset_gets_the_start_as_its_offset() {
+    let rig = Rig::with(|settings| settings.store.access_message_in_memory_max_ratio = 0);
+    let peer = rig.peer();
+    read_five(&peer).await;
+    recreate(&peer, 2).await;
+    assert_eq!(read(&peer, 0).await, 2);
+
+    let commit = UpdateConsumerOffsetRequestHeader {
+        consumer_group: "g",
+        topic: "T",
+        queue_id: Some(0),
+        commit_offset: Some(5),
+    };
+    peer.get(RequestCode::UPDATE_CONSUMER_OFFSET, &commit).await;
+    assert_eq!(peer.consumer_offset("g", "T", 0).await, Some(0));
+}
+
+#[tokio::test]
+async fn a_lagging_broadcaster_that_restarts_with_its_old_offset_is_sent_to_the_start_again() {
+    for restarts_broker in [false, true] {
+        let mut rig = Rig::new();
+        let running = broadcaster(&rig, "c").await;
+        read_five(&running).await;
+        for _ in 0..21 {
+            running.send_together("T", 100).await;
+        }
+
+        recreate(&running, 8).await;
+        assert_eq!(moved_to(&running.try_pull(Pull::new("T", 5)).await), 0);
+        assert_eq!(read(&running, 0).await, 8);
+        if restarts_broker {
+            rig.restart().await;
+        }
+
+        let restarted = broadcaster(&rig, "c").await;
+        assert_eq!(moved_to(&restarted.try_pull(Pull::new("T", 5)).await), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_broadcaster_without_a_heartbeat_is_sent_to_the_start_only_once() {
+    for is_listed_at_deletion in [false, true] {
+        let rig = Rig::new();
+        let idle = broadcaster(&rig, "idle").await;
+        idle.send_together("T", 5).await;
+        if is_listed_at_deletion {
+            assert_eq!(read(&idle, 0).await, 5);
+        }
+        recreate(&idle, 8).await;
+
+        let moved = rig.peer();
+        assert_eq!(moved_to(&moved.try_pull(Pull::new("T", 5)).await), 0);
+        assert_eq!(read(&moved, 0).await, 8);
+        assert_eq!(read(&moved, 3).await, 5);
+        assert_eq!(moved_to(&idle.try_pull(Pull::new("T", 5)).await), 0);
+    }
+}
