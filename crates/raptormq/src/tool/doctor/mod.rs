@@ -67,7 +67,8 @@ struct Target {
 impl Target {
     /// The command that sets a key. The value is an address or a number.
     fn set(&self, key: &str, value: impl std::fmt::Display) -> String {
-        match (&self.file, self.settings.origin(key)) {
+        let origin = self.settings.origin(key).filter(|origin| *origin != running::REPORTED_ORIGIN);
+        match (&self.file, origin) {
             (Some(file), Some(_)) => format!(r"sed -i 's/^\s*{key}\b.*/{key}={value}/' {file}"),
             (Some(file), None) => format!(r"printf '\n{key}={value}\n' >> {file}"),
             (None, _) => format!(r"printf '\n{key}={value}\n' >> broker.conf  # and start with -c broker.conf"),
@@ -126,7 +127,9 @@ async fn examine(report: &mut Report, options: &Options, invocation: &Invocation
             return report.add("configuration", Finding::Failure(text, target.edit()));
         }
     };
-    for warning in warnings {
+    let store = &settings.store.store_path_root_dir;
+    let misplaced_store = home::STORE.misplaced_warning(invocation, &settings.environment().home, store);
+    for warning in warnings.into_iter().chain(misplaced_store) {
         report.add("configuration", Finding::Warning(warning, target.edit()));
     }
     let running = Running::find(settings, invocation).await;
@@ -170,11 +173,7 @@ async fn find_target(
 fn read(file: Option<&Path>, options: &Options, invocation: &Invocation) -> (Target, Loaded) {
     let mut settings = BrokerSettings::new(&machine::environment(&invocation.system_properties));
     let system_properties = invocation.system_properties.clone();
-    let mut loaded = broker::load(&mut settings, system_properties, file, options.namesrv_addr.as_deref());
-    if let Ok(warnings) = &mut loaded {
-        let store = &settings.store.store_path_root_dir;
-        warnings.extend(home::STORE.misplaced_warning(invocation, &settings.environment().home, store));
-    }
+    let loaded = broker::load(&mut settings, system_properties, file, options.namesrv_addr.as_deref());
 
     let file = file.map(|file| quoted(file.display()));
     (Target { settings, file }, loaded)

@@ -16,6 +16,9 @@ use super::{Target, listener, tier};
 use crate::argv::Invocation;
 use crate::tool::shell::quoted;
 
+/// The origin of the settings that are adopted from the running broker.
+pub(super) const REPORTED_ORIGIN: &str = "the running broker";
+
 /// The keys that decide which ports and which store a broker occupies. The file may have changed since the start.
 const RESOURCE_KEYS: [&str; 9] = [
     "storePathRootDir",
@@ -146,7 +149,7 @@ impl Reported {
 
         let pairs = config.iter().map(|(key, value)| (key.as_str(), value));
         // Nothing changes if another version reports a value that this one cannot read.
-        let _ = settings.load(&Properties::from_pairs("the running broker", pairs));
+        let _ = settings.load(&Properties::from_pairs(REPORTED_ORIGIN, pairs));
     }
 }
 
