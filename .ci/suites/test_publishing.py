@@ -5,7 +5,7 @@ import os
 import platform
 
 import pytest
-from runner import CACHE, RAPTORMQ, ROOT, VERSION, Word, kits
+from runner import CACHE, RAPTORMQ, VERSION, Word, kits
 from runner.job import Job
 from runner.kubernetes import CERTIFICATE
 from runner.machine import Process, until
