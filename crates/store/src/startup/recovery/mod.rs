@@ -32,6 +32,7 @@ use crate::startup::recovery_table::{End, EndAction, QueueAction, Stop};
 use crate::store::Shared;
 use crate::write::dispatch::Dispatch;
 
+use self::scan::BeforeScan;
 use self::topic_starts::TopicStarts;
 
 /// A checkpoint this far ahead of the clock is ignored.
@@ -205,7 +206,8 @@ impl Shared {
             let known = loaded.into_iter().filter(|queue| !removed.contains(&queue.topic, queue.queue_id));
             let known: Vec<_> = known.map(KnownQueue::new).collect();
 
-            match self.replay_log(found, tails, ends, &topic_starts, recovered) {
+            let before = BeforeScan { found, ends, topic_starts: &topic_starts };
+            match self.replay_log(before, tails, recovered) {
                 Ok(Some(replayed)) => return Ok(ReplayOutcome { known, ..replayed }),
                 Err(error) if tails.is_none() || self.fuse.is_blown() => return Err(error),
                 Err(error) => tracing::warn!(%error, "cannot read a consume queue"),

@@ -23,6 +23,13 @@ use super::replay::{Progress, ReplayMode};
 use super::topic_starts::TopicStarts;
 use super::{Recovered, ReplayOutcome};
 
+/// What the store's files say of the queues before the log is scanned.
+pub(super) struct BeforeScan<'a> {
+    pub(super) found: &'a Loaded,
+    pub(super) ends: &'a [QueueEnd],
+    pub(super) topic_starts: &'a TopicStarts,
+}
+
 /// Where the first scan of the log starts.
 struct ScanStart {
     row: &'static Start,
@@ -39,10 +46,8 @@ impl Shared {
     /// snapshot.
     pub(super) fn replay_log(
         &self,
-        found: &Loaded,
+        BeforeScan { found, ends, topic_starts }: BeforeScan<'_>,
         tails: Option<LogEnds>,
-        ends: &[QueueEnd],
-        topic_starts: &TopicStarts,
         recovered: &mut Recovered,
     ) -> io::Result<Option<ReplayOutcome>> {
         let ScanStart { row, mut queues_from, mut from, file_starts } = self.select_scan_start(tails, recovered)?;
