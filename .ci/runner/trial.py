@@ -13,7 +13,7 @@ from runner import INTEROP, RAPTORMQ, Word, kits
 from runner.cluster import ACL_2, BROKER, NO_FAST_FAILURE, ON_JAVA_8, RARE_TIMER_FLUSH, Cluster, booted, properties
 from runner.job import Job
 from runner.machine import Process, until
-from runner.remoting import Connection, Response, call
+from runner.remoting import Connection, RejectedError, Response, call
 
 SEND, UPDATE_CONFIG, RUNTIME_INFO, CLUSTER_INFO = 10, 25, 28, 106
 # RocketMQ's ports, and ours. A broker's replication port is the next one.
@@ -160,7 +160,16 @@ class Sides:
         self.call(MASTER, UPDATE_CONFIG, f"brokerRole={role}\n".encode())
 
     def log_end(self, port: int) -> int:
-        return int(self.call(port, RUNTIME_INFO).json()["table"]["commitLogMaxOffset"])
+        tables: list[dict[str, str]] = []
+
+        def has_status() -> bool:
+            # RocketMQ fails this request until it has taken its first statistics, a second after its start.
+            with suppress(RejectedError):
+                tables.append(self.call(port, RUNTIME_INFO).json()["table"])
+            return bool(tables)
+
+        until("the broker reports its status", has_status)
+        return int(tables[0]["commitLogMaxOffset"])
 
     def log(self, home: str, end: int) -> bytes:
         """The commit log in a server's home directory, up to this offset."""
