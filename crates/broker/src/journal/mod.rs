@@ -73,7 +73,7 @@ pub(crate) struct Journal {
 /// What a master knows about the members that read its journal.
 #[derive(Clone, Copy)]
 pub(crate) struct Readers {
-    /// Whether one of them is RocketMQ or a release before 0.6.0.
+    /// Whether one of them is RocketMQ or a release before 1.0.0.
     pub(crate) has_older_member: bool,
     /// The latest start of a log whose member has asked for a snapshot.
     pub(crate) log_start: i64,

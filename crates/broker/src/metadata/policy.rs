@@ -50,7 +50,7 @@ pub(crate) enum Feature {
     GroupTopic,
     ReserveTime,
     DedupWindow,
-    /// The broker is in DLedger or controller mode, and a member of its group is RocketMQ or a release before 0.6.0.
+    /// The broker is in DLedger or controller mode, and a member of its group is RocketMQ or a release before 1.0.0.
     OlderMember,
     /// A delayed, timer or transactional message.
     DeferredMessage,
@@ -95,7 +95,7 @@ pub(crate) const CONFLICTS: &[Conflict] = conflicts! {
          message; set the attribute on the original topic";
     // Such a member keeps the type of a deleted topic with the same name, and then skips messages or reuses offsets.
     BatchQueues + OlderMember => SYSTEM_ERROR,
-        "queue.type=BatchCQ needs RaptorMQ 0.6.0 or later at every member of this group, but the member at {member} runs \
+        "queue.type=BatchCQ needs RaptorMQ 1.0.0 or later at every member of this group, but the member at {member} runs \
          an earlier release or RocketMQ, which can build queues of the wrong type and lose messages as master; upgrade \
          that member, or omit the attribute, because batches can be sent to any topic";
     Static + DeferredMessage => MESSAGE_ILLEGAL,
@@ -201,7 +201,7 @@ mod tests {
             Feature::GroupTopic => "retry or dead-letter topic",
             Feature::ReserveTime => "`reserve.time`",
             Feature::DedupWindow => "`dedup.window.seconds`",
-            Feature::OlderMember => "a RocketMQ member, or one before 0.6.0, in DLedger or controller mode",
+            Feature::OlderMember => "a RocketMQ member, or one before 1.0.0, in DLedger or controller mode",
             Feature::DeferredMessage => "delayed, timer or transactional message",
             Feature::ReplyMessage => "reply message",
             Feature::LiteMessage => "message for a lite topic",

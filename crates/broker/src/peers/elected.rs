@@ -114,7 +114,7 @@ impl Elected {
         raptormq_controller::unstable::problem(self.member.as_ref()?)
     }
 
-    /// At the master: the address of a running member that is RocketMQ or a release before 0.6.0. In controller mode,
+    /// At the master: the address of a running member that is RocketMQ or a release before 1.0.0. In controller mode,
     /// only its host is known.
     pub(crate) fn member_without_batch_queues(&self, slaves: &Slaves) -> Option<String> {
         match &self.member {

@@ -175,7 +175,7 @@ fn check_source(survey: &Survey) -> Result<Reporter<'_>, Stopped> {
         let address = &broker.address;
         match &broker.contact {
             Contact::Foreign => {
-                let kind = "is RocketMQ or a release before 0.6.0, which cannot become a standby";
+                let kind = "is RocketMQ or a release before 1.0.0, which cannot become a standby";
                 return Err(Stopped(format!("{address} {kind}; upgrade it, or stop it")));
             }
             Contact::Report(report) if report.peer_name_servers.is_empty() => {

@@ -91,7 +91,7 @@ pub(crate) struct Status {
     /// The departures that the member has recorded as master.
     #[serde(default)]
     pub departures: Departures,
-    /// False from a release before 0.6.0.
+    /// False from a release before 1.0.0.
     #[serde(default)]
     pub supports_batch_queues: bool,
 }

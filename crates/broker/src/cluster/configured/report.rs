@@ -24,7 +24,7 @@ pub(super) struct Report {
     pub(super) slave_count: usize,
     /// The term whose [`Base`](crate::tables::merge::Base) the broker has.
     pub(super) base_term_id: Option<u64>,
-    /// `None` from a release before 0.6.0.
+    /// `None` from a release before 1.0.0.
     pub(super) claim: Option<Claim>,
 }
 

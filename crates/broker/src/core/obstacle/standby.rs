@@ -33,7 +33,7 @@ pub(crate) enum StandbyObstacle {
     SourceSilent { address: String, error: String },
     #[error("the master at {address} was replaced by a later promotion, and has yet to step aside")]
     ReplacedSource { address: String },
-    #[error("the source at {address} runs a release before 0.6.0, which would count a standby as a slave; upgrade it")]
+    #[error("the source at {address} runs a release before 1.0.0, which would count a standby as a slave; upgrade it")]
     OlderRelease { address: String },
     #[error("the source at {address} is a DLedger group, which cannot have a standby; use `raptormq copy`")]
     DLedgerSource { address: String },

@@ -122,7 +122,7 @@ async fn status(session: &mut Session) -> anyhow::Result<()> {
     session.print(&overview.json, &page);
 
     if !roster.is_kept {
-        eprintln!("note: stopped brokers are not shown, because that needs name servers of RaptorMQ 0.6.0 or later");
+        eprintln!("note: stopped brokers are not shown, because that needs name servers of RaptorMQ 1.0.0 or later");
     }
     session.warn_of(&overview.body.errors).await?;
     if findings.iter().any(|finding| finding.level == Level::Critical) {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::Options;
 use super::output::{State, report};
 
-const NOT_KEPT: &str = "no name server that responds keeps a roster, which needs RaptorMQ 0.6.0";
+const NOT_KEPT: &str = "no name server that responds keeps a roster, which needs RaptorMQ 1.0.0";
 
 pub(super) async fn list(admin: &Admin, options: &Options) -> anyhow::Result<()> {
     let roster = read(admin).await?;

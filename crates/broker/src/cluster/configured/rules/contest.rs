@@ -62,7 +62,7 @@ pub(in crate::cluster::configured) fn contest(own: &Report, other: &Peer) -> Out
     Outcome::Undecided
 }
 
-/// RocketMQ and releases before 0.6.0 do not know the ranking, and cannot be told to step aside.
+/// RocketMQ and releases before 1.0.0 do not know the ranking, and cannot be told to step aside.
 fn contest_with_older(own: &Report, other: &Peer) -> Outcome {
     // A master that waits applies the rules of its start instead.
     if !own.is_leading() {
