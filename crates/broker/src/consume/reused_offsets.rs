@@ -13,11 +13,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use raptormq_protocol::heartbeat::MessageModel;
 use raptormq_protocol::unstable::HOUR_MS;
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::Connection;
 
 use super::Consumers;
 use super::pull::Pull;
-use super::pull::validation::pull_flag;
 use crate::core::Core;
 use crate::metadata::names;
 

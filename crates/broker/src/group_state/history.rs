@@ -10,10 +10,10 @@ use std::sync::Arc;
 use raptormq_protocol::header::{PullMessageRequestHeader, UpdateConsumerOffsetRequestHeader};
 use raptormq_protocol::heartbeat::{ConsumeType, ConsumerData, MessageModel};
 use raptormq_protocol::state::ConsumeMode;
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::Connection;
 
 use crate::consume::clients::{Caller, ConsumerGroup};
-use crate::consume::pull::validation::pull_flag;
 use crate::metadata::history::{Filter, History, MoveKind};
 use crate::metadata::offsets::Progress;
 use crate::metadata::retry_topics;

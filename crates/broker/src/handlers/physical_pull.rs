@@ -1,6 +1,7 @@
 //! A pull from a physical queue, for ordinary and static topics.
 
 use raptormq_protocol::header::PullMessageRequestHeader;
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_store::Queue;
 
 use super::call::{Call, Reply};
@@ -9,7 +10,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::pull::logical::Position;
 use crate::consume::pull::response::{redirect, to_start};
-use crate::consume::pull::validation::{pull_flag, validate};
+use crate::consume::pull::validation::validate;
 use crate::consume::{recreated_topics, start_log};
 use crate::group_state::history;
 

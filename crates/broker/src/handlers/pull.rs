@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{PullMessageRequestHeader, PullMessageResponseHeader};
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};
@@ -13,7 +14,6 @@ use crate::broker::Broker;
 use crate::cluster::elected::last_consumers;
 use crate::cluster::slave_reads;
 use crate::consume::pull::referral::Puller;
-use crate::consume::pull::validation::pull_flag;
 
 /// PULL_MESSAGE (11).
 pub(crate) fn pull(

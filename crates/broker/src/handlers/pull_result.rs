@@ -2,12 +2,12 @@
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::PullMessageRequestHeader;
+use raptormq_protocol::unstable::pull_flag;
 
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::pull::response::read_cached;
-use crate::consume::pull::validation::pull_flag;
 use crate::consume::pull::{Pull, read_later, suspend, throttle};
 
 /// Responds with the pull's messages, or suspends it.

@@ -11,6 +11,7 @@ use raptormq_protocol::heartbeat::EXPRESSION_TAG;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::unstable::inner_batch;
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::Request;
 
 use super::{Admin, about_queue, read_header};
@@ -22,8 +23,6 @@ use crate::name_server::read_body;
 use crate::producer::{DEFAULT_TOPIC_QUEUES, Outgoing, ProducerSettings, SendReceipt};
 use crate::route::Route;
 
-/// Pull flag: the request carries its own filter. The suspend flag is not set, so the broker responds immediately.
-const PULL_FILTERS: i32 = 0x4;
 /// The maximum number of bytes per pull (Java: `DefaultMQPullConsumer`, no limit).
 const PULL_BYTES_MAX: i32 = i32::MAX;
 /// Field that marks a query as one by unique key.
@@ -220,7 +219,8 @@ impl Admin {
             queue_id: queue.queue_id,
             queue_offset: offset,
             max_msg_nums: messages_max,
-            sys_flag: PULL_FILTERS,
+            // Without the flag `SUSPEND`, the broker responds immediately.
+            sys_flag: pull_flag::SUBSCRIPTION,
             commit_offset: 0,
             suspend_timeout_millis: 0,
             subscription: Some(expression),

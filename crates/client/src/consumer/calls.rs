@@ -14,6 +14,7 @@ use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::unstable::inner_batch;
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_protocol::unstable::releases::Feature;
 use raptormq_remoting::unstable::known_version;
 use raptormq_remoting::{Request, Response};
@@ -31,16 +32,6 @@ pub(crate) const SUSPEND: Duration = Duration::from_secs(15);
 pub(crate) const LITE_PULL_SUSPEND: Duration = Duration::from_secs(20);
 /// The client-side timeout of a pull (Java: `CONSUMER_TIMEOUT_MILLIS_WHEN_SUSPEND`).
 const PULL_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Pull flag: the request carries an offset to commit.
-const PULL_COMMITS: i32 = 0x1;
-/// Pull flag: the broker may suspend the request.
-const PULL_SUSPENDS: i32 = 0x2;
-/// Pull flag: the request carries its own filter.
-const PULL_FILTERS: i32 = 0x4;
-
-/// Pull flag: the request comes from a lite pull consumer.
-const PULL_IS_LITE: i32 = 0x10;
 
 /// The maximum decompressed body size. It leaves headroom for producers with a raised size limit.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
@@ -110,10 +101,10 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         queue_id: pull.queue.queue_id,
         queue_offset: pull.offset,
         max_msg_nums: pull.messages_max,
-        sys_flag: PULL_SUSPENDS
-            | bit(commit.is_some(), PULL_COMMITS)
-            | bit(pull.subscription.is_some(), PULL_FILTERS)
-            | bit(pull.is_lite, PULL_IS_LITE),
+        sys_flag: pull_flag::SUSPEND
+            | bit(commit.is_some(), pull_flag::COMMIT_OFFSET)
+            | bit(pull.subscription.is_some(), pull_flag::SUBSCRIPTION)
+            | bit(pull.is_lite, pull_flag::LITE_PULL),
         commit_offset: commit.unwrap_or(0),
         suspend_timeout_millis: pull.suspend.as_millis() as i64,
         subscription: pull.subscription,

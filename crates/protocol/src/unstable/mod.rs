@@ -7,6 +7,7 @@ pub mod group_names;
 pub mod inner_batch;
 pub mod key_placement;
 pub mod pop_space;
+pub mod pull_flag;
 pub mod purge;
 pub mod releases;
 pub mod remarks;

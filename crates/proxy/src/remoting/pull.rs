@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::Response;
 use tokio::time::timeout;
 
@@ -17,8 +18,6 @@ use crate::brokers::{Attributed, BrokerError};
 /// How long a pull waits for space, before and again after the broker's response. Clients allow 10 s in addition to
 /// the duration of a long poll.
 const SPACE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The bit of `sysFlag` with which a pull also commits an offset.
-const COMMIT_OFFSET: i32 = 0x1;
 
 /// The caller must queue the response at once.
 pub(super) async fn call(
@@ -85,7 +84,7 @@ async fn repeat_with_reservation(
     // The first pull has committed its offset, and the client may have committed a later offset since.
     let flags: i32 = request.fields.get("sysFlag").and_then(|flags| flags.parse().ok()).unwrap_or(0);
     let mut repeated = request.clone();
-    set_field(&mut repeated.fields, "sysFlag", &(flags & !COMMIT_OFFSET).to_string());
+    set_field(&mut repeated.fields, "sysFlag", &(flags & !pull_flag::COMMIT_OFFSET).to_string());
     set_field(&mut repeated.fields, "suspendTimeoutMillis", "0");
     client.brokers.call(broker, repeated, broker_timeout).await
 }

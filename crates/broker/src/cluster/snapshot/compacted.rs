@@ -17,11 +17,11 @@ use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::{Request, Response};
 use raptormq_store::{Lack, Queue, Store};
 
 use super::group::Group;
-use crate::consume::pull::validation::pull_flag;
 use crate::core::Core;
 use crate::core::obstacle::MISSING_ADVICE;
 use crate::options::compaction_options;

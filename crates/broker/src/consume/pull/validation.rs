@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raptormq_protocol::body::SubscriptionGroupConfig;
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::heartbeat::EXPRESSION_SQL92;
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_store::{GetLimits, Queue};
 
 use super::Pull;
@@ -16,13 +17,6 @@ use crate::consume::reader::admission::Admission;
 use crate::consume::reader::{Reader, purged_retries, shared_retries};
 use crate::core::Core;
 use crate::metadata::topics::{LastTopic, Topic};
-
-/// Bits of a pull's `sysFlag`. Java: `common/sysflag/PullSysFlag.java`.
-pub(crate) mod pull_flag {
-    pub(crate) const COMMIT_OFFSET: i32 = 0x1;
-    pub(crate) const SUSPEND: i32 = 0x2;
-    pub(crate) const SUBSCRIPTION: i32 = 0x4;
-}
 
 /// Maximum bytes of messages in a pull response, regardless of request and settings. The first message is always
 /// returned whole.

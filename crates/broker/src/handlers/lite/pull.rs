@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::lite::{queue_name, split_queue_name};
+use raptormq_protocol::unstable::pull_flag;
 
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::pop_polling::POLL_BYTES;
 use crate::consume::pull::Pull;
 use crate::consume::pull::response::without_queue;
-use crate::consume::pull::validation::{pull_flag, validate};
+use crate::consume::pull::validation::validate;
 use crate::handlers::call::{Call, Reply};
 use crate::lite::validation::check_name;
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{PullMessageRequestHeader, PullMessageResponseHeader};
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::{Request, Response};
 
 use super::{Task, consumer_offsets, is_physical, mapping_of};
@@ -12,7 +13,7 @@ use crate::broker::Broker;
 use crate::cluster::static_topics::FINAL_FIELD;
 use crate::consume::pull::Pull;
 use crate::consume::pull::logical::{Position, is_empty_result};
-use crate::consume::pull::validation::{pull_flag, validate};
+use crate::consume::pull::validation::validate;
 use crate::handlers::call::{Call, Reply};
 use crate::handlers::physical_pull;
 use crate::metadata::queue_mappings::{LogicalQueue, offset_delta, to_physical};

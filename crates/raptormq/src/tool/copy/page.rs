@@ -12,14 +12,11 @@ use raptormq_protocol::heartbeat::EXPRESSION_TAG;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::{TOOLS_GROUP, is_logical_broker};
 use raptormq_protocol::unstable::inner_batch;
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::Request;
 
 use crate::tool::resend::queue::RemoteQueue;
 
-/// Pull flag: the broker may suspend the request.
-const PULL_SUSPENDS: i32 = 0x2;
-/// Pull flag: the request carries its own filter.
-const PULL_FILTERS: i32 = 0x4;
 /// How long a broker may take to read, in addition to the time of a long poll.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -109,7 +106,11 @@ fn request(from: &RemoteQueue, offset: i64, limit: Limit) -> Request {
         queue_id: from.queue.queue_id,
         queue_offset: offset,
         max_msg_nums: limit.messages,
-        sys_flag: if limit.wait.is_zero() { PULL_FILTERS } else { PULL_FILTERS | PULL_SUSPENDS },
+        sys_flag: if limit.wait.is_zero() {
+            pull_flag::SUBSCRIPTION
+        } else {
+            pull_flag::SUBSCRIPTION | pull_flag::SUSPEND
+        },
         suspend_timeout_millis: limit.wait.as_millis() as i64,
         subscription: Some("*"),
         expression_type: Some(EXPRESSION_TAG),
