@@ -10,6 +10,8 @@ pub mod ordering;
 
 pub mod plan;
 
+pub mod retry_sharing;
+
 pub mod roster;
 
 use std::sync::{Arc, OnceLock};

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use raptormq_client::ErrorKind;
 use raptormq_client::unstable::plan;
+use raptormq_client::unstable::retry_sharing::{self, Sharing};
 use raptormq_protocol::body::{
     GroupRetryPolicy, MessageRequestMode, SetMessageRequestModeRequestBody, SubscriptionGroupConfig,
 };
@@ -357,8 +358,7 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     }
     let members = targets::members(session, cluster).await?;
     for topic in [retry_topic(group), dead_letter_topic(group)] {
-        if topic == retry_topic(group) && shares_retry_topic(session, &masters, group).await? {
-            session.report(&format!("keeping {topic}, because it has the pop retries of another group"));
+        if topic == retry_topic(group) && keeps_retry_topic(session, &masters, group).await? {
             continue;
         }
 
@@ -374,21 +374,20 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// The retry topic of group `a_b` is also the pop retry topic of group `a` for topic `b`.
-async fn shares_retry_topic(session: &Session<'_>, masters: &BTreeSet<String>, group: &str) -> Result<bool> {
-    if !group.contains('_') {
-        return Ok(false);
-    }
-
+/// Whether the group's retry topic must stay for another group's sake. If so, says why.
+async fn keeps_retry_topic(session: &Session<'_>, masters: &BTreeSet<String>, group: &str) -> Result<bool> {
+    let topic = retry_topic(group);
     for address in masters {
-        let readers = match session.admin.groups_of_topic(address, &retry_topic(group)).await {
-            // An account may have the permission to delete a group, but not to read it.
-            Err(error) if error.kind() == ErrorKind::NotPermitted => continue,
-            readers => readers?,
+        let reason = match retry_sharing::query(&session.admin, address, group).await? {
+            Sharing::Unshared => continue,
+            Sharing::Shared => "it has the pop retries of another group",
+            Sharing::Unknown => {
+                "it may have the pop retries of another group, and this account lacks the permission Get to check \
+                 that; if no other group pops it, delete it with deleteTopic"
+            }
         };
-        if readers.iter().any(|other| group.starts_with(&format!("{other}_"))) {
-            return Ok(true);
-        }
+        session.report(&format!("keeping {topic}, because {reason}"));
+        return Ok(true);
     }
     Ok(false)
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raptormq_client::unstable::retry_sharing::{self, Sharing};
 use raptormq_client::{Admin, Error, MessageQueue, QueueReset, ResponseCode};
 use raptormq_protocol::body::{ConsumeStats, ConsumerConnection, ConsumerRunningInfo, OffsetWrapper, QueueTimeSpan};
 use raptormq_protocol::collections::{CollectTree, DynSort};
@@ -375,24 +376,13 @@ pub(crate) async fn delete(cluster: &Cluster, servers: &[Server], group: &str) -
     retries.and(dead_letters)
 }
 
-/// The brokers at which no other group pops the group's retry topic. The retry topic of group `a_b` is also the pop
-/// retry topic of group `a` for topic `b`.
+/// The brokers at which no other group pops the group's retry topic.
 async fn with_unshared_retry_topic(cluster: &Cluster, servers: &[Server], group: &str) -> Result<Vec<Server>> {
-    if !group.contains('_') {
-        return Ok(servers.to_vec());
-    }
-
-    let topic = names::retry_topic(group);
     let mut errors = Errors::default();
-    let readers =
-        cluster.query_each(servers, &mut errors, |address| cluster.admin.groups_of_topic(address, &topic)).await;
+    let query = |address| retry_sharing::query(&cluster.admin, address, group);
+    let answers = cluster.query_each(servers, &mut errors, query).await;
     errors.check_empty()?;
 
-    let mut unshared = Vec::new();
-    for (server, others) in readers {
-        if !others.iter().any(|other| group.starts_with(&format!("{other}_"))) {
-            unshared.push(server.clone());
-        }
-    }
-    Ok(unshared)
+    let unshared = answers.into_iter().filter(|(_, sharing)| *sharing == Sharing::Unshared);
+    Ok(unshared.map(|(server, _)| server.clone()).collect())
 }

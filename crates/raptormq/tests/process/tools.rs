@@ -447,6 +447,12 @@ fn deleting_a_group_needs_no_permission_to_read_it() {
     }
     server.allow("Group:order_billing,Topic:%DLQ%order_billing", "Delete");
 
-    server.succeed("app", "admin deleteSubGroup -c DefaultCluster -g order_billing");
-    assert!(!server.succeed("servers", "admin topicList").contains("order_billing"));
+    let deletion = server.run("app", "admin deleteSubGroup -c DefaultCluster -g order_billing");
+    assert_eq!(deletion.status, Some(0), "{deletion:?}");
+
+    // The group `order` may pop the topic `billing`, which this account cannot find out.
+    assert!(deletion.stderr.contains("keeping %RETRY%order_billing"), "{deletion:?}");
+    let topics = server.succeed("servers", "admin topicList");
+    assert!(topics.contains("%RETRY%order_billing"), "{topics}");
+    assert!(!topics.contains("%DLQ%order_billing"), "{topics}");
 }
