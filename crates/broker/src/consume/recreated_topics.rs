@@ -136,10 +136,13 @@ pub(crate) fn has_old_offset(consumers: &Consumers, pull: &Pull, peer: &Connecti
 /// Whether a commit is left over from a purged or deleted queue. Java's lite pull consumer keeps committing its old offset
 /// until the new queue has delivered a message, and would skip that many messages after a restart.
 pub(crate) fn is_old_commit(core: &Core, topic: &str, queue_id: i32, offset: i64) -> bool {
+    if offset <= core.store.max_possible_offset(topic, queue_id) {
+        return false;
+    }
+
+    let has_restarted = core.deletions.has_purged(topic) || core.deleted_topics.has_topic(topic);
     // The offsets of a static topic are not those of its physical queues.
-    (core.deletions.has_purged(topic) || core.deleted_topics.has_topic(topic))
-        && offset > core.store.max_possible_offset(topic, queue_id)
-        && core.topics.mappings.get(topic).is_none()
+    has_restarted && core.topics.mappings.get(topic).is_none()
 }
 
 /// Whether the group was reading an earlier topic of this name, so that it is not new to this one.
@@ -149,7 +152,7 @@ pub(crate) fn was_read_by(core: &Core, topic: &str, group: &str) -> bool {
 
 /// Records that an administrator has reset the group's offset in the new queue, so no redirect is needed.
 pub(crate) fn note_reset(core: &Core, topic: &str, group: &str, queue_id: i32) {
-    if core.deleted_topics.note_returned(Reader { topic, group, queue_id }, Puller::Group, 0) {
+    if core.deleted_topics.note_reset(Reader { topic, group, queue_id }) {
         core.persister.changed(Table::DeletedTopics);
     }
 }

@@ -4,21 +4,21 @@
 //! alone this looks the same as a restored broker that lags behind its groups, so a deletion records who was reading.
 //! Those consumers are redirected to the start of each queue until they have requested it.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod old_queue;
+
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
+use self::old_queue::Return;
+pub(crate) use self::old_queue::{Broadcaster, OldQueue, Puller};
+
 /// How long a deletion is remembered: the default message retention.
 const RETENTION_MS: i64 = 72 * 3_600_000;
 /// Maximum number of remembered topics; the oldest is evicted first.
 const TOPICS_MAX: usize = 4096;
-/// No further member of a broadcasting group is awaited once this many have returned.
-const RETURNED_MAX: usize = 16_384;
-/// How far the offset that a member has saved can lie below its last pull from the deleted queue. Java's consumers pull
-/// at most this far ahead of their oldest unfinished message.
-const SAVED_OFFSET_SPAN: i64 = 2000;
 /// The most offsets that are remembered as [reported](DeletedTopics::note_reported), for all topics together.
 const REPORTED_MAX: usize = 65_536;
 
@@ -38,85 +38,6 @@ pub(crate) struct OldReaders {
     /// broker's start, so such a group is listed at its next pull.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     queue_ends: BTreeMap<i32, i64>,
-}
-
-/// A queue of a deleted topic, as one group read it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct OldQueue {
-    /// The members of a broadcasting group that were connected, and have not returned; empty for other groups.
-    client_ids: BTreeSet<String>,
-    /// The members of a broadcasting group that have an offset of the new queue. Any other one may have been stopped
-    /// during the deletion, so the queue stays listed until the deletion expires.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    returned_ids: BTreeSet<String>,
-    /// The offset from which each member was first sent to the start. It lies below the end if the member was lagging.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    old_offsets: BTreeMap<String, i64>,
-    /// The last pull of each returned member since this broker's start.
-    #[serde(skip)]
-    last_pulls: BTreeMap<String, LastPull>,
-    /// The connections that have pulled from the start before their first heartbeat.
-    #[serde(skip)]
-    returned_connections: BTreeSet<u64>,
-    /// The group broadcasts, and was [listed](DeletedTopics::list_broadcasters) after the deletion.
-    #[serde(skip)]
-    is_listed_late: bool,
-    /// The end of the queue; 0 if a slave has only inferred the deletion, or if no member is awaited any more.
-    pub(crate) max_offset: i64,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct LastPull {
-    connection_id: u64,
-    offset: i64,
-}
-
-/// A member of a broadcasting group.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Broadcaster<'a> {
-    pub(crate) client_id: &'a str,
-    pub(crate) connection_id: u64,
-}
-
-impl OldQueue {
-    pub(crate) fn new(client_ids: BTreeSet<String>, max_offset: i64) -> OldQueue {
-        OldQueue { client_ids, max_offset, ..OldQueue::default() }
-    }
-
-    fn is_broadcast(&self) -> bool {
-        self.is_listed_late || !self.client_ids.is_empty() || !self.returned_ids.is_empty()
-    }
-
-    fn await_nobody(&mut self) {
-        *self = OldQueue::default();
-    }
-
-    /// Whether a member that has returned has since restarted with its old offset. Some of Java's consumers keep that
-    /// offset in their file until they have passed it in the new queue.
-    fn has_relapsed(&self, member: Broadcaster<'_>, offset: i64) -> bool {
-        let old_offset = self.old_offsets.get(member.client_id).copied().unwrap_or(self.max_offset);
-        let old_positions = [old_offset, self.max_offset];
-        let may_be_saved =
-            old_positions.iter().any(|old| (old.saturating_sub(SAVED_OFFSET_SPAN)..=*old).contains(&offset));
-
-        match self.last_pulls.get(member.client_id) {
-            Some(last) if last.connection_id == member.connection_id => false,
-            Some(last) => offset > last.offset && may_be_saved,
-            None => old_positions.contains(&offset),
-        }
-    }
-}
-
-/// Whose offset a pull has.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Puller<'a> {
-    /// That of the whole group.
-    Group,
-    /// That of one member.
-    Broadcaster(Broadcaster<'a>),
-    /// The connection has sent no heartbeat, so it can be either.
-    Unknown { connection_id: u64 },
 }
 
 /// A group and the queue that it pulls from.
@@ -184,8 +105,7 @@ impl DeletedTopics {
         let Some(deletion) = topics.get_mut(reader.topic) else { return false };
         let Some(&end) = deletion.queue_ends.get(&reader.queue_id) else { return false };
         let queues = deletion.groups.entry(reader.group.to_owned()).or_default();
-        let listed = OldQueue { is_listed_late: true, max_offset: end, ..OldQueue::default() };
-        queues.entry(reader.queue_id).or_insert(listed);
+        queues.entry(reader.queue_id).or_insert(OldQueue::listed_late(end));
         self.version.fetch_add(1, Ordering::Release);
         true
     }
@@ -223,7 +143,7 @@ impl DeletedTopics {
         let mut topics = self.lock_to_change();
         let deletion = entry(&mut topics, reader.topic, now_ms);
         let known = deletion.groups.entry(reader.group.to_owned()).or_default().entry(reader.queue_id).or_default();
-        *known = OldQueue { max_offset: known.max_offset.max(old.max_offset), ..old };
+        *known = old.replacing(known);
     }
 
     /// The end of the deleted queue that the reader's offsets may still refer to.
@@ -233,19 +153,7 @@ impl DeletedTopics {
 
     /// Whether an offset that both the deleted and the new queue have may be left over from the deleted queue.
     pub(crate) fn may_be_old_offset(&self, reader: Reader<'_>, puller: Puller<'_>, offset: i64) -> bool {
-        let is_suspect = self.inspect(reader, |old| match puller {
-            Puller::Group => true,
-            Puller::Broadcaster(Broadcaster { connection_id, .. }) | Puller::Unknown { connection_id }
-                if old.returned_connections.contains(&connection_id) =>
-            {
-                false
-            }
-            Puller::Broadcaster(member) => {
-                !old.returned_ids.contains(member.client_id) || old.has_relapsed(member, offset)
-            }
-            // A member that has reconnected gets messages twice rather than not at all, but not for three days.
-            Puller::Unknown { .. } => !old.client_ids.is_empty() || old.returned_ids.is_empty(),
-        });
+        let is_suspect = self.inspect(reader, |old| old.may_be_old_offset(puller, offset));
         if is_suspect != Some(true) {
             return false;
         }
@@ -264,44 +172,31 @@ impl DeletedTopics {
     pub(crate) fn note_redirected(&self, reader: Reader<'_>, member: Broadcaster<'_>, offset: i64) {
         let mut topics = self.table.lock();
         let queues = topics.get_mut(reader.topic).and_then(|deletion| deletion.groups.get_mut(reader.group));
-        let Some(old) = queues.and_then(|queues| queues.get_mut(&reader.queue_id)) else { return };
-
-        if !old.returned_ids.contains(member.client_id) && old.old_offsets.len() < RETURNED_MAX {
-            old.old_offsets.insert(member.client_id.to_owned(), offset);
+        if let Some(old) = queues.and_then(|queues| queues.get_mut(&reader.queue_id)) {
+            old.note_redirected(member, offset);
         }
     }
 
     /// Records that the puller has this offset of the new queue. Returns whether the table has changed.
     pub(crate) fn note_returned(&self, reader: Reader<'_>, puller: Puller<'_>, offset: i64) -> bool {
+        self.apply_return(reader, |old| old.note_returned(puller, offset))
+    }
+
+    /// Records that the whole group was moved to an offset of the new queue. Returns whether the table has changed.
+    pub(crate) fn note_reset(&self, reader: Reader<'_>) -> bool {
+        self.apply_return(reader, OldQueue::note_group_returned)
+    }
+
+    fn apply_return(&self, reader: Reader<'_>, note: impl FnOnce(&mut OldQueue) -> Return) -> bool {
         let mut topics = self.table.lock();
         let Some(deletion) = topics.get_mut(reader.topic) else { return false };
         let Some(queues) = deletion.groups.get_mut(reader.group) else { return false };
         let Some(old) = queues.get_mut(&reader.queue_id) else { return false };
 
-        match puller {
-            Puller::Broadcaster(member) => {
-                let last_pull = LastPull { connection_id: member.connection_id, offset };
-                old.last_pulls.insert(member.client_id.to_owned(), last_pull);
-                old.client_ids.remove(member.client_id);
-                if !old.returned_ids.insert(member.client_id.to_owned()) {
-                    return false;
-                }
-                if old.returned_ids.len() >= RETURNED_MAX {
-                    old.await_nobody();
-                }
-            }
-            Puller::Unknown { connection_id } if old.is_broadcast() => {
-                if offset == 0 {
-                    old.returned_connections.insert(connection_id);
-                }
-                if old.returned_connections.len() > RETURNED_MAX {
-                    old.returned_connections.pop_first();
-                }
-                return false;
-            }
-            // The next pull would list the group again if it were removed.
-            Puller::Group if old.is_broadcast() => old.await_nobody(),
-            Puller::Group | Puller::Unknown { .. } => {
+        match note(old) {
+            Return::Unchanged => return false,
+            Return::Changed => {}
+            Return::Complete => {
                 queues.remove(&reader.queue_id);
                 if queues.is_empty() {
                     deletion.groups.remove(reader.group);
