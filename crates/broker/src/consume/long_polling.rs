@@ -14,6 +14,7 @@ use std::sync::atomic::{Ordering, fence};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raptormq_protocol::code::ResponseCode;
 use raptormq_remoting::Responder;
 use raptormq_store::unstable::awaited_arrivals;
 use raptormq_store::{Arrival, Queue, Staging, Store, Watermark};
@@ -75,6 +76,8 @@ struct Table {
     connections: BTreeMap<u64, BTreeSet<PullKey>>,
     /// When [`run`] wakes next. Nothing may be due by then, but that is cheaper than notifying it of every pull.
     armed: Option<Instant>,
+    /// The broker is about to close its connections.
+    is_stopping: bool,
 }
 
 /// Why a pull was not suspended.
@@ -85,13 +88,17 @@ pub(crate) enum NotSuspended {
     Arrived(Pull, Responder),
 }
 
+fn stopping() -> Failure {
+    Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, "the broker is stopping")
+}
+
 impl SuspendedPulls {
     /// Creates an empty table that reserves its memory from `budget`.
     pub(crate) fn new(budget: Budget) -> SuspendedPulls {
         SuspendedPulls { budget, table: Mutex::default(), earlier: Notify::new(), awaiting_flush: Notify::new() }
     }
 
-    /// Suspends the pull for at most `timeout`.
+    /// Suspends the pull for at most `timeout`, or rejects it if the broker is [stopping](SuspendedPulls::stop).
     #[allow(clippy::result_large_err, reason = "the error hands the pull back, and a box would cost an allocation")]
     pub(crate) fn add(
         &self,
@@ -108,6 +115,12 @@ impl SuspendedPulls {
             return Err(NotSuspended::Full(pull, responder));
         };
         let mut table = self.table.lock();
+        if table.is_stopping {
+            drop(table);
+            reject_pending(responder, &stopping());
+            return Ok(());
+        }
+
         let of_connection = table.connections.get(&connection_id).map_or(0, BTreeSet::len);
         if table.holds.len() >= SUSPENDED_MAX || of_connection >= SUSPENDED_PER_CONNECTION_MAX {
             return Err(NotSuspended::Full(pull, responder));
@@ -173,6 +186,13 @@ impl SuspendedPulls {
         for suspended in rejected {
             reject_pending(suspended.responder, failure);
         }
+    }
+
+    /// Rejects the suspended pulls, and all that would be suspended later. If its connection merely closed, a 4.x client
+    /// would wait 30 s for the response to its pull.
+    pub(crate) fn stop(&self) {
+        self.table.lock().is_stopping = true;
+        self.reject_unless(&stopping(), |_| false);
     }
 
     /// The number of suspended pulls.

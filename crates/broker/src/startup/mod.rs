@@ -269,6 +269,7 @@ impl RunningBroker {
             copy_requests::hand_over(&self.broker.core, TABLES_WAIT_MAX).await;
         }
         self.housekeeping.end().await;
+        self.broker.consumers.suspended_pulls.stop();
         self.server.shutdown().await;
         self.pending_alarm.stop();
         self.pending.end().await;

@@ -337,7 +337,7 @@ async fn the_port_for_slaves_is_open_at_the_broker_s_own_address() {
 }
 
 #[tokio::test]
-async fn a_stop_is_quick_also_while_pulls_are_suspended() {
+async fn a_stop_rejects_suspended_pulls_instead_of_waiting_for_them() {
     let mut rig = Rig::new();
     let peer = rig.peer();
     peer.try_send("T", "x").await;
@@ -345,5 +345,5 @@ async fn a_stop_is_quick_also_while_pulls_are_suspended() {
     let held = tokio::spawn(async move { other.try_call(Pull::new("T", 1).waiting(60_000).request()).await });
     peer.wait_for_suspended(1).await;
     tokio::time::timeout(Duration::from_secs(20), rig.stop()).await.unwrap();
-    assert!(held.await.unwrap().is_err(), "its connection is closed");
+    assert_eq!(held.await.unwrap().unwrap().code, ResponseCode::SERVICE_NOT_AVAILABLE);
 }
