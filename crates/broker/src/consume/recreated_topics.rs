@@ -100,12 +100,15 @@ pub(crate) fn has_old_offset(consumers: &Consumers, pull: &Pull, peer: &Connecti
     let group = consumers.clients.consumer_group(reader.group);
     let member = group.as_ref().and_then(|group| group.member_at(peer));
     let is_broadcasting = group.is_some_and(|group| group.mode().message_model == MessageModel::Broadcasting);
+    let connection_id = peer.id();
+    let is_lite_pull = pull.is_from_lite_consumer;
     let puller = match &member {
         Some(member) if is_broadcasting => {
-            Puller::Broadcaster(Broadcaster { client_id: &member.client_id, connection_id: peer.id() })
+            Puller::Broadcaster(Broadcaster { client_id: &member.client_id, connection_id, is_lite_pull })
         }
         Some(_) => Puller::Group,
-        None => Puller::Unknown { connection_id: peer.id() },
+        None if is_lite_pull && pull.progress.consumed().is_none() => Puller::UnknownLitePull { connection_id },
+        None => Puller::Unknown { connection_id },
     };
 
     let Core { deleted_topics, persister, .. } = &*consumers.core;

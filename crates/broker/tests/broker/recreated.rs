@@ -4,6 +4,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Version;
 use raptormq_protocol::header::*;
 use raptormq_protocol::heartbeat::{ConsumerData, HeartbeatData, MessageModel};
+use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::Response;
 
 use crate::support::*;
@@ -17,6 +18,11 @@ async fn read_five(peer: &Peer) {
 /// How many messages a pull gets.
 async fn read(peer: &Peer, offset: i64) -> usize {
     messages(&peer.try_pull(Pull::new("T", offset)).await).len()
+}
+
+/// A pull of a lite pull consumer.
+async fn lite_pull(peer: &Peer, offset: i64) -> Response {
+    peer.try_pull(Pull { flags: pull_flag::SUBSCRIPTION | pull_flag::LITE_PULL, ..Pull::new("T", offset) }).await
 }
 
 async fn recreate(peer: &Peer, count: usize) {
@@ -252,4 +258,62 @@ async fn a_broadcaster_without_a_heartbeat_is_sent_to_the_start_only_once() {
         assert_eq!(read(&moved, 3).await, 5);
         assert_eq!(moved_to(&idle.try_pull(Pull::new("T", 5)).await), 0);
     }
+}
+
+#[tokio::test]
+async fn a_lite_broadcaster_that_restarts_far_below_its_last_old_pull_is_sent_to_the_start() {
+    for restarts_broker in [false, true] {
+        let mut rig = Rig::new();
+        let running = broadcaster(&rig, "c").await;
+        read_five(&running).await;
+        for _ in 0..21 {
+            running.send_together("T", 100).await;
+        }
+
+        recreate(&running, 8).await;
+        assert_eq!(moved_to(&lite_pull(&running, 2105).await), 0);
+        assert_eq!(messages(&lite_pull(&running, 0).await).len(), 8);
+        if restarts_broker {
+            rig.restart().await;
+        }
+
+        let restarted = broadcaster(&rig, "c").await;
+        assert_eq!(moved_to(&lite_pull(&restarted, 5).await), 0);
+        assert_eq!(messages(&lite_pull(&restarted, 0).await).len(), 8);
+        assert_eq!(messages(&lite_pull(&restarted, 5).await).len(), 3);
+    }
+}
+
+#[tokio::test]
+async fn only_a_lite_broadcaster_is_sent_to_the_start_again_before_its_heartbeat() {
+    let rig = Rig::new();
+    let running = broadcaster(&rig, "c").await;
+    read_five(&running).await;
+    recreate(&running, 8).await;
+    assert_eq!(read(&running, 0).await, 8);
+
+    assert_eq!(moved_to(&lite_pull(&rig.peer(), 5).await), 0);
+    assert_eq!(read(&rig.peer(), 5).await, 3);
+}
+
+#[tokio::test]
+async fn each_lite_pull_consumer_is_sent_to_the_start_until_its_group_has_an_offset() {
+    let rig = Rig::new();
+    read_five(&rig.peer()).await;
+    recreate(&rig.peer(), 8).await;
+
+    for member in [rig.peer(), rig.peer()] {
+        assert_eq!(moved_to(&lite_pull(&member, 5).await), 0);
+        assert_eq!(messages(&lite_pull(&member, 0).await).len(), 8);
+        assert_eq!(messages(&lite_pull(&member, 3).await).len(), 5);
+    }
+
+    let commit = UpdateConsumerOffsetRequestHeader {
+        consumer_group: "g",
+        topic: "T",
+        queue_id: Some(0),
+        commit_offset: Some(3),
+    };
+    rig.peer().get(RequestCode::UPDATE_CONSUMER_OFFSET, &commit).await;
+    assert_eq!(messages(&lite_pull(&rig.peer(), 3).await).len(), 5);
 }

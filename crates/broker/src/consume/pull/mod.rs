@@ -41,6 +41,8 @@ pub(crate) struct Pull {
     pub(crate) filter: PullFilter,
     limits: GetLimits,
     is_lite: bool,
+    /// The client has set [`LITE_PULL`](raptormq_protocol::unstable::pull_flag::LITE_PULL), whatever its request code.
+    pub(super) is_from_lite_consumer: bool,
     /// The filter came with the request.
     pub(super) has_own_filter: bool,
     /// The queue may also hold the retries of other groups, or of a purged topic.

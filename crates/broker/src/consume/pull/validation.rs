@@ -49,6 +49,7 @@ pub(crate) fn validate(
             bytes: bytes.unwrap_or(BYTES_MAX).min(BYTES_MAX),
         },
         is_lite,
+        is_from_lite_consumer: header.sys_flag & pull_flag::LITE_PULL != 0,
         has_own_filter,
         checks_retries: shared_retries::may_be_shared(header.topic, header.consumer_group)
             || purged_retries::may_be_in(&consumers.core, header.topic),

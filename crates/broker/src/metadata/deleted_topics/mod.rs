@@ -160,7 +160,7 @@ impl DeletedTopics {
 
         match puller {
             Puller::Broadcaster(member) => !self.was_reported(member.connection_id, reader, offset),
-            Puller::Group | Puller::Unknown { .. } => true,
+            Puller::Group | Puller::Unknown { .. } | Puller::UnknownLitePull { .. } => true,
         }
     }
 

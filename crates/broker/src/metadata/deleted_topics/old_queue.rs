@@ -49,6 +49,8 @@ struct LastPull {
 pub(crate) struct Broadcaster<'a> {
     pub(crate) client_id: &'a str,
     pub(crate) connection_id: u64,
+    /// A lite pull consumer saves its offset only when it receives a message.
+    pub(crate) is_lite_pull: bool,
 }
 
 /// What a return to the new queue means for the persisted table.
@@ -82,16 +84,19 @@ impl OldQueue {
 
     /// Whether an offset that both the deleted and the new queue have may be left over from the deleted queue.
     pub(super) fn may_be_old_offset(&self, puller: Puller<'_>, offset: i64) -> bool {
+        if puller.connection_id().is_some_and(|id| self.returned_connections.contains(&id)) {
+            return false;
+        }
+
         match puller {
-            Puller::Group => true,
-            Puller::Broadcaster(Broadcaster { connection_id, .. }) | Puller::Unknown { connection_id }
-                if self.returned_connections.contains(&connection_id) =>
-            {
-                false
-            }
             Puller::Broadcaster(member) => {
                 !self.returned_ids.contains(member.client_id) || self.has_relapsed(member, offset)
             }
+            // It may have restarted with its old offset, so it gets messages twice rather than not at all.
+            Puller::UnknownLitePull { .. } => true,
+            // The group may have returned before it had sent a heartbeat or committed an offset.
+            Puller::Group | Puller::Unknown { .. } if !self.is_broadcast() => self.returned_connections.is_empty(),
+            Puller::Group => true,
             // A member that has reconnected gets messages twice rather than not at all, but not for three days.
             Puller::Unknown { .. } => !self.client_ids.is_empty() || self.returned_ids.is_empty(),
         }
@@ -108,14 +113,9 @@ impl OldQueue {
     pub(super) fn note_returned(&mut self, puller: Puller<'_>, offset: i64) -> Return {
         match puller {
             Puller::Broadcaster(member) => self.note_member_returned(member, offset),
+            Puller::UnknownLitePull { connection_id } => self.note_connection_returned(connection_id, offset),
             Puller::Unknown { connection_id } if self.is_broadcast() => {
-                if offset == 0 {
-                    self.returned_connections.insert(connection_id);
-                }
-                if self.returned_connections.len() > RETURNED_MAX {
-                    self.returned_connections.pop_first();
-                }
-                Return::Unchanged
+                self.note_connection_returned(connection_id, offset)
             }
             Puller::Group | Puller::Unknown { .. } => self.note_group_returned(),
         }
@@ -146,6 +146,16 @@ impl OldQueue {
         Return::Changed
     }
 
+    fn note_connection_returned(&mut self, connection_id: u64, offset: i64) -> Return {
+        if offset == 0 {
+            self.returned_connections.insert(connection_id);
+        }
+        if self.returned_connections.len() > RETURNED_MAX {
+            self.returned_connections.pop_first();
+        }
+        Return::Unchanged
+    }
+
     fn await_nobody(&mut self) {
         *self = OldQueue::default();
     }
@@ -160,8 +170,9 @@ impl OldQueue {
 
         match self.last_pulls.get(member.client_id) {
             Some(last) if last.connection_id == member.connection_id => false,
-            Some(last) => offset > last.offset && may_be_saved,
-            None => old_positions.contains(&offset),
+            // With a filter, a lite pull consumer's saved offset can lie any distance below its last pull.
+            Some(last) => offset > last.offset && (may_be_saved || member.is_lite_pull),
+            None => old_positions.contains(&offset) || member.is_lite_pull,
         }
     }
 }
@@ -175,4 +186,17 @@ pub(crate) enum Puller<'a> {
     Broadcaster(Broadcaster<'a>),
     /// The connection has sent no heartbeat, so it can be either.
     Unknown { connection_id: u64 },
+    /// Like `Unknown`, for a lite pull consumer whose group has no offset at the broker. With assigned queues, such a
+    /// consumer pulls before its first heartbeat, and may be any member of a broadcasting group.
+    UnknownLitePull { connection_id: u64 },
+}
+
+impl Puller<'_> {
+    fn connection_id(self) -> Option<u64> {
+        match self {
+            Puller::Group => None,
+            Puller::Broadcaster(member) => Some(member.connection_id),
+            Puller::Unknown { connection_id } | Puller::UnknownLitePull { connection_id } => Some(connection_id),
+        }
+    }
 }
