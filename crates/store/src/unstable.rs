@@ -27,6 +27,11 @@ pub fn queues_of_topics(store: &Store, is_chosen: &dyn Fn(&str) -> bool) -> Vec<
     store.shared.queues.of_topics(is_chosen)
 }
 
+/// Whether a batch queue has no message, but has passed over the offsets of records that are not batches.
+pub fn has_only_passed_over(queue: &Queue) -> bool {
+    queue.max_offset() == 0 && !queue.is_unused()
+}
+
 /// How often replication has restarted the log since the store was opened, in order to skip a part or to refill it.
 pub fn log_restart_count(store: &Store) -> u64 {
     store.shared.compaction.log_restart_count.load(Ordering::Acquire)

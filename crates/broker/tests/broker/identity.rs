@@ -251,6 +251,28 @@ async fn a_batch_topic_that_is_recreated_after_the_queue_snapshot_keeps_its_mess
     assert_eq!(bodies(&master.peer().try_pull(Pull::new("Batch", 0)).await), NEW);
 }
 
+#[tokio::test]
+async fn a_rebuilt_batch_topic_does_not_continue_the_offsets_of_its_predecessor() {
+    let mut master = Rig::with(|_| ());
+    let deletion = about(RequestCode::DELETE_TOPIC_IN_BROKER, "Batch");
+    for request in [create("Batch"), send("Batch", 0, "old0"), deletion, creation("Batch", "+queue.type=BatchCQ")] {
+        assert!(master.peer().call(request).await.is_success());
+    }
+
+    master.restart().await;
+    master.kill();
+    let root = std::path::Path::new(&master.settings.store.store_path_root_dir);
+    for file in ["checkpoint", "raptormq.queues"] {
+        std::fs::remove_file(root.join(file)).unwrap();
+    }
+    master.start();
+
+    let peer = master.peer();
+    assert!(peer.call(send("Batch", 0, "new0")).await.is_success());
+    let header = GetMaxOffsetRequestHeader { topic: "Batch", queue_id: 0, committed: true };
+    assert_eq!(offset(&peer.get(RequestCode::GET_MAX_OFFSET, &header).await), 1);
+}
+
 /// The slave gets no time to copy the tables after `last`, so it has only the log.
 async fn slave_takes_over(last: usize, is_restarted: bool) {
     let (_names, mut master, mut slave) = filled_pair(|_| ()).await;

@@ -16,7 +16,7 @@ use crate::consume_queue::load::Replayed;
 use crate::consume_queue::{NewEntry, Queue};
 use crate::staging::Arrival;
 use crate::store::Shared;
-use crate::write::dispatch::{Dispatch, RecentQueues};
+use crate::write::dispatch::{Dispatch, RecentQueues, written_type};
 
 /// How many queues of a run the fast path remembers.
 const KNOWN_QUEUES_MAX: usize = 16;
@@ -229,7 +229,7 @@ impl Shared {
         self.indexed_keys(&stored, |key| keys.push((key, record)));
         dispatch.note_put(&stored.queue, 1, view.size);
         self.entries_of(stored, &mut Vec::new(), |queue, new| {
-            if self.push_copied(dispatch, &queue, &new) {
+            if self.push_copied(dispatch, &queue, &new, written_type(&facts)) {
                 placed(queue, &new);
             }
         });
@@ -261,7 +261,7 @@ impl Shared {
 
             self.entries_of(stored, &mut Vec::new(), |queue, new| {
                 if queue.topic == topic {
-                    self.push_copied(&mut self.dispatch.lock(), &queue, &new);
+                    self.push_copied(&mut self.dispatch.lock(), &queue, &new, written_type(&facts));
                 }
             });
             Ok(())
@@ -289,9 +289,15 @@ impl Shared {
     }
 
     /// Adds an entry to its queue. On failure the record remains in the log but not in the queue. Returns whether the
-    /// queue may contain the entry.
+    /// queue may contain the entry. `record_type` is the type of the queue that the master wrote the record to.
     #[inline(always)]
-    pub(super) fn push_copied(&self, dispatch: &mut Dispatch, queue: &Arc<Queue>, new: &NewEntry<'_>) -> bool {
+    pub(super) fn push_copied(
+        &self,
+        dispatch: &mut Dispatch,
+        queue: &Arc<Queue>,
+        new: &NewEntry<'_>,
+        record_type: QueueType,
+    ) -> bool {
         let is_reused = new.queue_offset < queue.max_offset();
         if is_reused && new.queue_offset == 0 {
             self.note_restart(queue, new);
@@ -314,11 +320,14 @@ impl Shared {
             }
             Ok(Replayed::Gap) if queue.restarts_with(new) => queue.restart_with(&self.files, new),
             Ok(Replayed::Gap) => {
-                tracing::warn!(
-                    ?queue,
-                    queue_offset = new.queue_offset,
-                    "messages of a queue are missing from the commit log"
-                );
+                // Each batch leaves a gap in a simple queue, until the broker rebuilds that queue.
+                if queue.is_lmq || queue.queue_type == record_type {
+                    tracing::warn!(
+                        ?queue,
+                        queue_offset = new.queue_offset,
+                        "messages of a queue are missing from the commit log"
+                    );
+                }
                 queue.replay_after_gap(&self.files, new, self.log.flushed.value())
             }
             Ok(Replayed::Impossible) => {

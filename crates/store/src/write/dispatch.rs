@@ -161,7 +161,8 @@ impl Shared {
     }
 
     /// Calls `each` with the record's queue entries: its own queue's first, then those of its LMQs, except lite
-    /// topics. A batch queue skips records that are not batches. `bit_map` is a buffer for the first entry's bit map.
+    /// topics. A batch queue skips records that are not batches, but their LMQs do not. `bit_map` is a buffer for the
+    /// first entry's bit map.
     #[inline]
     pub(crate) fn entries_of<'b>(
         &self,
@@ -173,20 +174,20 @@ impl Shared {
         if !sys_flag::is_queued(record.sys_flag) {
             return;
         }
-        let Some((queue_offset, count)) = place(&queue, record, facts) else {
-            queue.pass_over(record.queue_offset);
-            return;
-        };
 
-        if let Some(bit_maps) = self.bit_maps_of(&queue) {
-            bit_maps.fill(record.topic, properties, bit_map);
-        }
         let store_timestamp_ms = record.store_timestamp_ms;
         let tags_code = facts.tags(queue.is_schedule, &self.options.delay_levels_ms).code(store_timestamp_ms);
         // A record's size is read from an i32.
         let entry = QueueEntry { log_offset: record.log_offset, size: record.size as i32, tags_code };
-        let new = NewEntry { entry, queue_offset, count, store_timestamp_ms, bit_map };
-        each(queue, new);
+
+        if let Some((queue_offset, count)) = place(&queue, record, facts) {
+            if let Some(bit_maps) = self.bit_maps_of(&queue) {
+                bit_maps.fill(record.topic, properties, bit_map);
+            }
+            each(queue, NewEntry { entry, queue_offset, count, store_timestamp_ms, bit_map });
+        } else {
+            queue.pass_over(record.queue_offset);
+        }
 
         let Some((names, offsets)) = facts.multi_dispatch.zip(facts.multi_offsets) else { return };
         if !self.options.light_enabled || !lmq::may_have_lmqs(record.topic) {
@@ -194,7 +195,7 @@ impl Shared {
         }
         for (name, queue_offset) in lmq::places(names, offsets).filter(|(name, _)| !is_lite(name)) {
             if let Ok(queue) = self.queues.get_or_create(name, 0) {
-                each(queue, NewEntry { queue_offset, count: 1, bit_map: &[], ..new });
+                each(queue, NewEntry { entry, queue_offset, count: 1, store_timestamp_ms, bit_map: &[] });
             }
         }
     }

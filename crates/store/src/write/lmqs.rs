@@ -11,7 +11,7 @@ use raptormq_config::TERMINAL;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::is_lmq;
 
-use super::dispatch::RecentQueues;
+use super::dispatch::{RecentQueues, written_type};
 use crate::base::properties::DispatchProperties;
 use crate::consume_queue::lite::names::{begins_with_own, is_lite};
 use crate::consume_queue::lmq;
@@ -97,7 +97,7 @@ impl Shared {
                 self.entries_of(stored, &mut Vec::new(), |queue, new| {
                     let is_new = queue.cached_last_entry().is_none_or(|last| last.log_offset < record.log_offset);
                     if queue.topic != record.topic && is_new {
-                        self.push_copied(&mut self.dispatch.lock(), &queue, &new);
+                        self.push_copied(&mut self.dispatch.lock(), &queue, &new, written_type(&facts));
                     }
                 });
             }

@@ -367,7 +367,8 @@ fn batches_that_a_slave_had_in_a_simple_queue_are_not_reported_as_lost() {
 
     let disk = MemoryDisk::default();
     let slave = member(&disk);
-    slave.follow(&master).unwrap();
+    let (_, lines) = capture_logs(|| slave.follow(&master).unwrap());
+    assert!(with(&lines, "missing from the commit log").is_empty(), "{lines:#?}");
     slave.step();
 
     let (member, lines) = capture_logs(|| restarted(&killed_for_full_scan(&disk)));
@@ -390,4 +391,20 @@ fn an_lmq_keeps_the_messages_of_a_topic_that_was_recreated_with_batch_queues() {
     let store = open_with(options, &killed_for_full_scan(&disk), &clock());
     assert_eq!(store.recovered().lost_count, 0);
     assert_eq!(bodies(&store, "%LMQ%a", 0), [b"old"]);
+}
+
+#[test]
+fn an_lmq_has_the_messages_of_a_topic_that_was_recreated_with_simple_queues() {
+    let options = StoreOptions { light_enabled: true, ..options() };
+    let master = Member::new(&options, &MemoryDisk::default(), START_MS);
+    master.store.begin_epoch(1).unwrap();
+    send(&master, QueueType::Batch, 1);
+    master.store.delete_topic("B").unwrap();
+    master.store.set_queue_type("B", QueueType::Simple);
+    put(&master.store, "B", 0, &message(b"new", &["INNER_MULTI_DISPATCH\u{1}%LMQ%a\u{2}"]));
+    master.store.confirm(&master.store.term().unwrap(), master.store.log_max_offset());
+
+    let slave = Member::new(&options, &MemoryDisk::default(), START_MS);
+    slave.follow(&master).unwrap();
+    assert_eq!(slave.store.queues_of("%LMQ%a")[0].max_offset(), 1);
 }

@@ -185,9 +185,17 @@ pub(crate) fn recover(state: State<'_>) -> io::Result<()> {
     }
 
     for (topic, deletion) in core.deletions.applied() {
-        let may_be_rebuilt = deletion.log_offset > store.log_min_offset() && log::has_messages(core, &topic);
-        if may_be_rebuilt && !delete_messages(core, &topic, deletion)? {
-            report_contradiction(&topic, deletion);
+        if deletion.log_offset <= store.log_min_offset() {
+            continue;
+        }
+
+        if log::has_messages(core, &topic) {
+            if !delete_messages(core, &topic, deletion)? {
+                report_contradiction(&topic, deletion);
+            }
+        } else if queue_types::has_skipped_offsets(core, &topic) {
+            // If the new topic continued the deleted one's offsets, a replica could not tell the two apart.
+            queue_types::rebuild(core, &topic, QueueType::Batch, deletion.log_offset)?;
         }
     }
     queue_types::correct_all(core, Authority::Records)?;

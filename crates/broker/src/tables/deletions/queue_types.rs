@@ -9,7 +9,7 @@ use std::io;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_store::QueueType;
-use raptormq_store::unstable::retype_unused_queues;
+use raptormq_store::unstable::{has_only_passed_over, retype_unused_queues};
 
 use super::log;
 use crate::core::Core;
@@ -110,6 +110,11 @@ pub(super) fn rebuild(core: &Core, topic: &str, queue_type: QueueType, from: i64
     let rebuilt = core.store.rebuild_queues(topic, queue_type, from);
     core.topics.reopen_queues(topic);
     rebuilt
+}
+
+/// Whether a topic has an empty batch queue whose first message would not get the offset 0.
+pub(super) fn has_skipped_offsets(core: &Core, topic: &str) -> bool {
+    has_batch_queues(core, topic) && core.store.queues_of(topic).iter().any(|queue| has_only_passed_over(queue))
 }
 
 pub(super) fn has_batch_queues(core: &Core, topic: &str) -> bool {

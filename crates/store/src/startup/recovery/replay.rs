@@ -105,10 +105,11 @@ impl Shared {
         let mut entries = SmallVec::<[_; 1]>::new();
         self.entries_of(stored, &mut bit_map, |queue, new| entries.push((queue, new)));
         for (number, (queue, new)) in entries.into_iter().enumerate() {
-            // The entries after the first are LMQ entries for the same message.
-            let is_of_other_type = number == 0 && queue.queue_type != record_type;
+            // The other entries are LMQ entries for the same message.
+            let is_own = number == 0 && queue.topic == record.topic;
+            let is_of_other_type = is_own && queue.queue_type != record_type;
             let (step, is_added) = self.replay_entry(&queue, &new, mode, is_of_other_type)?;
-            progress.rebuilt.set(progress.rebuilt.get() + u64::from(is_added && number == 0));
+            progress.rebuilt.set(progress.rebuilt.get() + u64::from(is_added && is_own));
             if let Step::Stop = step {
                 return Ok(step);
             }
@@ -118,7 +119,7 @@ impl Shared {
 
     /// Replays a record of a deleted topic into its LMQs, which outlive the topic.
     fn replay_lmq_entries(&self, mut stored: LoggedRecord<'_>, mode: ReplayMode<'_>) -> io::Result<Step> {
-        // A batch queue would pass over the record, and with it the LMQ entries.
+        // The current topic's batch queue must not pass over the record's offset.
         stored.queue = Arc::new(self.queues.detached(&stored.queue.topic));
         let mut bit_map = Vec::new();
         let mut entries = Vec::new();
