@@ -47,6 +47,7 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
         }
     }
     if let Some(target) = promotion::fullest(standbys.clone()) {
+        promotion::check_electable(target)?;
         promotion::warn_of_role(group, &survey, target);
     }
     group.warn("no production client may use these name servers: its messages would go to the copy");

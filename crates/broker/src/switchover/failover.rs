@@ -30,10 +30,18 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
     ]);
     let target = promotion::fullest(candidates).ok_or_else(|| survey.no_standby())?;
     check_source_is_gone(group, &survey, target).await?;
+    promotion::check_electable(target)?;
     controllers::check(group, &survey, target).await?;
 
     for (address, failure) in survey.missing_here() {
         group.warn(&format!("{address} may have more than {}, but does not respond: {failure}", target.address));
+    }
+    for Reporter { address, report } in survey.in_state(&[StandbyState::Standby]) {
+        if report.is_learner && report.position.log_end > target.report.position.log_end {
+            group.warn(&format!(
+                "{address} has a longer log, but is a learner; restart it without asyncLearner to lose less"
+            ));
+        }
     }
     warn_of_survivors(group, &survey, target).await;
     for difference in &target.report.status.differences {

@@ -24,19 +24,33 @@ pub(super) fn next(survey: &Survey) -> Promotion {
     survey.latest_promotion().next(SystemClock.now_ms())
 }
 
-/// The broker with the most of production's log. Among equals, the one that is configured as the master.
+/// The broker with the most of production's log, and a learner only as the last resort. Among equals, the one that is
+/// configured as the master.
 pub(super) fn fullest(candidates: Vec<Reporter<'_>>) -> Option<Reporter<'_>> {
     candidates.into_iter().max_by_key(|Reporter { report, .. }| {
         // A detachment has raised the promotion and the epoch, and the trial has added records.
         let is_copy = report.has_trial_data || report.state() == StandbyState::Detached;
         let log = (report.position.epoch, report.position.log_end);
-        (!is_copy, report.promotion, log, report.configured_role.is_master())
+        (!is_copy, report.promotion, !report.is_learner, log, report.configured_role.is_master())
     })
 }
 
 /// Whether the configured master among these brokers is a `SYNC_MASTER`.
 pub(super) fn is_sync<'a>(mut brokers: impl Iterator<Item = Reporter<'a>>) -> bool {
     brokers.any(|broker| broker.report.configured_role.is_sync)
+}
+
+/// Fails if the controllers would refuse to elect the broker, which is too late to find out after its promotion.
+pub(super) fn check_electable(Reporter { address, report }: Reporter<'_>) -> Result<(), Stopped> {
+    if !report.is_learner {
+        return Ok(());
+    }
+    Err(Stopped(format!("{address} cannot be elected; restart it without asyncLearner, or start another standby")))
+}
+
+/// This side's brokers that can count as a replica of a send.
+pub(super) fn replicas(survey: &Survey) -> impl Iterator<Item = Reporter<'_>> {
+    survey.this_side().filter(|broker| !broker.report.is_learner)
 }
 
 /// Fails if the promoted broker would reject every send, because its side has only `broker_count` brokers.
@@ -56,7 +70,7 @@ pub(super) fn check_broker_count(target: Reporter<'_>, broker_count: usize) -> R
 /// Warns if the promoted broker would wait for a slave that it lacks, or would not wait for one as its source does.
 pub(super) fn warn_of_role(group: &Group<'_>, survey: &Survey, target: Reporter<'_>) {
     let Reporter { address, report } = target;
-    let broker_count = survey.this_side().count();
+    let broker_count = replicas(survey).count();
     if let Err(reason) = check_broker_count(target, broker_count) {
         group.warn(&reason.to_string());
         return;

@@ -46,7 +46,7 @@ pub(super) async fn switch(
     }
 
     if survey.foreign_source().is_some() {
-        switch::await_small_lag(group, target_address).await?;
+        switch::await_standbys(group, target).await?;
     }
 
     let survey = match end_master(group, survey, target_address, options.quiet).await {

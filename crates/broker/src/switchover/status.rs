@@ -90,7 +90,7 @@ async fn pairing_problem(group: &Group<'_>, survey: &Survey, broker: &Broker) ->
     }
 
     let standby = Reporter { address: &broker.address, report };
-    if let Err(reason) = promotion::check_broker_count(standby, survey.this_side().count()) {
+    if let Err(reason) = promotion::check_broker_count(standby, promotion::replicas(survey).count()) {
         return Some(reason.to_string());
     }
     let checked = controllers::check_address(group, survey, standby).await;

@@ -44,8 +44,8 @@ pub(super) async fn run(group: &Group<'_>, options: SwitchOptions) -> Result<(),
 
     let target = choose_target(&survey)?;
     check_target(group, target, options)?;
-    let following = survey.this_side().filter(|standby| standby.report.status.problem.is_none());
-    promotion::check_broker_count(target, following.count())?;
+    promotion::check_electable(target)?;
+    promotion::check_broker_count(target, following(&survey).count())?;
     promotion::warn_of_role(group, &survey, target);
     if target.report.rocketmq_sender.is_some() {
         return rocketmq::switch(group, &survey, target, options).await;
@@ -56,7 +56,7 @@ pub(super) async fn run(group: &Group<'_>, options: SwitchOptions) -> Result<(),
     if !group.begins(&format!("move the master from {} to {}", source.address, target.address)) {
         return Ok(());
     }
-    await_small_lag(group, target.address).await?;
+    await_standbys(group, target).await?;
 
     let promotion = promotion::next(&survey);
     let position = match hand_over(group, &survey, (source.address, target.address), promotion).await {
@@ -130,7 +130,8 @@ fn handover_to_this_side(survey: &Survey) -> Option<(Reporter<'_>, &Handover)> {
 fn choose_target(survey: &Survey) -> Result<Reporter<'_>, Stopped> {
     let best = survey.in_state(&[StandbyState::Standby]).into_iter().max_by_key(|Reporter { report, .. }| {
         let is_following = report.status.problem.is_none();
-        (is_following, !has_shorter_log(report), report.configured_role.is_master(), report.position.log_end)
+        let is_fit = (!report.is_learner, is_following, !has_shorter_log(report));
+        (is_fit, report.configured_role.is_master(), report.position.log_end)
     });
     let target = best.ok_or_else(|| survey.no_standby())?;
 
@@ -194,13 +195,45 @@ fn check_source(survey: &Survey) -> Result<Reporter<'_>, Stopped> {
 pub(super) async fn await_small_lag(group: &Group<'_>, address: &str) -> Result<(), Stopped> {
     loop {
         let report = await_following(group, address).await?;
-        let lag_bytes = report.status.lag_bytes.unwrap_or(u64::MAX);
-        if lag_bytes <= LAG_BYTES_MAX || report.status.lag_ms.is_some_and(|lag_ms| lag_ms <= LAG_MS_MAX) {
+        if has_small_lag(&report) {
             return Ok(());
         }
+        let lag_bytes = report.status.lag_bytes.unwrap_or(u64::MAX);
         group.say(&format!("waiting for {address}, which lacks {lag_bytes} bytes"));
         sleep(PROGRESS_INTERVAL).await;
     }
+}
+
+/// Waits until the target has caught up, and enough standbys for a send. Only those can join the sync state set.
+pub(super) async fn await_standbys(group: &Group<'_>, target: Reporter<'_>) -> Result<(), Stopped> {
+    await_small_lag(group, target.address).await?;
+
+    let size_min = target.report.sync_state_size_min;
+    if size_min <= 1 {
+        return Ok(());
+    }
+
+    loop {
+        let survey = settled_survey(group).await?;
+        promotion::check_broker_count(target, following(&survey).count())?;
+        let ready_count = following(&survey).filter(|standby| has_small_lag(standby.report)).count();
+        if ready_count >= size_min {
+            return await_small_lag(group, target.address).await;
+        }
+        group
+            .say(&format!("waiting for standbys to catch up: {ready_count} have, and minInSyncReplicas is {size_min}"));
+        sleep(PROGRESS_INTERVAL).await;
+    }
+}
+
+fn following(survey: &Survey) -> impl Iterator<Item = Reporter<'_>> {
+    promotion::replicas(survey).filter(|standby| standby.report.status.problem.is_none())
+}
+
+fn has_small_lag(standby: &Report) -> bool {
+    let status = &standby.status;
+    status.lag_bytes.is_some_and(|lag_bytes| lag_bytes <= LAG_BYTES_MAX)
+        || status.lag_ms.is_some_and(|lag_ms| lag_ms <= LAG_MS_MAX)
 }
 
 /// Returns the standby's report once it has no problem. Until then, its lag may be out of date.

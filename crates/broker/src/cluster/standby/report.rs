@@ -46,6 +46,7 @@ pub(crate) fn of(cluster: &Cluster) -> Report {
         configured_role: core.standby.configured_role(),
         controllers: settings.broker.enable_controller_mode.then(|| settings.broker.controller_addr.clone()),
         candidate_id: cluster.controlled().and_then(|controlled| controlled.candidate_id()),
+        is_learner: settings.broker.enable_controller_mode && settings.store.async_learner,
         sync_state_size_min: replicas::sync_state_size_min(&settings),
         in_sync_replicas: (!replicas::sends_await_quorum(&settings))
             .then_some(settings.store.in_sync_replicas as usize),

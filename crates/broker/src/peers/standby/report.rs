@@ -35,6 +35,8 @@ pub(crate) struct Report {
     pub(crate) controllers: Option<String>,
     /// The broker's id at those controllers.
     pub(crate) candidate_id: Option<i64>,
+    /// `asyncLearner`, in controller mode: the broker is never elected, and never in the sync state set.
+    pub(crate) is_learner: bool,
     /// As a master in controller mode, the broker rejects sends while its side has fewer brokers than this.
     pub(crate) sync_state_size_min: usize,
     /// `inSyncReplicas`, unless the sync state set takes its place.

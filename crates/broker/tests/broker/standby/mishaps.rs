@@ -282,6 +282,50 @@ async fn a_side_with_too_few_brokers_for_a_send_gets_no_switch() {
     sides.end().await;
 }
 
+#[tokio::test]
+async fn a_switch_waits_for_the_second_replica_and_fails_without_it() {
+    let mut sides = Sides::start(Mode::Controller).await;
+    let west = sides.name_server(WEST);
+    let update = |body: &'static str| Request::new(RequestCode::UPDATE_BROKER_CONFIG).body(body);
+    for rig in &sides.groups[WEST].rigs {
+        rig.peer().ok(update("minInSyncReplicas=2")).await;
+    }
+    sides.groups[WEST].rigs[1].peer().ok(update("standbyBytesPerSecond=2000")).await;
+    let master = sides.master(EAST).await;
+    for _ in 0..100 {
+        master.send("T", 0, "x".repeat(10_000)).await;
+    }
+    let throttled = sides.groups[WEST].rigs[1].addr();
+    sides.groups[EAST].clock.advance(5000);
+    let is_behind =
+        |report: &Value| report["lagBytes"].as_u64() > Some(500_000) && report["lagMs"].as_u64() > Some(1500);
+    until_report(&throttled, "a lag", is_behind).await;
+
+    let tool = Tool::default();
+    let (outcome, ()) = tokio::join!(tool.run(&west, SWITCH, false), async {
+        until("the switch waits", async || tool.output.borrow().contains("waiting for standbys")).await;
+        sides.groups[WEST].rigs[1].stop().await;
+    });
+    assert!(matches!(&outcome, Outcome::Stopped(reason) if reason.contains("minInSyncReplicas=2")), "{outcome:?}");
+    master.send("T", 0, "still in the east").await;
+    sides.end().await;
+}
+
+#[tokio::test]
+async fn a_learner_is_never_promoted() {
+    let disk = std::sync::Arc::new(raptormq_store::disk::real::RealDisk);
+    let mut sides = Sides::start_with(Mode::Controller, disk, |settings| settings.store.async_learner = true).await;
+    sides.caught_up(EAST).await;
+
+    sides.groups[WEST].rigs[1].stop().await;
+    sides.assert_refused(WEST, SWITCH, "without asyncLearner").await;
+    sides.groups[WEST].rigs[1].start();
+    sides.caught_up(EAST).await;
+    sides.complete(WEST, SWITCH).await;
+    assert_eq!(sides.master_index(WEST).await, 1);
+    sides.end().await;
+}
+
 /// The source's master remembers the address as that of its own slave.
 #[tokio::test]
 async fn a_new_standby_at_the_address_of_a_former_slave_stays_a_standby() {
