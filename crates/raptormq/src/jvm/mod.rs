@@ -83,9 +83,14 @@ pub(crate) fn prepare(program: Option<Program>, invocation: &mut Invocation) -> 
         options.extend(script.options);
     }
 
-    let without_script = invocation.clone();
+    let mut without_script = invocation.clone();
     for (name, ScriptOption { value, origin }) in options {
         if let Some(given_value) = given.get(&name) {
+            // The command line had to repeat the option for a release that ignored scripts, and may now drop it.
+            if value.as_ref() == Some(given_value) {
+                without_script.system_properties.remove(&name);
+            }
+
             // For a tool, overriding an option is the usual way to address another cluster.
             if program != Program::Tools && value.is_some_and(|value| value != *given_value) {
                 warnings

@@ -132,6 +132,23 @@ fn a_start_without_the_script_does_not_move_a_broker_away_from_its_data() {
 }
 
 #[test]
+fn an_option_in_a_script_still_applies_after_the_command_line_has_repeated_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    let option = format!("-Duser.home={}/elsewhere", home.display());
+    add_options(home, "runbroker.sh", &option);
+    write(home, "store/config/topics.json", "{}");
+
+    let port = free_broker_port();
+    let config = format!("listenPort={port}\nbindAddress=127.0.0.1\nmappedFileSizeCommitLog=1048576");
+    let mut repeating = launcher(home).role("broker", &config).unwrap();
+    repeating.env("ROCKETMQ_HOME", home.join("mq")).arg(&option);
+    Server::start(repeating).stop("TERM");
+
+    assert_contains(&run_script(home, "mqbroker", &["-p"]).stdout, &["/elsewhere/store"]);
+}
+
+#[test]
 fn an_option_in_a_script_applies_if_it_has_taken_the_server_to_its_location() {
     for (name, root, file) in
         [("mqnamesrv", "namesrv", "kvConfig.json.roster"), ("mqcontroller", "DLedgerController", "raptormq-n0/log")]
