@@ -1,7 +1,7 @@
 //! Shows what a broker waits for, and ends that wait.
 
 use anyhow::{Context as _, bail};
-use raptormq_client::{Admin, unstable};
+use raptormq_client::{Admin, ErrorKind, unstable};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::ElectMasterRequestHeader;
 use raptormq_remoting::Request;
@@ -32,7 +32,11 @@ pub(super) async fn run(admin: &Admin, broker: &str, is_forced: bool) -> anyhow:
     match response.fields.get("candidateId") {
         Some(id) => elect(admin, broker, id.parse()?).await?,
         None if demotes => switch::demote(admin, broker).await?,
-        None => drop(unstable::call(admin, broker, request().field("force", "true").field("loss", loss)).await?),
+        None => match unstable::call(admin, broker, request().field("force", "true").field("loss", loss)).await {
+            // The restart that the decision causes may precede the response. The wait below shows the effect.
+            Err(error) if error.code().is_none() && error.kind() == ErrorKind::Unreachable => {}
+            outcome => drop(outcome?),
+        },
     }
     let obstacle = async || {
         // A slave that saves its store restarts meanwhile.
