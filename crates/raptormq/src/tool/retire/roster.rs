@@ -34,7 +34,7 @@ pub(super) async fn list(admin: &Admin, options: &Options) -> anyhow::Result<()>
         let mut members = Vec::from_iter(&group.members);
         members.sort_by_key(|member| (!member.is_running(), member.broker_id));
         for member in members {
-            say!("  {:<21}  {}", member.address, describe(member, roster.now_ms));
+            say!("  {:<21}  {}", member.address, describe(group, member, roster.now_ms));
         }
     }
     Ok(())
@@ -100,13 +100,31 @@ fn to_json(group: &Group) -> Value {
     json!({ "group": group.name, "cluster": group.cluster, "state": state, "drained": group.is_drained, "members": members })
 }
 
-fn describe(member: &Member, now_ms: i64) -> String {
+fn describe(group: &Group, member: &Member, now_ms: i64) -> String {
     let role = if member.broker_id == MASTER_ID { "master".to_owned() } else { format!("slave {}", member.broker_id) };
     let Some(since_ms) = member.down_since_ms else { return role };
     let age = age_text(since_ms, now_ms);
     if member.is_presumed_down {
         format!("not registered since a name server started {age} ago, was {role}")
+    } else if member.broker_id == MASTER_ID && group.master().is_some() {
+        // A master that steps aside unregisters, so name servers cannot tell it from one that has stopped.
+        format!("not registered for {age}, was master; it has stopped or stepped aside")
     } else {
         format!("down for {age}, was {role}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replaced_master_is_not_called_down() {
+        let former = Member { broker_id: MASTER_ID, down_since_ms: Some(0), ..Member::default() };
+        let mut group = Group { members: vec![former.clone()], ..Group::default() };
+        assert!(describe(&group, &former, 8_000).starts_with("down for"));
+
+        group.members.push(Member { broker_id: MASTER_ID, ..Member::default() });
+        assert!(describe(&group, &former, 8_000).contains("stepped aside"));
     }
 }
