@@ -209,6 +209,8 @@ def first_words(image):
         [
             ("", "Specify a role", 2),
             ("--version", "raptormq ", 0),
+            # The image's sh has a builtin of this name.
+            ("help", "usage: raptormq COMMAND", 0),
             ("quickstart --brief", "missing", 0),
             ("admin help clusterList", "clusterList", 0),
             # BusyBox has this program, and raptormq a command of the same name.

@@ -52,12 +52,18 @@ fn shell(home: &Path, line: &str) -> String {
 /// Starts a server in `work` on the default ports, with `config` in `b.conf`. Returns what the doctor prints without a
 /// file in the home directory, or `None` if this user cannot create namespaces.
 fn examine_without_a_file(home: &Path, server: &str, config: &str) -> Option<String> {
+    examine_after(home, "", server, config)
+}
+
+/// Like [`examine_without_a_file`], but runs the shell command `setup` first.
+fn examine_after(home: &Path, setup: &str, server: &str, config: &str) -> Option<String> {
     fs::create_dir(home.join("work")).unwrap();
     fs::write(home.join("work/b.conf"), format!("mappedFileSizeCommitLog=1048576\n{config}")).unwrap();
     symlink(env!("CARGO_BIN_EXE_raptormq"), home.join("raptormq")).unwrap();
 
     let lines = format!(
         r#"
+        {setup}
         (cd work; exec ../raptormq {server}) > server.log 2>&1 &
         attempts=600
         until grep -q 'boot success\|gRPC clients' server.log; do
@@ -96,6 +102,26 @@ fn the_doctor_resolves_relative_paths_as_the_running_broker_does() {
         assert!(output.contains("/work/b.conf") && output.contains("flushDiskTyp"), "{output}");
         assert!(output.contains("a broker accepts it") && output.contains("running on port 10911"), "{output}");
     }
+}
+
+/// In the image, the directory of `standalone` is a broker's default store.
+#[test]
+fn the_doctor_does_not_warn_of_the_default_store_beside_standalone() {
+    let home = tempfile::tempdir().unwrap();
+    let in_image = r#"export RAPTORMQ_IMAGE_HOME="$HOME""#;
+    let Some(output) = examine_after(home.path(), in_image, r#"standalone -c b.conf -d "$HOME/store""#, "") else {
+        return;
+    };
+    assert!(output.contains("running on port 10911") && !output.contains("holds the store of standalone"), "{output}");
+}
+
+/// The running broker reports `namesrvAddr`, but `sed` would find no such line in its file.
+#[test]
+fn the_doctor_appends_a_key_that_the_running_brokers_file_lacks() {
+    let home = tempfile::tempdir().unwrap();
+    let Some(output) = examine_without_a_file(home.path(), "broker -c b.conf", "") else { return };
+    let command = output.lines().find(|line| line.contains(r"$ printf '\nnamesrvAddr=HOST:9876\n' >> "));
+    assert!(command.is_some_and(|command| command.ends_with("/work/b.conf")), "{output}");
 }
 
 #[test]

@@ -89,6 +89,17 @@ fn start_at_terminal(brokers: &Brokers, words: &str) -> Process {
     Process::start(command.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped()))
 }
 
+/// Returns once the command waits for its confirmation.
+fn read_preview(terminal: &mut Process) -> String {
+    let mut preview = Vec::new();
+    while !preview.ends_with(b"[y/N]") {
+        let mut byte = [0];
+        terminal.child.stdout.as_mut().unwrap().read_exact(&mut byte).unwrap();
+        preview.extend(byte);
+    }
+    String::from_utf8_lossy(&preview).into_owned()
+}
+
 #[tokio::test]
 async fn only_a_yes_at_the_terminal_confirms() {
     if !has_terminal() {
@@ -118,17 +129,31 @@ async fn a_seek_reports_that_it_has_skipped_more_than_its_preview() {
     let brokers = Brokers::start().await;
     brokers.add_orders().await;
     let mut terminal = start_at_terminal(&brokers, "group seek billing --to last");
-    let mut preview = Vec::new();
-    while !preview.ends_with(b"[y/N]") {
-        let mut byte = [0];
-        terminal.child.stdout.as_mut().unwrap().read_exact(&mut byte).unwrap();
-        preview.extend(byte);
-    }
-    assert_has(&String::from_utf8_lossy(&preview), &["skips 4 messages"]);
+    assert_has(&read_preview(&mut terminal), &["skips 4 messages"]);
 
     Peer::new(brokers.a.broker_addr()).send("Orders", 0, "late").await;
     terminal.child.stdin.as_mut().unwrap().write_all(b"y\n").unwrap();
     assert_has(&terminal.wait().stdout, &["Orders has changed since the preview: billing has skipped 5 messages"]);
+}
+
+#[tokio::test]
+async fn a_seek_continues_after_a_topic_has_failed() {
+    if !has_terminal() {
+        return;
+    }
+
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+    brokers.ok("topic create Refunds --queues 1");
+    let mut terminal = start_at_terminal(&brokers, "group seek billing --to last -t Refunds -t Orders");
+    read_preview(&mut terminal);
+
+    brokers.ok("topic delete Refunds --yes");
+    terminal.child.stdin.as_mut().unwrap().write_all(b"y\n").unwrap();
+    let exit = terminal.wait();
+    assert_eq!(exit.status, Some(1), "{exit:?}");
+    assert_has(&exit.stdout, &["Refunds", "other queues may have moved, so repeat the command"]);
+    assert_eq!(brokers.json("group describe billing")["group"]["lag"], 0);
 }
 
 #[tokio::test]
