@@ -317,3 +317,32 @@ async fn each_lite_pull_consumer_is_sent_to_the_start_until_its_group_has_an_off
     rig.peer().get(RequestCode::UPDATE_CONSUMER_OFFSET, &commit).await;
     assert_eq!(messages(&lite_pull(&rig.peer(), 3).await).len(), 5);
 }
+
+#[tokio::test]
+async fn two_broadcasters_with_one_client_id_do_not_send_each_other_to_the_start() {
+    let rig = Rig::new();
+    let twins = [broadcaster(&rig, "c").await, broadcaster(&rig, "c").await];
+    read_five(&twins[0]).await;
+    recreate(&twins[0], 8).await;
+
+    for (offset, count) in [(0, 8), (2, 6), (4, 4)] {
+        for twin in &twins {
+            assert_eq!(messages(&lite_pull(twin, offset).await).len(), count);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_new_lite_broadcaster_starts_at_the_end_before_its_heartbeat() {
+    let rig = Rig::new();
+    let running = broadcaster(&rig, "c").await;
+    read_five(&running).await;
+    recreate(&running, 3).await;
+    assert_eq!(read(&running, 0).await, 3);
+
+    let new = rig.peer();
+    assert_eq!(new.max_offset("T", 0).await, 3);
+    running.send_together("T", 2).await;
+    assert_eq!(messages(&lite_pull(&new, 3).await).len(), 2);
+    assert_eq!(messages(&lite_pull(&new, 4).await).len(), 1);
+}

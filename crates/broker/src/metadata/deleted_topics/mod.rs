@@ -159,8 +159,10 @@ impl DeletedTopics {
         }
 
         match puller {
-            Puller::Broadcaster(member) => !self.was_reported(member.connection_id, reader, offset),
-            Puller::Group | Puller::Unknown { .. } | Puller::UnknownLitePull { .. } => true,
+            Puller::Broadcaster(Broadcaster { connection_id, .. }) | Puller::UnknownLitePull { connection_id } => {
+                !self.was_reported(connection_id, reader, offset)
+            }
+            Puller::Group | Puller::Unknown { .. } => true,
         }
     }
 

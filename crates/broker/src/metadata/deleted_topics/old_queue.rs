@@ -25,10 +25,10 @@ pub(crate) struct OldQueue {
     /// The offset from which each member was first sent to the start. It lies below the end if the member was lagging.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     old_offsets: BTreeMap<String, i64>,
-    /// The last pull of each returned member since this broker's start.
+    /// The offset of the last pull of each returned member since this broker's start.
     #[serde(skip)]
-    last_pulls: BTreeMap<String, LastPull>,
-    /// The connections that have pulled from the start before their first heartbeat.
+    last_pulls: BTreeMap<String, i64>,
+    /// The connections that have an offset of the new queue. Two running members can have one client id.
     #[serde(skip)]
     returned_connections: BTreeSet<u64>,
     /// The group broadcasts, and was [listed](super::DeletedTopics::list_broadcasters) after the deletion.
@@ -36,12 +36,6 @@ pub(crate) struct OldQueue {
     is_listed_late: bool,
     /// The end of the queue; 0 if a slave has only inferred the deletion, or if no member is awaited any more.
     pub(crate) max_offset: i64,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct LastPull {
-    connection_id: u64,
-    offset: i64,
 }
 
 /// A member of a broadcasting group.
@@ -113,9 +107,15 @@ impl OldQueue {
     pub(super) fn note_returned(&mut self, puller: Puller<'_>, offset: i64) -> Return {
         match puller {
             Puller::Broadcaster(member) => self.note_member_returned(member, offset),
-            Puller::UnknownLitePull { connection_id } => self.note_connection_returned(connection_id, offset),
+            Puller::UnknownLitePull { connection_id } => {
+                self.note_connection_returned(connection_id);
+                Return::Unchanged
+            }
             Puller::Unknown { connection_id } if self.is_broadcast() => {
-                self.note_connection_returned(connection_id, offset)
+                if offset == 0 {
+                    self.note_connection_returned(connection_id);
+                }
+                Return::Unchanged
             }
             Puller::Group | Puller::Unknown { .. } => self.note_group_returned(),
         }
@@ -133,9 +133,9 @@ impl OldQueue {
     }
 
     fn note_member_returned(&mut self, member: Broadcaster<'_>, offset: i64) -> Return {
-        let last_pull = LastPull { connection_id: member.connection_id, offset };
-        self.last_pulls.insert(member.client_id.to_owned(), last_pull);
+        self.last_pulls.insert(member.client_id.to_owned(), offset);
         self.client_ids.remove(member.client_id);
+        self.note_connection_returned(member.connection_id);
 
         if !self.returned_ids.insert(member.client_id.to_owned()) {
             return Return::Unchanged;
@@ -146,21 +146,18 @@ impl OldQueue {
         Return::Changed
     }
 
-    fn note_connection_returned(&mut self, connection_id: u64, offset: i64) -> Return {
-        if offset == 0 {
-            self.returned_connections.insert(connection_id);
-        }
+    fn note_connection_returned(&mut self, connection_id: u64) {
+        self.returned_connections.insert(connection_id);
         if self.returned_connections.len() > RETURNED_MAX {
             self.returned_connections.pop_first();
         }
-        Return::Unchanged
     }
 
     fn await_nobody(&mut self) {
         *self = OldQueue::default();
     }
 
-    /// Whether a member that has returned has since restarted with its old offset. Some of Java's consumers keep that
+    /// Whether a member that has returned pulls its old offset on a new connection. Some of Java's consumers keep that
     /// offset in their file until they have passed it in the new queue.
     fn has_relapsed(&self, member: Broadcaster<'_>, offset: i64) -> bool {
         let old_offset = self.old_offsets.get(member.client_id).copied().unwrap_or(self.max_offset);
@@ -169,9 +166,8 @@ impl OldQueue {
             old_positions.iter().any(|old| (old.saturating_sub(SAVED_OFFSET_SPAN)..=*old).contains(&offset));
 
         match self.last_pulls.get(member.client_id) {
-            Some(last) if last.connection_id == member.connection_id => false,
             // With a filter, a lite pull consumer's saved offset can lie any distance below its last pull.
-            Some(last) => offset > last.offset && (may_be_saved || member.is_lite_pull),
+            Some(last_offset) => offset > *last_offset && (may_be_saved || member.is_lite_pull),
             None => old_positions.contains(&offset) || member.is_lite_pull,
         }
     }
