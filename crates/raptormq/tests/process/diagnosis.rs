@@ -124,6 +124,17 @@ fn the_doctor_appends_a_key_that_the_running_brokers_file_lacks() {
     assert!(command.is_some_and(|command| command.ends_with("/work/b.conf")), "{output}");
 }
 
+/// The running broker reports `inSyncReplicas=1` by default, which would mean that it needs no slave.
+#[test]
+fn the_doctor_warns_of_a_running_sync_master_without_a_slave() {
+    let home = tempfile::tempdir().unwrap();
+    let name_server = "./raptormq namesrv > namesrv.log 2>&1 &
+        until grep -q 'boot success' namesrv.log; do kill -0 $! || exit 9; sleep 0.1; done";
+    let config = "brokerRole=SYNC_MASTER\nnamesrvAddr=127.0.0.1:9876";
+    let Some(output) = examine_after(home.path(), name_server, "broker -c b.conf", config) else { return };
+    assert!(output.contains("no slave is registered"), "{output}");
+}
+
 #[test]
 fn the_doctors_commands_lead_to_a_broker_that_clients_find() {
     let (home, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

@@ -146,6 +146,10 @@ impl Reported {
         if !settings.broker.namesrv_addr.is_empty() {
             config.remove("namesrvAddr");
         }
+        // A broker also reports the default, which means something else for a SYNC_MASTER if it is set explicitly.
+        if config.get("inSyncReplicas") == Some(&settings.store.in_sync_replicas.to_string()) {
+            config.remove("inSyncReplicas");
+        }
 
         let pairs = config.iter().map(|(key, value)| (key.as_str(), value));
         // Nothing changes if another version reports a value that this one cannot read.
