@@ -45,7 +45,7 @@ pub(super) fn check_electable(Reporter { address, report }: Reporter<'_>) -> Res
     if !report.is_learner {
         return Ok(());
     }
-    Err(Stopped(format!("{address} cannot be elected; restart it without asyncLearner, or start another standby")))
+    Err(Stopped(format!("{address} cannot be elected; restart it without asyncLearner")))
 }
 
 /// This side's brokers that can count as a replica of a send.

@@ -90,7 +90,13 @@ async fn pairing_problem(group: &Group<'_>, survey: &Survey, broker: &Broker) ->
     }
 
     let standby = Reporter { address: &broker.address, report };
-    if let Err(reason) = promotion::check_broker_count(standby, promotion::replicas(survey).count()) {
+    let replica_count = promotion::replicas(survey).count();
+    if replica_count == 0
+        && let Err(reason) = promotion::check_electable(standby)
+    {
+        return Some(reason.to_string());
+    }
+    if let Err(reason) = promotion::check_broker_count(standby, replica_count) {
         return Some(reason.to_string());
     }
     let checked = controllers::check_address(group, survey, standby).await;

@@ -336,6 +336,9 @@ async fn a_learner_is_never_promoted() {
 
     sides.groups[WEST].rigs[1].stop().await;
     sides.assert_refused(WEST, SWITCH, "without asyncLearner").await;
+    let problems = operator::problems(&sides.name_server(WEST)).await;
+    assert!(problems.iter().any(|problem| problem.contains("without asyncLearner")), "{problems:?}");
+
     sides.groups[WEST].rigs[1].start();
     sides.caught_up(EAST).await;
     sides.complete(WEST, SWITCH).await;
