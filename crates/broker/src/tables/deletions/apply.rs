@@ -69,8 +69,11 @@ pub(super) fn delete_messages(core: &Core, topic: &str, deletion: Deletion) -> i
         return deleted;
     }
 
+    // An empty batch queue proves nothing, because a pull may just have opened it with the old settings.
+    let is_still_batch_topic = queue_types::has_batch_queues(core, topic) && log::has_messages(core, topic);
+
     // Old batch queues have ignored the messages of a new topic, and old simple queues have miscounted its batches.
-    let has_ignored_messages = was_batch_topic && !queue_types::has_batch_queues(core, topic);
+    let has_ignored_messages = was_batch_topic && !is_still_batch_topic;
     if has_ignored_messages || queue_types::has_batches_in_simple_queues(core, topic)? {
         queue_types::rebuild(core, topic, QueueType::Simple, deletion.log_offset)?;
     }
