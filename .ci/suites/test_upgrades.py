@@ -2,9 +2,10 @@
 
 import itertools
 import re
+import sys
 
 import pytest
-from runner import RAPTORMQ, Word
+from runner import RAPTORMQ, ROOT, Word
 from runner.cluster import BROKER, BROKER_A, NAMESRV, OURS, PORT_A, PORT_SLAVE, Cluster, booted, properties
 from runner.controlled import PORTS, ControlledCluster, address, until_served
 from runner.job import Job
@@ -21,6 +22,12 @@ EXPIRING: dict[str, Word] = {
     "cleanResourceInterval": 500,
     "fileReservedTime": 0,
 }
+
+
+@pytest.mark.job(cores=0.2, minutes=0.2, needs=["binary"])
+def test_released_commands(job: Job) -> None:
+    """The binary reads the contexts, finds the selected store and resumes the copy that each release from 1.0.0 on has left."""
+    job.succeeds(job.start("check", sys.executable, ROOT / "golden/released/check_commands.py", RAPTORMQ))
 
 
 @pytest.mark.job(cores=0.2, minutes=1, needs=["last_release"])

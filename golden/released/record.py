@@ -9,6 +9,7 @@ import frames, launcher
 SEND, PULL, QUERY, OFFSET, COMMIT, CREATE_TOPIC, TOPICS, UPDATE_BROKER, MAX, MIN = 10, 11, 12, 14, 15, 17, 21, 25, 30, 31
 VIEW, END, UPDATE_ACCOUNT, PUT_KV, GET_KV, CREATE_GROUP, GROUPS, UPDATE_NAMESRV = 33, 37, 50, 100, 101, 200, 201, 318
 ROUTE, DRAIN, RESET_OFFSET, REPLICA_STATE = 105, 205, 222, 29031
+DELETE_KV, CLUSTER_INFO = 102, 106
 OFFSET_MOVED = 21
 PREPARED, COMMITTED, ROLLED_BACK = 4, 8, 12
 PATIENCE_S = 60
@@ -134,6 +135,30 @@ def fill_namesrv(namesrv, broker, directory):
     return signed(ROUTE, topic="Payments")
 
 
+def fill_roster(stack, binary, namesrv, directory):
+    """Stops broker-b, and forgets broker-c. Returns the request for the roster, with that part of its answer."""
+    request = signed(CLUSTER_INFO, roster="true", rosterAllTopics="true")
+
+    def roster():
+        return json.loads(namesrv.ask(request)[1])
+
+    for name in ("broker-b", "broker-c"):
+        home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        (home / "conf").mkdir()
+        settings = f"namesrvAddr=127.0.0.1:{namesrv.port}\n{BROKER}brokerName={name}\naclEnable=false\n"
+        broker = Server(stack, binary, home, "broker", settings)
+        until("the broker in the roster", lambda: name in roster()["groups"])
+        broker.process.stop(signal.SIGTERM, PATIENCE_S)
+        until("the stop in the roster", lambda: roster()["groups"][name]["members"][0].get("downSinceMs"))
+    namesrv.do(DELETE_KV, namespace="BROKER_ROSTER", key="broker-c")
+    found = roster()
+    forgotten_ms = str(found["forgotten"][0]["atMs"])
+    file = directory / "kvConfig.json.roster"
+    until("the roster on disk", lambda: file.exists() and f'"atMs":{forgotten_ms}' in "".join(file.read_text().split()))
+    return {"request": request, "code": 0,
+            "json": {"groups": {"broker-b": found["groups"]["broker-b"]}, "forgotten": found["forgotten"]}}
+
+
 def leave_reset_pending(broker):
     """Returns the pull that learns of the reset, with its answer. That pull ends a reset, so there is a second one."""
     reset = signed(RESET_OFFSET, topic="Orders", group="replay", queueId=0, offset=2, timestamp=-1, isForce="true")
@@ -204,10 +229,12 @@ def record(binary, folder, how):
         broker = Server(stack, binary, home, "broker", f"namesrvAddr=127.0.0.1:{namesrv.port}\n{BROKER}")
         configure(namesrv, broker)
         route = fill_namesrv(namesrv, broker, home / "namesrv")
+        roster = fill_roster(stack, binary, namesrv, home / "namesrv")
         commit, moved = fill(broker, home / "store")
         answers = {"commit": commit, "firstTerm": first_term(broker), "pullCommitted": pull("Payments", 0, 1),
                    "pullDelayed": pull("Delayed", 0, 1), "broker": [*questions(broker), moved],
                    "namesrv": [namesrv.noted(signed(GET_KV, **entry)) for entry in (KV, REMEMBERED)], "drainedRoute": route}
+        answers["namesrv"].append(roster)
         # In the other order, the broker's next start would end the drain.
         for server in (namesrv, broker):
             server.process.stop(how, PATIENCE_S)

@@ -8,16 +8,19 @@ import contextlib
 import json
 import shutil
 import signal
+import struct
 import sys
 import tempfile
 import time
 from pathlib import Path
 from typing import Any
 
-from record import ADMIN, CREATE_GROUP, CREATE_TOPIC, MAX, PATIENCE_S, READER, Server, send, signed, until
+from record import ADMIN, CREATE_GROUP, CREATE_TOPIC, MAX, OFFSET_MOVED, PATIENCE_S, READER, Server, pull, send, signed, until
 
 RUNTIME_INFO, CREATE_USER, CREATE_ACL, POP, ACK = 28, 3001, 3006, 200050, 200051
 DELETE_USER, LIST_USERS = 3003, 3005
+HEARTBEAT, SEND_BACK, DELETE_TOPIC, SEND_BATCH, PURGE_TOPIC = 34, 36, 215, 320, 29011
+PULL_RETRY_IMMEDIATELY = 20
 HOUR_S = 3600
 BROKER = f"""\
 brokerName=broker-a
@@ -75,6 +78,102 @@ def pop(broker: Server, group: str, count: int, order: bool) -> list[Any]:
     return [signed(ACK, **queue, extraInfo=f"{handle} {n}", offset=n) for n in range(count)]
 
 
+def create_queue(broker: Server, topic: str, attributes: str = "") -> None:
+    broker.do(CREATE_TOPIC, topic=topic, defaultTopic="TBW102", readQueueNums=1, writeQueueNums=1, perm=6,
+              topicFilterType="SINGLE_TAG", order="false", attributes=attributes)  # fmt: skip
+
+
+def fill_batches(broker: Server) -> list[dict[str, Any]]:
+    """Stores a batch of three as one record, and then a single message. Returns requests with their responses."""
+    create_queue(broker, "Batches", "+queue.type=BatchCQ")
+    bodies = [f"batched {number}".encode() for number in range(3)]
+    batch = b"".join(struct.pack(">5i", 22 + len(body), 0, 0, 0, len(body)) + body + bytes(2) for body in bodies)
+    # The header's short names: group, topic, default topic, its queues, queue, system flag, born time, flag, properties, batch.
+    broker.do(SEND_BATCH, batch, a="shop", b="Batches", c="TBW102", d=4, e=0, f=0, g=int(time.time() * 1000), h=0,
+              i="UNIQ_KEY\x01batch\x02", m="true")  # fmt: skip
+    send(broker, "Batches", 0, b"single", UNIQ_KEY="single")
+
+    pulls = [broker.noted(pull("Batches", 0, offset)) for offset in (0, 1, 3)]
+    assert [noted["fields"]["nextBeginOffset"] for noted in pulls] == ["3", "3", "4"]
+    return [*pulls, broker.noted(signed(MAX, topic="Batches", queueId=0))]
+
+
+def fill_purged(broker: Server) -> list[dict[str, Any]]:
+    """Purges a topic with waiting messages and a retry, and sends new ones. Returns requests with their responses."""
+
+    def send_each_kind(age: str, timer_s: int) -> Any:
+        send(broker, "Purged", 0, f"{age} delayed".encode(), DELAY=18)
+        send(broker, "Purged", 0, f"{age} timer".encode(), TIMER_DELAY_SEC=timer_s)
+        return send(broker, "Purged", 0, age.encode())
+
+    create_queue(broker, "Purged")
+    log_offset = int(send_each_kind("old", HOUR_S)["msgId"][16:], 16)
+    broker.do(SEND_BACK, group="billing", offset=log_offset, delayLevel=1, originTopic="Purged", maxReconsumeTimes=16)
+    until("the retry", lambda: broker.do(MAX, topic="%RETRY%billing", queueId=0)["offset"] == "1")
+
+    purge = {"purgeId": str(int(time.time() * 1000)), "groupCount": "2"}
+    broker.do(PURGE_TOPIC, topic="Purged", **purge)
+    # The new messages are due after the old ones, so a test that has got the new ones need not wait any longer.
+    send_each_kind("new", 3 * HOUR_S)
+
+    dry_run = signed(PURGE_TOPIC, topic="Purged", dryRun="true")
+    assert purge.items() <= broker.ask(dry_run)[0].items()
+    return [
+        {"request": dry_run, "code": 0, "fields": purge},
+        broker.noted(pull("Purged", 0, 0)),
+        broker.noted(pull("%RETRY%billing", 0, 0), code=PULL_RETRY_IMMEDIATELY),
+    ]
+
+
+def fill_broadcast(broker: Server, home: Path) -> list[dict[str, Any]]:
+    """Recreates a topic, to whose start the member of displays returns. The group kiosks is not connected meanwhile.
+
+    Returns requests with the codes that they must get after a restart. Sending them now would change the table.
+    """
+
+    def heartbeat(group: str) -> dict[str, Any]:
+        subscription = {"topic": "Notices", "subString": "*", "expressionType": "TAG", "subVersion": 0}
+        consumer = {"groupName": group, "consumeType": "CONSUME_PASSIVELY", "messageModel": "BROADCASTING",
+                    "consumeFromWhere": "CONSUME_FROM_LAST_OFFSET", "subscriptionDataSet": [subscription]}  # fmt: skip
+        body = json.dumps({"clientID": "lobby", "consumerDataSet": [consumer]})
+        return {**signed(HEARTBEAT, body.encode()), "body": body}
+
+    def pull_notice(group: str, offset: int) -> Any:
+        return pull("Notices", 0, offset, group=group)
+
+    def create_notices(age: str, count: int) -> None:
+        create_queue(broker, "Notices")
+        for number in range(count):
+            send(broker, "Notices", 0, f"{age} {number}".encode())
+
+    def has_return(member: Path) -> bool:
+        file = member / "store/config/deletedTopics.json"
+        return file.exists() and "returnedIds" in file.read_text()
+
+    for group in ("displays", "kiosks"):
+        # The recorder would take a notification for a response.
+        broker.do(CREATE_GROUP, json.dumps({"groupName": group, "notifyConsumerIdsChangedEnable": False}).encode())
+    create_notices("old", 3)
+    joining = heartbeat("displays")
+    broker.ask(joining, joining["body"].encode())
+    broker.ask(pull_notice("displays", 2))
+
+    broker.do(DELETE_TOPIC, topic="Notices")
+    create_notices("new", 4)
+    broker.ask(pull_notice("displays", 2), code=OFFSET_MOVED)
+    broker.ask(pull_notice("displays", 0))
+    until("the member's return on disk", lambda: all(map(has_return, home.iterdir())))
+
+    # The three pulls depend on oldOffsets, returnedIds and queueEnds.
+    return [
+        {"request": joining, "code": 0},
+        {"request": pull_notice("displays", 2), "code": OFFSET_MOVED, "fields": {"nextBeginOffset": "0"}},
+        {"request": pull_notice("displays", 1), "code": 0},
+        {"request": heartbeat("kiosks"), "code": 0},
+        {"request": pull_notice("kiosks", 1), "code": OFFSET_MOVED, "fields": {"nextBeginOffset": "0"}},
+    ]
+
+
 def fill(broker: Server, store: Path) -> dict[str, Any]:
     """Returns the acks that are left for a later release to send, and the users that it must list."""
 
@@ -130,7 +229,10 @@ def record(binary: Path, directory: Path, count: int, signum: signal.Signals) ->
             brokers.append(Server(stack, binary, home / f"n{n}", "broker", settings))
         until("a master", lambda: any(status(broker)["brokerActive"] == "true" for broker in brokers))
         master = [status(broker)["brokerActive"] for broker in brokers].index("true")
+        brokers[master].do(CREATE_GROUP, b'{"groupName":"billing"}')
+        steps = [*fill_batches(brokers[master]), *fill_purged(brokers[master]), *fill_broadcast(brokers[master], home)]
         answers = fill(brokers[master], home / f"n{master}/store")
+        answers["broker"] = steps
         until("equal logs", lambda: len({status(broker)["commitLogMaxOffset"] for broker in brokers}) == 1)
         for broker in brokers:
             broker.process.send_signal(signum)

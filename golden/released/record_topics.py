@@ -33,7 +33,7 @@ from record import (
     signed,
     until,
 )
-from record_features import ACK, fill_users, noted_json, status, take_sparse_files
+from record_features import ACK, fill_batches, fill_users, noted_json, status, take_sparse_files
 
 CREATE_TOPICS, DELETE_TOPIC, CREATE_GROUPS, EXPIRE, TOPIC, GROUP = 18, 215, 225, 329, 351, 352
 CREATE_STATIC_TOPIC, CONTROLLER_STATUS, POP_LITE, SUBSCRIBE_LITE = 513, 29005, 200070, 200071
@@ -263,6 +263,7 @@ def record(binary: Path, directory: Path, count: int, signum: signal.Signals) ->
         answers = fill_lite_topics(master)
         answers["endOfExpiredLmq"] = signed(MAX, topic=EXPIRED_LMQ, queueId=0)
         answers["broker"] = list(delete_offsets(master))
+        answers["broker"] += fill_batches(master)
         if count > 1:
             answers["broker"].append(fill_users(master))
             assert any(b"sealedUsers" in path.read_bytes() for path in home.glob("n0/store/commitlog/*"))

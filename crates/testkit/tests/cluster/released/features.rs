@@ -1,4 +1,5 @@
-//! Users, waiting timer messages and popped messages that an earlier release stored, at one broker and in a DLedger group.
+//! Users, waiting timer messages, popped messages, batches, purges and broadcasting groups that an earlier release
+//! stored, at one broker and in a DLedger group.
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PopMessageRequestHeader;
@@ -12,6 +13,8 @@ use super::{Home, MINUTE_MS, assert_recorded_response, broker_settings, check_st
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// May consume Orders as the group shipping.
 const READER: &str = "accountant";
+/// The first archive with the topic Purged.
+const FIRST_WITH_PURGE: u32 = 6;
 
 #[tokio::test]
 async fn a_broker_that_a_release_stopped_keeps_users_timers_and_pops() {
@@ -43,6 +46,9 @@ async fn assert_every_release_resumes(case: &str) {
         if let Some(users) = home.recording.get("users") {
             assert_recorded_response(&brokers.call(request(&users["request"])).await, users);
         }
+        for step in home.recording["broker"].as_array().into_iter().flatten() {
+            assert_recorded_response(&brokers.call(request(&step["request"])).await, step);
+        }
         assert_eq!(brokers.call(signed(READER, pull("Timers"))).await.code, ResponseCode::NO_PERMISSION);
         assert_eq!(bodies(&brokers.call(signed(ADMIN, pull("Timers"))).await), ["delivered"]);
         assert_eq!(bodies(&brokers.call(signed(READER, pop("shipping", false))).await), ["order 4", "order 5"]);
@@ -60,9 +66,23 @@ async fn assert_every_release_resumes(case: &str) {
         assert_eq!(bodies(&timers), ["delivered", "in an hour", "in 70 hours"]);
         let again = brokers.call_until(signed(READER, pop("shipping", false)), Response::is_success).await;
         assert_eq!(bodies(&again), ["order 3"]);
+        if fixture.release >= FIRST_WITH_PURGE {
+            assert_stays_purged(&brokers).await;
+        }
         brokers.stop().await;
         members(&home).for_each(|member| check_store(&member));
     }
+}
+
+/// The delayed message and the timer message from before the purge were due before the two that are awaited here.
+async fn assert_stays_purged(brokers: &Brokers) {
+    let has_new_messages = |response: &Response| {
+        let found = bodies(response);
+        ["new delayed", "new timer"].iter().all(|awaited| found.iter().any(|body| body == awaited))
+    };
+    let mut found = bodies(&brokers.call_until(signed(ADMIN, pull("Purged")), has_new_messages).await);
+    found.sort();
+    assert_eq!(found, ["new", "new delayed", "new timer"]);
 }
 
 fn start(home: &Home, later_ms: i64) -> Brokers {

@@ -45,6 +45,15 @@ pub(super) fn fixtures(case: &str) -> Vec<&'static Fixture> {
     found
 }
 
+/// Like [`fixtures`], for a case whose first release may not be recorded yet.
+pub(super) fn fixtures_from(first_release: u32, case: &str) -> Vec<&'static Fixture> {
+    if FIXTURES.last().unwrap().release < first_release {
+        return Vec::new();
+    }
+
+    fixtures(case)
+}
+
 fn read_archive(release: u32, path: &Path) -> Vec<Fixture> {
     let mut archive = tar::Archive::new(GzDecoder::new(fs::File::open(path).unwrap()));
     let mut cases = BTreeMap::<String, BTreeMap<_, _>>::new();

@@ -3,6 +3,7 @@
 mod brokers;
 mod features;
 mod fixtures;
+mod standby;
 mod topics;
 
 use std::fs;
@@ -99,6 +100,9 @@ fn assert_recorded_response(response: &Response, step: &Value) {
 fn includes(found: &Value, recorded: &Value) -> bool {
     match recorded {
         Value::Object(fields) => fields.iter().all(|(key, value)| includes(&found[key], value)),
+        Value::Array(items) => found.as_array().is_some_and(|found| {
+            found.len() == items.len() && found.iter().zip(items).all(|(found, item)| includes(found, item))
+        }),
         _ => found == recorded,
     }
 }
@@ -121,6 +125,7 @@ async fn comes_last(peer: &Peer, pull: &Value, text: &str) {
 
 fn request(recorded: &Value) -> Request {
     let request = Request::new(RequestCode(recorded["code"].as_i64().unwrap().try_into().unwrap()));
+    let request = request.body(recorded["body"].as_str().unwrap_or_default().to_owned());
     let fields = recorded["extFields"].as_object().unwrap().iter();
     fields.fold(request, |request, (key, value)| request.field(key, value.as_str().unwrap()))
 }
