@@ -235,6 +235,44 @@ async fn a_topic_that_is_recreated_with_other_settings_keeps_its_messages() {
     assert!(has_all(&master, "Batch").await);
 }
 
+/// The first pull of a queue opens that queue, also while the slave is applying the deletion.
+#[tokio::test(flavor = "multi_thread")]
+async fn pulls_at_a_slave_hide_no_messages_of_a_recreated_batch_topic() {
+    const QUEUE_COUNT: i32 = 1000;
+    let (_names, master, mut slave) = filled_pair(|_| ()).await;
+    let peer = master.peer();
+    let many_queues = |attributes| {
+        let header = CreateTopicRequestHeader {
+            topic: "B",
+            read_queue_nums: QUEUE_COUNT,
+            write_queue_nums: QUEUE_COUNT,
+            perm: 6,
+            ..Default::default()
+        };
+        Request::new(RequestCode::UPDATE_AND_CREATE_TOPIC).header(&header).field("attributes", attributes)
+    };
+
+    peer.ok(many_queues("+queue.type=BatchCQ")).await;
+    peer.ok(inner_batch("B", &["old"])).await;
+    let has_old = async || unpacked_bodies(&slave.peer().try_pull(Pull::new("B", 0)).await) == ["old"];
+    until("the slave has the old topic", has_old).await;
+    slave.stop().await;
+
+    peer.ok(about(RequestCode::DELETE_TOPIC_IN_BROKER, "B")).await;
+    peer.ok(many_queues("")).await;
+    for body in NEW {
+        peer.ok(Message::new("B").request(body)).await;
+    }
+
+    slave.start();
+    let consumer = slave.peer();
+    for queue_id in 1..QUEUE_COUNT {
+        consumer.try_pull(Pull { queue_id, ..Pull::new("B", 0) }).await;
+    }
+    let has_new = async || bodies(&consumer.try_pull(Pull::new("B", 0)).await) == NEW;
+    until("the slave has the new messages", has_new).await;
+}
+
 #[tokio::test]
 async fn a_batch_topic_that_is_recreated_after_the_queue_snapshot_keeps_its_messages() {
     let mut master = Rig::with(|_| ());
