@@ -22,7 +22,7 @@ import released
 ROOT = Path(__file__).resolve().parents[2]
 # Rustdoc's JSON output is unstable. This is the format of Rust 1.95. Checking a recorded file does not depend on it.
 FORMAT_VERSION = 57
-UNPUBLISHED = ["xtask*", "raptormq", "raptormq-testkit", "raptormq-wait"]
+UNPUBLISHED = ["xtask*", "raptormq", "raptormq-commands", "raptormq-testkit", "raptormq-wait"]
 # A module with this name is exempt from the promise, in any crate and at any depth.
 UNSTABLE_MODULE = "unstable"
 # Traits that cannot be used as bounds on stable Rust.

@@ -20,7 +20,13 @@ from runner.job import Job
 # fingerprints come last, so that Cargo does not trust the files of an interrupted copy.
 PARTS = ["build", "deps", ".fingerprint"]
 SETTINGS = ["Cargo.lock", "Cargo.toml", ".cargo/config.toml"]
-LIBRARY_SOURCES = ["crates", ":!crates/raptormq/", ":!crates/console/web/", ":(exclude,glob)crates/*/tests/**"]
+LIBRARY_SOURCES = [
+    "crates",
+    ":!crates/commands/",
+    ":!crates/raptormq/",
+    ":!crates/console/web/",
+    ":(exclude,glob)crates/*/tests/**",
+]
 
 
 @contextmanager

@@ -1,7 +1,6 @@
-//! Tells the compiler which commit is being built, at which optimization level, and where the files are that
-//! `raptormq dist` embeds. With musl, it also links faster comparisons and copies.
+//! Tells the compiler which commit is being built. With musl, it also links faster comparisons and copies.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Fixed, so that the same commit is reported in the same way by every clone.
@@ -10,13 +9,7 @@ const COMMIT_DIGITS: usize = 12;
 include!("musl/flags.rs");
 
 fn main() {
-    // A packaged crate has copies of the files, made through the links in this directory. A checkout on a system
-    // without symbolic links has them only in the repository's root.
-    let root = if Path::new("distribution").is_dir() { "/" } else { "/../../" };
-    println!("cargo::rustc-env=ASSET_ROOT={root}");
     println!("cargo::rerun-if-changed=build.rs");
-    println!("cargo::rustc-env=BUILD_OPT_LEVEL={}", std::env::var("OPT_LEVEL").expect("Cargo sets OPT_LEVEL"));
-
     println!("cargo::rerun-if-env-changed=RAPTORMQ_COMMIT");
     let commit = std::env::var("RAPTORMQ_COMMIT").ok().filter(|commit| !commit.is_empty()).or_else(checked_out_commit);
     println!("cargo::rustc-env=BUILD_COMMIT={}", commit.as_deref().unwrap_or("unknown"));

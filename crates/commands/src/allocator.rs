@@ -1,10 +1,7 @@
-//! The process's allocator, and the return of its free memory to the operating system.
+//! Returns the free memory of the binary's allocator, mimalloc, to the operating system.
 
 use std::convert::Infallible;
 use std::time::Duration;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const PURGE_INTERVAL: Duration = Duration::from_secs(5);
 /// A size for which mimalloc creates a page of its own.
