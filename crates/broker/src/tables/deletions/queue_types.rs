@@ -5,11 +5,12 @@
 //! and a batch queue ignores the records.
 
 use std::io;
+use std::sync::Arc;
 
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_store::QueueType;
 use raptormq_store::unstable::{has_only_passed_over, retype_unused_queues};
+use raptormq_store::{Queue, QueueEntry, QueueType};
 
 use super::log;
 use crate::core::Core;
@@ -96,7 +97,7 @@ pub(super) fn has_batches_in_simple_queues(core: &Core, topic: &str) -> io::Resu
         if queue.queue_type == QueueType::Batch {
             return Ok(false);
         }
-        let Some(first) = core.store.entries(&queue, queue.local_min_offset(), 1)?.pop() else { continue };
+        let Some(first) = first_local_entry(core, &queue)? else { continue };
         let Ok(record) = core.store.local_record(first.log_offset) else { continue };
         if RecordView::parse(&record).is_ok_and(|view| view.properties().contains(name::INNER_BASE)) {
             return Ok(true);
@@ -133,7 +134,13 @@ fn first_log_offset(core: &Core, topic: &str) -> io::Result<Option<i64>> {
         if queue.local_min_offset() > 0 {
             return Ok(None);
         }
-        firsts.extend(core.store.entries(&queue, 0, 1)?.iter().map(|entry| entry.log_offset));
+        firsts.extend(first_local_entry(core, &queue)?.map(|entry| entry.log_offset));
     }
     Ok(firsts.into_iter().min())
+}
+
+/// Unlike an ordinary read, this succeeds while the replica does not know where a compacted queue ends. The replica learns
+/// that only after it has applied the deletions.
+fn first_local_entry(core: &Core, queue: &Arc<Queue>) -> io::Result<Option<QueueEntry>> {
+    Ok(core.store.local_entries(queue, queue.local_min_offset(), 1)?.pop())
 }

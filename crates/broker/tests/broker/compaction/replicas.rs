@@ -141,6 +141,35 @@ async fn a_member_that_missed_a_deletion_for_longer_than_the_log_is_kept_serves_
     until("the member has the new keys", async || values(&group.rigs[0].peer()).await == "x=1 y=1 z=1").await;
 }
 
+/// A slave that has skipped a part of the log can have a queue of the new topic before it learns of the deletion.
+#[tokio::test]
+async fn a_slave_applies_a_deletion_while_it_awaits_the_ends_of_the_new_topic() {
+    let names = name_server().await;
+    let master = Compacted::new(|settings| in_cluster(settings, &names)).await;
+    master.send(&["x=1"]).await;
+    ok(&master.peer, about(RequestCode::DELETE_TOPIC_IN_BROKER, "T")).await;
+    ok(&master.peer, create(COMPACTION)).await;
+    master.send(&HISTORY).await;
+    master.rig.settle().await;
+    master.expire().await;
+
+    let mut slave = new_slave(&master, names.namesrv_addr());
+    wait_until_complete(&slave.peer()).await;
+    slave.stop().await;
+    let store = slave.directory.path().join("store");
+    std::fs::remove_dir_all(store.join("compacted")).unwrap();
+    std::fs::write(store.join("config/topicDeletions.json"), "{}").unwrap();
+    std::fs::write(store.join("raptormq.incomplete"), "T ends\n").unwrap();
+
+    // The slave gets this topic only with the table of deletions.
+    ok(&master.peer, crate::group::create("Later")).await;
+    slave.start();
+    let peer = slave.peer();
+    let has_topic = async || peer.call(about(RequestCode::GET_TOPIC_CONFIG, "Later")).await.is_success();
+    until("the slave has copied the topics", has_topic).await;
+    wait_for(&peer, LATEST).await;
+}
+
 /// Each member in turn loses its store, so that in the end all have only copies.
 async fn wiped_members_recover(mode: Mode) {
     let names = name_server().await;
