@@ -3,6 +3,9 @@
 //! After a power loss, a restore or a promotion by hand, new messages get the offsets of the lost ones. A consumer that
 //! pulls keeps its position in memory, so correcting the stored offset would not stop it from skipping them.
 //!
+//! A failover between regions also loses the retries that such a consumer has requested. It then goes back to its group's
+//! stored offset, even if the queue has lost nothing.
+//!
 //! Often nothing was lost, but the broker cannot know that: a restored snapshot looks like a killed process. So it moves
 //! a consumer only if nothing in this term explains its position.
 
@@ -40,8 +43,10 @@ pub(crate) struct ReusedOffsets {
 #[derive(Default)]
 struct State {
     ends: HashMap<u64, i64>,
-    /// The groups that had an offset when the term began.
-    stored: HashSet<u64>,
+    /// The offsets that the groups had when the term began.
+    stored: HashMap<u64, i64>,
+    /// The term began with a failover between regions.
+    has_failed_over: bool,
     seen: HashSet<u64>,
     /// The greatest offset from which each group was moved. If there is any, messages were probably lost.
     moved_from: HashMap<u64, i64>,
@@ -73,13 +78,13 @@ impl ReusedOffsets {
         for topic in core.topics.list().entries {
             (0..topic.queue_count()).for_each(|queue_id| note_end(&topic.config.topic_name, queue_id));
         }
-        let mut stored = HashSet::new();
+        let mut stored = HashMap::new();
         core.offsets.for_each_listed_row(&core.groups, &mut |group, topic, row| {
             row.for_each(|queue_id, progress| {
-                if progress.consumed().is_some() {
+                if let Some(offset) = progress.consumed() {
                     // LMQs are not among the topics.
                     note_end(topic, queue_id);
-                    stored.insert(Key::Group { group, topic, queue_id }.hashed());
+                    stored.insert(Key::Group { group, topic, queue_id }.hashed(), offset);
                 }
             });
         });
@@ -92,9 +97,11 @@ impl ReusedOffsets {
         core.persister.rules_changed();
     }
 
-    /// Keeps watching for the consumers of a lost region. Called after [`ReusedOffsets::watch`].
-    pub(crate) fn expect_late_returns(&self, now_ms: i64) {
-        self.state.lock().until_ms = now_ms + LATE_RETURN_MS_MAX;
+    /// Expects the consumers of a lost region, which may return late. Called after [`ReusedOffsets::watch`].
+    pub(crate) fn note_failover(&self, now_ms: i64) {
+        let mut state = self.state.lock();
+        state.has_failed_over = true;
+        state.until_ms = now_ms + LATE_RETURN_MS_MAX;
     }
 
     /// Whether pulls need a [check](ReusedOffsets::check).
@@ -128,7 +135,7 @@ impl ReusedOffsets {
         }
         let group_key = Key::Group { group, topic: &queue.topic, queue_id: queue.queue_id }.hashed();
         // A consumer that has merely reconnected must not repeat hours of messages.
-        let is_unexplained = state.stored.contains(&group_key) && progress.pulled_max() < Some(*queue_offset);
+        let is_unexplained = state.stored.contains_key(&group_key) && progress.pulled_max() < Some(*queue_offset);
         let until_ms = if is_unexplained { state.until_ms } else { state.late_ms };
         if core.now_ms() >= until_ms {
             return None;
@@ -193,7 +200,7 @@ impl ReusedOffsets {
 }
 
 impl State {
-    /// Returns the recorded end of the queue if this is a consumer's first pull, and begins beyond it.
+    /// Returns the offset up to which nothing was lost, if this is a consumer's first pull and begins beyond that offset.
     fn note_pull(
         &mut self,
         pull: &Pull,
@@ -203,8 +210,13 @@ impl State {
     ) -> Option<i64> {
         let topic = pull.queue.topic.as_str();
         let queue_id = pull.queue.queue_id;
-        let end = *self.ends.get(&Key::Queue { topic, queue_id }.hashed())?;
+        let queue_end = *self.ends.get(&Key::Queue { topic, queue_id }.hashed())?;
         let group_key = Key::Group { group: &pull.group.group_name, topic, queue_id }.hashed();
+        let end = match self.stored.get(&group_key) {
+            Some(stored) if self.has_failed_over && !is_broadcast => queue_end.min(*stored),
+            _ => queue_end,
+        };
+
         let is_first_of_group = self.see(group_key);
         let is_first_of_member = self.see(Key::Member { group_key, connection_id: peer.id() }.hashed());
         let has_offset = pull.progress.consumed().is_some();
@@ -227,7 +239,7 @@ impl State {
                 is_first_of_member && !is_reconnection && self.see(Key::FormerOwner { group_key }.hashed())
             };
             // A group that got its first offset in this term has read nothing before.
-            may_be_stale && self.stored.contains(&group_key)
+            may_be_stale && self.stored.contains_key(&group_key)
         } else {
             // Each member has a position of its own. Without a sign of loss, this one has merely reconnected.
             is_first_of_group || (is_first_of_member && (is_ahead || !self.moved_from.is_empty()))

@@ -86,6 +86,30 @@ async fn a_running_consumer_skips_nothing_after_a_failover() {
     }
 }
 
+/// The consumer has requested a retry of the copied message, and that retry was lost with the east.
+#[tokio::test]
+async fn a_running_consumer_returns_to_its_stored_offset_after_a_failover() {
+    for mode in MODES {
+        let mut sides = Sides::start(mode).await;
+        let east = sides.master(EAST).await;
+        east.send("T", 0, "consumed").await;
+        east.ok(crate::group::commit(1)).await;
+        let standbys = sides.addresses(WEST);
+        for standby in standbys.iter().map(|address| Peer::new(address)) {
+            until("the standby has the offset", async || standby.consumer_offset("g", "T", 0).await == Some(1)).await;
+        }
+
+        lose_the_east(&mut sides).await;
+        sides.complete(WEST, Procedure::Failover).await;
+
+        let master = sides.master(WEST).await;
+        let moved = master.try_pull(Pull::new("T", 2).waiting(100)).await;
+        assert_eq!(moved.fields.get("nextBeginOffset"), Some("1"), "{mode:?}: {moved:?}");
+        assert_eq!(bodies(&master.try_pull(Pull::new("T", 1).waiting(100)).await), ["copied"]);
+        sides.end().await;
+    }
+}
+
 /// The east cannot see the west, and elects further masters meanwhile.
 #[tokio::test]
 async fn a_side_that_was_cut_off_steps_aside_whatever_its_epoch() {
