@@ -47,9 +47,10 @@ pub(crate) fn transition(cluster: &Cluster, next: NextRole) {
             }
             if standby::awaits_first_term(cluster) {
                 // Even an elected master may lack what consumers have read on the other side.
-                cluster.consumers.reused_offsets.watch(core);
                 if core.standby.record().has_failed_over {
-                    cluster.consumers.reused_offsets.note_failover(core.now_ms());
+                    cluster.consumers.reused_offsets.watch_after_failover(core);
+                } else {
+                    cluster.consumers.reused_offsets.watch(core);
                 }
                 standby::note_first_term(cluster);
                 cluster.standby.look_again.notify_one();

@@ -67,9 +67,29 @@ enum Key<'a> {
     Seek { topic: &'a str, connection_id: u64 },
 }
 
+/// How a consumer keeps its position, and whether it can have lost a retry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ConsumerKind {
+    /// Each member has a position of its own, and requests no retries.
+    Broadcasting,
+    /// It requests no retries, and its stored offset may be days old.
+    LitePull,
+    /// It passes over a failed message once a master has stored the retry.
+    Retrying,
+}
+
 impl ReusedOffsets {
     /// Records the ends of the queues. Called before the term's first append.
     pub(crate) fn watch(&self, core: &Core) {
+        self.begin(core, false);
+    }
+
+    /// Like [`ReusedOffsets::watch`], for the consumers of a lost region, which may return late.
+    pub(crate) fn watch_after_failover(&self, core: &Core) {
+        self.begin(core, true);
+    }
+
+    fn begin(&self, core: &Core, has_failed_over: bool) {
         let mut ends = HashMap::new();
         let mut note_end = |topic: &str, queue_id: i32| {
             let key = Key::Queue { topic, queue_id }.hashed();
@@ -89,19 +109,13 @@ impl ReusedOffsets {
             });
         });
         let mut state = self.state.lock();
-        let until_ms = core.now_ms() + RETURN_MS_MAX;
-        *state = State { ends, stored, late_ms: until_ms, until_ms, ..State::default() };
+        let late_ms = core.now_ms() + RETURN_MS_MAX;
+        let until_ms = if has_failed_over { core.now_ms() + LATE_RETURN_MS_MAX } else { late_ms };
+        *state = State { ends, stored, has_failed_over, late_ms, until_ms, ..State::default() };
         self.is_watching.store(true, Ordering::Release);
         drop(state);
         // Suspended pulls are only looked at again after a change of the rules.
         core.persister.rules_changed();
-    }
-
-    /// Expects the consumers of a lost region, which may return late. Called after [`ReusedOffsets::watch`].
-    pub(crate) fn note_failover(&self, now_ms: i64) {
-        let mut state = self.state.lock();
-        state.has_failed_over = true;
-        state.until_ms = now_ms + LATE_RETURN_MS_MAX;
     }
 
     /// Whether pulls need a [check](ReusedOffsets::check).
@@ -126,8 +140,20 @@ impl ReusedOffsets {
         let is_tool = sys_flag & pull_flag::SUSPEND == 0 || names::is_system_group(group);
         let is_exempt = is_tool || progress.is_reset() || progress.is_popped() || core.is_slave();
 
+        let kind = if is_broadcast {
+            ConsumerKind::Broadcasting
+        } else if sys_flag & pull_flag::LITE_PULL != 0 {
+            ConsumerKind::LitePull
+        } else {
+            ConsumerKind::Retrying
+        };
+
         let mut state = self.state.lock();
-        let end = state.note_pull(pull, peer, client_id, is_broadcast)?;
+        // The consumer cannot be moved yet, so this pull must not count as its first.
+        if state.has_failed_over && core.is_slave() {
+            return None;
+        }
+        let end = state.note_pull(pull, peer, client_id, kind)?;
         let seek = Key::Seek { topic: &queue.topic, connection_id: peer.id() }.hashed();
         // Push consumers cannot seek, but may share a connection with a producer that probes the broker in that way.
         if is_exempt || (!is_committing && state.seen.contains(&seek)) {
@@ -167,8 +193,14 @@ impl ReusedOffsets {
     /// Counts a pull that has waited since before the term as the first. It was not beyond the end of its queue.
     #[cold]
     pub(super) fn note_resumed(&self, pull: &Pull, peer: &Connection) {
-        if self.is_watching() {
-            self.state.lock().note_pull(pull, peer, None, false);
+        if !self.is_watching() {
+            return;
+        }
+
+        let mut state = self.state.lock();
+        // After a failover, the pull may still be beyond the stored offset. The consumer's next pull is checked instead.
+        if !state.has_failed_over {
+            state.note_pull(pull, peer, None, ConsumerKind::Retrying);
         }
     }
 
@@ -206,14 +238,19 @@ impl State {
         pull: &Pull,
         peer: &Connection,
         client_id: Option<&str>,
-        is_broadcast: bool,
+        kind: ConsumerKind,
     ) -> Option<i64> {
         let topic = pull.queue.topic.as_str();
         let queue_id = pull.queue.queue_id;
         let queue_end = *self.ends.get(&Key::Queue { topic, queue_id }.hashed())?;
         let group_key = Key::Group { group: &pull.group.group_name, topic, queue_id }.hashed();
+
+        // The group has requested the lost retries again if it has read these messages in this term.
+        let has_repeated = self.seen.contains(&Key::ReadFromEnd { group_key }.hashed())
+            && pull.progress.pulled_max() >= Some(pull.queue_offset.min(queue_end));
+        let may_lack_retries = self.has_failed_over && kind == ConsumerKind::Retrying && !has_repeated;
         let end = match self.stored.get(&group_key) {
-            Some(stored) if self.has_failed_over && !is_broadcast => queue_end.min(*stored),
+            Some(stored) if may_lack_retries => queue_end.min(*stored),
             _ => queue_end,
         };
 
@@ -229,7 +266,7 @@ impl State {
             self.see(Key::Client { group_key, client_id }.hashed());
         }
 
-        let is_returning = if has_offset && !is_broadcast {
+        let is_returning = if has_offset && kind != ConsumerKind::Broadcasting {
             let may_be_stale = if self.take(Key::Query { group_key, connection_id: peer.id() }.hashed()) {
                 // A client that was moved may keep committing its old offset for some seconds.
                 let was_moved = self.moved_from.get(&group_key).is_some_and(|from| pull.queue_offset <= *from);

@@ -106,6 +106,13 @@ async fn a_running_consumer_returns_to_its_stored_offset_after_a_failover() {
         let moved = master.try_pull(Pull::new("T", 2).waiting(100)).await;
         assert_eq!(moved.fields.get("nextBeginOffset"), Some("1"), "{mode:?}: {moved:?}");
         assert_eq!(bodies(&master.try_pull(Pull::new("T", 1).waiting(100)).await), ["copied"]);
+
+        // A member that takes over the queue later does not repeat the message again.
+        master.ok(crate::group::commit(2)).await;
+        let successor = sides.groups[WEST].rigs[sides.master_index(WEST).await].peer();
+        assert_eq!(successor.consumer_offset("g", "T", 0).await, Some(2));
+        let next = successor.try_pull(Pull::new("T", 2).waiting(100)).await;
+        assert_eq!(next.fields.get("nextBeginOffset"), Some("2"), "{mode:?}: {next:?}");
         sides.end().await;
     }
 }
