@@ -95,7 +95,7 @@ async fn a_running_consumer_returns_to_its_stored_offset_after_a_failover() {
         east.send("T", 0, "consumed").await;
         east.ok(crate::group::commit(1)).await;
         let standbys = sides.addresses(WEST);
-        for standby in standbys.iter().map(|address| Peer::new(address)) {
+        for standby in standbys.iter().map(Peer::new) {
             until("the standby has the offset", async || standby.consumer_offset("g", "T", 0).await == Some(1)).await;
         }
 
