@@ -142,7 +142,7 @@ impl ReusedOffsets {
 
         let kind = if is_broadcast {
             ConsumerKind::Broadcasting
-        } else if sys_flag & pull_flag::LITE_PULL != 0 {
+        } else if pull.is_from_lite_consumer {
             ConsumerKind::LitePull
         } else {
             ConsumerKind::Retrying
@@ -244,15 +244,7 @@ impl State {
         let queue_id = pull.queue.queue_id;
         let queue_end = *self.ends.get(&Key::Queue { topic, queue_id }.hashed())?;
         let group_key = Key::Group { group: &pull.group.group_name, topic, queue_id }.hashed();
-
-        // The group has requested the lost retries again if it has read these messages in this term.
-        let has_repeated = self.seen.contains(&Key::ReadFromEnd { group_key }.hashed())
-            && pull.progress.pulled_max() >= Some(pull.queue_offset.min(queue_end));
-        let may_lack_retries = self.has_failed_over && kind == ConsumerKind::Retrying && !has_repeated;
-        let end = match self.stored.get(&group_key) {
-            Some(stored) if may_lack_retries => queue_end.min(*stored),
-            _ => queue_end,
-        };
+        let end = self.intact_end(pull, group_key, kind, queue_end);
 
         let is_first_of_group = self.see(group_key);
         let is_first_of_member = self.see(Key::Member { group_key, connection_id: peer.id() }.hashed());
@@ -282,6 +274,23 @@ impl State {
             is_first_of_group || (is_first_of_member && (is_ahead || !self.moved_from.is_empty()))
         };
         (is_returning && pull.queue_offset > end).then_some(end)
+    }
+
+    /// The offset up to which this consumer has lost nothing. That is the recorded end of the queue, unless the consumer
+    /// may have lost retries in a failover.
+    fn intact_end(&self, pull: &Pull, group_key: u64, kind: ConsumerKind, queue_end: i64) -> i64 {
+        if !self.has_failed_over || kind != ConsumerKind::Retrying {
+            return queue_end;
+        }
+
+        // The group has requested the lost retries again if it has read these messages in this term.
+        let has_repeated = self.seen.contains(&Key::ReadFromEnd { group_key }.hashed())
+            && pull.progress.pulled_max() >= Some(pull.queue_offset.min(queue_end));
+        if has_repeated {
+            return queue_end;
+        }
+
+        self.stored.get(&group_key).map_or(queue_end, |stored| queue_end.min(*stored))
     }
 
     /// Whether the first pull of a connection continues what the group has read in this term, beginning at the recorded
