@@ -40,6 +40,16 @@ async fn broadcaster(rig: &Rig, client_id: &str) -> Peer {
     peer
 }
 
+/// Connects the member `c`, which has read five of the queue's 2,105 messages.
+async fn broadcaster_of_a_long_queue(rig: &Rig) -> Peer {
+    let member = broadcaster(rig, "c").await;
+    read_five(&member).await;
+    for _ in 0..21 {
+        member.send_together("T", 100).await;
+    }
+    member
+}
+
 #[track_caller]
 fn moved_to(response: &Response) -> i64 {
     assert_eq!(response.code, ResponseCode::PULL_OFFSET_MOVED, "{:?}", response.remark);
@@ -223,12 +233,7 @@ async fn a_group_that_commits_only_its_old_offset_gets_the_start_as_its_offset()
 async fn a_lagging_broadcaster_that_restarts_with_its_old_offset_is_sent_to_the_start_again() {
     for restarts_broker in [false, true] {
         let mut rig = Rig::new();
-        let running = broadcaster(&rig, "c").await;
-        read_five(&running).await;
-        for _ in 0..21 {
-            running.send_together("T", 100).await;
-        }
-
+        let running = broadcaster_of_a_long_queue(&rig).await;
         recreate(&running, 8).await;
         assert_eq!(moved_to(&running.try_pull(Pull::new("T", 5)).await), 0);
         assert_eq!(read(&running, 0).await, 8);
@@ -264,12 +269,7 @@ async fn a_broadcaster_without_a_heartbeat_is_sent_to_the_start_only_once() {
 async fn a_lite_broadcaster_that_restarts_far_below_its_last_old_pull_is_sent_to_the_start() {
     for restarts_broker in [false, true] {
         let mut rig = Rig::new();
-        let running = broadcaster(&rig, "c").await;
-        read_five(&running).await;
-        for _ in 0..21 {
-            running.send_together("T", 100).await;
-        }
-
+        let running = broadcaster_of_a_long_queue(&rig).await;
         recreate(&running, 8).await;
         assert_eq!(moved_to(&lite_pull(&running, 2105).await), 0);
         assert_eq!(messages(&lite_pull(&running, 0).await).len(), 8);
