@@ -1,4 +1,4 @@
-"""Makes the table of bench/aims.md from the outputs of bench/report, the page of bench/scale and the recorded counts."""
+"""Makes the table of bench/aims.md from the outputs of bench/report and the page of bench/scale."""
 
 import math
 from collections.abc import Callable, Iterable, Iterator
@@ -11,10 +11,10 @@ from report_page import (
     Output,
     Outputs,
     Row,
+    counts_per_message,
     fill,
     number,
     peer_cells,
-    recorded_counts,
     table,
 )
 
@@ -127,9 +127,9 @@ def scale_aims() -> Iterator[Aim]:
     yield at_most("its sends wait at most 100 ms for a snapshot, a change or a new slave", waits_ms, 100, "{:,.0f} ms")
 
 
-def instruction_aims() -> Iterator[Aim]:
-    count = recorded_counts()["Rust client receive, 100 B"]
-    yield at_most("1,200 instructions per message received in the Rust client", [count], 1_200, "{:,}")
+def instruction_aims(counted: Output) -> Iterator[Aim]:
+    count = number(counts_per_message(counted).get("Rust client receive, 100 B", ""))
+    yield at_most("1,200 instructions per message received in the Rust client", [count], 1_200, "{:,.0f}")
 
 
 AIMS: dict[str, Callable[[Output], Iterator[Aim]]] = {
@@ -138,6 +138,7 @@ AIMS: dict[str, Callable[[Output], Iterator[Aim]]] = {
     "tenants": tenant_aims,
     "tiered": upload_aims,
     "standby": standby_aims,
+    "instructions": instruction_aims,
 }
 
 
@@ -152,5 +153,4 @@ def render_aims(page: str, outputs: Outputs) -> str:
         else:
             rows += [published.get(one[0], [*one, "–"]) for one in aims(Output())]
     rows += [[*one, "[published](../docs/reference/scale.md)"] for one in scale_aims()]
-    rows += [[*one, "[recorded](instructions.json)"] for one in instruction_aims()]
     return fill(page, "aims", table(["aim", "result", "verdict", "build"], rows, 4))

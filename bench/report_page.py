@@ -3,16 +3,12 @@
 Each function in `BLOCKS` fills the part of the page between `<!-- NAME -->` and `<!-- end -->`, from the outputs of its sections.
 """
 
-import json
 import math
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
-from pathlib import Path
-
-from client_counts import ALLOCATIONS
 
 NOT_MEASURED = "Not measured for this build."
 PEER_RATIO = "the better peer ÷ ours, CPU"
@@ -74,9 +70,9 @@ def source(*outputs: Output) -> str:
     return f"From {commands}.\nMeasured on {days} with `{outputs[0].build}` on {outputs[0].machine}."
 
 
-def recorded_counts(unit: str = "instructions") -> dict[str, float]:
-    recorded = json.loads(Path(__file__).with_name("instructions.json").read_text())
-    return {name: row[unit] for name, row in recorded.items() if unit in row}
+def counts_per_message(counted: Output, unit: str = "instructions") -> dict[str, str]:
+    """What bench/instructions has printed for each of its rows."""
+    return dict(re.findall(rf"^(.+): ([\d,.]+) {unit} per message", counted.text, re.MULTILINE))
 
 
 def against_rocketmq(broker: Output, proxy: Output) -> Iterator[str]:
@@ -168,8 +164,8 @@ def tiered_storage(tiered: Output) -> Iterator[str]:
     yield source(tiered)
 
 
-def instructions() -> Iterator[str]:
-    counts = recorded_counts()
+def instructions(counted: Output) -> Iterator[str]:
+    counts = counts_per_message(counted)
     titles = {
         "send 1 × 1, JSON": "send, 1 × 1",
         "send 32 × 1, JSON": "send, 32 × 1",
@@ -182,12 +178,13 @@ def instructions() -> Iterator[str]:
         "gRPC send, official metadata": "gRPC send",
         "gRPC receive and ack, official metadata": "gRPC receive and ack",
     }
-    secure = {name.removeprefix("secure "): f"{count:,}" for name, count in counts.items() if name.startswith("secure ")}
-    rows = [[title, f"{counts[name]:,}", secure.get(name, "–")] for name, title in titles.items()]
+    rows = [[title, counts[name], counts.get(f"secure {name}", "–")] for name, title in titles.items() if name in counts]
     yield table(["instructions per message", "plain", "with TLS and credentials"], rows)
-    allocations = {name.removesuffix(ALLOCATIONS): count for name, count in recorded_counts("allocations").items()}
-    rows = [[name, f"{counts[name]:,}", f"{count:.1f}"] for name, count in allocations.items()]
+
+    allocations = counts_per_message(counted, "allocations")
+    rows = [[name, counts[name], f"{number(count):.1f}"] for name, count in allocations.items()]
     yield table(["per message, in batches", "instructions", "allocations"], rows)
+    yield source(counted)
 
 
 def memory(groups: Output, clients: Output) -> Iterator[str]:
@@ -219,7 +216,7 @@ BLOCKS: dict[str, tuple[Callable[..., Iterator[str]], list[str]]] = {
     "replica_ratios": (replica_ratios, ["quorum"]),
     "rate_limits": (rate_limits, ["tenants"]),
     "tiered_storage": (tiered_storage, ["tiered"]),
-    "instructions": (instructions, []),
+    "instructions": (instructions, ["instructions"]),
     "memory": (memory, ["idle-groups", "idle-clients"]),
     "failover": (failover, ["failover"]),
     "standby": (standby, ["standby"]),
