@@ -346,3 +346,19 @@ async fn a_new_lite_broadcaster_starts_at_the_end_before_its_heartbeat() {
     assert_eq!(messages(&lite_pull(&new, 3).await).len(), 2);
     assert_eq!(messages(&lite_pull(&new, 4).await).len(), 1);
 }
+
+#[tokio::test]
+async fn a_broadcaster_that_was_told_an_offset_is_sent_to_the_start_after_another_deletion() {
+    let rig = Rig::new();
+    let running = broadcaster(&rig, "c").await;
+    read_five(&running).await;
+    recreate(&running, 3).await;
+    assert_eq!(read(&running, 0).await, 3);
+
+    let paused = broadcaster(&rig, "d").await;
+    assert_eq!(paused.max_offset("T", 0).await, 3);
+    recreate(&running, 8).await;
+
+    assert_eq!(moved_to(&paused.try_pull(Pull::new("T", 3)).await), 0);
+    assert_eq!(read(&paused, 0).await, 8);
+}

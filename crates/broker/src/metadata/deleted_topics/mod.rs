@@ -80,8 +80,10 @@ impl DeletedTopics {
     }
 
     /// Records the ends of the queues of a topic that is being deleted. The members of broadcasting groups that have
-    /// returned after an earlier deletion must return again.
+    /// returned after an earlier deletion must return again, and so must those that were told an offset since then.
     pub(crate) fn note_queue_ends(&self, topic: &str, ends: &BTreeMap<i32, i64>, now_ms: i64) {
+        self.reported.lock().retain(|(_, reported_topic, _), _| reported_topic != topic);
+
         let mut topics = self.lock_to_change();
         let deletion = entry(&mut topics, topic, now_ms);
         for (queue_id, end) in ends {
