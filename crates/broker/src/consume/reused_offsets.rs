@@ -23,6 +23,7 @@ use super::Consumers;
 use super::pull::Pull;
 use crate::core::Core;
 use crate::metadata::names;
+use crate::metadata::offsets::GroupQueue;
 
 /// Running consumers return within this time. One that is ahead later has probably sought that offset.
 const RETURN_MS_MAX: i64 = 600_000;
@@ -48,8 +49,8 @@ struct State {
     /// The term began with a failover between regions.
     has_failed_over: bool,
     seen: HashSet<u64>,
-    /// The greatest offset from which each group was moved. If there is any, messages were probably lost.
-    moved_from: HashMap<u64, i64>,
+    /// The greatest offset from before the term that each group has shown. If there is any, messages were probably lost.
+    stale_max: HashMap<u64, i64>,
     /// From this time on, a consumer is moved only if its group has not read that far in this term.
     late_ms: i64,
     until_ms: i64,
@@ -166,8 +167,7 @@ impl ReusedOffsets {
         if core.now_ms() >= until_ms {
             return None;
         }
-        let moved_from = state.moved_from.entry(group_key).or_default();
-        *moved_from = i64::max(*moved_from, *queue_offset);
+        state.note_stale(group_key, *queue_offset);
         drop(state);
 
         tracing::warn!(
@@ -219,6 +219,30 @@ impl ReusedOffsets {
         }
     }
 
+    /// Records a commit. After a failover, a member may commit its old position and give up the queue without a pull.
+    /// The member that takes over from that offset must then be moved instead.
+    pub(crate) fn note_commit(&self, queue: GroupQueue<'_>, offset: i64, peer: &Connection) {
+        if !self.is_watching() {
+            return;
+        }
+
+        let GroupQueue { group, topic, queue_id } = queue;
+        let group_key = Key::Group { group, topic, queue_id }.hashed();
+        let connection_id = peer.id();
+
+        let mut state = self.state.lock();
+        if !state.has_failed_over {
+            return;
+        }
+
+        let has_pulled = state.seen.contains(&Key::Member { group_key, connection_id }.hashed());
+        let has_queried = state.seen.contains(&Key::Query { group_key, connection_id }.hashed());
+        let is_ahead = state.stored.get(&group_key).is_some_and(|stored| offset > *stored);
+        if is_ahead && !has_pulled && !has_queried {
+            state.note_stale(group_key, offset);
+        }
+    }
+
     /// Forgets the consumers that have not returned in time.
     pub(super) fn expire(&self, now_ms: i64) {
         let mut state = self.state.lock();
@@ -244,7 +268,7 @@ impl State {
         let queue_id = pull.queue.queue_id;
         let queue_end = *self.ends.get(&Key::Queue { topic, queue_id }.hashed())?;
         let group_key = Key::Group { group: &pull.group.group_name, topic, queue_id }.hashed();
-        let end = self.intact_end(pull, group_key, kind, queue_end);
+        let end = self.intact_end(group_key, kind, queue_end);
 
         let is_first_of_group = self.see(group_key);
         let is_first_of_member = self.see(Key::Member { group_key, connection_id: peer.id() }.hashed());
@@ -261,8 +285,8 @@ impl State {
         let is_returning = if has_offset && kind != ConsumerKind::Broadcasting {
             let may_be_stale = if self.take(Key::Query { group_key, connection_id: peer.id() }.hashed()) {
                 // A client that was moved may keep committing its old offset for some seconds.
-                let was_moved = self.moved_from.get(&group_key).is_some_and(|from| pull.queue_offset <= *from);
-                is_first_of_group || (was_moved && (is_first_of_member || is_ahead))
+                let is_in_doubt = self.stale_max.get(&group_key).is_some_and(|stale| pull.queue_offset <= *stale);
+                is_first_of_group || (is_in_doubt && (is_first_of_member || is_ahead))
             } else {
                 // The first member to return takes over all queues, so their owners may not be the first to pull.
                 is_first_of_member && !is_reconnection && self.see(Key::FormerOwner { group_key }.hashed())
@@ -271,22 +295,18 @@ impl State {
             may_be_stale && self.stored.contains_key(&group_key)
         } else {
             // Each member has a position of its own. Without a sign of loss, this one has merely reconnected.
-            is_first_of_group || (is_first_of_member && (is_ahead || !self.moved_from.is_empty()))
+            is_first_of_group || (is_first_of_member && (is_ahead || !self.stale_max.is_empty()))
         };
         (is_returning && pull.queue_offset > end).then_some(end)
     }
 
     /// The offset up to which this consumer has lost nothing. That is the recorded end of the queue, unless the consumer
     /// may have lost retries in a failover.
-    fn intact_end(&self, pull: &Pull, group_key: u64, kind: ConsumerKind, queue_end: i64) -> i64 {
+    ///
+    /// It makes no difference that another member has pulled those messages again. That member may have only prefetched
+    /// them, and drops them when it gives up the queue.
+    fn intact_end(&self, group_key: u64, kind: ConsumerKind, queue_end: i64) -> i64 {
         if !self.has_failed_over || kind != ConsumerKind::Retrying {
-            return queue_end;
-        }
-
-        // The group has requested the lost retries again if it has read these messages in this term.
-        let has_repeated = self.seen.contains(&Key::ReadFromEnd { group_key }.hashed())
-            && pull.progress.pulled_max() >= Some(pull.queue_offset.min(queue_end));
-        if has_repeated {
             return queue_end;
         }
 
@@ -300,6 +320,11 @@ impl State {
         let Some(client_id) = client_id else { return false };
         self.seen.contains(&Key::ReadFromEnd { group_key }.hashed())
             && self.seen.contains(&Key::Client { group_key, client_id }.hashed())
+    }
+
+    fn note_stale(&mut self, group_key: u64, offset: i64) {
+        let stale_max = self.stale_max.entry(group_key).or_default();
+        *stale_max = offset.max(*stale_max);
     }
 
     /// Returns whether the key is new.

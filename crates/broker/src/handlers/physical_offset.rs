@@ -91,6 +91,7 @@ pub(super) fn commit(
     match progress {
         Some(progress) => {
             let queue = GroupQueue { group: header.consumer_group, topic: header.topic, queue_id };
+            broker.consumers.reused_offsets.note_commit(queue, offset, call.peer);
             group_state::reset::set(&broker.pops, queue, &progress, offset);
         }
         None => {

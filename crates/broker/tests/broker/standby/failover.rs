@@ -90,31 +90,89 @@ async fn a_running_consumer_skips_nothing_after_a_failover() {
 #[tokio::test]
 async fn a_running_consumer_returns_to_its_stored_offset_after_a_failover() {
     for mode in MODES {
-        let mut sides = Sides::start(mode).await;
-        let east = sides.master(EAST).await;
-        east.send("T", 0, "consumed").await;
-        east.ok(crate::group::commit(1)).await;
-        let standbys = sides.addresses(WEST);
-        for standby in standbys.iter().map(Peer::new) {
-            until("the standby has the offset", async || standby.consumer_offset("g", "T", 0).await == Some(1)).await;
-        }
+        let sides = fail_over_with_a_stored_offset(mode).await;
 
-        lose_the_east(&mut sides).await;
-        sides.complete(WEST, Procedure::Failover).await;
+        let member = connect_member(&sides).await;
+        assert_eq!(next_offset(&member, 2).await, 1, "{mode:?}");
+        assert_eq!(bodies(&member.try_pull(Pull::new("T", 1).waiting(100)).await), ["copied"]);
 
-        let master = sides.master(WEST).await;
-        let moved = master.try_pull(Pull::new("T", 2).waiting(100)).await;
-        assert_eq!(moved.fields.get("nextBeginOffset"), Some("1"), "{mode:?}: {moved:?}");
-        assert_eq!(bodies(&master.try_pull(Pull::new("T", 1).waiting(100)).await), ["copied"]);
-
-        // A member that takes over the queue later does not repeat the message again.
-        master.ok(crate::group::commit(2)).await;
-        let successor = sides.groups[WEST].rigs[sides.master_index(WEST).await].peer();
-        assert_eq!(successor.consumer_offset("g", "T", 0).await, Some(2));
-        let next = successor.try_pull(Pull::new("T", 2).waiting(100)).await;
-        assert_eq!(next.fields.get("nextBeginOffset"), Some("2"), "{mode:?}: {next:?}");
+        // Once the group has passed its old position, a member that takes over the queue repeats nothing.
+        member.send("T", 0, "new").await;
+        assert_eq!(next_offset(&member, 2).await, 3, "{mode:?}");
+        member.ok(crate::group::commit(3)).await;
+        assert_eq!(take_over(&sides).await, (3, 3), "{mode:?}");
         sides.end().await;
     }
+}
+
+/// The first member to return takes over every queue. It has not processed what it has prefetched when the owner returns.
+#[tokio::test]
+async fn a_former_owner_returns_to_the_stored_offset_although_another_member_has_prefetched() {
+    let sides = fail_over_with_a_stored_offset(Mode::Configured).await;
+    assert_eq!(take_over(&sides).await, (1, 2));
+
+    let owner = connect_member(&sides).await;
+    assert_eq!(next_offset(&owner, 2).await, 1);
+    assert_eq!(next_offset(&owner, 1).await, 2);
+    assert_eq!(next_offset(&owner, 2).await, 2);
+    sides.end().await;
+}
+
+#[tokio::test]
+async fn a_successor_returns_to_the_stored_offset_if_the_former_owner_commits_without_a_pull() {
+    let sides = fail_over_with_a_stored_offset(Mode::Configured).await;
+    assert_eq!(take_over(&sides).await, (1, 2));
+
+    connect_member(&sides).await.ok(crate::group::commit(2)).await;
+    assert_eq!(take_over(&sides).await, (2, 1));
+    sides.end().await;
+}
+
+#[tokio::test]
+async fn a_successor_keeps_an_offset_that_was_reached_after_the_failover() {
+    let sides = fail_over_with_a_stored_offset(Mode::Configured).await;
+
+    let member = connect_member(&sides).await;
+    assert_eq!(member.consumer_offset("g", "T", 0).await, Some(1));
+    assert_eq!(next_offset(&member, 1).await, 2);
+    member.ok(crate::group::commit(2)).await;
+
+    assert_eq!(take_over(&sides).await, (2, 2));
+    sides.end().await;
+}
+
+/// Promotes the west, whose queue ends at 2. The group `g` has the offset 1 there.
+async fn fail_over_with_a_stored_offset(mode: Mode) -> Sides {
+    let mut sides = Sides::start(mode).await;
+    let east = sides.master(EAST).await;
+    east.send("T", 0, "consumed").await;
+    east.ok(crate::group::commit(1)).await;
+    let standbys = sides.addresses(WEST);
+    for standby in standbys.iter().map(Peer::new) {
+        until("the standby has the offset", async || standby.consumer_offset("g", "T", 0).await == Some(1)).await;
+    }
+
+    lose_the_east(&mut sides).await;
+    sides.complete(WEST, Procedure::Failover).await;
+    sides
+}
+
+/// A new connection to the west's master.
+async fn connect_member(sides: &Sides) -> Peer {
+    sides.groups[WEST].rigs[sides.master_index(WEST).await].peer()
+}
+
+/// Where a push consumer continues after a pull from this offset.
+async fn next_offset(member: &Peer, offset: i64) -> i64 {
+    let response = member.try_pull(Pull::new("T", offset).waiting(100)).await;
+    response.fields.get("nextBeginOffset").unwrap().parse().unwrap()
+}
+
+/// A new member queries the group's offset and pulls from it. Returns that offset, and where the member continues.
+async fn take_over(sides: &Sides) -> (i64, i64) {
+    let member = connect_member(sides).await;
+    let stored = member.consumer_offset("g", "T", 0).await.unwrap();
+    (stored, next_offset(&member, stored).await)
 }
 
 /// The east cannot see the west, and elects further masters meanwhile.
