@@ -3,6 +3,7 @@
 use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
 
 use super::peer_name_servers;
+use super::source::last_stored_ms;
 use crate::cluster::{Cluster, obstacles};
 use crate::core::obstacle::{Obstacle, StandbyObstacle};
 use crate::core::replicas;
@@ -89,13 +90,16 @@ pub(crate) fn status(cluster: &Cluster) -> StandbyStatus {
         copy_age_ms.map(|age_ms| age_ms.max(progress.lag_ms.unwrap_or(0)))
     };
 
+    // The first look at the other side can take seconds, above all while that side is lost.
+    let complete_until_ms = progress.complete_until_ms.or_else(|| last_stored_ms(cluster));
+
     StandbyStatus {
         state,
         source: progress.source_address,
         is_connected: cluster.following.status().is_connected,
         lag_bytes: progress.lag_bytes,
         lag_ms: progress.lag_ms,
-        complete_until_ms: progress.complete_until_ms,
+        complete_until_ms,
         offsets_age_ms,
         source_retention_ms: progress.source_retention_ms,
         differences: progress.differences,

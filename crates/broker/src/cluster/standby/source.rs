@@ -265,7 +265,7 @@ fn record_lag(cluster: &Cluster, source_log_end: Option<i64>, asked_ms: i64) {
 }
 
 /// When the source has stored this log's last record, by its own clock.
-fn last_stored_ms(cluster: &Cluster) -> Option<i64> {
+pub(super) fn last_stored_ms(cluster: &Cluster) -> Option<i64> {
     let store = &cluster.core.store;
     let record = store.local_record(store.last_record_offset()?).ok()?;
     RecordView::parse(&record).ok().map(|view| view.store_timestamp_ms)

@@ -1,6 +1,7 @@
 //! A failover, and the return of the side that was lost.
 
 use raptormq_broker::unstable::switchover::Procedure;
+use tokio::net::TcpListener;
 
 use super::operator::{self, SWITCH};
 use super::sides::{EAST, MODES, Mode, Sides, WEST, bodies_at, has_saved, until_caught_up, until_report};
@@ -173,6 +174,23 @@ async fn take_over(sides: &Sides) -> (i64, i64) {
     let member = connect_member(sides).await;
     let stored = member.consumer_offset("g", "T", 0).await.unwrap();
     (stored, next_offset(&member, stored).await)
+}
+
+/// A lost region does not respond at all, so the standby's first look at it takes seconds.
+#[tokio::test]
+async fn a_restarted_standby_reports_what_it_has_copied_before_it_has_looked_at_the_other_side() {
+    let mut sides = Sides::start(Mode::Configured).await;
+    sides.master(EAST).await.send("T", 0, "copied").await;
+    sides.caught_up(EAST).await;
+
+    let silent_name_server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let standby = &mut sides.groups[WEST].rigs[0];
+    standby.settings.broker.peer_namesrv_addr = silent_name_server.local_addr().unwrap().to_string();
+    standby.restart().await;
+
+    let first_report = until_report(&standby.addr(), "it responds", |report| !report.is_null()).await;
+    assert!(first_report["completeUntilMs"].is_i64(), "{first_report}");
+    sides.end().await;
 }
 
 /// The east cannot see the west, and elects further masters meanwhile.
