@@ -49,8 +49,10 @@ struct State {
     /// The term began with a failover between regions.
     has_failed_over: bool,
     seen: HashSet<u64>,
-    /// The greatest offset from before the term that each group has shown. If there is any, messages were probably lost.
-    stale_max: HashMap<u64, i64>,
+    /// The greatest offset from which each group was moved. If there is any, messages were probably lost.
+    moved_from: HashMap<u64, i64>,
+    /// The last offset that each group has committed without reading the queue in this term, until a member pulls from it.
+    stale_commits: HashMap<u64, i64>,
     /// From this time on, a consumer is moved only if its group has not read that far in this term.
     late_ms: i64,
     until_ms: i64,
@@ -167,7 +169,8 @@ impl ReusedOffsets {
         if core.now_ms() >= until_ms {
             return None;
         }
-        state.note_stale(group_key, *queue_offset);
+        let moved_from = state.moved_from.entry(group_key).or_default();
+        *moved_from = i64::max(*moved_from, *queue_offset);
         drop(state);
 
         tracing::warn!(
@@ -239,7 +242,7 @@ impl ReusedOffsets {
         let has_queried = state.seen.contains(&Key::Query { group_key, connection_id }.hashed());
         let is_ahead = state.stored.get(&group_key).is_some_and(|stored| offset > *stored);
         if is_ahead && !has_pulled && !has_queried {
-            state.note_stale(group_key, offset);
+            state.stale_commits.insert(group_key, offset);
         }
     }
 
@@ -285,8 +288,9 @@ impl State {
         let is_returning = if has_offset && kind != ConsumerKind::Broadcasting {
             let may_be_stale = if self.take(Key::Query { group_key, connection_id: peer.id() }.hashed()) {
                 // A client that was moved may keep committing its old offset for some seconds.
-                let is_in_doubt = self.stale_max.get(&group_key).is_some_and(|stale| pull.queue_offset <= *stale);
-                is_first_of_group || (is_in_doubt && (is_first_of_member || is_ahead))
+                let was_moved = self.moved_from.get(&group_key).is_some_and(|from| pull.queue_offset <= *from);
+                let has_stale_commit = self.take_stale_commit(group_key, pull.queue_offset);
+                is_first_of_group || has_stale_commit || (was_moved && (is_first_of_member || is_ahead))
             } else {
                 // The first member to return takes over all queues, so their owners may not be the first to pull.
                 is_first_of_member && !is_reconnection && self.see(Key::FormerOwner { group_key }.hashed())
@@ -295,7 +299,7 @@ impl State {
             may_be_stale && self.stored.contains_key(&group_key)
         } else {
             // Each member has a position of its own. Without a sign of loss, this one has merely reconnected.
-            is_first_of_group || (is_first_of_member && (is_ahead || !self.stale_max.is_empty()))
+            is_first_of_group || (is_first_of_member && (is_ahead || !self.moved_from.is_empty()))
         };
         (is_returning && pull.queue_offset > end).then_some(end)
     }
@@ -322,9 +326,13 @@ impl State {
             && self.seen.contains(&Key::Client { group_key, client_id }.hashed())
     }
 
-    fn note_stale(&mut self, group_key: u64, offset: i64) {
-        let stale_max = self.stale_max.entry(group_key).or_default();
-        *stale_max = offset.max(*stale_max);
+    /// Returns whether this offset is the group's stale commit, which moves only one member.
+    fn take_stale_commit(&mut self, group_key: u64, offset: i64) -> bool {
+        let is_stale = self.stale_commits.get(&group_key) == Some(&offset);
+        if is_stale {
+            self.stale_commits.remove(&group_key);
+        }
+        is_stale
     }
 
     /// Returns whether the key is new.

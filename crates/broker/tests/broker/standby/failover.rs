@@ -130,6 +130,19 @@ async fn a_successor_returns_to_the_stored_offset_if_the_former_owner_commits_wi
 }
 
 #[tokio::test]
+async fn a_member_that_gets_a_queue_back_does_not_keep_the_former_owners_commit() {
+    let sides = fail_over_with_a_stored_offset(Mode::Configured).await;
+    let member = connect_member(&sides).await;
+    assert_eq!(member.consumer_offset("g", "T", 0).await, Some(1));
+    assert_eq!(next_offset(&member, 1).await, 2);
+
+    connect_member(&sides).await.ok(crate::group::commit(2)).await;
+    assert_eq!(member.consumer_offset("g", "T", 0).await, Some(2));
+    assert_eq!(next_offset(&member, 2).await, 1);
+    sides.end().await;
+}
+
+#[tokio::test]
 async fn a_successor_keeps_an_offset_that_was_reached_after_the_failover() {
     let sides = fail_over_with_a_stored_offset(Mode::Configured).await;
 
