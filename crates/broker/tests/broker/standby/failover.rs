@@ -93,7 +93,7 @@ async fn a_running_consumer_returns_to_its_stored_offset_after_a_failover() {
     for mode in MODES {
         let sides = fail_over_with_a_stored_offset(mode).await;
 
-        let member = connect_member(&sides).await;
+        let member = sides.master(WEST).await;
         assert_eq!(next_offset(&member, 2).await, 1, "{mode:?}");
         assert_eq!(bodies(&member.try_pull(Pull::new("T", 1).waiting(100)).await), ["copied"]);
 
@@ -112,7 +112,7 @@ async fn a_former_owner_returns_to_the_stored_offset_although_another_member_has
     let sides = fail_over_with_a_stored_offset(Mode::Configured).await;
     assert_eq!(take_over(&sides).await, (1, 2));
 
-    let owner = connect_member(&sides).await;
+    let owner = sides.master(WEST).await;
     assert_eq!(next_offset(&owner, 2).await, 1);
     assert_eq!(next_offset(&owner, 1).await, 2);
     assert_eq!(next_offset(&owner, 2).await, 2);
@@ -124,7 +124,7 @@ async fn a_successor_returns_to_the_stored_offset_if_the_former_owner_commits_wi
     let sides = fail_over_with_a_stored_offset(Mode::Configured).await;
     assert_eq!(take_over(&sides).await, (1, 2));
 
-    connect_member(&sides).await.ok(crate::group::commit(2)).await;
+    sides.master(WEST).await.ok(crate::group::commit(2)).await;
     assert_eq!(take_over(&sides).await, (2, 1));
     sides.end().await;
 }
@@ -132,11 +132,11 @@ async fn a_successor_returns_to_the_stored_offset_if_the_former_owner_commits_wi
 #[tokio::test]
 async fn a_member_that_gets_a_queue_back_does_not_keep_the_former_owners_commit() {
     let sides = fail_over_with_a_stored_offset(Mode::Configured).await;
-    let member = connect_member(&sides).await;
+    let member = sides.master(WEST).await;
     assert_eq!(member.consumer_offset("g", "T", 0).await, Some(1));
     assert_eq!(next_offset(&member, 1).await, 2);
 
-    connect_member(&sides).await.ok(crate::group::commit(2)).await;
+    sides.master(WEST).await.ok(crate::group::commit(2)).await;
     assert_eq!(member.consumer_offset("g", "T", 0).await, Some(2));
     assert_eq!(next_offset(&member, 2).await, 1);
     sides.end().await;
@@ -146,7 +146,7 @@ async fn a_member_that_gets_a_queue_back_does_not_keep_the_former_owners_commit(
 async fn a_successor_keeps_an_offset_that_was_reached_after_the_failover() {
     let sides = fail_over_with_a_stored_offset(Mode::Configured).await;
 
-    let member = connect_member(&sides).await;
+    let member = sides.master(WEST).await;
     assert_eq!(member.consumer_offset("g", "T", 0).await, Some(1));
     assert_eq!(next_offset(&member, 1).await, 2);
     member.ok(crate::group::commit(2)).await;
@@ -171,11 +171,6 @@ async fn fail_over_with_a_stored_offset(mode: Mode) -> Sides {
     sides
 }
 
-/// A new connection to the west's master.
-async fn connect_member(sides: &Sides) -> Peer {
-    sides.groups[WEST].rigs[sides.master_index(WEST).await].peer()
-}
-
 /// Where a push consumer continues after a pull from this offset.
 async fn next_offset(member: &Peer, offset: i64) -> i64 {
     let response = member.try_pull(Pull::new("T", offset).waiting(100)).await;
@@ -184,7 +179,7 @@ async fn next_offset(member: &Peer, offset: i64) -> i64 {
 
 /// A new member queries the group's offset and pulls from it. Returns that offset, and where the member continues.
 async fn take_over(sides: &Sides) -> (i64, i64) {
-    let member = connect_member(sides).await;
+    let member = sides.master(WEST).await;
     let stored = member.consumer_offset("g", "T", 0).await.unwrap();
     (stored, next_offset(&member, stored).await)
 }
