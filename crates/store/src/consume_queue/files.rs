@@ -1,8 +1,8 @@
 //! The files of all consume queues: `consumequeue/<topic>/<queue id>/<start in bytes, 20 digits>`, and the same under
 //! `batchconsumequeue` for batch queues. Entries are named by their position.
 //!
-//! A queue keeps no descriptor and no mapping. A small cache holds the files that were used last, so that 50,000 queues
-//! cost no more descriptors than one.
+//! A queue keeps no descriptor and no mapping. A small [cache](super::open_files) holds the files that were used last,
+//! so that 50,000 queues cost no more descriptors than one.
 
 use std::collections::HashMap;
 use std::io;
@@ -16,16 +16,13 @@ use parking_lot::Mutex;
 use super::Queue;
 use super::changes::Changes;
 use super::lite::{self, links::LinkFiles};
+use super::open_files::{FileKey, OpenFiles};
 use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::layout::file_start;
 use crate::base::read_mode::ReadMode;
 use crate::disk::{Disk, LogFile, Space};
 use crate::options::StoreOptions;
 
-/// Upper bound of the open file cache.
-const OPEN_FILES_MAX: u64 = 256;
-/// Lower bound of the open file cache.
-const OPEN_FILES_MIN: u64 = 16;
 /// Up to this many file names are probed; for more, the directory is listed.
 const PROBED_MAX: i64 = 64;
 /// Up to this many written files are synced one by one. For more, one sync of the file system is cheaper.
@@ -40,7 +37,7 @@ pub(crate) struct QueueFiles {
     ext: Location,
     /// The entries of all lite topics.
     pub(crate) links: LinkFiles,
-    open: Mutex<OpenFiles>,
+    open: OpenFiles,
     unsynced: Mutex<Unsynced>,
     /// Whether one sync of the file system can replace the syncs of many files.
     can_sync_all: bool,
@@ -54,27 +51,8 @@ struct Location {
     file_bytes: i64,
 }
 
-/// An eighth of the descriptors that the process may have: the others are for connections.
-fn open_files_max() -> usize {
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
-    (limit / 8).clamp(OPEN_FILES_MIN, OPEN_FILES_MAX) as usize
-}
-
-/// The fraction (one in this many) of open files that is closed when the cache is full.
-const CLOSED_AT_ONCE: usize = 16;
-
 /// Distinguishes a queue's extension files from its entry files.
 const EXT: u64 = 1 << 63;
-
-/// A queue's serial number and the start of the file in bytes.
-type FileKey = (u64, i64);
-
-/// At most `max` files, each with the tick of its last use.
-struct OpenFiles {
-    max: usize,
-    files: HashMap<FileKey, (Arc<dyn LogFile>, u64)>,
-    tick: u64,
-}
 
 /// The writes since the last sync.
 #[derive(Default)]
@@ -106,7 +84,7 @@ impl QueueFiles {
                 directory: options.root.join("consumequeue_ext"),
                 file_bytes: options.ext_file_bytes as i64,
             },
-            open: Mutex::new(OpenFiles { max: open_files_max(), files: HashMap::new(), tick: 0 }),
+            open: OpenFiles::new(),
             unsynced: Mutex::default(),
             has_failed_deletion: AtomicBool::new(false),
         }
@@ -186,6 +164,11 @@ impl QueueFiles {
         Ok(count)
     }
 
+    /// A number that changes when files are removed or entries are erased. What was read meanwhile must be read again.
+    pub(super) fn generation(&self) -> u64 {
+        self.open.generation()
+    }
+
     /// Whether the file of a written entry exists.
     pub(crate) fn has_file(&self, queue: &Queue, position: i64) -> io::Result<bool> {
         match self.open(queue, self.file_start(queue, position)) {
@@ -228,7 +211,7 @@ impl QueueFiles {
         if at > 0 {
             let in_file = ((end - from) as u64 * entry_bytes as u64).min(file_bytes as u64 - at);
             let file = self.open(queue, file_start)?;
-            file.zero(at, in_file)?;
+            self.open.removing(|_| false, || file.zero(at, in_file))?;
             self.note_written(queue, (queue.serial, file_start), file, in_file as usize);
             file_start += file_bytes;
         }
@@ -264,9 +247,15 @@ impl QueueFiles {
     /// Removes a queue file by its number, counted from position 0. Returns whether it existed.
     pub(crate) fn delete(&self, queue: &Queue, number: i64) -> io::Result<bool> {
         let file_start = number * self.file_bytes(queue.queue_type);
-        self.open.lock().files.remove(&(queue.serial, file_start));
-        self.unsynced.lock().files.remove(&(queue.serial, file_start));
-        match self.disk.remove(&self.path(queue, file_start)) {
+        self.delete_file(queue, (queue.serial, file_start))
+    }
+
+    /// Returns whether the file existed.
+    fn delete_file(&self, queue: &Queue, key: FileKey) -> io::Result<bool> {
+        self.unsynced.lock().files.remove(&key);
+
+        let path = self.path_of(queue, key);
+        match self.open.removing(|open| open == key, || self.disk.remove(&path)) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(error),
@@ -325,20 +314,18 @@ impl QueueFiles {
     /// Removes the queue's extension file with this number.
     pub(crate) fn delete_ext(&self, queue: &Queue, number: i64) -> io::Result<()> {
         let file_start = number * self.ext.file_bytes;
-        let key = (queue.serial | EXT, file_start);
-        self.open.lock().files.remove(&key);
-        self.unsynced.lock().files.remove(&key);
-        match self.disk.remove(&self.ext_path(queue, file_start)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        self.delete_file(queue, (queue.serial | EXT, file_start)).map(drop)
     }
 
     /// Removes all files of a queue and closes their handles.
     pub(crate) fn remove(&self, queue: &Queue) -> io::Result<()> {
-        self.open.lock().files.retain(|(serial, _), _| *serial & !EXT != queue.serial);
-        self.unsynced.lock().files.retain(|(serial, _), _| *serial & !EXT != queue.serial);
-        let removed = self.disk.remove_folder(&self.queue_directory(queue));
+        if queue.is_deleted() {
+            queue.give_up_files();
+        }
+
+        let is_of_queue = |(serial, _): FileKey| serial & !EXT == queue.serial;
+        self.unsynced.lock().files.retain(|key, _| !is_of_queue(*key));
+        let removed = self.open.removing(is_of_queue, || self.disk.remove_folder(&self.queue_directory(queue)));
         self.note_name(&self.path(queue, 0));
         removed
     }
@@ -451,17 +438,12 @@ impl QueueFiles {
     }
 
     fn open_at(&self, key: FileKey, path: impl FnOnce() -> PathBuf) -> io::Result<Arc<dyn LogFile>> {
-        if let Some(file) = self.open.lock().get(key) {
-            return Ok(file);
-        }
-        let file = self.disk.open(&path())?;
-        self.open.lock().keep(key, file.clone());
-        Ok(file)
+        self.open.get_or_open(key, || self.disk.open(&path()))
     }
 
     fn keep_new(&self, queue: &Queue, key: FileKey, file: &Arc<dyn LogFile>) {
         self.note_name(&self.path_of(queue, key));
-        self.open.lock().keep(key, file.clone());
+        self.open.keep(key, file.clone());
     }
 
     /// The file of an entry that is to be written. A new file whose first entry is not this one is filled with blanks
@@ -484,26 +466,5 @@ impl QueueFiles {
         }
         self.keep_new(queue, (queue.serial, file_start), &file);
         Ok(file)
-    }
-}
-
-impl OpenFiles {
-    fn get(&mut self, key: FileKey) -> Option<Arc<dyn LogFile>> {
-        self.tick += 1;
-        let (file, used) = self.files.get_mut(&key)?;
-        *used = self.tick;
-        Some(file.clone())
-    }
-
-    fn keep(&mut self, key: FileKey, file: Arc<dyn LogFile>) {
-        self.tick += 1;
-        if self.files.len() >= self.max {
-            // Evict several at once: scanning the cache for each eviction costs more than reopening a file.
-            let mut ticks: Vec<u64> = self.files.values().map(|(_, used)| *used).collect();
-            let at = ticks.len() / CLOSED_AT_ONCE;
-            let (_, last, _) = ticks.select_nth_unstable(at);
-            self.files.retain(|_, (_, used)| *used > *last);
-        }
-        self.files.insert(key, (file, self.tick));
     }
 }

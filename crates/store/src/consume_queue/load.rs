@@ -9,7 +9,7 @@ use raptormq_protocol::unstable::RESTORE_GAP;
 use super::files::QueueFiles;
 use super::lite::{self, names::is_lite};
 use super::table::{QueueTable, is_directory_name};
-use super::{NewEntry, Queue};
+use super::{NewEntry, Queue, Tail};
 use crate::base::entry::{BATCH_ENTRY_BYTES, BatchQueueEntry, QueueEntry, QueueType};
 use crate::base::layout::{LayoutError, Leftover, check_file, file_start, warn_of_foreign};
 use crate::base::read_mode::ReadMode;
@@ -295,7 +295,11 @@ impl Queue {
 
     /// Sets the written end to position `end`, and empties the in-memory tail.
     pub(super) fn set_written(&self, end: i64, last: Option<QueueEntry>) {
-        let mut tail = self.tail.lock();
+        self.set_written_in(&mut self.tail.lock(), end, last);
+    }
+
+    /// Like `set_written`, for a caller that has locked the tail.
+    fn set_written_in(&self, tail: &mut Tail, end: i64, last: Option<QueueEntry>) {
         tail.written = end;
         tail.last = last.unwrap_or(QueueEntry::BLANK).encode();
         tail.entries.clear();
@@ -356,11 +360,15 @@ impl Queue {
 
     /// Drops the entries from position `from` on.
     pub(super) fn cut(&self, files: &QueueFiles, from: i64) -> io::Result<()> {
-        let written = self.tail.lock().written;
+        let mut tail = self.tail.lock();
+        let written = tail.written;
         if from < written {
+            // Under the lock, so that no reader expects an entry in a file that is already gone.
             files.cut(self, from, written)?;
-            self.set_written(from, None);
+            self.set_written_in(&mut tail, from, None);
+            drop(tail);
         } else {
+            drop(tail);
             if let Some(ext) = self.ext.as_ref().filter(|_| from > written) {
                 // The remaining entries need their extensions, and `settle_ext` keeps only what is in the files.
                 ext.write_behind(self, files)?;

@@ -27,6 +27,7 @@ pub(crate) mod lite;
 pub(crate) mod lmq;
 mod lmq_ends;
 pub(crate) mod load;
+mod open_files;
 mod plain_tail;
 pub(crate) mod policy;
 pub(crate) mod removed;
@@ -55,6 +56,8 @@ const RETAINED_ENTRIES: usize = 64;
 const DELETED: u8 = 1;
 /// The queue's topic is [awaited](crate::compaction::awaited).
 const AWAITED: u8 = 2;
+/// The queue was deleted, and its files are gone. Any files in its directory belong to a later queue with its name.
+const WITHOUT_FILES: u8 = 4;
 
 /// The data for a record's queue entry.
 #[derive(Clone, Copy, Debug)]
@@ -101,7 +104,7 @@ pub struct Queue {
     /// Whether the queue is in the list of queues with new messages. Changes only under the dispatch lock. For a lite
     /// topic, whether it was listed as newly created.
     pub(crate) is_filled: AtomicBool,
-    /// [`DELETED`] and [`AWAITED`], in one byte so that an append tests both at once.
+    /// [`DELETED`], [`AWAITED`] and [`WITHOUT_FILES`], in one byte so that an append tests them at once.
     restrictions: AtomicU8,
     /// Whether the tail has [`Bounds`]. Never cleared.
     has_bounds: AtomicBool,
@@ -266,6 +269,15 @@ impl Queue {
         self.restrictions.fetch_or(DELETED, Ordering::AcqRel);
     }
 
+    /// Called before the files of a deleted queue are removed. From then on, readers find no entry in them.
+    fn give_up_files(&self) {
+        self.restrictions.fetch_or(WITHOUT_FILES, Ordering::AcqRel);
+    }
+
+    fn has_given_up_files(&self) -> bool {
+        self.restrictions.load(Ordering::Acquire) & WITHOUT_FILES != 0
+    }
+
     /// Position of the first entry in the local files.
     pub(crate) fn first(&self) -> i64 {
         self.batch.as_ref().map_or_else(|| self.local_min_offset(), |batch| batch.first.load(Ordering::Acquire))
@@ -404,9 +416,11 @@ impl Queue {
 
     /// Copies entries from position `from` into `into` and returns their number, which is 0 at the end. It may copy
     /// fewer than are available; the caller then reads again.
+    ///
+    /// The number is also 0 if the entries were truncated meanwhile, or were removed with their deleted queue.
     pub(crate) fn read(&self, files: &QueueFiles, from: i64, into: &mut [u8], mode: ReadMode) -> io::Result<usize> {
         let entry_bytes = self.queue_type.entry_bytes();
-        let written = {
+        loop {
             let tail = self.tail.lock();
             if from >= tail.written {
                 let entries = tail.unwritten();
@@ -415,10 +429,19 @@ impl Queue {
                 into[..count * entry_bytes].copy_from_slice(&entries[start..start + count * entry_bytes]);
                 return Ok(count);
             }
-            tail.written
-        };
-        let count = ((written - from) as usize).min(into.len() / entry_bytes);
-        files.read(self, from, &mut into[..count * entry_bytes], mode)
+
+            let count = ((tail.written - from) as usize).min(into.len() / entry_bytes);
+            let generation = files.generation();
+            drop(tail);
+            if self.has_given_up_files() {
+                return Ok(0);
+            }
+
+            let read = files.read(self, from, &mut into[..count * entry_bytes], mode);
+            if files.generation() == generation {
+                return read;
+            }
+        }
     }
 
     /// The entry at a position, if there is one.

@@ -51,11 +51,20 @@ impl Store {
 
     /// Like [`Store::entries`], from the local files only and regardless of the topic's reserve time.
     pub fn local_entries(&self, queue: &Arc<Queue>, from: i64, count: usize) -> io::Result<Vec<QueueEntry>> {
+        match self.read_local_entries(queue, from, count) {
+            // The queue was trimmed meanwhile.
+            Err(_) if from < queue.local_min_offset() => Ok(Vec::new()),
+            read => read,
+        }
+    }
+
+    fn read_local_entries(&self, queue: &Queue, from: i64, count: usize) -> io::Result<Vec<QueueEntry>> {
         let mut entries = Vec::new();
         if queue.queue_type == QueueType::Batch {
             let mut position = queue.position_of(&self.shared.files, from)?;
             while from >= queue.local_min_offset() && position < queue.end() && entries.len() < count {
-                entries.extend(queue.entry(&self.shared.files, position)?);
+                let Some(entry) = queue.entry(&self.shared.files, position)? else { break };
+                entries.push(entry);
                 position += 1;
             }
             return Ok(entries);

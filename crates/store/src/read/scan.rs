@@ -309,7 +309,7 @@ impl<'a> Read<'a> {
                 self.needs_disk = true;
                 return false;
             }
-            Err(_) if self.has_left_files() => return false,
+            Err(_) if self.has_left_files() || self.queue.is_deleted() => return false,
             // Leave the decision to the record filter and the client.
             Err(error) => {
                 tracing::error!(queue = ?self.queue, %error, "cannot read a consume queue extension")

@@ -183,10 +183,14 @@ impl Store {
                 .and_then(|record| Some(RecordView::parse(&record).ok()?.store_timestamp_ms))
                 .unwrap_or(-1));
         }
-        let position = queue.position_of(&self.shared.files, offset)?;
-        match queue.entry(&self.shared.files, position)? {
-            Some(entry) => self.stored_at(&entry),
-            None => Ok(-1),
+
+        let files = &self.shared.files;
+        match queue.position_of(files, offset).and_then(|position| queue.entry(files, position)) {
+            Ok(Some(entry)) => self.stored_at(&entry),
+            Ok(None) => Ok(-1),
+            // The queue was trimmed, perhaps only a moment ago.
+            Err(_) if offset < queue.local_min_offset() => Ok(-1),
+            Err(error) => Err(error),
         }
     }
 

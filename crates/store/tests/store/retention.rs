@@ -1,20 +1,18 @@
 //! Retention, its effect on queues and index, and full disks.
 
-use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::Mutex;
 use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::faulty::FaultyDisk;
 use raptormq_store::disk::memory::{Fate, Fault, MemoryDisk, Plan};
-use raptormq_store::disk::{Disk, Entry, LogFile, Space, Usage};
+use raptormq_store::disk::{Disk, Usage};
 use raptormq_store::unstable::{is_retention_blocked_by_tables, keep_tables_from};
 use raptormq_store::{CleanOptions, GetStatus, Hours, PutStatus, Store, StoreOptions};
 
 use crate::common::*;
+use crate::watched::Watched;
 
 const HOUR_MS: i64 = 3_600_000;
 /// Bytes of a log file of these tests.
@@ -491,73 +489,6 @@ fn of_several_directories_the_emptiest_decides() {
     disk.set_usage(Path::new("/store/b"), percent(95));
     store.step(START_MS + 1_000);
     assert!(!store.is_writeable());
-}
-
-/// Counts how often files are opened, fails to remove or create some, and holds space in files.
-#[derive(Clone, Default)]
-struct Watched {
-    disk: MemoryDisk,
-    opened: Arc<Mutex<BTreeMap<PathBuf, usize>>>,
-    removals_to_fail: Arc<AtomicUsize>,
-    is_creation_failing: Arc<AtomicBool>,
-}
-
-impl Disk for Watched {
-    fn create(&self, path: &Path, len: u64, space: Space) -> io::Result<Arc<dyn LogFile>> {
-        if self.is_creation_failing.load(Ordering::SeqCst) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        self.disk.create(path, len, space)
-    }
-    fn open(&self, path: &Path) -> io::Result<Arc<dyn LogFile>> {
-        *self.opened.lock().entry(path.to_owned()).or_default() += 1;
-        self.disk.open(path)
-    }
-    fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-        self.disk.read(path, bytes_max)
-    }
-    fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        self.disk.replace(path, content)
-    }
-    fn list(&self, directory: &Path) -> io::Result<Vec<Entry>> {
-        self.disk.list(directory)
-    }
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        let failing = self.removals_to_fail.load(Ordering::SeqCst);
-        if failing > 0 {
-            self.removals_to_fail.store(failing - 1, Ordering::SeqCst);
-            return Err(io::ErrorKind::PermissionDenied.into());
-        }
-        self.disk.remove(path)
-    }
-    fn remove_folder(&self, directory: &Path) -> io::Result<()> {
-        self.disk.remove_folder(directory)
-    }
-    fn create_folder(&self, directory: &Path) -> io::Result<()> {
-        self.disk.create_folder(directory)
-    }
-    fn sync_folder(&self, directory: &Path) -> io::Result<()> {
-        self.disk.sync_folder(directory)
-    }
-    fn can_sync_all(&self, directory: &Path) -> bool {
-        self.disk.can_sync_all(directory)
-    }
-
-    fn sync_all(&self, directory: &Path) -> io::Result<()> {
-        self.disk.sync_all(directory)
-    }
-    fn lock(&self, root: &Path) -> io::Result<Box<dyn Send + Sync>> {
-        self.disk.lock(root)
-    }
-    fn usage(&self, directory: &Path) -> io::Result<Usage> {
-        self.disk.usage(directory)
-    }
-    fn hold_space(&self, path: &Path, bytes: u64) -> io::Result<()> {
-        if bytes == 0 { self.disk.remove(path) } else { self.disk.replace(path, &vec![0; bytes as usize]) }
-    }
-    fn modified_ms(&self, path: &Path) -> io::Result<i64> {
-        self.disk.modified_ms(path)
-    }
 }
 
 #[test]
