@@ -81,6 +81,27 @@ enum ConsumerKind {
     Retrying,
 }
 
+/// The consumer that has sent a pull.
+struct Reader<'a> {
+    /// The hash of the [`Key::Group`] of its group and the queue.
+    group_key: u64,
+    connection_id: u64,
+    /// Unknown until the consumer's first heartbeat.
+    client_id: Option<&'a str>,
+    kind: ConsumerKind,
+}
+
+/// How a pull relates to the earlier pulls of this term.
+#[derive(Clone, Copy)]
+struct Sighting {
+    is_first_of_group: bool,
+    is_first_of_member: bool,
+    /// The pull begins beyond everything that was delivered to the group.
+    is_ahead: bool,
+    /// The pull is the first of a connection, and continues what its client has read in this term.
+    is_reconnection: bool,
+}
+
 impl ReusedOffsets {
     /// Records the ends of the queues. Called before the term's first append.
     pub(crate) fn watch(&self, core: &Core) {
@@ -151,18 +172,21 @@ impl ReusedOffsets {
             ConsumerKind::Retrying
         };
 
+        let reader = Reader { group_key: group_key_of(pull), connection_id: peer.id(), client_id, kind };
+
         let mut state = self.state.lock();
         // The consumer cannot be moved yet, so this pull must not count as its first.
         if state.has_failed_over && core.is_slave() {
             return None;
         }
-        let end = state.note_pull(pull, peer, client_id, kind)?;
+        let end = state.note_pull(pull, &reader)?;
         let seek = Key::Seek { topic: &queue.topic, connection_id: peer.id() }.hashed();
         // Push consumers cannot seek, but may share a connection with a producer that probes the broker in that way.
         if is_exempt || (!is_committing && state.seen.contains(&seek)) {
             return None;
         }
-        let group_key = Key::Group { group, topic: &queue.topic, queue_id: queue.queue_id }.hashed();
+
+        let group_key = reader.group_key;
         // A consumer that has merely reconnected must not repeat hours of messages.
         let is_unexplained = state.stored.contains_key(&group_key) && progress.pulled_max() < Some(*queue_offset);
         let until_ms = if is_unexplained { state.until_ms } else { state.late_ms };
@@ -203,7 +227,13 @@ impl ReusedOffsets {
         let mut state = self.state.lock();
         // After a failover, the pull may still be beyond the stored offset. The consumer's next pull is checked instead.
         if !state.has_failed_over {
-            state.note_pull(pull, peer, None, ConsumerKind::Retrying);
+            let reader = Reader {
+                group_key: group_key_of(pull),
+                connection_id: peer.id(),
+                client_id: None,
+                kind: ConsumerKind::Retrying,
+            };
+            state.note_pull(pull, &reader);
         }
     }
 
@@ -260,48 +290,58 @@ impl ReusedOffsets {
 
 impl State {
     /// Returns the offset up to which nothing was lost, if this is a consumer's first pull and begins beyond that offset.
-    fn note_pull(
-        &mut self,
-        pull: &Pull,
-        peer: &Connection,
-        client_id: Option<&str>,
-        kind: ConsumerKind,
-    ) -> Option<i64> {
-        let topic = pull.queue.topic.as_str();
-        let queue_id = pull.queue.queue_id;
-        let queue_end = *self.ends.get(&Key::Queue { topic, queue_id }.hashed())?;
-        let group_key = Key::Group { group: &pull.group.group_name, topic, queue_id }.hashed();
-        let end = self.intact_end(group_key, kind, queue_end);
+    fn note_pull(&mut self, pull: &Pull, reader: &Reader<'_>) -> Option<i64> {
+        let queue_key = Key::Queue { topic: &pull.queue.topic, queue_id: pull.queue.queue_id }.hashed();
+        let queue_end = *self.ends.get(&queue_key)?;
+        let end = self.intact_end(reader.group_key, reader.kind, queue_end);
+        let sighting = self.see_pull(pull, reader, end);
 
-        let is_first_of_group = self.see(group_key);
-        let is_first_of_member = self.see(Key::Member { group_key, connection_id: peer.id() }.hashed());
         let has_offset = pull.progress.consumed().is_some();
+        let is_returning = if has_offset && reader.kind != ConsumerKind::Broadcasting {
+            let may_be_stale = self.may_have_stale_position(reader, pull.queue_offset, sighting);
+            // A group that got its first offset in this term has read nothing before.
+            may_be_stale && self.stored.contains_key(&reader.group_key)
+        } else {
+            // Each member has a position of its own. Without a sign of loss, this one has merely reconnected.
+            let has_sign_of_loss = sighting.is_ahead || !self.moved_from.is_empty();
+            sighting.is_first_of_group || (sighting.is_first_of_member && has_sign_of_loss)
+        };
+        (is_returning && pull.queue_offset > end).then_some(end)
+    }
+
+    /// Records a pull. `intact_end` is the offset up to which its consumer has lost nothing.
+    fn see_pull(&mut self, pull: &Pull, reader: &Reader<'_>, intact_end: i64) -> Sighting {
+        let Reader { group_key, connection_id, client_id, .. } = *reader;
+        let is_first_of_group = self.see(group_key);
+        let is_first_of_member = self.see(Key::Member { group_key, connection_id }.hashed());
         let is_ahead = pull.progress.pulled_max().is_some_and(|delivered| pull.queue_offset > delivered);
         let is_reconnection = is_first_of_member && !is_ahead && self.continues_this_term(group_key, client_id);
-        if pull.queue_offset <= end {
+
+        if pull.queue_offset <= intact_end {
             self.see(Key::ReadFromEnd { group_key }.hashed());
         }
         if let Some(client_id) = client_id {
             self.see(Key::Client { group_key, client_id }.hashed());
         }
 
-        let is_returning = if has_offset && kind != ConsumerKind::Broadcasting {
-            let may_be_stale = if self.take(Key::Query { group_key, connection_id: peer.id() }.hashed()) {
-                // A client that was moved may keep committing its old offset for some seconds.
-                let was_moved = self.moved_from.get(&group_key).is_some_and(|from| pull.queue_offset <= *from);
-                let has_stale_commit = self.take_stale_commit(group_key, pull.queue_offset);
-                is_first_of_group || has_stale_commit || (was_moved && (is_first_of_member || is_ahead))
-            } else {
-                // The first member to return takes over all queues, so their owners may not be the first to pull.
-                is_first_of_member && !is_reconnection && self.see(Key::FormerOwner { group_key }.hashed())
-            };
-            // A group that got its first offset in this term has read nothing before.
-            may_be_stale && self.stored.contains_key(&group_key)
-        } else {
-            // Each member has a position of its own. Without a sign of loss, this one has merely reconnected.
-            is_first_of_group || (is_first_of_member && (is_ahead || !self.moved_from.is_empty()))
-        };
-        (is_returning && pull.queue_offset > end).then_some(end)
+        Sighting { is_first_of_group, is_first_of_member, is_ahead, is_reconnection }
+    }
+
+    /// Whether a member that shares its group's offset may have got its position before this term.
+    fn may_have_stale_position(&mut self, reader: &Reader<'_>, offset: i64, sighting: Sighting) -> bool {
+        let Reader { group_key, connection_id, .. } = *reader;
+        let Sighting { is_first_of_group, is_first_of_member, is_ahead, is_reconnection } = sighting;
+
+        let has_queried = self.take(Key::Query { group_key, connection_id }.hashed());
+        if !has_queried {
+            // The first member to return takes over all queues, so their owners may not be the first to pull.
+            return is_first_of_member && !is_reconnection && self.see(Key::FormerOwner { group_key }.hashed());
+        }
+
+        // A client that was moved may keep committing its old offset for some seconds.
+        let was_moved = self.moved_from.get(&group_key).is_some_and(|from| offset <= *from);
+        let has_stale_commit = self.take_stale_commit(group_key, offset);
+        is_first_of_group || has_stale_commit || (was_moved && (is_first_of_member || is_ahead))
     }
 
     /// The offset up to which this consumer has lost nothing. That is the recorded end of the queue, unless the consumer
@@ -345,6 +385,10 @@ impl State {
     fn take(&mut self, key: u64) -> bool {
         self.seen.len() < SEEN_MAX && self.seen.remove(&key)
     }
+}
+
+fn group_key_of(pull: &Pull) -> u64 {
+    Key::Group { group: &pull.group.group_name, topic: &pull.queue.topic, queue_id: pull.queue.queue_id }.hashed()
 }
 
 impl Key<'_> {
