@@ -84,6 +84,11 @@ fn move_queue(pops: &PopTerm, group: &str, queue: &Arc<Queue>, log_end: &mut i64
         return Ok(());
     }
     let cursor = pops.cursor(&core.offsets, group, &queue.topic, queue.queue_id);
+    // A purge deletes the queue before the offsets, so the cursor may already be that of the queue's successor.
+    if queue.is_deleted() {
+        return Ok(());
+    }
+
     cursor.begin(&core.offsets, 0, core.now_ms());
     let Some(from) = cursor.with(|state| state.next) else { return Ok(()) };
     let first = from.max(queue.min_offset());

@@ -115,6 +115,11 @@ fn move_queue(
         return Ok(0);
     }
     let cursor = pops.cursor(&core.offsets, group, &queue.topic, queue.queue_id);
+    // A purge deletes the queue before the offsets, so the cursor may already be that of the queue's successor.
+    if queue.is_deleted() {
+        return Ok(0);
+    }
+
     let Some(from) = cursor.with(|state| state.next) else { return Ok(0) };
     let first = from.max(queue.min_offset());
     let end = core.store.visible_end(queue).map_err(|error| error.to_string())?;

@@ -93,9 +93,12 @@ impl Queue {
         let (mut low, mut high) = (self.first(), self.end());
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.batch_entry_with(files, middle, mode)? {
-                Some(entry) if !is_right(&entry) => low = middle + 1,
-                _ => high = middle,
+            match self.batch_entry_with(files, middle, mode) {
+                Ok(Some(entry)) if !is_right(&entry) => low = middle + 1,
+                Ok(_) => high = middle,
+                // The queue was trimmed meanwhile.
+                Err(_) if middle < self.first() => low = self.first().min(high),
+                Err(error) => return Err(error),
             }
         }
         Ok(low)

@@ -348,7 +348,9 @@ impl QueueFiles {
             return Ok(());
         }
         self.disk.remove_folder(&self.simple.directory.join(topic))?;
-        self.disk.remove_folder(&self.ext.directory.join(topic))?;
+        // An emptied queue continues with its serial number, so none of these files may stay open. A key names no topic.
+        let is_extension = |(serial, _): FileKey| serial & EXT != 0;
+        self.open.removing(is_extension, || self.disk.remove_folder(&self.ext.directory.join(topic)))?;
         self.disk.remove_folder(&self.batch.directory.join(topic))
     }
 

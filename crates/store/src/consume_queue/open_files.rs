@@ -61,6 +61,11 @@ impl OpenFiles {
         let generation = self.generation();
         let file = open()?;
 
+        // The file is still being created, and this handle would never learn its length.
+        if file.is_empty() {
+            return Ok(file);
+        }
+
         let mut cache = self.cache.lock();
         if self.generation() == generation {
             cache.keep(key, file.clone());
@@ -114,4 +119,30 @@ impl Cache {
 fn open_files_max() -> usize {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(u64::MAX);
     (limit / 8).clamp(OPEN_FILES_MIN, OPEN_FILES_MAX) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::disk::memory::MemoryDisk;
+    use crate::disk::{Disk as _, Space};
+
+    #[test]
+    fn a_file_that_a_reader_has_opened_during_its_creation_does_not_replace_the_whole_one() {
+        let disk = MemoryDisk::default();
+        let unfinished = disk.create(Path::new("/unfinished"), 0, Space::Sparse).unwrap();
+        let whole = disk.create(Path::new("/whole"), 400, Space::Sparse).unwrap();
+        let files = OpenFiles::new();
+
+        let open_during_creation = || {
+            files.keep((1, 0), whole);
+            Ok(unfinished)
+        };
+        files.get_or_open((1, 0), open_during_creation).unwrap();
+
+        let cached = files.get_or_open((1, 0), || Err(io::ErrorKind::NotFound.into()));
+        assert_eq!(cached.unwrap().len(), 400);
+    }
 }

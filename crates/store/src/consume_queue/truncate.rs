@@ -28,10 +28,12 @@ impl Queue {
 
     /// Drops the entries from a log offset on; returns how many there were. `log_min` is where the log begins.
     pub(crate) fn truncate(&self, files: &QueueFiles, log_offset: i64, log_min: i64) -> io::Result<i64> {
-        let dropped = match self.cut_at_log(files, log_offset) {
-            Err(_) if self.is_deleted() => 0,
-            dropped => dropped?,
-        };
+        let dropped = self.cut_at_log(files, log_offset);
+        // A queue that was deleted meanwhile may have lost its files, and must not get a new one.
+        if self.is_deleted() {
+            return Ok(0);
+        }
+        let dropped = dropped?;
 
         // After a restart, only an entry shows where a batch queue ends.
         let has_lost_all_entries = dropped > 0 && self.end() <= self.origin.load(Ordering::Acquire);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raptormq_store::disk::memory::MemoryDisk;
-use raptormq_store::{Boundary, GetStatus, Queue, Store};
+use raptormq_store::{Boundary, GetStatus, Queue, Store, StoreOptions};
 
 use crate::common::*;
 use crate::epochs::Member;
@@ -28,8 +28,12 @@ fn send(master: &Member, topic: &str, count: usize) {
     for _ in 0..count {
         put(&master.store, topic, 0, &message(b"hello", &[]));
     }
-    master.store.sync_log().unwrap();
-    master.step();
+    write_entries(master);
+}
+
+fn write_entries(member: &Member) {
+    member.store.sync_log().unwrap();
+    member.step();
 }
 
 fn confirm_all(master: &Member) {
@@ -42,16 +46,26 @@ fn close_queue_files(master: &Member) {
     for queue_id in 0..MORE_THAN_OPEN_FILES {
         put(&master.store, "Other", queue_id, &message(b"hello", &[]));
     }
-    master.store.sync_log().unwrap();
-    master.step();
+    write_entries(master);
 }
 
-/// Runs `read`, and runs `removal` when that read reaches the hook.
-fn overtake<T>(hook: &Hook, removal: impl FnOnce() + Send + 'static, read: impl FnOnce() -> T) -> T {
-    *hook.lock() = Some(Box::new(removal));
-    let (found, lines) = capture_logs(read);
+/// Deletes the confirmed log files before the last one, and trims the queues.
+fn expire_log(member: &Member, disk: &MemoryDisk) {
+    for path in disk.files().keys() {
+        disk.set_modified(path, 0);
+    }
+    member.store.delete_expired_files();
+    for _ in 0..12 {
+        member.step();
+    }
+}
 
-    assert!(hook.lock().is_none(), "the read has opened no file");
+/// Runs `slow`, and runs all of `fast` when `slow` reaches the hook.
+fn overtake<T>(hook: &Hook, fast: impl FnOnce() + Send + 'static, slow: impl FnOnce() -> T) -> T {
+    *hook.lock() = Some(Box::new(fast));
+    let (found, lines) = capture_logs(slow);
+
+    assert!(hook.lock().is_none(), "the hook was not reached");
     assert_eq!(with(&lines, "ERROR"), [""; 0]);
     found
 }
@@ -135,8 +149,7 @@ fn truncate_during_a_search(topic: &str, disk: &Watched, hook: &Hook) {
     send(&new_master, topic, COUNT);
     old_master.follow(&new_master).unwrap();
     old_master.store.begin_epoch(3).unwrap();
-    old_master.store.sync_log().unwrap();
-    old_master.step();
+    write_entries(&old_master);
     close_queue_files(&old_master);
     assert_eq!(bodies(&old_master.store, topic, 0).len(), 3 + COUNT, "{topic}");
 }
@@ -173,15 +186,86 @@ fn a_lookup_that_retention_overtakes_finds_no_message() {
 
             let expiring = master.clone();
             let files = disk.disk.clone();
-            let expire = move || {
-                files.files().keys().for_each(|path| files.set_modified(path, 0));
-                expiring.store.delete_expired_files();
-                (0..12).for_each(|_| expiring.step());
-            };
+            let expire = move || expire_log(&expiring, &files);
             let is_found = overtake(&disk.before_open, expire, || finds_message(&master.store, &queue));
 
             assert_eq!(queue.min_offset(), COUNT as i64, "{topic}");
             assert!(!is_found, "{topic}");
         }
     }
+}
+
+#[test]
+fn a_pull_from_a_batch_queue_finds_its_message_while_retention_removes_earlier_ones() {
+    let disk = Watched::default();
+    let master = first_master(&disk);
+    send(&master, "B", COUNT);
+    close_queue_files(&master);
+    send(&master, "B", 1);
+    confirm_all(&master);
+    let queue = master.store.queue("B", 0).unwrap();
+
+    let expiring = master.clone();
+    let files = disk.disk.clone();
+    let expire = move || expire_log(&expiring, &files);
+    let pulled = overtake(&disk.before_open, expire, || master.store.get(&queue, COUNT as i64, &ALL, &mut |_| true));
+
+    assert_eq!(queue.min_offset(), COUNT as i64);
+    assert_eq!((pulled.status, pulled.count), (GetStatus::Found, 1));
+}
+
+#[test]
+fn an_extension_file_that_a_reader_has_opened_during_a_refill_gets_no_new_entries() {
+    let options = StoreOptions { ext_enabled: true, ext_file_bytes: 200, ..mixed_options() };
+    let master = Member::new(&options, &MemoryDisk::default(), START_MS);
+    master.store.begin_epoch(1).unwrap();
+    send(&master, "T", 3);
+
+    let disk = Watched::for_removals_in("/store/consumequeue_ext/T");
+    let slave = Arc::new(Member::new(&options, &disk, START_MS));
+    slave.follow(&master).unwrap();
+    write_entries(&slave);
+    let queue = slave.store.queue("T", 0).unwrap();
+    let entry = slave.store.entries(&queue, 0, 1).unwrap()[0];
+
+    let reader = slave.clone();
+    let read_queue = queue.clone();
+    let read = move || assert!(reader.store.extension(&read_queue, &entry).unwrap().is_some());
+    overtake(&disk.before_removal, read, || slave.store.refill(&master.log(), &[]).unwrap());
+
+    slave.follow(&master).unwrap();
+    slave.store.begin_epoch(2).unwrap();
+    write_entries(&slave);
+    close_queue_files(&slave);
+    assert!(slave.store.extension(&queue, &entry).unwrap().is_some());
+}
+
+#[test]
+fn a_truncation_that_a_deletion_overtakes_does_not_bring_a_batch_queue_back() {
+    // Both members begin their batch queues after expired messages, so a truncation that empties one leaves a placeholder.
+    let source_disk = Watched::default();
+    let source = first_master(&source_disk);
+    send(&source, "B", 3);
+    send(&source, "T", 300);
+    confirm_all(&source);
+    expire_log(&source, &source_disk.disk);
+    send(&source, "B", 2);
+
+    // The topic `A` is truncated before `B`.
+    let disk = Watched::for_removals_in("/store/consumequeue/A");
+    let old_master = Arc::new(Member::new(&mixed_options(), &disk, START_MS));
+    let new_master = Member::new(&mixed_options(), &MemoryDisk::default(), START_MS);
+    old_master.follow(&source).unwrap();
+    new_master.follow(&source).unwrap();
+    old_master.store.begin_epoch(2).unwrap();
+    send(&old_master, "A", COUNT);
+    send(&old_master, "B", 2);
+    new_master.store.begin_epoch(3).unwrap();
+
+    let deleting = old_master.clone();
+    let delete = move || deleting.store.delete_topic("B").unwrap();
+    overtake(&disk.before_removal, delete, || old_master.follow(&new_master).unwrap());
+
+    let files = disk.disk.files();
+    assert_eq!(files.keys().find(|path| path.starts_with("/store/batchconsumequeue/B")), None);
 }

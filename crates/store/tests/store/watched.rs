@@ -31,6 +31,22 @@ pub(crate) struct Watched {
     pub(crate) before_open: Hook,
     /// Runs once, after the next file is opened and before the caller gets that file.
     pub(crate) after_open: Hook,
+    /// Runs once, before a file or directory in `removed_directory` is removed.
+    pub(crate) before_removal: Hook,
+    pub(crate) removed_directory: Option<PathBuf>,
+}
+
+impl Watched {
+    /// A disk that runs `before_removal` for the contents of this directory.
+    pub(crate) fn for_removals_in(directory: &str) -> Watched {
+        Watched { removed_directory: Some(directory.into()), ..Watched::default() }
+    }
+
+    fn note_removal(&self, path: &Path) {
+        if self.removed_directory.as_ref().is_some_and(|directory| path.starts_with(directory)) {
+            run_once(&self.before_removal);
+        }
+    }
 }
 
 impl Disk for Watched {
@@ -63,6 +79,8 @@ impl Disk for Watched {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
+        self.note_removal(path);
+
         let failing = self.removals_to_fail.load(Ordering::SeqCst);
         if failing > 0 {
             self.removals_to_fail.store(failing - 1, Ordering::SeqCst);
@@ -72,6 +90,7 @@ impl Disk for Watched {
     }
 
     fn remove_folder(&self, directory: &Path) -> io::Result<()> {
+        self.note_removal(directory);
         self.disk.remove_folder(directory)
     }
 
