@@ -11,6 +11,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
@@ -51,8 +52,8 @@ struct State {
     seen: HashSet<u64>,
     /// The greatest offset from which each group was moved. If there is any, messages were probably lost.
     moved_from: HashMap<u64, i64>,
-    /// The last offset that each group has committed without reading the queue in this term, until a member pulls from it.
-    stale_commits: HashMap<u64, i64>,
+    /// The offsets that each group has committed without reading the queue in this term, until a member is moved from one.
+    stale_commits: HashMap<u64, RangeInclusive<i64>>,
     /// From this time on, a consumer is moved only if its group has not read that far in this term.
     late_ms: i64,
     until_ms: i64,
@@ -195,6 +196,10 @@ impl ReusedOffsets {
         }
         let moved_from = state.moved_from.entry(group_key).or_default();
         *moved_from = i64::max(*moved_from, *queue_offset);
+        // A stale commit moves only one member.
+        if state.is_stale_commit(group_key, *queue_offset) {
+            state.stale_commits.remove(&group_key);
+        }
         drop(state);
 
         tracing::warn!(
@@ -272,7 +277,8 @@ impl ReusedOffsets {
         let has_queried = state.seen.contains(&Key::Query { group_key, connection_id }.hashed());
         let is_ahead = state.stored.get(&group_key).is_some_and(|stored| offset > *stored);
         if is_ahead && !has_pulled && !has_queried {
-            state.stale_commits.insert(group_key, offset);
+            let offsets = state.stale_commits.entry(group_key).or_insert(offset..=offset);
+            *offsets = offset.min(*offsets.start())..=offset.max(*offsets.end());
         }
     }
 
@@ -340,7 +346,7 @@ impl State {
 
         // A client that was moved may keep committing its old offset for some seconds.
         let was_moved = self.moved_from.get(&group_key).is_some_and(|from| offset <= *from);
-        let has_stale_commit = self.take_stale_commit(group_key, offset);
+        let has_stale_commit = self.is_stale_commit(group_key, offset);
         is_first_of_group || has_stale_commit || (was_moved && (is_first_of_member || is_ahead))
     }
 
@@ -366,13 +372,8 @@ impl State {
             && self.seen.contains(&Key::Client { group_key, client_id }.hashed())
     }
 
-    /// Returns whether this offset is the group's stale commit, which moves only one member.
-    fn take_stale_commit(&mut self, group_key: u64, offset: i64) -> bool {
-        let is_stale = self.stale_commits.get(&group_key) == Some(&offset);
-        if is_stale {
-            self.stale_commits.remove(&group_key);
-        }
-        is_stale
+    fn is_stale_commit(&self, group_key: u64, offset: i64) -> bool {
+        self.stale_commits.get(&group_key).is_some_and(|offsets| offsets.contains(&offset))
     }
 
     /// Returns whether the key is new.
