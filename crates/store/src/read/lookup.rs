@@ -83,9 +83,14 @@ impl Store {
         Ok(entries)
     }
 
-    /// The extension of a queue entry; `None` if it has none. May block on the disk.
+    /// The extension of a queue entry; `None` if it has none, or if its queue was deleted. May block on the disk.
     pub fn extension(&self, queue: &Arc<Queue>, entry: &QueueEntry) -> io::Result<Option<Extension>> {
-        queue.extension(&self.shared.files, entry.tags_code, ReadMode::Disk)
+        let extension = queue.extension(&self.shared.files, entry.tags_code, ReadMode::Disk);
+        // The file may be gone, or belong to the next queue with this name.
+        if queue.is_deleted() {
+            return Ok(None);
+        }
+        extension
     }
 
     /// The record that holds the message at an offset; `None` if that is gone, damaged or past the end. May block on

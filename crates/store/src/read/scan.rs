@@ -251,7 +251,8 @@ impl<'a> Read<'a> {
             let entry = match self.queue.batch_entry_with(&shared.files, position, self.mode) {
                 Ok(Some(entry)) if entry.base_offset < scan_end => entry,
                 Ok(_) => return,
-                Err(_) if self.has_left_files() => return,
+                // The queue may have been trimmed meanwhile.
+                Err(_) if self.has_left_files() || position < self.queue.first() => return,
                 Err(error) => return self.stop_at(&error),
             };
             if !self.take(&entry.unit, entry.base_offset, usize::from(entry.count.unsigned_abs()), filter) {

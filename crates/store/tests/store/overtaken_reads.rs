@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raptormq_store::disk::memory::MemoryDisk;
-use raptormq_store::{Boundary, GetStatus, Queue, Store, StoreOptions};
+use raptormq_store::{Boundary, GetLimits, GetStatus, Queue, Store, StoreOptions};
 
 use crate::common::*;
 use crate::epochs::Member;
@@ -212,6 +212,45 @@ fn a_pull_from_a_batch_queue_finds_its_message_while_retention_removes_earlier_o
 
     assert_eq!(queue.min_offset(), COUNT as i64);
     assert_eq!((pulled.status, pulled.count), (GetStatus::Found, 1));
+}
+
+#[test]
+fn a_pull_from_a_batch_queue_ends_at_an_entry_that_retention_has_removed() {
+    let disk = Watched::default();
+    let master = first_master(&disk);
+    send(&master, "B", COUNT);
+    close_queue_files(&master);
+    confirm_all(&master);
+    let queue = master.store.queue("B", 0).unwrap();
+
+    // This opens the files of the search, so retention overtakes the pull at a later entry.
+    let first_only = GetLimits { count: 1, ..ALL };
+    assert_eq!(master.store.get(&queue, 0, &first_only, &mut |_| true).count, 1);
+
+    let expiring = master.clone();
+    let files = disk.disk.clone();
+    let expire = move || expire_log(&expiring, &files);
+    let pulled = overtake(&disk.before_open, expire, || master.store.get(&queue, 0, &ALL, &mut |_| true));
+
+    assert_eq!(queue.min_offset(), COUNT as i64);
+    assert_eq!(pulled.status, GetStatus::Found);
+    assert_eq!(pulled.next_offset, pulled.count as i64);
+}
+
+#[test]
+fn an_entry_of_a_deleted_queue_has_no_extension() {
+    let options = StoreOptions { ext_enabled: true, ext_file_bytes: 200, ..mixed_options() };
+    let master = Member::new(&options, &MemoryDisk::default(), START_MS);
+    master.store.begin_epoch(1).unwrap();
+    send(&master, "T", 3);
+    let queue = master.store.queue("T", 0).unwrap();
+    let entry = master.store.entries(&queue, 0, 1).unwrap()[0];
+
+    master.store.delete_topic("T").unwrap();
+    assert_eq!(master.store.extension(&queue, &entry).unwrap(), None);
+
+    send(&master, "T", 3);
+    assert_eq!(master.store.extension(&queue, &entry).unwrap(), None);
 }
 
 #[test]
