@@ -18,6 +18,9 @@ use crate::metadata::topics::QUEUES_MAX;
 
 /// Sets and returns the first offset of a popping group in the queue. A group that is new to the topic gets an offset
 /// in every readable queue. `from_start` is the client's request.
+///
+/// A purge or a deletion may overtake this function while it waits for the disk. It then stores no offset of the deleted
+/// queues, because the group would skip that many messages of the new ones.
 pub(crate) fn begin(consumers: &Consumers, group: &str, queue: &Arc<Queue>, from_start: bool) -> io::Result<i64> {
     let (topic, queue_id) = (&*queue.topic, queue.queue_id);
     let known = consumers.core.topics.get(topic);
@@ -34,6 +37,10 @@ pub(crate) fn begin(consumers: &Consumers, group: &str, queue: &Arc<Queue>, from
     };
     if !consumers.core.offsets.has_any(group, topic) {
         let offsets: Vec<(i32, i64)> = (0..queue_count).map(first_offset).collect::<io::Result<_>>()?;
+        if queue.is_deleted() {
+            return Ok(0);
+        }
+
         let begin_all = || consumers.core.offsets.begin_all(group, topic, &offsets);
         let now_ms = consumers.core.now_ms();
         consumers.core.offsets.histories.change(group, topic, |history| {
@@ -41,6 +48,10 @@ pub(crate) fn begin(consumers: &Consumers, group: &str, queue: &Arc<Queue>, from
         });
         // A group that starts at the beginning would do so again after a crash, so its start needs no log record.
         if from_start { begin_all() } else { start_log::begin(consumers, group, topic, begin_all) }
+    }
+
+    if queue.is_deleted() {
+        return Ok(0);
     }
     consumers.core.offsets.histories.change(group, topic, |history| history.observe(queue_id, 0));
     Ok(consumers.core.offsets.begin(group, topic, queue_id, queue.min_offset().max(0)))

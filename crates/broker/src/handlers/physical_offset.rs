@@ -1,7 +1,11 @@
 //! A group's offset in a physical queue, for ordinary and static topics.
 
+use std::io;
+use std::sync::Arc;
+
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{QueryConsumerOffsetRequestHeader, UpdateConsumerOffsetRequestHeader};
+use raptormq_store::Queue;
 
 use super::call::{Call, Reply};
 use super::store_reads::{disk_failure, find_queue};
@@ -10,6 +14,7 @@ use crate::base::responses;
 use crate::broker::Broker;
 use crate::consume::recreated_topics;
 use crate::consume::start_log;
+use crate::core::Core;
 use crate::group_state;
 use crate::metadata::offsets::{GroupQueue, QueueOffset};
 
@@ -54,10 +59,7 @@ pub(super) fn consumer_offset(broker: &Broker, header: &QueryConsumerOffsetReque
         return Ok(find_queue(core, header.topic, header.queue_id).map_or(0, |queue| queue.min_offset().max(0)));
     }
     let begins_at_0 = match find_queue(core, header.topic, header.queue_id) {
-        Some(queue) if queue.min_offset() <= 0 => {
-            queue.max_offset() <= 0 || core.store.is_in_memory(&queue, 0).map_err(disk_failure)?
-        }
-        Some(_) => false,
+        Some(queue) => is_young(core, &queue).map_err(disk_failure)?,
         // The topic exists, but this queue has never been written to.
         None => core.topics.get(header.topic).is_some_and(|topic| topic.has_queue(header.queue_id)),
     };
@@ -65,6 +67,14 @@ pub(super) fn consumer_offset(broker: &Broker, header: &QueryConsumerOffsetReque
         return Ok(0);
     }
     not_found("Not found, V3_0_6_SNAPSHOT maybe this group consumer boot first")
+}
+
+/// Whether a new group reads the whole queue.
+fn is_young(core: &Core, queue: &Arc<Queue>) -> io::Result<bool> {
+    let is_whole = queue.min_offset() <= 0;
+    let is_in_memory = is_whole && (queue.max_offset() <= 0 || core.store.is_in_memory(queue, 0)?);
+    // If a purge or a deletion has overtaken the lookup, the group will read a queue that has only just begun.
+    Ok(is_in_memory || queue.is_deleted())
 }
 
 /// Stores the group's offset in a physical queue.

@@ -41,6 +41,7 @@ mod lite_state;
 mod lmq;
 mod metrics;
 mod names;
+mod overtaken_starts;
 mod pop;
 mod pull;
 mod purge;
