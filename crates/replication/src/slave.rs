@@ -219,9 +219,11 @@ async fn follow_one<H: Host>(host: &Arc<H>, master: &str, masters: &mut watch::R
 
     // Only a different address ends the connection, not a missing address: a stopping master unregisters before it
     // appends its last records. A name server's late response may also bring the same address back.
+    let is_another = |known: &Option<_>| known.as_deref().is_some_and(|known| known != master);
+    let master_change = async { drop(masters.wait_for(is_another).await) };
     tokio::select! {
         end = replicate(host, master) => end,
-        _ = masters.wait_for(|known| known.as_deref().is_some_and(|known| known != master)) => Disconnect::MasterChanged,
+        () = master_change => Disconnect::MasterChanged,
     }
 }
 

@@ -6,6 +6,7 @@ pub use raptormq_controller::unstable::Missing;
 use ring::hmac;
 
 use crate::Slaves;
+pub use crate::epoch::role_watch::while_in_role;
 pub use crate::missing::missing_in;
 use crate::secret::Secret;
 pub use crate::standby::{SourceKind, StandbyLink};

@@ -46,9 +46,10 @@ impl MasterTerm {
     /// Runs a task until it or the term ends.
     pub(crate) async fn until_over(&self, task: impl Future<Output = ()>) {
         let mut is_over = self.is_over.subscribe();
+        let term_end = async { drop(is_over.wait_for(|is_over| *is_over).await) };
         tokio::select! {
             biased;
-            _ = is_over.wait_for(|is_over| *is_over) => {}
+            () = term_end => {}
             () = task => {}
         }
     }

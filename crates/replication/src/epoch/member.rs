@@ -19,6 +19,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
 
 use super::StreamEnd;
+use super::role_watch::while_in_role;
 use super::slave::Start;
 use super::stall::{Health, Stalls};
 use crate::Host;
@@ -374,19 +375,7 @@ async fn run_roles<H: MemberHost>(host: &Arc<H>, mode: &impl Mode<H>, mut inbox:
             pending().await
         };
 
-        tokio::select! {
-            biased;
-            _ = roles.wait_for(|next| !is_same_role(next, &role)) => {}
-            () = running => {}
-        }
-    }
-}
-
-/// A master keeps its role for the whole epoch, whether or not it accepts sends.
-fn is_same_role(one: &Role, other: &Role) -> bool {
-    match (one, other) {
-        (Role::Master { epoch, .. }, Role::Master { epoch: other, .. }) => epoch == other,
-        _ => one == other,
+        while_in_role(&mut roles, &role, running).await;
     }
 }
 

@@ -10,6 +10,7 @@ mod dledger;
 pub(crate) mod handshake;
 pub(crate) mod master;
 pub(crate) mod member;
+pub(crate) mod role_watch;
 pub(crate) mod slave;
 pub(crate) mod stall;
 

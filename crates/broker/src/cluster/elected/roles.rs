@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raptormq_controller::{Epoch, Role};
 use raptormq_remoting::Client;
+use raptormq_replication::unstable::while_in_role;
 use raptormq_store::{Store, Term};
 use tokio::time::sleep;
 
@@ -31,11 +32,7 @@ pub(super) async fn run(context: &Context, client: &Client) {
     let mut roles = elected.elector.role();
     loop {
         let role = roles.borrow_and_update().clone();
-        let continues = tokio::select! {
-            biased;
-            next = roles.wait_for(|next| ends_role(&role, next)) => next.is_ok(),
-            () = act(context, client, &role) => true,
-        };
+        let continues = while_in_role(&mut roles, &role, act(context, client, &role)).await;
 
         context.pause();
         // A log that has diverged from the last master's may match the next master's.
@@ -46,14 +43,6 @@ pub(super) async fn run(context: &Context, client: &Client) {
         if !continues {
             return;
         }
-    }
-}
-
-/// A master keeps its role throughout its epoch, even while it accepts no sends.
-fn ends_role(current: &Role, next: &Role) -> bool {
-    match (current, next) {
-        (Role::Master { epoch, .. }, Role::Master { epoch: next_epoch, .. }) => epoch != next_epoch,
-        _ => current != next,
     }
 }
 
