@@ -194,12 +194,7 @@ impl ReusedOffsets {
         if core.now_ms() >= until_ms {
             return None;
         }
-        let moved_from = state.moved_from.entry(group_key).or_default();
-        *moved_from = i64::max(*moved_from, *queue_offset);
-        // A stale commit moves only one member.
-        if state.is_stale_commit(group_key, *queue_offset) {
-            state.stale_commits.remove(&group_key);
-        }
+        state.note_move(group_key, *queue_offset);
         drop(state);
 
         tracing::warn!(
@@ -370,6 +365,20 @@ impl State {
         let Some(client_id) = client_id else { return false };
         self.seen.contains(&Key::ReadFromEnd { group_key }.hashed())
             && self.seen.contains(&Key::Client { group_key, client_id }.hashed())
+    }
+
+    /// Records that a member was moved back from this offset. That uses up the stale commits which led it there, but other
+    /// new members may already have been told any of them.
+    fn note_move(&mut self, group_key: u64, offset: i64) {
+        let mut stale_max = offset;
+        if self.is_stale_commit(group_key, offset)
+            && let Some(offsets) = self.stale_commits.remove(&group_key)
+        {
+            stale_max = *offsets.end();
+        }
+
+        let moved_from = self.moved_from.entry(group_key).or_default();
+        *moved_from = i64::max(*moved_from, stale_max);
     }
 
     fn is_stale_commit(&self, group_key: u64, offset: i64) -> bool {

@@ -167,7 +167,12 @@ async fn a_successor_returns_to_the_stored_offset_although_the_former_owner_has_
     assert_eq!(successor.consumer_offset("g", "T", 0).await, Some(2));
     former_owner.ok(crate::group::commit(3)).await;
 
+    let second_successor = sides.master(WEST).await;
+    second_successor.send("T", 0, "new").await;
+    assert_eq!(second_successor.consumer_offset("g", "T", 0).await, Some(3));
+
     assert_eq!(next_offset(&successor, 2).await, 1);
+    assert_eq!(next_offset(&second_successor, 3).await, 1);
     sides.end().await;
 }
 
