@@ -13,6 +13,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{PullMessageRequestHeader, SendMessageRequestHeaderV2, SendMessageResponseHeader};
 use raptormq_remoting::{Request, Response};
 use raptormq_testkit::peer::{long_poll_header, send_header, topic_request};
+use tokio::sync::{RwLock, RwLockWriteGuard};
 use tokio::time::sleep;
 
 use super::ledger::Time;
@@ -40,6 +41,8 @@ pub(super) struct Witness {
     /// The members, and after them the standbys. Those get only sends, which they must reject.
     addresses: Mutex<Vec<String>>,
     pub(super) record: Mutex<Record>,
+    /// Each creation of a topic holds this for reading.
+    topic_creation: RwLock<()>,
 }
 
 #[derive(Default)]
@@ -120,7 +123,20 @@ impl Witness {
     ) -> Self {
         let (is_pair, deduplicates) = (topology.first_shape(broker) == Shape::Pair, topology.deduplicates);
         let record = Mutex::new(Record { is_pair, deduplicates, ..Record::default() });
-        Witness { load, client, broker, member_count: addresses.len(), addresses: Mutex::new(addresses), record }
+        Witness {
+            load,
+            client,
+            broker,
+            member_count: addresses.len(),
+            addresses: Mutex::new(addresses),
+            record,
+            topic_creation: RwLock::new(()),
+        }
+    }
+
+    /// Waits for the topics that are being created. No other is created until the result is dropped.
+    pub(super) fn pause_topic_creation(&self) -> RwLockWriteGuard<'_, ()> {
+        self.topic_creation.blocking_write()
     }
 
     /// Called before the clients start, and after the sides have changed their roles.
@@ -179,6 +195,7 @@ impl Witness {
         }
         // The slave of a pair copies topics only every ten seconds.
         if number.is_multiple_of(50) && !self.record.lock().is_pair {
+            let Ok(_creating) = self.topic_creation.try_read() else { return Ok(()) };
             let topic = format!("created{number}");
             if self.client.success(&self.address(master), create_topic(&topic, 1)).await.is_some() {
                 self.record.lock().topics.push(topic);

@@ -132,10 +132,16 @@ pub(super) fn lose_power_beside_stale_log(scene: &mut Scene<'_>) -> Result<()> {
     scene.member(behind).kill()?;
     let master = scene.replicas().serves_without(behind)?;
     let victim = 3 - master - behind;
+
+    // A slave syncs a new topic before it acknowledges that topic or any later send.
+    let witness = scene.replicas().witness.clone();
+    let creation_pause = witness.pause_topic_creation();
     scene.member(victim).sync_disk()?;
     scene.member(victim).hang(Hang::Syncs)?;
     scene.replicas().serves()?;
     scene.member(master).kill()?;
+    drop(creation_pause);
+
     disk::cut_power(scene, victim)?;
     scene.member(victim).hang(Hang::Nothing)?;
     start_others_in_vain(scene, master, "a crashed member and a stale one")
