@@ -9,10 +9,15 @@ from pathlib import Path
 from runner.machine import Machine, Process
 from runner.result import Failure, Result, is_rpc_timeout
 
+# Go's gRPC client 5.1.4 applies the first proxy's retry policy while it encodes the same object for the second proxy.
+GO_SETTINGS_RACE = "marshaling apache.rocketmq.v2.TelemetryCommand: size mismatch"
+
 
 def client_failure(reason: str) -> Failure:
-    """The failure of a foreign client. It is final unless its first line reports an RPC timeout of the client library."""
-    return Failure(reason, is_final=not is_rpc_timeout(reason.partition("\n")[0]))
+    """The failure of a foreign client. It is final unless its first line reports an RPC timeout or GO_SETTINGS_RACE."""
+    first_line = reason.partition("\n")[0]
+    may_be_retried = is_rpc_timeout(first_line) or GO_SETTINGS_RACE in first_line
+    return Failure(reason, is_final=not may_be_retried)
 
 
 class Job(Machine):

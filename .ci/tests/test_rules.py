@@ -30,6 +30,12 @@ def test_an_rpc_timeout_of_a_client_library_may_be_retried(reason):
     assert not client_failure(reason).is_final
 
 
+def test_the_race_of_the_go_client_with_its_own_settings_may_be_retried():
+    error = "grpc: error while marshaling: marshaling apache.rocketmq.v2.%s: size mismatch: calculated=13, measured=20"
+    assert not client_failure(error % "TelemetryCommand").is_final
+    assert client_failure(error % "SendMessageRequest").is_final
+
+
 @pytest.mark.parametrize(
     "reason",
     [
