@@ -31,7 +31,7 @@ pytestmark = pytest.mark.job(cores=0.6, minutes=5, needs=["binary"])
 
 PAGE = (ROOT / "docs/operating/security.md").read_text().partition("## Running under a memory limit")[2]
 BYTES_MAX = int(re.search(r"limit of (\d+) MiB", PAGE)[1]) * MIB
-ENVIRONMENT = dict(re.findall(r"^([A-Z_]+)=(.*)$", PAGE, re.M))
+PURGE_DELAY = re.search(r"^export MIMALLOC_PURGE_DELAY=(\d+)$", PAGE, re.M)[1]
 
 
 def budgets(title):
@@ -812,7 +812,7 @@ def test_memory_cap(job):
     Without cgroup v1, only the peak of anonymous memory is checked."""
     job.expected_errors.append("rejected a slave")
     job.join_network()
-    job.env |= ENVIRONMENT
+    job.env["MIMALLOC_PURGE_DELAY"] = PURGE_DELAY
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     chosen = [case for case in CASES if (any(part in case.name for part in job.cases) if job.cases else case.is_default)]
     for mode in MODES:
