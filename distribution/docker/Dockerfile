@@ -15,7 +15,7 @@ FROM scratch
 COPY --from=layers /layers/system /
 COPY --from=layers /layers/program /
 COPY --from=layers --chown=3000:3000 /layers/home /home/rocketmq
-LABEL org.opencontainers.image.title=RaptorMQ org.opencontainers.image.licenses=Apache-2.0 org.opencontainers.image.version=1.0.0
+LABEL org.opencontainers.image.title=RaptorMQ org.opencontainers.image.licenses=Apache-2.0 org.opencontainers.image.version=2.0.0
 # HOME is left to the engine, which takes it from /etc/passwd: root has its store in /root/store, as in apache/rocketmq.
 ENV RAPTORMQ_IMAGE_HOME=/home/rocketmq ROCKETMQ_HOME=/home/rocketmq/rocketmq-5.3.3 ROCKETMQ_VERSION=5.3.3
 ENV PATH=/home/rocketmq/bin:/usr/local/bin:/usr/bin:/bin

@@ -2,8 +2,8 @@ apiVersion: v2
 name: raptormq
 description: RaptorMQ, a drop-in replacement for Apache RocketMQ, with automatic failover
 type: application
-version: 1.0.0
-appVersion: 1.0.0
+version: 2.0.0
+appVersion: 2.0.0
 kubeVersion: ">=1.25.0-0"
 keywords: [rocketmq, messaging]
 annotations:

@@ -21,7 +21,7 @@ use crate::process::{binary, tool};
 use crate::verdict::{self, inconclusive};
 
 /// The commit that `upgrade` starts from, unless `RAPTORMQ_OLD_BIN` is set.
-const LAST_RELEASE: &str = "b0be1705";
+const LAST_RELEASE: &str = "d92cf965";
 /// Starts each line of a child's output that names a violation.
 const VIOLATION: &str = "VIOLATION ";
 /// The kind of failure of a schedule that the harness itself could not run.
