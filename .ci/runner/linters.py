@@ -44,8 +44,6 @@ def install(logs: Path) -> None:
         linter.install(logs / f"{linter.name}.out")
     # cargo-deny and the license list read the manifests of other platforms' dependencies too.
     download(["cargo", "fetch", "--locked"], logs / "fetch.out")
-    download([".ci/api/check.py", "--fetch", f"--target-dir={logs}"], logs / "fetch-released.out")
-    shutil.rmtree(logs / "released-api")
 
 
 def download(command: list[str], log: Path) -> None:

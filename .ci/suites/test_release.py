@@ -1,7 +1,7 @@
-"""What a release promises: a stable Rust API, acceptable licenses, and generated files that match their sources."""
+"""What a release promises: working API documentation, acceptable licenses, and generated files that match their sources."""
 
 import pytest
-from runner import IS_FULL, IS_LONG, ROOT, linters
+from runner import ROOT, linters
 from runner.linters import ACTIONLINT, CARGO_DENY, CHECK_TARGET
 from runner.plan import ALL_CORES
 
@@ -36,14 +36,8 @@ def test_units(job):
     job.succeeds(job.start("units", "packaging/systemd_units.py", "--check"))
 
 
-@pytest.mark.job(cores=ALL_CORES, minutes=5, needs=["linters", "clippy"], has_long_form=True)
-def test_api(job):
-    """The recorded API of each release still compiles. The full run adds each release's own tests, and the long form rustdoc."""
-    target = f"--target-dir={CHECK_TARGET}"
-    job.succeeds(job.start("released", ".ci/api/check.py", target, *([] if IS_FULL else ["--short"])))
-    if not IS_LONG:
-        return
-    # In that workspace, and with --examples, dependencies get the same features and are not compiled again.
-    packages = [f"--manifest-path={CHECK_TARGET}/released-api/Cargo.toml", "--workspace", "--exclude=released-*-testkit"]
-    doc = ["cargo", "doc", "-q", *packages, "--no-deps", "--lib", "--examples", "--keep-going", target]
+@pytest.mark.job(cores=ALL_CORES, minutes=5, needs=["clippy"], level="campaign")
+def test_rustdoc(job):
+    """The documentation of all crates builds without a warning."""
+    doc = ["cargo", "doc", "-q", "--workspace", "--no-deps", "--lib", "--keep-going", f"--target-dir={CHECK_TARGET}"]
     job.succeeds(job.start("rustdoc", *doc, "--message-format=short", RUSTDOCFLAGS=RUSTDOC_FLAGS))

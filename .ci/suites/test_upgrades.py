@@ -1,21 +1,19 @@
 """Upgrades from the last release that the randomized cluster test does not cover."""
 
-import itertools
-import re
 import sys
 
 import pytest
 from runner import RAPTORMQ, ROOT, Word
 from runner.cluster import BROKER, BROKER_A, NAMESRV, OURS, PORT_A, PORT_SLAVE, Cluster, booted, properties
-from runner.controlled import PORTS, ControlledCluster, address, until_served
+from runner.controlled import address, until_served
 from runner.job import Job
 from runner.last_release import last_release_binary
 from runner.ledger import TOPIC, send_fields
 from runner.machine import Process
-from runner.remoting import MAX_OFFSET, SEND, RejectedError, call
+from runner.remoting import MAX_OFFSET, SEND, call
 from runner.result import Failure
 
-CREATE_TOPIC, RUNTIME_INFO, DELETE_EXPIRED_LOG = 17, 28, 329
+RUNTIME_INFO, DELETE_EXPIRED_LOG = 28, 329
 EXPIRING: dict[str, Word] = {
     "mappedFileSizeCommitLog": 1 << 20,
     "maxMessageSize": 200_000,
@@ -58,69 +56,14 @@ def test_upgrade_after_new_slave(job: Job) -> None:
         job.check(int(offset) == count, Failure(f"the new master continues at offset {offset}, instead of {count}"))
 
 
-@pytest.mark.job(cores=0.2, minutes=1, needs=["last_release"])
-def test_batch_queues_after_upgrade(job: Job) -> None:
-    """In both modes with elections, a member of release 0.5.0 prevents a new BatchCQ topic until it is upgraded."""
-    with ControlledCluster(job) as cluster:
-        cluster.start_controllers()
-        ids = {"c": "n0", "d": "n1", "e": "n2"}
-        peers = ";".join(f"{id}-{address(PORTS[name] + 2)}" for name, id in ids.items())
-        dledger: dict[str, Word] = {"brokerName": "broker-b", "enableDLegerCommitLog": "true", "dLegerGroup": "b"}
-        dledger |= {"dLegerPeers": peers, "preferredLeaderId": "n0"}
-        controlled: dict[str, Word] = {"enableControllerMode": "true", "controllerAddr": cluster.controller_addr}
-
-        upgrade_last_member(cluster, dict.fromkeys("ab", controlled))
-        upgrade_last_member(cluster, {name: dledger | {"dLegerSelfId": id} for name, id in ids.items()})
-
-
-def upgrade_last_member(cluster: Cluster, members: dict[str, dict[str, Word]]) -> None:
-    """Starts a group whose first member becomes the master, and whose last member runs the last release at first."""
-    job = cluster.job
-    settings = {name: keys | {"listenPort": PORTS[name], "haListenPort": PORTS[name] + 1} for name, keys in members.items()}
-    *upgraded, last = members
-    port = PORTS[upgraded[0]]
-    for name in upgraded:
-        cluster.broker(name, **settings[name])
-    until_served(
-        "the first member is the master", lambda: call(job, port, RUNTIME_INFO).json()["table"]["brokerActive"] == "true"
-    )
-
-    old_member = start_old_broker(cluster, last, settings[last])
-    topics = (f"Batch{number}" for number in itertools.count())
-    rejection = until_served("the master rejects a batch topic", lambda: rejection_of_batch_topic(job, port, next(topics)))
-    job.check(re.search(r"the member at [\d.:]+ runs an earlier release", rejection), Failure(rejection))
-
-    old_member.stop()
-    cluster.broker(last, **settings[last])
-    until_served("the upgraded member has the log", lambda: log_offset(job, PORTS[last], "Max") == log_offset(job, port, "Max"))
-    until_served("the master creates a batch topic", lambda: not rejection_of_batch_topic(job, port, next(topics)))
-
-
-def rejection_of_batch_topic(job: Job, port: int, topic: str) -> str:
-    """Empty if the topic was created. Raises an `OSError` if the group is not available."""
-    fields: dict[str, Word] = {"topic": topic, "defaultTopic": "TBW102", "topicFilterType": "SINGLE_TAG", "order": "false"}
-    try:
-        call(job, port, CREATE_TOPIC, b"", readQueueNums=1, writeQueueNums=1, perm=6, attributes="+queue.type=BatchCQ", **fields)
-    except RejectedError as error:
-        if "queue.type" not in str(error):
-            raise
-        return str(error)
-    return ""
-
-
 def start_old_master(cluster: Cluster) -> Process:
-    master = start_old_broker(cluster, "a", EXPIRING)
+    home = cluster.home("a")
+    conf = home / "conf/old.conf"
+    conf.write_text(properties({**BROKER, **EXPIRING, "storePathRootDir": home / "store"}))
+    command = [*OURS, home, "broker", "-n", NAMESRV, "-c", conf]
+    master = booted(cluster.job.start("old-a", *command, RAPTORMQ_BIN=last_release_binary()))
     cluster.registered(BROKER_A)
     return master
-
-
-def start_old_broker(cluster: Cluster, name: str, settings: dict[str, Word]) -> Process:
-    home = cluster.home(name)
-    conf = home / "conf/old.conf"
-    conf.write_text(properties({**BROKER, **settings, "storePathRootDir": home / "store"}))
-    return booted(
-        cluster.job.start(f"old-{name}", *OURS, home, "broker", "-n", NAMESRV, "-c", conf, RAPTORMQ_BIN=last_release_binary())
-    )
 
 
 def send(job: Job, port: int, topic: str) -> str:

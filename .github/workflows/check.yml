@@ -27,9 +27,6 @@ jobs:
       CARGO_INCREMENTAL: "0"
     steps:
       - uses: actions/checkout@v7
-        with:
-          # The API check unpacks the released commits.
-          fetch-depth: 0
       # Warnings are errors, and the runner's newer Rust has new ones.
       - name: Install the toolchain of the releases
         run: |
@@ -38,8 +35,6 @@ jobs:
           rustup default "$toolchain"
       - uses: Swatinem/rust-cache@v2
       - run: cargo xtask check --all
-      - name: Check the public API against the releases
-        run: .ci/api/check.py
       - name: Check that generated files are up to date
         run: |
           packaging/third_party_licenses.py --check

@@ -12,7 +12,7 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-use crate::{released, unstable};
+use crate::unstable;
 
 const INITIAL_BYTES: usize = 256;
 /// Messages of a stream that are ready at the same time are written together, up to this size.
@@ -86,7 +86,7 @@ fn check_size<U: 'static>(encoded: &[u8]) -> Result<(), Status> {
 fn path_to_body<U: 'static>() -> &'static [u32] {
     macro_rules! is {
         ($message:ident) => {
-            [TypeId::of::<unstable::$message>(), TypeId::of::<released::$message>()].contains(&TypeId::of::<U>())
+            TypeId::of::<U>() == TypeId::of::<unstable::$message>()
         };
     }
     if is!(SendMessageRequest) {
