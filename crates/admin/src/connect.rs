@@ -34,7 +34,7 @@ pub fn builder(given: Option<&str>, properties: &BTreeMap<String, String>, defau
     let property = |name: &str| properties.get(name).map(String::as_str);
     let variable = std::env::var("NAMESRV_ADDR").ok();
     let named = given.or(property("rocketmq.namesrv.addr")).or(variable.as_deref());
-    let builder = Client::builder().bind_signatures();
+    let builder = Client::builder().bind_signatures().await_lookups();
     match (named.filter(|named| !named.trim().is_empty()), property("rocketmq.namesrv.domain")) {
         (None, Some(domain)) => {
             let group = property("rocketmq.namesrv.domain.subgroup").unwrap_or("nsaddr");

@@ -3,6 +3,7 @@
 //! Java: `common/namesrv/DefaultTopAddressing.java`, `common/utils/HttpTinyClient.java`.
 
 use std::io::Read;
+use std::time::Duration;
 
 use raptormq_config::host_port;
 use thiserror::Error;
@@ -63,16 +64,18 @@ pub fn parse_addresses(text: &str) -> Result<Vec<String>, AddressError> {
 
 /// Fetches the name server list from an HTTP address server. The first line of the response body is the list.
 ///
-/// The request runs on a separate thread and takes at most 3 seconds. Dropping the future does not cancel it.
+/// The request runs on a separate thread and takes at most 3 seconds, plus the time for the DNS lookup.
+/// Dropping the future does not cancel it.
 ///
 /// # Errors
 /// The request fails, or the response is not a list of 1 to 128 addresses in at most 64 KiB.
 pub async fn query_address_server(url: &str) -> Result<Vec<String>, AddressServerError> {
     let unusable = |reason: String| AddressServerError { url: url.to_owned(), reason };
+    let timeout_s = TIMEOUT_S + lookup_time(url).await.as_secs();
     let owned = url.to_owned();
     let (sender, response) = oneshot::channel();
     // The caller may have stopped waiting.
-    let work = move || drop(sender.send(get(&owned)));
+    let work = move || drop(sender.send(get(&owned, timeout_s)));
     let thread = std::thread::Builder::new().name("address-server".into()).spawn(work);
     thread.map_err(|error| unusable(format!("cannot be queried: {error}")))?;
     let text = response.await.map_err(|error| unusable(format!("cannot be queried: {error}")))?.map_err(unusable)?;
@@ -88,10 +91,16 @@ pub async fn query_address_server(url: &str) -> Result<Vec<String>, AddressServe
     }
 }
 
+/// How long it takes to look up the URL's host. The HTTP library has its own lookup, which counts towards its timeout.
+async fn lookup_time(url: &str) -> Duration {
+    let authority = url.split('/').nth(2).unwrap_or_default();
+    crate::resolve::lookup_time(host_port::host(&host_port::with_default_port(authority, 80))).await
+}
+
 /// Fetches a URL. Blocks for at most the timeout.
-fn get(url: &str) -> Result<String, String> {
+fn get(url: &str, timeout_s: u64) -> Result<String, String> {
     let request = minreq::get(url)
-        .with_timeout(TIMEOUT_S)
+        .with_timeout(timeout_s)
         .with_max_redirects(REDIRECTS_MAX)
         .with_max_status_line_length(HEAD_BYTES_MAX)
         .with_max_headers_size(HEAD_BYTES_MAX);

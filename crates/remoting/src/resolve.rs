@@ -1,61 +1,79 @@
-//! Resolves host names and address strings to socket addresses.
+//! Resolves address strings to socket addresses. Every connection by name goes through here.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::sync::LazyLock;
+use std::time::Duration;
 
 use raptormq_config::host_port;
-use tokio::sync::oneshot;
+use tokio::net::TcpStream;
+
+use crate::resolver::Resolver;
 
 /// Maximum number of addresses used per host name.
 const ADDRESSES_MAX: usize = 128;
 
-/// Resolves `host:port` to all its addresses, IPv4 first as in a JVM. The system resolver runs on a separate thread,
-/// without a timeout.
+/// Shared by the whole process, as the system's name service is.
+static RESOLVER: LazyLock<Resolver> = LazyLock::new(|| Resolver::new(|host| addresses_of(host, 0)));
+
+/// Resolves `host:port` to all its addresses, IPv4 first as in a JVM. There is no timeout. If the caller stops waiting,
+/// the lookup continues, and serves the next attempt.
 ///
 /// # Errors
 /// The string is not `host:port`, or the host cannot be resolved.
 pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
-    Lookup::begin(address)?.addresses().await
+    let Some((host, port)) = host_port::split(address) else {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "missing port"));
+    };
+
+    let mut addresses = look_up(host).await?;
+    for address in &mut addresses {
+        address.set_port(port);
+    }
+    Ok(addresses)
 }
 
-/// Resolves a host name or an IP address, with or without brackets, to its first address. Blocks during the DNS lookup.
+/// Like [`resolve`], for a host without a port. The addresses have the port 0.
+///
+/// # Errors
+/// The host cannot be resolved.
+pub async fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
+    let host = bare(host);
+    if host.parse::<IpAddr>().is_ok() {
+        return addresses_of(host, 0);
+    }
+    RESOLVER.addresses(host).await
+}
+
+/// Connects to the first address of `host:port` that accepts. There is no timeout.
+///
+/// # Errors
+/// The host cannot be resolved, or no address accepts the connection.
+pub async fn connect(address: &str) -> io::Result<TcpStream> {
+    TcpStream::connect(resolve(address).await?.as_slice()).await
+}
+
+/// The reason for a connection to `address` that has timed out, if its host name is still being looked up.
+pub fn pending_lookup(address: &str) -> Option<String> {
+    let host = bare(host_port::host(address));
+    let reason = || format!("the DNS lookup of {host} has not finished yet; check the servers in /etc/resolv.conf");
+    RESOLVER.is_pending(host).then(reason)
+}
+
+/// How long a lookup of this host takes at present.
+pub(crate) async fn lookup_time(host: &str) -> Duration {
+    // The caller's own lookup reports a failure.
+    let _ = look_up(host).await;
+    RESOLVER.last_lookup_time(bare(host))
+}
+
+/// Resolves a host name or an IP address, with or without brackets, to its first address. Blocks during the DNS lookup,
+/// so it is for a server's own addresses at its start.
 ///
 /// # Errors
 /// The host cannot be resolved.
 pub fn resolve_host(host: &str, port: u16) -> io::Result<SocketAddr> {
     Ok(addresses_of(bare(host), port)?[0])
-}
-
-/// A DNS lookup that continues even when nobody is waiting for it.
-pub(crate) struct Lookup(oneshot::Receiver<io::Result<Vec<SocketAddr>>>);
-
-impl Lookup {
-    pub(crate) fn begin(address: &str) -> io::Result<Lookup> {
-        let parts = host_port::split(address).map(|(host, port)| (bare(host).to_owned(), port));
-        let (host, port) = parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "missing port"))?;
-        let is_name = host.parse::<IpAddr>().is_err();
-        let (sender, receiver) = oneshot::channel();
-        // The caller may have stopped waiting.
-        let work = move || drop(sender.send(addresses_of(&host, port)));
-        if is_name {
-            std::thread::Builder::new().name("resolver".to_owned()).spawn(work)?;
-        } else {
-            work();
-        }
-        Ok(Lookup(receiver))
-    }
-
-    /// Returns at least one address. May be called again after its future was dropped, but not after it has completed.
-    pub(crate) async fn addresses(&mut self) -> io::Result<Vec<SocketAddr>> {
-        (&mut self.0).await.map_err(io::Error::other)?
-    }
-
-    /// A lookup that the test completes.
-    #[cfg(test)]
-    pub(crate) fn manual() -> (oneshot::Sender<io::Result<Vec<SocketAddr>>>, Lookup) {
-        let (sender, receiver) = oneshot::channel();
-        (sender, Lookup(receiver))
-    }
 }
 
 /// Converts an IPv4-mapped address from a dual-stack socket (`::ffff:1.2.3.4`) to plain IPv4.

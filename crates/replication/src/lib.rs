@@ -78,10 +78,9 @@ pub trait Host: Send + Sync + 'static {
     /// connection to this address.
     fn same_past(&self, ha_address: &str) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Resolves a master's `host:port`. The addresses are tried in order.
-    fn resolve(&self, ha_address: &str) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + Send {
-        async move { Ok(tokio::net::lookup_host(ha_address).await?.collect()) }
-    }
+    /// Resolves a master's `host:port`. The addresses are tried in order. A lookup must outlive this future, so that a
+    /// slow one serves the next attempt.
+    fn resolve(&self, ha_address: &str) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + Send;
 
     /// `haAlternateSharedSecret`: a second secret that a slave accepts from its master.
     #[doc(hidden)]

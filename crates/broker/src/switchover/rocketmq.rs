@@ -13,7 +13,6 @@ use raptormq_protocol::route::TopicRouteData;
 use raptormq_protocol::unstable::BrokerStatus;
 use raptormq_protocol::unstable::standby::StandbyState;
 use raptormq_remoting::Request;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::group::{Check, Group, QUERY_TIMEOUT, STEP_TIMEOUT, until};
@@ -206,7 +205,7 @@ fn is_reading_from_master(standby: &Report) -> bool {
 /// Sends nothing, because RocketMQ would take any bytes for a slave's acknowledgement.
 async fn accepts_connections(address: Option<&str>) -> bool {
     let Some(address) = address else { return false };
-    matches!(timeout(QUERY_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
+    matches!(timeout(QUERY_TIMEOUT, raptormq_remoting::connect(address)).await, Ok(Ok(_)))
 }
 
 /// Waits until the standby has all that the stopped master has reported or its slaves have, and returns where that ends.

@@ -35,6 +35,7 @@ pub struct ClientBuilder {
     tls: Option<ClientTls>,
     credentials: Option<Credentials>,
     binds_signatures: bool,
+    awaits_lookups: bool,
     namespace: Option<String>,
     namespace_v2: Option<String>,
     vip_channel: bool,
@@ -130,6 +131,14 @@ impl ClientBuilder {
         self
     }
 
+    /// Starts timeouts only when host names are resolved. For tools, which have no later attempt that a slow lookup
+    /// could serve.
+    #[doc(hidden)]
+    pub fn await_lookups(mut self) -> ClientBuilder {
+        self.awaits_lookups = true;
+        self
+    }
+
     /// Defers contacting a name server until one is needed. A missing name server address is also reported only then.
     pub fn lazy(mut self) -> ClientBuilder {
         self.lazy = true;
@@ -187,7 +196,7 @@ impl ClientBuilder {
         let signer = signing.map(|signing| signing as Arc<dyn Signer>);
         let unit = self.unit_name.map(|unit| format!("@{unit}")).unwrap_or_default();
         let namespace = self.namespace.or_else(|| name_server::namespace_of(&text)).filter(|name| !name.is_empty());
-        let options = ClientOptions { tls: self.tls, signer, ..ClientOptions::default() };
+        let options = ClientOptions { tls: self.tls, signer, awaits_lookups: self.awaits_lookups, ..ClientOptions::default() };
         let shared = Arc::new(Shared {
             id: format!("{ip}@{instance}{unit}"),
             stable_ids,

@@ -115,6 +115,13 @@ fn client_or(namesrv: Option<&str>, invocation: &Invocation, default: &str) -> C
     }
 }
 
+/// Opens a connection to `host:port`. The lookup of the name does not count towards `timeout`.
+async fn connect_within(address: &str, timeout: std::time::Duration) -> std::io::Result<tokio::net::TcpStream> {
+    let addresses = raptormq_remoting::resolve(address).await?;
+    let connecting = tokio::time::timeout(timeout, tokio::net::TcpStream::connect(addresses.as_slice()));
+    connecting.await.map_err(|_| std::io::Error::new(std::io::ErrorKind::TimedOut, "the connection timed out"))?
+}
+
 /// Runs a tool to completion and prints any error to stderr.
 fn run_to_end(program: &str, work: impl Future<Output = anyhow::Result<ExitCode>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

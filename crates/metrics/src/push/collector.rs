@@ -58,7 +58,10 @@ impl Collector {
 
     pub(super) async fn connect(&self) -> Result<Connection<'_>, ExportError> {
         let channel = match self.tls.clone() {
-            None => timeout(self.timeout, self.endpoint.connect()).await,
+            None => {
+                let connector = tower::service_fn(|uri| async move { connect(&uri, 80).await.map(TokioIo::new) });
+                timeout(self.timeout, self.endpoint.connect_with_connector(connector)).await
+            }
             Some(tls) => {
                 let connector = tower::service_fn(move |uri| connect_tls(tls.clone(), uri));
                 timeout(self.timeout, self.endpoint.connect_with_connector(connector)).await
@@ -129,7 +132,13 @@ fn tls() -> Result<TlsConnector, ExportError> {
 async fn connect_tls(tls: TlsConnector, uri: Uri) -> std::io::Result<TokioIo<TlsStream<TcpStream>>> {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
-    let stream = TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await?;
-    stream.set_nodelay(true)?;
+    let stream = connect(&uri, 443).await?;
     tls.connect(name, stream).await.map(TokioIo::new)
+}
+
+async fn connect(uri: &Uri, default_port: u16) -> std::io::Result<TcpStream> {
+    let address = format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(default_port));
+    let stream = raptormq_remoting::connect(&address).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }

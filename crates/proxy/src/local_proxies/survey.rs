@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use raptormq_grpc::unstable as pb;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::announcement::{self, Announcement, Announcements};
@@ -158,8 +157,7 @@ impl Candidate {
 /// Connects, and waits until the proxy reacts to the end of the connection. The kernel alone accepts connections for a
 /// frozen process.
 async fn probe(address: &str) -> io::Result<()> {
-    let resolved = raptormq_remoting::resolve(address).await?;
-    let mut stream = TcpStream::connect(resolved.as_slice()).await?;
+    let mut stream = raptormq_remoting::connect(address).await?;
 
     // A reset is a reaction too.
     if stream.shutdown().await.is_ok() {

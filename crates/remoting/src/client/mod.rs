@@ -94,6 +94,9 @@ pub struct ClientOptions {
     pub signer: Option<Arc<dyn Signer>>,
     /// Timeout for establishing a connection. Default: 3 s, as in Java.
     pub connect_timeout: Duration,
+    /// Whether the timeout of [`Client::call`] starts only when the host name is resolved. For a short-lived process,
+    /// which has no later attempt that a slow lookup could serve. Default: false.
+    pub awaits_lookups: bool,
     /// A connection without reads or writes for this long is closed. Default: 120 s, as in Java.
     pub idle_timeout: Duration,
     /// Backoff after a failed connection attempt. It doubles with each further failure. Default: 50 ms.
@@ -117,6 +120,7 @@ impl Default for ClientOptions {
             tls: None,
             signer: None,
             connect_timeout: Duration::from_secs(3),
+            awaits_lookups: false,
             idle_timeout: Duration::from_secs(120),
             retry_min: Duration::from_millis(50),
             retry_max: Duration::from_secs(1),
@@ -209,6 +213,10 @@ impl Client {
     ///
     /// The response is REQUEST_CODE_NOT_SUPPORTED if the server is an old RocketMQ that would send none.
     pub async fn call(&self, address: &str, request: Request, timeout: Duration) -> Result<Response, CallError> {
+        if self.awaits_lookups() && self.connection(address).is_none() {
+            Box::pin(pool::addresses_of(address)).await?;
+        }
+
         let timing = Timing::new(Instant::now(), timeout);
         match self.attempt(address, &request, timing).await {
             Ok(response) if response.code == ResponseCode::GO_AWAY => {}
@@ -336,9 +344,16 @@ impl Client {
         if let Some(link) = pool.open_link(address) {
             return Ok(link);
         }
-        let expired =
-            |_| CallError::Timeout { address: address.to_owned(), code, timeout: timing.timeout(), sent: false };
+        let expired = |_| match crate::pending_lookup(address) {
+            Some(reason) => CallError::Connect { address: address.to_owned(), reason },
+            None => CallError::Timeout { address: address.to_owned(), code, timeout: timing.timeout(), sent: false },
+        };
         tokio::time::timeout_at(timing.deadline, pool.connect(address, code)).await.map_err(expired)?
+    }
+
+    /// See [`ClientOptions::awaits_lookups`].
+    pub fn awaits_lookups(&self) -> bool {
+        self.shared.pool.options.awaits_lookups
     }
 
     /// The connection to `address`, if one is open.

@@ -18,14 +18,11 @@ use super::{ClientOptions, Inbound, with_signature};
 use super::{dial, link};
 use crate::calls::TIMEOUT_MAX;
 use crate::connection::{Endpoints, Notifier};
-use crate::resolve::Lookup;
 use crate::socket::Socket;
 use crate::{CallError, ClientTls, Connection, InProcess, Request};
 
 /// Above this many cached addresses, those without a connection are evicted.
 const ADDRESSES_MAX: usize = 1024;
-/// An older DNS lookup is discarded, because the addresses may have changed.
-const LOOKUP_AGE_MAX: Duration = Duration::from_secs(120);
 
 pub(super) struct Pool {
     pub(super) options: ClientOptions,
@@ -63,8 +60,6 @@ struct Reconnect {
     attempts: u32,
     retry_at: Option<Instant>,
     reason: String,
-    /// A DNS lookup that outlasted its caller, and its start time. The next attempt resumes it.
-    lookup: Option<(Lookup, Instant)>,
 }
 
 impl Pool {
@@ -104,7 +99,7 @@ impl Pool {
         if let Some(wait) = reconnect.retry_at.and_then(|at| at.checked_duration_since(Instant::now())) {
             return Err(connect_error(format!("{}; next attempt in {} ms", reconnect.reason, wait.as_millis())));
         }
-        let (socket, link) = match self.open(address, &mut reconnect).await {
+        let (socket, link) = match self.open(address).await {
             Ok(opened) => opened,
             Err(error) => {
                 if let CallError::Connect { reason, .. } = &error {
@@ -152,7 +147,7 @@ impl Pool {
         Some(slot)
     }
 
-    async fn open(&self, address: &str, reconnect: &mut Reconnect) -> Result<(Socket, Connection), CallError> {
+    async fn open(&self, address: &str) -> Result<(Socket, Connection), CallError> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let new_link =
             |endpoints| Connection::new(endpoints, self.options.settings(), Notifier::Task(Mutex::default()));
@@ -162,8 +157,7 @@ impl Pool {
             let link = new_link(Endpoints::in_process(id));
             return Ok((Socket::Pipe(server.connect(link.clone()).ok_or_else(ended)?), link));
         }
-        let unknown = |error: io::Error| CallError::Address { address: address.to_owned(), reason: error.to_string() };
-        let candidates = reconnect.resolve(address).await.map_err(unknown)?;
+        let candidates = addresses_of(address).await?;
         let tls = self.options.tls.as_ref().map(|tls| tls.for_server(address));
         let attempts = candidates.into_iter().map(|candidate| socket(id, candidate, tls.clone()));
         let opened = dial::first(attempts, self.options.connect_timeout).await;
@@ -213,6 +207,11 @@ impl Pool {
     }
 }
 
+pub(super) async fn addresses_of(address: &str) -> Result<Vec<SocketAddr>, CallError> {
+    let unknown = |error: io::Error| CallError::Address { address: address.to_owned(), reason: error.to_string() };
+    crate::resolve(address).await.map_err(unknown)
+}
+
 /// Connects to one address and completes the TLS handshake, if any.
 async fn socket(id: u64, address: SocketAddr, tls: Option<ClientTls>) -> io::Result<(Socket, Endpoints)> {
     let stream = TcpStream::connect(address).await?;
@@ -222,37 +221,10 @@ async fn socket(id: u64, address: SocketAddr, tls: Option<ClientTls>) -> io::Res
 }
 
 impl Reconnect {
-    async fn resolve(&mut self, address: &str) -> io::Result<Vec<SocketAddr>> {
-        let lookup = match self.lookup.take().filter(|(_, began)| began.elapsed() < LOOKUP_AGE_MAX) {
-            Some(earlier) => earlier,
-            None => (Lookup::begin(address)?, Instant::now()),
-        };
-        let found = self.lookup.insert(lookup).0.addresses().await;
-        self.lookup = None;
-        found
-    }
-
     fn record_failure(&mut self, reason: &str, options: &ClientOptions) {
         let wait = Backoff { min: options.retry_min, max: options.retry_max }.nth(self.attempts);
         self.attempts += 1;
         self.retry_at = Some(Instant::now() + wait.clamp(Duration::from_millis(1), TIMEOUT_MAX));
         self.reason = reason.to_owned();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_look_up_outlasts_the_connect_timeout_and_serves_the_next_attempt() {
-        let pool = Pool::new(ClientOptions::default(), Arc::new(()));
-        let (resolver, lookup) = Lookup::manual();
-        let mut reconnect = Reconnect { lookup: Some((lookup, Instant::now())), ..Reconnect::default() };
-        assert!(tokio::time::timeout(Duration::from_secs(5), pool.open("slow", &mut reconnect)).await.is_err());
-        let found = SocketAddr::from(([127, 0, 0, 1], 5));
-        resolver.send(Ok(vec![found])).unwrap();
-        assert_eq!(reconnect.resolve("slow").await.unwrap(), [found]);
-        assert!(reconnect.resolve("slow").await.is_err(), "a lookup result is used only once");
     }
 }

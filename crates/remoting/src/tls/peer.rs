@@ -188,7 +188,7 @@ impl MasterProbe {
     pub(super) async fn uses_tls(&self) -> io::Result<bool> {
         let address = (self.ha_address)().ok_or_else(|| io::Error::other("its haListenPort is not known yet"))?;
         let probe = async {
-            let stream = TcpStream::connect(&crate::resolve(&address).await?[..]).await?;
+            let stream = crate::connect(&address).await?;
             self.connector.negotiate(stream, &address).await
         };
         let negotiated =

@@ -23,6 +23,10 @@ pub(crate) struct Node {
 }
 
 impl Host for Node {
+    async fn resolve(&self, ha_address: &str) -> std::io::Result<Vec<std::net::SocketAddr>> {
+        Ok(vec![ha_address.parse().map_err(std::io::Error::other)?])
+    }
+
     fn store(&self) -> &Store {
         &self.store
     }

@@ -11,6 +11,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
 use super::conditions::FORBID_OVERWRITE;
 use super::failure::root_cause;
@@ -95,10 +96,19 @@ impl HttpConnector for Connector {
         // Tests stay on loopback, whatever the environment and the name service say.
         #[cfg(test)]
         let builder = builder.no_proxy().resolve("b.s3.localhost", ([127, 0, 0, 1], 0).into());
-        let builder = builder.connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT);
+        let builder = builder.dns_resolver(SharedResolver).connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT);
         let client = builder.tls_backend_preconfigured(self.tls.clone()).build();
         let client = client.map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })?;
         Ok(HttpClient::new(Transport { client, signs: self.signs, has_versions: self.has_versions.clone() }))
+    }
+}
+
+/// Makes reqwest use the process's resolver, whose lookups outlive a timeout.
+struct SharedResolver;
+
+impl Resolve for SharedResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move { Ok(Box::new(raptormq_remoting::look_up(name.as_str()).await?.into_iter()) as Addrs) })
     }
 }
 

@@ -45,7 +45,7 @@ impl SourceOptions {
         }
         let Some(address) = &self.from else { return Ok(None) };
 
-        let mut builder = Client::builder().bind_signatures().namesrv(address);
+        let mut builder = Client::builder().bind_signatures().await_lookups().namesrv(address);
         if let Some(key) = &self.from_access_key {
             let secret = std::env::var(SECRET_VARIABLE)
                 .map_err(|error| anyhow!("--from-access-key requires the secret key in {SECRET_VARIABLE}: {error}"))?;

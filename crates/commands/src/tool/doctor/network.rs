@@ -93,7 +93,7 @@ pub(super) async fn client(settings: &BrokerSettings, invocation: &Invocation) -
 
 /// Returns a client builder with the broker's name servers and TLS settings, and `mqadmin`'s account.
 pub(super) fn client_builder(settings: &BrokerSettings, invocation: &Invocation) -> anyhow::Result<ClientBuilder> {
-    let mut builder = Client::builder().namesrv(settings.broker.namesrv_addr.as_str());
+    let mut builder = Client::builder().await_lookups().namesrv(settings.broker.namesrv_addr.as_str());
     if let Some(tls) = ClientTls::of(&settings.client, &settings.tls)? {
         builder = builder.tls(tls);
     }

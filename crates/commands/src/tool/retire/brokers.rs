@@ -12,8 +12,6 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::unstable::MASTER_ID;
 use raptormq_protocol::unstable::retirement::{Findings, REMAINING_FIELD, Remaining};
 use raptormq_remoting::Request;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use super::name_servers::{Groups, Record};
 
@@ -60,7 +58,7 @@ pub(super) async fn running(admin: &Admin, groups: &Groups, name: &str, record: 
 /// A paused broker does not respond, but its kernel accepts a connection and keeps it open. A port forwarder whose
 /// broker has stopped closes it.
 async fn may_be_member(admin: &Admin, address: &str, name: &str) -> bool {
-    let Ok(Ok(idle)) = timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await else { return false };
+    let Ok(idle) = crate::tool::connect_within(address, PROBE_TIMEOUT).await else { return false };
     match admin.with_timeout(PROBE_TIMEOUT).broker_config(address).await {
         Ok(settings) => settings.get("brokerName").is_some_and(|own| own.trim() == name),
         Err(_) => idle.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock),

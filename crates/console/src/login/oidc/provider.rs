@@ -14,6 +14,7 @@ use oauth2::{
 };
 use raptormq_remoting::unstable::Trust;
 use reqwest::RequestBuilder;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -90,12 +91,22 @@ impl TokenResponse for Tokens {
     }
 }
 
+/// Makes reqwest use the process's resolver, whose lookups outlive a timeout.
+struct SharedResolver;
+
+impl Resolve for SharedResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move { Ok(Box::new(raptormq_remoting::look_up(name.as_str()).await?.into_iter()) as Addrs) })
+    }
+}
+
 impl Provider {
     /// Does not contact the provider. `timeout` limits each request, including its response's body.
     pub(super) fn new(options: OidcOptions, timeout: Duration) -> anyhow::Result<Provider> {
         let mut http = reqwest::Client::builder()
             .user_agent("RaptorMQ")
             .tls_backend_preconfigured(trust(&options)?.into_https_config("http/1.1"))
+            .dns_resolver(SharedResolver)
             .timeout(timeout)
             .redirect(reqwest::redirect::Policy::none())
             // Logins are rare, and an idle connection may have been dropped silently.

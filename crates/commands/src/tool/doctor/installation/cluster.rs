@@ -7,7 +7,6 @@ use futures_util::{StreamExt as _, stream};
 use raptormq_client::Admin;
 use raptormq_config::host_port;
 use raptormq_protocol::unstable::BrokerStatus;
-use tokio::net::TcpStream;
 
 use crate::argv::Invocation;
 use crate::tool::doctor::report::{Finding, Report};
@@ -116,11 +115,10 @@ async fn replication_port(report: &mut Report, member: &str, config: &BTreeMap<S
     let host = config.get("brokerIP2").map_or(host_port::host(member), String::as_str);
     let address = host_port::join(host, port);
 
-    let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address.as_str())).await;
+    let connected = crate::tool::connect_within(&address, CONNECT_TIMEOUT).await;
     let finding = match connected {
-        Ok(Ok(_)) => Finding::Ok(format!("{address} (haListenPort of {member}) is reachable")),
-        Ok(Err(error)) => unreachable_port(&address, "haListenPort", &error.to_string()),
-        Err(_) => unreachable_port(&address, "haListenPort", "the connection timed out"),
+        Ok(_) => Finding::Ok(format!("{address} (haListenPort of {member}) is reachable")),
+        Err(error) => unreachable_port(&address, "haListenPort", &error.to_string()),
     };
     report.add("port", finding);
 }
