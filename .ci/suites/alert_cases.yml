@@ -206,3 +206,16 @@ tests:
         exp_samples:
           - {labels: '{alertname="RaptorMQReplicasOutOfSync", broker_set="alone"}', value: 1}
           - {labels: '{alertname="RaptorMQNoMasterElected", broker_set="dead"}', value: 1}
+
+  - name: a certificate is reported 30 days before it expires, and afterwards
+    interval: 1m
+    input_series:
+      - {series: 'raptormq_certificate_expiry_timestamp_seconds{instance="in-31-days"}', values: 2678400x10}
+      - {series: 'raptormq_certificate_expiry_timestamp_seconds{instance="in-29-days"}', values: 2505600x10}
+      - {series: 'raptormq_certificate_expiry_timestamp_seconds{instance="expired"}', values: 60x10}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="RaptorMQCertificateExpires", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{instance="in-29-days"}', value: 1}
+          - {labels: '{instance="expired"}', value: 1}

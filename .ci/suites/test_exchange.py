@@ -42,7 +42,8 @@ def test_replication(job, pair):
     """
     *brokers, mode = pair.split("-")
     # RocketMQ ignores the key. Our broker then falls back to plain text, and a TLS offer must not count as an acknowledgement.
-    run_script(job, brokers, "java" in brokers, "ha.sh", mode, keys="haTlsMode=permissive" if mode == "sync" else "")
+    keys = "haTlsMode=permissive\ntls.client.authServer=false" if mode == "sync" else ""
+    run_script(job, brokers, "java" in brokers, "ha.sh", mode, keys=keys)
 
 
 @pytest.mark.job(cores=0.5, minutes=1, needs=["build", "gate_kits"])

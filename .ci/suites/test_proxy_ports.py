@@ -59,5 +59,6 @@ def test_proxy_tls(job):
     program = [CACHE / "python-grpc/bin/python", INTEROP / "programs/python/proxy_ports.py"]
     for mode in ["disabled", "permissive", "enforcing"]:
         with Cluster(job) as cluster:
-            cluster.proxy(mode, tlsCertPath=str(certificate), tlsKeyPath=str(key), **{"tls.server.mode": mode})
+            tls = {"tls.server.mode": mode, "tls.client.authServer": "false"}
+            cluster.proxy(mode, tlsCertPath=str(certificate), tlsKeyPath=str(key), **tls)
             job.count(job.start(mode, *program, mode, certificate, GRPC, REMOTING))

@@ -19,7 +19,7 @@ def test_secured(job, mode):
     with Cluster(job) as cluster:
         shutil.copy(ROOT / "crates/broker/tests/golden/plain_acl.yml", cluster.home("a") / "conf")
         cluster.namesrv(f"-Dtls.server.mode={mode}")
-        cluster.broker("a", f"-Dtls.server.mode={mode}", aclEnable="true")
+        cluster.broker("a", f"-Dtls.server.mode={mode}", "-Dtls.client.authServer=false", aclEnable="true")
         for tls, key, secret, topic, java_group, go_group, expected in [
             ("false", "rocketmq2", "12345678", "topicB", "java-plain", "go-plain", plain),
             ("true", "rocketmq2", "12345678", "topicB", "java-encrypted", "go-encrypted", encrypted),

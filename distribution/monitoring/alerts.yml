@@ -44,6 +44,15 @@ groups:
         annotations:
           summary: "{{ $labels.node_id }} at {{ $labels.instance }} has reached connectionsMax and rejects connections"
 
+      - alert: RaptorMQCertificateExpires
+        expr: raptormq_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate in {{ $labels.key }} at {{ $labels.instance }} has {{ $value | humanizeDuration }} left"
+          description: >-
+            New TLS connections fail once it has expired. Renew it. The files of tls.client.* are read only at the start, so
+            restart the server after you renew one of those.
+
       # A standby does not export this metric, so a standby side does not fire it.
       - alert: RaptorMQNoMaster
         expr: max by (cluster, node_id) (raptormq_master) == 0

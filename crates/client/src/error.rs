@@ -245,10 +245,11 @@ pub(crate) const CONNECT_ADVICE: &str =
 /// The suggested fix for a failed call. The remaining variants include one in their own text.
 fn advice(error: &CallError) -> Option<&'static str> {
     match error {
-        CallError::Connect { reason, .. } if reason.contains("certificate") => Some(
-            "renew the server's certificate or trust its issuer (tls.client.trustCertPath); certificates are verified \
-             only if tls.client.authServer is set",
-        ),
+        // These reasons have their own advice.
+        CallError::Connect { reason, .. } if reason.contains("tls.client.") || reason.contains("DNS lookup") => None,
+        CallError::Connect { reason, .. } if reason.contains("certificate") => {
+            Some("renew the certificate, or check the tls.* keys at both ends")
+        }
         CallError::Connect { .. } => Some(CONNECT_ADVICE),
         CallError::Timeout { sent: true, .. } => Some(
             "the request may still have been processed: check the server's log and load, increase the timeout, or \

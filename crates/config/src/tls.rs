@@ -10,7 +10,7 @@ use crate::error::{BadValue, ConfigError};
 use crate::key::Family;
 use crate::macros::config;
 use crate::properties::Properties;
-use crate::value::{Value as _, words};
+use crate::value::{OptionalBool, Value as _, words};
 
 /// Keys that cannot be set in `tls.config.file`.
 const NOT_IN_FILE: [&str; 3] = ["tls.server.mode", "tls.enable", "tls.config.file"];
@@ -78,14 +78,13 @@ config! {
         pub client_key_password: Secret = "tls.client.keyPassword" => "", fixed, hidden;
         /// PEM file with the certificate chain for outgoing connections.
         pub client_cert_path: String = "tls.client.certPath" => "", fixed, hidden;
-        /// Verify server certificates. As in RocketMQ, host names are not checked, unless tls.client.verifyHostname is
-        /// set. Defaults to true when tls.client.trustCertPath is set.
-        pub client_auth_server: bool = "tls.client.authServer" => false, fixed, hidden;
-        /// PEM file with the CA certificates for verifying servers.
+        /// Verify server certificates. If false, every server is trusted.
+        pub client_auth_server: bool = "tls.client.authServer" => true, fixed, hidden;
+        /// PEM file with the CA certificates for verifying servers. If empty, the system's certificates are used.
         pub client_trust_cert_path: String = "tls.client.trustCertPath" => "", fixed, hidden;
-        /// Require that a server's certificate names the host or IP address that was connected to. Needs
-        /// tls.client.authServer.
-        pub client_verify_hostname: bool = "tls.client.verifyHostname" => false, fixed, hidden, own;
+        /// Whether a server's certificate must name the host or IP address that was connected to. If empty it must,
+        /// unless it has no names at all and tls.client.trustCertPath vouches for it.
+        pub client_verify_hostname: OptionalBool = "tls.client.verifyHostname" => None, fixed, hidden, own;
     }
 }
 
@@ -188,7 +187,6 @@ impl TlsConfig {
         }
         self.server_auth_client |=
             is_unset("tls.server.authClient") && requests_certificates && !self.server_trust_cert_path.is_empty();
-        self.client_auth_server |= is_unset("tls.client.authServer") && !self.client_trust_cert_path.is_empty();
     }
 
     fn names_certificate(&self) -> bool {
@@ -199,6 +197,7 @@ impl TlsConfig {
     fn ineffective_checks(&self, connects_with_tls: bool) -> impl Iterator<Item = &'static str> {
         let requests_certificates = self.server_need_client_auth != TlsClientAuth::None;
         let is_enforcing = self.server_mode == TlsMode::Enforcing;
+        let has_trust_file = !self.client_trust_cert_path.is_empty();
         let cases = [
             (
                 self.test_mode_enable && self.names_certificate(),
@@ -217,11 +216,11 @@ impl TlsConfig {
                 "plaintext clients can connect without a certificate; set tls.server.mode=enforcing",
             ),
             (
-                !self.client_auth_server && !self.client_trust_cert_path.is_empty(),
+                !self.client_auth_server && has_trust_file,
                 "tls.client.trustCertPath is not used and every server is trusted; set tls.client.authServer=true",
             ),
             (
-                self.client_auth_server && !self.enable && !is_enforcing && !connects_with_tls,
+                self.client_auth_server && has_trust_file && !self.enable && !is_enforcing && !connects_with_tls,
                 "server certificates are verified only on TLS connections; set tls.enable=true",
             ),
         ];

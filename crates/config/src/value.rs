@@ -75,6 +75,25 @@ impl Value for bool {
     }
 }
 
+/// A switch whose default is neither on nor off. An empty value is that default.
+pub(crate) type OptionalBool = Option<bool>;
+
+impl Value for OptionalBool {
+    const TYPE: &'static str = bool::TYPE;
+
+    fn read(text: &str) -> Option<OptionalBool> {
+        if text.is_empty() { Some(None) } else { bool::read(text).map(Some) }
+    }
+
+    fn print(&self) -> String {
+        self.map(|is_on| is_on.to_string()).unwrap_or_default()
+    }
+
+    fn expected() -> String {
+        bool::expected()
+    }
+}
+
 impl Value for f64 {
     const TYPE: &'static str = "decimal";
 

@@ -10,6 +10,7 @@
 
 mod body;
 mod buckets;
+mod certificates;
 mod connections;
 mod exporter;
 mod health;
@@ -25,6 +26,7 @@ mod source;
 mod tally;
 
 pub use buckets::Buckets;
+pub use certificates::collect_certificates;
 pub use connections::Connections;
 pub use exporter::Exporter;
 pub use health::{Check, Health, Status};

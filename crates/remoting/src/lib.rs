@@ -58,7 +58,7 @@ pub use self::resolve::{connect, look_up, pending_lookup, resolve, resolve_host}
 pub use self::server::{ConnectionUsage, ServerProbe};
 pub use self::server::{InProcess, IoThread, Listen, Outcome, Server, ServerOptions, Service, listen};
 pub use self::timing::{Served, Timed};
-pub use self::tls::{ClientTls, PeerStream, PeerTls, TlsError};
+pub use self::tls::{ClientTls, Expiries, Expiry, PeerStream, PeerTls, TlsError, presented_until};
 pub use self::warnings::Warnings;
 
 // Former names of public items.

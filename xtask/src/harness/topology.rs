@@ -199,7 +199,9 @@ impl Topology {
             self.flush.name()
         );
         keys.extend(self.variations().map(|key| format!("{key}\n")));
-        keys.extend(self.tls_modes.map(|modes| format!("haTlsMode={}\n", modes[member % 3])));
+        keys.extend(
+            self.tls_modes.map(|modes| format!("haTlsMode={}\ntls.client.authServer=false\n", modes[member % 3])),
+        );
         keys.extend(self.has_compacted_topic.then_some(compacted::KEYS));
         keys.extend(self.has_sessions.then_some(session::KEYS));
         keys.extend(self.has_limits.then_some(LIMIT_KEYS));

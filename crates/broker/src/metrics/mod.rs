@@ -48,6 +48,7 @@ use crate::stats::labels::{flag, group_labels};
 /// The broker as a source of metrics. It is created before the broker, so that probes are served during recovery.
 pub(crate) struct Monitor {
     node: Node,
+    certificates: raptormq_remoting::Expiries,
     started: Instant,
     broker: OnceLock<Weak<Broker>>,
     /// `None` before the broker starts serving and once it is stopping.
@@ -71,6 +72,7 @@ pub(crate) fn start(settings: &BrokerSettings) -> (Exporter, Arc<Monitor>) {
     let address = format!("{}:{}", config.broker_ip1, settings.server.listen_port);
     let monitor = Arc::new(Monitor {
         node: Node::new(&config.broker_cluster_name, "broker", &config.broker_name, address),
+        certificates: raptormq_remoting::Expiries::new(&settings.tls),
         started: Instant::now(),
         broker: OnceLock::new(),
         watchdog: Mutex::default(),
@@ -164,6 +166,7 @@ impl Source for Monitor {
             lag::collect(&broker, &mut self.store_times.lock(), out);
         }
         broker.stats.events.collect(out);
+        raptormq_metrics::collect_certificates(&self.certificates, out);
     }
 
     fn collect_legacy(&self, out: &mut Snapshot) {

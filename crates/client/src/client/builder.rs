@@ -196,7 +196,8 @@ impl ClientBuilder {
         let signer = signing.map(|signing| signing as Arc<dyn Signer>);
         let unit = self.unit_name.map(|unit| format!("@{unit}")).unwrap_or_default();
         let namespace = self.namespace.or_else(|| name_server::namespace_of(&text)).filter(|name| !name.is_empty());
-        let options = ClientOptions { tls: self.tls, signer, awaits_lookups: self.awaits_lookups, ..ClientOptions::default() };
+        let options =
+            ClientOptions { tls: self.tls, signer, awaits_lookups: self.awaits_lookups, ..ClientOptions::default() };
         let shared = Arc::new(Shared {
             id: format!("{ip}@{instance}{unit}"),
             stable_ids,

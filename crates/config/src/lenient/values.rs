@@ -41,17 +41,11 @@ const LISTENERS: [&str; 3] = ["bindAddress", "haBindAddress", "metricsPromExport
 const ACCESS_CONTROL: [&str; 4] = ["aclEnable", "authenticationEnabled", "authorizationEnabled", "enableACL"];
 
 /// Like access control, these are on unless their value clearly turns them off.
-const SAFEGUARDS: [&str; 2] = ["allAckInSyncStateSet", "tieredStoreReadOnly"];
+const SAFEGUARDS: [&str; 3] = ["allAckInSyncStateSet", "tieredStoreReadOnly", "tls.client.authServer"];
 
 /// Other protections, which are on unless their value is empty or clearly turns them off.
-const PROTECTIONS: [&str; 6] = [
-    "checkCRCOnRecover",
-    "tls.client.authServer",
-    "tls.client.verifyHostname",
-    "tls.enable",
-    "tls.server.authClient",
-    "useTLS",
-];
+const PROTECTIONS: [&str; 5] =
+    ["checkCRCOnRecover", "tls.client.verifyHostname", "tls.enable", "tls.server.authClient", "useTLS"];
 
 /// Switches that only `true` turns on, as in RocketMQ, because they risk data or can prevent the service.
 const HAZARDS: [&str; 10] = [

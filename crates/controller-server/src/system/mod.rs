@@ -18,7 +18,7 @@ use std::time::{Duration, SystemTime};
 use raptormq_auth::Credentials;
 use raptormq_config::{ControllerSettings, TERMINAL};
 use raptormq_metrics::{Exporter, Health, Snapshot, Source, Status};
-use raptormq_remoting::{Client, ClientOptions, ClientTls, Listen, Server, ServerOptions, Signer};
+use raptormq_remoting::{Client, ClientOptions, ClientTls, Expiries, Listen, Server, ServerOptions, Signer};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -54,6 +54,7 @@ struct Probe {
     node: Node,
     identity: raptormq_metrics::Node,
     roster: Roster,
+    certificates: Expiries,
 
     /// Closed when the controller's thread has exited.
     is_running: tokio::sync::watch::Receiver<()>,
@@ -94,9 +95,10 @@ pub fn start(mut settings: ControllerSettings) -> Result<RunningController, Star
     let (node, runtime) = core.start(roster.clone(), settings.clone(), machine, running)?;
 
     warn_of_settings(&settings, &roster);
+    let certificates = Expiries::new(&settings.tls);
     requests.serve(Loaded::new((node.clone(), runtime), disk, (&roster, settings), writers));
     let identity = raptormq_metrics::Node::new(&roster.group, "controller", &roster.me.name, roster.me.address.clone());
-    let probe = Arc::new(Probe { node, identity, roster, is_running });
+    let probe = Arc::new(Probe { node, identity, roster, certificates, is_running });
     exporter.add(probe.clone());
     Ok(RunningController { core, server, probe, _exporter: exporter })
 }
@@ -176,6 +178,7 @@ impl Source for Probe {
         snapshot.set_node(&[("address", &me.address), ("group", group), ("peer_id", &me.name)]);
         snapshot.add(metrics::DISK_USAGE, &[], files::usage_bytes(directory) as f64);
         self.node.collect(snapshot);
+        raptormq_metrics::collect_certificates(&self.certificates, snapshot);
     }
 
     fn node(&self) -> Option<&raptormq_metrics::Node> {

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use raptormq_config::{ProxyConfig, ProxySettings, Value as _};
 use raptormq_grpc::unstable::messaging_service_server::SERVICE_NAME;
 use raptormq_metrics::{Connections, Health, Metric, Node, Options, Snapshot, Source, Status};
+use raptormq_remoting::Expiries;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
@@ -40,6 +41,7 @@ pub(crate) struct Readiness {
     /// Weak, because an exporter may outlive the proxy.
     ports: Weak<Ports>,
     node: Node,
+    certificates: Expiries,
     /// Reports SERVING for the empty name until shutdown, and for the messaging service while the proxy is ready.
     reporter: HealthReporter,
     obstacle: Mutex<Option<Obstacle>>,
@@ -56,7 +58,8 @@ impl Readiness {
         let is_ready = proxy.brokers.local().is_some() && proxy.access.obstacle().is_none();
         let obstacle = Mutex::new((!is_ready).then(|| Obstacle::new(Cause::Starting, "starting")));
         let (ports, name_server_failure) = (Arc::downgrade(ports), Mutex::default());
-        let readiness = Readiness { proxy, ports, node, reporter, obstacle, name_server_failure };
+        let certificates = Expiries::new(&settings.ports_tls());
+        let readiness = Readiness { proxy, ports, node, certificates, reporter, obstacle, name_server_failure };
         readiness.report(is_ready).await;
         readiness
     }
@@ -156,6 +159,7 @@ impl Source for Readiness {
             self.proxy.tracer.collect(snapshot);
         }
         self.connections().iter().for_each(|connections| connections.collect(snapshot));
+        raptormq_metrics::collect_certificates(&self.certificates, snapshot);
     }
 
     fn check(&self, health: &mut Health) {

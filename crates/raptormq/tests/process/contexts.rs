@@ -348,10 +348,11 @@ fn a_context_brings_its_tls_settings() {
     let (_server, namesrv) = standalone_with(user.home(), &["-c", "broker.conf"]);
 
     for (name, options, status) in [
-        ("verified", "--tls-ca own.ca --tls-cert own.crt --tls-key own.key", 0),
+        ("verified", "--tls-ca own.ca --tls-ignore-hostname --tls-cert own.crt --tls-key own.key", 0),
+        ("misnamed", "--tls-ca own.ca --tls-cert own.crt --tls-key own.key", 1),
         ("unverified", "--tls-insecure --tls-cert own.crt --tls-key own.key", 0),
-        ("anonymous", "--tls-ca own.ca", 1),
-        ("distrusting", "--tls-ca other.ca --tls-cert own.crt --tls-key own.key", 1),
+        ("anonymous", "--tls-ca own.ca --tls-ignore-hostname", 1),
+        ("distrusting", "--tls-ca other.ca --tls-ignore-hostname --tls-cert own.crt --tls-key own.key", 1),
         ("strict", "--tls-ca own.ca --tls-verify-hostname --tls-cert own.crt --tls-key own.key", 1),
     ] {
         user.check(&format!("context add {name} -n {namesrv} {options}"), 0, "added");

@@ -102,8 +102,11 @@ fn tools_use_tls_and_query_the_address_server() {
             let _ = write!(connection, "HTTP/1.0 200 OK\r\n\r\n{namesrv}");
         }
     });
-    let tool =
+    let verifying =
         |line: &str| process::run(raptormq(home.path()).args(line.split(' ')).args([&domain, "-Dtls.enable=true"]));
+    let rejected = verifying("admin clusterList");
+    assert!(rejected.status == Some(1) && rejected.stderr.contains("tls.client.authServer=false"), "{rejected:?}");
+    let tool = |line: &str| verifying(&format!("{line} -Dtls.client.authServer=false"));
     for (line, shown) in
         [("admin clusterList", "broker-a"), ("send T hello", "SEND_OK"), ("recv T --from first --count 1", "hello")]
     {

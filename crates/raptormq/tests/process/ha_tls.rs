@@ -177,8 +177,9 @@ fn a_pair_with_incompatible_settings_logs_why_and_replicates_nothing() {
         ("", "haTlsMode=enforcing", 1, "it does not use TLS, and this broker has haTlsMode=enforcing"),
         (&a, &b, 1, "this broker's tls.client.trustCertPath"),
         (&named, &named, 1, "not valid for name"),
-        (&a, "haTlsMode=permissive", 1, "it requires a client certificate"),
-        ("haTlsMode=enforcing\nhaSharedSecret=one", "haTlsMode=enforcing\nhaSharedSecret=two", 1, "haSharedSecret"),
+        ("haTlsMode=permissive", "haTlsMode=permissive", 1, "tls.client.authServer=false"),
+        (&a, "haTlsMode=permissive\ntls.client.authServer=false", 1, "it requires a client certificate"),
+        (&format!("{a}haSharedSecret=one"), &format!("{a}haSharedSecret=two"), 1, "haSharedSecret"),
     ] {
         let _brokers = (servers.master(master), servers.slave(slave));
         servers.logs(broker, &["ERROR", reason]);
@@ -256,13 +257,14 @@ fn settings_that_would_protect_nothing_are_reported_at_the_start() {
     for (keys, error) in [
         ("haTlsMode=permissive\ntls.server.mode=disabled", "tls.server.mode must be set"),
         ("haTlsMode=enforcing\ntls.test.mode.enable=false", "tls.server.certPath must be set"),
-        ("tls.client.verifyHostname=true", "when tls.client.verifyHostname=true"),
+        ("tls.client.verifyHostname=true\ntls.client.authServer=false", "when tls.client.verifyHostname=true"),
     ] {
         servers.configure(0, keys);
         let ended = run(&servers.home(0), &["broker", "-c", "broker.conf"]);
         assert!(ended.status != Some(0) && ended.stderr.contains(error), "{ended:?}");
     }
-    let ended = servers.tool(&["admin", "-Dtls.enable=true", "-Dtls.client.verifyHostname=true", "clusterList"]);
+    let unverified = ["-Dtls.enable=true", "-Dtls.client.verifyHostname=true", "-Dtls.client.authServer=false"];
+    let ended = servers.tool(&[&["admin"], &unverified[..], &["clusterList"]].concat());
     assert!(ended.status != Some(0) && ended.stderr.contains("when tls.client.verifyHostname=true"), "{ended:?}");
     for (keys, is_warned) in
         [("", false), ("authenticationEnabled=true", true), ("authenticationEnabled=true\nhaSharedSecret=hush", false)]

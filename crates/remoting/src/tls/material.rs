@@ -71,17 +71,19 @@ pub(super) fn warn_of_version_1(keys: &TlsConfig) {
     }
 }
 
-/// Loads the trusted certificates. `why` completes the error message if the path is not set.
-pub(super) fn roots(key: &'static str, path: &str, why: &'static str) -> Result<Trust, TlsError> {
-    if path.is_empty() {
-        return Err(TlsError::Missing { key, why });
-    }
+/// Loads the trusted certificates.
+pub(super) fn roots(key: &'static str, path: &str) -> Result<Trust, TlsError> {
     let file = ConfiguredFile { key, path };
     let mut roots = Trust::default();
     for certificate in certificates(&file)? {
         roots.add(certificate).map_err(|error| file.content(format!("invalid trust certificate: {error}")))?;
     }
     Ok(roots)
+}
+
+/// Loads the certificates of a PEM file. There is at least one.
+pub(super) fn chain(key: &'static str, path: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    certificates(&ConfiguredFile { key, path })
 }
 
 fn identity(

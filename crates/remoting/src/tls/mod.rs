@@ -2,9 +2,11 @@
 //!
 //! [`material`] loads keys and certificates, [`trust`] verifies peers, and [`session`] encrypts and decrypts one
 //! connection. [`peer`] negotiates TLS between the brokers of a group and yields a [`stream`]. [`server_name`]
-//! tolerates what some gRPC clients send as SNI. Java:
-//! `remoting/netty/TlsHelper.java`.
+//! tolerates what some gRPC clients send as SNI. [`expiry`] finds when certificates end, which [`certificate`] parses.
+//! Java: `remoting/netty/TlsHelper.java`.
 
+mod certificate;
+mod expiry;
 mod material;
 mod peer;
 mod server_name;
@@ -29,11 +31,13 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use thiserror::Error;
 
+pub use self::expiry::{Expiries, Expiry, presented_until};
 use self::peer::MasterProbe;
 pub use self::peer::PeerTls;
 pub(crate) use self::session::{HANDSHAKE_BYTE, Session};
 pub use self::stream::PeerStream;
 use self::suites::Allowed;
+use self::trust::NameCheck;
 pub use self::trust::Trust;
 
 /// An error in the TLS configuration.
@@ -143,26 +147,29 @@ pub struct ClientTls {
     config: Arc<rustls::ClientConfig>,
     /// `None` if servers are not verified.
     roots: Option<Arc<Trust>>,
-    verifies_hostname: bool,
+    names: NameCheck,
     /// The host that the certificate must name, from [`ClientTls::for_server`].
     host: Option<Arc<str>>,
     probe: Option<Arc<MasterProbe>>,
 }
 
 impl ClientTls {
-    /// Connects only to servers whose certificate is in `file` (PEM), or is signed by one in it. As in RocketMQ, host
-    /// names are not verified: use a private certificate authority, or add [`ClientTls::with_hostname_verification`].
+    /// Connects only to servers whose certificate is in `file` (PEM), or is signed by one in it. A certificate that has
+    /// subject alternative names must name the host. [`ClientTls::with_hostname_verification`] rejects the others too.
     ///
     /// # Errors
     /// The file cannot be read or has no certificate.
     pub fn trusting(file: impl AsRef<Path>) -> Result<ClientTls, TlsError> {
         let client_trust_cert_path = file.as_ref().to_string_lossy().into_owned();
-        ClientTls::new(&TlsConfig { client_auth_server: true, client_trust_cert_path, ..TlsConfig::default() })
+        if client_trust_cert_path.is_empty() {
+            return Err(TlsError::Missing { key: "tls.client.trustCertPath", why: "to the file that is trusted" });
+        }
+        ClientTls::new(&TlsConfig { client_trust_cert_path, ..TlsConfig::default() })
     }
 
     /// Encrypts without verifying the server, so a man in the middle can read and change everything. For testing only.
     pub fn insecure() -> ClientTls {
-        ClientTls::new(&TlsConfig::default()).expect("the defaults name no file")
+        ClientTls::new(&TlsConfig { client_auth_server: false, ..TlsConfig::default() }).expect("no file is named")
     }
 
     /// Presents this certificate to servers that request one. Both files are PEM; for an encrypted key see
@@ -187,47 +194,41 @@ impl ClientTls {
         Ok(self)
     }
 
-    /// Also requires that a server's certificate names the host or IP address that was connected to, as a subject
+    /// Requires that every server's certificate names the host or IP address that was connected to, as a subject
     /// alternative name. A broker is connected to at its `brokerIP1`.
     ///
     /// # Errors
     /// Certificates are not verified, as with [`ClientTls::insecure`].
     pub fn with_hostname_verification(mut self) -> Result<ClientTls, TlsError> {
-        let verifier = trust::server_verifier(self.roots.clone(), true, provider())?;
+        let verifier = trust::server_verifier(self.roots.clone(), NameCheck::Required, provider())?;
         let config = Arc::make_mut(&mut self.config);
         config.dangerous().set_certificate_verifier(verifier);
         // A resumed session is not verified again, so this configuration needs its own session cache.
         config.resumption = rustls::client::Resumption::default();
-        Ok(ClientTls { verifies_hostname: true, ..self })
+        Ok(ClientTls { names: NameCheck::Required, ..self })
     }
 
-    /// Loads the files set by the `tls.client.*` keys. Servers are verified if `client_auth_server` or a trust file is
-    /// set, regardless of `test_mode_enable`.
-    ///
-    /// # Errors
-    /// A file cannot be read or used.
-    pub fn new(keys: &TlsConfig) -> Result<ClientTls, TlsError> {
-        let client_auth_server = keys.client_auth_server || !keys.client_trust_cert_path.is_empty();
-        ClientTls::of_server(&TlsConfig { client_auth_server, ..keys.clone() })
-    }
-
-    /// Like [`ClientTls::new`], for a server role. Returns `None` if the role connects in plaintext. Here only
-    /// `tls.client.authServer`, as resolved by [`TlsConfig::settle`], decides whether servers are verified.
+    /// Like [`ClientTls::new`], for a server role. Returns `None` if the role connects in plaintext.
     ///
     /// # Errors
     /// A file cannot be read or used.
     pub fn of(client: &ClientNetConfig, keys: &TlsConfig) -> Result<Option<ClientTls>, TlsError> {
-        if keys.client_verify_hostname && !keys.client_auth_server {
+        if keys.client_verify_hostname == Some(true) && !keys.client_auth_server {
             return Err(trust::HOSTNAME_WITHOUT_TRUST);
         }
-        client.use_tls.then(|| ClientTls::of_server(keys)).transpose()
+        client.use_tls.then(|| ClientTls::new(keys)).transpose()
     }
 
-    /// For a server's outgoing connections, whose keys have already been resolved.
-    fn of_server(keys: &TlsConfig) -> Result<ClientTls, TlsError> {
+    /// Loads the files set by the `tls.client.*` keys. Servers are verified against the trust file, or else against the
+    /// system's certificates, unless `client_auth_server` is false.
+    ///
+    /// # Errors
+    /// A file cannot be read or used.
+    pub fn new(keys: &TlsConfig) -> Result<ClientTls, TlsError> {
         let Allowed { provider, versions } = Allowed::of(keys)?;
-        let (roots, verifies_hostname) = (trust::server_roots(keys)?, keys.client_verify_hostname);
-        let verifier = trust::server_verifier(roots.clone(), verifies_hostname, provider.clone())?;
+        let roots = trust::server_roots(keys)?;
+        let names = NameCheck::of(keys);
+        let verifier = trust::server_verifier(roots.clone(), names, provider.clone())?;
         let builder =
             rustls::ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
@@ -235,7 +236,7 @@ impl ClientTls {
             Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
             None => builder.with_no_client_auth(),
         };
-        Ok(ClientTls { config: Arc::new(config), roots, verifies_hostname, host: None, probe: None })
+        Ok(ClientTls { config: Arc::new(config), roots, names, host: None, probe: None })
     }
 
     /// Returns a copy for connections to `address` (`host:port`), as written before DNS resolution.
@@ -243,7 +244,7 @@ impl ClientTls {
         let host = crate::resolve::bare(host_port::host(address));
         // A certificate has no IPv6 zone.
         let host = host.split_once('%').map_or(host, |(ip, _)| ip);
-        ClientTls { host: self.verifies_hostname.then(|| host.into()), ..self.clone() }
+        ClientTls { host: (self.names != NameCheck::Off).then(|| host.into()), ..self.clone() }
     }
 
     /// Whether the next connection uses TLS.
@@ -260,7 +261,7 @@ impl ClientTls {
         let name = match &self.host {
             Some(host) => ServerName::try_from(host.to_string()).map_err(|_| {
                 let reason =
-                    format!("{host} is not a valid host name for a certificate, and tls.client.verifyHostname=true");
+                    format!("{host} is not a valid host name for a certificate; use another, or set tls.client.verifyHostname=false");
                 io::Error::new(io::ErrorKind::InvalidData, reason)
             })?,
             None => server.into(),

@@ -78,7 +78,7 @@ impl PeerTls {
     /// Keys or certificates cannot be used.
     pub fn new(mode: TlsMode, keys: &TlsConfig) -> Result<Option<PeerTls>, StartError> {
         let Some(server) = ServerTls::new(&TlsConfig { server_mode: mode, ..keys.clone() })? else { return Ok(None) };
-        let connector = Connector { tls: ClientTls::of_server(keys)?, is_enforcing: server.is_enforcing };
+        let connector = Connector { tls: ClientTls::new(keys)?, is_enforcing: server.is_enforcing };
         let server = Arc::new(server);
         let watch = Watch::start(&server).transpose().map_err(StartError::Thread)?;
         Ok(Some(PeerTls { server, connector, _watch: watch }))

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use rustls::pki_types::CertificateDer;
 use rustls::{Connection, ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
@@ -84,6 +85,23 @@ impl Session {
         Session { invalid_name: config.map_or(InvalidName::Rejected, InvalidName::Tolerated), ..self }
     }
 
+    /// The certificates that the peer has presented.
+    pub(super) fn peer_certificates(&self) -> &[CertificateDer<'static>] {
+        self.connection.peer_certificates().unwrap_or_default()
+    }
+
+    fn explain(&self, error: rustls::Error) -> io::Error {
+        if !matches!(error, rustls::Error::InvalidCertificate(_)) {
+            return io::Error::new(io::ErrorKind::InvalidData, error);
+        }
+
+        let reason = trust::certificate_error(&error).unwrap_or_else(|| error.to_string());
+        match self.connection {
+            Connection::Client(_) => invalid(trust::with_advice(&error, reason)),
+            Connection::Server(_) => invalid(reason),
+        }
+    }
+
     /// Whether the handshake is still in progress.
     pub(crate) fn is_handshaking(&self) -> bool {
         self.connection.is_handshaking()
@@ -153,10 +171,7 @@ impl Session {
             Err(error) => {
                 // Try to send the alert to the peer.
                 let _ = self.flush(stream);
-                return Err(match trust::certificate_error(&error) {
-                    Some(reason) => invalid(reason),
-                    None => io::Error::new(io::ErrorKind::InvalidData, error),
-                });
+                return Err(self.explain(error));
             }
         };
         if state.plaintext_bytes_to_read() > 0 || was_handshaking && !self.is_handshaking() {

@@ -17,13 +17,42 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::{TlsError, material};
+use super::{TlsError, certificate, material};
 
 /// The verifier's name for a certificate that is marked as an authority. rustls has no variant for it.
 const IS_AUTHORITY: &str = "CaUsedAsEndEntity";
 /// Replaces that name for a server. The verifier stops at the mark, so it is unknown who has signed the certificate.
 const UNLISTED_AUTHORITY: &str = "its certificate is self-signed or otherwise marked as an authority, and is not trusted; \
     add it to the trusted certificates, or have a trusted authority issue it with basicConstraints=CA:FALSE";
+
+/// Whether a server's certificate must name the host or IP address that was connected to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NameCheck {
+    Required,
+    /// The certificates of RocketMQ's TLS guide have no names.
+    UnlessNameless,
+    Off,
+}
+
+impl NameCheck {
+    pub(super) fn of(keys: &TlsConfig) -> NameCheck {
+        match keys.client_verify_hostname {
+            Some(true) => NameCheck::Required,
+            Some(false) => NameCheck::Off,
+            None if !keys.client_auth_server => NameCheck::Off,
+            None if keys.client_trust_cert_path.is_empty() => NameCheck::Required,
+            None => NameCheck::UnlessNameless,
+        }
+    }
+
+    fn applies_to(self, certificate: &CertificateDer<'_>) -> bool {
+        match self {
+            NameCheck::Required => true,
+            NameCheck::UnlessNameless => !certificate::is_nameless(certificate),
+            NameCheck::Off => false,
+        }
+    }
+}
 
 /// Trusted certificates. A peer's certificate must be signed by one of them, or be one of them.
 #[derive(Debug)]
@@ -46,6 +75,11 @@ impl Trust {
         (!trust.is_empty()).then_some(trust)
     }
 
+    /// Also trusts the system's certificates, which `SSL_CERT_FILE` and `SSL_CERT_DIR` replace.
+    pub fn with_system(self) -> Trust {
+        self.with(rustls_native_certs::load_native_certs().certs)
+    }
+
     /// Also trusts these certificates.
     pub fn with(mut self, certificates: Vec<CertificateDer<'static>>) -> Trust {
         for certificate in certificates {
@@ -62,7 +96,7 @@ impl Trust {
 
     /// The configuration of an HTTPS client, which also verifies host names. It offers `protocol` through ALPN.
     pub fn into_https_config(self, protocol: &str) -> ClientConfig {
-        let verifier = Trusted { trust: Arc::new(self), verifies_hostname: true, provider: super::provider() };
+        let verifier = Trusted { trust: Arc::new(self), names: NameCheck::Required, provider: super::provider() };
         let mut config = ClientConfig::builder_with_provider(super::provider())
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
@@ -103,8 +137,11 @@ pub(super) fn client_verifier(
     if !keys.server_auth_client {
         return Ok(Some(Arc::new(AcceptAny { is_required, provider: provider.clone() })));
     }
-    let why = "when tls.server.authClient=true";
-    let trust = material::roots("tls.server.trustCertPath", &keys.server_trust_cert_path, why)?;
+    let key = "tls.server.trustCertPath";
+    if keys.server_trust_cert_path.is_empty() {
+        return Err(TlsError::Missing { key, why: "when tls.server.authClient=true" });
+    }
+    let trust = material::roots(key, &keys.server_trust_cert_path)?;
     Ok(Some(Arc::new(TrustedClients::new(trust, is_required, provider.clone())?)))
 }
 
@@ -113,27 +150,28 @@ pub(super) fn server_roots(keys: &TlsConfig) -> Result<Option<Arc<Trust>>, TlsEr
     if !keys.client_auth_server {
         return Ok(None);
     }
-    let why = "when tls.client.authServer=true; /etc/ssl/certs/ca-certificates.crt usually contains the system's CA certificates";
-    Ok(Some(Arc::new(material::roots("tls.client.trustCertPath", &keys.client_trust_cert_path, why)?)))
+    if keys.client_trust_cert_path.is_empty() {
+        return Ok(Some(Arc::new(Trust::default().with_system())));
+    }
+    Ok(Some(Arc::new(material::roots("tls.client.trustCertPath", &keys.client_trust_cert_path)?)))
 }
 
 /// The verifier of server certificates.
 pub(super) fn server_verifier(
     roots: Option<Arc<Trust>>,
-    verifies_hostname: bool,
+    names: NameCheck,
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     match roots {
-        Some(trust) => Ok(Arc::new(Trusted { trust, verifies_hostname, provider })),
-        None if verifies_hostname => Err(HOSTNAME_WITHOUT_TRUST),
+        Some(trust) => Ok(Arc::new(Trusted { trust, names, provider })),
+        None if names != NameCheck::Off => Err(HOSTNAME_WITHOUT_TRUST),
         None => Ok(Arc::new(AcceptAny { is_required: false, provider })),
     }
 }
 
 pub(super) const HOSTNAME_WITHOUT_TRUST: TlsError = TlsError::Missing {
-    key: "tls.client.trustCertPath",
-    why: "and tls.client.authServer must not be false when tls.client.verifyHostname=true: the names in an unverified \
-          certificate prove nothing",
+    key: "tls.client.authServer",
+    why: "to true when tls.client.verifyHostname=true: the names in an unverified certificate prove nothing",
 };
 
 /// The error text for an X.509 v1 certificate, which `openssl x509 -req` creates when given no extension.
@@ -151,9 +189,9 @@ pub(super) fn is_version_1(error: &Error) -> bool {
 pub(super) fn certificate_error(error: &Error) -> Option<String> {
     let Error::InvalidCertificate(cause) = error else { return None };
     match cause {
-        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            Some(format!("{error}; with tls.client.verifyHostname it needs that name as a subject alternative name"))
-        }
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => Some(format!(
+            "{error}; add that name to its subject alternative names, or set tls.client.verifyHostname=false"
+        )),
         // rustls includes the current time in these two errors, which would make each attempt look like a new failure.
         CertificateError::ExpiredContext { not_after, .. } => {
             Some(format!("its certificate expired at Unix time {}", not_after.as_secs()))
@@ -170,8 +208,18 @@ pub(super) fn certificate_error(error: &Error) -> Option<String> {
     }
 }
 
-/// Accepts any certificate, so a man in the middle can read the traffic. RocketMQ does the same unless verification is
-/// enabled.
+/// Adds the ways out to the reason why a server's certificate is not trusted.
+pub(super) fn with_advice(error: &Error, reason: String) -> String {
+    let Error::InvalidCertificate(cause) = error else { return reason };
+    if !matches!(cause, CertificateError::UnknownIssuer | CertificateError::BadSignature | CertificateError::Other(_)) {
+        return reason;
+    }
+    format!(
+        "{reason}; tls.client.trustCertPath names the trusted certificates, and tls.client.authServer=false trusts every server"
+    )
+}
+
+/// Accepts any certificate, so a man in the middle can read the traffic. Only a written key selects it.
 #[derive(Debug)]
 struct AcceptAny {
     /// Whether a certificate must be presented, although it is not verified.
@@ -259,8 +307,7 @@ impl ClientCertVerifier for AcceptAny {
 #[derive(Debug)]
 struct Trusted {
     trust: Arc<Trust>,
-    /// The certificate must also name the host or IP address that was connected to.
-    verifies_hostname: bool,
+    names: NameCheck,
     provider: Arc<CryptoProvider>,
 }
 
@@ -285,7 +332,7 @@ impl ServerCertVerifier for Trusted {
             }
             result => result?,
         }
-        if self.verifies_hostname {
+        if self.names.applies_to(end_entity) {
             verify_server_name(&certificate, name)?;
         }
         Ok(ServerCertVerified::assertion())
@@ -421,7 +468,7 @@ mod tests {
             assert_eq!([2015, 2025, 2035].map(admits), [false, is_trusted, false], "{what}");
 
             let trust = Arc::new(Trust::default().with(vec![listed.clone()]));
-            let verifier = server_verifier(Some(trust), true, crate::tls::provider()).unwrap();
+            let verifier = server_verifier(Some(trust), NameCheck::Required, crate::tls::provider()).unwrap();
             let accepts = |host: &str, year: u64| {
                 let now = start_of(year);
                 verifier.verify_server_cert(presented, &[], &ServerName::try_from(host).unwrap(), &[], now).is_ok()
@@ -445,7 +492,7 @@ mod tests {
         let error = clients.build().unwrap().verify_client_cert(&presented, &[], now).unwrap_err();
         assert!(certificate_error(&error).unwrap().contains("client certificate is marked"), "{error}");
 
-        let servers = server_verifier(Some(Arc::new(trust)), false, crate::tls::provider()).unwrap();
+        let servers = server_verifier(Some(Arc::new(trust)), NameCheck::Off, crate::tls::provider()).unwrap();
         let host = ServerName::try_from("host").unwrap();
         let error = servers.verify_server_cert(&presented, &[], &host, &[], now).unwrap_err();
         assert!(error.to_string().contains(UNLISTED_AUTHORITY), "{error}");

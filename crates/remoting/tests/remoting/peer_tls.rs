@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use crate::support::LONG;
-use crate::tls::Files;
+use crate::tls::{Files, trusting_all};
 
 fn peer(mode: TlsMode, keys: &TlsConfig) -> PeerTls {
     PeerTls::new(mode, keys).unwrap().unwrap()
@@ -59,7 +59,7 @@ async fn a_master_without_tls_never_receives_a_whole_report() {
             listener.accept().await.unwrap().0.read_to_end(&mut received).await.unwrap();
             received.len()
         };
-        let client = peer(mode, &TlsConfig::default());
+        let client = peer(mode, &trusting_all());
         let (connected, received) = tokio::join!(connect(&client, &listener, "127.0.0.1"), master);
         assert!(received < 8, "{received} bytes");
         if mode == Enforcing {
@@ -73,7 +73,7 @@ async fn a_master_without_tls_never_receives_a_whole_report() {
 
 #[tokio::test]
 async fn a_slow_server_is_not_mistaken_for_one_without_tls() {
-    let (listener, tls) = (listener().await, peer(Permissive, &TlsConfig::default()));
+    let (listener, tls) = (listener().await, peer(Permissive, &trusting_all()));
     let server = async {
         let mut first = listener.accept().await.unwrap().0;
         // Responds only after the client has closed its side.
@@ -91,7 +91,7 @@ async fn plain_text_is_accepted_unchanged_unless_tls_is_enforced() {
     let offered = async |mode, bytes: &[u8]| {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         client.write_all(bytes).await.unwrap();
-        let keys = TlsConfig { server_handshake_timeout_millis: 100, ..TlsConfig::default() };
+        let keys = TlsConfig { server_handshake_timeout_millis: 100, ..trusting_all() };
         accept(&peer(mode, &keys), &listener).await
     };
     let mut plain = offered(Permissive, &7_i64.to_be_bytes()).await.unwrap();
@@ -100,7 +100,7 @@ async fn plain_text_is_accepted_unchanged_unless_tls_is_enforced() {
     assert!(rejection(offered(Permissive, &[0xF7; 8]).await).contains("invalid TLS offer"));
     assert!(rejection(offered(Permissive, b"\xF7RMQTLSno record").await).contains("invalid TLS record"));
     assert!(rejection(offered(Permissive, b"\xF7RMQTLS").await).contains("tls.server.handshakeTimeoutMillis=100"));
-    assert!(PeerTls::new(TlsMode::Disabled, &TlsConfig::default()).unwrap().is_none());
+    assert!(PeerTls::new(TlsMode::Disabled, &trusting_all()).unwrap().is_none());
 }
 
 #[tokio::test]
@@ -117,7 +117,7 @@ async fn a_rejected_certificate_is_an_error_on_both_sides_and_no_reason_for_plai
     let server = peer(Permissive, &server);
     let client = |trusted, own| {
         let keys = files.client_keys(trusted, own);
-        peer(Permissive, &TlsConfig { test_mode_enable: true, client_verify_hostname: true, ..keys })
+        peer(Permissive, &TlsConfig { test_mode_enable: true, client_verify_hostname: Some(true), ..keys })
     };
     for end in negotiate(&client("a", Some("a")), &server, "broker.example").await {
         assert!(end.unwrap().is_encrypted());
@@ -148,7 +148,7 @@ async fn a_renewed_certificate_is_used_for_new_connections() {
 /// Replication and elections never flush, and cancel reads to send heartbeats.
 #[tokio::test]
 async fn records_that_a_full_socket_did_not_take_are_sent_while_the_writer_reads() {
-    let tls = peer(Enforcing, &TlsConfig::default());
+    let tls = peer(Enforcing, &trusting_all());
     let [mut writer, mut reader] = negotiate(&tls, &tls, "127.0.0.1").await.map(Result::unwrap);
     let (chunk, mut written) = (vec![7; 100_000], 0);
     while let Ok(count) = timeout(Duration::from_millis(100), writer.write(&chunk)).await {

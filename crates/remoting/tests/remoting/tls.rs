@@ -9,7 +9,7 @@ use pem::Pem;
 use raptormq_config::{TlsClientAuth, TlsConfig, TlsMode};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Head;
-use raptormq_remoting::{Client, ClientOptions, ClientTls, Request, Server, StartError};
+use raptormq_remoting::{Client, ClientOptions, ClientTls, Expiries, Request, Server, StartError, presented_until};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -18,6 +18,11 @@ use crate::support::*;
 
 fn mode(server_mode: TlsMode) -> TlsConfig {
     TlsConfig { server_mode, ..TlsConfig::default() }
+}
+
+/// For a server with a generated certificate.
+pub(crate) fn trusting_all() -> TlsConfig {
+    TlsConfig { client_auth_server: false, ..TlsConfig::default() }
 }
 
 fn server_with(tls: TlsConfig) -> Server {
@@ -52,7 +57,7 @@ async fn each_mode_accepts_the_right_clients() {
     ];
     for (server_mode, is_encrypted, is_accepted) in cases {
         let server = server_with(mode(server_mode));
-        let keys = TlsConfig::default();
+        let keys = trusting_all();
         let served = is_served(&client(is_encrypted.then_some(&keys)), &server, b"hello".to_vec()).await;
         assert_eq!(served.is_ok(), is_accepted, "{server_mode:?}, encrypted {is_encrypted}: {served:?}");
         server.shutdown().await;
@@ -62,7 +67,7 @@ async fn each_mode_accepts_the_right_clients() {
 #[tokio::test]
 async fn bodies_of_any_size_round_trip() {
     let server = server_with(mode(TlsMode::Enforcing));
-    let client = client(Some(&TlsConfig::default()));
+    let client = client(Some(&trusting_all()));
     for size in [0, 1, 4095, 16_383, 16_384, 16_385, 300_000, 15 << 20] {
         let body: Vec<u8> = (0..size).map(|at: u32| (at % 251) as u8).collect();
         assert_eq!(is_served(&client, &server, body).await, Ok(()), "{size}");
@@ -83,7 +88,7 @@ async fn frames_that_a_read_cuts_within_a_tls_record_arrive_intact() {
         options.tls = Some(mode(TlsMode::Enforcing));
         options.turn_bytes_max = 24_000;
     });
-    let client = client(Some(&TlsConfig::default()));
+    let client = client(Some(&trusting_all()));
     let body = |len: usize| std::iter::repeat_with(|| fastrand::u8(..)).take(len).collect::<Vec<u8>>();
     let calls = (16_000..50_000).step_by(997).map(|len| is_served(&client, &server, body(len)));
     for served in futures_util::future::join_all(calls).await {
@@ -95,7 +100,7 @@ async fn frames_that_a_read_cuts_within_a_tls_record_arrive_intact() {
 #[tokio::test]
 async fn large_responses_to_a_slow_reader_arrive_complete() {
     let server = server_with(mode(TlsMode::Enforcing));
-    let client = client(Some(&TlsConfig::default()));
+    let client = client(Some(&trusting_all()));
     let address = server.local_addrs()[0].to_string();
     for _ in 0..3 {
         let calls = (0..8).map(|_| {
@@ -140,7 +145,7 @@ async fn a_client_needs_a_protocol_and_a_cipher_that_the_server_allows() {
     let keys = |ciphers: &str, protocols: &str| TlsConfig {
         ciphers: ciphers.into(),
         protocols: protocols.into(),
-        ..TlsConfig::default()
+        ..trusting_all()
     };
     let server = server_with(keys("TLS_AES_256_GCM_SHA384,TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", "TLSv1.3"));
     for (keys, is_accepted) in
@@ -176,16 +181,15 @@ impl Files {
 
     /// Writes `NAME.ca` for a new authority, and `NAME.crt` and `NAME.key` for a certificate signed by it.
     pub(crate) fn authority(&self, name: &str) {
-        self.authority_for(name, "broker.example");
+        self.authority_for(name, CertificateParams::new(["127.0.0.1".into(), "broker.example".into()]).unwrap());
     }
 
-    fn authority_for(&self, name: &str, host: &str) {
+    fn authority_for(&self, name: &str, leaf: CertificateParams) {
         let mut params = CertificateParams::new([]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         let key = KeyPair::generate().unwrap();
-        let params = CertificateParams::new([host.to_owned()]).unwrap();
-        let certificate = params.signed_by(&key, &issuer).unwrap();
+        let certificate = leaf.signed_by(&key, &issuer).unwrap();
         self.write(&format!("{name}.ca"), Pem::new("CERTIFICATE", issuer.der().to_vec()).to_string());
         self.write(&format!("{name}.crt"), Pem::new("CERTIFICATE", certificate.der().to_vec()).to_string());
         self.write(&format!("{name}.key"), Pem::new("PRIVATE KEY", key.serialize_der()).to_string());
@@ -204,7 +208,6 @@ impl Files {
     pub(crate) fn client_keys(&self, trusted: &str, own: Option<&str>) -> TlsConfig {
         let mut keys = TlsConfig {
             test_mode_enable: false,
-            client_auth_server: true,
             client_trust_cert_path: self.path(&format!("{trusted}.ca")),
             ..TlsConfig::default()
         };
@@ -217,28 +220,87 @@ impl Files {
 }
 
 #[tokio::test]
-async fn host_names_are_verified_as_they_were_written_and_only_on_request() {
+async fn host_names_are_verified_as_they_were_written_unless_a_key_turns_that_off() {
     let files = Files::new();
-    for (named, other) in [("localhost", "127.0.0.1"), ("127.0.0.1", "localhost")] {
-        files.authority_for("a", named);
+    // Whether the certificate is accepted with the default, with `true` and with `false`.
+    for (names, host, expected) in [
+        (&["localhost"][..], "localhost", [true, true, true]),
+        (&["127.0.0.1"], "127.0.0.1", [true, true, true]),
+        (&["localhost"], "127.0.0.1", [false, false, true]),
+        (&["127.0.0.1"], "localhost", [false, false, true]),
+        (&[], "127.0.0.1", [true, false, true]),
+    ] {
+        let leaf = CertificateParams::new(Vec::from_iter(names.iter().map(ToString::to_string)));
+        files.authority_for("a", leaf.unwrap());
         let server = server_with(files.server_keys("a"));
-        let call = async |tls: &ClientTls, host: &str| {
-            let address = format!("{host}:{}", server.local_addrs()[0].port());
-            client_with(Some(tls.clone())).call(&address, Request::new(RequestCode(NOW)), LONG).await
+        let address = format!("{host}:{}", server.local_addrs()[0].port());
+        let is_accepted = async |tls: ClientTls| {
+            let result = client_with(Some(tls)).call(&address, Request::new(RequestCode(NOW)), LONG).await;
+            let Err(error) = result else { return true };
+            assert!(error.to_string().contains("tls.client.verifyHostname=false"), "{error}");
+            false
         };
-        let lenient = ClientTls::trusting(files.path("a.ca")).unwrap();
-        call(&lenient, other).await.unwrap();
-        let keys = TlsConfig { client_verify_hostname: true, ..files.client_keys("a", None) };
-        for strict in [ClientTls::new(&keys).unwrap(), lenient.with_hostname_verification().unwrap()] {
-            call(&strict, named).await.unwrap();
-            let error = call(&strict, other).await.unwrap_err().to_string();
-            assert!(error.contains("not valid for name") && error.contains("tls.client.verifyHostname"), "{error}");
+
+        for (client_verify_hostname, expected) in [None, Some(true), Some(false)].into_iter().zip(expected) {
+            let keys = TlsConfig { client_verify_hostname, ..files.client_keys("a", None) };
+            assert_eq!(is_accepted(ClientTls::new(&keys).unwrap()).await, expected, "{names:?} at {host}, {keys:?}");
         }
+
+        let trusting = ClientTls::trusting(files.path("a.ca")).unwrap();
+        assert_eq!(is_accepted(trusting.clone()).await, expected[0]);
+        assert_eq!(is_accepted(trusting.with_hostname_verification().unwrap()).await, expected[1]);
     }
-    let keys = TlsConfig { client_verify_hostname: true, ..TlsConfig::default() };
+
+    let keys = TlsConfig { client_verify_hostname: Some(true), ..trusting_all() };
     for unverified in [ClientTls::new(&keys), ClientTls::insecure().with_hostname_verification()] {
-        assert!(unverified.unwrap_err().to_string().starts_with("tls.client.trustCertPath must be set"));
+        assert!(unverified.unwrap_err().to_string().starts_with("tls.client.authServer must be set to true"));
     }
+}
+
+#[tokio::test]
+async fn without_a_trust_file_an_unknown_certificate_is_rejected_with_both_ways_out() {
+    let files = Files::new();
+    files.authority("a");
+    for keys in [files.server_keys("a"), TlsConfig::default()] {
+        let server = server_with(keys);
+        let error = is_served(&client(Some(&TlsConfig::default())), &server, vec![1]).await.unwrap_err();
+        assert!(error.contains("tls.client.trustCertPath") && error.contains("tls.client.authServer=false"), "{error}");
+        is_served(&client(Some(&trusting_all())), &server, vec![1]).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_reported_expiry_is_that_of_the_certificate_in_use() {
+    const END_OF_2040_S: u64 = 2_240_524_800;
+    const YEAR_S: u64 = 365 * 86_400;
+    let files = Files::new();
+    let issue = |name, year| {
+        let mut leaf = CertificateParams::default();
+        leaf.not_after = rcgen::date_time_ymd(year, 12, 31);
+        files.authority_for(name, leaf);
+    };
+    issue("a", 2040);
+    let client = files.client_keys("a", Some("a"));
+    let keys = TlsConfig {
+        client_cert_path: client.client_cert_path,
+        client_key_path: client.client_key_path,
+        ..files.server_keys("a")
+    };
+    let expiries = Expiries::new(&keys);
+    let reported = || Vec::from_iter(expiries.current().iter().map(|expiry| (expiry.key, expiry.not_after.as_secs())));
+    let of_client = ("tls.client.certPath", END_OF_2040_S);
+    assert_eq!(reported(), [("tls.server.certPath", END_OF_2040_S), of_client]);
+
+    let server = server_with(keys);
+    let presented = presented_until(&server.local_addrs()[0].to_string(), &TlsConfig::default()).await.unwrap();
+    assert_eq!(presented.as_secs(), END_OF_2040_S);
+
+    // A server reloads only its server certificate, and only together with the matching key.
+    issue("b", 2041);
+    std::fs::copy(files.path("b.crt"), files.path("a.crt")).unwrap();
+    assert_eq!(reported(), [("tls.server.certPath", END_OF_2040_S), of_client]);
+    std::fs::copy(files.path("b.key"), files.path("a.key")).unwrap();
+    assert_eq!(reported(), [("tls.server.certPath", END_OF_2040_S + YEAR_S), of_client]);
 }
 
 #[tokio::test]
@@ -348,7 +410,7 @@ async fn openssl_keys_and_certificates_are_loaded_or_rejected_with_advice() {
         keys(&plain, &version_1, ""),
     ] {
         let server = server_with(keys);
-        is_served(&client(Some(&TlsConfig::default())), &server, b"x".to_vec()).await.unwrap();
+        is_served(&client(Some(&trusting_all())), &server, b"x".to_vec()).await.unwrap();
         server.shutdown().await;
     }
     let checking = client_with(Some(ClientTls::trusting(&certificate).unwrap()));
@@ -445,6 +507,6 @@ async fn half_open_handshakes_count_against_the_budget_and_the_oldest_are_closed
         server.connections() <= bound
     })
     .await;
-    is_served(&client(Some(&TlsConfig::default())), &server, b"x".to_vec()).await.unwrap();
+    is_served(&client(Some(&trusting_all())), &server, b"x".to_vec()).await.unwrap();
     server.shutdown().await;
 }

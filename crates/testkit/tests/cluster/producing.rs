@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use raptormq_client::{Client, ClientTls, ConsumeFrom, Error, ErrorKind, Message, Retry, TlsConfig, TransactionState};
+use raptormq_client::{Client, ClientTls, ConsumeFrom, Error, ErrorKind, Message, Retry, TransactionState};
 use raptormq_testkit::{Cluster, TIMEOUT};
 
 use crate::common::*;
@@ -176,8 +176,13 @@ async fn a_client_can_use_the_vip_port() {
 /// A broker that enforces TLS serves a client with TLS and rejects one without.
 #[tokio::test]
 async fn an_encrypted_client_sends_and_consumes() {
-    let cluster = Cluster::builder().set("tls.server.mode", "enforcing").start().await.unwrap();
-    let tls = ClientTls::new(&TlsConfig::default()).unwrap();
+    let cluster = Cluster::builder()
+        .set("tls.server.mode", "enforcing")
+        .set("tls.client.authServer", "false")
+        .start()
+        .await
+        .unwrap();
+    let tls = ClientTls::insecure();
     let client = Client::builder().namesrv(cluster.namesrv_addr()).tls(tls).connect().await.unwrap();
     let mut inbox = Inbox::new();
     let consumer = inbox.consume(&client, "readers", "T").await;

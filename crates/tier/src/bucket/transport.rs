@@ -96,7 +96,8 @@ impl HttpConnector for Connector {
         // Tests stay on loopback, whatever the environment and the name service say.
         #[cfg(test)]
         let builder = builder.no_proxy().resolve("b.s3.localhost", ([127, 0, 0, 1], 0).into());
-        let builder = builder.dns_resolver(SharedResolver).connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT);
+        let builder =
+            builder.dns_resolver(SharedResolver).connect_timeout(CONNECT_TIMEOUT).pool_idle_timeout(IDLE_TIMEOUT);
         let client = builder.tls_backend_preconfigured(self.tls.clone()).build();
         let client = client.map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })?;
         Ok(HttpClient::new(Transport { client, signs: self.signs, has_versions: self.has_versions.clone() }))

@@ -11,7 +11,7 @@ pub(super) fn config(bundle: Option<&str>) -> Result<ClientConfig, String> {
             Trust::from_pem(&pem).ok_or_else(|| format!("AWS_CA_BUNDLE={path} has no certificates in PEM format"))?
         }
         // A system without certificates can still use plain HTTP.
-        None => Trust::default().with(rustls_native_certs::load_native_certs().certs),
+        None => Trust::default().with_system(),
     };
     Ok(trust.into_https_config("http/1.1"))
 }

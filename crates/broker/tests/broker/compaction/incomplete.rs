@@ -37,6 +37,7 @@ async fn group_after_a_failover(mode: Mode, cluster: &Cluster) -> (Group, usize)
     let mut group = group_with_history(mode, cluster, |settings| {
         serve(settings);
         (settings.store.preferred_leader_id, settings.store.ha_tls_mode) = ("n0".into(), TlsMode::Enforcing);
+        settings.tls.client_auth_server = false;
     })
     .await;
     wipe_and_obstruct(&mut group, 0).await;

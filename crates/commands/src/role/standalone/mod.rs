@@ -129,11 +129,25 @@ impl Standalone {
         self.broker.broker.broker_config_path = given.unwrap_or(&saved).to_string_lossy().into_owned();
         self.broker.settle()?;
         warnings.extend(raptormq_config::unstable::adjustment_warnings(&self.broker));
+        self.trust_own_servers();
         self.namesrv.tls = self.broker.tls.clone();
         self.namesrv.client.use_tls = self.broker.client.use_tls;
         let longest = &mut self.namesrv.server.frame_bytes_max;
         *longest = self.broker.server.frame_bytes_max.max(*longest);
         Ok(warnings)
+    }
+
+    /// Drops the default checks of certificates while the only servers to connect to are those of this process.
+    fn trust_own_servers(&mut self) {
+        let has_peers = ["namesrvAddr", "haTlsMode"].iter().any(|key| self.broker.origin(key).is_some());
+        let is_check_written = self.broker.origin("tls.client.authServer").is_some();
+        let tls = &mut self.broker.tls;
+        if has_peers || tls.client_verify_hostname == Some(true) {
+            return;
+        }
+
+        tls.client_verify_hostname = Some(false);
+        tls.client_auth_server &= is_check_written || !tls.client_trust_cert_path.is_empty();
     }
 
     fn saved_broker_file(&self) -> PathBuf {

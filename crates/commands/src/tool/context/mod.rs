@@ -77,9 +77,12 @@ struct NewContext {
     /// Use TLS without verifying the servers, for testing only
     #[arg(long, group = "tls")]
     tls_insecure: bool,
-    /// Also require that each server's certificate names its host
+    /// Also reject a certificate that names no host at all
     #[arg(long, requires = "tls_ca", conflicts_with = "tls_insecure")]
     tls_verify_hostname: bool,
+    /// Accept a certificate from that CA even if it names only other hosts
+    #[arg(long, requires = "tls_ca", conflicts_with_all = ["tls_insecure", "tls_verify_hostname"])]
+    tls_ignore_hostname: bool,
     /// Present this client certificate chain (PEM)
     #[arg(long, value_name = "FILE", requires_all = ["tls", "tls_key"])]
     tls_cert: Option<PathBuf>,
@@ -141,6 +144,7 @@ impl NewContext {
         Ok(Some(Tls {
             ca: absolute_path("--tls-ca", self.tls_ca.as_deref())?,
             verify_hostname: self.tls_verify_hostname,
+            ignore_hostname: self.tls_ignore_hostname,
             cert: absolute_path("--tls-cert", self.tls_cert.as_deref())?,
             key: absolute_path("--tls-key", self.tls_key.as_deref())?,
         }))

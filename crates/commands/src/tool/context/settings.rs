@@ -33,8 +33,12 @@ pub(super) struct Tls {
     /// `None` accepts any server. Only an explicit `null` means that, and a missing field is an error.
     #[serde(deserialize_with = "Option::deserialize")]
     pub(super) ca: Option<String>,
+    /// Also rejects a certificate that has no names.
     #[serde(default)]
     pub(super) verify_hostname: bool,
+    /// Accepts a certificate that names only other hosts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) ignore_hostname: bool,
     pub(super) cert: Option<String>,
     pub(super) key: Option<String>,
 }
@@ -73,8 +77,11 @@ impl Context {
                 ("tls.config.file", String::new()),
                 // In test mode, a client that verifies no server presents no certificate either.
                 ("tls.test.mode.enable", false.to_string()),
-                ("tls.client.verifyHostname", tls.verify_hostname.to_string()),
+                ("tls.client.authServer", tls.ca.is_some().to_string()),
             ]);
+            if tls.verify_hostname || tls.ignore_hostname {
+                pairs.push(("tls.client.verifyHostname", tls.verify_hostname.to_string()));
+            }
             pairs.extend(tls.ca.clone().map(|path| ("tls.client.trustCertPath", path)));
             pairs.extend(tls.cert.clone().map(|path| ("tls.client.certPath", path)));
             pairs.extend(tls.key.clone().map(|path| ("tls.client.keyPath", path)));

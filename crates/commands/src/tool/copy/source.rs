@@ -77,7 +77,7 @@ impl SourceOptions {
     }
 }
 
-/// A missing or a wrong file, such as the certificate itself, would otherwise mean that any certificate is trusted.
+/// A missing or a wrong file, such as the certificate itself, would otherwise be ignored.
 fn check_tls_file(file: &Path) -> anyhow::Result<()> {
     // The loader's advice is about a server's option -c.
     std::fs::read(file).map_err(|error| anyhow!("--from-tls-config: cannot read {}: {error}", file.display()))?;

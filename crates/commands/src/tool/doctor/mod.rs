@@ -7,6 +7,7 @@
 //!
 //! With `--rocketmq`, it checks a RocketMQ [`installation`] before a move instead.
 
+mod certificates;
 mod compacted;
 mod controllers;
 mod findings;
@@ -132,6 +133,7 @@ async fn examine(report: &mut Report, options: &Options, invocation: &Invocation
     for warning in warnings.into_iter().chain(misplaced_store) {
         report.add("configuration", Finding::Warning(warning, target.edit()));
     }
+    certificates::examine_files(report, &settings.tls);
     let running = Running::find(settings, invocation).await;
     preflight::examine(report, &target, running.as_ref().map(|running| &running.settings));
     running.iter().for_each(|running| running.report(report, &target));

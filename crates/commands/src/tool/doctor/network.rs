@@ -15,7 +15,7 @@ use raptormq_protocol::unstable::standby::STANDBY_ID_MIN;
 
 use super::host::{CLOCK_SKEW_MAX, SET_CLOCK};
 use super::report::{Finding, Report};
-use super::{Target, compacted, controllers, findings, permissions, stopped};
+use super::{Target, certificates, compacted, controllers, findings, permissions, stopped};
 use crate::argv::Invocation;
 use crate::role::{cautions, start};
 use crate::tool::shell::quoted;
@@ -50,6 +50,7 @@ pub(super) async fn examine(report: &mut Report, target: &Target, invocation: &I
         };
         report.add("name server", finding);
     }
+    certificates::examine_name_servers(report, &target.settings, &name_servers).await;
     if let Some(finding) = missing_slave(target, responses.iter().flatten()) {
         report.add("replication", finding);
     }

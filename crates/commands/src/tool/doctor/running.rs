@@ -182,7 +182,9 @@ impl Running {
         let address = occupied_address(settings)?;
         // The certificate names the address that clients use, which need not be this one.
         let mut local = settings.clone();
-        local.tls.client_verify_hostname = false;
+        local.tls.client_verify_hostname = Some(false);
+        // A generated certificate cannot be verified, and this connection does not leave the machine.
+        local.tls.client_auth_server &= !settings.tls.test_mode_enable;
         // If no client can be built, the network checks report why.
         let builder = || network::client_builder(&local, invocation).ok();
         let with_inner_account =

@@ -239,7 +239,7 @@ fn trust(options: &OidcOptions) -> anyhow::Result<Trust> {
         }
         None => Trust::default(),
     };
-    let trust = own.with(rustls_native_certs::load_native_certs().certs);
+    let trust = own.with_system();
     ensure!(
         !trust.is_empty(),
         "cannot load CA certificates for single sign-on; install the system's, or set {PREFIX}caFile"

@@ -241,6 +241,10 @@ impl Broker {
 }
 
 impl Host for Broker {
+    async fn resolve(&self, ha_address: &str) -> std::io::Result<Vec<std::net::SocketAddr>> {
+        unreachable!("the simulation connects to {ha_address} through its own network")
+    }
+
     fn store(&self) -> &Store {
         &self.store
     }
