@@ -80,10 +80,21 @@ fn edit(path: &Path, changes: &Properties) -> io::Result<()> {
 }
 
 /// Reads a configuration file, up to the size limit.
-pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
+///
+/// # Errors
+/// As for [`read_at_most`].
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    read_at_most(path, FILE_BYTES_MAX)
+}
+
+/// Reads a file that a user has named. It may be a pipe or a device, so its length is not trusted.
+///
+/// # Errors
+/// The file cannot be read, or has more than `bytes_max` bytes.
+pub fn read_at_most(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    if File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("the file is larger than {FILE_BYTES_MAX} bytes")));
+    if File::open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
+        return Err(io::Error::new(ErrorKind::FileTooLarge, format!("the file is larger than {bytes_max} bytes")));
     }
     Ok(bytes)
 }

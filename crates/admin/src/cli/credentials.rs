@@ -62,7 +62,7 @@ pub fn signing(builder: ClientBuilder, system_properties: &BTreeMap<String, Stri
 /// not exist.
 pub(crate) fn find(system_properties: &BTreeMap<String, String>) -> Result<Option<(String, String)>> {
     let Some(path) = file(system_properties) else { return Ok(None) };
-    match std::fs::read(&path) {
+    match raptormq_config::file::read(&path) {
         Ok(text) => {
             let wrong = |error| Failure::argument(format!("{}: {error}", path.display()));
             read(text).map_err(wrong)

@@ -120,19 +120,19 @@ fn read<T: DeserializeOwned + Serialize>(
     arguments: &Arguments,
 ) -> Result<Option<(Vec<T>, Vec<Entry>)>> {
     let path = arguments.require("f")?;
-    let failed = |error| Failure::File { path: path.to_owned(), error };
-    let length = match std::fs::metadata(path) {
-        Ok(file) => file.len(),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            line!(session, "the file path {path} does not exists");
-            return Err(failed(error));
+    let bytes = match raptormq_config::file::read_at_most(path.as_ref(), FILE_BYTES_MAX) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == std::io::ErrorKind::FileTooLarge => {
+            return Err(Failure::argument(format!("{path}: {error}; split it")));
         }
-        Err(error) => return Err(failed(error)),
+        Err(error) => {
+            if error.kind() == std::io::ErrorKind::NotFound {
+                line!(session, "the file path {path} does not exists");
+            }
+            return Err(Failure::File { path: path.to_owned(), error });
+        }
     };
-    if length > FILE_BYTES_MAX {
-        return Err(Failure::argument(format!("{path}: larger than {FILE_BYTES_MAX} bytes; split it")));
-    }
-    let bytes = std::fs::read(path).map_err(failed)?;
+
     let text =
         text::decode(&bytes).map_err(|error| Failure::argument(format!("{path} {error}")))?.replace('\u{a0}', " ");
     let wrong = |error: json::JsonError| {

@@ -142,11 +142,23 @@ fn start_on_a_free_port(mut options: Options) -> anyhow::Result<RunningConsole> 
     }
 }
 
+/// The first line of standard input.
+fn read_password() -> anyhow::Result<String> {
+    use std::io::{BufRead as _, Read as _};
+
+    const BYTES_MAX: usize = 4096;
+
+    // The line may end with two more bytes.
+    let line = std::io::stdin().lock().take(BYTES_MAX as u64 + 2).lines().next().transpose()?.unwrap_or_default();
+    anyhow::ensure!(line.len() <= BYTES_MAX, "stdin line 1: the password is longer than {BYTES_MAX} bytes");
+    Ok(line)
+}
+
 fn add_user(flags: &Flags, name: &str, data_dir: &Path) -> anyhow::Result<()> {
     if std::io::IsTerminal::is_terminal(&std::io::stdin()) {
         eprint!("Password for {name} (visible as you type): ");
     }
-    let password = std::io::stdin().lines().next().transpose()?.unwrap_or_default();
+    let password = read_password()?;
     let is_guessed = data_dir == Options::default().data_dir && flags.data_dir.is_none() && !data_dir.exists();
     let (role, resources) = permissions(flags, name, data_dir)?;
     let path = raptormq_console::add_user(data_dir, name, &password, role, &resources)?;
@@ -325,7 +337,7 @@ fn read(file: &Path, environment: &Environment) -> anyhow::Result<Pairs> {
         super::warn(&warnings);
         return Ok(properties.entries.into_iter().map(|entry| (entry.key, entry.value)).collect());
     }
-    Ok(flatten("", serde_yaml_ng::from_str(&raptormq_config::text::decode_yaml(&std::fs::read(file)?)?)?))
+    Ok(flatten("", serde_yaml_ng::from_str(&raptormq_config::text::decode_yaml(&raptormq_config::file::read(file)?)?)?))
 }
 
 /// Flattens YAML into Spring-style keys such as `a.b[0]`.

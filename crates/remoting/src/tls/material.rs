@@ -156,7 +156,11 @@ fn private_key(file: &ConfiguredFile<'_>, password: &str) -> Result<PrivateKeyDe
 
 impl ConfiguredFile<'_> {
     fn read(&self) -> Result<Vec<u8>, TlsError> {
-        std::fs::read(self.path).map_err(|source| TlsError::Read { key: self.key, path: self.file(), source })
+        raptormq_config::file::read(self.path.as_ref()).map_err(|source| TlsError::Read {
+            key: self.key,
+            path: self.file(),
+            source,
+        })
     }
 
     fn content(&self, reason: String) -> TlsError {

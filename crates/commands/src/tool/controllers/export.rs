@@ -1,6 +1,5 @@
 //! Reads the broker groups of running controllers, and keeps them in a file.
 
-use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::{anyhow, bail, ensure};
@@ -88,9 +87,8 @@ impl State {
     }
 
     pub(super) fn load(path: &Path) -> anyhow::Result<State> {
-        let (shown, mut bytes) = (path.display(), Vec::new());
-        std::fs::File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
+        let shown = path.display();
+        let bytes = raptormq_config::file::read_at_most(path, FILE_BYTES_MAX)
             .map_err(|error| anyhow!("cannot read {shown}: {error}"))?;
         let state: State = serde_json::from_slice(&bytes)
             .map_err(|error| anyhow!("{shown}: {error}; expected a file that `raptormq controllers export` wrote"))?;

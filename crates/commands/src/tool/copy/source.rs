@@ -80,7 +80,8 @@ impl SourceOptions {
 /// A missing or a wrong file, such as the certificate itself, would otherwise be ignored.
 fn check_tls_file(file: &Path) -> anyhow::Result<()> {
     // The loader's advice is about a server's option -c.
-    std::fs::read(file).map_err(|error| anyhow!("--from-tls-config: cannot read {}: {error}", file.display()))?;
+    raptormq_config::file::read(file)
+        .map_err(|error| anyhow!("--from-tls-config: cannot read {}: {error}", file.display()))?;
 
     let properties = Properties::load(file).map_err(|error| anyhow!("--from-tls-config: {error}"))?;
     ensure!(

@@ -234,7 +234,7 @@ fn trust(options: &OidcOptions) -> anyhow::Result<Trust> {
     let own = match &options.ca_file {
         Some(file) => {
             let key = || format!("{PREFIX}caFile={}", file.display());
-            let pem = std::fs::read(file).with_context(key)?;
+            let pem = raptormq_config::file::read(file.as_ref()).with_context(key)?;
             Trust::from_pem(&pem).with_context(|| format!("{}: expected certificates in PEM format", key()))?
         }
         None => Trust::default(),
