@@ -65,9 +65,7 @@ class Shell:
         os.mkfifo(keyboard)
         self._keyboard = os.open(keyboard, os.O_RDWR)
         path = f"{programs}:{job.env['PATH']}"
-        # By default, mqadmin exits with 0 even if it fails.
-        bash = ["MQADMIN_STRICT_EXIT=1", "bash"]
-        self._bash = job.start("bash", "env", "-C", self.directory, *bash, stdin=keyboard, PATH=path, no_proxy="*")
+        self._bash = job.start("bash", "env", "-C", self.directory, "bash", stdin=keyboard, PATH=path, no_proxy="*")
 
     def type(self, command: str) -> tuple[int, str]:
         """Returns the status of the last command that failed, or else 0, and the output."""

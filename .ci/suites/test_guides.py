@@ -27,7 +27,7 @@ SETUP = ROOT / "docs/developing/setup.md"
 EXAMPLE_LINK = re.compile(r"\]\(\.\./\.\./(examples/[^)]+)\)")
 # Jobs have no network, so the kits stand in for what Maven and pip would download. The job `examples` compares the versions.
 PRELUDE = """set -eu
-export PIP_NO_INDEX=1 MQADMIN_STRICT_EXIT=1
+export PIP_NO_INDEX=1
 raptormq() { "$RAPTORMQ_BIN" "$@"; }
 python3() { [ "$1 $2" = "-m venv" ] && ln -s "$CACHE/python-grpc" "$3"; }
 jvm() { java -Duser.home="$HOME/clients" ${MAVEN_OPTS-} -cp "$CACHE/$1/classes:$CACHE/$2/lib/*" "${@:3}"; }

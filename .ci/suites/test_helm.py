@@ -172,7 +172,7 @@ class Chart:
             return brokers <= set(re.findall(r"([\d.]+):10911", table))
 
         self.node.until("all brokers are registered", lambda: lists_all("mq-namesrv-0") and lists_all("mq-namesrv-1"))
-        self.eventually(TOOLS, f"mqadmin {command} --strict-exit")
+        self.eventually(TOOLS, f"mqadmin {command}")
 
     def evict(self, pod):
         """Returns false if the pod's budget does not allow it."""
@@ -428,7 +428,7 @@ def start_application(chart, notes):
     assert len(commands) == 3, notes
     master = chart.master_address()
     for pod, command in commands:
-        chart.eventually(pod, re.sub("(?<=updateTopic) -c DefaultCluster", f" -b {master}", command) + " --strict-exit")
+        chart.eventually(pod, re.sub("(?<=updateTopic) -c DefaultCluster", f" -b {master}", command))
     for group in CONSUMER_GROUPS:
         chart.mqadmin(f"grantRole -c DefaultCluster -u shop -r consumer -t Orders -g {group}")
 

@@ -166,8 +166,9 @@ class Tools:
     def ours(self, words: list[str]) -> Outcome:
         command = [self.raptormq, "admin", *words, "-n", self.namesrv]
         done = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=120, check=False)
-        assert done.returncode in (0, 1, 2), done
-        return Outcome(done.returncode == 0, done.stdout, done.stderr)
+        assert done.returncode in (0, 1), done
+        # A query that finds nothing exits with 0, but prints an exception as Java's tool does.
+        return Outcome(done.returncode == 0 and "SubCommandException" not in done.stderr, done.stdout, done.stderr)
 
     def java(self, words: list[str]) -> Outcome:
         print("java.out", "java.err", *words, "-n", self.namesrv, sep="\t", file=self.jvm.stdin, flush=True)

@@ -73,8 +73,7 @@ TopicConfig [topicName=Orders, readQueueNums=8, writeQueueNums=8, perm=RW-, topi
 - Each distinct failure prints one line on standard error, with the cause, the address or name, and what to do. It contains the words
   that scripts search for in Java's stack trace, such as `SubCommandException` and `Caused by:`.
 - Requests time out after 5 s unless noted otherwise. A server that timed out is not contacted again by the same command.
-- As in RocketMQ, `mqadmin` exits with 0 even if the command fails, and with 1 only for invalid options or an unsupported command.
-  With `--strict-exit` or `MQADMIN_STRICT_EXIT=1`, any failure exits with 1.
+- Unlike in RocketMQ, [any failure exits with 1](command-lines.md#when-mqadmin-fails). A query that merely finds nothing exits with 0.
 - The bodies of displayed messages are written to `/tmp/rocketmq/msgbodys/ID`, as in RocketMQ, but only their owner can read them.
 - If `conf/tools.yml` in `ROCKETMQ_HOME` has an `accessKey` and a `secretKey`, requests are signed with them.
 
@@ -87,7 +86,6 @@ These may appear anywhere on the command line.
 | `--json` | those that list, show or send | prints one JSON object per line. Field names are RocketMQ's, and times are milliseconds since 1970 |
 | `--watch SECONDS` | those that show | clears the terminal and repeats the command until Ctrl-C. RocketMQ's `-i` works too, where it exists |
 | `--dry-run` | those that change something | changes nothing, and prints a line `would …` for each change |
-| `--strict-exit` | all | exits with 1 on any failure |
 
 `mqadmin completions bash` (or `zsh`, `fish`) prints shell completions, which also cover the subcommand `admin`; try them with
 `source <(mqadmin completions bash)`. `mqadmin man` prints the manual page; view it with `mqadmin man | man -l -`.

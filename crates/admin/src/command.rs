@@ -16,7 +16,7 @@ pub(crate) struct Command {
     pub(crate) name: &'static str,
     /// A one-line description, in our own words.
     pub(crate) about: &'static str,
-    /// Determines which RaptorMQ-specific options it accepts.
+    /// Determines which RaptorMQ-specific options it accepts, and whether it fails without a broker that is down.
     pub(crate) kind: Kind,
     /// Its options; every command has `-h` and `-n` besides.
     pub(crate) options: &'static [Opt],
@@ -29,6 +29,8 @@ pub(crate) struct Command {
 pub(crate) enum Kind {
     /// Displays state: `--json`, `--watch`.
     Shows,
+    /// Like [`Kind::Shows`], for messages, offsets or totals, which are wrong if a broker is missing.
+    Gathers,
     /// Sends messages or runs until stopped, and displays the results: `--json`.
     Probes,
     /// Modifies the cluster: `--dry-run`.
@@ -59,9 +61,6 @@ pub(crate) const WATCH: Extra =
 /// Prints changes without applying them.
 pub(crate) const DRY_RUN: Extra =
     Extra { word: "--dry-run", value: None, about: "Print the changes without applying them" };
-/// Exits with a nonzero status when the command fails.
-pub(crate) const STRICT: Extra =
-    Extra { word: "--strict-exit", value: None, about: "Exit with status 1 on any failure, even when run as mqadmin" };
 
 impl Kind {
     /// Whether commands of this kind change settings or offsets, or send messages.
@@ -72,11 +71,11 @@ impl Kind {
     /// The RaptorMQ-specific options that commands of this kind accept.
     pub(crate) fn extras(self) -> &'static [Extra] {
         match self {
-            Kind::Shows => &[JSON, WATCH, STRICT],
-            Kind::Probes => &[JSON, STRICT],
-            Kind::Changes => &[DRY_RUN, STRICT],
-            Kind::Resets => &[JSON, DRY_RUN, STRICT],
-            Kind::Writes => &[STRICT],
+            Kind::Shows | Kind::Gathers => &[JSON, WATCH],
+            Kind::Probes => &[JSON],
+            Kind::Changes => &[DRY_RUN],
+            Kind::Resets => &[JSON, DRY_RUN],
+            Kind::Writes => &[],
         }
     }
 }

@@ -19,6 +19,10 @@ pub(crate) enum Failure {
     /// Like [`Failure::Message`], for cases in which RocketMQ prints this response code.
     #[error("{1}")]
     Coded(ResponseCode, String),
+    /// A query has worked, and has no result. RocketMQ prints that as an error, with this response code if there is one,
+    /// but the exit status stays 0.
+    #[error("{1}")]
+    NothingFound(Option<ResponseCode>, String),
     /// A file could not be read or written.
     #[error("{path}: {error}")]
     File {
@@ -57,17 +61,27 @@ impl Failure {
         }
     }
 
+    /// Makes an empty result a failure, for a command that has to act on the result.
+    pub(crate) fn required(self) -> Failure {
+        match self {
+            Failure::NothingFound(Some(code), text) => Failure::Coded(code, text),
+            Failure::NothingFound(None, text) => Failure::Message(text),
+            failure => failure,
+        }
+    }
+
     /// Whether the reader has closed standard output.
     pub(crate) fn is_closed_pipe(&self) -> bool {
         matches!(self, Failure::Output(error) if error.kind() == io::ErrorKind::BrokenPipe)
     }
 
     /// Formats the failure as one line, prefixed with the words of RocketMQ's stack trace. Scripts search for them,
-    /// because the exit status is 0.
+    /// because RocketMQ's exit status is 0.
     pub(crate) fn line(&self) -> String {
         let code = match self {
             Failure::Cluster(error) if error.kind() == ErrorKind::TopicNotExist => Some(ResponseCode::TOPIC_NOT_EXIST),
             Failure::Coded(code, _) => Some(*code),
+            Failure::NothingFound(code, _) => *code,
             _ => self.code(),
         };
         let code = code.map(|code| format!("CODE: {}  DESC: ", code.0)).unwrap_or_default();

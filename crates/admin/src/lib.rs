@@ -6,7 +6,7 @@
 //! queries the servers through [`raptormq_client::Admin`] and `cluster`, and formats the results with `output`.
 //!
 //! Standard output matches RocketMQ's column by column, because scripts parse it. A failure is one line on standard
-//! error: what failed, where, and what to do.
+//! error: what failed, where, and what to do. Unlike in RocketMQ, it also makes the exit status 1.
 
 #![forbid(unsafe_code)]
 
@@ -33,7 +33,7 @@ pub use self::cli::completions::{Shell, completions};
 pub use self::cli::credentials::signing;
 pub use self::cli::manual::manual;
 pub use self::cli::reference::{absent_commands, reference, working_commands};
-pub use self::cli::start::{Invocation, Style, run, run_on};
+pub use self::cli::start::{Invocation, run, run_on};
 
 /// For the `raptormq` binary. Any release may change this module.
 pub mod unstable {

@@ -1,7 +1,7 @@
-//! Warns of the brokers that a command has missed because they are down.
+//! Finds the brokers that a command has missed because they are down.
 //!
 //! The session's client records each lookup of a route or of all brokers, and that record is compared with the name
-//! servers' roster after each round. A command therefore needs no code of its own for these warnings.
+//! servers' roster after each round. A command therefore needs no code of its own for them.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -10,6 +10,14 @@ use raptormq_client::Admin;
 use raptormq_client::unstable::coverage::{self, Cause, Gap};
 
 use crate::command::{Arguments, Command, Kind};
+
+/// A sentence about a broker that a command has missed.
+pub(crate) enum Missed {
+    /// The change or the result is incomplete.
+    Failure(String),
+    /// The command describes the brokers that are running, or has found what it was asked for.
+    Warning(String),
+}
 
 /// Decides which missed brokers matter to one command line.
 pub(crate) struct MissedBrokers {
@@ -42,24 +50,49 @@ impl MissedBrokers {
         self.reported.borrow_mut().insert(broker_name.to_owned());
     }
 
-    /// The warnings about the lookups that `admin` has made since the last call.
-    pub(crate) async fn take_warnings(&self, admin: &Admin) -> Vec<String> {
+    /// The broker groups that the lookups of `admin` have missed since the last call.
+    pub(crate) async fn take(&self, admin: &Admin, has_found_nothing: bool) -> Vec<Missed> {
         let reported = self.reported.take();
         let mut coverage = coverage::take(admin);
         coverage.clusters.clone_from(&self.clusters);
 
-        let consequence = match self.kind {
-            Kind::Shows | Kind::Writes => "the result may be incomplete",
+        let mut missed = Vec::new();
+        for gap in coverage.gaps(admin.client()).await {
+            if !self.is_relevant(&gap) || reported.contains(&gap.broker) {
+                continue;
+            }
+
+            let text = format!("{gap}, so {}", self.consequence());
+            let is_failure = has_found_nothing || self.is_needed(&gap);
+            missed.push(if is_failure { Missed::Failure(text) } else { Missed::Warning(text) });
+        }
+        missed
+    }
+
+    /// A stopped member of a group that has a master, for a command that calls each member. `outage` is a clause.
+    pub(crate) fn member(&self, outage: &str) -> Missed {
+        if self.kind.changes_cluster() {
+            return Missed::Failure(format!("{outage}, so {}", self.consequence()));
+        }
+        Missed::Warning(format!("{outage}, so it is left out"))
+    }
+
+    fn consequence(&self) -> &'static str {
+        match self.kind {
+            Kind::Shows | Kind::Gathers | Kind::Writes => "the result may be incomplete",
             Kind::Probes => "it may have been left out",
             Kind::Changes | Kind::Resets => "the change may not reach it; repeat the command when it is back",
-        };
-        let mut warnings = Vec::new();
-        for gap in coverage.gaps(admin.client()).await {
-            if self.is_relevant(&gap) && !reported.contains(&gap.broker) {
-                warnings.push(format!("warning: {gap}, so {consequence}"));
-            }
         }
-        warnings
+    }
+
+    /// Whether the command fails without this group.
+    fn is_needed(&self, gap: &Gap) -> bool {
+        match self.kind {
+            Kind::Shows | Kind::Probes => false,
+            Kind::Gathers | Kind::Resets => true,
+            // A topic's route can have brokers of other clusters than the selected one.
+            Kind::Changes | Kind::Writes => self.clusters.is_empty() || self.clusters.contains(&gap.cluster),
+        }
     }
 
     fn is_relevant(&self, gap: &Gap) -> bool {

@@ -12,7 +12,7 @@ use serde::{Serialize, Serializer};
 use serde_json::Value;
 
 use crate::failure::{Failure, Result};
-use crate::missed_brokers::MissedBrokers;
+use crate::missed_brokers::{Missed, MissedBrokers};
 use crate::output::text;
 
 /// Maximum number of concurrent queries in a command that covers all topics or groups. Responses are buffered so that
@@ -68,6 +68,8 @@ pub(crate) struct Session<'o> {
     /// The progress indicator; hidden unless [`Streams::shows_progress`] is set.
     progress: ProgressBar,
     has_failed: Cell<bool>,
+    /// Whether a query of this round had no result, which a missed broker may have.
+    has_found_nothing: Cell<bool>,
     /// The last error printed, to suppress repetitions.
     last_error: RefCell<String>,
 }
@@ -112,6 +114,7 @@ impl<'o> Session<'o> {
             streams: RefCell::new(streams),
             progress,
             has_failed: Cell::new(false),
+            has_found_nothing: Cell::new(false),
             last_error: RefCell::default(),
         }
     }
@@ -194,9 +197,14 @@ impl<'o> Session<'o> {
         self.progress.finish_and_clear();
     }
 
-    /// Marks the command as failed and prints the failure to standard error, unless it repeats the previous one.
+    /// Prints the failure to standard error, unless it repeats the previous one. Marks the command as failed, unless
+    /// a query has merely found nothing.
     pub(crate) fn report_failure(&self, failure: &Failure) {
-        self.has_failed.set(true);
+        match failure {
+            Failure::NothingFound(..) => self.has_found_nothing.set(true),
+            _ => self.has_failed.set(true),
+        }
+
         let line = failure.line();
         if *self.last_error.borrow() == line {
             return;
@@ -231,18 +239,26 @@ impl<'o> Session<'o> {
     pub(crate) async fn wait_for_next_round(&self, interval_s: Option<u64>) -> Result<bool> {
         self.flush()?;
         let Some(seconds) = interval_s else { return Ok(false) };
-        self.warn_of_missed_brokers().await;
+        self.report_missed_brokers().await;
         tokio::time::sleep(Duration::from_secs(seconds.max(1))).await;
         self.begin_round();
         Ok(true)
     }
 
-    /// Names each broker that this round has missed. Neither standard output nor the exit status changes.
-    pub(crate) async fn warn_of_missed_brokers(&self) {
-        for warning in self.missed_brokers.take_warnings(&self.admin).await {
-            // The warning must follow the output, or a long list would hide it. The final flush reports any error.
+    /// Names each broker that this round has missed.
+    pub(crate) async fn report_missed_brokers(&self) {
+        for missed in self.missed_brokers.take(&self.admin, self.has_found_nothing.take()).await {
+            // The line must follow the output, or a long list would hide it. The final flush reports any error.
             let _ = self.flush();
-            self.report(&warning);
+            self.report_missed(missed);
+        }
+    }
+
+    /// Names a broker that the command has missed.
+    pub(crate) fn report_missed(&self, missed: Missed) {
+        match missed {
+            Missed::Failure(text) => self.report_failure(&Failure::Message(text)),
+            Missed::Warning(text) => self.report(&format!("warning: {text}")),
         }
     }
 

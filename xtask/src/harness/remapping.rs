@@ -46,7 +46,6 @@ impl Remapping {
     fn mqadmin(&self, arguments: &[&str]) -> bool {
         let mut command = Command::new(&self.binary);
         command.arg("mqadmin").args(arguments).args(["-t", TOPIC, "-n", &self.load.name_servers.join(";")]);
-        command.env("MQADMIN_STRICT_EXIT", "1");
         let output = command.env("ROCKETMQ_HOME", &self.home).env("TMPDIR", &self.home).output();
         let error = match output {
             Ok(output) if output.status.success() => None,

@@ -309,7 +309,7 @@ mod tests {
         assert!(offered_by_bash("raptormq bro").is_empty());
         assert_eq!(
             offered_by_bash("mqadmin deleteTopic -t x --"),
-            ["--help", "--namesrvAddr", "--topic", "--clusterName", "--dry-run", "--strict-exit"]
+            ["--help", "--namesrvAddr", "--topic", "--clusterName", "--dry-run"]
         );
         assert_eq!(offered_by_bash("/bin/mqadmin printMsg --begin"), ["--beginTimestamp"]);
         // A value is expected here, not an option.
@@ -344,7 +344,7 @@ mod tests {
             &["zsh"],
             &["haStatus"],
             &["-qn"],
-            &["--help", "--json", "--list", "--namesrvAddr", "--strict-exit", "--topic", "--watch"],
+            &["--help", "--json", "--list", "--namesrvAddr", "--topic", "--watch"],
             &[],
         ];
         assert_eq!(offered[..lines.len()], expected);

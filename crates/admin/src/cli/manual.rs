@@ -24,7 +24,7 @@ mqadmin \- administer RocketMQ and RaptorMQ clusters
 .SH DESCRIPTION
 The commands, options and standard output are those of RocketMQ's mqadmin.
 .B raptormq admin
-is the same program with conventional exit statuses.
+is the same program.
 .SH COMMON OPTIONS
 .TP
 .BR \-n " \fIHOST:PORT;HOST:PORT\fR, " \-\-namesrvAddr
@@ -35,17 +35,12 @@ Show the options of the command.
 "#;
 
 const FOOT: &str = r#".SH EXIT STATUS
-Like RocketMQ's, mqadmin exits with 0 even if the command fails, and with 1 if the options are invalid or the command is
-not supported. With \-\-strict\-exit, it exits with 1 on any failure.
-raptormq admin exits with 0 on success, 1 on failure and 2 on a usage error.
-Both exit with 130 after Ctrl-C and 143 after SIGTERM.
+0 on success, and if a query finds nothing. 1 on any failure, and if the command line is invalid.
+130 after Ctrl-C, and 143 after SIGTERM.
 .SH ENVIRONMENT
 .TP
 .B NAMESRV_ADDR
 The default name server addresses.
-.TP
-.B MQADMIN_STRICT_EXIT
-If set to 1, has the same effect as \-\-strict\-exit.
 .TP
 .B NO_COLOR
 If set, disables colored output.
@@ -57,7 +52,7 @@ The directory that contains conf/tools.yml. Requests are signed with the accessK
 /// Returns the manual page in roff format.
 pub fn manual() -> String {
     let mut page = HEAD.to_owned();
-    let extras = [crate::command::JSON, crate::command::WATCH, crate::command::DRY_RUN, crate::command::STRICT];
+    let extras = [crate::command::JSON, crate::command::WATCH, crate::command::DRY_RUN];
     page.push_str(".SH ADDITIONAL OPTIONS\n");
     for extra in &extras {
         let value = extra.value.map_or(String::new(), |value| format!(" \\fI{value}\\fR"));
@@ -78,7 +73,9 @@ fn append(page: &mut String, command: &Command) {
         let _ = writeln!(page, "Not supported: {}.", escaped(reason));
     }
     let ours: Vec<_> = command.kind.extras().iter().map(|extra| format!("\\fB{}\\fR", escaped(extra.word))).collect();
-    let _ = writeln!(page, "Additional options: {}.", ours.join(", "));
+    if !ours.is_empty() {
+        let _ = writeln!(page, "Additional options: {}.", ours.join(", "));
+    }
     for option in command.known().iter().filter(|option| !matches!(option.key(), "h" | "n")) {
         append_option(page, option);
     }

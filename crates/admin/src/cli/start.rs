@@ -11,7 +11,7 @@ use crate::cli::completions::{Shell, completions};
 use crate::cli::credentials::Account;
 use crate::cli::guides;
 use crate::cli::manual::manual;
-use crate::command::{Arguments, Command, DRY_RUN, Handler, JSON, Run, STRICT, WATCH};
+use crate::command::{Arguments, Command, DRY_RUN, Handler, JSON, Run, WATCH};
 use crate::commons_cli::{self, OptionError};
 use crate::dropped::Dropped;
 use crate::failure::{Failure, Result};
@@ -19,29 +19,15 @@ use crate::missed_brokers::MissedBrokers;
 use crate::session::{Environment, Output, Session, Streams, colored};
 use crate::{commands, connect, rules};
 
-/// The name under which the program was invoked, which determines the exit status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Style {
-    /// RocketMQ's convention: 0 even on failure, and 1 if the options cannot be parsed. With `--strict-exit` or
-    /// `MQADMIN_STRICT_EXIT=1`, a failed command also exits with 1.
-    Mqadmin,
-    /// 0 on success, 1 on failure, 2 on a usage error.
-    Raptormq,
-}
-
 /// A command line.
 #[derive(Clone, Debug)]
 pub struct Invocation {
-    /// The name under which the program was invoked.
-    pub style: Style,
     /// The arguments, without system properties.
     pub words: Vec<String>,
     /// The JVM-style `-Dkey=value` arguments.
     pub system_properties: BTreeMap<String, String>,
 }
 
-/// Environment variable that requests a nonzero status when a command fails.
-const STRICT_VARIABLE: &str = "MQADMIN_STRICT_EXIT";
 /// Environment variable that disables colors when it is not empty: <https://no-color.org>.
 const NO_COLOR_VARIABLE: &str = "NO_COLOR";
 /// Size of the standard output buffer. A system call per line would dominate the run time of a long command.
@@ -58,14 +44,21 @@ pub(crate) enum Ending {
     Failed,
     /// The command needs a feature that RaptorMQ does not have.
     Unsupported,
-    /// The options cannot be parsed.
-    InvalidOptions,
-    /// The options were parsed but do not specify a target.
-    MissingTarget,
-    /// There is no such command.
-    Unknown,
+    /// There is no such command, or its options are invalid. Nothing was done.
+    Invalid,
     /// It was stopped by this signal.
     Stopped(u8),
+}
+
+impl Ending {
+    /// The exit status. An invalid command line has 1 too, as in RocketMQ.
+    pub(crate) fn status(self) -> u8 {
+        match self {
+            Ending::Done => 0,
+            Ending::Failed | Ending::Unsupported | Ending::Invalid => 1,
+            Ending::Stopped(signal) => STATUS_OF_SIGNAL + signal,
+        }
+    }
 }
 
 /// Added to a signal's number to form the exit status, as shells and the JVM do.
@@ -108,10 +101,9 @@ fn run_in(account: Account<'_>, mut invocation: Invocation, mut streams: Streams
         Err(error) => {
             // A failure to write to standard error cannot be reported.
             let _ = writeln!(streams.errors, "mqadmin: {error}");
-            return status(Ending::InvalidOptions, invocation.style, true);
+            return Ending::Invalid.status();
         }
     };
-    let is_strict_by_variable = std::env::var(STRICT_VARIABLE).is_ok_and(|value| matches!(value.trim(), "1" | "true"));
     let mut ending = run_with(account, &invocation, &extras, &mut streams, catches_signals);
     if let Err(failure) = streams.out.flush().map_err(Failure::Output)
         && !failure.is_closed_pipe()
@@ -121,13 +113,12 @@ fn run_in(account: Account<'_>, mut invocation: Invocation, mut streams: Streams
         let _ = writeln!(streams.errors, "mqadmin: {}", failure.line());
         ending = Ending::Failed;
     }
-    status(ending, invocation.style, extras.is_strict || is_strict_by_variable)
+    ending.status()
 }
 
 /// The RaptorMQ-specific options of a command line.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extras {
-    is_strict: bool,
     is_json: bool,
     is_dry_run: bool,
     watch: Option<Duration>,
@@ -142,7 +133,6 @@ impl Extras {
         while let Some(word) = all.next() {
             let (name, value) = word.split_once('=').map_or((word.as_str(), None), |(name, value)| (name, Some(value)));
             match (name, value) {
-                (name, None) if name == STRICT.word => extras.is_strict = true,
                 (name, None) if name == JSON.word => extras.is_json = true,
                 (name, None) if name == DRY_RUN.word => extras.is_dry_run = true,
                 (name, value) if name == WATCH.word => {
@@ -172,17 +162,6 @@ impl Extras {
         let given = [(self.is_json, JSON), (self.is_dry_run, DRY_RUN), (self.watch.is_some(), WATCH)].into_iter();
         let mut unsupported = given.filter(|(is_given, extra)| *is_given && !command.kind.extras().contains(extra));
         unsupported.next().map(|(_, extra)| extra.word)
-    }
-}
-
-/// Maps an outcome to an exit status.
-pub(crate) fn status(ending: Ending, style: Style, is_strict: bool) -> u8 {
-    match (ending, style) {
-        (Ending::Done, _) => 0,
-        (Ending::Stopped(signal), _) => STATUS_OF_SIGNAL + signal,
-        (Ending::InvalidOptions | Ending::MissingTarget | Ending::Unknown, Style::Raptormq) => 2,
-        (Ending::Unsupported, _) | (Ending::Failed, Style::Raptormq) | (Ending::InvalidOptions, Style::Mqadmin) => 1,
-        (_, Style::Mqadmin) => u8::from(is_strict),
     }
 }
 
@@ -217,7 +196,7 @@ pub(crate) fn run_with(
     let Some(command) = found else {
         let _ = writeln!(out, "The sub command {name} not exist.");
         let _ = writeln!(errors, "mqadmin: unknown command {name}{}", suggestion(name));
-        return Ending::Unknown;
+        return Ending::Invalid;
     };
     let known = command.known();
     let as_in_guides = |error| guides::read(command, &words[1..], &error).map(Some).ok_or(error);
@@ -233,7 +212,7 @@ pub(crate) fn run_with(
                 let _ = writeln!(errors, "{hint}");
             }
             let _ = write!(out, "{}", usage(command));
-            return Ending::InvalidOptions;
+            return Ending::Invalid;
         }
     };
     let handler = match command.run {
@@ -245,19 +224,16 @@ pub(crate) fn run_with(
     };
     if let Some(word) = extras.unsupported(command) {
         let known: Vec<_> = command.kind.extras().iter().map(|extra| extra.word).collect();
-        let _ = writeln!(
-            errors,
-            "mqadmin {name}: {word} is not supported by this command; it accepts {}",
-            known.join(", ")
-        );
-        return Ending::InvalidOptions;
+        let advice = if known.is_empty() { "omit it".to_owned() } else { format!("it accepts {}", known.join(", ")) };
+        let _ = writeln!(errors, "mqadmin {name}: {word} is not supported by this command; {advice}");
+        return Ending::Invalid;
     }
     if command.kind.changes_cluster()
         && let Some(error) = arguments.dropped.iter().find_map(Dropped::error)
     {
         let failure = Failure::argument(format!("{error}. Nothing was changed"));
         let _ = writeln!(errors, "mqadmin {}: {}", command.name, failure.line());
-        return Ending::InvalidOptions;
+        return Ending::Invalid;
     }
     if extras.is_json && extras.is_dry_run {
         let _ = writeln!(errors, "{} is ignored because of {}", JSON.word, DRY_RUN.word);
@@ -292,7 +268,7 @@ fn print_shell_support(words: &[String], out: &mut dyn Write, errors: &mut dyn W
     let Some(text) = text else {
         let shells = Shell::ALL.map(|(name, _)| name).join(", ");
         let _ = writeln!(errors, "mqadmin {COMPLETIONS}: expected one of these shells: {shells}");
-        return Some(Ending::InvalidOptions);
+        return Some(Ending::Invalid);
     };
     if let Err(failure) = write!(out, "{text}").map_err(Failure::Output)
         && !failure.is_closed_pipe()
@@ -368,11 +344,11 @@ impl Call<'_> {
                 Err(Failure::Output(_)) => return Ending::Done,
                 Err(Failure::Usage) => {
                     session.show(&usage(self.command));
-                    return Ending::MissingTarget;
+                    return Ending::Invalid;
                 }
                 Err(failure) => session.report_failure(&failure),
             }
-            session.warn_of_missed_brokers().await;
+            session.report_missed_brokers().await;
             match self.watch {
                 Some(interval) if session.flush().is_ok() => tokio::time::sleep(interval).await,
                 _ if session.has_failed() => return Ending::Failed,
@@ -443,7 +419,7 @@ mod tests {
     }
 
     fn ended(words: Vec<String>) -> (Ending, String, String) {
-        let mut invocation = Invocation { style: Style::Mqadmin, words, system_properties: BTreeMap::new() };
+        let mut invocation = Invocation { words, system_properties: BTreeMap::new() };
         let extras = Extras::take(&mut invocation.words).unwrap();
         let (mut out, mut errors) = (Vec::new(), Vec::new());
         let mut streams = Streams {
@@ -458,31 +434,19 @@ mod tests {
     }
 
     #[test]
-    fn exit_statuses() {
-        use Ending::*;
-        let statuses = |style, is_strict| {
-            [Done, Failed, Unsupported, InvalidOptions, MissingTarget, Unknown, Stopped(SIGINT)]
-                .map(|end| status(end, style, is_strict))
-        };
-        assert_eq!(statuses(Style::Mqadmin, false), [0, 0, 1, 1, 0, 0, 130]);
-        assert_eq!(statuses(Style::Mqadmin, true), [0, 1, 1, 1, 1, 1, 130]);
-        assert_eq!(statuses(Style::Raptormq, false), [0, 1, 1, 2, 2, 2, 130]);
-    }
-
-    #[test]
     fn a_command_is_found_whatever_its_case_and_guessed_when_misspelt() {
         let (ending, out, errors) = called("topiclist -h");
         assert_eq!((ending, errors.as_str()), (Ending::Done, ""));
         assert!(out.starts_with("usage: mqadmin topicList [-c] [-h] [-n <arg>]\n -c,--clusterModel"), "{out}");
         let (ending, out, errors) = called("topicLost -n x");
-        assert_eq!((ending, out.as_str()), (Ending::Unknown, "The sub command topicLost not exist.\n"));
+        assert_eq!((ending, out.as_str()), (Ending::Invalid, "The sub command topicLost not exist.\n"));
         assert!(errors.contains("did you mean topicList?"), "{errors}");
     }
 
     #[test]
     fn a_missing_option_is_reported_in_rocketmqs_words() {
         let (ending, out, errors) = called("topicRoute -n x");
-        assert_eq!((ending, errors.as_str()), (Ending::InvalidOptions, "Missing required option: t\n"));
+        assert_eq!((ending, errors.as_str()), (Ending::Invalid, "Missing required option: t\n"));
         assert!(out.starts_with("usage: mqadmin topicRoute [-h] [-l] [-n <arg>] -t <arg>\n"), "{out}");
         let (_, out, errors) = called("help topicRoute");
         assert!(out.starts_with("usage: mqadmin topicRoute") && errors.is_empty());
@@ -491,7 +455,7 @@ mod tests {
     #[test]
     fn without_name_servers_one_line_says_what_to_do() {
         let (ending, out, errors) = called("topicRoute -t x -n");
-        assert_eq!((ending, out.is_empty()), (Ending::InvalidOptions, false), "{errors}");
+        assert_eq!((ending, out.is_empty()), (Ending::Invalid, false), "{errors}");
         // A port that nobody listens on.
         let (ending, out, errors) = called("topicRoute -t x -n 127.0.0.1:1");
         assert_eq!((ending, out.as_str(), errors.lines().count()), (Ending::Failed, "", 1));
@@ -553,7 +517,7 @@ mod tests {
                         );
                         continue;
                     }
-                    let status = Some(status(ending, Style::Mqadmin, false));
+                    let status = Some(ending.status());
                     let found = (status, out, errors.as_str());
                     assert_eq!(
                         found,

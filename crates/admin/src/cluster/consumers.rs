@@ -11,7 +11,7 @@ const CONSUME_TYPE: &str = "PROP_CONSUME_TYPE";
 /// Its value for a push consumer.
 const PUSH: &str = "CONSUME_PASSIVELY";
 
-/// Returns the members of a consumer group, or an error if it has none.
+/// Returns the members of a consumer group, or [`Failure::NothingFound`] if it has none.
 pub(crate) async fn members(session: &Session<'_>, address: &str, group: &str) -> Result<ConsumerConnection> {
     match session.admin.consumer_connections(address, group).await {
         Ok(connections) if !connections.connection_set.is_empty() => Ok(connections),
@@ -40,8 +40,8 @@ pub(crate) async fn running_info(
 }
 
 fn not_online(group: &str) -> Failure {
-    Failure::Coded(
-        ResponseCode::CONSUMER_NOT_ONLINE,
+    Failure::NothingFound(
+        Some(ResponseCode::CONSUMER_NOT_ONLINE),
         format!("consumer group {group} is not online: none of its members is connected"),
     )
 }

@@ -38,8 +38,8 @@ pub(crate) async fn find(
     let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span: (text::now_ms() - UNIQUE_SPAN_MS, i64::MAX) };
     let mut found = query_all(session, cluster, &query, IndexType::UniqueKey, None).await?;
     let offset_id = found.first().map(|first| first.msg_id.clone()).ok_or_else(|| {
-        Failure::Coded(
-            ResponseCode::NO_MESSAGE,
+        Failure::NothingFound(
+            Some(ResponseCode::NO_MESSAGE),
             format!("no message {id} in topic {topic}: none of its brokers has it; it may have expired"),
         )
     })?;

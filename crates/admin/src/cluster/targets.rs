@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raptormq_client::unstable::roster::{self, Topics, age_text};
-use raptormq_client::{ErrorKind, KeyQueue, Message, SendReceipt};
+use raptormq_client::{ErrorKind, KeyQueue, Message, SendReceipt, SendStatus};
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::route::{BrokerData, TopicRouteData};
@@ -67,21 +67,28 @@ pub(crate) async fn groups_of(session: &Session<'_>, cluster: &str) -> Result<Ve
     Ok(names.iter().filter_map(|name| info.broker_addr_table.remove(name)).collect())
 }
 
-/// Like [`groups_of`], for a command that also calls the slaves. Warns of each stopped member of a group that has a
-/// master. The session warns of the other groups as a whole.
+/// Like [`groups_of`], for a command that also calls the slaves.
 pub(crate) async fn groups_with_slaves(session: &Session<'_>, cluster: &str) -> Result<Vec<BrokerData>> {
     let groups = groups_of(session, cluster).await?;
+    report_stopped_members(session, Some(cluster)).await;
+    Ok(groups)
+}
+
+/// Reports each stopped member of a group that has a master, in one cluster or in all. The session reports the other
+/// groups as a whole.
+pub(crate) async fn report_stopped_members(session: &Session<'_>, cluster: Option<&str>) {
     let roster = roster::read(session.admin.client(), Topics::None).await;
-    for group in roster.groups.values().filter(|group| group.cluster == cluster && group.master().is_some()) {
+    for group in roster.groups.values() {
+        if cluster.is_some_and(|cluster| group.cluster != cluster) || group.master().is_none() {
+            continue;
+        }
+
         for member in group.members.iter().filter(|member| member.is_alarming(roster.now_ms)) {
             let age = age_text(member.down_since_ms.unwrap_or_default(), roster.now_ms);
-            session.report(&format!(
-                "warning: {} at {} has been down for {age}, so it is left out",
-                group.name, member.address
-            ));
+            let outage = format!("{} at {} has been down for {age}", group.name, member.address);
+            session.report_missed(session.missed_brokers.member(&outage));
         }
     }
-    Ok(groups)
 }
 
 /// Like [`groups_of`], for a change of users or policies. Reports a failure for each group that is down.
@@ -163,7 +170,7 @@ pub(crate) async fn send(
                 queue.broker_name
             )));
         }
-        return Ok((session.admin.send_to(&address, &queue, group, message).await?, address));
+        return Ok((send_to(session, &address, &queue, group, message).await?, address));
     }
     let mut queues = match session.admin.publish_queues(topic).await {
         Err(_) if broker_name.is_some() => Vec::new(),
@@ -179,11 +186,30 @@ pub(crate) async fn send(
     while let Some(at) = (text::now_ms() as usize).checked_rem(queues.len()) {
         let (mut queue, address) = queues.swap_remove(at);
         queue.queue_id = queue_id.unwrap_or(queue.queue_id);
-        match session.admin.send_to(&address, &queue, group, message).await {
+        match send_to(session, &address, &queue, group, message).await {
             Err(error) if error.is_retryable() => failure = error.into(),
             sent => return Ok((sent?, address)),
         }
         queues.retain(|(_, other)| *other != address);
     }
     Err(failure)
+}
+
+/// Sends a message to one queue. A status other than `SEND_OK` is reported as a failure, and its receipt is returned.
+pub(crate) async fn send_to(
+    session: &Session<'_>,
+    address: &str,
+    queue: &MessageQueue,
+    group: &str,
+    message: &Message,
+) -> raptormq_client::Result<SendReceipt> {
+    let receipt = session.admin.send_to(address, queue, group, message).await?;
+    if receipt.status != SendStatus::SendOk {
+        session.report_failure(&Failure::argument(format!(
+            "{} has stored the message with the status {}, so a crash of that broker can lose it; check the broker's \
+             slaves and disk",
+            queue.broker_name, receipt.status
+        )));
+    }
+    Ok(receipt)
 }

@@ -219,7 +219,7 @@ async fn copy_users(session: &Session<'_>, arguments: &Arguments) -> Result<()> 
     let (from, to, admin) = (arguments.require("f")?, arguments.require("t")?, &session.admin);
     let (names, mut users) = (arguments.list("u"), admin.users(from).await?);
     for name in names.iter().filter(|name| users.iter().all(|user| user.username != **name)) {
-        session.report(&format!("nothing to copy: {from} has no user {name}"));
+        session.report_failure(&Failure::argument(format!("nothing to copy: {from} has no user {name}")));
     }
     users.retain(|user| names.is_empty() || names.contains(&user.username));
     if users.iter().any(|user| user.password.is_none()) {
@@ -302,7 +302,8 @@ async fn copy_acls(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     for subject in &subjects {
         match session.admin.acl(from, subject).await? {
             Some(acl) => acls.push(acl),
-            None => session.report(&format!("nothing to copy: {subject} has no policies on {from}")),
+            None => session
+                .report_failure(&Failure::argument(format!("nothing to copy: {subject} has no policies on {from}"))),
         }
     }
     for acl @ AclInfo { subject, .. } in &acls {
@@ -433,7 +434,9 @@ async fn print_users(
                     others.retain(|user| is_chosen(&user.username));
                     report_differences(session, (address, &users), (other, &others));
                 }
-                Err(error) => session.report(&format!("cannot compare the users with those of {other}: {error}")),
+                Err(error) => session.report_failure(&Failure::argument(format!(
+                    "cannot compare the users with those of {other}: {error}"
+                ))),
             }
         }
         return Ok(Some(address.clone()));

@@ -289,12 +289,13 @@ async fn update_config(session: &Session<'_>, arguments: &Arguments) -> Result<(
     Ok(())
 }
 
-/// The registered brokers of a cluster, with a warning for each master that is missing among them.
+/// The registered brokers of a cluster, with a failure for each master that is missing among them.
 async fn running_members(session: &Session<'_>, cluster: &str) -> Result<BTreeSet<String>> {
     let groups = targets::groups_with_slaves(session, cluster).await?;
     for group in groups.iter().filter(|group| !group.broker_addrs.contains_key(&MASTER_ID)) {
         session.missed_brokers.mark_reported(&group.broker_name);
-        session.report(&format!("broker {} has no master; repeat the command when it is back", group.broker_name));
+        let text = format!("broker {} has no master; repeat the command when it is back", group.broker_name);
+        session.report_failure(&Failure::argument(text));
     }
     Ok(groups.into_iter().flat_map(|group| group.broker_addrs.into_values()).collect_tree())
 }
@@ -452,6 +453,7 @@ async fn clean(session: &Session<'_>, arguments: &Arguments, task: Task) -> Resu
         (Some(address), _) => BTreeSet::from([address.to_owned()]),
         (None, wanted) => {
             let info = session.admin.cluster_info().await?;
+            targets::report_stopped_members(session, wanted).await;
             let clusters = info.cluster_addr_table.iter().filter(|(name, _)| wanted.is_none_or(|one| one == *name));
             let groups = clusters.flat_map(|(_, names)| names).filter_map(|name| info.broker_addr_table.get(name));
             groups.flat_map(|group| group.broker_addrs.values().cloned()).collect_tree()

@@ -45,25 +45,24 @@ async fn producers(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let (group, topic) = (arguments.require("g")?, arguments.require("t")?);
     let route = session.admin.topic_route(topic).await?;
     let mut found: Vec<Connection> = Vec::new();
-    let mut last_error = None;
     // Producers register only with the brokers that they send to, which may not be all of the topic's.
     for (_, address) in targets::brokers(&route) {
         match session.admin.producer_connections(address, group).await {
             Ok(connections) => found.extend(connections.connection_set),
-            Err(error) => last_error = Some(error),
+            // The broker does not know the group.
+            Err(error) if error.code() == Some(ResponseCode::SYSTEM_ERROR) => {}
+            Err(error) => session.report_failure(&error.into()),
         }
     }
     found.dyn_sort_by(|one, other| one.client_id.cmp(&other.client_id));
     found.dedup_by(|one, other| one.client_id == other.client_id);
-    match last_error.filter(|_| found.is_empty()) {
-        Some(error) if error.code() == Some(ResponseCode::SYSTEM_ERROR) => {
-            return Err(Failure::argument(format!(
-                "no producer of group {group} is connected to a broker of topic {topic}; producer -b HOST:PORT lists all"
-            )));
-        }
-        Some(error) => return Err(error.into()),
-        None => {}
+    if found.is_empty() && !session.has_failed() {
+        let text = format!(
+            "no producer of group {group} is connected to a broker of topic {topic}; producer -b HOST:PORT lists all"
+        );
+        return Err(Failure::NothingFound(None, text));
     }
+
     for (at, one) in found.iter().enumerate() {
         let (number, version) = (at + 1, text::version(one.version));
         record_client(session, one)?;

@@ -356,7 +356,9 @@ async fn delete(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     if is_lmq(group) && !has_legal_characters(group) {
         return Ok(());
     }
-    let members = targets::members(session, cluster).await?;
+    // A stopped slave copies its master's topics when it returns.
+    let groups = targets::groups_of(session, cluster).await?;
+    let members = BTreeSet::from_iter(groups.into_iter().flat_map(|group| group.broker_addrs.into_values()));
     for topic in [retry_topic(group), dead_letter_topic(group)] {
         if topic == retry_topic(group) && keeps_retry_topic(session, &masters, group).await? {
             continue;

@@ -71,7 +71,7 @@ pub(crate) const CLIENT_INFO: Command = Command {
 pub(crate) const GROUP_INFO: Command = Command {
     name: "getLiteGroupInfo",
     about: "Show a group's lag in lite topics",
-    kind: Kind::Shows,
+    kind: Kind::Gathers,
     options: &[
         PARENT,
         GROUP,

@@ -3,7 +3,7 @@
 use encoding_rs::Encoding;
 use raptormq_client::{IndexType, Message, PullFrom, PullStatus, QueueRange, ResponseCode};
 use raptormq_protocol::body::{
-    ConsumeMessageDirectlyResult, ConsumeQueueData, MessageQueue, QueryConsumeQueueResponseBody,
+    CMResult, ConsumeMessageDirectlyResult, ConsumeQueueData, MessageQueue, QueryConsumeQueueResponseBody,
 };
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::header::ConsumeMessageDirectlyResultRequestHeader;
@@ -56,7 +56,7 @@ pub(crate) const BY_ID: Command = Command {
 pub(crate) const BY_KEY: Command = Command {
     name: "queryMsgByKey",
     about: "Find messages by a key or a tag",
-    kind: Kind::Shows,
+    kind: Kind::Gathers,
     options: &[
         TOPIC,
         Opt::value("k", "msgKey", "The key, or with -p T the tag").required(),
@@ -135,6 +135,7 @@ async fn by_id(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let ids = arguments.require("i")?.split(',').map(str::trim).filter(|id| !id.is_empty());
     let format = arguments.get("f").map(charset).transpose()?;
     let consumer = consumer(arguments);
+    let is_action = consumer.is_some() || arguments.is("s", "true");
     for id in ids {
         // A bad id does not prevent the others from being processed.
         let outcome = async {
@@ -151,7 +152,8 @@ async fn by_id(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
             }
             Ok(())
         };
-        session.continue_after(outcome.await)?;
+        let outcome: Result<()> = outcome.await;
+        session.continue_after(if is_action { outcome.map_err(Failure::required) } else { outcome })?;
     }
     Ok(())
 }
@@ -266,6 +268,10 @@ async fn consume_directly(session: &Session<'_>, group: &str, client: &str, mess
     let result = session.admin.consume_directly(&session.admin.broker_of_message(message).await?, &header).await?;
     record!(session, "msgId": display_id(message), "result": result);
     print!(session, "{}", format_result(&result));
+
+    if !matches!(result.consume_result, Some(CMResult::CrSuccess | CMResult::CrCommit)) {
+        return Err(Failure::argument(format!("{client} has not consumed the message; see that client's log")));
+    }
     Ok(())
 }
 
@@ -307,8 +313,8 @@ async fn by_key(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     };
     let found = messages::query_all(session, arguments.get("c"), &query, index, arguments.get("l")).await?;
     if found.is_empty() {
-        return Err(Failure::Coded(
-            ResponseCode::NO_MESSAGE,
+        return Err(Failure::NothingFound(
+            Some(ResponseCode::NO_MESSAGE),
             format!("no message of topic {topic} has {what} {key} in that time range{advice}"),
         ));
     }
@@ -331,13 +337,13 @@ async fn by_unique_key(session: &Session<'_>, arguments: &Arguments) -> Result<(
     let (topic, id) = (arguments.require("t")?, arguments.require("i")?);
     let span = (arguments.number("s")?.unwrap_or(0), arguments.number("e")?.unwrap_or(i64::MAX));
     if let Some((group, client)) = consumer(arguments) {
-        let found = messages::find(session, arguments.get("c"), topic, id).await?;
+        let found = messages::find(session, arguments.get("c"), topic, id).await.map_err(Failure::required)?;
         return consume_directly(session, group, client, &found[0]).await;
     }
     let query = Query { topic, key: id, max: UNIQUE_MESSAGES_MAX, span };
     let mut found = messages::query_all(session, arguments.get("c"), &query, IndexType::UniqueKey, None).await?;
     if found.is_empty() {
-        return Err(Failure::Coded(ResponseCode::NO_MESSAGE, format!("no message {id} in topic {topic}")));
+        return Err(Failure::NothingFound(Some(ResponseCode::NO_MESSAGE), format!("no message {id} in topic {topic}")));
     }
     found.dyn_sort_by_key(|message| message.store_timestamp_ms);
     let count = if arguments.has("a") { found.len() } else { 1 };
@@ -367,9 +373,12 @@ async fn by_offset(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         (PullStatus::Found, Some(message)) => print_message(session, message, format).await,
         _ => {
             let (first, end) = (pulled.min_offset, pulled.max_offset);
-            Err(Failure::argument(format!(
-                "no message at offset {offset} of {queue}; its offsets range from {first} to {end} (exclusive)"
-            )))
+            Err(Failure::NothingFound(
+                None,
+                format!(
+                    "no message at offset {offset} of {queue}; its offsets range from {first} to {end} (exclusive)"
+                ),
+            ))
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use encoding_rs::{Encoding, UTF_8};
 use raptormq_client::{PullFrom, PullResult, PullStatus};
-use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::body::{MessageQueue, PERM_READ};
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::names::TOOLS_GROUP;
@@ -38,7 +38,7 @@ const END: Opt = Opt::timestamp("e", "endTimestamp ", "End time: milliseconds si
 pub(crate) const PRINT: Command = Command {
     name: "printMsg",
     about: "Print the messages of a topic",
-    kind: Kind::Shows,
+    kind: Kind::Gathers,
     options: &[
         TOPIC,
         CHARSET,
@@ -74,7 +74,7 @@ pub(crate) const PRINT_QUEUE: Command = Command {
 pub(crate) const CONSUME: Command = Command {
     name: "consumeMessage",
     about: "Read messages of a topic without changing any group's offsets",
-    kind: Kind::Shows,
+    kind: Kind::Gathers,
     options: &[
         TOPIC,
         Opt::value("b", "brokerName", "With -i: name of the broker"),
@@ -167,6 +167,13 @@ impl Span {
         let Subscription { group, expression } = subscription;
         let from = PullFrom { queue: &self.queue, group, expression, offset, messages_max: count };
         let mut pulled = session.admin.pull(&self.address, from).await?;
+        if pulled.status == PullStatus::OffsetIllegal && (offset + 1..self.to).contains(&pulled.next_offset) {
+            session.report_failure(&Failure::argument(format!(
+                "offset {offset} of {} has expired, so the rest of that queue is left out; repeat the command",
+                self.queue
+            )));
+        }
+
         if let Some(end_ms) = self.end_ms {
             pulled.messages.retain(|message| message.store_timestamp_ms <= end_ms);
         }
@@ -178,6 +185,24 @@ impl Span {
     }
 }
 
+/// The queues of a topic that can be read. Reports a failure for each broker that has other ones, unless `only` names
+/// another broker.
+async fn readable_queues(
+    session: &Session<'_>,
+    topic: &str,
+    only: Option<&str>,
+) -> Result<Vec<(MessageQueue, String)>> {
+    for queues in session.admin.topic_route(topic).await?.queue_datas {
+        let broker = queues.broker_name;
+        if queues.perm & PERM_READ == 0 && only.is_none_or(|only| only == broker) {
+            session.report_failure(&Failure::argument(format!(
+                "topic {topic} is not readable on {broker}, which is left out; allow reading with updateTopicPerm"
+            )));
+        }
+    }
+    Ok(session.admin.subscribe_queues(topic).await?)
+}
+
 async fn print_topic(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let topic = arguments.require("t")?;
     let format = MessageFormat {
@@ -186,7 +211,7 @@ async fn print_topic(session: &Session<'_>, arguments: &Arguments) -> Result<()>
     };
     let times = TimeRange { begin_ms: arguments.timestamp("b")?, end_ms: arguments.timestamp("e")? };
     let expression = arguments.untrimmed("s").map_or("*", str::trim_ascii);
-    let queues = session.admin.subscribe_queues(arguments.get("l").unwrap_or(topic)).await?;
+    let queues = readable_queues(session, arguments.get("l").unwrap_or(topic), None).await?;
     let count = queues.len();
     let mut printed = 0_u64;
     for (at, (queue, address)) in queues.into_iter().enumerate() {
@@ -304,7 +329,7 @@ async fn consume(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     let times = TimeRange { begin_ms: begin_ms.filter(|time| *time > 0), end_ms: end_ms.filter(|time| *time > 0) };
     let group = arguments.get("g").unwrap_or(TOOLS_GROUP);
     let (Some(broker_name), Some(queue_id)) = (arguments.get("b"), queue_id) else {
-        let mut queues = session.admin.subscribe_queues(topic).await?;
+        let mut queues = readable_queues(session, topic, arguments.get("b")).await?;
         if let Some(name) = arguments.get("b") {
             queues.retain(|(queue, _)| queue.broker_name == name);
             if queues.is_empty() {

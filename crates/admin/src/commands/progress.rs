@@ -23,7 +23,7 @@ use crate::session::{CONCURRENT_QUERIES_MAX, Session, line, record};
 pub(crate) const COMMAND: Command = Command {
     name: "consumerProgress",
     about: "Show the offsets and lag of consumer groups",
-    kind: Kind::Shows,
+    kind: Kind::Gathers,
     options: &[
         Opt::value("g", "groupName", "Only this group, with its queues"),
         Opt::value("t", "topicName", "Only this topic"),

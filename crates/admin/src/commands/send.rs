@@ -192,11 +192,11 @@ async fn probe_broker(session: &Session<'_>, arguments: &Arguments) -> Result<()
     let mut round = queues.iter().cycle();
     // A warm-up message opens the connection.
     if let Some((queue, address)) = round.next() {
-        session.admin.send_to(address, queue, PROBE_GROUP, &message).await?;
+        targets::send_to(session, address, queue, PROBE_GROUP, &message).await?;
     }
     for (queue, address) in round.take(count) {
         let begin = Instant::now();
-        let receipt = session.admin.send_to(address, queue, PROBE_GROUP, &message).await?;
+        let receipt = targets::send_to(session, address, queue, PROBE_GROUP, &message).await?;
         let time = begin.elapsed();
         record!(
             session,
@@ -223,7 +223,7 @@ async fn probe_topic(session: &Session<'_>, arguments: &Arguments) -> Result<()>
     for (at, (queue, address)) in queues.iter().cycle().take(amount).enumerate() {
         session.progress(|| format!("message {} of {amount}", at + 1));
         let begin = Instant::now();
-        let outcome = session.admin.send_to(address, queue, &group, &message).await;
+        let outcome = targets::send_to(session, address, queue, &group, &message).await;
         let time = begin.elapsed();
         times.add(time);
         let (broker, id, is_sent) = (&queue.broker_name, queue.queue_id, outcome.is_ok().to_string());
@@ -342,7 +342,7 @@ async fn probe(session: &Session<'_>, broker: &str, body: &str, amount: usize) -
     };
     for (queue, address) in queues.iter().cycle().take(amount) {
         let begin = Instant::now();
-        if let Err(error) = session.admin.send_to(address, queue, &group, &message).await {
+        if let Err(error) = targets::send_to(session, address, queue, &group, &message).await {
             failed += 1;
             session.report_failure(&error.into());
         }

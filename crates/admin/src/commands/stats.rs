@@ -28,7 +28,7 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const ALL: Command = Command {
     name: "statsAll",
     about: "Show how much is sent to each topic and consumed by each group",
-    kind: Kind::Shows,
+    kind: Kind::Gathers,
     options: &[
         Opt::flag("a", "activeTopic", "Only topics with sends or consumption today"),
         Opt::value("t", "topic", "Only this topic"),
@@ -94,8 +94,8 @@ struct Topic<'t> {
 
 async fn topic_of<'t>(session: &Session<'_>, name: &'t str) -> Result<Topic<'t>> {
     let route = session.admin.topic_route(name).await?;
-    let sent = throughput(session, &route, PUT_NUMS, name).await;
     let groups = session.admin.consumer_groups(name, &route).await?;
+    let sent = throughput(session, &route, PUT_NUMS, name).await;
     Ok(Topic { name, route, sent, groups })
 }
 
@@ -203,7 +203,7 @@ fn print_line(session: &Session<'_>, line: Line<'_>, only_active: bool) -> Resul
 async fn throughput(session: &Session<'_>, route: &TopicRouteData, name: &str, key: &str) -> Throughput {
     let mut sum = Throughput::default();
     for address in route.broker_datas.iter().filter_map(|group| group.broker_addrs.get(&MASTER_ID)) {
-        if let Ok(stats) = session.admin.stats(address, name, key).await {
+        if let Some(stats) = traffic::read(session, address, name, key).await {
             sum.per_second += stats.stats_minute.map_or(0.0, |minute| minute.tps);
             sum.day += traffic::daily_total(&stats);
         }
@@ -218,7 +218,7 @@ async fn monitor(session: &Session<'_>) -> Result<()> {
         tokio::select! {
                    _ = rounds.tick() => {
                        session.continue_after(round(session).await)?;
-        session.warn_of_missed_brokers().await;
+        session.report_missed_brokers().await;
                    }
                    event = moved.next() => {
                        let Some(event) = event else { return Ok(()) };

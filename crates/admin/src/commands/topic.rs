@@ -95,7 +95,7 @@ pub(crate) const ROUTE: Command = Command {
 pub(crate) const STATUS: Command = Command {
     name: "topicStatus",
     about: "Show the offsets of a topic's queues",
-    kind: Kind::Shows,
+    kind: Kind::Gathers,
     options: &[TOPIC, Opt::value("c", "cluster", "Query the brokers of this cluster instead of the topic's")],
     run: Run::Handler(|session, arguments| Box::pin(status(session, arguments))),
 };
@@ -651,7 +651,7 @@ async fn update_order(session: &Session<'_>, arguments: &Arguments) -> Result<()
             print!(session, "update orderConf success. topic=[{topic}], orderConf=[{order}]");
         }
         "delete" => {
-            order_of(session, topic).await?;
+            order_of(session, topic).await.map_err(Failure::required)?;
             let work = session.admin.delete_kv_config(ORDER_TOPIC_CONFIG, topic);
             session.change(format_args!("delete the order of topic {topic}"), work).await?;
             record!(session, "topic": topic);
@@ -665,7 +665,7 @@ async fn update_order(session: &Session<'_>, arguments: &Arguments) -> Result<()
 async fn order_of(session: &Session<'_>, topic: &str) -> Result<String> {
     match session.admin.kv_config(ORDER_TOPIC_CONFIG, topic).await {
         Err(error) if error.code() == Some(ResponseCode::QUERY_NOT_FOUND) => {
-            Err(Failure::argument(format!("topic {topic} has no order configuration; set one with -m put")))
+            Err(Failure::NothingFound(None, format!("topic {topic} has no order configuration; set one with -m put")))
         }
         order => Ok(order?),
     }

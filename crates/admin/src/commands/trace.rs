@@ -15,7 +15,7 @@ use crate::session::{Session, line, record};
 pub(crate) const COMMAND: Command = Command {
     name: "queryMsgTraceById",
     about: "Show the trace of a message, if its clients record traces",
-    kind: Kind::Shows,
+    kind: Kind::Gathers,
     options: &[
         Opt::value("i", "msgId", "The producer-assigned message id").required(),
         Opt::value("t", "traceTopic", "The trace topic (default: RMQ_SYS_TRACE_TOPIC)"),
@@ -37,9 +37,10 @@ async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
     // A trace is also indexed by its message's keys, so the query can find traces of other ids.
     let views: Vec<TraceRecord> = records.iter().flat_map(|record| TraceRecord::read(id, record)).collect();
     if views.is_empty() {
-        return Err(Failure::argument(format!(
-            "no trace of {id} in {topic}: its clients have tracing disabled, or it is outside the time range"
-        )));
+        return Err(Failure::NothingFound(
+            None,
+            format!("no trace of {id} in {topic}: its clients have tracing disabled, or it is outside the time range"),
+        ));
     }
     let mut consumed: BTreeMap<String, Vec<TraceRecord>> = BTreeMap::new();
     for view in views {

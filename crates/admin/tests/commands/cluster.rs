@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_admin::{Invocation, Style, run_on};
+use raptormq_admin::{Invocation, run_on};
 use raptormq_client::{Client, ConsumeFrom, Message};
 use raptormq_testkit::{Cluster, until};
 
@@ -40,7 +40,7 @@ pub(crate) async fn call_with(cluster: &Cluster, line: &str, system_properties: 
     let (done, outcome) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || {
         let (mut out, mut errors) = (Vec::new(), Vec::new());
-        let invocation = Invocation { style: Style::Raptormq, words, system_properties };
+        let invocation = Invocation { words, system_properties };
         let status = run_on(invocation, &mut out, &mut errors);
         let text = |bytes| String::from_utf8(bytes).expect("commands print text");
         // The receiver is dropped if the test has already ended.
@@ -57,6 +57,13 @@ pub(crate) async fn ok(cluster: &Cluster, line: &str) -> String {
 /// Like [`call`], but asserts a failure with a one-line error, and returns that line.
 pub(crate) async fn rejected(cluster: &Cluster, line: &str) -> String {
     call(cluster, line).await.failure(line)
+}
+
+/// Like [`call`], but asserts a query that succeeds without a result, and returns the line that says so.
+pub(crate) async fn nothing_found(cluster: &Cluster, line: &str) -> String {
+    let outcome = call(cluster, line).await;
+    assert_eq!((outcome.status, outcome.errors.lines().count()), (0, 1), "{line}: {outcome:?}");
+    outcome.errors
 }
 
 #[tokio::test]
@@ -117,7 +124,7 @@ async fn a_message_is_sent_and_found_in_every_way() {
     assert_eq!(counted, format!("Tag: {:<30} Count: 1\n", "TagA"));
     assert!(ok(&cluster, &format!("consumeMessage -t Orders -b {name} -i 1")).await.starts_with("Consume ok\nMSGID: "));
     assert!(ok(&cluster, "queryCq -t Orders -q 1 -i 0 -c 1").await.starts_with("Queue data: \nmax: 1, min: 0\n"));
-    assert!(rejected(&cluster, "queryMsgById -t Orders -i xyz").await.contains("no message xyz in topic Orders"));
+    assert!(nothing_found(&cluster, "queryMsgById -t Orders -i xyz").await.contains("no message xyz in topic Orders"));
     assert!(
         rejected(&cluster, &format!("queryMsgByOffset -t Orders -b {name} -i 1 -o 9")).await.contains("from 0 to 1")
     );
@@ -294,10 +301,7 @@ async fn output_is_available_as_json() {
     let replication = records(&cluster, "haStatus -c DefaultCluster").await;
     assert_eq!((&replication[0]["address"], &replication[0]["haStatus"]["master"]), (&address.into(), &true.into()));
     let output = rejected_with(&cluster, "updateTopic -c DefaultCluster -t Orders --json", 2).await;
-    assert_eq!(
-        output,
-        "mqadmin updateTopic: --json is not supported by this command; it accepts --dry-run, --strict-exit\n"
-    );
+    assert_eq!(output, "mqadmin updateTopic: --json is not supported by this command; it accepts --dry-run\n");
     assert!(rejected_with(&cluster, "topicList --watch 0", 2).await.contains("expected a number of seconds"));
     cluster.shutdown().await;
 }

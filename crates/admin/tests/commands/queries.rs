@@ -24,7 +24,7 @@ async fn a_message_is_found_by_tag_by_time_and_in_its_lite_topic() {
 
     let by_id = format!("queryMsgByUniqueKey -t Chats -i {id}");
     assert_eq!(ok(&cluster, &format!("{by_id} --s")).await, ok(&cluster, &format!("{by_id} -a -s 1000")).await);
-    assert!(rejected(&cluster, &format!("{by_id} -s 0 -e 1000")).await.contains("no message"));
+    assert!(crate::cluster::nothing_found(&cluster, &format!("{by_id} -s 0 -e 1000")).await.contains("no message"));
 
     let in_lite_topic = ok(&cluster, "queryMsgByOffset -t %LMQ%$Chats$b -r Chats -b broker-a -i 0 -o 0 -f UTF-8").await;
     assert!(in_lite_topic.contains("Message Body:        second\n"), "{in_lite_topic}");

@@ -82,8 +82,8 @@ async fn a_failure_has_the_words_that_scripts_search_for() {
     for (line, cause) in [
         ("topicRoute -t Nothing", "CODE: 17  DESC: No topic route info"),
         ("consumerConnection -g nobody", "CODE: 17 "),
-        ("consumerConnection -g readers", "CODE: 206 "),
-        ("queryMsgByKey -t Orders -k none", "CODE: 208 "),
+        ("queryMsgById -t Orders -i xyz -s true", "CODE: 208 "),
+        ("queryMsgByUniqueKey -t Orders -i xyz -g readers -d client", "CODE: 208 "),
         ("queryMsgById -i xyz", "needs -t"),
         ("updateTopic -c DefaultCluster -t Orders -p 9", "permission 9"),
         ("updateTopicPerm -c DefaultCluster -t Orders -p 8", "permission 8"),
@@ -95,6 +95,29 @@ async fn a_failure_has_the_words_that_scripts_search_for() {
         let output = rejected(&cluster, line).await;
         assert!(["SubCommandException", "Caused by: ", cause].iter().all(|words| output.contains(words)), "{output}");
     }
+}
+
+#[tokio::test]
+async fn a_query_that_finds_nothing_has_those_words_too_but_succeeds() {
+    let cluster = with_orders().await;
+    for (line, cause) in [
+        ("consumerConnection -g readers", "CODE: 206 "),
+        ("consumerStatus -g readers", "CODE: 206 "),
+        ("producerConnection -g writers -t Orders", "no producer"),
+        ("queryMsgByKey -t Orders -k none", "CODE: 208 "),
+        (&format!("queryMsgByOffset -t Orders -b {} -i 0 -o 99", cluster.broker_name()), "no message"),
+        ("updateOrderConf -t Orders -m get", "no order configuration"),
+    ] {
+        let output = crate::cluster::nothing_found(&cluster, line).await;
+        assert!(output.contains("SubCommandException") && output.contains(cause), "{output}");
+    }
+}
+
+#[tokio::test]
+async fn a_list_without_an_end_is_rejected_with_the_limit() {
+    let cluster = Cluster::start().await.unwrap();
+    let output = rejected(&cluster, "updateTopicList -c DefaultCluster -f /dev/zero").await;
+    assert!(output.contains("/dev/zero: the file is larger than 67108864 bytes"), "{output}");
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
-use raptormq_admin::{Invocation, Style, run_on};
+use raptormq_admin::{Invocation, run_on};
 use raptormq_client::{Client, Message};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::message::record::{self, Placement, RecordParts};
@@ -226,7 +226,7 @@ impl Scenario<'_> {
         let (done, outcome) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             let (mut out, mut errors) = (LimitedOutput { text: Vec::new(), lines_left }, Vec::new());
-            let invocation = Invocation { style: Style::Raptormq, words, system_properties };
+            let invocation = Invocation { words, system_properties };
             let status = run_on(invocation, &mut out, &mut errors);
             // The receiver is dropped if the test has already ended.
             drop(done.send((status, out.text, errors)));

@@ -14,7 +14,7 @@ use raptormq_remoting::Request;
 use raptormq_testkit::{Cluster, Controllers, Peer, until_blocking};
 
 use crate::cli::credentials::Account;
-use crate::cli::start::{CLEAR, Ending, Extras, Invocation, Style, run_on, run_with, status};
+use crate::cli::start::{CLEAR, Ending, Extras, Invocation, run_on, run_with};
 use crate::command::{Command, DRY_RUN, Extra, JSON, NUMBER, Run, TIME, WATCH};
 use crate::commands;
 use crate::commons_cli::{Known, Need};
@@ -76,6 +76,9 @@ const MAY_BE_NEW: &[(&str, &str)] = &[
     ("consumerProgress", "c"),
     ("resetOffsetByTime", "c"),
     ("skipAccumulatedMessage", "c"),
+    // Brokers do not tell an unknown producer group from one without clients, and name servers need no topic for an order.
+    ("producerConnection", "g"),
+    ("updateOrderConf", "t"),
     // The offline group is reported first.
     ("getConsumerStatus", "t"),
     // The unknown broker group is reported first.
@@ -117,7 +120,7 @@ fn call_with(words: Vec<String>, ours: &[Extra]) -> CallResult {
     let (line, begin) = (words.join(" "), Instant::now());
     let directory = tempfile::tempdir().unwrap();
     let system_properties = BTreeMap::from([("java.io.tmpdir".to_owned(), directory.path().display().to_string())]);
-    let invocation = Invocation { style: Style::Mqadmin, words, system_properties };
+    let invocation = Invocation { words, system_properties };
     let (mut out, mut errors) = (LimitedOutput(Vec::new()), Vec::new());
     let mut streams =
         Streams { out: &mut out, errors: &mut errors, is_terminal: false, has_colors: false, shows_progress: false };
@@ -128,26 +131,26 @@ fn call_with(words: Vec<String>, ours: &[Extra]) -> CallResult {
 }
 
 impl CallResult {
-    /// Describes the problem unless the command ended in time, with at most one error line, and with an exit status
-    /// that reflects the error (except in RocketMQ's style).
+    /// Describes the problem unless the command ended in time, and with one error line if it failed. A query may also say
+    /// in one line that it has found nothing.
     fn problem(&self) -> Option<String> {
         let name = self.line.split(' ').next().unwrap_or_default();
-        let statuses = [(Style::Raptormq, false), (Style::Mqadmin, true), (Style::Mqadmin, false)]
-            .map(|(style, is_strict)| status(self.ending, style, is_strict));
-        let (expected, lines) = match self.ending {
-            Ending::Done => ([0, 0, 0], 0),
-            Ending::Failed => ([1, 1, 0], 1),
-            Ending::Unsupported => ([1, 1, 1], 1),
+        let lines = match self.ending {
+            Ending::Done => usize::from(self.has_found_nothing()),
+            Ending::Failed | Ending::Unsupported => 1,
             _ => return Some(format!("{self:?}")),
         };
         let is_error = |line: &str| line.starts_with(&format!("mqadmin {name}: "));
         let errors: Vec<&str> = self.errors.lines().filter(|line| !is_fixture_warning(line)).collect();
-        let is_right = self.took < TIME_MAX
-            && !self.has_colors()
-            && errors.len() == lines
-            && errors.into_iter().all(is_error)
-            && statuses == expected;
+        let is_right =
+            self.took < TIME_MAX && !self.has_colors() && errors.len() == lines && errors.into_iter().all(is_error);
         (!is_right).then(|| format!("{self:?}"))
+    }
+
+    fn has_found_nothing(&self) -> bool {
+        ["no message ", "no trace of ", "no producer of ", "has no order configuration", "is not online: none of"]
+            .iter()
+            .any(|words| self.errors.contains(words))
     }
 
     /// Whether the output contains terminal escape sequences.
@@ -346,7 +349,7 @@ fn a_mistyped_option_stops_a_change_and_is_reported_by_other_commands() {
 
         let result = call(words);
         assert!(result.errors.contains("unexpected word '\u{2013}x' after -n"), "{result:?}");
-        assert_eq!(result.ending == Ending::InvalidOptions, command.kind.changes_cluster(), "{result:?}");
+        assert_eq!(result.ending == Ending::Invalid, command.kind.changes_cluster(), "{result:?}");
     }
 }
 
@@ -572,7 +575,7 @@ fn state(fixture: &Fixture) -> Vec<String> {
     ]
     .map(|line| {
         let words = line.split(' ').chain(["-n", &fixture.namesrv]).map(str::to_owned).collect();
-        let invocation = Invocation { style: Style::Raptormq, words, system_properties: BTreeMap::new() };
+        let invocation = Invocation { words, system_properties: BTreeMap::new() };
         let (mut out, mut errors) = (Vec::new(), Vec::new());
         run_on(invocation, &mut out, &mut errors);
         let text = String::from_utf8([out, errors].concat()).unwrap();
@@ -628,7 +631,7 @@ impl Write for Rounds {
 
 /// Returns what a command prints on a terminal with `--watch 1`.
 fn watched(words: Vec<String>) -> (Ending, String) {
-    let invocation = Invocation { style: Style::Raptormq, words, system_properties: BTreeMap::new() };
+    let invocation = Invocation { words, system_properties: BTreeMap::new() };
     let (mut out, mut errors) = (Rounds::default(), Vec::new());
     let mut streams =
         Streams { out: &mut out, errors: &mut errors, is_terminal: true, has_colors: true, shows_progress: false };

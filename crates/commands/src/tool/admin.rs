@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use raptormq_admin::{Shell, Style};
+use raptormq_admin::Shell;
 
 use super::completions;
 use super::context::rocketmq_tools;
@@ -21,7 +21,7 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         return status;
     }
 
-    let style = if invocation.program.ends_with("mqadmin") { Style::Mqadmin } else { Style::Raptormq };
+    let has_examples = !invocation.program.ends_with("mqadmin");
     let words = Vec::from_iter(invocation.words.iter().map(String::as_str));
     // The admin crate's own script would end the completion of raptormq's other commands.
     if let ["completions", shell] = words[..]
@@ -31,31 +31,31 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     }
 
     match words[..] {
-        [] | ["help" | "-h" | "--help"] if style == Style::Raptormq => {
-            let status = execute(style, invocation);
+        [] | ["help" | "-h" | "--help"] if has_examples => {
+            let status = execute(invocation);
             say!("\n{EXAMPLES}");
             status
         }
         // These reach no server, so they must work even if the context is unusable.
-        [] | ["help" | "man", ..] => execute(style, invocation),
+        [] | ["help" | "man", ..] => execute(invocation),
         _ => {
             let program = invocation.program.clone();
-            execute_in_context(style, invocation).unwrap_or_else(|error| super::fail(&program, &error))
+            execute_in_context(invocation).unwrap_or_else(|error| super::fail(&program, &error))
         }
     }
 }
 
-fn execute_in_context(style: Style, mut invocation: Invocation) -> anyhow::Result<ExitCode> {
+fn execute_in_context(mut invocation: Invocation) -> anyhow::Result<ExitCode> {
     rocketmq_tools::apply_requested(&mut invocation)?;
-    let Some(context) = invocation.context.take() else { return Ok(execute(style, invocation)) };
+    let Some(context) = invocation.context.take() else { return Ok(execute(invocation)) };
 
     let Invocation { words, mut system_properties, .. } = invocation;
     rocketmq_tools::replace_properties(&context, &mut system_properties);
     let account = rocketmq_tools::account(&context);
-    Ok(raptormq_admin::unstable::run_as(account, raptormq_admin::Invocation { style, words, system_properties }))
+    Ok(raptormq_admin::unstable::run_as(account, raptormq_admin::Invocation { words, system_properties }))
 }
 
-fn execute(style: Style, invocation: Invocation) -> ExitCode {
+fn execute(invocation: Invocation) -> ExitCode {
     let Invocation { words, system_properties, .. } = invocation;
-    raptormq_admin::run(raptormq_admin::Invocation { style, words, system_properties })
+    raptormq_admin::run(raptormq_admin::Invocation { words, system_properties })
 }

@@ -211,30 +211,28 @@ fn name_servers_are_those_of_the_option_else_of_the_property_else_of_the_environ
         assert!(listed.stdout.contains("TBW102") && listed.stderr.is_empty(), "{line}: {listed:?}");
     }
     let without = mqadmin(home.path(), "topicList", &[]);
-    assert_eq!((without.stdout.as_str(), without.status, without.stderr.lines().count()), ("", Some(0), 1));
+    assert_eq!((without.stdout.as_str(), without.status, without.stderr.lines().count()), ("", Some(1), 1));
     assert!(without.stderr.contains("-n HOST:PORT or NAMESRV_ADDR"), "{without:?}");
 }
 
 #[test]
-fn the_exit_code_is_rocketmqs_unless_strict_mode_is_on() {
+fn a_failure_has_a_failing_status_under_both_names() {
     let home = tempfile::tempdir().unwrap();
     let (_server, namesrv) = standalone(home.path());
-    let strict = [("NAMESRV_ADDR", namesrv.as_str()), ("MQADMIN_STRICT_EXIT", "1")];
-    for (line, lenient, is_wrong, ours) in [
-        ("topicRoute -t TBW102", 0, 0, 0),
-        ("topicRoute -t noSuchTopic", 0, 1, 1),
-        ("topicRoute", 1, 1, 2),
-        ("noSuchCommand", 0, 1, 2),
-        ("addBroker -c x:1 -b broker.conf", 1, 1, 1),
+    for (line, status) in [
+        ("topicRoute -t TBW102", 0),
+        ("queryMsgByKey -t TBW102 -k none", 0),
+        ("topicRoute -t noSuchTopic", 1),
+        ("updateTopic -c NoSuchCluster -t Orders", 1),
+        ("topicRoute", 1),
+        ("noSuchCommand", 1),
+        ("addBroker -c x:1 -b broker.conf", 1),
     ] {
-        let status = |line: &str, variables: &[(&str, &str)]| mqadmin(home.path(), line, variables).status;
-        let by_option = status(&format!("{line} --strict-exit"), &strict[..1]);
-        let found = [status(line, &strict[..1]), by_option, status(line, &strict)];
-        assert_eq!(found, [Some(lenient), Some(is_wrong), Some(is_wrong)], "{line}");
-        let words: Vec<&str> = ["admin"].into_iter().chain(line.split(' ')).collect();
+        assert_eq!(mqadmin(home.path(), line, &[("NAMESRV_ADDR", &namesrv)]).status, Some(status), "{line}");
+
         let mut command = raptormq(home.path());
-        command.args(words).env("NAMESRV_ADDR", &namesrv).stdout(Stdio::null()).stderr(Stdio::null());
-        assert_eq!(command.status().unwrap().code(), Some(ours), "{line}");
+        command.arg("admin").args(line.split(' ')).env("NAMESRV_ADDR", &namesrv);
+        assert_eq!(process::run(&mut command).status, Some(status), "{line}");
     }
 }
 

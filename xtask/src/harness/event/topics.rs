@@ -233,7 +233,7 @@ pub(super) fn run(scene: &Scene<'_>, line: &str) -> Result<bool> {
     fs::write(home.join("conf/tools.yml"), format!("accessKey: {}\nsecretKey: {}\n", OPERATOR.0, OPERATOR.1))?;
     let mut command = Command::new(&scene.stage.binary);
     command.args(line.split(' ')).args(["-n", &scene.stage.load.name_servers.join(";")]);
-    let output = command.env("ROCKETMQ_HOME", &home).env("TMPDIR", &home).env("MQADMIN_STRICT_EXIT", "1").output()?;
+    let output = command.env("ROCKETMQ_HOME", &home).env("TMPDIR", &home).output()?;
     scene.log(&format!("{line}: {} {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
     Ok(output.status.success())
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use raptormq_admin::{Invocation, Style, run_on};
+use raptormq_admin::{Invocation, run_on};
 use raptormq_proxy::RunningProxy;
 use raptormq_testkit::{Cluster, Peer};
 use tokio::sync::Semaphore;
@@ -102,7 +102,7 @@ impl Servers {
         let system_properties = [("java.io.tmpdir".to_owned(), self.cluster.directory().display().to_string())].into();
         let run = move || {
             let (mut out, mut errors) = (Vec::new(), Vec::new());
-            let status = run_on(Invocation { style: Style::Raptormq, words, system_properties }, &mut out, &mut errors);
+            let status = run_on(Invocation { words, system_properties }, &mut out, &mut errors);
             (status, String::from_utf8(out).unwrap(), String::from_utf8(errors).unwrap())
         };
         let _permit = self.commands.acquire().await.unwrap();
