@@ -1,3 +1,3 @@
 #!/bin/sh
 # producer.sh [options]: sends to BenchmarkTest and prints throughput and latency, in the background; -h lists the options.
-sh "$(dirname "$(readlink -f "$0")")/runclass.sh" org.apache.rocketmq.example.benchmark.Producer "$@" &
+exec sh "$(dirname "$(readlink -f "$0")")/runclass.sh" --background org.apache.rocketmq.example.benchmark.Producer "$@"

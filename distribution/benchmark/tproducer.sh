@@ -1,3 +1,3 @@
 #!/bin/sh
 # tproducer.sh [options]: sends to BenchmarkTest and prints throughput and latency, in the background; -h lists the options.
-sh "$(dirname "$(readlink -f "$0")")/runclass.sh" org.apache.rocketmq.example.benchmark.TransactionProducer "$@" &
+exec sh "$(dirname "$(readlink -f "$0")")/runclass.sh" --background org.apache.rocketmq.example.benchmark.TransactionProducer "$@"

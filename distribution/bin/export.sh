@@ -1,6 +1,6 @@
 #!/bin/sh
 # Exports a cluster's configuration, topics, groups and statistics to DIR/rocketmq-metadata-export.json. Prompts for the
-# name servers, the cluster and the directory.
+# name servers, the cluster and the directory. If a broker cannot be read, the script fails, and leaves that file as it is.
 here=$(cd "$(dirname "$(readlink -f "$0")")" && pwd)
 
 names=
@@ -24,12 +24,9 @@ for what in Metrics Configs Metadata; do
   sh "$here/mqadmin" "export$what" -c "$cluster" -n "$names" -f "$directory" || exit 1
 done
 
-part() {
-  if [ -s "$directory/$1.json" ]; then cat "$directory/$1.json"; else echo "{}"; fi
-}
 {
-  echo "{\"configs\": $(part configs),"
-  echo "\"metadata\": $(part metadata),"
-  echo "\"metrics\": $(part metrics)}"
+  printf '{"configs": ' && cat "$directory/configs.json" &&
+    printf ',\n"metadata": ' && cat "$directory/metadata.json" &&
+    printf ',\n"metrics": ' && cat "$directory/metrics.json" && echo '}'
 } > "$directory/rocketmq-metadata-export.json" || exit 1
 echo "[INFO] The RocketMQ metadata has been exported to the file:$directory/rocketmq-metadata-export.json"

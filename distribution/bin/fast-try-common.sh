@@ -53,7 +53,7 @@ launch() {
 }
 
 # await WHAT PATTERN ARGUMENT...: waits up to 15 s for mqadmin to print PATTERN, because the next step in the guides
-# needs it, and otherwise prints the servers' warnings. Exits if a server has failed to start.
+# needs it, and otherwise prints the servers' warnings and makes the script fail. Exits after an earlier failure.
 await() {
   [ -z "$has_failed" ] || exit 1
   what=$1 pattern=$2
@@ -62,6 +62,7 @@ await() {
     sh bin/mqadmin "$@" 2> /dev/null | grep -q "$pattern" && return
     sleep 0.2
   done
+  has_failed=true
   echo "No $what yet; see the logs in $output." >&2
   for name in $names; do
     sed -n "s/^warning:/$name:/p" "$output/$name.log" >&2
@@ -105,6 +106,7 @@ main() {
   case ${1:-} in
     start) start ;;
     stop) stop ;;
-    *) echo "Usage: sh $0 start|stop"; [ $# -gt 0 ] ;;
+    *) echo "Usage: sh $0 start|stop"; exit 1 ;;
   esac
+  [ -z "$has_failed" ]
 }

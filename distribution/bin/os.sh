@@ -8,6 +8,7 @@
 # - The I/O scheduler, for which current kernels choose a good default.
 set -eu
 dry=${1:-}
+case $dry in '' | -n) ;; *) echo "usage: os.sh [-n]" >&2; exit 1 ;; esac
 put() { # key value why
   echo "$1 = $2    # $3"
   [ "$dry" = -n ] || echo "$2" > "/proc/sys/$(echo "$1" | tr . /)"

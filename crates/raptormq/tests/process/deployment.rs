@@ -160,6 +160,7 @@ fn play_starts_both_servers_and_mqshutdown_stops_them_with_rocketmqs_output() {
         assert!(ended.stdout.contains(&format!("No {role} running.\n= {status}\n")), "{ended:?}");
     }
     assert!(ended.stdout.contains("No broker container running.\n= 255\nUseage: mqshutdown broker | "), "{ended:?}");
+    assert!(ended.stdout.contains("controller | proxy\n= 1\n"), "{ended:?}");
     assert!(text.contains("Start Name Server and Broker Successfully, "), "{ended:?}");
     for role in ["mqbroker", "mqnamesrv"] {
         let both = format!("The {role}() is running...\nSend shutdown request to {role}() OK\n= \n");

@@ -79,5 +79,20 @@ fn a_cluster_is_exported_into_one_file() {
     for part in ["\"configs\": {", "\"metadata\": {", "\"metrics\": {", "broker-a", "clusterScale"] {
         assert!(text.contains(part), "{part} in {text}");
     }
+    serde_json::from_str::<serde_json::Value>(&text).unwrap();
+
     assert_eq!(server.stop("TERM").status, Some(0));
+    command.stdin(std::fs::File::open(home.path().join("answers")).unwrap());
+    let ended = Process::start(&mut command).wait();
+    assert!(ended.status == Some(1) && !ended.stdout.contains("has been exported"), "{ended:?}");
+    assert_eq!(std::fs::read_to_string(home.path().join("out/rocketmq-metadata-export.json")).unwrap(), text);
+}
+
+#[test]
+fn a_script_fails_for_a_wrong_argument() {
+    let home = tempfile::tempdir().unwrap();
+    for (name, word) in [("dledger/fast-try.sh", "begin"), ("../benchmark/producer.sh", "--no-such-option")] {
+        let ended = raptormq_testkit::process::run(script(home.path(), name).arg(word));
+        assert_eq!(ended.status, Some(1), "{name}: {ended:?}");
+    }
 }
