@@ -1,7 +1,7 @@
 //! Reads a topic without joining a group or committing offsets. Intended for tools and replays.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures_util::FutureExt;
@@ -20,6 +20,7 @@ use crate::consumer::{ConsumeFrom, check_filter};
 use crate::error::{Error, ErrorKind, Result};
 use crate::names;
 use crate::route::{MASTER_ID, Route};
+use crate::unstable::Omissions;
 use crate::unstable::coverage::{Cause, Coverage, Gap};
 use crate::view::MessageView;
 
@@ -46,8 +47,8 @@ pub struct ReaderBuilder {
     from: ConsumeFrom,
     group: Option<String>,
     until_end: bool,
-    /// If set, a queue ends at a pull that is not permitted, and this cell gets the first such error.
-    pub(crate) rejection: Option<Arc<OnceLock<Error>>>,
+    /// See [`recording_omissions`](crate::unstable::recording_omissions).
+    pub(crate) omissions: Option<Arc<Omissions>>,
 }
 
 impl ReaderBuilder {
@@ -60,7 +61,7 @@ impl ReaderBuilder {
             from: ConsumeFrom::Last,
             group: None,
             until_end: false,
-            rejection: None,
+            omissions: None,
         }
     }
 
@@ -115,7 +116,7 @@ impl ReaderBuilder {
         }
         let (messages, receiver) = mpsc::channel(WAITING_MAX);
         let mut watcher = QueueWatcher {
-            source: Arc::new(Source { client: self.client, subscription, messages, rejection: self.rejection }),
+            source: Arc::new(Source { client: self.client, subscription, messages, omissions: self.omissions }),
             from: self.from,
             group: self.group,
             until_end: self.until_end,
@@ -194,8 +195,8 @@ struct Source {
     client: Client,
     subscription: SubscriptionData,
     messages: mpsc::Sender<MessageView>,
-    /// See [`ReaderBuilder::rejection`].
-    rejection: Option<Arc<OnceLock<Error>>>,
+    /// See [`ReaderBuilder::omissions`].
+    omissions: Option<Arc<Omissions>>,
 }
 
 /// Discovers new queues and starts a pull task for each.
@@ -287,10 +288,23 @@ impl Source {
     async fn pull_loop(&self, queue: MessageQueue, mut offset: i64, end: i64) {
         let mut broker_id = MASTER_ID;
         let mut empty_pulls = EmptyPulls::default();
+        let mut has_begun = false;
         while !self.client.is_closed() && offset < end {
             let began = Instant::now();
             match self.pull(&queue, offset, broker_id).await {
                 Ok(pulled) => {
+                    if let Some(omissions) = &self.omissions {
+                        // A start offset may be before the queue's first message.
+                        let has_expired = has_begun && matches!(pulled.outcome, PullOutcome::OffsetIllegal);
+                        if has_expired || pulled.next_offset < offset {
+                            omissions.shortened_queue.get_or_init(|| queue.clone());
+                        }
+                        for corrupt in pulled.corrupt.iter().filter(|corrupt| corrupt.offset < end) {
+                            omissions.add_corrupt(corrupt.store_timestamp_ms);
+                        }
+                    }
+                    has_begun |= pulled.count() > 0;
+
                     if pulled.next_offset < offset {
                         tracing::warn!(%queue, offset, "the queue no longer has this offset; it was purged, recreated or truncated");
                         // The messages up to the end are gone, and later ones may get their offsets.
@@ -313,11 +327,11 @@ impl Source {
                 }
                 Err(error) => {
                     // A slave may not have copied the account's permissions yet, so the master decides.
-                    if let Some(rejection) = &self.rejection
+                    if let Some(omissions) = &self.omissions
                         && error.kind() == ErrorKind::NotPermitted
                         && broker_id == MASTER_ID
                     {
-                        rejection.get_or_init(|| error);
+                        omissions.rejection.get_or_init(|| error);
                         return;
                     }
 

@@ -16,7 +16,8 @@ pub mod roster;
 
 use std::sync::{Arc, OnceLock};
 
-use raptormq_protocol::body::KVTable;
+use parking_lot::Mutex;
+use raptormq_protocol::body::{KVTable, MessageQueue};
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::names::GROUP_BYTES_MAX;
 use raptormq_protocol::unstable::group_names::is_legal_for_group;
@@ -40,9 +41,31 @@ pub fn with_retry_limit(message: Message, limit: i32) -> Message {
     message.put(name::MAX_RECONSUME_TIMES, limit.to_string())
 }
 
-/// Makes a reader give up the queues that it may not pull, instead of retrying. `rejection` gets the first such error.
-pub fn ending_at_rejection(mut reader: ReaderBuilder, rejection: Arc<OnceLock<Error>>) -> ReaderBuilder {
-    reader.rejection = Some(rejection);
+/// What a reader has left out, besides its [missing brokers](crate::Reader::missing_brokers). It logs the details.
+#[derive(Default)]
+pub struct Omissions {
+    /// The first error of a pull that is not permitted.
+    pub rejection: OnceLock<Error>,
+    /// A queue that has lost messages before the reader got to them.
+    pub shortened_queue: OnceLock<MessageQueue>,
+    first_corrupt_ms: Mutex<Option<i64>>,
+}
+
+impl Omissions {
+    /// The earliest store time of a message that was skipped because it is corrupt.
+    pub fn first_corrupt_ms(&self) -> Option<i64> {
+        *self.first_corrupt_ms.lock()
+    }
+
+    pub(crate) fn add_corrupt(&self, store_timestamp_ms: i64) {
+        let mut first = self.first_corrupt_ms.lock();
+        *first = Some(first.map_or(store_timestamp_ms, |first| first.min(store_timestamp_ms)));
+    }
+}
+
+/// Makes a reader record what it leaves out. It then gives up the queues that it may not pull, instead of retrying.
+pub fn recording_omissions(mut reader: ReaderBuilder, omissions: Arc<Omissions>) -> ReaderBuilder {
+    reader.omissions = Some(omissions);
     reader
 }
 

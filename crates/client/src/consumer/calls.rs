@@ -70,6 +70,13 @@ pub(crate) struct Pulled {
     pub(crate) suggested_broker_id: i64,
     /// See [`is_unserved`].
     pub(crate) is_unserved: bool,
+    pub(crate) corrupt: Vec<Corrupt>,
+}
+
+/// A message of a response that was skipped, because it cannot be decoded.
+pub(crate) struct Corrupt {
+    pub(crate) offset: i64,
+    pub(crate) store_timestamp_ms: i64,
 }
 
 impl Pulled {
@@ -124,6 +131,7 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         code => return Err(Error::from_response(code.0, response.remark.as_deref(), address)),
     };
     let header: PullMessageResponseHeader = read_header(&response)?;
+    let mut corrupt = Vec::new();
     if let PullOutcome::Found(messages) = &mut outcome {
         let origin = Origin {
             queue: client.queue_without_namespace(pull.queue),
@@ -131,7 +139,7 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         };
         let unreadable =
             |error| Error::protocol(format!("{address} sent messages that cannot be decoded")).with_source(error);
-        *messages = decode::messages(pull, origin, &header, &response.body).map_err(unreadable)?;
+        *messages = decode::messages(pull, origin, &header, &response.body, &mut corrupt).map_err(unreadable)?;
     }
     Ok(Pulled {
         outcome,
@@ -139,6 +147,7 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         max_offset: header.max_offset,
         suggested_broker_id: header.suggest_which_broker_id,
         is_unserved: is_unserved(&response, pull.offset),
+        corrupt,
     })
 }
 

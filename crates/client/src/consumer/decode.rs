@@ -11,23 +11,24 @@ use raptormq_protocol::message::record::{RecordError, RecordView, body_crc};
 use raptormq_protocol::message::{MessageExt, sys_flag};
 use raptormq_protocol::unstable::inner_batch;
 
-use super::calls::{self, BODY_BYTES_MAX, Pull};
+use super::calls::{self, BODY_BYTES_MAX, Corrupt, Pull};
 use crate::names;
 use crate::view::MessageView;
 use crate::view::encoded::{CHUNK_BYTES_MAX, Chunk, Encoded, Origin};
 
 /// The messages of a response. Skips one whose body is corrupt or cannot be decompressed, because it would block the
-/// queue and pulling it again would not help.
+/// queue and pulling it again would not help. Such a message is added to `corrupt`.
 pub(super) fn messages(
     pull: &Pull<'_>,
     origin: Origin,
     header: &PullMessageResponseHeader,
     body: &[u8],
+    corrupt: &mut Vec<Corrupt>,
 ) -> Result<Vec<MessageView>, RecordError> {
     let topic = pull.queue.topic.as_str();
     let is_retry = topic.starts_with(names::RETRY_PREFIX);
     let origin = Arc::new(origin);
-    let mut decoder = Decoder { pull, header, origin: &origin, messages: Vec::new() };
+    let mut decoder = Decoder { pull, header, origin: &origin, messages: Vec::new(), corrupt };
     let mut chunker = Chunker::new(body, &origin, None);
     let mut rest = body;
     while !rest.is_empty() {
@@ -55,6 +56,7 @@ struct Decoder<'a> {
     header: &'a PullMessageResponseHeader,
     origin: &'a Arc<Origin>,
     messages: Vec<MessageView>,
+    corrupt: &'a mut Vec<Corrupt>,
 }
 
 impl Decoder<'_> {
@@ -104,6 +106,8 @@ impl Decoder<'_> {
             Ok(message) => inner_batch::messages(message),
             Err(error) => {
                 tracing::error!(%queue, offset = record.queue_offset, %error, "skipping a corrupt message");
+                let offset = self.logical(record.queue_offset);
+                self.corrupt.push(Corrupt { offset, store_timestamp_ms: record.store_timestamp_ms });
                 return;
             }
         };
@@ -226,7 +230,8 @@ mod tests {
             restore_topic: &|message| message.topic = "T".into(),
         };
         let header = PullMessageResponseHeader { offset_delta, ..PullMessageResponseHeader::default() };
-        messages(&pull, Origin { queue: queue("T"), offset_range: Some(0..99) }, &header, body).unwrap()
+        messages(&pull, Origin { queue: queue("T"), offset_range: Some(0..99) }, &header, body, &mut Vec::new())
+            .unwrap()
     }
 
     fn assert_equal_to_decoded(body: &[u8]) {

@@ -37,7 +37,8 @@ enum Options {
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
     },
-    /// Show what apply would change. Exits with 0 if that is nothing, with 3 if it is something, and with 1 on an error
+    /// Show what apply would change. Exits with 0 if that is nothing, with 3 if it is something, with 4 if a broker
+    /// is down, and with 1 on an error
     #[command(after_help = "Example:\n  raptormq definitions diff definitions.yaml --delete")]
     Diff {
         #[command(flatten)]
@@ -93,39 +94,40 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
     match options {
         Options::Export { connection, cluster, output } => {
             let replaced = output.as_deref().filter(|path| path.is_file()).map_or(Ok(Vec::new()), read)?;
-            let tool = connection.open(invocation, cluster.as_deref()).await?;
-            let (text, warnings) = unstable::export(&tool, cluster.as_deref(), &replaced).await?;
+            let brokers = connection.open(invocation, cluster.as_deref()).await?;
+            let (text, warnings) = unstable::export(&brokers.tool, cluster.as_deref(), &replaced).await?;
             warn(&warnings);
             match output {
                 Some(path) => std::fs::write(&path, text).map_err(|error| cannot("write", &path, &error))?,
                 // A file that was cut short must not look like a success.
                 None => std::io::stdout().write_all(text.as_bytes())?,
             }
+            Ok(brokers.status_or(ExitCode::SUCCESS))
         }
         Options::Diff { input: Input { file, connection, delete }, json } => {
             let (file, consent) = (read(&file)?, Consent { delete, ..Consent::default() });
-            let report = unstable::diff(&connection.open(invocation, None).await?, &file, &consent).await?;
+            let brokers = connection.open(invocation, None).await?;
+            let report = unstable::diff(&brokers.tool, &file, &consent).await?;
             if json {
                 print_json(&report);
             } else {
                 print(&report);
             }
 
-            if report.differs {
-                return Ok(ExitCode::from(EXIT_DIFFERENT));
-            }
+            Ok(brokers.status_or(if report.differs { ExitCode::from(EXIT_DIFFERENT) } else { ExitCode::SUCCESS }))
         }
         Options::Apply { input: Input { file, connection, delete }, allow_data_loss, plan } => {
             let (file, consent) = (read(&file)?, Consent { delete, allow_data_loss, plan });
-            let result = unstable::apply(&connection.open(invocation, None).await?, &file, &consent).await;
+            let brokers = connection.open(invocation, None).await?;
+            let result = unstable::apply(&brokers.tool, &file, &consent).await;
             let report = result.map_err(|error| anyhow!("{}\nNothing was changed.", account::explain(error)))?;
             print(&report);
             if let Some(error) = report.error {
                 bail!(error);
             }
+            Ok(brokers.status_or(ExitCode::SUCCESS))
         }
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 fn print(report: &Report) {
@@ -146,9 +148,23 @@ fn warn(warnings: &[String]) {
     }
 }
 
+/// The brokers that are running.
+struct Brokers {
+    tool: Tool,
+    /// Whether a broker group is missing among them.
+    has_gaps: bool,
+}
+
+impl Brokers {
+    /// The exit status of a command whose work at these brokers has ended with `status`.
+    fn status_or(&self, status: ExitCode) -> ExitCode {
+        if self.has_gaps { ExitCode::from(super::EXIT_INCOMPLETE) } else { status }
+    }
+}
+
 impl Connection {
     /// Connects, and warns of each broker group that is missing in one cluster, or in all.
-    async fn open(&self, invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Tool> {
+    async fn open(&self, invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Brokers> {
         let builder = super::client(self.namesrv_addr.as_deref(), invocation);
         let client = self.account.find(invocation)?.connect(builder, invocation).await?;
 
@@ -158,11 +174,12 @@ impl Connection {
             // A failure to write to standard error cannot be reported.
             drop(writeln!(std::io::stderr(), "note: only running brokers are included; {outages}"));
         }
-        for gap in coverage.gaps(&client).await {
+        let gaps = coverage.gaps(&client).await;
+        for gap in &gaps {
             // A failure to write to standard error cannot be reported.
             drop(writeln!(std::io::stderr(), "warning: {gap}, so its definitions cannot be read or changed"));
         }
-        Ok(Tool::new(&client.admin()))
+        Ok(Brokers { tool: Tool::new(&client.admin()), has_gaps: !gaps.is_empty() })
     }
 }
 

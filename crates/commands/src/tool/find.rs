@@ -12,14 +12,13 @@ use raptormq_client::state::{
 use raptormq_client::unstable::coverage::Coverage;
 use raptormq_console::observer::{Explanation, Observer};
 
+use super::EXIT_INCOMPLETE;
 use super::account::{self, AccountOption};
 use super::suggestion::{self, TopicName};
 use crate::argv::Invocation;
 
 /// Exit status if every broker was searched and none has the message.
 const EXIT_NOT_FOUND: u8 = 3;
-/// Exit status if a broker is down or did not respond, or the search ended at a limit without a result.
-const EXIT_INCOMPLETE: u8 = 4;
 
 /// Why each group is behind in which a message waits. `None` if the group no longer exists.
 type Causes = BTreeMap<String, Option<Explanation>>;

@@ -4,12 +4,9 @@ use std::io::{self, BufRead, Read as _};
 
 use raptormq_config::text;
 
-/// Maximum line length, which is the upper bound of `maxMessageSize`.
-const LINE_BYTES_MAX: usize = 1 << 30;
-
 /// Returns the lines without terminators or byte order mark. UTF-16, which must start with that mark, is converted to
-/// UTF-8; any other input is passed through unchanged.
-pub(super) fn of(mut source: impl BufRead) -> impl Iterator<Item = io::Result<Vec<u8>>> {
+/// UTF-8; any other input is passed through unchanged. A line may have `bytes_max` bytes, including its terminator.
+pub(super) fn of(mut source: impl BufRead, bytes_max: usize) -> impl Iterator<Item = io::Result<Vec<u8>>> {
     // A read error recurs, and is reported, when the first line is read.
     let (mark, end): (&[u8], &[u8]) = match source.fill_buf().unwrap_or_default() {
         [0xef, 0xbb, 0xbf, ..] => (b"\xef\xbb\xbf", b"\n"),
@@ -18,7 +15,7 @@ pub(super) fn of(mut source: impl BufRead) -> impl Iterator<Item = io::Result<Ve
         _ => (b"", b"\n"),
     };
     source.consume(mark.len());
-    let lines = std::iter::from_fn(move || next(&mut source, mark, end).transpose());
+    let lines = std::iter::from_fn(move || next(&mut source, mark, end, bytes_max).transpose());
     lines.enumerate().flat_map(|(at, line)| match line {
         // The input has no line feed at all, like a file from a spreadsheet on macOS.
         Ok(all) if at == 0 && !all.ends_with(b"\n") => {
@@ -35,18 +32,22 @@ fn without_terminator(mut line: Vec<u8>) -> Vec<u8> {
 }
 
 /// Reads one line with its terminator.
-fn next(source: &mut impl BufRead, mark: &[u8], end: &[u8]) -> io::Result<Option<Vec<u8>>> {
-    let (mut line, mut source) = (Vec::new(), source.take(LINE_BYTES_MAX as u64));
-    while source.read_until(end[end.len() - 1], &mut line)? > 0 {
-        if line.ends_with(end) && line.len().is_multiple_of(end.len()) {
-            break;
-        }
+fn next(source: &mut impl BufRead, mark: &[u8], end: &[u8], bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
+    let mut line = Vec::new();
+    let mut limited = source.take(bytes_max as u64);
+    let mut is_terminated = false;
+    while !is_terminated && limited.read_until(end[end.len() - 1], &mut line)? > 0 {
+        is_terminated = line.ends_with(end) && line.len().is_multiple_of(end.len());
     }
-    match line.len() {
-        0 => return Ok(None),
-        LINE_BYTES_MAX => return Err(io::Error::other("the line exceeds the maximum message size")),
-        _ => {}
+    if line.is_empty() {
+        return Ok(None);
     }
+    if !is_terminated && line.len() == bytes_max && !source.fill_buf()?.is_empty() {
+        return Err(io::Error::other(format!(
+            "the line is longer than {bytes_max} bytes; put each message on a line of its own"
+        )));
+    }
+
     if end.len() > 1 {
         let wrong = |_| io::Error::other("invalid UTF-16 after a UTF-16 byte order mark; save the file as UTF-8");
         line = text::decode(&[mark, &line].concat()).map_err(wrong)?.into_owned().into_bytes();
@@ -60,7 +61,7 @@ mod tests {
 
     #[test]
     fn lines_are_the_same_however_they_were_saved() {
-        let lines = |bytes: &[u8]| of(bytes).collect::<io::Result<Vec<_>>>();
+        let lines = |bytes: &[u8]| of(bytes, 100).collect::<io::Result<Vec<_>>>();
         // The UTF-16 encoding of these characters contains the bytes of a line terminator.
         let text = "\u{feff}上\u{a05}一\u{a05}\r\n\"b\" # c";
         let utf16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect::<Vec<_>>();
@@ -74,8 +75,16 @@ mod tests {
     }
 
     #[test]
+    fn a_line_may_reach_the_limit_but_not_exceed_it() {
+        let lines = |bytes: &[u8]| of(bytes, 4).collect::<io::Result<Vec<_>>>();
+        assert_eq!(lines(b"abc\nabcd").unwrap(), [&b"abc"[..], b"abcd"]);
+        assert!(lines(b"abc\nabcde").unwrap_err().to_string().contains("longer than 4 bytes"));
+        assert!(of(io::BufReader::new(io::repeat(b'a')), 4).next().unwrap().is_err());
+    }
+
+    #[test]
     fn a_carriage_return_in_the_first_read_of_a_pipe_does_not_merge_later_lines() {
         let pipe = b"10%\r50%".chain(&b"\none\ntwo\n"[..]);
-        assert_eq!(of(pipe).collect::<io::Result<Vec<_>>>().unwrap(), [&b"10%\r50%"[..], b"one", b"two"]);
+        assert_eq!(of(pipe, 100).collect::<io::Result<Vec<_>>>().unwrap(), [&b"10%\r50%"[..], b"one", b"two"]);
     }
 }

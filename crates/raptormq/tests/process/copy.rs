@@ -177,7 +177,10 @@ async fn an_unreadable_source_broker_is_named_and_prevents_the_finish() {
     let ended = sites.copy("--finish --group billing");
     assert!(ended.status == Some(1) && ended.stderr.contains(problem), "{ended:?}");
     assert_eq!(sites.target.export("Orders"), "");
-    assert!(sites.source.succeed("recv Orders --until last").stderr.contains(problem));
+    let exported = sites.source.run("recv Orders --until last");
+    assert!(exported.status == Some(4) && exported.stderr.contains(problem), "{exported:?}");
+    let printed = sites.source.run("admin printMsg -t Orders");
+    assert!(printed.status == Some(1) && printed.stderr.contains(problem), "{printed:?}");
 }
 
 #[tokio::test]
@@ -297,7 +300,9 @@ async fn the_advice_for_a_corrupt_message_copies_all_others() {
     let stored = time_after("--until").trim_end_matches(',');
     let later = time_after("--since");
     assert_eq!(sites.copy(&format!("--until {stored}")).status, Some(0));
-    let between = sites.source.succeed(&format!("recv Orders --from {stored} --until {later} --format json"));
+    sites.source.succeed(&format!("recv Orders --until {stored}"));
+    let between = sites.source.run(&format!("recv Orders --from {stored} --until {later} --format json"));
+    assert!(between.status == Some(4) && between.stderr.contains("corrupt messages were skipped"), "{between:?}");
     assert_eq!(sites.target.import("Orders", between.stdout).status, Some(0));
     assert_eq!(sites.copy(&format!("--since {later} --until last")).status, Some(0));
 
@@ -395,7 +400,7 @@ async fn queues_that_share_a_target_queue_keep_their_order_and_their_unconsumed_
         let ended = sites.copy("--until last");
         let has_warned =
             ended.stderr.contains("other brokers or queues") && ended.stderr.contains("SLAVE_NOT_AVAILABLE");
-        assert!(ended.status == Some(0) && has_warned, "{ended:?}");
+        assert!(ended.status == Some(1) && has_warned && ended.stdout.contains("copied 200"), "{ended:?}");
     }
 
     let copies = &sites.target.numbers("Orders")[0];

@@ -196,11 +196,11 @@ async fn an_interrupted_export_fails() {
 }
 
 #[tokio::test]
-async fn a_message_that_no_slave_has_is_imported_once_with_a_warning() {
+async fn a_message_that_no_slave_has_is_imported_once_and_fails_the_import() {
     let site = Site::start(&[("brokerRole", "SYNC_MASTER")]).await;
     site.create("Orders", 1, "");
     let sent = site.import("Orders", numbered(0..3, 1));
-    assert!(sent.status == Some(0) && sent.stderr.contains("3 of 3"), "{sent:?}");
+    assert!(sent.status == Some(1) && sent.stderr.contains("3 of 3"), "{sent:?}");
     assert_eq!(site.numbers("Orders"), dealt(0..3, 1));
 }
 

@@ -64,10 +64,46 @@ fn ordered_messages_keep_their_order_with_and_without_a_rate_limit() {
 }
 
 #[test]
-fn a_message_that_no_slave_has_is_reported_even_with_quiet() {
+fn a_message_that_no_slave_has_is_a_failure_in_every_command() {
     with_broker("brokerRole=SYNC_MASTER\n", |tool| {
         let sent = tool("send T x -c 3 --quiet");
-        assert_eq!((sent.status, sent.stdout.as_str()), (Some(0), ""), "{sent:?}");
+        assert_eq!((sent.status, sent.stdout.as_str()), (Some(1), ""), "{sent:?}");
         assert!(sent.stderr.contains("SLAVE_NOT_AVAILABLE") && sent.stderr.contains("3 of 3"), "{sent:?}");
+
+        let lines = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&lines, r#"{"body":"x"}"#).unwrap();
+        for line in [
+            &format!("send T --format json --lines {}", lines.path().display()),
+            "admin sendMessage -t T -p x",
+            "admin checkMsgSendRT -t T -a 2",
+            "admin sendMsgStatus -b broker-a -c 2",
+            "quickstart producer",
+            "tools batch.SimpleBatchProducer",
+            "tools simple.AsyncProducer",
+            "tools operation.Producer -g g -t T -a a -k k -c 1",
+            "tools benchmark.Producer -t T -q 2",
+            "bench -t T -p 1 --messages 2",
+        ] {
+            let sent = tool(line);
+            let names_status = sent.stderr.contains("SLAVE_NOT_AVAILABLE") || sent.stderr.contains("SEND_OK");
+            assert!(sent.status == Some(1) && names_status, "{line}: {:?} {}", sent.status, sent.stderr);
+        }
+    });
+}
+
+#[test]
+fn input_without_an_end_is_rejected_with_its_place_and_the_limit() {
+    with_broker("", |tool| {
+        for (line, error) in [
+            ("send T --file /dev/zero", "/dev/zero: the file is larger than 67108864 bytes"),
+            ("send T --lines /dev/zero", "/dev/zero line 1: the line is longer than 67108864 bytes"),
+            ("send T --format json --lines /dev/zero", "/dev/zero line 1: the line is longer than 167772160 bytes"),
+            ("definitions apply /dev/zero", "exceeds 8 MiB"),
+            ("tools benchmark.Consumer -f TAG -e /dev/zero", "/dev/zero: the file is larger than 16777216 bytes"),
+            ("tools benchmark.Producer -s 99999999999", "-s 99999999999: must be at most 67108864"),
+        ] {
+            let ended = tool(line);
+            assert!(ended.status == Some(1) && ended.stderr.contains(error), "{line}: {ended:?}");
+        }
     });
 }

@@ -15,26 +15,31 @@ use tempfile::TempDir;
 
 use crate::common::{raptormq, run};
 
-/// Commands that need `broker-b`, and that succeed without it.
-const COMMANDS: &[&str] = &[
-    "recv Both --from first --no-follow",
-    "recv Far --from first --no-follow",
-    "definitions export",
-    "definitions diff empty.yaml",
-    "definitions apply empty.yaml",
-    "admin clusterList",
-    "admin topicList",
-    "admin topicStatus -t Both",
-    "admin statsAll",
-    "admin consumerProgress -g G",
-    "admin consumerProgress -g G -t Both",
-    "admin printMsg -t Both",
-    "admin getBrokerConfig -c DefaultCluster",
-    "admin exportMetadata -c DefaultCluster -f export",
-    "admin updateTopic -c DefaultCluster -t New",
-    "admin deleteTopic -c DefaultCluster -t New",
-    "admin updateSubGroup -c DefaultCluster -g Other",
-    "admin resetOffsetByTime -g G -t Both -s now --dry-run",
+/// Commands that need `broker-b`, with their exit status while it is down.
+const COMMANDS: &[(&str, i32)] = &[
+    ("recv Both --from first --no-follow", 4),
+    ("recv Far --until last", 4),
+    ("recv Both --until last --count 1", 0),
+    ("definitions export", 4),
+    ("definitions diff empty.yaml", 4),
+    ("definitions apply empty.yaml", 4),
+    ("admin clusterList", 0),
+    ("admin topicList", 0),
+    ("admin topicRoute -t Both", 0),
+    ("admin getBrokerConfig -c DefaultCluster", 0),
+    ("admin topicStatus -t Both", 1),
+    ("admin statsAll", 1),
+    ("admin consumerProgress -g G", 1),
+    ("admin consumerProgress -g G -t Both", 1),
+    ("admin printMsg -t Both", 1),
+    ("admin queryMsgByUniqueKey -t Both -i none", 1),
+    ("admin exportMetadata -c DefaultCluster -f export", 1),
+    ("admin updateTopic -c DefaultCluster -t New", 1),
+    ("admin deleteTopic -c DefaultCluster -t New", 1),
+    ("admin updateSubGroup -c DefaultCluster -g Other", 1),
+    ("admin updateBrokerConfig -c DefaultCluster -k fileReservedTime -v 99", 1),
+    ("admin cleanUnusedTopic -c DefaultCluster", 1),
+    ("admin resetOffsetByTime -g G -t Both -s now --dry-run", 1),
 ];
 
 /// Commands that need only `broker-a`.
@@ -400,8 +405,8 @@ impl Groups {
                 unexpected.push((line, exit.status, exit.stderr));
             }
         };
-        for line in COMMANDS {
-            check(line, 0, is_incomplete);
+        for (line, status) in COMMANDS {
+            check(line, if is_incomplete { *status } else { 0 }, is_incomplete);
         }
         for line in UNAFFECTED_COMMANDS {
             check(line, 0, false);

@@ -338,7 +338,12 @@ fn measure(invocation: &Invocation, namesrv: &str, options: &Options) -> anyhow:
     if let Some(file) = &options.json {
         report.write(file)?;
     }
-    Ok(if total.failed == 0 && plan.missing() == 0 && report.messages > 0 {
+    if total.weak_acks > 0 {
+        eprintln!("{} messages had a status other than SEND_OK; check the brokers' slaves and disks", total.weak_acks);
+    }
+
+    let is_acknowledged = total.failed == 0 && total.weak_acks == 0;
+    Ok(if is_acknowledged && plan.missing() == 0 && report.messages > 0 {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

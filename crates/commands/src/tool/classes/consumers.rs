@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use raptormq_client::{Client, ConsumeFrom, Consumer, ConsumerBuilder, MessageView, PullConsumer, Retry};
 
-use super::{Class, SetUp, in_namespace, options, plain, run_with, with_client, with_word};
+use super::{Class, SetUp, Unacknowledged, in_namespace, options, plain, run_with, with_client, with_word};
 use crate::argv::Invocation;
 use crate::tool::printer::Printer;
 use crate::tool::signals::Signals;
@@ -276,10 +276,13 @@ async fn reply(client: Client) -> anyhow::Result<ExitCode> {
     let mut signals = Signals::catch()?;
     let replies = signals.starting(client.producer(RESPONDER.group).start()).await?;
     let (replier, lines, deliveries) = (replies.clone(), printer.clone(), AtomicUsize::new(0));
+    let unacknowledged = Arc::<Unacknowledged>::default();
+    let failed_replies = unacknowledged.clone();
     let handle = move |message: MessageView| {
         lines.line(RESPONDER.line(deliveries.fetch_add(1, Ordering::Relaxed) + 1, &message));
         lines.line(format!("handle message: {message} "));
         let (replier, lines) = (replier.clone(), lines.clone());
+        let failed_replies = failed_replies.clone();
         async move {
             match replier.reply(&message, "reply message contents.").await {
                 Ok(receipt) => {
@@ -287,7 +290,10 @@ async fn reply(client: Client) -> anyhow::Result<ExitCode> {
                     lines.line(format!("reply to {to} , {receipt} "));
                 }
                 // Do not redeliver if the requester has disconnected or the message is not a request.
-                Err(error) => eprintln!("{error}"),
+                Err(error) => {
+                    failed_replies.add();
+                    eprintln!("{error}");
+                }
             }
             Ok(())
         }
@@ -298,7 +304,7 @@ async fn reply(client: Client) -> anyhow::Result<ExitCode> {
     signals.wait().await;
     consumer.shutdown().await;
     replies.shutdown().await;
-    Ok(ExitCode::SUCCESS)
+    unacknowledged.outcome()
 }
 
 /// The samples that poll.

@@ -11,9 +11,10 @@ mod producers;
 mod pulls;
 
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::builder::PossibleValuesParser;
-use raptormq_client::{Client, ClientBuilder};
+use raptormq_client::{Client, ClientBuilder, SendReceipt, SendStatus};
 
 use crate::argv::Invocation;
 use crate::tool;
@@ -157,6 +158,29 @@ where
         outcome
     };
     tool::run_with_log(&invocation.program, run)
+}
+
+/// Counts the sends that have not ended with `SEND_OK`. A class continues after them as RocketMQ's does, and fails at
+/// its end.
+#[derive(Default)]
+struct Unacknowledged(AtomicU64);
+
+impl Unacknowledged {
+    fn add(&self) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn check(&self, receipt: &SendReceipt) {
+        if receipt.status != SendStatus::SendOk {
+            self.add();
+        }
+    }
+
+    fn outcome(&self) -> anyhow::Result<ExitCode> {
+        let count = self.0.load(Ordering::Relaxed);
+        anyhow::ensure!(count == 0, "{count} sends have failed, or had a status other than SEND_OK");
+        Ok(ExitCode::SUCCESS)
+    }
 }
 
 /// Prepends `word` to the arguments, for delegating to another command.

@@ -35,6 +35,13 @@ impl Args {
         text.parse().map_err(|_| anyhow::anyhow!("-{short} {text}: invalid number"))
     }
 
+    /// Like [`Args::number`], for a size or a count for which memory is allocated.
+    pub(super) fn count(&self, short: &str, default: usize, max: usize) -> anyhow::Result<usize> {
+        let count = self.number(short, default)?;
+        anyhow::ensure!(count <= max, "-{short} {count}: must be at most {max}");
+        Ok(count)
+    }
+
     /// Whether an option is set to `true`.
     pub(super) fn is_true(&self, short: &str) -> bool {
         self.text(short).is_some_and(|text| text.eq_ignore_ascii_case("true"))

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use raptormq_client::{Client, Message, MessageQueue, SendReceipt, TransactionState};
 
 use super::options::{self, required};
-use super::{Class, SetUp, in_namespace, plain, run_with, with_client, with_word};
+use super::{Class, SetUp, Unacknowledged, in_namespace, plain, run_with, with_client, with_word};
 use crate::argv::Invocation;
 use crate::tool::signals::Signals;
 use crate::tool::{self, quickstart};
@@ -237,26 +237,30 @@ const LMQ: Sample = Sample {
 };
 
 fn run(invocation: &Invocation, sample: &Sample) -> ExitCode {
-    with_client(invocation, sample.set_up, async |client| send(&client, sample).await)
+    with_client(invocation, sample.set_up, async |client| send(&client, sample).await?.outcome())
 }
 
-pub(super) async fn send(client: &Client, sample: &Sample) -> anyhow::Result<ExitCode> {
+pub(super) async fn send(client: &Client, sample: &Sample) -> anyhow::Result<Unacknowledged> {
     let builder = client.producer(sample.group).accept_weak_ack();
     let builder = if sample.is_traced { builder.trace() } else { builder };
     let producer = builder.start().await?;
-    let mut failed = 0;
-    let mut report = |outcome: raptormq_client::Result<String>| match outcome {
-        Ok(line) if line.is_empty() => {}
-        Ok(line) => say!("{line}"),
-        Err(error) => {
-            failed += 1;
-            eprintln!("{error}");
-        }
+    let unacknowledged = Unacknowledged::default();
+    let report_error = |error: raptormq_client::Error| {
+        unacknowledged.add();
+        eprintln!("{error}");
     };
+    let report = |outcome: raptormq_client::Result<SendReceipt>| match outcome {
+        Ok(receipt) => {
+            unacknowledged.check(&receipt);
+            say!("{}", (sample.line)(&receipt));
+        }
+        Err(error) => report_error(error),
+    };
+
     match sample.mode {
         SendMode::Sync => {
             for number in 0..sample.count {
-                report(producer.send((sample.message)(number)).await.map(|receipt| (sample.line)(&receipt)));
+                report(producer.send((sample.message)(number)).await);
             }
         }
         SendMode::Async => {
@@ -266,32 +270,37 @@ pub(super) async fn send(client: &Client, sample: &Sample) -> anyhow::Result<Exi
             }
             for (number, ack) in acks.into_iter().enumerate() {
                 match ack.await {
-                    Ok(receipt) => report(Ok(format!("{number:<10} OK {} ", receipt.message_id))),
-                    Err(error) => report(Err(error).inspect_err(|error| say!("{number:<10} Exception {error} "))),
+                    Ok(receipt) => {
+                        unacknowledged.check(&receipt);
+                        say!("{number:<10} OK {} ", receipt.message_id);
+                    }
+                    Err(error) => {
+                        say!("{number:<10} Exception {error} ");
+                        report_error(error);
+                    }
                 }
             }
         }
         SendMode::Oneway => {
             for number in 0..sample.count {
-                report(producer.send_oneway((sample.message)(number)).await.map(|()| String::new()));
+                producer.send_oneway((sample.message)(number)).await.unwrap_or_else(report_error);
             }
         }
         SendMode::Ordered(order_of) => {
             for number in 0..sample.count {
                 let order = order_of(number);
                 let choose = move |queues: &[MessageQueue]| order % queues.len();
-                let sent = producer.send((sample.message)(number)).select(choose).await;
-                report(sent.map(|receipt| (sample.line)(&receipt)));
+                report(producer.send((sample.message)(number)).select(choose).await);
             }
         }
         SendMode::Batches(bytes_max) => {
             for receipt in producer.send_batches((0..sample.count).map(sample.message), bytes_max).await? {
-                report(Ok((sample.line)(&receipt)));
+                report(Ok(receipt));
             }
         }
     }
     producer.shutdown().await;
-    Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(unacknowledged)
 }
 
 /// Sends messages whose transactions stay open, and responds to the broker's checks with unknown, commit and rollback
@@ -308,19 +317,23 @@ fn transactions(invocation: &Invocation) -> ExitCode {
             async move { state }
         };
         let producer = client.producer(UNIQUE_GROUP).start_transactional(check).await?;
+        let unacknowledged = Unacknowledged::default();
         let work = async {
             for number in 0..10 {
                 let message = Message::new("TopicTest1234", hello(number)).tag(FIVE_TAGS[number % 5]);
                 match producer.send(message.key(format!("KEY{number}")), async { TransactionState::Unknown }).await {
                     Ok((receipt, _)) => say!("{receipt}"),
-                    Err(error) => eprintln!("{error}"),
+                    Err(error) => {
+                        unacknowledged.add();
+                        eprintln!("{error}");
+                    }
                 }
             }
             std::future::pending::<()>().await;
         };
         Signals::catch()?.interrupting(work).await;
         producer.shutdown().await;
-        Ok(ExitCode::SUCCESS)
+        unacknowledged.outcome()
     })
 }
 
@@ -361,18 +374,21 @@ fn operation(invocation: &Invocation) -> ExitCode {
     let builder = tool::client(args.text("n"), invocation);
     run_with(invocation, builder, async |client| {
         let producer = client.producer(value("g")).accept_weak_ack().start().await?;
-        let mut failed = 0;
+        let unacknowledged = Unacknowledged::default();
         for number in 0..count {
             let message = Message::new(value("t"), format!("Hello RocketMQ {number}"));
             match producer.send(message.tag(value("a")).key(value("k"))).await {
-                Ok(receipt) => say!("{number:<8} {receipt}"),
+                Ok(receipt) => {
+                    unacknowledged.check(&receipt);
+                    say!("{number:<8} {receipt}");
+                }
                 Err(error) => {
-                    failed += 1;
+                    unacknowledged.add();
                     eprintln!("{error}");
                 }
             }
         }
         producer.shutdown().await;
-        Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        unacknowledged.outcome()
     })
 }

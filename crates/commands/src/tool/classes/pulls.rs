@@ -111,16 +111,15 @@ async fn pull_on_schedule(client: Client) -> anyhow::Result<ExitCode> {
         }
         anyhow::Ok(())
     };
-    loop {
-        if let Err(error) = round(&mut addresses).await {
-            eprintln!("{error}");
-        }
+    let last_round = loop {
+        let outcome = round(&mut addresses).await.inspect_err(|error| eprintln!("{error}"));
         if signals.interrupting(tokio::time::sleep(ROUND)).await.is_none() {
-            break;
+            break outcome;
         }
-    }
+    };
     consumer.shutdown().await;
-    Ok(ExitCode::SUCCESS)
+    // A later round makes up for a failed one.
+    Ok(if last_round.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Formats a message as the ACL example does.
@@ -129,7 +128,7 @@ fn body_line(message: &MessageExt) -> String {
 }
 
 async fn send_consume_and_pull(client: Client) -> anyhow::Result<ExitCode> {
-    producers::send(&client, &producers::SIMPLE).await?;
+    let unacknowledged = producers::send(&client, &producers::SIMPLE).await?;
     let mut signals = Signals::catch()?;
     let consumer = signals.starting(consumers::start_signed(&client, |message| body_line(message.ext()))).await?;
     say!("Consumer Started.");
@@ -143,7 +142,7 @@ async fn send_consume_and_pull(client: Client) -> anyhow::Result<ExitCode> {
     signals.interrupting(pull_all).await.transpose()?;
     signals.wait().await;
     consumer.shutdown().await;
-    Ok(ExitCode::SUCCESS)
+    unacknowledged.outcome()
 }
 
 async fn pull_namespace(client: Client) -> anyhow::Result<ExitCode> {

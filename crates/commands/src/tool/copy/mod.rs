@@ -148,6 +148,12 @@ async fn connect_and_copy(invocation: &Invocation, options: &Options) -> anyhow:
         None if job.end.is_none() => print_result(options, &job, &[]),
         None => bail!("interrupted after {} messages; repeat the command to resume", job.progress.copied()),
     }
+
+    ensure!(
+        !job.progress.has_unconfirmed(),
+        "the target has not confirmed all copies; keep the source until the target's slaves and disk have caught up, \
+         and then repeat the command"
+    );
     Ok(ExitCode::SUCCESS)
 }
 

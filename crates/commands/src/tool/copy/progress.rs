@@ -72,6 +72,11 @@ impl Progress {
         self.bar.suspend(|| eprintln!("warning: {text}"));
     }
 
+    /// Whether a broker has stored copies without flushing or replicating them.
+    pub(super) fn has_unconfirmed(&self) -> bool {
+        self.has_unconfirmed.get()
+    }
+
     /// Warns, once, that a broker has stored copies without flushing or replicating them.
     pub(super) fn warn_of_unconfirmed(&self, broker_name: &str, status: impl fmt::Display) {
         if !self.has_unconfirmed.replace(true) {

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use raptormq_client::{Client, ConsumeFrom, Consumer, Message, MessageView};
+use raptormq_client::{Client, ConsumeFrom, Consumer, Message, MessageView, SendStatus};
 use tokio::sync::Notify;
 
 use self::output::{Cluster, Output};
@@ -130,7 +130,7 @@ async fn producer(invocation: &Invocation, namesrv: Option<&str>) -> anyhow::Res
     let client = super::connect(namesrv, invocation).await?;
     let sent = send_all(&client, &Output::start(false)?).await?;
     client.shutdown().await;
-    Ok(if sent.ids.len() == MESSAGES { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if sent.confirmed_count == MESSAGES { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Runs only the consumer, until Ctrl-C.
@@ -168,7 +168,7 @@ async fn send_and_consume(invocation: &Invocation, cluster: Cluster<'_>, is_brie
         format!("doubled   {duplicates:>5}"),
     ];
     output.conclude(&result.join("\n"), &cluster);
-    let complete = (sent.ids.len(), missing, duplicates) == (MESSAGES, 0, 0);
+    let complete = (sent.confirmed_count, missing, duplicates) == (MESSAGES, 0, 0);
     Ok(if complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -179,6 +179,8 @@ fn body(number: usize) -> String {
 /// The successfully sent messages.
 struct Sent {
     ids: Vec<String>,
+    /// How many of them have the status `SEND_OK`.
+    confirmed_count: usize,
     /// Total send time, excluding failed sends and the pauses after them.
     took: Duration,
 }
@@ -186,7 +188,7 @@ struct Sent {
 /// Sends the messages sequentially. As in the example, a failed send is reported and not repeated.
 async fn send_all(client: &Client, output: &Output) -> anyhow::Result<Sent> {
     let producer = client.producer(PRODUCER_GROUP).timeout(SEND_TIMEOUT).accept_weak_ack().start().await?;
-    let mut sent = Sent { ids: Vec::with_capacity(MESSAGES), took: Duration::ZERO };
+    let mut sent = Sent { ids: Vec::with_capacity(MESSAGES), confirmed_count: 0, took: Duration::ZERO };
     for number in 0..MESSAGES {
         let message = Message::new(TOPIC, body(number)).tag(TAG);
         let began = Instant::now();
@@ -194,6 +196,7 @@ async fn send_all(client: &Client, output: &Output) -> anyhow::Result<Sent> {
             Ok(receipt) => {
                 sent.took += began.elapsed();
                 output.sent(number, &receipt);
+                sent.confirmed_count += usize::from(receipt.status == SendStatus::SendOk);
                 sent.ids.push(receipt.message_id);
             }
             Err(error) => {
@@ -206,6 +209,11 @@ async fn send_all(client: &Client, output: &Output) -> anyhow::Result<Sent> {
         }
     }
     producer.shutdown().await;
+
+    let unconfirmed = sent.ids.len() - sent.confirmed_count;
+    if unconfirmed > 0 {
+        eprintln!("{unconfirmed} messages had a status other than SEND_OK; check the brokers' slaves and disks");
+    }
     Ok(sent)
 }
 

@@ -4,13 +4,13 @@ mod until;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use raptormq_client::unstable::coverage::{self, Coverage};
-use raptormq_client::unstable::ending_at_rejection;
 use raptormq_client::unstable::roster::{self, Topics};
-use raptormq_client::{Client, ConsumeFrom, Error, MessageView, Retry};
+use raptormq_client::unstable::{Omissions, recording_omissions};
+use raptormq_client::{Client, ConsumeFrom, MessageView, Retry};
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, group_of_retry_topic};
 use tokio::sync::{mpsc, oneshot};
 
@@ -114,17 +114,18 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
     } else if name != TopicName::Known {
         report_missing_topic(options, &name)?;
     }
-    signals
+    let unreadable = signals
         .starting(async {
-            if let Some(problem) = unreadable::describe(&client, &options.topic).await {
+            let unreadable = unreadable::describe(&client, &options.topic).await;
+            if let Some(problem) = &unreadable {
                 eprintln!("warning: {problem}, so messages may be missing");
             }
             warn_of_start_position(&client, options).await;
-            anyhow::Ok(())
+            anyhow::Ok(unreadable)
         })
         .await?;
 
-    let rejection = Arc::new(OnceLock::new());
+    let omissions = Arc::<Omissions>::default();
     let mut messages = match &options.group {
         Some(_) if options.no_follow && !options.no_commit => {
             anyhow::bail!("--no-follow with --group requires --no-commit; to stop a group member, use -c instead")
@@ -133,7 +134,7 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
             anyhow::bail!("--until with --group requires --no-commit; to stop a group member, use -c instead")
         }
         Some(group) if !options.no_commit => signals.starting(Source::member(&client, group, options)).await?,
-        _ => signals.starting(Source::reader(&client, options, Arc::clone(&rejection))).await?,
+        _ => signals.starting(Source::reader(&client, options, Arc::clone(&omissions))).await?,
     };
     let mut until = signals.interrupting(end_of_range(&client, options)).await.flatten();
     let printer = Printer::start()?;
@@ -156,17 +157,44 @@ async fn receive(invocation: &Invocation, options: &Options) -> anyhow::Result<E
         message.done();
         left -= 1;
     }
+    let mut missing = messages.missing_brokers();
+    missing.extend(unreadable);
     messages.end(unread).await;
     client.shutdown().await;
 
     // A reached count is a complete result.
-    if let Some(error) = rejection.get()
-        && left > 0
-    {
+    if options.follows() || left == 0 {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(error) = omissions.rejection.get() {
         anyhow::bail!("the output is incomplete, because reading is not permitted: {}", account::describe(error));
     }
-    anyhow::ensure!(!is_interrupted || options.until.is_none(), "interrupted before --until; the output is incomplete");
-    Ok(ExitCode::SUCCESS)
+    anyhow::ensure!(!is_interrupted, "interrupted before the end; the output is incomplete");
+
+    missing.extend(lost_messages(&omissions, options));
+    if missing.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    eprintln!("{}: the output is incomplete: {}", invocation.program, missing.join("; "));
+    Ok(ExitCode::from(super::EXIT_INCOMPLETE))
+}
+
+/// A clause for each reason why a queue that was read lacks messages of the range.
+fn lost_messages(omissions: &Omissions, options: &Options) -> Vec<String> {
+    let end_ms = match options.until {
+        Some(End::Before(end_ms)) => end_ms,
+        Some(End::Last) | None => i64::MAX,
+    };
+
+    let mut clauses = Vec::new();
+    // The reader may have read beyond the range.
+    if omissions.first_corrupt_ms().is_some_and(|stored_ms| stored_ms < end_ms) {
+        clauses.push("corrupt messages were skipped, so check the broker's store".to_owned());
+    }
+    if let Some(queue) = omissions.shortened_queue.get() {
+        clauses.push(format!("messages of {queue} expired or were removed before they were read"));
+    }
+    clauses
 }
 
 fn check_range(options: &Options) -> anyhow::Result<()> {
@@ -264,8 +292,8 @@ enum Source {
 }
 
 impl Source {
-    /// Unless the command waits for new messages, `rejection` gets the error of a pull that is not permitted.
-    async fn reader(client: &Client, options: &Options, rejection: Arc<OnceLock<Error>>) -> anyhow::Result<Source> {
+    /// Unless the command waits for new messages, `omissions` records what the reader leaves out.
+    async fn reader(client: &Client, options: &Options, omissions: Arc<Omissions>) -> anyhow::Result<Source> {
         let mut reader = client.reader(&options.topic).tags(&options.tag).from(options.start());
         if let Some(condition) = &options.sql {
             reader = reader.sql(condition);
@@ -274,7 +302,7 @@ impl Source {
             reader = reader.from_group(group);
         }
         if !options.follows() {
-            reader = ending_at_rejection(reader.until_end(), rejection);
+            reader = recording_omissions(reader.until_end(), omissions);
         }
         Ok(Source::Reader(reader.open().await?))
     }
@@ -311,6 +339,12 @@ impl Source {
             Source::Reader(reader) => reader.next().await.map(|message| Received(message, None)),
             Source::Member(_, receiver) => receiver.recv().await,
         }
+    }
+
+    /// A clause for each broker that a reader has left out, or has read only from a slave.
+    fn missing_brokers(&self) -> Vec<String> {
+        let Source::Reader(reader) = self else { return Vec::new() };
+        reader.missing_brokers().iter().map(|name| format!("the master of {name} was not available")).collect()
     }
 
     /// Leaves the group without acknowledging the message that was not printed.

@@ -17,6 +17,7 @@ use std::fmt;
 use std::process::ExitCode;
 
 use self::session::Session;
+use super::EXIT_INCOMPLETE;
 use super::account;
 use super::connection::ConnectionOptions;
 use crate::argv::Invocation;
@@ -24,8 +25,6 @@ use crate::tool::page::printable;
 
 /// Exit status if the topic or group does not exist.
 const EXIT_NOT_FOUND: u8 = 3;
-/// Exit status if a broker is missing from the result, or has missed the change.
-const EXIT_INCOMPLETE: u8 = 4;
 /// Exit status of `cluster status` if there is a critical finding.
 const EXIT_CRITICAL: u8 = 5;
 

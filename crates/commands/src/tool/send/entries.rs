@@ -1,22 +1,18 @@
 //! Turns lines of JSON into messages, on a separate thread.
 
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 
 use anyhow::{anyhow, ensure};
 use jiff::{Timestamp, Zoned};
 use raptormq_protocol::message::compress::{self, Compression};
 use raptormq_protocol::message::id::{Month, UniqueIdGenerator};
 use raptormq_protocol::message::properties::{self, Properties, name};
-use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-use super::input::{LINES_MAX, LineNumber, LineSources};
+use super::input::{JSON_LINE_BYTES_MAX, LINES_MAX, LineNumber, LineSources, ReadAhead};
 use crate::tool::message_json;
 use crate::tool::resend::{self, Outgoing};
 
-/// The size of the messages that are read but not yet sent. A larger message is sent by itself.
-const READ_AHEAD_BYTES_MAX: u32 = 32 << 20;
 /// Bodies are compressed from this size and with this level, as by a producer.
 const COMPRESS_FROM_BYTES: usize = 4096;
 const COMPRESSION_LEVEL: i32 = 5;
@@ -27,7 +23,7 @@ pub(super) struct Entry {
     pub(super) message: Outgoing,
     /// The broker name and the id of the queue that the message was read from.
     pub(super) origin: Option<(String, i32)>,
-    /// The message's share of [`READ_AHEAD_BYTES_MAX`].
+    /// The message's share of the [`ReadAhead`].
     pub(super) memory: OwnedSemaphorePermit,
 }
 
@@ -37,12 +33,11 @@ pub(super) fn read(sources: LineSources, topic: &str) -> std::io::Result<mpsc::R
     let parser = Parser {
         topic: topic.to_owned(),
         ids: UniqueIdGenerator::new(Ipv4Addr::LOCALHOST.into(), std::process::id(), fastrand::u32(..), month_of),
-        memory: Arc::new(Semaphore::new(READ_AHEAD_BYTES_MAX as usize)),
-        runtime: Handle::current(),
+        read_ahead: ReadAhead::new(),
     };
 
     let read = move || {
-        for line in sources.lines() {
+        for line in sources.lines(JSON_LINE_BYTES_MAX) {
             let entry = line
                 .and_then(|(line, content)| parser.entry(&line, &content).map_err(|error| anyhow!("{line}: {error}")));
             let Some(entry) = entry.transpose() else { continue };
@@ -60,8 +55,7 @@ struct Parser {
     /// The topic that gets the messages.
     topic: String,
     ids: UniqueIdGenerator,
-    memory: Arc<Semaphore>,
-    runtime: Handle,
+    read_ahead: ReadAhead,
 }
 
 impl Parser {
@@ -85,8 +79,7 @@ impl Parser {
         let born_timestamp_ms = parsed.born_timestamp_ms.unwrap_or(now_ms);
         let message = Outgoing { body: body.into(), properties, flag: parsed.flag, sys_flag, born_timestamp_ms };
 
-        let bytes = message.bytes().min(READ_AHEAD_BYTES_MAX as usize) as u32;
-        let memory = self.runtime.block_on(self.memory.clone().acquire_many_owned(bytes))?;
+        let memory = self.read_ahead.reserve(message.bytes())?;
         let origin = parsed.queue_id.map(|queue_id| (parsed.broker_name, queue_id));
         Ok(Some(Entry { line: line.clone(), message, origin, memory }))
     }

@@ -4,6 +4,7 @@
 //! continuing would break the order.
 
 use std::collections::BTreeMap;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
@@ -39,7 +40,7 @@ pub(super) async fn send_all(
     options: &Options,
     entries: mpsc::Receiver<anyhow::Result<Entry>>,
     name: &TopicName,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<ExitCode> {
     let admin = client.admin();
     let queues = admin.publish_queues(&options.topic).await.map_err(|error| anyhow!("{error}{}", name.guess()))?;
     let layout = Layout::new(&admin, queues).ok_or_else(|| anyhow!("topic {} has no queues", options.topic))?;
@@ -52,12 +53,12 @@ pub(super) async fn send_all(
     };
 
     let result = import.run(entries).await;
-    import.outcome.finish();
+    let status = import.outcome.finish();
     if result.is_ok() && import.outcome.sent == 0 {
         // That is also what a failed export leaves.
         eprintln!("warning: the input has no messages");
     }
-    result
+    result.map(|()| status)
 }
 
 /// Describes the topic's brokers that are down, by their names, and warns of them.

@@ -7,13 +7,38 @@ use std::sync::Arc;
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::Options;
 use crate::tool::lines;
 
 /// Maximum number of lines to read ahead.
 pub(super) const LINES_MAX: usize = 1024;
+/// The size of the messages that are read but not yet sent. A larger message is sent by itself.
+const READ_AHEAD_BYTES_MAX: usize = 32 << 20;
+/// The limit of a file or a line that is one body. It is the size of the largest body that `recv` decompresses.
+const BODY_BYTES_MAX: usize = 64 << 20;
+/// The limit of a line of JSON, which has room for the largest body in hexadecimal.
+pub(super) const JSON_LINE_BYTES_MAX: usize = 160 << 20;
+
+/// Limits the memory of the messages that are read but not yet sent.
+pub(super) struct ReadAhead {
+    memory: Arc<Semaphore>,
+    runtime: Handle,
+}
+
+impl ReadAhead {
+    pub(super) fn new() -> ReadAhead {
+        ReadAhead { memory: Arc::new(Semaphore::new(READ_AHEAD_BYTES_MAX)), runtime: Handle::current() }
+    }
+
+    /// Blocks while too much has been read ahead.
+    pub(super) fn reserve(&self, bytes: usize) -> anyhow::Result<OwnedSemaphorePermit> {
+        let bytes = bytes.min(READ_AHEAD_BYTES_MAX) as u32;
+        Ok(self.runtime.block_on(self.memory.clone().acquire_many_owned(bytes))?)
+    }
+}
 
 /// A line of the input, for a report.
 #[derive(Clone)]
@@ -45,10 +70,10 @@ impl LineSources {
         Ok(LineSources(sources))
     }
 
-    /// The lines that are not blank. Reading blocks.
-    pub(super) fn lines(self) -> impl Iterator<Item = anyhow::Result<(LineNumber, Vec<u8>)>> {
-        let all = self.0.into_iter().flat_map(|(source, file)| {
-            lines::of(BufReader::new(file)).zip(1..).map(move |(read, number)| {
+    /// The lines that are not blank. Reading blocks. An error must be the last item that is taken.
+    pub(super) fn lines(self, bytes_max: usize) -> impl Iterator<Item = anyhow::Result<(LineNumber, Vec<u8>)>> {
+        let all = self.0.into_iter().flat_map(move |(source, file)| {
+            lines::of(BufReader::new(file), bytes_max).zip(1..).map(move |(read, number)| {
                 let line = LineNumber { source: source.clone(), number };
                 let content = read.map_err(|error| anyhow!("{line}: {error}"))?;
                 anyhow::Ok((line, content))
@@ -59,28 +84,35 @@ impl LineSources {
 }
 
 /// The body of one message.
-#[derive(Clone)]
 pub(super) struct Body {
     pub(super) bytes: Bytes,
     pub(super) line: Option<LineNumber>,
+    /// A line's share of the [`ReadAhead`].
+    _memory: Option<OwnedSemaphorePermit>,
 }
 
-/// Reads the bodies on a separate thread, so that slow input does not block sending.
+/// Reads the bodies on a separate thread, so that slow input does not block sending. The first error is the last item.
 pub(super) fn open_bodies(options: &Options) -> anyhow::Result<mpsc::Receiver<anyhow::Result<Body>>> {
     let mut bodies: Vec<Bytes> = options.bodies.iter().map(|body| Bytes::from(body.clone())).collect();
     for file in &options.files {
-        bodies.push(std::fs::read(file).map_err(|error| unreadable(file, &error))?.into());
+        let content = raptormq_config::file::read_at_most(file, BODY_BYTES_MAX as u64);
+        bodies.push(content.map_err(|error| unreadable(file, &error))?.into());
     }
     let sources = if bodies.is_empty() { LineSources::open(&options.lines)? } else { LineSources(Vec::new()) };
     let count = if bodies.is_empty() { 0 } else { usize::try_from(options.count).unwrap_or(usize::MAX) };
 
     let (sender, receiver) = mpsc::channel(LINES_MAX);
+    let read_ahead = ReadAhead::new();
     let read = move || {
-        let of_line = |(line, content): (LineNumber, Vec<u8>)| Body { bytes: content.into(), line: Some(line) };
-        let lines = sources.lines().map(|read| read.map(of_line));
+        let of_line = |(line, content): (LineNumber, Vec<u8>)| {
+            let memory = read_ahead.reserve(content.len())?;
+            Ok(Body { bytes: content.into(), line: Some(line), _memory: Some(memory) })
+        };
+        let lines = sources.lines(BODY_BYTES_MAX).map(|read| read.and_then(of_line));
         let repeated = std::iter::repeat_n(&bodies, count).flatten();
-        for body in lines.chain(repeated.map(|bytes| Ok(Body { bytes: bytes.clone(), line: None }))) {
-            if sender.blocking_send(body).is_err() {
+        for body in lines.chain(repeated.map(|bytes| Ok(Body { bytes: bytes.clone(), line: None, _memory: None }))) {
+            let is_error = body.is_err();
+            if sender.blocking_send(body).is_err() || is_error {
                 return;
             }
         }

@@ -179,7 +179,7 @@ async fn send_json(invocation: &Invocation, options: &Options) -> anyhow::Result
     let name = suggestion::look_up(&client, &options.topic).await;
     let sent = import::send_all(&client, options, entries, &name).await;
     client.shutdown().await;
-    sent.map(|()| ExitCode::SUCCESS)
+    sent
 }
 
 async fn send(invocation: &Invocation, options: &Options) -> anyhow::Result<ExitCode> {
@@ -188,8 +188,7 @@ async fn send(invocation: &Invocation, options: &Options) -> anyhow::Result<Exit
     let name = suggestion::look_up(&client, &options.topic).await;
     let sent = send_all(&client, options, bodies, &name).await;
     client.shutdown().await;
-    let failed = sent.map_err(account::explain)?;
-    Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    sent.map_err(account::explain)
 }
 
 async fn connect(invocation: &Invocation, options: &Options) -> anyhow::Result<Client> {
@@ -200,13 +199,13 @@ async fn connect(invocation: &Invocation, options: &Options) -> anyhow::Result<C
     options.account.find(invocation)?.connect(builder, invocation).await
 }
 
-/// Sends every body and returns how many failed.
+/// Sends every body up to the first line that cannot be read.
 async fn send_all(
     client: &Client,
     options: &Options,
     mut bodies: mpsc::Receiver<anyhow::Result<Body>>,
     name: &TopicName,
-) -> anyhow::Result<u64> {
+) -> anyhow::Result<ExitCode> {
     let queue = compacted_queue(client, options).await?;
     let has_warned = queue.is_none() && warn_of_other_queue(client, options).await;
 
@@ -220,6 +219,7 @@ async fn send_all(
     let mut outcome = Outcome::start(options, name)?;
     let mut acks: VecDeque<(Ack, Body)> = VecDeque::new();
     let mut more = true;
+    let mut bad_line = None;
     while more || !acks.is_empty() {
         let wanted = more && acks.len() < sender.in_flight_max();
         let first_ack = async {
@@ -239,8 +239,8 @@ async fn send_all(
                     outcome.record(body.line.as_ref(), result);
                 }
             }
-            body = bodies.recv(), if wanted => match body.transpose()? {
-                Some(body) => match sender.begin(body.bytes.clone()).await {
+            body = bodies.recv(), if wanted => match body {
+                Some(Ok(body)) => match sender.begin(body.bytes.clone()).await {
                     Ok(ack) => acks.push_back((ack, body)),
                     Err(error) => {
                         // A missing topic or route would fail every remaining message too.
@@ -248,17 +248,23 @@ async fn send_all(
                         outcome.record(body.line.as_ref(), Err(error));
                     }
                 },
+                // The results of the earlier lines are still awaited.
+                Some(Err(error)) => bad_line = Some(error),
                 None => more = false,
             },
         }
     }
-    outcome.finish();
+    let status = outcome.finish();
     if !has_warned && sender.queue.is_none() && outcome.sent > 0 {
         // The wait for a master may have ended in the meantime, which moves the key.
         warn_of_other_queue(client, options).await;
     }
     producer.shutdown().await;
-    Ok(outcome.failed)
+
+    if let Some(error) = bad_line {
+        anyhow::bail!("{error}\nnothing was sent from this line on; messages sent before it: {}", outcome.sent);
+    }
+    Ok(status)
 }
 
 /// Warns if the topic's producers may put the ordering key into another queue. Returns whether a warning was printed.

@@ -1,6 +1,7 @@
 //! Prints and counts the results of sends.
 
 use std::io::IsTerminal as _;
+use std::process::ExitCode;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use raptormq_client::{Error, SendReceipt, SendStatus};
@@ -21,7 +22,7 @@ pub(super) struct Outcome<'a> {
     pub(super) sent: u64,
     /// How many of the sent messages were not flushed or replicated as the broker is configured to.
     unconfirmed: u64,
-    pub(super) failed: u64,
+    failed: u64,
 }
 
 impl<'a> Outcome<'a> {
@@ -38,12 +39,13 @@ impl<'a> Outcome<'a> {
         }
     }
 
-    /// Removes the progress bar, and sums up the warnings.
-    pub(super) fn finish(&self) {
+    /// Removes the progress bar, and sums up the results. Only `SEND_OK` is a success.
+    pub(super) fn finish(&self) -> ExitCode {
         self.bar.finish_and_clear();
         if self.unconfirmed > 1 {
-            eprintln!("warning: {} of {} stored messages had a status other than SEND_OK", self.unconfirmed, self.sent);
+            eprintln!("{} of {} stored messages had a status other than SEND_OK", self.unconfirmed, self.sent);
         }
+        if self.failed == 0 && self.unconfirmed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 
     fn record_sent(&mut self, line: Option<&LineNumber>, receipt: &SendReceipt) {
@@ -78,12 +80,12 @@ impl<'a> Outcome<'a> {
         }
     }
 
-    /// Such a send does not count as failed, because a script that repeats failed sends would store the message twice.
+    /// The message is stored, so later ones cannot overtake it, and sending continues.
     fn record_unconfirmed(&mut self, receipt: &SendReceipt) {
         self.unconfirmed += 1;
         if self.unconfirmed == 1 {
             eprintln!(
-                "warning: {} has stored message {} with the status {}, so a crash of that broker can lose the \
+                "{} has stored message {} with the status {}, so a crash of that broker can lose the \
                  message; check the broker's slaves and disk",
                 receipt.queue.broker_name, receipt.message_id, receipt.status
             );

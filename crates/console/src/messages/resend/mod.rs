@@ -7,7 +7,7 @@ use std::collections::btree_map::Entry;
 
 use raptormq_client::state::GroupState;
 use raptormq_client::unstable::ordering::{KeyHash, OrderingKey};
-use raptormq_client::{ErrorKind, Message, MessageExt, MessageQueue, ResponseCode};
+use raptormq_client::{ErrorKind, Message, MessageExt, MessageQueue, ResponseCode, SendReceipt, SendStatus};
 use raptormq_protocol::body::CMResult;
 use raptormq_protocol::heartbeat::ConsumeType;
 use raptormq_protocol::lite::split_queue_name;
@@ -123,6 +123,17 @@ fn undelivered(failure: Failure) -> Rejection {
         ) => Reason::Unconfirmed.with(failure),
         _ => failure.into(),
     }
+}
+
+/// The status of a copy that its broker has acknowledged. Any other copy can still be lost, so it settles nothing.
+fn confirmed(receipt: &SendReceipt) -> Result<String, Rejection> {
+    if receipt.status == SendStatus::SendOk {
+        return Ok(receipt.status.to_string());
+    }
+    Err(Reason::Unconfirmed.with(Code::Cluster.because(format!(
+        "{} has stored the copy with the status {}, so a crash of that broker can lose it; check its slaves and disk",
+        receipt.queue.broker_name, receipt.status
+    ))))
 }
 
 /// The routes on which a group can receive a stored message now. One stays listed if a broker cannot tell.
@@ -313,7 +324,7 @@ impl<'c> Resender<'c> {
             Some(sender) => sender,
             none => none.insert(Sender::start(self.call, SendOptions::default()).await?),
         };
-        Ok(sender.send(copy, queue, order_key).await.map_err(undelivered)?.status.to_string())
+        confirmed(&sender.send(copy, queue, order_key).await.map_err(undelivered)?)
     }
 }
 

@@ -67,7 +67,7 @@ impl RetryRoutes {
                 server.name
             ))));
         }
-        Ok(receipt.status.to_string())
+        super::confirmed(&receipt)
     }
 }
 

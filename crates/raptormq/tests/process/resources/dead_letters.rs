@@ -67,3 +67,15 @@ async fn a_resend_that_cannot_work_says_why_and_leaves_the_dead_letters_open() {
     lock.lock().unwrap();
     brokers.ends("group dead-letters resend billing --yes", 1, "another resend is running");
 }
+
+#[tokio::test]
+async fn a_copy_that_no_slave_has_does_not_count_as_resent() {
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+    fail(&brokers, &brokers.a, 1).await;
+    let role = [("brokerRole".to_owned(), "SYNC_MASTER".to_owned())].into();
+    brokers.admin.configure_broker(brokers.a.broker_addr(), &role).await.unwrap();
+
+    brokers.ends("group dead-letters resend billing --yes", 1, "SLAVE_NOT_AVAILABLE");
+    assert_eq!(brokers.json("group dead-letters list billing")["counts"]["unconfirmed"], 1);
+}

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::anyhow;
 use jiff::Timestamp;
 use raptormq_client::{Client, Consumer, MessageView, Retry};
 
@@ -50,7 +50,7 @@ struct Plan {
 impl Plan {
     fn read(args: &Args) -> anyhow::Result<Plan> {
         let topic = super::topic(args);
-        let threads = args.number("w", 20)?;
+        let threads = args.count("w", 20, super::COUNT_MAX)?;
         let suffix = args.text("p").unwrap_or("false");
         let mut group = args.text("g").unwrap_or("benchmark_consumer").to_owned();
         if args.is_true("p") {
@@ -89,7 +89,9 @@ impl Plan {
 /// Reads a filter expression from a file, and returns its type and text.
 fn read_filter(kind: &str, file: &str) -> anyhow::Result<(String, String)> {
     anyhow::ensure!(matches!(kind, "TAG" | "SQL92"), "-f {kind}: the filter type must be TAG or SQL92");
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read the filter in {file}"))?;
+    let unreadable = |error: &dyn std::error::Error| anyhow!("cannot read the filter in {file}: {error}");
+    let bytes = raptormq_config::file::read(file.as_ref()).map_err(|error| unreadable(&error))?;
+    let text = String::from_utf8(bytes).map_err(|error| unreadable(&error))?;
     say!("Expression: {text}");
     Ok((kind.to_owned(), text))
 }

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use raptormq_admin::commons_cli::Known;
-use raptormq_client::{ClientBuilder, Error};
+use raptormq_client::{ClientBuilder, Error, SendReceipt};
 
 use super::Class;
 use super::options::{self, Args, with_value};
@@ -67,6 +67,11 @@ const SNAPSHOTS: usize = 10;
 const SECOND: Duration = Duration::from_secs(1);
 /// Pause after a message failed.
 const FAILURE_PAUSE: Duration = Duration::from_secs(3);
+
+/// The limit of a body or of the properties, far above the 4 MiB that a broker accepts by default.
+const SIZE_BYTES_MAX: usize = 64 << 20;
+/// The limit of the threads, and of the messages in a batch.
+const COUNT_MAX: usize = 100_000;
 
 /// A benchmark option: short name, long name and description.
 type Row = (&'static str, &'static str, &'static str);
@@ -143,6 +148,7 @@ struct Counters {
     max_ms: AtomicI64,
     /// Transaction checks: total, unexpected and duplicate.
     checks: [AtomicU64; 3],
+    unacknowledged: super::Unacknowledged,
 }
 
 /// The counters at one point in time.
@@ -159,7 +165,9 @@ struct Snapshot {
 }
 
 impl Counters {
-    fn succeeded(&self, began: Instant, messages: u64) {
+    /// As in RocketMQ, the rates include the messages that are stored with another status than `SEND_OK`.
+    fn stored(&self, receipt: &SendReceipt, began: Instant, messages: u64) {
+        self.unacknowledged.check(receipt);
         let took = began.elapsed();
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.messages.fetch_add(messages, Ordering::Relaxed);
@@ -169,6 +177,7 @@ impl Counters {
 
     /// Counts a failure. Error responses from a broker are counted separately from other errors.
     fn failed(&self, error: &Error, messages: u64) {
+        self.unacknowledged.add();
         let counter = if error.code().is_some() { &self.response_failed } else { &self.failed };
         counter.fetch_add(1, Ordering::Relaxed);
         self.messages_failed.fetch_add(messages, Ordering::Relaxed);

@@ -50,7 +50,7 @@ struct Content {
 
 impl Content {
     fn of(args: &Args, size_default: usize) -> anyhow::Result<Content> {
-        let size: usize = args.number("s", size_default)?;
+        let size: usize = args.count("s", size_default, super::SIZE_BYTES_MAX)?;
         let mut random = super::random();
         let body: Vec<u8> = (0..size).map(|_| random.alphanumeric() as u8).collect();
         Ok(Content {
@@ -58,7 +58,7 @@ impl Content {
             body: body.into(),
             has_keys: args.is_true("k"),
             tags: args.number("l", 0)?,
-            property_bytes: args.number("p", 0)?,
+            property_bytes: args.count("p", 0, super::SIZE_BYTES_MAX)?,
             delay_level: args.is_true("d").then(|| args.number("e", 1)).transpose()?,
         })
     }
@@ -137,7 +137,7 @@ async fn produce(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
     let mut signals = Signals::catch()?;
     let content = Content::of(args, 128)?;
     let is_async = args.is_true("y");
-    let threads: usize = if is_async { 1 } else { args.number("w", 64)? };
+    let threads: usize = if is_async { 1 } else { args.count("w", 64, super::COUNT_MAX)? };
     let quantity: u64 = args.number("q", 0)?;
     let interval = super::report_interval(args)?;
     say!(
@@ -181,7 +181,7 @@ async fn produce(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
         }
     }
     producer.shutdown().await;
-    Ok(ExitCode::SUCCESS)
+    counters.unacknowledged.outcome()
 }
 
 /// Formats the statistics for the interval between two snapshots.
@@ -201,7 +201,7 @@ async fn send_loop(producer: &Producer, content: &Content, counters: &Counters, 
     while claim_message() {
         let began = Instant::now();
         match producer.send(content.message()).await {
-            Ok(_) => counters.succeeded(began, 1),
+            Ok(receipt) => counters.stored(&receipt, began, 1),
             Err(error) => {
                 counters.failed(&error, 1);
                 tokio::time::sleep(FAILURE_PAUSE).await;
@@ -227,7 +227,7 @@ async fn enqueue_loop(
                 let counters = counters.clone();
                 responses.spawn(async move {
                     match ack.await {
-                        Ok(_) => counters.succeeded(began, 1),
+                        Ok(receipt) => counters.stored(&receipt, began, 1),
                         Err(error) => counters.failed(&error, 1),
                     }
                 });
@@ -254,7 +254,8 @@ pub(super) fn batch(invocation: Invocation) -> ExitCode {
 async fn produce_batches(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
     let mut signals = Signals::catch()?;
     let content = Content::of(args, 128)?;
-    let (threads, batch): (usize, usize) = (args.number("w", 64)?, args.number("b", 16)?);
+    let (threads, batch): (usize, usize) =
+        (args.count("w", 64, super::COUNT_MAX)?, args.count("b", 16, super::COUNT_MAX)?);
     let interval = super::report_interval(args)?;
     say!(
         "topic: {}, threadCount: {threads}, messageSize: {}, batchSize: {batch}, keyEnable: {}, propertySize: {}, \
@@ -275,7 +276,7 @@ async fn produce_batches(client: &Client, args: &Args) -> anyhow::Result<ExitCod
         loop {
             let began = Instant::now();
             match producer.send_batch((0..batch).map(|_| content.message())).await {
-                Ok(_) => counters.succeeded(began, batch as u64),
+                Ok(receipt) => counters.stored(&receipt, began, batch as u64),
                 Err(error) => {
                     counters.failed(&error, batch as u64);
                     tokio::time::sleep(FAILURE_PAUSE).await;
@@ -300,7 +301,7 @@ async fn produce_batches(client: &Client, args: &Args) -> anyhow::Result<ExitCod
     };
     watch(interval, || counters.snapshot(), line, signals.interrupting(sending)).await;
     producer.shutdown().await;
-    Ok(ExitCode::SUCCESS)
+    counters.unacknowledged.outcome()
 }
 
 #[cfg(test)]

@@ -46,7 +46,8 @@ pub(super) fn produce(invocation: Invocation) -> ExitCode {
 async fn send(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
     let mut signals = Signals::catch()?;
     let topic = super::topic(args);
-    let (threads, size): (usize, usize) = (args.number("tc", 16)?, args.number("ms", 1024)?);
+    let (threads, size): (usize, usize) =
+        (args.count("tc", 16, super::COUNT_MAX)?, args.count("ms", 1024, super::SIZE_BYTES_MAX)?);
     let (precision, distance): (i64, i64) = (args.number("p", 1000)?, args.number("sd", 1000)?);
     let (slots, per_slot): (i64, i64) = (args.number("st", 100)?, args.number("mt", 5000)?);
     anyhow::ensure!(precision > 0, "-p must be at least 1 ms");
@@ -82,7 +83,7 @@ async fn send(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
     };
     watch(INTERVAL, || counters.snapshot(), line, signals.interrupting(sending)).await;
     producer.shutdown().await;
-    Ok(ExitCode::SUCCESS)
+    counters.unacknowledged.outcome()
 }
 
 /// Sends a message that is due at a time.
@@ -91,7 +92,7 @@ async fn send_one(producer: &Producer, message: Message, due_ms: i64, counters: 
     let message = message.property(DUE_PROPERTY, due_ms.to_string()).deliver_at(due);
     let began = Instant::now();
     match producer.send(message).await {
-        Ok(_) => counters.succeeded(began, 1),
+        Ok(receipt) => counters.stored(&receipt, began, 1),
         Err(error) => {
             counters.failed(&error, 1);
             tokio::time::sleep(FAILURE_PAUSE).await;

@@ -86,11 +86,11 @@ async fn produce(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64;
     let rates = Rates {
         batch_id: args.number("b", now_ms)?,
-        size: args.number::<usize>("s", 2048)?.max(RESULT_AT + 1 + CHECK_RESULTS),
+        size: args.count("s", 2048, super::SIZE_BYTES_MAX)?.max(RESULT_AT + 1 + CHECK_RESULTS),
         send: [args.number("sr", 0.0)?, args.number("su", 0.0)?],
         check: [args.number("cr", 0.0)?, args.number("cu", 0.0)?],
     };
-    let (threads, pause_ms): (usize, u64) = (args.number("w", 32)?, args.number("i", 0)?);
+    let (threads, pause_ms): (usize, u64) = (args.count("w", 32, super::COUNT_MAX)?, args.number("i", 0)?);
     let (topic, interval) = (super::topic(args), super::report_interval(args)?);
     let counters = Arc::new(Counters::default());
     let checks = Arc::new(CheckLog { counters: counters.clone(), batch_id: rates.batch_id, seen: Mutex::default() });
@@ -122,7 +122,7 @@ async fn produce(client: &Client, args: &Args) -> anyhow::Result<ExitCode> {
     };
     watch(interval, || counters.snapshot(), line, signals.interrupting(sending)).await;
     producer.shutdown().await;
-    Ok(ExitCode::SUCCESS)
+    counters.unacknowledged.outcome()
 }
 
 /// Parameters and state shared by all senders.
@@ -142,7 +142,7 @@ async fn transaction_loop(producer: &TransactionProducer, workload: &Workload, c
         let state = state_of(body[RESULT_AT]);
         let began = Instant::now();
         match producer.send(Message::new(topic, body), async { state }).await {
-            Ok(_) => counters.succeeded(began, 1),
+            Ok((receipt, _)) => counters.stored(&receipt, began, 1),
             Err(error) => {
                 counters.failed(&error, 1);
                 tokio::time::sleep(FAILURE_PAUSE).await;
