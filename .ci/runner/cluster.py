@@ -27,6 +27,7 @@ BROKER: dict[str, Word] = {
     "brokerName": "broker-a",
     "brokerIP1": "127.0.0.1",
     "listenPort": PORT_A,
+    "flushDiskType": "ASYNC_FLUSH",
     "mappedFileSizeCommitLog": 64 << 20,
     "maxHashSlotNum": 50_000,
     "maxIndexNum": 200_000,

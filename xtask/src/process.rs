@@ -108,14 +108,14 @@ impl BrokerSetup {
     /// Like [`BrokerSetup::start`], but returns `None` if the broker reaches the failpoint before it is ready.
     pub(crate) fn start_with(&self, failpoint: Option<Failpoint>) -> anyhow::Result<Option<Broker>> {
         fs::create_dir_all(&self.home)?;
-        // The files are small, so that some crashes happen at a file boundary.
+        // The files are small, so that some crashes happen at a file boundary. SYNC_FLUSH is tested as the default.
         let config = format!(
             "listenPort={}\nbindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nbrokerName=broker-a\nstorePathRootDir={}\n\
-             flushDiskType={}\nmappedFileSizeCommitLog=4194304\nmappedFileSizeConsumeQueue=20000\n\
+             {}mappedFileSizeCommitLog=4194304\nmappedFileSizeConsumeQueue=20000\n\
              maxHashSlotNum={INDEX_SLOTS}\nmaxIndexNum=40000\n",
             self.port,
             self.store.display(),
-            self.flush.name(),
+            if self.flush == Flush::Async { "flushDiskType=ASYNC_FLUSH\n" } else { "" },
         );
         let mut launcher = Launcher::new(&self.binary, &self.home);
         if let Some(Failpoint { call, number }) = failpoint {

@@ -212,10 +212,12 @@ config! {
         pub ha_master_address: String = "haMasterAddress" {LengthAtLeast(6)} => "", important;
         /// Maximum lag in bytes at which a slave still counts as in sync.
         pub ha_max_gap_not_in_sync: u64 = "haMaxGapNotInSync" in Bytes => 268_435_456, dynamic;
-        /// ASYNC_MASTER, SYNC_MASTER or SLAVE.
+        /// ASYNC_MASTER, SYNC_MASTER or SLAVE. If the key is not set, or is empty, the broker is a master whose sends wait
+        /// for a slave only while one is connected and in sync.
         pub broker_role: BrokerRole = "brokerRole" => BrokerRole::AsyncMaster, important, dynamic;
-        /// ASYNC_FLUSH acknowledges a message when it is in the page cache, SYNC_FLUSH when it is on disk.
-        pub flush_disk_type: FlushDiskType = "flushDiskType" => FlushDiskType::AsyncFlush, important;
+        /// SYNC_FLUSH acknowledges a message when it is on disk. ASYNC_FLUSH, which is RocketMQ's default, does so when it
+        /// is in the page cache, so that a power loss can erase it.
+        pub flush_disk_type: FlushDiskType = "flushDiskType" => FlushDiskType::SyncFlush, important;
         /// Milliseconds that a send waits for the disk under SYNC_FLUSH.
         pub sync_flush_timeout: u64 = "syncFlushTimeout" in Milliseconds => 5000, dynamic;
         /// Timeout in milliseconds for an append. Unused in RocketMQ too.
@@ -336,8 +338,9 @@ config! {
         pub total_replicas: u32 = "totalReplicas" => 1, important;
         /// Number of replicas that must have a message before it is acknowledged.
         pub in_sync_replicas: u32 = "inSyncReplicas" => 1, important, dynamic;
-        /// In controller mode, the smallest sync state set with which the master accepts messages. Otherwise the lowest
-        /// value to which enableAutoInSyncReplicas may reduce inSyncReplicas.
+        /// In controller mode, the smallest sync state set with which the master accepts messages. If the key is not
+        /// set, that is 2 in a group of three or more. In other modes, the lowest value to which enableAutoInSyncReplicas
+        /// may reduce inSyncReplicas.
         pub min_in_sync_replicas: u32 = "minInSyncReplicas" => 1, important, dynamic;
         /// In controller mode, acknowledge a message only when the whole sync state set has it. Unlike RocketMQ,
         /// RaptorMQ does so unless this key is set to false.

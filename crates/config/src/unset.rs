@@ -1,17 +1,23 @@
-//! `slaveReadEnable` has a third state, unset, for which its `bool` is false and it has no origin.
+//! Some keys mean something of their own while they are unset. Their field then has its default, and they have no origin.
 //!
-//! An empty value restores that state. It is listed as `false`, because programs read the listed value as a boolean.
+//! An empty value restores that state. It is listed as the default, because programs parse the listed value.
 
 use crate::Entry;
 
-const KEY: &str = "slaveReadEnable";
+/// Each of these keys, with the value of its field while it is unset.
+const KEYS: [(&str, &str); 2] = [("brokerRole", "ASYNC_MASTER"), ("slaveReadEnable", "false")];
 
 /// Whether the entry unsets its key.
 pub(crate) fn is_unsetting(entry: &Entry) -> bool {
-    entry.key == KEY && entry.value.trim().is_empty()
+    unset_text(entry).is_some()
 }
 
 /// The value that the key's field gets.
 pub(crate) fn text_for_field(entry: &Entry) -> &str {
-    if is_unsetting(entry) { "false" } else { &entry.value }
+    unset_text(entry).unwrap_or(&entry.value)
+}
+
+fn unset_text(entry: &Entry) -> Option<&'static str> {
+    let (_, text) = KEYS.iter().find(|(key, _)| *key == entry.key)?;
+    entry.value.trim().is_empty().then_some(text)
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
-use raptormq_controller::Epoch;
+use raptormq_controller::{Epoch, voters};
 use raptormq_protocol::body::ElectionRecord;
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +55,9 @@ pub(crate) struct Group {
     pub unclean_epoch: Epoch,
     pub sync_state_set: BTreeSet<BrokerId>,
     pub sync_state_set_epoch: i32,
+    /// The replicas by whose number the brokers choose their default `minInSyncReplicas`. See [`voters`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub voters: BTreeSet<BrokerId>,
     /// The replicas that have every confirmed record even outside the set, because the master confirms no new ones.
     pub eligible: BTreeSet<BrokerId>,
     /// The replicas that had every confirmed record when this epoch's election left them out, until the set changes.
@@ -151,7 +154,11 @@ impl Group {
     /// Replaces the sync state set. Nobody outside it is eligible.
     pub(crate) fn with_set(&self, sync_state_set: BTreeSet<BrokerId>, sync_state_set_epoch: i32) -> Group {
         let (eligible, displaced) = Default::default();
-        Group { sync_state_set, sync_state_set_epoch, eligible, displaced, ..self.clone() }
+        let mut voters = self.voters.clone();
+        // The old set may have been imported, or committed by an earlier release.
+        voters::record(&mut voters, &self.sync_state_set);
+        voters::record(&mut voters, &sync_state_set);
+        Group { sync_state_set, sync_state_set_epoch, voters, eligible, displaced, ..self.clone() }
     }
 
     pub(crate) fn insert(&mut self, id: BrokerId, address: &str, check_code: Option<&str>) {

@@ -27,6 +27,7 @@ mod raft_wire;
 mod refill;
 mod running;
 pub mod unstable;
+pub mod voters;
 
 pub use futures_util::future::BoxFuture;
 

@@ -137,10 +137,14 @@ async fn serve_slave<H: Host>(
 
     tracing::info!(slave = %address, has = first, from, tls = is_encrypted, "slave connected");
     let registration = slaves.add(address, first.min(from));
-    slaves.acknowledge(&registration.slave, first);
+    let record = |has| {
+        slaves.acknowledge(&registration.slave, has);
+        registration.review(stored(host).value());
+    };
+    record(first);
 
     let acknowledge = |has| {
-        slaves.acknowledge(&registration.slave, has);
+        record(has);
         Ok(())
     };
     let end = tokio::select! {

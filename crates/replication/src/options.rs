@@ -27,8 +27,8 @@ pub struct Options {
     /// A slave reports, and a master without epochs sends, only data that it has flushed (`flushDiskType` is
     /// `SYNC_FLUSH`).
     pub is_sync_flush: bool,
-    /// Sends wait until slaves have the message (`brokerRole` is `SYNC_MASTER`), so frames that they wait for are
-    /// never delayed for batching.
+    /// Sends wait until slaves have the message (`brokerRole` is `SYNC_MASTER` or not set), so frames that they wait
+    /// for are never delayed for batching.
     pub sends_wait: bool,
 }
 

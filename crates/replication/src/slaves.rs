@@ -3,14 +3,19 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_store::Watermark;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
 use crate::options::{Flow, Options};
 use crate::rate::Rate;
 use crate::rejections::RejectionLog;
+
+/// A slave keeps up once its lag is at most this. Sends then wait about this long for the slave, once.
+pub(crate) const JOIN_LAG_MAX: Duration = Duration::from_millis(500);
 
 /// The slaves that are connected.
 pub struct Slaves {
@@ -21,8 +26,13 @@ pub struct Slaves {
     connected: Mutex<Vec<Arc<ConnectedSlave>>>,
     /// Index n holds the offset that at least n + 1 slaves have acknowledged.
     replicated: Vec<Watermark>,
+    /// Whether any connected slave [keeps up](ConnectedSlave::keeps_up). Written under the lock of `connected`.
+    any_keeps_up: AtomicBool,
+    /// Notified when `any_keeps_up` is cleared.
+    none_keeps_up: Notify,
     /// 0 outside controller mode.
     pub(crate) sync_state_size: AtomicUsize,
+    pub(crate) sync_state_size_min: AtomicUsize,
     pub(crate) is_below_minimum: AtomicBool,
     pub(crate) rejections: RejectionLog,
 }
@@ -34,6 +44,8 @@ pub(crate) struct ConnectedSlave {
     pub(crate) acked: AtomicI64,
     /// The log offset up to which data has been sent to the slave.
     pub(crate) sent: AtomicI64,
+    /// With configured roles, whether the slave has caught up, and no send has timed out on it since.
+    keeps_up: AtomicBool,
     /// In controller mode, whether the slave is in the committed sync state set.
     pub(crate) is_member: AtomicBool,
     /// In controller mode, whether the slave is RocketMQ or a release before 1.0.0.
@@ -52,6 +64,7 @@ impl ConnectedSlave {
             address,
             acked: AtomicI64::new(acked),
             sent: AtomicI64::new(acked),
+            keeps_up: AtomicBool::new(false),
             is_member: AtomicBool::new(false),
             lacks_batch_queues: AtomicBool::new(false),
             is_surplus: AtomicBool::new(false),
@@ -103,7 +116,10 @@ impl Slaves {
             gap_max,
             connected: Mutex::default(),
             replicated,
+            any_keeps_up: AtomicBool::new(false),
+            none_keeps_up: Notify::new(),
             sync_state_size: AtomicUsize::new(0),
+            sync_state_size_min: AtomicUsize::new(0),
             is_below_minimum: AtomicBool::new(false),
             rejections: RejectionLog::default(),
         }
@@ -130,6 +146,11 @@ impl Slaves {
         self.sync_state_size.load(Ordering::Acquire)
     }
 
+    /// In controller mode: the smallest set with which the master confirms new records, in its latest term.
+    pub fn sync_state_size_min(&self) -> usize {
+        self.sync_state_size_min.load(Ordering::Acquire)
+    }
+
     /// In controller mode: whether the set is too small for the master to confirm new records, in its latest term.
     #[doc(hidden)]
     pub fn is_below_minimum(&self) -> bool {
@@ -152,6 +173,54 @@ impl Slaves {
             return slave.is_member.load(Ordering::Acquire);
         }
         log_end - slave.acked.load(Ordering::Acquire) < self.gap_max.load(Ordering::Relaxed)
+    }
+
+    /// With configured roles: whether a slave is connected that has caught up, and has not fallen behind since.
+    #[inline]
+    pub fn any_keeps_up(&self) -> bool {
+        self.any_keeps_up.load(Ordering::Acquire)
+    }
+
+    /// Waits until a slave has everything before `log_end`, or none keeps up. A slave that needs longer than `lag_max`
+    /// no longer keeps up, so later calls do not wait for it until it has caught up again.
+    pub async fn copied_unless_behind(&self, log_end: i64, lag_max: Duration) {
+        let none_keeps_up = self.none_keeps_up.notified();
+        if !self.any_keeps_up() {
+            return;
+        }
+
+        tokio::select! {
+            biased;
+            _ = self.replicated[0].reached(log_end) => {}
+            () = none_keeps_up => {}
+            () = sleep(lag_max) => self.leave_behind(log_end, lag_max),
+        }
+    }
+
+    fn leave_behind(&self, log_end: i64, lag_max: Duration) {
+        self.change_connected(|connected| {
+            for slave in connected.iter().filter(|slave| slave.acked.load(Ordering::Acquire) < log_end) {
+                if slave.keeps_up.swap(false, Ordering::AcqRel) {
+                    tracing::warn!(
+                        slave = %slave.address,
+                        "the slave has lagged for {lag_max:?}; sends do not wait for it until it has caught up"
+                    );
+                }
+            }
+        });
+    }
+
+    /// Changes the connected slaves, and wakes the sends that have no slave left to wait for.
+    fn change_connected(&self, change: impl FnOnce(&mut Vec<Arc<ConnectedSlave>>)) {
+        let mut connected = self.connected.lock();
+        change(&mut connected);
+        let any_keeps_up = connected.iter().any(|slave| slave.keeps_up.load(Ordering::Acquire));
+        self.any_keeps_up.store(any_keeps_up, Ordering::Release);
+        drop(connected);
+
+        if !any_keeps_up {
+            self.none_keeps_up.notify_waiters();
+        }
     }
 
     /// Waits until every slave that is connected has everything before `log_offset`.
@@ -192,7 +261,7 @@ impl Slaves {
         let slave = Arc::new(ConnectedSlave::new(address, acked));
         self.connected.lock().push(slave.clone());
         self.rejections.forget(address.ip());
-        Registration { slaves: self, slave }
+        Registration { slaves: self, slave, target: Mutex::default() }
     }
 
     /// Records a slave's acknowledgement, and wakes the sends that waited for it.
@@ -229,12 +298,12 @@ impl Slaves {
 
     /// Stops counting a slave whose connection is about to close.
     pub(crate) fn remove(&self, slave: &Arc<ConnectedSlave>) {
-        self.connected.lock().retain(|other| !Arc::ptr_eq(other, slave));
+        self.change_connected(|connected| connected.retain(|other| !Arc::ptr_eq(other, slave)));
     }
 
     /// Forgets the slaves of an earlier term, whose records may have been truncated since.
     pub(crate) fn reset(&self) {
-        self.connected.lock().clear();
+        self.change_connected(Vec::clear);
         for watermark in &self.replicated {
             watermark.reset(0);
         }
@@ -245,6 +314,37 @@ impl Slaves {
 pub(crate) struct Registration<'a> {
     slaves: &'a Slaves,
     pub(crate) slave: Arc<ConnectedSlave>,
+    /// While the slave does not keep up: where the master's log has ended, and when. Under load a slave never reaches
+    /// the current end, so its lag is the time that it needs for this offset.
+    target: Mutex<Option<(i64, Instant)>>,
+}
+
+impl Registration<'_> {
+    /// With configured roles: notes after an acknowledgement whether the slave has caught up with `log_end`.
+    pub(crate) fn review(&self, log_end: i64) {
+        if self.slave.keeps_up.load(Ordering::Acquire) || !self.slaves.flow().sends_wait {
+            return;
+        }
+
+        if self.has_caught_up(log_end) {
+            self.slaves.change_connected(|_| self.slave.keeps_up.store(true, Ordering::Release));
+            tracing::info!(slave = %self.slave.address, "the slave has caught up");
+        }
+    }
+
+    fn has_caught_up(&self, log_end: i64) -> bool {
+        let acked = self.slave.acked.load(Ordering::Acquire);
+        let mut target = self.target.lock();
+        let is_close = match *target {
+            _ if acked >= log_end => true,
+            Some((log_offset, _)) if acked < log_offset => return false,
+            Some((_, since)) => since.elapsed() <= JOIN_LAG_MAX,
+            None => false,
+        };
+
+        *target = if is_close { None } else { Some((log_end, Instant::now())) };
+        is_close
+    }
 }
 
 impl Drop for Registration<'_> {
@@ -255,8 +355,6 @@ impl Drop for Registration<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     fn slaves() -> Slaves {
@@ -269,7 +367,7 @@ mod tests {
             connections_max: 4,
             shared_secret: String::new(),
             is_sync_flush: false,
-            sends_wait: false,
+            sends_wait: true,
         })
     }
 
@@ -295,5 +393,36 @@ mod tests {
         assert_eq!(values(), [60, 50, 0], "an acknowledgement outlives the connection");
         assert_eq!(slaves.status(149).len(), 1);
         assert!(slaves.status(149)[0].is_in_sync && !slaves.status(150)[0].is_in_sync);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slave_is_awaited_from_when_it_catches_up_until_it_lags_or_leaves() {
+        const LAG_MAX: Duration = Duration::from_secs(2);
+        let slaves = slaves();
+        let slave = slaves.add("10.0.0.1:1".parse().unwrap(), 0);
+        let report = |acked, log_end| {
+            slaves.acknowledge(&slave.slave, acked);
+            slave.review(log_end);
+            slaves.any_keeps_up()
+        };
+        let wait_for = async |log_end| {
+            let began = Instant::now();
+            slaves.copied_unless_behind(log_end, LAG_MAX).await;
+            began.elapsed()
+        };
+
+        assert!(!report(0, 10));
+        sleep(JOIN_LAG_MAX * 2).await;
+        assert!(!report(10, 20), "it has needed too long");
+        assert!(report(20, 30), "under load, it never reaches the end");
+
+        assert_eq!(wait_for(20).await, Duration::ZERO);
+        assert_eq!(wait_for(30).await, LAG_MAX);
+        assert_eq!(wait_for(40).await, Duration::ZERO);
+        assert!(!report(20, 40), "a heartbeat is no progress");
+        assert!(report(40, 40));
+
+        let (waited, ()) = tokio::join!(wait_for(50), async { drop(slave) });
+        assert_eq!(waited, Duration::ZERO);
     }
 }

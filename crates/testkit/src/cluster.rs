@@ -22,9 +22,11 @@ const PORT_ATTEMPTS: usize = 20;
 
 pub(crate) const LOOPBACK: &str = "127.0.0.1";
 
-/// Broker defaults that a test's settings override. The files are small, so that a store is created quickly.
+/// Broker defaults that a test's settings override. The files are small, so that a store is created quickly, and
+/// sends do not wait for the disk.
 const SMALL_STORE: &[(&str, &str)] = &[
     ("brokerName", "broker-a"),
+    ("flushDiskType", "ASYNC_FLUSH"),
     ("mappedFileSizeCommitLog", "16777216"),
     ("mappedFileSizeConsumeQueue", "200000"),
     ("maxHashSlotNum", "10000"),

@@ -170,6 +170,7 @@ impl Schedule {
         let mut events = Vec::new();
         if preset == Preset::Upgrade {
             topology.control.iter_mut().for_each(|control| control.converted_from = None);
+            topology.is_upgraded = true;
             events.push((&UPGRADE, 0));
         } else if preset == Preset::Mishaps {
             topology.control.iter_mut().for_each(|control| control.converted_from = None);
@@ -236,7 +237,7 @@ impl Schedule {
     pub(super) fn draw_upgrade_from_0_2_0(seed: u64) -> Schedule {
         let random = &mut Random::new(seed);
         let shape = [Shape::Group, Shape::Single, Shape::Pair][seed as usize % 3];
-        let topology = Topology { starts_with_0_2_0: true, ..Topology::draw(vec![shape], random) };
+        let topology = Topology { is_upgraded: true, starts_with_0_2_0: true, ..Topology::draw(vec![shape], random) };
         let mut workload = Workload::draw(random);
         let consumers = workload.consumers.iter_mut().map(|consumer| &mut consumer.path);
         let paths = consumers.chain(workload.topics.iter_mut().map(|topic| &mut topic.path));
@@ -422,7 +423,11 @@ mod tests {
             features.extend([
                 format!("{count} controllers, in name servers {}", control.is_in_name_server),
                 format!("{count} controllers, jRaft {}", control.is_jraft),
-                format!("{} voters, at least {}", control.voter_count, control.min_in_sync_replicas),
+                format!(
+                    "{} voters, at least {}",
+                    control.voter_count,
+                    topology.sync_state_size_min(control, control.voter_count)
+                ),
                 format!("learner {}", control.has_learner),
                 format!("long timeout {}", control.has_long_timeout),
                 format!("converted from {:?}", control.converted_from),

@@ -251,7 +251,7 @@ impl Stage {
         }
         for replicas in self.brokers.iter_mut().filter(|replicas| replicas.shape == Shape::Controlled) {
             for (member, node) in replicas.members.iter_mut().enumerate() {
-                node.role_keys = control.broker_keys(member, &controllers.addresses());
+                node.role_keys = control.broker_keys(&self.topology, member, &controllers.addresses());
             }
         }
     }
@@ -259,7 +259,7 @@ impl Stage {
     /// The keys that put a member under the controllers.
     pub(super) fn controlled_keys(&self, member: usize) -> Result<String> {
         let controllers = self.controllers.as_ref().context("the topology has no controllers")?;
-        Ok(controllers.control.broker_keys(member, &controllers.addresses()))
+        Ok(controllers.control.broker_keys(&self.topology, member, &controllers.addresses()))
     }
 
     /// Starts the controllers that are down.

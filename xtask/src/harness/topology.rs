@@ -40,6 +40,7 @@ pub(super) struct Control {
     pub(super) voter_count: usize,
     /// One more broker, the last, has `asyncLearner`.
     pub(super) has_learner: bool,
+    /// Applies unless the schedule [has the default](Topology::has_default_durability).
     pub(super) min_in_sync_replicas: usize,
     /// Many pauses and partitions end before a silent master is replaced.
     pub(super) has_long_timeout: bool,
@@ -95,6 +96,8 @@ pub(super) struct Topology {
     pub(super) has_previews: bool,
     /// The only broker name has a [standby side](super::standby).
     pub(super) has_standbys: bool,
+    /// The servers start with an earlier release, which has other defaults.
+    pub(super) is_upgraded: bool,
     /// The servers start with release 0.2.0, which lacks most kinds of topics.
     pub(super) starts_with_0_2_0: bool,
     /// `haTlsMode` of the first, second and third broker of each name; a fourth has the first's. `None` leaves the key out.
@@ -147,9 +150,23 @@ impl Topology {
             has_java_clients: false,
             has_previews: false,
             has_standbys: false,
+            is_upgraded: false,
             starts_with_0_2_0: false,
             tls_modes: None,
         }
+    }
+
+    /// Whether `flushDiskType` and `minInSyncReplicas` are left out, as in about half of the schedules.
+    pub(super) fn has_default_durability(&self) -> bool {
+        self.flush == Flush::Sync && !self.is_upgraded
+    }
+
+    /// The smallest sync state set with which a group of this size accepts sends.
+    pub(super) fn sync_state_size_min(&self, control: Control, voter_count: usize) -> usize {
+        if !self.has_default_durability() {
+            return control.min_in_sync_replicas;
+        }
+        if voter_count >= 3 { 2 } else { 1 }
     }
 
     /// The number of brokers of a broker name.
@@ -194,10 +211,12 @@ impl Topology {
         let mut keys = format!(
             "mappedFileSizeCommitLog={LOG_FILE_BYTES}\nmappedFileSizeConsumeQueue=2000\nmappedFileSizeTimerLog=8192\n\
              maxHashSlotNum={}\nmaxIndexNum=40000\ntimerRollWindowSlot={ROLL_WINDOW_S}\ncleanResourceInterval=1000\n\
-             transactionTimeOut=3000\ntransactionCheckInterval=6000\nforwardSendsOnStopMillis=1000\nflushDiskType={}\n",
+             transactionTimeOut=3000\ntransactionCheckInterval=6000\nforwardSendsOnStopMillis=1000\n",
             crate::process::INDEX_SLOTS,
-            self.flush.name()
         );
+        if !self.has_default_durability() {
+            keys += &format!("flushDiskType={}\n", self.flush.name());
+        }
         keys.extend(self.variations().map(|key| format!("{key}\n")));
         keys.extend(
             self.tls_modes.map(|modes| format!("haTlsMode={}\ntls.client.authServer=false\n", modes[member % 3])),
@@ -322,13 +341,15 @@ impl Control {
     }
 
     /// The keys that put a broker under the controllers at these addresses.
-    pub(super) fn broker_keys(self, member: usize, controllers: &[String]) -> String {
+    pub(super) fn broker_keys(self, topology: &Topology, member: usize, controllers: &[String]) -> String {
         let mut keys = format!(
-            "enableControllerMode=true\ncontrollerAddr={}\nminInSyncReplicas={}\nasyncLearner={}\n",
+            "enableControllerMode=true\ncontrollerAddr={}\nasyncLearner={}\n",
             controllers.join(";"),
-            self.min_in_sync_replicas,
             member >= self.voter_count,
         );
+        if !topology.has_default_durability() {
+            keys += &format!("minInSyncReplicas={}\n", self.min_in_sync_replicas);
+        }
         keys.extend(self.has_long_timeout.then_some("controllerHeartBeatTimeoutMills=8000\n"));
         keys
     }

@@ -50,7 +50,7 @@ pub(crate) fn options(settings: &BrokerSettings) -> Options {
         connections_max: store.ha_connections_max as usize,
         shared_secret: store.ha_shared_secret.clone(),
         is_sync_flush: store.flush_disk_type == FlushDiskType::SyncFlush,
-        sends_wait: role::is_sync(settings),
+        sends_wait: role::is_sync(settings) || settings.has_default_role(),
     }
 }
 

@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 use raptormq_replication::Following;
 
 use crate::consume::Consumers;
-use crate::core::Core;
+use crate::core::{Core, replicas};
 use crate::deferred::Deferred;
 use crate::error::StartError;
 use crate::lite::Lite;
@@ -136,5 +136,11 @@ impl Cluster {
     /// The broker's link to its controllers; `None` outside controller mode.
     pub(crate) fn controlled(&self) -> Option<&Controlled> {
         self.elected.as_ref()?.controlled.as_ref()
+    }
+
+    /// The `minInSyncReplicas` that applies when this broker is the master; 0 outside controller mode.
+    pub(crate) fn sync_state_size_min(&self) -> usize {
+        let default = self.controlled().map_or(1, |controlled| controlled.agent.default_size_min());
+        replicas::size_min_or(&self.core.settings(), default)
     }
 }

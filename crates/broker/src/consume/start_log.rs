@@ -119,7 +119,9 @@ pub(super) fn begin(consumers: &Consumers, group: &str, topic: &str, set_offsets
 /// Appends the first commit of a group that pulls. Its client knows its position, so only a failover can lose it.
 #[cold]
 pub(crate) fn note_commit(consumers: &Consumers, group: &str, topic: &str, queue_id: i32) {
-    if let Some(offset) = consumers.core.offsets.get(group, topic, queue_id).filter(|_| consumers.core.role.is_sync()) {
+    if replicas::may_wait(&consumers.core)
+        && let Some(offset) = consumers.core.offsets.get(group, topic, queue_id)
+    {
         record(consumers, group, topic, || [(queue_id, offset)].into());
     }
 }

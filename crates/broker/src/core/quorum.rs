@@ -153,7 +153,7 @@ pub(crate) async fn has_message(
 #[inline(never)]
 pub(crate) fn has_message_now(core: &Core, term: &Term, log_end: i64, topic_change_count: u64) -> bool {
     is_confirmed(core.quorum.load().as_deref(), term, log_end, topic_change_count)
-        && replicas::check_sync_state_size(core, replicas::sync_state_size_min(&core.settings())).is_ok()
+        && replicas::check_sync_state_size(core, replicas::sync_state_size_min(core, &core.settings())).is_ok()
 }
 
 /// Whether the quorum of `term` has its log up to `log_end`, and the topic with this change count.

@@ -1,6 +1,8 @@
 //! How many slaves must have a message before a master acknowledges it.
 //! Java: `store/CommitLog.java` (`handleDiskFlushAndHA`).
 
+use std::time::Duration;
+
 use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_protocol::code::ResponseCode;
 use tokio::time::Instant;
@@ -13,12 +15,23 @@ use crate::base::failure::Failure;
 pub(crate) struct SyncRule {
     /// Slaves that must have the message.
     slaves: usize,
-    /// Respond SLAVE_NOT_AVAILABLE at once if no slave is nearly in sync.
-    fails_fast: bool,
+    without_slave: WithoutSlave,
+}
+
+/// What a send does while no slave is in sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WithoutSlave {
+    Succeeds,
+    /// With SLAVE_NOT_AVAILABLE.
+    FailsAtOnce,
+    TimesOut,
 }
 
 impl SyncRule {
-    /// The configured rule; `None` if sends do not wait for slaves.
+    /// The rule of a master without a `brokerRole`.
+    const DEFAULT: SyncRule = SyncRule { slaves: 1, without_slave: WithoutSlave::Succeeds };
+
+    /// The rule of a SYNC_MASTER; `None` if a send can succeed without a slave.
     ///
     /// `inSyncReplicas` counts the master. Where it is not set, SYNC_MASTER means what it meant in 4.x: one slave has
     /// the message.
@@ -27,16 +40,24 @@ impl SyncRule {
             return None;
         }
         if !settings.is_in_sync_replicas_set {
-            return Some(SyncRule { slaves: 1, fails_fast: true });
+            return Some(SyncRule { slaves: 1, without_slave: WithoutSlave::FailsAtOnce });
         }
-        SyncRule::of_in_sync_replicas(settings)
+        SyncRule::of_replicas(settings.store.in_sync_replicas as usize)
     }
 
-    fn of_in_sync_replicas(settings: &BrokerSettings) -> Option<SyncRule> {
-        match settings.store.in_sync_replicas as usize {
-            0 | 1 => None,
-            replicas => Some(SyncRule { slaves: replicas - 1, fails_fast: false }),
-        }
+    /// The rule for this many replicas, including the master.
+    fn of_replicas(count: usize) -> Option<SyncRule> {
+        (count > 1).then(|| SyncRule { slaves: count - 1, without_slave: WithoutSlave::TimesOut })
+    }
+
+    /// Whether a send can succeed without a slave.
+    pub(crate) fn is_optional(self) -> bool {
+        self.without_slave == WithoutSlave::Succeeds
+    }
+
+    /// Whether too few slaves are in sync for a send to succeed now.
+    pub(crate) fn lacks_slaves(self, core: &Core) -> bool {
+        !self.is_optional() && core.slaves.in_sync_count(core.store.log_max_offset()) < self.slaves
     }
 }
 
@@ -82,8 +103,18 @@ pub(crate) fn sends_await_quorum(settings: &BrokerSettings) -> bool {
 }
 
 /// The smallest sync state set with which a send succeeds; 0 outside controller mode.
-pub(crate) fn sync_state_size_min(settings: &BrokerSettings) -> usize {
-    if settings.broker.enable_controller_mode { settings.store.min_in_sync_replicas as usize } else { 0 }
+pub(crate) fn sync_state_size_min(core: &Core, settings: &BrokerSettings) -> usize {
+    size_min_or(settings, core.slaves.sync_state_size_min())
+}
+
+/// `minInSyncReplicas`, or the group's `default` if that key is not set; 0 outside controller mode.
+pub(crate) fn size_min_or(settings: &BrokerSettings, default: usize) -> usize {
+    if !settings.broker.enable_controller_mode {
+        return 0;
+    }
+
+    let configured = settings.store.min_in_sync_replicas as usize;
+    if settings.is_min_in_sync_replicas_set { configured } else { configured.max(default) }
 }
 
 /// Fails if the sync state set has fewer than `size_min` members. The master alone is always enough for 1.
@@ -96,21 +127,28 @@ fn too_few_in_sync() -> Failure {
     Failure::system("in-sync replicas not enough")
 }
 
+/// Whether a send may have to wait for slaves now. This is cheaper than asking for its [rule](sync_rule).
+#[inline]
+pub(crate) fn may_wait(core: &Core) -> bool {
+    core.role.is_sync() || core.slaves.any_keeps_up()
+}
+
 /// The rule for a send. Fails if too few replicas are in sync.
 pub(crate) fn sync_rule(core: &Core) -> Result<Option<SyncRule>, Failure> {
     let settings = core.settings();
     if core.role.is_elected() {
-        check_sync_state_size(core, sync_state_size_min(&settings))?;
-        return Ok(if core.role.sends_await_quorum() { None } else { SyncRule::of_in_sync_replicas(&settings) });
+        check_sync_state_size(core, sync_state_size_min(core, &settings))?;
+        let replica_count = settings.store.in_sync_replicas as usize;
+        return Ok(if core.role.sends_await_quorum() { None } else { SyncRule::of_replicas(replica_count) });
     }
+    if settings.has_default_role() {
+        return Ok(core.slaves.any_keeps_up().then_some(SyncRule::DEFAULT));
+    }
+
     let Some(rule) = GroupRule::of(&settings) else { return Ok(SyncRule::of(&settings)) };
     let log_end = core.store.log_max_offset();
     let in_sync = core.members.alive().min(1 + core.slaves.in_sync_count(log_end));
-    match rule.needed(in_sync) {
-        None => Err(too_few_in_sync()),
-        Some(needed) if needed > 1 => Ok(Some(SyncRule { slaves: needed - 1, fails_fast: false })),
-        Some(_) => Ok(None),
-    }
+    rule.needed(in_sync).map(SyncRule::of_replicas).ok_or_else(too_few_in_sync)
 }
 
 /// Whether a message that ends at `log_end` must wait for slaves. The error is the response code if none is available.
@@ -119,7 +157,7 @@ pub(crate) fn waits_for_slaves(core: &Core, rule: SyncRule, log_end: i64) -> Res
     if replicated.value() >= log_end {
         return Ok(false);
     }
-    if rule.fails_fast && !core.slaves.is_slave_ok(log_end) {
+    if rule.without_slave == WithoutSlave::FailsAtOnce && !core.slaves.is_slave_ok(log_end) {
         return Err(ResponseCode::SLAVE_NOT_AVAILABLE);
     }
     Ok(true)
@@ -134,13 +172,22 @@ pub(crate) fn remark(code: ResponseCode) -> Option<&'static str> {
     )
 }
 
-/// Waits until the slaves have everything before `log_end`. The error is the response code for a timeout.
+/// Waits until the slaves have everything before `log_end`. The error is the response code for a timeout. With an
+/// [optional](SyncRule::is_optional) rule, wait for the flush first: a slave gets only what is flushed here, and must
+/// not be blamed for a slow disk.
 pub(crate) async fn replicated(
     core: &Core,
     rule: SyncRule,
     log_end: i64,
     deadline: Instant,
 ) -> Result<(), ResponseCode> {
+    if rule.is_optional() {
+        // As in controller mode, the sends that waited for a hanging slave succeed before their clients give up.
+        let lag_max = Duration::from_millis(core.settings().store.slave_timeout / 2);
+        core.slaves.copied_unless_behind(log_end, lag_max).await;
+        return Ok(());
+    }
+
     let reached = async {
         match core.slaves.replicated(rule.slaves) {
             Some(replicated) if replicated.value() >= log_end => true,
@@ -152,6 +199,19 @@ pub(crate) async fn replicated(
     match tokio::time::timeout_at(deadline, reached).await {
         Ok(true) => Ok(()),
         Ok(false) | Err(_) => Err(ResponseCode::FLUSH_SLAVE_TIMEOUT),
+    }
+}
+
+/// Waits until the disk has everything before `log_end`. The error is the response code for a timeout or a failed disk.
+pub(crate) async fn flushed(core: &Core, log_end: i64, deadline: Instant) -> Result<(), ResponseCode> {
+    let flushed = core.store.watermarks().flushed;
+    if flushed.value() >= log_end {
+        return Ok(());
+    }
+
+    match tokio::time::timeout_at(deadline, flushed.reached(log_end)).await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(_)) | Err(_) => Err(ResponseCode::FLUSH_DISK_TIMEOUT),
     }
 }
 
@@ -171,9 +231,15 @@ mod tests {
             SyncRule::of(&settings)
         };
         assert_eq!(rule(BrokerRole::AsyncMaster, Some(2)), None);
-        assert_eq!(rule(BrokerRole::SyncMaster, None), Some(SyncRule { slaves: 1, fails_fast: true }));
+        assert_eq!(
+            rule(BrokerRole::SyncMaster, None),
+            Some(SyncRule { slaves: 1, without_slave: WithoutSlave::FailsAtOnce })
+        );
         assert_eq!(rule(BrokerRole::SyncMaster, Some(1)), None);
-        assert_eq!(rule(BrokerRole::SyncMaster, Some(3)), Some(SyncRule { slaves: 2, fails_fast: false }));
+        assert_eq!(
+            rule(BrokerRole::SyncMaster, Some(3)),
+            Some(SyncRule { slaves: 2, without_slave: WithoutSlave::TimesOut })
+        );
     }
 
     #[test]

@@ -231,7 +231,7 @@ impl Role {
     }
 }
 
-/// Whether sends may have to wait for slaves.
+/// Whether sends may have to wait for slaves even while none is connected.
 pub(crate) fn is_sync(settings: &BrokerSettings) -> bool {
     settings.store.broker_role == BrokerRole::SyncMaster || settings.elects_master()
 }

@@ -30,6 +30,9 @@ pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fai
         let role = if core.is_slave() { "SLAVE" } else { "SYNC_MASTER" };
         pairs.extend([("brokerRole", role.to_owned()), ("brokerId", core.role.broker_id().to_string())]);
     }
+    if settings.broker.enable_controller_mode {
+        pairs.insert("minInSyncReplicas", broker.cluster.sync_state_size_min().to_string());
+    }
     let control = &core.access.control;
     if control.plain.is_none() || settings.auth.keeps_users() || !Sender::of(&broker.core, call.incoming())?.is_admin()
     {

@@ -108,7 +108,7 @@ impl Deadlines {
             flushed: now + Duration::from_millis(store.sync_flush_timeout),
             replicated: now + Duration::from_millis(store.slave_timeout),
             quorum: core.quorum.get(),
-            sync_state_size_min: replicas::sync_state_size_min(&settings),
+            sync_state_size_min: replicas::sync_state_size_min(core, &settings),
         }
     }
 }
@@ -152,9 +152,13 @@ impl PendingSend {
             // Under SYNC_FLUSH the quorum has it on disk.
             self.flush = Flush::Done;
         }
-        let flushed = self.flushed(core, deadlines.flushed);
-        let replicated = self.replicated(core, deadlines.replicated);
-        let (flushed, replicated) = tokio::join!(flushed, replicated);
+        let (flushed, replicated) = if self.slaves.is_some_and(SyncRule::is_optional) {
+            let flushed = self.flushed(core, deadlines.flushed).await;
+            let replicated = if flushed.is_ok() { self.replicated(core, deadlines.replicated).await } else { Ok(()) };
+            (flushed, replicated)
+        } else {
+            tokio::join!(self.flushed(core, deadlines.flushed), self.replicated(core, deadlines.replicated))
+        };
         // What slaves have acknowledged since may be another master's records.
         if self.slaves.is_some() && self.term.as_ref().is_some_and(|term| term.is_over()) {
             return reject_pending(core, self.responder, &quorum::unconfirmed());
@@ -193,15 +197,10 @@ impl PendingSend {
     /// Waits until the message is on disk. On failure the message is stored but may not be durable, which RocketMQ
     /// reports as FLUSH_DISK_TIMEOUT.
     async fn flushed(&self, core: &Core, deadline: Instant) -> Result<(), ResponseCode> {
-        let flushed = &core.store.watermarks().flushed;
         match self.flush {
-            Flush::Late => return Err(ResponseCode::FLUSH_DISK_TIMEOUT),
-            Flush::Waited if flushed.value() < self.log_end => {}
-            Flush::Done | Flush::Waited => return Ok(()),
-        }
-        match tokio::time::timeout_at(deadline, flushed.reached(self.log_end)).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(_)) | Err(_) => Err(ResponseCode::FLUSH_DISK_TIMEOUT),
+            Flush::Done => Ok(()),
+            Flush::Late => Err(ResponseCode::FLUSH_DISK_TIMEOUT),
+            Flush::Waited => replicas::flushed(core, self.log_end, deadline).await,
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::body::{PERM_WRITE, SubscriptionGroupConfig};
+use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::header::ConsumerSendMsgBackRequestHeader;
 use raptormq_protocol::message::properties::{self, Properties, name};
@@ -16,7 +17,7 @@ use raptormq_protocol::unstable::inner_batch;
 use raptormq_remoting::{Responder, task};
 use raptormq_store::{NewMessage, PutError, PutStatus, Queue, ReadError, Slot, Staging, Wait, is_archive_error};
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::call::{Call, Reply};
 use super::send_result;
@@ -26,8 +27,9 @@ use crate::base::failure::Failure;
 use crate::base::responses;
 use crate::broker::Broker;
 use crate::consume::reader::{purged_retries, shared_retries};
+use crate::core::Core;
 use crate::core::quorum::{self, Scope};
-use crate::core::{Core, replicas};
+use crate::core::replicas::{self, SyncRule};
 use crate::deferred::redelivery;
 use crate::metadata::names;
 use crate::metadata::topics::UNIT_SUB;
@@ -35,8 +37,6 @@ use crate::stats::Event;
 
 /// The delay level of a message's first retry.
 const FIRST_LEVEL: i32 = 3;
-/// The longest wait for the disk and the slaves. A client that times out, after 3 s or more, stores a second copy.
-const DURABILITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// CONSUMER_SEND_MSG_BACK (36).
 pub(crate) fn send_back(
@@ -212,6 +212,7 @@ impl SendBack {
         if config.broker_permission & PERM_WRITE as u32 == 0 && level.is_some() && !self.ignores_errors {
             return Err(Failure::forbidden(format!("the broker[{}] sending message is forbidden", config.broker_ip1)));
         }
+        let slaves = slaves_to_await(&broker.core)?;
         let delay = level.and_then(|level| broker.deferred.schedule.delay(level));
         let (queue, routing) = match (level, &delay) {
             (None, _) => (dead_letters(&broker.core, &self.group.group_name)?, String::new()),
@@ -242,6 +243,7 @@ impl SendBack {
         let due_ms = delay.map(|delay| broker.core.now_ms().saturating_add(delay.delay_ms));
         Ok(StagedRetry {
             slot,
+            slaves,
             ignores_errors: self.ignores_errors,
             topic: Arc::from(first_topic),
             group: self.group.group_name.as_str().into(),
@@ -275,7 +277,9 @@ pub(super) fn dead_letter(broker: &Broker, group: &str, record: &[u8]) -> Result
         PutStatus::PutOk => broker.stats.events.dead_letter(core, group, view.topic, &text),
         status => return Err(Failure::system(format!("cannot store the dead letter: {}", status.name()))),
     }
-    Ok(())
+
+    // The caller moves the group's offset past the original next, and that offset is synced.
+    core.store.sync_log().map_err(|error| Failure::system(format!("cannot sync the dead letter: {error}")))
 }
 
 /// The message that stores `view` again after a failed attempt.
@@ -330,7 +334,7 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, staged: StagedRetry,
         PutStatus::PutOk => {
             broker.stats.note(Event::SendBack, &staged.topic, &staged.group, 1);
             let permit = broker.core.limits.sends.acquire();
-            return when_durable(&broker.core, move |outcome| {
+            return when_durable(&broker.core, staged.slaves, move |outcome| {
                 drop(permit);
                 staged.respond(responder, outcome);
             });
@@ -342,29 +346,55 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, staged: StagedRetry,
     staged.respond(responder, Err(failure));
 }
 
-/// Calls `next` once a retry is as durable as an acknowledged send, because its consumer then commits the offset.
-/// A missing slave or a slow disk is no error: the retry is stored, and consumption must continue.
-fn when_durable(core: &Arc<Core>, next: impl FnOnce(Result<(), Failure>) + Send + 'static) {
+/// The slaves for which a retry waits at a master with a configured role. Fails if they are missing, before the retry
+/// is stored: after an error the consumer repeats the message itself, so a stored retry would double it at each attempt.
+fn slaves_to_await(core: &Core) -> Result<Option<SyncRule>, Failure> {
+    if core.role.is_elected() {
+        return Ok(None);
+    }
+
+    match replicas::sync_rule(core) {
+        Ok(rule) if !rule.is_some_and(|rule| rule.lacks_slaves(core)) => Ok(rule),
+        _ => Err(Failure::new(
+            ResponseCode::SERVICE_NOT_AVAILABLE,
+            "the retry was not stored, because this SYNC_MASTER has too few slaves in sync; start its slaves, or lower \
+             inSyncReplicas",
+        )),
+    }
+}
+
+/// Calls `next` with whether a retry is as durable as an acknowledged send, because its consumer then commits the offset.
+fn when_durable(core: &Arc<Core>, slaves: Option<SyncRule>, next: impl FnOnce(Result<(), Failure>) + Send + 'static) {
     if core.role.is_elected() {
         return quorum::on_confirmation(core, Scope::Log, next);
     }
-    let log_end = core.store.log_max_offset();
-    let slaves = replicas::sync_rule(core).ok().flatten().filter(|_| core.slaves.is_slave_ok(log_end));
     if slaves.is_none() && !core.identity.is_sync_flush {
         return next(Ok(()));
     }
+
+    let log_end = core.store.log_max_offset();
     let core = Arc::clone(core);
-    let deadline = Instant::now() + DURABILITY_TIMEOUT;
     task::spawn(async move {
-        if core.identity.is_sync_flush {
-            let flushed = core.store.watermarks().flushed;
-            let _ = timeout_at(deadline, flushed.reached(log_end)).await;
-        }
-        if let Some(rule) = slaves {
-            let _ = replicas::replicated(&core, rule, log_end, deadline).await;
-        }
-        next(Ok(()));
+        next(durable(&core, slaves, log_end).await.map_err(|code| {
+            let remark = format!("the retry was stored, but may be lost ({code}); consume the message again");
+            Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
+        }));
     });
+}
+
+/// Waits for the disk and the slaves. The error is the response code that a send would get.
+async fn durable(core: &Core, slaves: Option<SyncRule>, log_end: i64) -> Result<(), ResponseCode> {
+    let began = Instant::now();
+    let flushed_by = began + Duration::from_millis(core.settings().store.sync_flush_timeout);
+    let replicated_by = began + Duration::from_millis(core.settings().store.slave_timeout);
+
+    if core.identity.is_sync_flush {
+        replicas::flushed(core, log_end, flushed_by).await?;
+    }
+    match slaves {
+        Some(rule) => replicas::replicated(core, rule, log_end, replicated_by).await,
+        None => Ok(()),
+    }
 }
 
 impl StagedRetry {

@@ -69,6 +69,8 @@ pub(crate) struct StagedSendBack {
 #[derive(Clone, Debug)]
 pub(crate) struct StagedRetry {
     pub(super) slot: Slot,
+    /// The slaves that must have the retry, with configured roles.
+    pub(crate) slaves: Option<SyncRule>,
     pub(super) ignores_errors: bool,
     /// The message's original topic, and the group that sent it back.
     pub(super) topic: Arc<str>,

@@ -230,6 +230,8 @@ impl StandbyFile {
 
         if record.state.is_member() {
             if let Some(AssignedRole { role, .. }) = record.assigned_role {
+                // A written SLAVE does not ask that the master ignore its slaves.
+                settings.is_broker_role_set &= settings.store.broker_role != BrokerRole::Slave;
                 role.apply(settings);
                 tracing::warn!(
                     target: TERMINAL,

@@ -24,8 +24,8 @@ pub(crate) const LOG: &str = "commitlog";
 /// These stay, and the saved store gets a copy.
 const USER_FILES: [&str; 2] = ["config/auth.json", "config/authRevisions.json"];
 /// These belong to the broker or its disk, and not to its log.
-pub(crate) const BROKER_FILES: [&str; 5] =
-    ["lock", "brokerIdentity", "brokerIdentity-temp", "raptormq.reserve", standby::FILE];
+pub(crate) const BROKER_FILES: [&str; 6] =
+    ["lock", "brokerIdentity", "brokerIdentity-temp", "brokerIdentity.voters", "raptormq.reserve", standby::FILE];
 
 /// Commits a stopped broker to the move.
 pub(crate) fn begin(settings: &BrokerSettings, now_ms: i64) -> io::Result<()> {

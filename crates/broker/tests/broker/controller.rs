@@ -174,6 +174,73 @@ async fn below_min_in_sync_replicas_sends_are_rejected_and_consumers_go_on() {
     assert_eq!(group.bodies("T", 0).await, ["first", "second"]);
 }
 
+/// Three brokers that have all been in the sync state set.
+async fn trio(keys: &[(&str, &str)]) -> Group {
+    let group = Group::in_mode(Mode::Controller, 3, |settings| {
+        settings.load(&Properties::from_pairs("test", keys.iter().copied())).unwrap();
+    });
+    group.ok(Message::new("T").request("first")).await;
+    group
+}
+
+async fn until_accepted(group: &Group) {
+    until("a send succeeds", async || group.master().await.try_send("T", "accepted").await.is_success()).await;
+}
+
+async fn assert_rejected(group: &Group) {
+    let response = group.response_with(ResponseCode::SYSTEM_ERROR, Message::new("T").request("rejected")).await;
+    assert_eq!(response.remark.as_deref(), Some("in-sync replicas not enough"));
+}
+
+#[tokio::test]
+async fn a_group_of_three_needs_two_copies_until_a_member_is_removed() {
+    let mut group = trio(&[("syncBrokerMetadataPeriod", "200")]).await;
+    let first_master = group.settled().await;
+    let replicas = group.replicas().await.unwrap();
+    group.rigs[first_master].kill();
+    until_accepted(&group).await;
+
+    let master = group.settled().await;
+    group.rigs[3 - first_master - master].stop().await;
+    assert_rejected(&group).await;
+
+    group.rigs[master].stop().await;
+    group.controllers.as_mut().unwrap().stop(0).await;
+    group.controllers.as_mut().unwrap().restart(0).await.unwrap();
+    group.rigs[master].start();
+    assert_rejected(&group).await;
+
+    let removal = Request::new(RequestCode::CLEAN_BROKER_DATA)
+        .field("clusterName", "DefaultCluster")
+        .field("brokerName", "broker-a")
+        .field("isCleanLivingBroker", "true")
+        .field("brokerControllerIdsToClean", &replicas.master_broker_id.unwrap().to_string());
+    group.controller().ok(removal).await;
+    until_accepted(&group).await;
+}
+
+#[tokio::test]
+async fn a_written_minimum_of_one_applies_to_a_group_of_three() {
+    let mut group = trio(&[("minInSyncReplicas", "1")]).await;
+    let master = group.settled().await;
+    for slave in (0..3).filter(|member| *member != master) {
+        group.rigs[slave].stop().await;
+    }
+    group.ok(Message::new("T").request("alone")).await;
+}
+
+#[tokio::test]
+async fn a_member_that_becomes_a_learner_leaves_a_group_of_two() {
+    let mut group = trio(&[("syncBrokerMetadataPeriod", "200")]).await;
+    let master = group.settled().await;
+    let learner = &mut group.rigs[(master + 1) % 3];
+    learner.settings.store.async_learner = true;
+    learner.restart().await;
+
+    group.rigs[(master + 2) % 3].stop().await;
+    until_accepted(&group).await;
+}
+
 #[tokio::test]
 async fn the_slave_that_left_last_serves_consumers_and_sends_once_the_minimum_is_lowered() {
     let mut group = pair(|settings| settings.store.min_in_sync_replicas = 2);

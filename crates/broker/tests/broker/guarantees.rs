@@ -4,8 +4,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType};
-use raptormq_protocol::code::ResponseCode;
+use raptormq_config::{BrokerRole, BrokerSettings, Environment, FlushDiskType, Properties};
+use raptormq_protocol::body::HARuntimeInfo;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::json;
+use raptormq_remoting::Request;
 use raptormq_store::disk::faulty::FaultyDisk;
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use raptormq_store::{Store, StoreOptions, SystemClock};
@@ -24,6 +27,14 @@ fn start(flush: FlushDiskType, change: impl FnOnce(&mut BrokerSettings)) -> (Rig
     (store.mapped_file_size_consume_queue, store.message_index_enable, store.timer_wheel_enable) = (2000, false, false);
     change(&mut settings);
     (Rig::on(settings, Arc::new(disk.clone())), disk)
+}
+
+fn default_flush() -> FlushDiskType {
+    BrokerSettings::new(&Environment::default()).store.flush_disk_type
+}
+
+fn set_role(settings: &mut BrokerSettings, role: &str) {
+    settings.load(&Properties::from_pairs("test", [("brokerRole", role)])).unwrap();
 }
 
 fn follow(master: &Rig, settings: &mut BrokerSettings) {
@@ -59,21 +70,46 @@ async fn send(peer: &Peer) -> i64 {
     count.unwrap()
 }
 
+/// Waits until the master's sends wait for its slave, if they ever do.
+async fn until_in_sync(master: &Rig, slave: &Rig) {
+    let peer = master.peer();
+    let log_end = async |rig: &Rig| rig.peer().runtime().await["commitLogMaxOffset"].clone();
+    // The slave's report of the second message comes after the one with which it has caught up.
+    for _ in 0..2 {
+        send(&peer).await;
+        until("the slave has reported the message", async || {
+            let status = peer.ok(Request::new(RequestCode::GET_BROKER_HA_STATUS)).await;
+            let status: HARuntimeInfo = json::from_slice(&status.body).unwrap();
+            let is_reported = status.ha_connection_info.iter().any(|connection| connection.diff == 0);
+            is_reported && log_end(slave).await == log_end(master).await
+        })
+        .await;
+    }
+}
+
 #[tokio::test]
 async fn an_acknowledged_message_survives_what_its_row_promises() {
-    for role in [None, Some(BrokerRole::AsyncMaster), Some(BrokerRole::SyncMaster)] {
-        for flush in [FlushDiskType::AsyncFlush, FlushDiskType::SyncFlush] {
-            let (master, disk) = start(flush, |it| it.store.broker_role = role.unwrap_or(BrokerRole::AsyncMaster));
+    // An empty role is the default one.
+    for role in [None, Some(""), Some("ASYNC_MASTER"), Some("SYNC_MASTER")] {
+        for flush in [FlushDiskType::AsyncFlush, default_flush()] {
+            let (master, disk) = start(flush, |settings| set_role(settings, role.unwrap_or_default()));
             let slave = role.map(|_| start(flush, |settings| follow(&master, settings)));
-            let (peer, row) = (master.peer(), format!("{role:?}, {flush:?}"));
+            if let Some((slave, _)) = &slave {
+                until_in_sync(&master, slave).await;
+            }
+
+            let peer = master.peer();
+            let row = format!("{role:?}, {flush:?}");
             let mut count = 0;
             for _ in 0..5 {
                 count = send(&peer).await;
                 // All images are taken before the first is examined, which gives the brokers time.
                 let mut images = vec![("a kill", disk.after_kill())];
-                let is_sync_flush = flush == FlushDiskType::SyncFlush;
+                let is_sync_flush = flush == default_flush();
                 images.extend(is_sync_flush.then(|| ("a power loss", after_power_loss(&disk))));
-                if let Some((_, disk)) = slave.as_ref().filter(|_| role == Some(BrokerRole::SyncMaster)) {
+                if role != Some("ASYNC_MASTER")
+                    && let Some((_, disk)) = &slave
+                {
                     images.push(("the loss of the master", disk.after_kill()));
                     images.extend(is_sync_flush.then(|| ("that and a power loss", after_power_loss(disk))));
                 }
@@ -213,27 +249,74 @@ async fn a_crash_without_a_loss_disturbs_neither_a_seek_nor_a_member_that_reconn
     }
 }
 
-#[tokio::test]
-async fn a_retry_waits_for_the_disks_of_master_and_slave_but_not_for_ever() {
-    let hanging = |(mut rig, disk): (Rig, MemoryDisk)| async move {
+/// A master with this role and its slave, each with a disk that can hang.
+async fn pair_on_faulty_disks(role: &str) -> [(Rig, FaultyDisk); 2] {
+    let on_faulty_disk = async |(mut rig, disk): (Rig, MemoryDisk)| {
         let disk = FaultyDisk::new(disk, None);
         rig.disk = Arc::new(disk.clone());
         rig.restart().await;
         (rig, disk)
     };
-    let (master, own) =
-        hanging(start(FlushDiskType::SyncFlush, |it| it.store.broker_role = BrokerRole::SyncMaster)).await;
-    let (_slave, other) = hanging(start(FlushDiskType::SyncFlush, |settings| follow(&master, settings))).await;
+    let configure = |settings: &mut BrokerSettings| {
+        set_role(settings, role);
+        settings.store.sync_flush_timeout = 2500;
+        settings.store.slave_timeout = 2500;
+    };
+
+    let master = on_faulty_disk(start(default_flush(), configure)).await;
+    let slave = on_faulty_disk(start(default_flush(), |settings| follow(&master.0, settings))).await;
+    until_in_sync(&master.0, &slave.0).await;
+    [master, slave]
+}
+
+#[tokio::test]
+async fn a_retry_fails_where_a_send_would() {
+    let [(master, own), (mut slave, other)] = pair_on_faulty_disks("SYNC_MASTER").await;
     let peer = master.peer();
-    send(&peer).await;
     let failed = log_offset(&peer.try_send("T", "failed").await);
     peer.ok(send_back(failed)).await;
+
     for disk in [other, own] {
         disk.hang(true);
-        let began = Instant::now();
-        let response = peer.call(send_back(failed)).await;
-        let waited = began.elapsed();
+        // An I/O thread may itself be in the sync, and then responds only when that has ended.
+        let response = tokio::time::timeout(Duration::from_secs(4), peer.call(send_back(failed))).await;
         disk.hang(false);
-        assert!(response.is_success() && waited >= Duration::from_secs(1), "{response:?} after {waited:?}");
+        assert!(!response.as_ref().is_ok_and(|response| response.is_success()), "{response:?}");
     }
+
+    slave.stop().await;
+    let has_no_slave = async || peer.try_send("T", "alone").await.code == ResponseCode::SLAVE_NOT_AVAILABLE;
+    until("the slave is gone", has_no_slave).await;
+    let response = peer.call(send_back(failed)).await;
+    assert_eq!(response.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+    assert!(response.remark.unwrap().starts_with("the retry was not stored"));
+}
+
+#[tokio::test]
+async fn a_master_without_a_role_waits_for_its_slave_only_while_that_is_in_sync() {
+    const LAG_MAX: Duration = Duration::from_millis(1250);
+    let [(master, _), (mut slave, disk)] = pair_on_faulty_disks("").await;
+    let peer = master.peer();
+    let failed = log_offset(&peer.try_send("T", "failed").await);
+    let duration_of = async |request: Request| {
+        let began = Instant::now();
+        peer.ok(request).await;
+        began.elapsed()
+    };
+
+    for request in [Message::new("T").request("sent"), send_back(failed)] {
+        disk.hang(true);
+        let first = duration_of(request.clone()).await;
+        let mut later = Duration::ZERO;
+        for _ in 0..10 {
+            later += duration_of(request.clone()).await;
+        }
+        disk.hang(false);
+        assert!(first >= LAG_MAX && later < LAG_MAX * 10, "{first:?}, {later:?}");
+        until_in_sync(&master, &slave).await;
+    }
+
+    slave.stop().await;
+    peer.ok(Message::new("T").request("alone")).await;
+    peer.ok(send_back(failed)).await;
 }

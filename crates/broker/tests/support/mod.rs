@@ -159,6 +159,7 @@ pub fn settings(directory: &TempDir) -> BrokerSettings {
     settings.server.io_threads = 2;
     settings.broker.broker_name = "broker-a".into();
     settings.store.store_path_root_dir = directory.path().join("store").to_str().unwrap().into();
+    settings.store.flush_disk_type = raptormq_config::FlushDiskType::AsyncFlush;
     settings.store.mapped_file_size_commit_log = 16 << 20;
     settings.store.max_hash_slot_num = 1000;
     settings.store.max_index_num = 4000;

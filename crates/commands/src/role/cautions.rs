@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use raptormq_client::unstable::enforcement::Unenforced;
-use raptormq_config::{BrokerRole, BrokerSettings, ControllerSettings, Family as _, FlushDiskType};
+use raptormq_config::{BrokerRole, BrokerSettings, ControllerSettings, Family as _};
 
 /// Directories that systemd empties at boot, or from which it deletes old files.
 const TEMPORARY_DIRECTORIES: [&str; 2] = ["/tmp", "/var/tmp"];
@@ -57,22 +57,6 @@ pub(crate) fn slave_requirement(settings: &BrokerSettings) -> Option<&'static st
         "brokerRole=SYNC_MASTER: sends fail with SLAVE_NOT_AVAILABLE unless a slave is in sync; to run without a slave, \
          as RocketMQ 5 does, set inSyncReplicas=1",
     )
-}
-
-/// Says that a message can have a single copy in controller mode. It is not a warning, because a group of two needs that
-/// to survive the loss of one broker.
-pub(super) fn single_copy(settings: &BrokerSettings) -> Option<String> {
-    let BrokerSettings { broker, store, .. } = settings;
-    let is_possible = broker.enable_controller_mode && store.min_in_sync_replicas <= 1 && !store.async_learner;
-    let risk = if store.flush_disk_type == FlushDiskType::SyncFlush { "its disk" } else { "its disk or power" };
-    // Otherwise a warning has said more.
-    (is_possible && waits_for_sync_state_set(settings)).then(|| {
-        format!(
-            "minInSyncReplicas={}: while no slave is in sync, the master has the only copy of new messages, and can lose \
-             them if {risk} fails; set minInSyncReplicas=2 to reject sends instead",
-            store.min_in_sync_replicas
-        )
-    })
 }
 
 /// The warnings for a controller, whether it runs alone or in a name server.

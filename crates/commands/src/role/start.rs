@@ -71,7 +71,6 @@ pub(super) fn report(settings: &BrokerSettings, running: &RunningBroker) -> Vec<
         Some(false) => format!("name server {name}: not registered; retrying in the background"),
         None => format!("name server {name}: not registered yet; retrying in the background"),
     });
-    let requirement =
-        cautions::slave_requirement(settings).map(str::to_owned).or_else(|| cautions::single_copy(settings));
+    let requirement = cautions::slave_requirement(settings).map(str::to_owned);
     requirement.into_iter().chain([settings.address_choice()]).chain(registrations).collect()
 }

@@ -25,7 +25,8 @@ impl Properties {
 pub(crate) fn repair(file: &mut Properties, families: &mut [&mut dyn AnyFamily]) -> Vec<String> {
     let (written, mut warnings) = (file.clone(), Vec::new());
     file.entries.retain_mut(|entry| {
-        if unset::is_unsetting(entry) {
+        let is_role_of_slave = entry.key == "brokerRole" && values::has_slave_id(&written);
+        if unset::is_unsetting(entry) && !is_role_of_slave {
             return true;
         }
         for family in families.iter_mut() {

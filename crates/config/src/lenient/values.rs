@@ -64,6 +64,11 @@ const HAZARDS: [&str; 10] = [
 const YES: [&str; 9] = ["true", "ture", "t", "yes", "y", "on", "1", "enable", "enabled"];
 const NO: [&str; 11] = ["false", "flase", "fasle", "f", "no", "n", "off", "0", "disable", "disabled", "none"];
 
+/// Whether the file has a `brokerId` that only a slave can have.
+pub(super) fn has_slave_id(file: &Properties) -> bool {
+    file.get("brokerId").and_then(whole).is_some_and(|id| id > 0)
+}
+
 /// A value that its key does not accept.
 pub(super) struct Invalid<'a> {
     pub(super) key: &'a Key,
@@ -144,7 +149,7 @@ impl Invalid<'_> {
     fn word(&self) -> Option<&'static str> {
         let word = self.folded();
         let has = |parts: &[&str]| parts.iter().any(|part| word.contains(part));
-        let has_slave_id = || self.file.get("brokerId").and_then(whole).is_some_and(|id| id > 0);
+        let has_slave_id = || has_slave_id(self.file);
         // The rest of the line may be a remark that mentions the other role.
         let begins_with_master = ["master", "syncmaster", "asyncmaster"].iter().any(|role| word.starts_with(role));
         Some(match self.key.name {

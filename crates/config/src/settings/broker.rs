@@ -51,6 +51,10 @@ pub struct BrokerSettings {
     pub system: SystemConfig,
     /// Whether `inSyncReplicas` was set explicitly.
     pub is_in_sync_replicas_set: bool,
+    /// Whether `minInSyncReplicas` was set explicitly.
+    pub is_min_in_sync_replicas_set: bool,
+    /// Whether `brokerRole` was set explicitly.
+    pub is_broker_role_set: bool,
     /// The most recently set `brokerId`. A master uses 0, and returns to this id when it becomes a slave.
     slave_id: i64,
     /// The origin of each key that was loaded or changed.
@@ -79,6 +83,8 @@ impl BrokerSettings {
             auth: AuthConfig::new(environment),
             system: SystemConfig::new(environment),
             is_in_sync_replicas_set: false,
+            is_min_in_sync_replicas_set: false,
+            is_broker_role_set: false,
             slave_id: 0,
             origins: BTreeMap::new(),
             invalid: BTreeMap::new(),
@@ -111,7 +117,6 @@ impl BrokerSettings {
             warnings.add_no_effect(properties, &format!("{key} ({note})"));
         }
         derive_use_tls(&loaded.tls, &mut loaded.client, properties);
-        loaded.is_in_sync_replicas_set |= properties.get("inSyncReplicas").is_some();
         loaded.record_origins(properties);
         *self = loaded;
         Ok(warnings)
@@ -120,10 +125,20 @@ impl BrokerSettings {
     fn record_origins(&mut self, properties: &Properties) {
         self.adjustments.0.retain(|adjustment| properties.get(adjustment.key).is_none());
         for entry in &properties.entries {
-            match unset::is_unsetting(entry) {
-                true => self.origins.remove(&entry.key),
-                false => self.origins.insert(entry.key.clone(), properties.origin(entry)),
-            };
+            let is_set = !unset::is_unsetting(entry);
+            if is_set {
+                self.origins.insert(entry.key.clone(), properties.origin(entry));
+            } else {
+                self.origins.remove(&entry.key);
+            }
+
+            // Each send reads these, and must not search the origins.
+            match entry.key.as_str() {
+                "inSyncReplicas" => self.is_in_sync_replicas_set = is_set,
+                "minInSyncReplicas" => self.is_min_in_sync_replicas_set = is_set,
+                "brokerRole" => self.is_broker_role_set = is_set,
+                _ => {}
+            }
         }
     }
 
@@ -143,6 +158,11 @@ impl BrokerSettings {
     /// Whether the broker's role comes from elections, in DLedger or controller mode, rather than from `brokerRole`.
     pub fn elects_master(&self) -> bool {
         self.store.enable_dleger_commit_log || self.broker.enable_controller_mode
+    }
+
+    /// Whether the broker is a master without a `brokerRole`, which waits for a slave only while one is in sync.
+    pub fn has_default_role(&self) -> bool {
+        self.store.broker_role == BrokerRole::AsyncMaster && !self.is_broker_role_set && !self.elects_master()
     }
 
     /// The URL of the bucket, from `tieredStoreUrl` or from RocketMQ's keys. `None` if tiered storage is off.
@@ -430,7 +450,6 @@ impl BrokerSettings {
         let mut pending = self.pending.clone();
         let changed = update(&mut updated.families_mut(), changes, &black_list, &self.environment, &mut pending)?;
         updated.pending = pending;
-        updated.is_in_sync_replicas_set |= changes.get("inSyncReplicas").is_some();
         updated.record_origins(changes);
         updated.invalid.retain(|key, _| changes.get(key).is_none());
         if changes.get("brokerId").is_some() || updated.broker.broker_id > 0 {
@@ -503,7 +522,7 @@ mod tests {
         assert_eq!(
             rejection("flushDiskType=SOMETIMES"),
             "broker.conf line 1: flushDiskType=SOMETIMES: expected one of SYNC_FLUSH ASYNC_FLUSH; \
-             correct the value, or remove the line to use the default ASYNC_FLUSH"
+             correct the value, or remove the line to use the default SYNC_FLUSH"
         );
         assert!(rejection("listenPort=70000").contains("expected a whole number from 0 to 65535"));
         assert!(rejection("brokerIP1=1.2.3.4 # mine").contains("an address without spaces"));

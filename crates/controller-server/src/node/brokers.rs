@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use raptormq_config::TERMINAL;
 use raptormq_controller::unstable::Missing;
-use raptormq_controller::{Condition, Guidance, ReplicaReport};
+use raptormq_controller::{Condition, Guidance, ReplicaReport, voters};
 use raptormq_protocol::body::EpochEntryCache;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
@@ -146,6 +146,9 @@ impl Controller {
         let guidance = self.observe(&group, |view, _| guidance::guidance(&group, view));
         if guidance != Guidance::default() {
             response = response.field(Guidance::FIELD, &serde_json::to_string(&guidance).map_err(system_error)?);
+        }
+        if !group.voters.is_empty() {
+            response = response.field(voters::FIELD, &serde_json::to_string(&group.voters).map_err(system_error)?);
         }
         // A broker that has restarted since must not take the role: it may have lost the log that it was elected for.
         Ok(match group.master_boot {

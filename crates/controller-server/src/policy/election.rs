@@ -253,8 +253,19 @@ fn review_master(group: &Group, view: &View<'_>, context: Context, master: Broke
         let group = next_epoch(group, view, master, group.sync_state_set.clone());
         return Ok(Decision::Elect { group, cause: ElectionCause::Adopted, is_unclean: false });
     }
+    if let Some(group) = without_learners(group, view) {
+        return Ok(Decision::Update(group));
+    }
     let lacking = lacking(group, view, heartbeat);
     Ok(if lacking == group.lacking { Decision::Keep } else { Decision::Update(Group { lacking, ..group.clone() }) })
+}
+
+/// The group without the voters that have left the set and become learners, if it has any.
+fn without_learners(group: &Group, view: &View<'_>) -> Option<Group> {
+    let is_learner = |id: BrokerId| view.alive(id).is_some_and(|it| it.reports(|report| report.is_learner));
+    let mut voters = group.voters.clone();
+    voters.retain(|id| group.sync_state_set.contains(id) || !is_learner(*id));
+    (voters != group.voters).then(|| Group { voters, ..group.clone() })
 }
 
 fn has_resigned(group: &Group, master: &Heartbeat) -> bool {

@@ -121,6 +121,7 @@ pub(crate) fn clean(
     for holders in [&mut cleaned.sync_state_set, &mut cleaned.eligible, &mut cleaned.displaced] {
         holders.retain(|id| !ids.contains(id));
     }
+    cleaned.voters.retain(|id| !ids.contains(id));
     cleaned.sync_state_set_epoch += i32::from(cleaned.sync_state_set != group.sync_state_set);
     let Some(master) = group.master.filter(|master| ids.contains(master)) else { return Ok(Decision::Update(cleaned)) };
     if !view.is_dead(master) && eligibility::candidates(&cleaned, view).next().is_none() {

@@ -3,39 +3,55 @@
 //! `brokerIdentity-temp` is written before the broker applies for an id, so that it repeats the same request after a
 //! crash. `brokerIdentity` is written once the id is assigned. Unlike RocketMQ, the broker removes the first file only
 //! when it has served in an epoch; until then the file proves that the id has acknowledged nothing.
+//!
+//! `brokerIdentity.voters` is RaptorMQ's own, and is written only under RocketMQ's controllers.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::{Error, MemberId};
 
 const SEPARATOR: char = '#';
 
-/// One of the two files.
+/// One of the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IdentityFile {
     /// `brokerIdentity`: `cluster#name#id`.
     Assigned,
     /// `brokerIdentity-temp`: `cluster#name#id#check code`.
     Application,
+    /// `brokerIdentity.voters`: the group's [voters](crate::voters), as a JSON array.
+    Voters,
 }
 
 impl IdentityFile {
     pub(super) fn path(self, identity_path: &Path) -> PathBuf {
         let mut path = identity_path.as_os_str().to_owned();
-        if self == IdentityFile::Application {
-            path.push("-temp");
-        }
+        path.push(match self {
+            IdentityFile::Assigned => "",
+            IdentityFile::Application => "-temp",
+            IdentityFile::Voters => ".voters",
+        });
         path.into()
     }
 }
 
-/// The content of the two files. A file that does not exist is empty.
+/// The content of the files. A file that does not exist is empty.
 #[derive(Clone, Debug, Default)]
 pub struct IdentityFiles {
     /// The content of [`IdentityFile::Assigned`].
     pub assigned: String,
     /// The content of [`IdentityFile::Application`].
     pub application: String,
+    /// The content of [`IdentityFile::Voters`].
+    pub voters: String,
+}
+
+impl IdentityFiles {
+    /// The recorded voters. An invalid record is ignored, and replaced when the group is complete again.
+    pub(super) fn voters(&self) -> BTreeSet<MemberId> {
+        serde_json::from_str(&self.voters).unwrap_or_default()
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -75,10 +91,8 @@ impl Identity {
 impl Application {
     /// The content of `file` for this id.
     pub(super) fn content(&self, file: IdentityFile, cluster: &str, name: &str) -> String {
-        match file {
-            IdentityFile::Assigned => format!("{cluster}#{name}#{}", self.id),
-            IdentityFile::Application => format!("{cluster}#{name}#{}#{}", self.id, self.check_code),
-        }
+        let assigned = format!("{cluster}#{name}#{}", self.id);
+        if file == IdentityFile::Application { format!("{assigned}#{}", self.check_code) } else { assigned }
     }
 }
 
@@ -128,7 +142,8 @@ mod tests {
     use super::*;
 
     fn parse(assigned: &str, application: &str) -> Result<Identity, String> {
-        let files = IdentityFiles { assigned: assigned.to_owned(), application: application.to_owned() };
+        let files =
+            IdentityFiles { assigned: assigned.to_owned(), application: application.to_owned(), voters: String::new() };
         Identity::parse(&files, Path::new("/store/brokerIdentity"), "East", "broker-a").map_err(|it| it.to_string())
     }
 

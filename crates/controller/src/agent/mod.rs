@@ -8,6 +8,7 @@
 //! - `polling` follows the group's state and requests elections.
 //! - `handover` passes the master role to another broker.
 //! - `refill` completes a slave's log.
+//! - `own_voters` records the group's voters, if the controllers do not.
 //!
 //! `requests` encodes the requests, and `problem` has every message for the operator. The loops reach the network, the
 //! disk and the wall clock through a [`Platform`], which `system` implements for a broker.
@@ -17,6 +18,7 @@ mod handover;
 mod identity;
 mod leader;
 mod links;
+mod own_voters;
 mod polling;
 mod problem;
 mod refill;
@@ -112,7 +114,7 @@ impl Agent {
         let identity = Identity::parse(files, &options.identity_path, &options.cluster_name, &options.broker_name)?;
         let (alterations, inbox) = mpsc::channel(1);
         Ok(Agent(Arc::new(Shared {
-            view: Observed::new(View::new(&options, &identity, boot)),
+            view: Observed::new(View::new(&options, &identity, files.voters(), boot)),
             role: watch::Sender::new(Role::None),
             sync_state: watch::Sender::default(),
             refresh: Notify::new(),
@@ -152,6 +154,7 @@ impl Agent {
                 handover::run(&node),
                 crate::refill::run(&node),
                 registration::finish(&node),
+                own_voters::run(&node),
             );
         })
     }
@@ -167,6 +170,11 @@ impl Agent {
                 None => Some("waiting for the controllers to assign a role".to_owned()),
             }
         })
+    }
+
+    /// The default of `minInSyncReplicas` in this broker's group. It is at least as recent as [`Controllers::sync_state`].
+    pub fn default_size_min(&self) -> usize {
+        self.0.view.read(|view| crate::voters::default_size_min(&view.voters))
     }
 
     /// Whether the broker lacks unexpired records that its master has.

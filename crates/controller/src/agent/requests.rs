@@ -21,7 +21,7 @@ use super::identity::Application;
 use super::leader::{Links, Metadata, Status};
 use super::view::{GroupState, Master, SetChange, Vendor};
 use crate::missing::Missing;
-use crate::{Condition, Epoch, Guidance, MemberId, ReplicaReport, SyncState};
+use crate::{Condition, Epoch, Guidance, MemberId, ReplicaReport, SyncState, voters};
 
 /// The timeout of a request, as in RocketMQ.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -147,11 +147,13 @@ impl Leader<'_> {
         };
 
         let guidance = response.fields.get(Guidance::FIELD).and_then(|json| serde_json::from_str(json).ok());
+        let voters = response.fields.get(voters::FIELD).and_then(|json| serde_json::from_str(json).ok());
         Ok(GroupState {
             master,
             sync_state: SyncState { master_epoch, epoch: set.sync_state_set_epoch, members },
             hand_over_to: header.hand_over_to.map(|id| self.id(id)).transpose()?,
             guidance: guidance.unwrap_or_default(),
+            voters: voters.unwrap_or_default(),
         })
     }
 

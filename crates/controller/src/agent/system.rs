@@ -140,7 +140,8 @@ async fn resolve(name: &str) -> Result<Vec<SocketAddr>, String> {
 fn read_files(identity_path: &Path) -> Result<IdentityFiles, Error> {
     let assigned = read_file(IdentityFile::Assigned.path(identity_path))?;
     let application = read_file(IdentityFile::Application.path(identity_path))?;
-    Ok(IdentityFiles { assigned, application })
+    let voters = read_file(IdentityFile::Voters.path(identity_path))?;
+    Ok(IdentityFiles { assigned, application, voters })
 }
 
 /// A file that does not exist is read as empty.

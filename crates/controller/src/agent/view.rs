@@ -7,7 +7,9 @@ use super::AgentOptions;
 use super::identity::Identity;
 use super::problem::Problem;
 use crate::missing::Missing;
-use crate::{Condition, Coverage, Epoch, Guidance, Mastership, MemberId, Replica, ReplicaReport, Role, SyncState};
+use crate::{
+    Condition, Coverage, Epoch, Guidance, Mastership, MemberId, Replica, ReplicaReport, Role, SyncState, voters,
+};
 
 /// The implementation of the controllers. RocketMQ's controllers do not read the [`ReplicaReport`], so an unfit broker
 /// must itself prevent its election.
@@ -25,6 +27,8 @@ pub(super) struct GroupState {
     /// The broker to which the controllers want the master to hand over.
     pub hand_over_to: Option<MemberId>,
     pub guidance: Guidance,
+    /// The group's [`voters`]. RocketMQ's controllers report none.
+    pub voters: BTreeSet<MemberId>,
 }
 
 /// A master's request to replace the set `current`.
@@ -86,6 +90,8 @@ pub(super) struct View {
     pub replica: Replica,
     pub condition: Condition,
     pub coverage: Option<Coverage>,
+    /// The group's [`voters`].
+    pub voters: BTreeSet<MemberId>,
     /// See [`Controllers::promised_size_min`](crate::Controllers::promised_size_min).
     pub promised_size_min: usize,
     /// Whether the controllers may have heard a `minInSyncReplicas` above one from this process.
@@ -133,13 +139,14 @@ pub(super) struct View {
 }
 
 impl View {
-    pub(super) fn new(options: &AgentOptions, identity: &Identity, boot: u64) -> View {
+    pub(super) fn new(options: &AgentOptions, identity: &Identity, voters: BTreeSet<MemberId>, boot: u64) -> View {
         let is_new = identity.id.is_none() || identity.application.is_some();
         View {
             id: identity.id,
             replica: Replica::default(),
             condition: Condition::default(),
             coverage: None,
+            voters,
             promised_size_min: 0,
             has_reported_minimum: false,
             may_decline: false,
@@ -343,6 +350,12 @@ impl View {
             self.promised_size_min = 0;
         }
 
+        // A response from before the last change of the set may lack voters.
+        if vendor == Vendor::RaptorMq && state.sync_state == self.group.sync_state {
+            self.voters.clone_from(&state.voters);
+        }
+        voters::record(&mut self.voters, &self.group.sync_state.members);
+
         if self.is_elected(state) {
             self.set_lacks_older(false);
         } else if let Some(own) = self.coverage
@@ -522,6 +535,7 @@ impl View {
             self.promised_size_min = 0;
         }
         self.commit(SyncState { master_epoch, epoch, members: change.members.clone() });
+        voters::record(&mut self.voters, &change.members);
     }
 
     /// Records that the controllers have rejected the request that made the members `added` pending.

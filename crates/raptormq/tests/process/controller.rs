@@ -152,10 +152,6 @@ fn an_exported_state_is_imported_unless_the_brokers_have_moved_on() {
         (format!("controllers status -a {old}"), format!("controllers export -a {old} -o state.json"));
     let import = format!("controllers import -a {new} -n {namesrv} --file state.json");
     let _master = start_role(homes[3].path(), "broker", &broker(&first, &old));
-    until_blocking("the broker says that a message can have one copy", || {
-        let log = std::fs::read_to_string(homes[3].path().join("logs/rocketmqlogs/broker.log")).unwrap();
-        log.contains("minInSyncReplicas=1: while no slave is in sync")
-    });
     until_prints(home, &export, "master 1, epoch 1, sync state set [1] of 1");
     let _slave = start_role(homes[4].path(), "broker", &broker(&second, &old));
     until_prints(home, &status, "sync state set [1, 2]");

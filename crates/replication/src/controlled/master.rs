@@ -233,6 +233,7 @@ impl<H: ControlledHost> SetMaster<H> {
             // Lag is measured against what the master has stored, so a slow disk here is not blamed on a slave.
             set.review(master::stored(self.host()).value(), Instant::now());
             slaves.is_below_minimum.store(set.size() < set.size_min(), Ordering::Release);
+            slaves.sync_state_size_min.store(set.size_min(), Ordering::Release);
             slaves.sync_state_size.store(set.size(), Ordering::Release);
             for (id, slave) in &*connections {
                 slave.is_member.store(set.is_member(*id), Ordering::Release);

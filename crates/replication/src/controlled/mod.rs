@@ -48,7 +48,7 @@ pub trait ControlledHost: MemberHost {
         master_address: &str,
     ) -> impl Future<Output = io::Result<MasterEndpoint>> + Send;
 
-    /// The current `minInSyncReplicas`.
+    /// The current `minInSyncReplicas`, or the group's default.
     #[doc(hidden)]
     fn sync_state_size_min(&self) -> usize {
         1

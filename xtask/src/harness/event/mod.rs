@@ -454,7 +454,9 @@ impl Scene<'_> {
 
     /// Whether a master accepts sends with this many members in its sync state set.
     fn is_enough(&self, set_size: usize) -> bool {
-        self.controllers().is_ok_and(|controllers| set_size >= controllers.control.min_in_sync_replicas)
+        let Ok(controllers) = self.controllers() else { return false };
+        let voter_count = self.stage.brokers[self.broker].voter_count();
+        set_size >= self.stage.topology.sync_state_size_min(controllers.control, voter_count)
     }
 
     /// Whether sends must be acknowledged while any one member is out.

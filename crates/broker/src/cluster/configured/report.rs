@@ -26,6 +26,8 @@ pub(super) struct Report {
     pub(super) base_term_id: Option<u64>,
     /// `None` from a release before 1.0.0.
     pub(super) claim: Option<Claim>,
+    /// The broker is a master without a `brokerRole`. `None` from a release before 2.0.0, which cannot unset that key.
+    pub(super) has_default_role: Option<bool>,
 }
 
 /// The facts besides its history with which a master competes against another master.
@@ -114,6 +116,7 @@ impl Report {
             slave_count: record.slave_count,
             base_term_id: record.base_term_id,
             claim: Some(Claim::of(cluster)),
+            has_default_role: Some(core.settings().has_default_role()),
         }
     }
 

@@ -23,8 +23,8 @@ use super::{consumed, master_address, rocketmq_master};
 use crate::cluster::replica::Replica;
 use crate::cluster::standby::{self, SourceElector};
 use crate::cluster::{membership, rocksdb_master};
+use crate::core::Core;
 use crate::core::members::MASTER_ID;
-use crate::core::{Core, replicas};
 use crate::error::StartError;
 use crate::journal::floor::Floor;
 use crate::metadata::master_state;
@@ -255,7 +255,7 @@ impl ControlledHost for Replica {
     }
 
     fn sync_state_size_min(&self) -> usize {
-        replicas::sync_state_size_min(&self.cluster.core.settings())
+        self.cluster.sync_state_size_min()
     }
 
     fn lacks_master_state(&self) -> bool {

@@ -48,7 +48,7 @@ pub(crate) fn of(cluster: &Cluster) -> Report {
         controllers: settings.broker.enable_controller_mode.then(|| settings.broker.controller_addr.clone()),
         candidate_id: cluster.controlled().and_then(|controlled| controlled.candidate_id()),
         is_learner: settings.broker.enable_controller_mode && settings.store.async_learner,
-        sync_state_size_min: replicas::sync_state_size_min(&settings),
+        sync_state_size_min: cluster.sync_state_size_min(),
         in_sync_replicas: (!replicas::sends_await_quorum(&settings))
             .then_some(settings.store.in_sync_replicas as usize),
         cluster_name: settings.broker.broker_cluster_name.clone(),

@@ -302,7 +302,7 @@ fn stage(
         (false, _) => staging.put(&queue, &message),
     };
     let count_rejection = |_: &Failure| broker.stats.counters.count_unconfirmed(Unconfirmed::InSyncReplicasNotEnough);
-    let is_sync = core.role.is_sync() && (parsed.waits || core.role.is_elected());
+    let is_sync = replicas::may_wait(core) && (parsed.waits || core.role.is_elected());
     let rule = if is_sync { replicas::sync_rule(core).inspect_err(count_rejection)? } else { None };
     let (slot, key) = call.turn.stage(key, put).map_err(|error| validation::send_failure(broker, target, error))?;
     Ok(StagedSend {

@@ -146,9 +146,12 @@ impl Reported {
         if !settings.broker.namesrv_addr.is_empty() {
             config.remove("namesrvAddr");
         }
-        // A broker also reports the default, which means something else for a SYNC_MASTER if it is set explicitly.
+        // A broker also reports the defaults of these keys, which mean something else if they are set explicitly.
         if config.get("inSyncReplicas") == Some(&settings.store.in_sync_replicas.to_string()) {
             config.remove("inSyncReplicas");
+        }
+        if config.get("brokerRole").is_some_and(|role| role == "ASYNC_MASTER") {
+            config.remove("brokerRole");
         }
 
         let pairs = config.iter().map(|(key, value)| (key.as_str(), value));

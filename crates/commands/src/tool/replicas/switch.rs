@@ -112,8 +112,12 @@ async fn elect(slave: &Broker<'_>) -> anyhow::Result<()> {
 }
 
 async fn swap_roles(master: &Broker<'_>, slave: &Broker<'_>, free_id: i64) -> anyhow::Result<()> {
-    let (role, slave_id) = (master.get("brokerRole"), slave.id()?);
-    ensure!(role != "SLAVE", "{} is listed as the master, but is a slave; promote one of the slaves", master.address);
+    let slave_id = slave.id()?;
+    ensure!(
+        master.get("brokerRole") != "SLAVE",
+        "{} is listed as the master, but is a slave; promote one of the slaves",
+        master.address
+    );
     for broker in [master, slave] {
         broker.require_unset("haMasterAddress")?;
     }
@@ -122,6 +126,7 @@ async fn swap_roles(master: &Broker<'_>, slave: &Broker<'_>, free_id: i64) -> an
         eprintln!("warning: {} cannot follow a broker that it cannot call: {}", master.address, check.detail);
     }
     until_copied(master, slave).await.map_err(|error| anyhow!("nothing was changed: {error}"))?;
+    let role = role_to_pass_on(master, slave).await?;
     master.set_role("SLAVE", free_id).await?;
     let promoting = async {
         master.until_listed(free_id).await?;
@@ -144,6 +149,13 @@ async fn swap_roles(master: &Broker<'_>, slave: &Broker<'_>, free_id: i64) -> an
         master.failed_check(Some("replication")).await
     })
     .await
+}
+
+/// The master's `brokerRole`. It is empty, which unsets the key, if the master has none and the slave understands that.
+async fn role_to_pass_on<'a>(master: &'a Broker<'_>, slave: &Broker<'_>) -> anyhow::Result<&'a str> {
+    let is_unset = master.report().await?["hasDefaultRole"] == true;
+    let can_unset = slave.report().await?["hasDefaultRole"].is_boolean();
+    Ok(if is_unset && can_unset { "" } else { master.get("brokerRole") })
 }
 
 /// Waits until the slave has all that the master has now. A slave whose link has just failed still looks ready.
@@ -221,10 +233,13 @@ impl<'a> Broker<'a> {
     }
 
     async fn position(&self) -> anyhow::Result<Position> {
+        Ok(serde_json::from_value(self.report().await?["history"]["position"].clone())?)
+    }
+
+    async fn report(&self) -> anyhow::Result<serde_json::Value> {
         let request = Request::new(RequestCode::GET_REPLICA_STATE).body(r#""report""#);
         let response = self.call(request).await?;
-        let report: serde_json::Value = serde_json::from_slice(&response.body)?;
-        Ok(serde_json::from_value(report["history"]["position"].clone())?)
+        Ok(serde_json::from_slice(&response.body)?)
     }
 
     async fn designate(&self) -> anyhow::Result<()> {

@@ -161,7 +161,11 @@ impl Platform for System {
         Box::pin(async move {
             sleep(ms(2)).await;
             let identity = &mut self.broker.hardware.lock().identity;
-            let file = if file == IdentityFile::Assigned { &mut identity.assigned } else { &mut identity.application };
+            let file = match file {
+                IdentityFile::Assigned => &mut identity.assigned,
+                IdentityFile::Application => &mut identity.application,
+                IdentityFile::Voters => &mut identity.voters,
+            };
             *file = content.unwrap_or_default();
             Ok(())
         })

@@ -94,8 +94,8 @@ async fn acknowledged_messages_survive_sigkill() {
     let port = free_broker_port();
     let address = format!("127.0.0.1:{port}");
     // The files are small, so that some kills happen at a file boundary.
-    let more = BROKER.replace("8388608", "1048576");
-    let flushing = format!("{more}flushDiskType=SYNC_FLUSH\n");
+    let flushing = BROKER.replace("8388608", "1048576");
+    let more = format!("{flushing}flushDiskType=ASYNC_FLUSH\n");
     let mut acknowledged = Positions::new();
     let mut found = Positions::new();
     // For each run of the broker: the acknowledgements before it is killed, and its settings.

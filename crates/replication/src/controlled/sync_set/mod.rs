@@ -22,8 +22,8 @@ use raptormq_config::backoff::Backoff;
 use raptormq_controller::{MemberId, SyncState};
 use tokio::time::Instant;
 
-/// A slave starts to count when its lag is at most this. Sends then wait about this long for the slave, once.
-const JOIN_LAG_MAX: Duration = Duration::from_millis(500);
+use crate::slaves::JOIN_LAG_MAX;
+
 /// A slave that counts but has not been proposed yet stops counting when its lag exceeds this.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the master waits before it removes the last of several slaves, or any slave after the master itself was
