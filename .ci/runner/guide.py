@@ -14,9 +14,6 @@ class Installation:
     def __init__(self, job: Job) -> None:
         self.job, self.home = job, job.directory / "ours"
         job.succeeds(job.start("dist", RAPTORMQ, "dist", self.home))
-        # The shipped files use that directory. The mount is private to this job.
-        mount = 'mkdir -p "$0" /tmp/rmqstore && mount --bind "$0" /tmp/rmqstore'
-        assert job.run("mount", "sh", "-c", mount, self.home / "stores").status == 0
 
     def sh(self, script: str, *words: str) -> Process:
         return self.job.start(script.split("/")[-1], "env", "-C", self.home, "sh", script, *words, HOME=self.home)

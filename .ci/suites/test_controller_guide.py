@@ -87,7 +87,7 @@ def test_controller_quick_start(job: Job) -> None:
     guide.fast_try("fast-try", "stop")
     guide.check_stopped()
     for number in range(len(CONFS)):
-        job.succeeds(job.start("store-check", RAPTORMQ, "store", "check", f"/tmp/rmqstore/node0{number}"))
+        job.succeeds(job.start("store-check", RAPTORMQ, "store", "check", guide.home / f"rmqstore/node0{number}"))
 
 
 def start_client(job: Job) -> Process | None:

@@ -79,4 +79,4 @@ def test_dledger(job: Job) -> None:
     job.succeeds(guide.sh("bin/dledger/fast-try.sh", "stop"))
     job.check(not guide.pids("raptormq (broker|namesrv)"), Failure("fast-try.sh stop has left a server running"))
     for member in range(3):
-        job.succeeds(job.start("store-check", RAPTORMQ, "store", "check", f"/tmp/rmqstore/node0{member}"))
+        job.succeeds(job.start("store-check", RAPTORMQ, "store", "check", guide.home / f"rmqstore/node0{member}"))

@@ -29,13 +29,14 @@ BROKER_CONFIG = {"mappedFileSizeCommitLog": 64 << 20, "maxHashSlotNum": 50_000, 
 SECRET_KEYS = ["admin-password", "server-password", "replication-secret", "console-password"]
 NEW_PASSWORDS = {key: f"second-{key}" for key in SECRET_KEYS}
 SHORT_DELAY = {"probes": {"readiness": {"initialDelaySeconds": DNS_CACHE_S + 2}}}
-# The chart's defaults, with smaller files, a second group, and shorter caches and delays.
+# The chart's defaults, with smaller files, two replicas, a second group, and shorter caches and delays.
 VALUES = {
     "fullnameOverride": "mq",
     "nameServer": SHORT_DELAY,
     "controller": SHORT_DELAY,
     "broker": {
         "groups": [{"name": "broker-a"}, {"name": "broker-b", "replicas": 1, "disruptionBudget": {"enabled": False}}],
+        "replicas": 2,
         "config": BROKER_CONFIG,
     },
     "proxy": {"config": {"topicRouteServiceCacheRefreshSeconds": 2}},

@@ -371,14 +371,14 @@ def old_version(image):
 
 
 def other_users(image):
-    """Root has RocketMQ's store, unless the container was set up for version 0.2.0, where every user had the same home."""
+    """Root has RocketMQ's store if that is mounted, unless the data is in the image's home, as with version 0.2.0."""
     empty, used = image.volume("empty"), image.volume("used")
     (used / "commitlog").mkdir()
     (used / f"commitlog/{0:020}").write_bytes(bytes(4096))
     usual, released = "/root/store", "/home/rocketmq/store"
     for number, (user, mounts, store) in enumerate(
         [
-            (0, {}, usual),
+            (0, {}, released),
             (0, {usual: empty}, usual),
             (0, {released: empty}, released),
             (0, {usual: empty, released: used}, released),

@@ -16,12 +16,13 @@ COPY --from=layers /layers/system /
 COPY --from=layers /layers/program /
 COPY --from=layers --chown=3000:3000 /layers/home /home/rocketmq
 LABEL org.opencontainers.image.title=RaptorMQ org.opencontainers.image.licenses=Apache-2.0 org.opencontainers.image.version=2.0.0
-# HOME is left to the engine, which takes it from /etc/passwd: root has its store in /root/store, as in apache/rocketmq.
+# HOME is left to the engine, which takes it from /etc/passwd: root can mount /root/store, as in apache/rocketmq.
 ENV RAPTORMQ_IMAGE_HOME=/home/rocketmq ROCKETMQ_HOME=/home/rocketmq/rocketmq-5.3.3 ROCKETMQ_VERSION=5.3.3
 ENV PATH=/home/rocketmq/bin:/usr/local/bin:/usr/bin:/bin
 # Numeric, so that Kubernetes can verify runAsNonRoot.
 USER 3000:3000
 WORKDIR /home/rocketmq/rocketmq-5.3.3/bin
+VOLUME /home/rocketmq/store /home/rocketmq/namesrv /home/rocketmq/DLedgerController /home/rocketmq/jRaftController
 EXPOSE 8080 8081 8082 9876 9878 10909 10911 10912
 # The start period is for a broker that recovers a large store. The first success ends it.
 HEALTHCHECK --interval=5s --timeout=10s --start-period=600s --retries=6 CMD ["raptormq", "health"]

@@ -116,6 +116,8 @@ def last_stage(dockerfile: str) -> tuple[list[Layer], Json]:
                 config["Env"] += pairs
             case ["LABEL", *pairs]:
                 config["Labels"] |= dict(pair.split("=", 1) for pair in pairs)
+            case ["VOLUME", *paths]:
+                config["Volumes"] = {path: {} for path in paths}
             case ["EXPOSE", *ports]:
                 config["ExposedPorts"] |= {f"{port}/tcp": {} for port in ports}
             case ["USER" | "WORKDIR" | "STOPSIGNAL" as key, value]:

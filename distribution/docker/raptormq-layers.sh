@@ -29,7 +29,7 @@ done
 
 release=rocketmq-5.3.3
 # A named volume takes its owner from the directory that it is mounted on.
-mkdir -p "$home/$release" "$home/logs" "$home/store" "$home/DLedgerController" "$home/jRaftController"
+mkdir -p "$home/$release" "$home/logs" "$home/store" "$home/namesrv" "$home/DLedgerController" "$home/jRaftController"
 tar -C "$source" --exclude='bin/raptormq*' -c benchmark bin conf | tar -C "$home/$release" -x
 install "$source"/docker/image/*.sh "$home/$release/bin"
 chmod -R u=rwX,go=rX "$home"

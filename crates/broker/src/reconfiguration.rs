@@ -1,4 +1,4 @@
-//! Changes settings at run time (request 25): validates them together, writes them to the file given with `-c`, then
+//! Changes settings at run time (request 25): validates them together, writes them to the broker's file, then
 //! applies them to each layer. This runs on the persister thread, because it waits for the disk.
 //! Java: `remoting/Configuration.java`.
 //!
@@ -61,9 +61,8 @@ fn update(broker: &Broker, changes: &Properties) -> Result<Option<String>, Failu
     if broker.core.is_slave() && is_changed("brokerRole") && !settings.elects_master() {
         broker.tiering.check_promotion().map_err(invalid)?;
     }
-    let mut remarks = Vec::from_iter(
-        persist_changes(&settings.broker.broker_config_path, changes, &changed).map_err(Failure::system)?,
-    );
+    let mut remarks =
+        Vec::from_iter(persist_changes(settings.changes_path(), changes, &changed).map_err(Failure::system)?);
     remarks.extend(adjustment_notices(&broker.core.settings(), &settings, changes));
     remarks.extend(override_notice(&settings, changes));
     if is_changed("listenPort") {

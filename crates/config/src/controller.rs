@@ -9,7 +9,8 @@ config! {
     pub struct ControllerConfig {
         /// Installation directory (ROCKETMQ_HOME). Optional.
         pub rocketmq_home: String = "rocketmqHome" (env) => env.rocketmq_home.clone(), fixed;
-        /// File that stores runtime changes to the configuration. It is the file of -c; a start without -c does not read it.
+        /// File that stores runtime changes to the configuration. It is the file of -c. Without -c, it is
+        /// `raptormq.properties` in the directory of this default, and the next start without -c reads it.
         pub config_store_path: String = "configStorePath" (env) => format!("{}/controller/controller.properties", env.home), fixed;
         /// Which keys describe the group of controllers: DLedger (`controllerDLeger…`) or jRaft (`jRaft…`).
         pub controller_type: String = "controllerType" => "DLedger", fixed;

@@ -11,7 +11,8 @@ config! {
         pub rocketmq_home: String = "rocketmqHome" (env) => env.rocketmq_home.clone(), fixed;
         /// File that stores the KV configuration.
         pub kv_config_path: String = "kvConfigPath" (env) => format!("{}/namesrv/kvConfig.json", env.home), fixed;
-        /// File that stores runtime changes to the configuration. It is the file of -c; a start without -c does not read it.
+        /// File that stores runtime changes to the configuration. It is the file of -c. Without -c, it is
+        /// `raptormq.properties` in the directory of this default, and the next start without -c reads it.
         pub config_store_path: String = "configStorePath" (env) => format!("{}/namesrv/namesrv.properties", env.home), fixed;
         /// Name of the environment that clusterTest queries.
         pub product_env_name: String = "productEnvName" => "center", no_effect;

@@ -1,13 +1,13 @@
 //! What RaptorMQ's servers and tools share to report a change of settings. Any release may change this module.
 
-use crate::file::{join_notices, persist_changes};
+use crate::file::join_notices;
 use crate::key::AnyFamily;
 pub use crate::limits::Limit;
 use crate::limits::dependent::FORCED_DELETION;
 pub use crate::limits::dependent::{DLEDGER_HEARTBEAT_MS, DLEDGER_HOUSEKEEPING_MS};
 use crate::{
-    BrokerRole, BrokerSettings, ControllerConfig, ControllerSettings, Entry, Environment, Key, NamesrvConfig,
-    NamesrvSettings, Properties, StoreConfig, unset,
+    BrokerRole, BrokerSettings, ControllerConfig, Entry, Environment, Key, NamesrvConfig, Properties, StoreConfig,
+    unset,
 };
 
 /// Follows the name of a key that is accepted only for compatibility.
@@ -19,43 +19,6 @@ const SLAVE_RATIO_LESS: u32 = 10;
 
 /// The longest time for which a proxy in local mode caches topics and groups. Querying its own broker costs almost nothing.
 pub const LOCAL_REFRESH_SECONDS_MAX: u64 = 1;
-
-/// Settings that are saved in `configStorePath`. As in RocketMQ, a start reads that file only if `-c` names it.
-pub trait ConfigStore {
-    /// Records that the server was started without `-c`.
-    fn mark_file_unread(&mut self);
-
-    /// Like [`persist_changes`], and also says if the next start needs `-c` to find the changes.
-    ///
-    /// # Errors
-    /// As for [`persist_changes`].
-    fn persist(&self, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String>;
-}
-
-impl ConfigStore for NamesrvSettings {
-    fn mark_file_unread(&mut self) {
-        self.is_file_unread = true;
-    }
-
-    fn persist(&self, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String> {
-        persist(&self.namesrv.config_store_path, self.is_file_unread, changes, changed)
-    }
-}
-
-impl ConfigStore for ControllerSettings {
-    fn mark_file_unread(&mut self) {
-        self.is_file_unread = true;
-    }
-
-    fn persist(&self, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String> {
-        persist(&self.controller.config_store_path, self.is_file_unread, changes, changed)
-    }
-}
-
-fn persist(path: &str, is_unread: bool, changes: &Properties, changed: &[&Key]) -> Result<Option<String>, String> {
-    let unread = is_unread.then(|| format!("the next start reads saved changes only with -c {path}"));
-    Ok(join_notices(persist_changes(path, changes, changed)?.into_iter().chain(unread)))
-}
 
 /// Records that `option` takes precedence over the file's value of `key`.
 pub fn mark_overridden(settings: &mut BrokerSettings, key: &str, option: &str) {

@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use raptormq_config::Properties;
-use raptormq_config::unstable::ConfigStore as _;
+use raptormq_config::file::persist_changes;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::unstable::retirement::RETIRED_BROKERS;
 use raptormq_remoting::{Responder, Response};
@@ -208,7 +208,7 @@ fn change_settings(namesrv: &NameServer, changes: &Properties) -> Result<Option<
     if changes.entries.is_empty() {
         return Ok(None);
     }
-    let remark = settings.persist(changes, &changed).map_err(Failure::system)?;
+    let remark = persist_changes(&settings.namesrv.config_store_path, changes, &changed).map_err(Failure::system)?;
     for key in changed {
         let takes_effect = if key.flags.is_dynamic { "now" } else { "at the next start" };
         tracing::info!(key = key.name, takes_effect, "configuration changed by request");

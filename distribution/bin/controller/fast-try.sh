@@ -9,7 +9,7 @@ conf=./conf/controller/quick-start
 start() {
   require "$conf/broker-n0.conf" "$conf/broker-n1.conf" "$conf/namesrv.conf"
   # The controller's data belongs with the brokers' stores. RocketMQ's file would share it with the other two scripts.
-  option=-Duser.home=/tmp/rmqstore
+  option=-Duser.home=$(dirname "$(value storePathRootDir "$conf/broker-n0.conf")")
   [ -z "$(value controllerStorePath "$conf/namesrv.conf")" ] || option=
   launch "mqnamesrv $option" "$conf/namesrv.conf"
   # RocketMQ's guide expects n0 to be the first master, and finds its process with `grep java`.

@@ -114,8 +114,8 @@ broker:
   # Each group is one brokerName, with a master and its slaves. An entry can override each of the keys below.
   groups:
     - name: broker-a
-  # Brokers in each group. Two are enough for failover.
-  replicas: 2
+  # Brokers in each group. Three keep two copies of each message while one is down. Two are enough for failover.
+  replicas: 3
   config: {}
   configSecret: ""
   persistence: {enabled: true, size: 50Gi, storageClass: ""}

@@ -161,7 +161,7 @@ fn kept_paths(settings: &BrokerSettings, options: &StoreOptions) -> Vec<PathBuf>
     let bucket = settings.tier_url().unwrap_or_default();
     let named = [
         bucket.trim_start_matches("file://"),
-        &broker.broker_config_path,
+        settings.changes_path(),
         &store.store_path_broker_identity,
         &tls.config_file,
         &tls.server_key_path,

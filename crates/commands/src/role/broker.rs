@@ -79,9 +79,11 @@ pub(crate) fn load(
     file: Option<&Path>,
     namesrv_addr: Option<&str>,
 ) -> Result<Vec<String>, ConfigError> {
-    let mut warnings = load::broker(settings, properties, file.as_slice())?;
-    if let Some(file) = file {
-        settings.broker.broker_config_path = file.to_string_lossy().into_owned();
+    let saved = load::saved_changes(settings.environment(), "store");
+    let mut warnings = load::broker(settings, properties, load::file_to_read(file, &saved).as_slice())?;
+    match file {
+        Some(file) => settings.broker.broker_config_path = file.to_string_lossy().into_owned(),
+        None => settings.saved_changes_path = saved.to_string_lossy().into_owned(),
     }
     if let Some(namesrv_addr) = namesrv_addr {
         namesrv_addr.clone_into(&mut settings.broker.namesrv_addr);

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use raptormq_config::ControllerSettings;
-use raptormq_config::unstable::ConfigStore as _;
 
 use super::load;
 use crate::argv::Invocation;
@@ -42,16 +41,16 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
     let program = invocation.program.as_str();
     let environment = super::environment(&invocation);
     let mut settings = ControllerSettings::new(&environment);
-    let file = options.config_file.as_deref();
+    let given = options.config_file.as_deref();
+    let saved = load::saved_changes(&environment, "controller");
+    let file = load::file_to_read(given, &saved);
     let warnings = match load::controller(&mut settings, invocation.system_properties.clone(), file) {
         Ok(warnings) => warnings,
         Err(error) => return super::reject_config(program, &error),
     };
-    if let Some(file) = file {
-        settings.controller.config_store_path = file.to_string_lossy().into_owned();
+    settings.controller.config_store_path = given.unwrap_or(&saved).to_string_lossy().into_owned();
+    if let Some(file) = given {
         super::print(&format!("load config properties file OK, {}\n", file.display()));
-    } else {
-        settings.mark_file_unread();
     }
     if options.print_config {
         warnings.iter().for_each(|line| eprintln!("warning: {line}"));

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raptormq_config::unstable::mark_overridden;
 use raptormq_config::{
@@ -13,11 +13,15 @@ use raptormq_config::{
 };
 use raptormq_remoting::Acceptor;
 
-use super::cautions;
+use super::{cautions, old_samples};
 use crate::{machine, time_zone};
 
 /// System properties that have not been consumed yet.
 pub(crate) type SystemProperties = BTreeMap<String, String>;
+
+/// The file that has the changed settings of a server without `-c`. RocketMQ saves all of a server's settings under
+/// other names, and never reads them again, so those files may be years out of date.
+const SAVED_CHANGES_FILE: &str = "raptormq.properties";
 
 const FRAME_MAX_LENGTH: &str = "com.rocketmq.remoting.frameMaxLength";
 const SERIALIZE_TYPE: &str = "rocketmq.serialize.type";
@@ -36,6 +40,16 @@ const VARIABLES: [(&str, &str); 2] = [("rocketmq.zone", "ROCKETMQ_ZONE"), (SERIA
 /// Prefixes of properties that only tune a JVM or its libraries. They are common in start scripts and cause no warning.
 pub(crate) const JVM_PREFIXES: &[&str] =
     &["java.", "jdk.", "sun.", "com.sun.", "file.encoding", "io.netty.", "log4j", "logback.", "rmq.logback."];
+
+/// Where a server without `-c` saves its changed settings. `directory` is the role's, in the home directory.
+pub(super) fn saved_changes(environment: &Environment, directory: &str) -> PathBuf {
+    Path::new(&environment.home).join(directory).join(SAVED_CHANGES_FILE)
+}
+
+/// The file that a server reads: the one given with `-c`, or else the one with its saved changes.
+pub(super) fn file_to_read<'a>(given: Option<&'a Path>, saved: &'a Path) -> Option<&'a Path> {
+    given.or_else(|| saved.exists().then_some(saved))
+}
 
 /// Loads a broker's settings and returns the warnings. A later file overrides an earlier one. The caller must still
 /// call [`BrokerSettings::settle`].
@@ -71,6 +85,7 @@ pub(crate) fn broker(
     warnings.extend(resolve_bind_address(&mut settings.server));
     warnings.extend(unused(&properties));
     warnings.extend(settings.ignored_acl_warning());
+    warnings.extend(old_samples::keep_data("storePathRootDir", &mut settings.store.store_path_root_dir, &environment));
     warnings.extend(cautions::warnings(settings));
     Ok(warnings)
 }
@@ -96,6 +111,7 @@ pub(crate) fn namesrv(
     warnings.extend(resolve_server_tls(&mut settings.tls, settings.client.use_tls, &sources, &environment)?);
     follow_enforcing(&settings.tls, &mut settings.client, &sources);
     warnings.extend(unused(&properties));
+    warnings.extend(old_samples::keep_data("controllerStorePath", settings.controller_store_path_mut(), &environment));
     warnings.extend(settings.embedded_controller().iter().flat_map(cautions::controller_warnings));
     warnings.extend(cautions::temporary_data("kvConfigPath", Path::new(&settings.namesrv.kv_config_path)));
     Ok(warnings)

@@ -7,6 +7,7 @@ pub(crate) mod controller;
 pub(crate) mod home;
 pub(crate) mod load;
 pub(crate) mod namesrv;
+mod old_samples;
 pub(crate) mod proxy;
 pub(crate) mod standalone;
 pub(crate) mod start;

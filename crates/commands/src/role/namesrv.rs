@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use raptormq_config::unstable::ConfigStore as _;
 use raptormq_config::{ConfigError, NamesrvSettings};
 
 use super::{home, load};
@@ -67,12 +66,12 @@ fn load(
     options: &Options,
     invocation: &Invocation,
 ) -> Result<Vec<String>, ConfigError> {
-    let warnings = load::namesrv(settings, invocation.system_properties.clone(), options.config_file.as_deref())?;
-    if let Some(file) = &options.config_file {
-        settings.namesrv.config_store_path = file.to_string_lossy().into_owned();
+    let given = options.config_file.as_deref();
+    let saved = load::saved_changes(settings.environment(), "namesrv");
+    let warnings = load::namesrv(settings, invocation.system_properties.clone(), load::file_to_read(given, &saved))?;
+    settings.namesrv.config_store_path = given.unwrap_or(&saved).to_string_lossy().into_owned();
+    if let Some(file) = given {
         super::print(&format!("load config properties file OK, {}\n", file.display()));
-    } else {
-        settings.mark_file_unread();
     }
     Ok(warnings)
 }

@@ -55,6 +55,8 @@ pub struct BrokerSettings {
     pub is_min_in_sync_replicas_set: bool,
     /// Whether `brokerRole` was set explicitly.
     pub is_broker_role_set: bool,
+    /// Where changes are saved if `brokerConfigPath` is empty. If this is empty too, they last until the broker stops.
+    pub saved_changes_path: String,
     /// The most recently set `brokerId`. A master uses 0, and returns to this id when it becomes a slave.
     slave_id: i64,
     /// The origin of each key that was loaded or changed.
@@ -85,6 +87,7 @@ impl BrokerSettings {
             is_in_sync_replicas_set: false,
             is_min_in_sync_replicas_set: false,
             is_broker_role_set: false,
+            saved_changes_path: String::new(),
             slave_id: 0,
             origins: BTreeMap::new(),
             invalid: BTreeMap::new(),
@@ -163,6 +166,15 @@ impl BrokerSettings {
     /// Whether the broker is a master without a `brokerRole`, which waits for a slave only while one is in sync.
     pub fn has_default_role(&self) -> bool {
         self.store.broker_role == BrokerRole::AsyncMaster && !self.is_broker_role_set && !self.elects_master()
+    }
+
+    /// The file in which changes are saved; empty if there is none.
+    pub fn changes_path(&self) -> &str {
+        if self.broker.broker_config_path.is_empty() {
+            &self.saved_changes_path
+        } else {
+            &self.broker.broker_config_path
+        }
     }
 
     /// The URL of the bucket, from `tieredStoreUrl` or from RocketMQ's keys. `None` if tiered storage is off.

@@ -21,8 +21,6 @@ pub struct ControllerSettings {
     pub client: ClientNetConfig,
     /// TLS for incoming and outgoing connections.
     pub tls: TlsConfig,
-    /// Whether the start did not read `configStorePath`.
-    pub(crate) is_file_unread: bool,
     /// The keys that were changed at runtime, but are not in effect.
     pending: BTreeSet<&'static str>,
     environment: Environment,
@@ -36,7 +34,6 @@ impl ControllerSettings {
             server: ServerConfig { listen_port: 19876, ..ServerConfig::new(environment) },
             client: ClientNetConfig::new(environment),
             tls: TlsConfig::new(environment),
-            is_file_unread: false,
             pending: BTreeSet::new(),
             environment: environment.clone(),
         }

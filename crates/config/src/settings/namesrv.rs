@@ -26,8 +26,6 @@ pub struct NamesrvSettings {
     pub tls: TlsConfig,
     /// The keys that were loaded for the controller in this name server.
     controller: ControllerConfig,
-    /// Whether the start did not read `configStorePath`.
-    pub(crate) is_file_unread: bool,
     /// The keys that were changed at runtime, but are not in effect.
     pending: BTreeSet<&'static str>,
     environment: Environment,
@@ -42,7 +40,6 @@ impl NamesrvSettings {
             client: ClientNetConfig::new(environment),
             tls: TlsConfig::new(environment),
             controller: ControllerConfig::new(environment),
-            is_file_unread: false,
             pending: BTreeSet::new(),
             environment: environment.clone(),
         }
@@ -86,6 +83,11 @@ impl NamesrvSettings {
         }
         (settings.server, settings.client, settings.tls) = (self.server.clone(), self.client.clone(), self.tls.clone());
         Some(settings)
+    }
+
+    /// The `controllerStorePath` of the controller in this name server.
+    pub fn controller_store_path_mut(&mut self) -> &mut String {
+        &mut self.controller.controller_store_path
     }
 
     /// The environment that the defaults were computed from.

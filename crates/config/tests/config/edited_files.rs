@@ -4,7 +4,6 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::Path;
 
-use raptormq_config::unstable::ConfigStore as _;
 use raptormq_config::{BrokerSettings, Environment, NamesrvSettings, Properties, ProxySettings, file, text};
 
 fn defaults(home: &Path) -> BrokerSettings {
@@ -174,18 +173,6 @@ fn an_update_reports_when_it_takes_effect() {
     let notice = keep(&writable, "inSyncReplicas").unwrap().unwrap();
     assert!(notice.contains("only until the next start") && notice.ends_with("from a template"), "{notice}");
     assert!(keep(&writable, "ioThreads").unwrap_err().ends_with("from a template"));
-}
-
-#[test]
-fn a_name_server_without_a_file_says_how_to_keep_a_change() {
-    let home = tempfile::tempdir().unwrap();
-    let mut settings = NamesrvSettings::new(defaults(home.path()).environment());
-    settings.mark_file_unread();
-    let changes = Properties::from_pairs("the request", [("orderMessageEnable", "true")]);
-    let changed = settings.update(&changes).unwrap();
-    let notice = settings.persist(&changes, &changed).unwrap().unwrap();
-    let (_, path) = notice.split_once("only with -c ").unwrap();
-    assert_eq!(fs::read_to_string(path).unwrap(), "orderMessageEnable=true\n");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use parking_lot::Mutex;
-use raptormq_config::unstable::ConfigStore as _;
+use raptormq_config::file::persist_changes;
 use raptormq_config::{ControllerSettings, Properties};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::collections::CollectTree;
@@ -53,7 +53,8 @@ fn try_update(current: &Mutex<ControllerSettings>, node: &Node, body: &[u8]) -> 
     }
     // Never persist settings that the controller could not start with.
     super::check_settings(&settings).map_err(|error| failure(ResponseCode::INVALID_PARAMETER, &error))?;
-    let remark = settings.persist(&changes, &changed).map_err(|error| failure(ResponseCode::SYSTEM_ERROR, &error))?;
+    let remark = persist_changes(&settings.controller.config_store_path, &changes, &changed)
+        .map_err(|error| failure(ResponseCode::SYSTEM_ERROR, &error))?;
     for key in changed {
         let takes_effect = if key.flags.is_dynamic { "now" } else { "at the next start" };
         tracing::info!(key = key.name, takes_effect, "configuration changed by request");

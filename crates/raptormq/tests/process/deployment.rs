@@ -131,6 +131,26 @@ pub(crate) fn in_namespaces(home: &Path, lines: &str) -> Option<Exit> {
 }
 
 #[test]
+fn servers_without_a_file_keep_their_changed_settings() {
+    let home = tempfile::tempdir().unwrap();
+    installation(home.path());
+    let lines = r#"
+        cd rocketmq/bin
+        sh mqnamesrv > /dev/null &
+        sh mqbroker > /dev/null &
+        change() { until sh mqadmin "$@" -n 127.0.0.1:9876 2>&1 | grep success; do sleep 0.1; done; }
+        change updateNamesrvConfig -k orderMessageEnable -v true
+        change updateBrokerConfig -b 127.0.0.1:10911 -k fileReservedTime -v 999
+        sh mqnamesrv -p
+        sh mqbroker -p
+    "#;
+    let Some(ended) = in_namespaces(home.path(), lines) else { return };
+    for line in ["\norderMessageEnable=true\n", "\nfileReservedTime=999\n"] {
+        assert!(ended.stdout.contains(line), "{line} in {ended:?}");
+    }
+}
+
+#[test]
 fn play_starts_both_servers_and_mqshutdown_stops_them_with_rocketmqs_output() {
     let home = tempfile::tempdir().unwrap();
     installation(home.path());
@@ -199,7 +219,6 @@ fn the_controller_guide_starts_its_servers_and_stops_no_others() {
     installation(home.path());
     let lines = r#"
         cd rocketmq
-        sed -i "s|/tmp/rmqstore|$HOME/store|" conf/controller/quick-start/*
         for file in conf/controller/quick-start/broker-n?.conf; do
           printf 'mappedFileSizeCommitLog=4194304\nmaxHashSlotNum=10000\nmaxIndexNum=40000\n' >> $file
         done

@@ -54,6 +54,10 @@ fn every_shipped_properties_file_loads_without_warnings() {
     for path in paths {
         let name = path.strip_prefix(&conf).unwrap().to_string_lossy().into_owned();
         let properties = Properties::parse(&path, &std::fs::read(&path).unwrap()).unwrap();
+        for entry in &properties.entries {
+            assert!(entry.key != "flushDiskType" && !entry.value.starts_with("/tmp"), "{name}: {}", entry.key);
+        }
+
         let remarks = match () {
             () if name.contains("namesrv") => NamesrvSettings::new(&Environment::default()).load(&properties),
             // The CI job `package` starts the console with it.
@@ -91,11 +95,17 @@ fn the_compose_file_describes_two_masters_and_two_slaves() {
     let mut ports = Vec::new();
     for (name, service) in services {
         assert_eq!(service["image"], "raptormq", "{name:?}");
-        let Some(volumes) = service.get("volumes") else { continue };
-        for volume in words(volumes) {
-            let (volume, at) = volume.split_once(':').unwrap();
-            assert!(compose["volumes"].get(volume).is_some() && at == "/home/rocketmq/store", "{volume}");
+        let is_broker = name.as_str().unwrap().starts_with("broker");
+        let (volume, at) = words(&service["volumes"])[0].split_once(':').unwrap();
+        assert!(compose["volumes"].get(volume).is_some(), "{volume}");
+        assert_eq!(at, if is_broker { "/home/rocketmq/store" } else { "/home/rocketmq/namesrv" });
+
+        let printed = settings_of(home.path(), &directory, service, "2m-2s-sync");
+        assert!(printed.contains("\nbindAddress=127.0.0.1\n"), "{printed}");
+        if !is_broker {
+            continue;
         }
+
         for mode in ["2m-2s-async", "2m-2s-sync"] {
             let printed = settings_of(home.path(), &directory, service, mode);
             let value = |key: &str| printed.lines().find_map(|line| line.strip_prefix(key)).unwrap_or("").to_owned();
@@ -125,18 +135,18 @@ fn the_compose_file_describes_two_masters_and_two_slaves() {
     assert_eq!((ended.status, &*ended.stderr), (Some(0), ""));
 }
 
-/// The settings that a broker prints when it is started as in its container, but with its own temporary directory.
+/// The settings that a server prints when it is started as in its container, but with its own temporary directory.
 fn settings_of(home: &Path, directory: &Path, service: &Value, mode: &str) -> String {
     let entry = words(&service["entrypoint"]);
     assert_eq!(entry[..2], ["sh", "-c"]);
     let own = home.join("broker.conf");
     let line = entry[2].replace("$$", "$").replace("/tmp/broker.conf", own.to_str().unwrap());
+    let line = line.replace("/tmp/namesrv.conf", own.to_str().unwrap());
     let mut command = Launcher::new("sh", home).command();
     command.args(["-c", &format!("{line} -p")]).args(words(&service["command"])).current_dir(directory.join("bin"));
-    let environment = service["environment"].as_mapping().unwrap();
-    for (key, value) in environment {
+    for (key, value) in service["environment"].as_mapping().into_iter().flatten() {
         let (key, value) = (key.as_str().unwrap(), value.as_str().unwrap());
-        command.env(key, value.replace("${REPLICATION:-2m-2s-async}", mode));
+        command.env(key, value.replace("${REPLICATION:-2m-2s-sync}", mode));
     }
     let ended = process::run(&mut command);
     assert_eq!((ended.status, &*ended.stderr), (Some(0), ""), "{mode}");

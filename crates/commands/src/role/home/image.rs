@@ -9,6 +9,8 @@ use crate::argv::Invocation;
 
 /// Set by the Dockerfile to the home directory of the image's own user.
 const VARIABLE: &str = "RAPTORMQ_IMAGE_HOME";
+/// Where the roles keep their data in a home directory.
+const DATA_DIRECTORIES: [&str; 4] = ["store", "namesrv", "DLedgerController", "jRaftController"];
 
 /// The home directory of the image's own user, or `None` outside the image.
 pub(crate) fn home() -> Option<PathBuf> {
@@ -58,7 +60,10 @@ fn prefers_image_home(user_home: &Path, image_home: &Path, volumes: &[PathBuf]) 
     if of_user.is_some() || of_image.is_some() {
         return of_image > of_user;
     }
-    if volumes.iter().any(|volume| user_home.join("store").starts_with(volume)) {
+    // The image declares volumes in its own home directory, so the user's must be looked for first.
+    let has_volume = |name: &str| volumes.iter().any(|volume| user_home.join(name).starts_with(volume));
+    if DATA_DIRECTORIES.into_iter().any(has_volume) || volumes.iter().any(|it| it.starts_with(user_home.join("store")))
+    {
         return false;
     }
     let is_in_image_home = |volume: &PathBuf| {
@@ -90,6 +95,8 @@ mod tests {
             ("", "root image/logs", false),
             ("", "image/rocketmq-5.3.3/conf", false),
             ("", "image/store", true),
+            ("", "image/store root/DLedgerController", false),
+            ("", "image/store root/store/commitlog", false),
             ("", "image/store/commitlog", true),
             ("", "image/namesrv root/logs", true),
             ("image/store", "root/store", true),
