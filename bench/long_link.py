@@ -82,8 +82,8 @@ class Region:
 
 @contextmanager
 def linked_regions(round_trip_s: float) -> Iterator[tuple[Region, Region]]:
-    east = Region("east", "192.0.2.1")
-    west = Region("west", "192.0.2.2")
+    east = Region("east", "10.214.0.1")
+    west = Region("west", "10.214.0.2")
     relay = ForkProcess(target=carry, args=[east.device, west.device, round_trip_s / 2])
     relay.start()
     try:

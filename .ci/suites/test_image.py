@@ -26,14 +26,14 @@ MANUAL = ROOT / "docs/operating/install.md"
 # Docker 29's image store, and port mappings that use only DNAT.
 NEWER_ENGINE = {"features": {"containerd-snapshotter": True}, "userland-proxy": False}
 # The host's address on its LAN, and another machine there.
-LAN_ADDRESS = "198.51.100.1"
+LAN_ADDRESS = "192.168.77.1"
 ADD_LAPTOP = f"""
 ip netns add laptop
 ip link add lan up type veth peer name eth0 netns laptop
 ip address add {LAN_ADDRESS}/24 dev lan
 ip -n laptop link set lo up
 ip -n laptop link set eth0 up
-ip -n laptop address add 198.51.100.2/24 dev eth0
+ip -n laptop address add 192.168.77.2/24 dev eth0
 """
 ON_LAPTOP = ["nsenter", "--net=/run/netns/laptop"]
 ON_HOST = []

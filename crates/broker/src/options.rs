@@ -9,7 +9,7 @@ use raptormq_config::unstable::in_memory_ratio;
 use raptormq_config::{BrokerConfig, BrokerSettings, FlushDiskType, Origin, SerializeType, StoreConfig, host_port};
 use raptormq_metrics::Options;
 use raptormq_protocol::frame::Serialization;
-use raptormq_remoting::{Listen, ServerOptions};
+use raptormq_remoting::{Gate, Listen, Passwords, Perimeter, ServerOptions};
 use raptormq_store::{
     CleanOptions, CompactionOptions, Hours, OptionsError, StoreOptions, TransferLimits, in_memory_bytes,
     parse_delay_levels,
@@ -58,6 +58,20 @@ pub(crate) fn server_options(settings: &BrokerSettings) -> Result<ServerOptions,
         serialization: serialization(settings),
         ..ServerOptions::from(server)
     })
+}
+
+/// Whom the main port and the VIP port serve.
+pub(crate) fn client_gate(settings: &BrokerSettings, perimeter: Perimeter) -> Gate {
+    let has_passwords =
+        settings.auth.authentication_enabled || settings.broker.acl_enable || settings.tls.authenticates_clients();
+    Gate { perimeter, passwords: Passwords::new(has_passwords, "authenticationEnabled") }
+}
+
+/// Whom the replication port and DLedger's peer port serve.
+pub(crate) fn replication_gate(settings: &BrokerSettings, perimeter: Perimeter) -> Gate {
+    let tls = raptormq_config::TlsConfig { server_mode: settings.store.ha_tls_mode, ..settings.tls.clone() };
+    let has_passwords = !settings.store.ha_shared_secret.is_empty() || tls.authenticates_clients();
+    Gate { perimeter, passwords: Passwords::new(has_passwords, "haSharedSecret") }
 }
 
 /// The header format of the broker's own requests.

@@ -8,6 +8,7 @@
 mod allocator;
 mod argv;
 mod build_info;
+mod container;
 mod jvm;
 mod logging;
 mod machine;

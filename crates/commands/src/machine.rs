@@ -41,6 +41,7 @@ pub(crate) fn environment(system_properties: &BTreeMap<String, String>) -> Envir
         host_name: if host_name.is_empty() { "DEFAULT_BROKER".into() } else { host_name },
         ip,
         ip_reason,
+        container_networks: crate::container::networks(),
         cores: std::thread::available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX)),
     }
 }

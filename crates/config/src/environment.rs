@@ -1,5 +1,7 @@
 //! The facts about the machine, user and process that defaults depend on.
 
+use crate::Networks;
+
 /// The default host of the address server. Java: `MixAll.DEFAULT_NAMESRV_ADDR_LOOKUP`.
 const ADDRESS_SERVER_DOMAIN: &str = "jmenv.tbsite.net";
 /// Java: `MixAll.getWSAddr`.
@@ -24,6 +26,8 @@ pub struct Environment {
     pub ip: String,
     /// Why that address was chosen, worded for the operator.
     pub ip_reason: String,
+    /// The networks of neighboring containers or pods, if their addresses are not private.
+    pub container_networks: Networks,
     /// Processors that this process may use, at least one.
     pub cores: u32,
 }
@@ -55,6 +59,7 @@ impl Default for Environment {
             host_name: "DEFAULT_BROKER".into(),
             ip: "127.0.0.1".into(),
             ip_reason: "no network interface was examined".into(),
+            container_networks: Networks::default(),
             cores: 1,
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! Java: `remoting/…/remoting/netty/NettyServerConfig.java`.
 
+use crate::Networks;
 use crate::macros::config;
 
 config! {
@@ -9,6 +10,9 @@ config! {
     pub struct ServerConfig {
         /// Address to listen on. Both 0.0.0.0 and :: mean all IPv4 and IPv6 addresses.
         pub bind_address: String = "bindAddress" => "0.0.0.0", address;
+        /// Addresses and networks that are treated like private ones, separated by commas: they are served without
+        /// passwords, may read the metrics, and may send a PROXY header. Also a system property.
+        pub allowed_networks: Networks = "allowedNetworks" => Networks::default(), fixed, later, own;
         /// Port to listen on. A broker also opens this port minus 2 (the VIP port) and this port plus 1 (for slaves).
         pub listen_port: u16 = "listenPort" => 10_911;
         /// Netty worker threads; see ioThreads.

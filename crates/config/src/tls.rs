@@ -189,6 +189,13 @@ impl TlsConfig {
             is_unset("tls.server.authClient") && requests_certificates && !self.server_trust_cert_path.is_empty();
     }
 
+    /// Whether every client must present a certificate that the server verifies.
+    pub fn authenticates_clients(&self) -> bool {
+        self.server_mode == TlsMode::Enforcing
+            && self.server_need_client_auth == TlsClientAuth::Require
+            && self.server_auth_client
+    }
+
     fn names_certificate(&self) -> bool {
         !self.server_cert_path.is_empty() || !self.server_key_path.is_empty()
     }

@@ -52,6 +52,11 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// Whether a peer at this address may connect to the peer port. The host logs a rejection. Must not block.
+    fn admits(&self, _peer: std::net::IpAddr) -> bool {
+        true
+    }
+
     /// Takes over a connection that another member opened with [`Member::connect`](crate::Member::connect).
     fn accept(&self, from: MemberId, connection: Box<dyn Connection>);
 

@@ -39,7 +39,9 @@ impl Exporter {
         let thread = spawn(|runtime| {
             if let Some(listener) = listener {
                 listener.set_nonblocking(true)?;
-                runtime.spawn(Server::new(Arc::clone(&sources), has_page).run(listener.try_into()?));
+                runtime.spawn(
+                    Server::new(Arc::clone(&sources), has_page).run(listener.try_into()?, options.perimeter.clone()),
+                );
             }
             if let Some(push) = push {
                 runtime.spawn(push.run(Arc::clone(&sources)));

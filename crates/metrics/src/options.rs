@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use raptormq_remoting::Perimeter;
+
 /// Raw configuration values. [`Exporter::start`](crate::Exporter::start) validates those that it uses.
 /// Not `Debug`, because the headers contain credentials.
 #[derive(Clone)]
@@ -13,6 +15,8 @@ pub struct Options {
     pub host: String,
     /// `metricsPromExporterPort`.
     pub port: u16,
+    /// Who may read the metrics on that port.
+    pub perimeter: Perimeter,
     /// `healthCheckEnable`: opens that port for probes regardless of the exporter type.
     pub serves_health: bool,
     /// `metricsGrpcExporterTarget`.
@@ -74,6 +78,7 @@ impl Default for Options {
             exporter_type: "DISABLE".to_owned(),
             host: String::new(),
             port: 5557,
+            perimeter: Perimeter::default(),
             serves_health: false,
             grpc_target: String::new(),
             grpc_headers: String::new(),

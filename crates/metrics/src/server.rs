@@ -10,6 +10,7 @@ use http::{HeaderValue, Method, StatusCode, header};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use raptormq_remoting::{Gate, Passwords, Perimeter, RejectedConnections, Rejection};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
@@ -41,29 +42,49 @@ impl Server {
         Server { sources, has_page, large_pages: Arc::default() }
     }
 
-    pub(crate) async fn run(self, listener: TcpListener) {
+    pub(crate) async fn run(self, listener: TcpListener, perimeter: Perimeter) {
+        let gate = Gate { perimeter, passwords: Passwords::Unsupported };
+        let outsiders = RejectedConnections::default();
         let mut connections: VecDeque<JoinHandle<()>> = VecDeque::new();
         loop {
-            let Ok((stream, _)) = listener.accept().await else {
+            let Ok((stream, peer)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             };
+            if let Err(rejection) = gate.check((peer.ip(), peer.ip())) {
+                outsiders.spawn(self.clone().serve(stream, Some(rejection)));
+                continue;
+            }
+
             connections.retain(|connection| !connection.is_finished());
             if connections.len() == CONNECTIONS_MAX
                 && let Some(oldest) = connections.pop_front()
             {
                 oldest.abort();
             }
-            connections.push_back(tokio::spawn(self.clone().serve(stream)));
+            connections.push_back(tokio::spawn(self.clone().serve(stream, None)));
         }
     }
 
-    async fn serve(self, stream: TcpStream) {
-        let service = service_fn(|request| async { Ok::<_, Infallible>(self.respond(request).await) });
+    async fn serve(self, stream: TcpStream, rejection: Option<Rejection>) {
+        let service = service_fn(|request| async {
+            Ok::<_, Infallible>(match &rejection {
+                None => self.respond(request).await,
+                Some(rejection) => self.respond_to_outsider(request, rejection).await,
+            })
+        });
         let mut builder = http1::Builder::new();
         builder.keep_alive(false).max_buf_size(REQUEST_BYTES_MAX);
         // Connection errors are left to the client to report.
         let _ = tokio::time::timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(stream), service)).await;
+    }
+
+    /// Kubelets and load balancers may have any address, so probes get their status, but no details.
+    async fn respond_to_outsider(&self, request: Request, rejection: &Rejection) -> Response {
+        if !matches!(request.uri().path(), "/healthz" | "/-/healthy" | "/readyz") {
+            return text(StatusCode::FORBIDDEN, rejection.report() + "\n");
+        }
+        text(self.respond(request).await.status(), "")
     }
 
     async fn respond(&self, request: Request) -> Response {

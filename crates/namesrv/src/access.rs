@@ -7,7 +7,7 @@ use raptormq_config::{BadValue, ConfigError, NamesrvSettings, TERMINAL};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_remoting::unstable::audit::{Recording, audited_rejections};
-use raptormq_remoting::{Connection, Output, RejectionLog};
+use raptormq_remoting::{Connection, Gate, Output, Passwords, Perimeter, RejectionLog};
 
 /// The name server in the audit log.
 const SERVER: &str = "namesrv";
@@ -18,6 +18,8 @@ pub(crate) struct WriteAccess {
     /// `None` allows everybody.
     writers: Option<Vec<Credentials>>,
     rejections: RejectionLog,
+    /// Whom the name server serves. Writes must pass it even while everybody may read.
+    pub(crate) gate: Gate,
 }
 
 /// Validates the settings that loading does not. A name server that is started with invalid credentials rejects all
@@ -46,12 +48,17 @@ impl WriteAccess {
             tracing::error!(target: TERMINAL, "rejecting all writes: {error}");
             Some(Vec::new())
         });
-        WriteAccess { writers, rejections: audited_rejections(SERVER) }
+        let gate = Gate {
+            perimeter: Perimeter::of(&settings.server, settings.environment(), &[]),
+            passwords: Passwords::new(writers.is_some() || settings.tls.authenticates_clients(), KEY),
+        };
+        WriteAccess { writers, rejections: audited_rejections(SERVER), gate }
     }
 
     /// Begins the audit log's entry for a change. Returns `None` for a request that [`WriteAccess::check`] will reject,
     /// because denials are rate-limited.
     pub(crate) fn record(&self, peer: &Connection, request: &Command<'_>, out: &Output) -> Option<Recording> {
+        self.gate.check((peer.peer_addr().ip(), peer.client_addr().ip())).ok()?;
         let user = match &self.writers {
             Some(writers) => Some(signer(writers, request)?.access_key()),
             None => None,
@@ -61,6 +68,7 @@ impl WriteAccess {
 
     /// Logs a rejection, and returns its reason. `from` is the peer's address and the client's.
     pub(crate) fn check(&self, request: &Command<'_>, from: (IpAddr, IpAddr)) -> Result<(), String> {
+        self.gate.check(from).map_err(|rejection| rejection.report())?;
         let Some(writers) = &self.writers else { return Ok(()) };
         if signer(writers, request).is_some() {
             return Ok(());

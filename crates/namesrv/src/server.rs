@@ -3,7 +3,7 @@
 //! I/O threads handle requests, except for large registrations ([`crate::writer`]). The persister writes files
 //! ([`crate::persister`]). The watch thread expires brokers and sends them notifications.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use raptormq_config::NamesrvSettings;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::NotifyMinBrokerIdChangeRequestHeader;
+use raptormq_protocol::route::{AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD};
 use raptormq_protocol::unstable::tables::returns_table;
 use raptormq_remoting::task;
 use raptormq_remoting::unstable::{StoredRequest, table_responder};
@@ -109,6 +110,7 @@ fn start_on(addresses: &[SocketAddr], settings: NamesrvSettings, clock: Clock) -
     let tls = ClientTls::of(&settings.client, &settings.tls).map_err(raptormq_remoting::StartError::Tls)?;
     let client_options = ClientOptions { tls, ..ClientOptions::from(&settings.client) };
     let (namesrv, notices) = NameServer::new(settings, clock)?;
+    let options = ServerOptions { gate: namesrv.write_access.gate.clone(), ..options };
     let namesrv = Arc::new(namesrv);
     let brokers = Arc::new(Brokers::default());
     let writer = Writer::start().map_err(StartError::Thread)?;
@@ -162,6 +164,8 @@ impl RunningNamesrv {
 #[derive(Default)]
 struct Brokers {
     connections: Mutex<HashMap<ConnectionId, Connection>>,
+    /// The connections of the brokers that have passwords.
+    with_passwords: Mutex<HashSet<ConnectionId>>,
 }
 
 impl Brokers {
@@ -170,6 +174,7 @@ impl Brokers {
     }
 
     fn remove(&self, id: ConnectionId) -> Option<Connection> {
+        self.with_passwords.lock().remove(&id);
         self.connections.lock().remove(&id)
     }
 
@@ -190,6 +195,7 @@ impl Requests {
     fn serve(&self, peer: &Connection, request: &Command<'_>, out: &mut Output) {
         if request.code == RequestCode::REGISTER_BROKER.0 {
             self.brokers.insert(peer);
+            self.note_passwords(peer, request);
         }
         let is_large = request.body.len() > INLINE_BYTES_MAX;
         if (is_large || self.writer.is_busy()) && handlers::is_ordered(RequestCode(request.code)) {
@@ -202,6 +208,15 @@ impl Requests {
             }
             Reply::Now(response) => out.respond_with(request, &response),
             Reply::Persist(change) => self.persister.put(change, peer.responder(request)),
+        }
+    }
+
+    /// Only a peer that may write counts, so that an outsider cannot keep the name server open for itself.
+    fn note_passwords(&self, peer: &Connection, registration: &Command<'_>) {
+        let is_set = |field| registration.fields.get(field) == Some("true");
+        let may_write = self.namesrv.write_access.gate.check((peer.peer_addr().ip(), peer.client_addr().ip())).is_ok();
+        if may_write && (is_set(AUTHENTICATES_FIELD) || is_set(CHECKS_ACCOUNTS_FIELD)) {
+            self.brokers.with_passwords.lock().insert(peer.id());
         }
     }
 
@@ -235,6 +250,11 @@ impl Service for Requests {
             recording.end(out);
         }
         Outcome::Done
+    }
+
+    /// The clients of a broker with passwords may be anywhere, and need its routes.
+    fn serves_outsiders(&self) -> bool {
+        !self.brokers.with_passwords.lock().is_empty()
     }
 
     fn end_turn(&self) {}

@@ -78,6 +78,42 @@ impl Peer {
     }
 }
 
+/// A client at a public address, behind a load balancer.
+async fn public_client(namesrv: &RunningNamesrv) -> Peer {
+    use tokio::io::AsyncWriteExt as _;
+
+    let balancer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let peer = Peer { namesrv: balancer.local_addr().unwrap().to_string(), ..Peer::new(namesrv) };
+    let mut server = tokio::net::TcpStream::connect(namesrv.local_addr()).await.unwrap();
+    server.write_all(b"PROXY TCP4 203.0.113.7 10.0.0.1 7 8\r\n").await.unwrap();
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut balancer.accept().await?.0, &mut server).await });
+    peer
+}
+
+#[tokio::test]
+async fn public_clients_may_read_only_while_a_broker_has_passwords_and_never_write() {
+    for (field, may_read) in [("other", false), ("authenticates", true), ("checksAccounts", true)] {
+        let directory = tempfile::tempdir().unwrap();
+        let namesrv = run(settings(directory.path()));
+        let broker = Peer::new(&namesrv);
+        broker.ok(registration(0, "a:1").field(field, "true")).await;
+
+        let route = || Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", "A");
+        let client = public_client(&namesrv).await;
+        assert_eq!(client.send(route()).await.is_success(), may_read, "{field}");
+        let remark = client.send(registration(1, "b:1").field("authenticates", "true")).await.remark.unwrap();
+        assert!(remark.contains("namesrvWriteCredentials") && remark.contains("allowedNetworks"), "{remark}");
+
+        drop(broker);
+        until("the name server is private", async || {
+            let code = public_client(&namesrv).await.send(route()).await.code;
+            if code == ResponseCode::NO_PERMISSION { Ok(()) } else { Err(code) }
+        })
+        .await;
+        namesrv.shutdown().await;
+    }
+}
+
 /// Broker `broker-a` of cluster C with the topics A and B.
 fn registration(id: i64, addr: &str) -> Request {
     registration_in_epoch(id, addr, 0)

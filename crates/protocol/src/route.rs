@@ -21,6 +21,9 @@ pub const AUTHENTICATING_BROKERS: &str = "AUTHENTICATING_BROKERS";
 #[doc(hidden)]
 pub const AUTHENTICATES_FIELD: &str = "authenticates";
 
+/// The field of a registration that is `true` if the broker has `aclEnable`.
+pub const CHECKS_ACCOUNTS_FIELD: &str = "checksAccounts";
+
 /// The field with which a registration asks for the compacted and static topics that it lacks, and in which the response
 /// lists them, separated by commas. A broker that has started without its store must not create those as ordinary topics.
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use raptormq_config::{ConfigError, MetricCollectorMode, ProxySettings, TERMINAL}
 use raptormq_metrics::{Exporter, Source};
 use raptormq_remoting::StartError::{Thread, Tls};
 use raptormq_remoting::task;
-use raptormq_remoting::{Acceptor, ClientOptions, ClientTls, Inbound};
+use raptormq_remoting::{Acceptor, ClientOptions, ClientTls, Gate, Inbound, Passwords, Perimeter};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -194,15 +194,18 @@ impl Serving {
         settings: &ProxySettings,
         local: Option<Local>,
     ) -> Result<Serving, StartError> {
-        let exporter = if local.is_none() { exporter(settings)? } else { None };
+        let perimeter = Perimeter::of(&settings.server, settings.environment(), &settings.named_hosts());
+        let passwords = Passwords::new(settings.tls.authenticates_clients(), "authenticationEnabled at its brokers");
+        let gate = Gate { perimeter: perimeter.clone(), passwords };
+        let exporter = if local.is_none() { exporter(settings, perimeter.clone())? } else { None };
         let (inbound, from_brokers) = session::inbound();
-        let proxy = Arc::new(context(settings, local, inbound)?);
+        let proxy = Arc::new(context(settings, local, inbound, gate.clone())?);
         let reporter = HealthReporter::new();
         let limits = Arc::new(RequestLimits::new(settings));
         let acceptor = acceptor(settings)?;
         let services = Services::new(proxy.clone(), settings, reporter.clone());
-        let remoting = remoting::server(proxy.clone(), limits.clone(), &settings.server)?;
-        let ports = Arc::new(Ports::new(acceptor, services, remoting, settings.server.connections_max as usize));
+        let remoting = remoting::server(proxy.clone(), limits.clone(), &settings.server, perimeter)?;
+        let ports = Arc::new(Ports::new(acceptor, gate, services, remoting, settings.server.connections_max as usize));
         let readiness = Arc::new(Readiness::new(&ports, reporter, settings).await);
         if let Some(url) = settings.address_server() {
             task::spawn(follow_address_server(proxy.brokers.clone(), url));
@@ -275,8 +278,8 @@ impl Serving {
 }
 
 /// Incomplete metrics settings do not stop the proxy, because they do not stop RocketMQ's.
-fn exporter(settings: &ProxySettings) -> Result<Option<Exporter>, StartError> {
-    match Exporter::start(health::exporter_options(&settings.proxy)) {
+fn exporter(settings: &ProxySettings, perimeter: Perimeter) -> Result<Option<Exporter>, StartError> {
+    match Exporter::start(raptormq_metrics::Options { perimeter, ..health::exporter_options(&settings.proxy) }) {
         Err(error @ raptormq_metrics::StartError::Key { .. }) => {
             tracing::warn!(target: TERMINAL, "the proxy runs without metrics and health checks: {error}");
             Ok(None)
@@ -285,7 +288,12 @@ fn exporter(settings: &ProxySettings) -> Result<Option<Exporter>, StartError> {
     }
 }
 
-fn context(settings: &ProxySettings, local: Option<Local>, inbound: Arc<dyn Inbound>) -> Result<Proxy, StartError> {
+fn context(
+    settings: &ProxySettings,
+    local: Option<Local>,
+    inbound: Arc<dyn Inbound>,
+    gate: Gate,
+) -> Result<Proxy, StartError> {
     let config = &settings.proxy;
     let mut options = brokers_options(settings)?;
     if config.grpc_advertise_local_proxies
@@ -302,7 +310,7 @@ fn context(settings: &ProxySettings, local: Option<Local>, inbound: Arc<dyn Inbo
     let plain = config.enable_acl.then(|| PlainAcl::open(home.as_ref(), "conf/plain_acl.yml".as_ref(), 0));
     let plain = plain.transpose().map_err(|error| StartError::setting("enableACL", error))?;
     settings.auth.check()?;
-    let own = Checks { auth: settings.auth.clone(), plain };
+    let own = Checks { auth: settings.auth.clone(), plain, gate };
     let access = match broker_access {
         Some(broker_access) => Access::local(broker_access, own),
         None => Access::cluster(Arc::new(OwnCluster::new(brokers.clone(), &config.rocketmq_cluster_name)), own),

@@ -33,7 +33,7 @@ pub struct Acceptor {
 pub struct Accepted {
     /// The remote address of the socket.
     pub peer: SocketAddr,
-    /// The client address from the PROXY header, or else `peer`. Any peer can claim any address.
+    /// The client address from the PROXY header, or else `peer`. It is only a claim until a [`Gate`](crate::Gate) has checked it.
     pub client: SocketAddr,
     /// Whether the stream starts with the HTTP/2 preface.
     pub is_http2: bool,
@@ -49,6 +49,12 @@ impl Acceptor {
         let tls = ServerTls::offering(keys, &["h2"])?.map(Arc::new);
         let watch = tls.as_ref().and_then(Watch::start).transpose().map_err(StartError::Thread)?;
         Ok(Acceptor { tls, timeout: Duration::from_millis(keys.server_handshake_timeout_millis), _watch: watch })
+    }
+
+    /// For a server that reloads these certificates itself.
+    pub(crate) fn sharing(tls: Option<Arc<ServerTls>>) -> Acceptor {
+        let timeout = tls.as_ref().map(|tls| tls.handshake_timeout).unwrap_or_default();
+        Acceptor { tls, timeout, _watch: None }
     }
 
     /// Waits for the first plaintext bytes. The caller limits how long a client may be idle; a TLS handshake has its

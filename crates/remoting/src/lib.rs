@@ -21,6 +21,7 @@ mod connection;
 mod error;
 mod failover;
 mod fields;
+mod gate;
 mod inbox;
 mod message;
 mod options;
@@ -51,6 +52,7 @@ pub use self::error::{CallError, StartError};
 #[doc(hidden)]
 pub use self::failover::NameServerFailover;
 pub use self::fields::OwnedFields;
+pub use self::gate::{Gate, Passwords, Perimeter, RejectedConnections, Rejection, reject_requests};
 pub use self::message::{Exchange, Request, Response};
 pub use self::output::Output;
 pub use self::rejections::RejectionLog;

@@ -138,6 +138,10 @@ impl<S: Service> Service for Timed<S> {
         }
     }
 
+    fn serves_outsiders(&self) -> bool {
+        self.service.serves_outsiders()
+    }
+
     fn end_turn(&self) {
         self.service.end_turn();
     }

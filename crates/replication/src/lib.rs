@@ -41,7 +41,7 @@ mod wire;
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use raptormq_controller::Tls;
 use raptormq_store::{Arrival, Store};
@@ -128,6 +128,11 @@ pub trait Host: Send + Sync + 'static {
     #[doc(hidden)]
     fn is_rejoining(&self) -> bool {
         false
+    }
+
+    /// Whether a peer at this address may connect to a replication port. The host logs a rejection. Must not block.
+    fn admits(&self, _peer: IpAddr) -> bool {
+        true
     }
 
     /// Negotiates TLS for [`serve`] and [`follow`]. `None` means plaintext only.

@@ -91,7 +91,7 @@ async fn accept<H: Host, F: Future<Output = ()> + Send + 'static>(
         while tasks.try_join_next().is_some() {}
         match port.accept().await {
             Ok((transport, address)) => {
-                if !make_room(host.slaves(), &connections, address).await {
+                if !host.admits(address.ip()) || !make_room(host.slaves(), &connections, address).await {
                     continue;
                 }
                 let slot = Slot::new(&connections, address);

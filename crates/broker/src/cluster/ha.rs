@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use raptormq_config::unstable::{DLEDGER_HEARTBEAT_MS, DLEDGER_HOUSEKEEPING_MS};
 use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType, host_port};
-use raptormq_remoting::Client;
 use raptormq_remoting::task;
+use raptormq_remoting::{Client, Gate};
 use raptormq_replication::{self as replication, Options};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -89,7 +89,7 @@ fn is_local(ip: IpAddr) -> bool {
 pub(crate) fn run(
     cluster: Arc<Cluster>,
     client: Client,
-    listeners: Vec<TcpListener>,
+    (listeners, gate): (Vec<TcpListener>, Gate),
     candidacy: Option<Candidacy>,
     stop: oneshot::Receiver<()>,
 ) {
@@ -104,7 +104,7 @@ pub(crate) fn run(
 
     runtime.block_on(async {
         let master_client = group_clients::master_client(&cluster, &client);
-        let replica = Arc::new(Replica { cluster, client, master_client, needs_sync: false.into() });
+        let replica = Arc::new(Replica { cluster, client, master_client, gate, needs_sync: false.into() });
         let mut tasks = JoinSet::new();
         tasks.spawn(bucket_slave::compare_catalogs(Arc::clone(&replica.cluster), replica.client.clone()));
         tasks.spawn(bucket_slave::release_emptied_files(Arc::clone(&replica.cluster), replica.client.clone()));

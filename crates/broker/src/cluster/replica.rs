@@ -1,12 +1,12 @@
 //! The broker, as the host of the replication crate.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raptormq_controller::Tls;
-use raptormq_remoting::Client;
+use raptormq_remoting::{Client, Gate};
 use raptormq_replication::unstable::StandbyLink;
 use raptormq_replication::{Following, Host, Slaves};
 use raptormq_store::{Arrival, Store};
@@ -22,6 +22,8 @@ pub(super) struct Replica {
     pub(super) client: Client,
     /// For a slave's requests to its master, without elections.
     pub(super) master_client: Client,
+    /// Whom the replication ports serve.
+    pub(super) gate: Gate,
     /// A record of [`SYNC_QUEUE_ID`] has arrived since the last acknowledgement.
     pub(super) needs_sync: AtomicBool,
 }
@@ -95,6 +97,10 @@ impl Host for Replica {
 
     fn standby(&self) -> Option<StandbyLink> {
         standby::replication::link(&self.cluster)
+    }
+
+    fn admits(&self, peer: IpAddr) -> bool {
+        self.gate.admits(peer)
     }
 
     fn tls(&self) -> Option<&dyn Tls> {

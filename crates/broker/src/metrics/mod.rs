@@ -35,7 +35,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use raptormq_config::{BrokerConfig, BrokerSettings};
 use raptormq_metrics::{Exporter, Health, Node, Options, Snapshot, Source, StartError, Status};
-use raptormq_remoting::ServerProbe;
+use raptormq_remoting::{Perimeter, ServerProbe};
 
 use self::half_messages::HalfMessages;
 use self::store_times::StoreTimes;
@@ -60,9 +60,9 @@ pub(crate) struct Monitor {
 }
 
 /// Starts the exporter. A failure only logs a warning, because messages matter more than metrics.
-pub(crate) fn start(settings: &BrokerSettings) -> (Exporter, Arc<Monitor>) {
+pub(crate) fn start(settings: &BrokerSettings, perimeter: &Perimeter) -> (Exporter, Arc<Monitor>) {
     let config = &settings.broker;
-    let exporter = start_exporter(settings).unwrap_or_else(|error| {
+    let exporter = start_exporter(settings, perimeter).unwrap_or_else(|error| {
         tracing::warn!(target: raptormq_config::TERMINAL, "the broker runs without metrics and health checks: {error}");
         Exporter::default()
     });
@@ -85,8 +85,9 @@ pub(crate) fn start(settings: &BrokerSettings) -> (Exporter, Arc<Monitor>) {
     (exporter, monitor)
 }
 
-fn start_exporter(settings: &BrokerSettings) -> Result<Exporter, StartError> {
-    let on = |host: &str| Exporter::start(Options { host: host.to_owned(), ..exporter_options(&settings.broker) });
+fn start_exporter(settings: &BrokerSettings, perimeter: &Perimeter) -> Result<Exporter, StartError> {
+    let options = Options { perimeter: perimeter.clone(), ..exporter_options(&settings.broker) };
+    let on = |host: &str| Exporter::start(Options { host: host.to_owned(), ..options.clone() });
     if !settings.broker.metrics_prom_exporter_host.is_empty() {
         return on(&settings.broker.metrics_prom_exporter_host);
     }

@@ -113,7 +113,7 @@ fn check_ports(
 ) -> Vec<PortCheck> {
     let owned_ports = running.map(ports_of).unwrap_or_default();
     let is_wanted = |port: u16| port != 0 && !owned_ports.contains(&port);
-    let _exporter = metrics::start(&without_exports(settings, &owned_ports));
+    let _exporter = metrics::start(&without_exports(settings, &owned_ports), &Default::default());
     let mut checks = Vec::new();
     let _peer_port = group.filter(|group| peer_port(group).is_some_and(is_wanted)).and_then(|group| {
         let (address, port) = (group.peer(group.me)?.address.clone(), PeerPort::try_open(group));

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use raptormq_config::BrokerSettings;
 use raptormq_config::unstable::apply_limits;
 use raptormq_metrics::{Exporter, Health};
-use raptormq_remoting::{InProcess, Server, Timed};
+use raptormq_remoting::{InProcess, Perimeter, Server, ServerOptions, Timed};
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{Clock, StoreOptions, SystemClock};
@@ -38,7 +38,7 @@ use crate::metadata::lineage::Seal;
 use crate::metadata::persister;
 use crate::metadata::standby::StandbyFile;
 use crate::metrics::{self, Monitor};
-use crate::options::{VIP_LISTENER, store_options};
+use crate::options::{VIP_LISTENER, client_gate, replication_gate, store_options};
 use crate::pop;
 use crate::preflight::{LaunchError, Network, Preflight};
 use crate::request::service::BrokerService;
@@ -118,7 +118,10 @@ fn launch(
     if let Some(address) = chosen.as_ref().and_then(|listeners| listeners.first()?.local_addr().ok()) {
         settings.store.ha_listen_port = address.port();
     }
-    let (exporter, monitor) = metrics::start(&settings);
+    let perimeter = Perimeter::of(&settings.server, settings.environment(), &settings.named_hosts());
+    let options = ServerOptions { gate: client_gate(&settings, perimeter.clone()), ..options };
+    let gate = replication_gate(&settings, perimeter.clone());
+    let (exporter, monitor) = metrics::start(&settings, &perimeter);
     let (broker, candidacy) = Broker::open(settings, state, standby, disk, clock)?;
     metrics::traffic::observe_sizes(&broker);
     let server = {
@@ -137,7 +140,7 @@ fn launch(
     };
     let replication = {
         let cluster = Arc::clone(&broker.cluster);
-        Thread::spawn("broker-ha", move |stop| ha::run(cluster, master_client, slaves, candidacy, stop))?
+        Thread::spawn("broker-ha", move |stop| ha::run(cluster, master_client, (slaves, gate), candidacy, stop))?
     };
     let persister = {
         let broker = Arc::clone(&broker);

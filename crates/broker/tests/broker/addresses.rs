@@ -21,10 +21,10 @@ async fn proxied(rig: &Rig, ip: &str) -> Peer {
 async fn messages_name_their_client_and_their_broker() {
     let rig = Rig::with(|settings| settings.broker.broker_ip1 = "[::1]".into());
     rig.peer().try_send("T", "direct").await;
-    proxied(&rig, "192.0.2.1").await.try_send("T", "proxied").await;
+    proxied(&rig, "10.0.2.1").await.try_send("T", "proxied").await;
     let stored = messages(&rig.peer().try_pull(Pull::new("T", 0)).await);
     let born: Vec<_> = stored.iter().map(|message| message.born_host.ip().to_string()).collect();
-    assert_eq!(born, ["127.0.0.1", "192.0.2.1"]);
+    assert_eq!(born, ["127.0.0.1", "10.0.2.1"]);
     assert_eq!(stored[0].store_host.ip().to_string(), "::1");
 }
 

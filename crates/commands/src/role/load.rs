@@ -175,12 +175,14 @@ fn drop_bad_numbers(properties: &mut SystemProperties) -> Vec<String> {
 
 /// Extracts the system properties that correspond to configuration keys, including the role's `own` keys.
 fn as_keys(properties: &mut SystemProperties, own: &[Key], warnings: &mut Vec<String>) -> Properties {
-    let is_key = |name: &str| name.starts_with("tls.") || own.iter().any(|key| key.name == name);
+    let is_key =
+        |name: &str| name.starts_with("tls.") || name == "allowedNetworks" || own.iter().any(|key| key.name == name);
     let mut pairs: Vec<_> = properties.extract_if(.., |name, _| is_key(name)).collect();
     pairs.extend(DEFAULTS.iter().filter_map(|&(property, key)| Some((key.to_owned(), properties.remove(property)?))));
     let mut keys = Properties::from_pairs("-D", pairs);
     warnings.extend(keys.repair(&TlsConfig::default()));
     warnings.extend(keys.repair(&SystemConfig::default()));
+    warnings.extend(keys.repair(&ServerConfig::default()));
     keys
 }
 

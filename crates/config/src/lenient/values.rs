@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::rate_limits::{GroupThresholds, RateLimits, valid_entries};
 use crate::unit::{self, Unit};
-use crate::{Key, Properties, Value, deletion};
+use crate::{Key, Networks, Properties, Value, deletion, networks};
 
 /// Java's `Integer.MAX_VALUE`, the usual way to write "no limit".
 const UNLIMITED: i64 = i32::MAX as i64;
@@ -94,6 +94,7 @@ impl Invalid<'_> {
             // One mistake must not lift the limits of all other names.
             _ if self.key.name.ends_with("RateLimits") => valid_entries::<RateLimits>(self.text),
             <GroupThresholds as Value>::TYPE => valid_entries::<GroupThresholds>(self.text),
+            <Networks as Value>::TYPE => networks::valid_entries(self.text),
             _ if self.key.flags.is_address => {
                 let first = self.text.split([' ', '\t', '#']).next().filter(is_address);
                 first.or(LISTENERS.contains(&self.key.name).then_some("127.0.0.1")).map(Into::into)

@@ -431,11 +431,12 @@ impl BrokerSettings {
         let broker = self.broker.pairs(|flags| !flags.is_later).into_iter();
         let store = self.store.pairs(|flags| !flags.is_later).into_iter().filter(|(_, value)| !value.is_empty());
         let mut pairs: Vec<_> = broker.filter(|(key, value)| !is_null(key, value)).collect();
-        pairs.extend(self.server.pairs(|_| true));
+        pairs.extend(self.server.pairs(|flags| !flags.is_later));
         pairs.extend(self.client.pairs(|_| true));
         pairs.extend(store);
         pairs.extend(self.tier.pairs(|flags| flags.is_own).into_iter().filter(|(_, value)| !value.is_empty()));
         pairs.extend(self.changed_pairs(&self.broker, |flags| flags.is_later));
+        pairs.extend(self.changed_pairs(&self.server, |flags| flags.is_later));
         pairs.extend(self.changed_pairs(&self.store, |flags| flags.is_later));
         pairs.extend(self.changed_pairs(&self.tier, |flags| flags.is_later && !flags.is_hidden));
         pairs.extend(self.changed_pairs(&self.auth, |_| true));

@@ -17,8 +17,10 @@ use std::time::{Duration, SystemTime};
 
 use raptormq_auth::Credentials;
 use raptormq_config::{ControllerSettings, TERMINAL};
-use raptormq_metrics::{Exporter, Health, Snapshot, Source, Status};
-use raptormq_remoting::{Client, ClientOptions, ClientTls, Expiries, Listen, Server, ServerOptions, Signer};
+use raptormq_metrics::{Exporter, Health, Options, Snapshot, Source, Status};
+use raptormq_remoting::{
+    Client, ClientOptions, ClientTls, Expiries, Gate, Listen, Passwords, Perimeter, Server, ServerOptions, Signer,
+};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -79,10 +81,15 @@ pub fn start(mut settings: ControllerSettings) -> Result<RunningController, Star
     let client = client(&settings, writers.first())?;
     let requests = Requests::default();
     let service = requests.clone();
-    let server = Server::start(server_options(&settings, &roster)?, move |_| service.clone())?;
+    let perimeter = Perimeter::of(&settings.server, settings.environment(), &settings.named_hosts());
+    let has_passwords = !writers.is_empty() || settings.tls.authenticates_clients();
+    let gate =
+        Gate { perimeter: perimeter.clone(), passwords: Passwords::new(has_passwords, "controllerWriteCredentials") };
+    let server =
+        Server::start(ServerOptions { gate, ..server_options(&settings, &roster)? }, move |_| service.clone())?;
     let ports = server.local_addrs();
     roster.set_ports(ports[0].port(), ports[ports.len() - 1].port());
-    let exporter = Exporter::start(metrics::options(&settings))?;
+    let exporter = Exporter::start(Options { perimeter, ..metrics::options(&settings) })?;
 
     settings.server.listen_port = ports[0].port();
     let (files, content) = Files::open(&roster.directory)

@@ -18,9 +18,9 @@ pub use raptormq_auth::{AccessError, Origin, Want};
 use raptormq_config::AuthConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
-use raptormq_remoting::RejectionLog;
 use raptormq_remoting::task;
 use raptormq_remoting::unstable::audit::audited_rejections;
+use raptormq_remoting::{Gate, RejectionLog};
 use tokio::time::sleep;
 
 pub use self::cluster::AskBrokers;
@@ -47,6 +47,8 @@ pub struct Checks {
     /// The proxy's own accounts, if `enableACL` is set. They apply if the brokers have no access control, or do not
     /// expose their accounts.
     pub plain: Option<PlainAcl>,
+    /// Whom the proxy serves while there is no access control.
+    pub gate: Gate,
 }
 
 struct Checker {
@@ -173,6 +175,15 @@ impl Access {
         }
     }
 
+    /// Whether clients must authenticate. While the brokers' settings are unknown, the proxy's own settings decide.
+    pub(crate) fn has_passwords(&self) -> bool {
+        let Some(checker) = &self.0 else { return false };
+        match checker.authority() {
+            Ok((authority, _)) => !matches!(authority, Authority::Open),
+            Err(_) => checker.signs || checker.own.auth.authentication_enabled || checker.own.plain.is_some(),
+        }
+    }
+
     /// Describes which checks the proxy makes, for a comparison with other proxies.
     pub(crate) fn describe_checks(&self) -> String {
         let Some(checker) = &self.0 else { return describe_checks(&Authority::Open) };
@@ -196,6 +207,12 @@ impl Access {
     ) -> Result<Caller, AccessError> {
         let Some(checker) = &self.0 else { return Ok(Caller::default()) };
         let (authority, is_own_file) = checker.authority()?;
+        // The brokers may have had passwords, or were unknown, when the client connected.
+        if matches!(authority, Authority::Open) {
+            let checked = checker.own.gate.check((from.peer, from.client));
+            checked.map_err(|rejection| AccessError::Forbidden(rejection.report()))?;
+        }
+
         let principal = identify(&authority)?;
         let forwards_identity = match authority {
             // A broker may still have access control, if it has just started or is configured differently.

@@ -51,6 +51,8 @@ pub(super) struct Link {
     pub(super) services: Arc<Services>,
     pub(super) peer: Peer,
     pub(super) connection: Arc<Connection>,
+    /// Why the peer may only check the proxy's health.
+    pub(super) rejection: Option<Box<raptormq_remoting::Rejection>>,
 }
 
 /// The two directions of a call.

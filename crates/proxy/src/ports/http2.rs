@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::Reason;
 use parking_lot::Mutex;
-use raptormq_remoting::Accepted;
+use raptormq_remoting::{Accepted, Rejection};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
@@ -87,13 +87,15 @@ enum RoundEnd {
 /// Spawns a task that serves the connection. Pings are acknowledged however often they arrive.
 pub(super) fn spawn(ports: Arc<Ports>, accepted: Accepted, phase: watch::Receiver<Phase>) {
     let Some(door) = ports.proxy.brokers.local().map(|local| local.door.clone()) else {
-        return drop(tokio::spawn(serve(ports, accepted, phase)));
+        return drop(tokio::spawn(serve(ports, accepted, phase, None)));
     };
     let runtime = Handle::current();
     // If the broker has stopped, this closes the connection.
     door.spawn(move || async move {
         let connection = accepted.adopt().inspect_err(|error| tracing::debug!(%error, "cannot set up a connection"));
-        let Ok(mut connection) = connection.map(|accepted| Box::pin(serve(ports, accepted, phase))) else { return };
+        let Ok(mut connection) = connection.map(|accepted| Box::pin(serve(ports, accepted, phase, None))) else {
+            return;
+        };
         poll_fn(|context| {
             // The tasks, timers and sockets that calls create belong to the proxy, and end with it.
             let _entered = runtime.enter();
@@ -103,7 +105,19 @@ pub(super) fn spawn(ports: Arc<Ports>, accepted: Accepted, phase: watch::Receive
     });
 }
 
-async fn serve(ports: Arc<Ports>, accepted: Accepted, mut phase: watch::Receiver<Phase>) {
+/// Fails all calls but health checks with the rejection. The caller limits the time.
+pub(super) async fn reject_calls(ports: Arc<Ports>, accepted: Accepted, rejection: Rejection) {
+    // With a phase of its own, the connection neither counts against `connectionsMax` nor delays a stop.
+    let (_serving, phase) = watch::channel(Phase::Serving);
+    serve(ports, accepted, phase, Some(Box::new(rejection))).await;
+}
+
+async fn serve(
+    ports: Arc<Ports>,
+    accepted: Accepted,
+    mut phase: watch::Receiver<Phase>,
+    rejection: Option<Box<Rejection>>,
+) {
     let peer = Peer { socket: accepted.peer, client: accepted.client };
     let socket = Mutex::new(Socket::new(accepted));
     let header_table = ports.header_tables.try_acquire().ok();
@@ -111,7 +125,7 @@ async fn serve(ports: Arc<Ports>, accepted: Accepted, mut phase: watch::Receiver
     let handshake = async {
         tokio::select! {
             biased;
-            driver = Driver::handshake(&ports, &socket, peer, header_table.is_some()) => driver.map_err(io::Error::other),
+            driver = Driver::handshake(&ports, &socket, peer, header_table.is_some(), rejection) => driver.map_err(io::Error::other),
             () = sleep(ports.idle_time()) => Err(io::ErrorKind::TimedOut.into()),
             () = Phase::Draining.reached(&mut phase) => Err(io::ErrorKind::Interrupted.into()),
         }
@@ -151,8 +165,12 @@ impl<'s> Driver<'s> {
         socket: &'s Mutex<Socket>,
         peer: Peer,
         has_header_table: bool,
+        rejection: Option<Box<Rejection>>,
     ) -> Result<Box<Driver<'s>>, h2::Error> {
-        let calls_max = ports.proxy.config.grpc_max_concurrent_calls_per_connection;
+        let calls_max = match rejection {
+            None => ports.proxy.config.grpc_max_concurrent_calls_per_connection,
+            Some(_) => CALLS_STEP as u32,
+        };
         let h2 = h2::server::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
@@ -177,7 +195,7 @@ impl<'s> Driver<'s> {
             has_backlog: false,
             windows: Windows::new(),
             lingered_bytes: 0,
-            link: Arc::new(Link { services: ports.services.clone(), peer, connection }),
+            link: Arc::new(Link { services: ports.services.clone(), peer, connection, rejection }),
             idle_since: Instant::now(),
             wakeups,
             is_postponed: false,

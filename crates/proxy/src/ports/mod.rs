@@ -21,14 +21,14 @@ mod wakeups;
 mod windows;
 
 use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use raptormq_config::ProxySettings;
 use raptormq_metrics::Connections;
-use raptormq_remoting::{Accepted, Acceptor, Server, Warnings};
+use raptormq_remoting::{Accepted, Acceptor, Gate, RejectedConnections, Rejection, Server, Warnings, reject_requests};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 
@@ -97,6 +97,9 @@ impl Phase {
 pub(crate) struct Ports {
     pub(crate) proxy: Arc<Proxy>,
     acceptor: Acceptor,
+    /// Whom the ports serve while there is no access control.
+    gate: Gate,
+    outsiders: RejectedConnections,
     services: Arc<Services>,
     pub(crate) remoting: Server,
     connections_max: usize,
@@ -109,10 +112,18 @@ pub(crate) struct Ports {
 }
 
 impl Ports {
-    pub(crate) fn new(acceptor: Acceptor, services: Services, remoting: Server, connections_max: usize) -> Ports {
+    pub(crate) fn new(
+        acceptor: Acceptor,
+        gate: Gate,
+        services: Services,
+        remoting: Server,
+        connections_max: usize,
+    ) -> Ports {
         Ports {
             proxy: services.proxy.clone(),
             acceptor,
+            gate,
+            outsiders: RejectedConnections::default(),
             services: Arc::new(services),
             remoting,
             connections_max,
@@ -127,13 +138,7 @@ impl Ports {
     pub(crate) async fn accept(self: Arc<Self>, listener: TcpListener, port: Port) {
         loop {
             match listener.accept().await {
-                Ok((_, peer)) if self.connections() >= self.connections_max => {
-                    self.connections_rejected.fetch_add(1, Ordering::Relaxed);
-                    self.log_closed(peer, "too many connections; connectionsMax sets the limit");
-                }
-                Ok((stream, peer)) => {
-                    drop(tokio::spawn(self.clone().dispatch(stream, peer, port, self.phase.subscribe())))
-                }
+                Ok((stream, peer)) => self.admit(stream, peer, port),
                 // The peer disconnected while it was in the backlog.
                 Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -143,6 +148,38 @@ impl Ports {
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
+        }
+    }
+
+    fn admit(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr, port: Port) {
+        if let Err(rejection) = self.check((peer.ip(), peer.ip())) {
+            let ports = self.clone();
+            self.outsiders.spawn(async move {
+                if let Ok(connection) = ports.acceptor.accept(stream).await {
+                    ports.reject(connection, rejection).await;
+                }
+            });
+            return;
+        }
+
+        if self.connections() >= self.connections_max {
+            self.connections_rejected.fetch_add(1, Ordering::Relaxed);
+            self.log_closed(peer, "too many connections; connectionsMax sets the limit");
+            return;
+        }
+        tokio::spawn(self.clone().dispatch(stream, peer, port, self.phase.subscribe()));
+    }
+
+    fn check(&self, from: (IpAddr, IpAddr)) -> Result<(), Rejection> {
+        if self.proxy.access.has_passwords() { self.gate.check_proxy_header(from) } else { self.gate.check(from) }
+    }
+
+    /// Tells a peer in its own protocol why it is not served.
+    async fn reject(self: Arc<Self>, connection: Accepted, rejection: Rejection) {
+        if connection.is_http2 {
+            http2::reject_calls(self, connection, rejection).await;
+        } else {
+            reject_requests(connection, rejection).await;
         }
     }
 
@@ -191,6 +228,9 @@ impl Ports {
         };
         let serves_grpc = port == Port::Grpc || self.proxy.config.enable_remoting_local_proxy_grpc;
         match accepted {
+            Ok(connection) if let Err(rejection) = self.check((connection.peer.ip(), connection.client.ip())) => {
+                self.outsiders.spawn(self.clone().reject(connection, rejection));
+            }
             Ok(connection @ Accepted { is_http2: true, .. }) if serves_grpc => http2::spawn(self, connection, phase),
             Ok(Accepted { is_http2: true, .. }) => {
                 self.log_closed(peer, "received gRPC on the remoting port, but enableRemotingLocalProxyGrpc=false");

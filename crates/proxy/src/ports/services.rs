@@ -9,7 +9,7 @@ use h2::server::SendResponse;
 use http::{HeaderValue, StatusCode};
 use raptormq_config::ProxySettings;
 use raptormq_grpc::unstable::messaging_service_server::SERVICE_NAME;
-use raptormq_remoting::Warnings;
+use raptormq_remoting::{Rejection, Warnings};
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 use tonic_health::server::HealthReporter;
@@ -21,6 +21,9 @@ use super::response::Responder;
 use super::tonic_services::{self, TonicServices};
 use crate::call::{BodyFormat, ClientCache, Metadata};
 use crate::{Proxy, service};
+
+/// Kubelets and load balancers may have any address, so every peer may call this.
+const HEALTH_CHECK_PATH: &str = "/grpc.health.v1.Health/Check";
 
 pub(crate) struct Services {
     pub(super) proxy: Arc<Proxy>,
@@ -83,6 +86,12 @@ fn route(
     is_gzip: bool,
     responder: Responder,
 ) -> CallFuture {
+    if let Some(rejection) = &link.rejection
+        && request.uri().path() != HEALTH_CHECK_PATH
+    {
+        return reject_outsider(responder, rejection);
+    }
+
     let method = request.uri().path().strip_prefix('/').and_then(|path| path.strip_prefix(SERVICE_NAME));
     let Some(method) = method.and_then(|method| method.strip_prefix('/')) else {
         return tonic_services::call(link, request, is_gzip, responder);
@@ -125,6 +134,11 @@ fn unsupported_encoding(name: &[u8]) -> Status {
 fn reject(link: &Link, mut responder: Responder, (code, status): (StatusCode, Status)) -> CallFuture {
     link.log_rejection(status.message());
     Box::pin(ready(responder.fail_with(code, status)))
+}
+
+#[cold]
+fn reject_outsider(mut responder: Responder, rejection: &Rejection) -> CallFuture {
+    Box::pin(ready(responder.fail(Status::permission_denied(rejection.report()))))
 }
 
 impl Link {

@@ -35,7 +35,8 @@ use raptormq_protocol::unstable::remarks::NO_RESPONSE;
 use raptormq_protocol::{body_limit, send_back};
 use raptormq_remoting::task;
 use raptormq_remoting::{
-    CallError, Connection, Outcome, Output, Request, Response, Server, ServerOptions, Service, StartError, Warnings,
+    CallError, Connection, Gate, Outcome, Output, Passwords, Perimeter, Request, Response, Server, ServerOptions,
+    Service, StartError, Warnings,
 };
 
 use self::admission::{Admission, Admitted};
@@ -86,8 +87,11 @@ pub(crate) fn server(
     proxy: Arc<Proxy>,
     limits: Arc<RequestLimits>,
     config: &ServerConfig,
+    perimeter: Perimeter,
 ) -> Result<Server, StartError> {
-    let options = ServerOptions { name: "proxy-io".to_owned(), shutdown_wait: Duration::ZERO, ..config.into() };
+    // The ports have checked the addresses, and access control checks them again if the passwords go away.
+    let gate = Gate { perimeter, passwords: Passwords::On };
+    let options = ServerOptions { gate, name: "proxy-io".to_owned(), shutdown_wait: Duration::ZERO, ..config.into() };
     Server::start(options, move |_| Thread {
         proxy: proxy.clone(),
         limits: limits.clone(),

@@ -76,8 +76,8 @@ async fn next(watch: &mut Streaming<HealthCheckResponse>) -> Option<ServingStatu
 #[tokio::test]
 async fn both_ports_serve_http2_after_any_proxy_header_however_fragmented() {
     let (_proxy, ports) = without_name_server(&[]);
-    let version_2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x01\xc0\0\x02\x02\0\x07\0\x08";
-    for header in [&b""[..], b"PROXY TCP4 192.0.2.1 192.0.2.2 7 8\r\n", version_2] {
+    let version_2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\x0a\0\x02\x01\x0a\0\x02\x02\0\x07\0\x08";
+    for header in [&b""[..], b"PROXY TCP4 10.0.2.1 10.0.2.2 7 8\r\n", version_2] {
         let bytes = [header, PREFACE, PING_FRAME].concat();
         for (port, piece) in ports.into_iter().flat_map(|port| [(port, 1), (port, bytes.len())]) {
             assert!(
@@ -85,6 +85,23 @@ async fn both_ports_serve_http2_after_any_proxy_header_however_fragmented() {
                 "{header:?} in pieces of {piece}"
             );
         }
+    }
+}
+
+#[tokio::test]
+async fn a_public_client_of_a_proxy_without_passwords_may_only_check_its_health() {
+    for (listed, expected) in [("", tonic::Code::PermissionDenied), ("203.0.113.7", tonic::Code::Ok)] {
+        let (_proxy, [grpc, _]) = without_name_server(&[("allowedNetworks", listed)]);
+        let balancer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Endpoint::from_shared(format!("http://{}", balancer.local_addr().unwrap())).unwrap();
+        let mut server = connect_and_write(grpc, [&b"PROXY TCP4 203.0.113.7 10.0.0.1 7 8\r\n"[..]]).await;
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut balancer.accept().await?.0, &mut server).await });
+
+        let mut client = HealthClient::new(endpoint.connect().await.unwrap());
+        client.check(HealthCheckRequest::default()).await.unwrap();
+        let status = client.watch(HealthCheckRequest::default()).await.err().unwrap_or_else(|| tonic::Status::ok(""));
+        assert_eq!(status.code(), expected);
+        assert_eq!(status.message().contains("allowedNetworks"), listed.is_empty());
     }
 }
 

@@ -220,8 +220,8 @@ impl Connection {
         self.peer.address
     }
 
-    /// The client address from a load balancer's PROXY header, or else the remote address. Any peer can claim any
-    /// address, so do not authorize by this alone.
+    /// The client address from a load balancer's PROXY header, or else the remote address. Any peer in a private
+    /// network can claim any address, so do not authorize by this alone.
     pub fn client_addr(&self) -> SocketAddr {
         *self.peer.proxied.get().unwrap_or(&self.peer.address)
     }

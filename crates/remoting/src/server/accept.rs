@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use crate::connection::Endpoints;
 use crate::pipe::Pipe;
 use crate::resolve::canonical;
 use crate::socket::Tcp;
-use crate::{Accepted, Connection};
+use crate::{Accepted, Acceptor, Connection, Rejection, reject_requests};
 
 /// Backoff when the system has no file descriptor or memory for another connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(200);
@@ -153,11 +153,19 @@ impl Distributor {
         Distributor { common, threads: threads.into() }
     }
 
-    /// Accepts on one listener until its task is dropped.
-    pub(super) async fn accept(self, listener: TcpListener, index: usize) {
+    /// Accepts on one listener until its task is dropped. `check` decides whether a peer is served.
+    pub(super) async fn accept(
+        self,
+        listener: TcpListener,
+        index: usize,
+        check: impl Fn(IpAddr) -> Result<(), Rejection>,
+    ) {
         loop {
             match listener.accept().await {
-                Ok((stream, address)) => self.distribute(stream, canonical(address), index),
+                Ok((stream, address)) => match check(address.ip()) {
+                    Ok(()) => self.distribute(stream, canonical(address), index),
+                    Err(rejection) => self.reject(stream, rejection),
+                },
                 // The peer disconnected while in the backlog.
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
@@ -168,6 +176,15 @@ impl Distributor {
                 }
             }
         }
+    }
+
+    fn reject(&self, stream: tokio::net::TcpStream, rejection: Rejection) {
+        let acceptor = Acceptor::sharing(self.common.tls.clone());
+        self.common.outsiders.spawn(async move {
+            if let Ok(connection) = acceptor.accept(stream).await {
+                reject_requests(connection, rejection).await;
+            }
+        });
     }
 
     fn distribute(&self, stream: tokio::net::TcpStream, address: SocketAddr, listener: usize) {

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
@@ -16,12 +17,13 @@ use super::accept::ConnectionSlot;
 use super::frame_budget::Reservation;
 use super::thread::{Phase, Thread};
 use super::{Outcome, Service};
-use crate::Output;
 use crate::acceptor::HTTP2_PREFACE_START;
 use crate::connection::{COLLECT_BYTES_MAX, Connection};
+use crate::gate::REJECTION_TIMEOUT;
 use crate::inbox::{Flow, Inbox};
 use crate::socket::Socket;
 use crate::tls::Session;
+use crate::{Output, task};
 
 /// The state of a connection that only its I/O thread uses.
 pub(super) struct Conn<S: Service> {
@@ -36,6 +38,10 @@ pub(super) struct Conn<S: Service> {
     pub(super) lingers: Cell<bool>,
     /// Whether the TLS handshake timer has been started.
     is_timed: Cell<bool>,
+    /// Whether the gate rejects its addresses, so that each request is checked again.
+    is_outsider: Cell<bool>,
+    /// Whether a request was rejected for its addresses, which has started the timer that closes the connection.
+    is_rejected: Cell<bool>,
     /// Whether anything was read or written since the last idle check.
     active: Cell<bool>,
     idle_since: Cell<Instant>,
@@ -119,11 +125,23 @@ impl<S: Service> Conn<S> {
             in_turn: Cell::new(false),
             lingers: Cell::new(false),
             is_timed: Cell::new(false),
+            is_outsider: Cell::new(false),
+            is_rejected: Cell::new(false),
             active: Cell::new(false),
             idle_since: Cell::new(Instant::now()),
             state: RefCell::new(state),
             _slot: slot,
         }
+    }
+
+    /// Asks the gate about the addresses that are known so far.
+    #[cold]
+    pub(super) fn classify(&self, thread: &Thread<S>) {
+        self.is_outsider.set(thread.common.options.gate.check(self.addresses()).is_err());
+    }
+
+    fn addresses(&self) -> (IpAddr, IpAddr) {
+        (self.public.peer_addr().ip(), self.public.client_addr().ip())
     }
 
     /// The time of the last activity, as precise as the idle check interval.
@@ -245,6 +263,7 @@ impl<S: Service> Conn<S> {
                     self.active.set(true);
                     if let Some(client) = state.socket.take_proxied() {
                         self.public.set_client_addr(client);
+                        self.classify(thread);
                     }
                     thread.frame_budget.arrived(&state.reservation, count);
                     pass.bytes = pass.bytes.saturating_sub(count);
@@ -369,11 +388,30 @@ impl<S: Service> Conn<S> {
     }
 
     fn request(&self, thread: &Thread<S>, request: &Command<'_>, output: &mut Output) -> Outcome<S::Ticket> {
+        if self.is_outsider.get() && self.reject_outsider(thread, request, output) {
+            return Outcome::Done;
+        }
         if thread.phase.get() != Phase::Running && request.version > Version::V5_3_1 {
             output.respond(request, ResponseCode::GO_AWAY, Some("please go away"));
             return Outcome::Done;
         }
         thread.service.handle(&self.public, request, output)
+    }
+
+    /// Responds with an error unless the service serves this peer now. Returns whether it has responded.
+    #[cold]
+    fn reject_outsider(&self, thread: &Thread<S>, request: &Command<'_>, output: &mut Output) -> bool {
+        let Err(rejection) = thread.check(self.addresses()) else { return false };
+        output.respond(request, ResponseCode::NO_PERMISSION, Some(&rejection.report()));
+
+        if !self.is_rejected.replace(true) {
+            let connection = self.public.clone();
+            task::spawn_local(async move {
+                tokio::time::sleep(REJECTION_TIMEOUT).await;
+                connection.close("its address was rejected");
+            });
+        }
+        true
     }
 
     fn deliver_response(&self, command: &Command<'_>) {

@@ -38,7 +38,7 @@ pub use self::watch::Watch;
 use crate::connection::Settings;
 use crate::tls::ServerTls;
 use crate::warnings::Warnings;
-use crate::{Accepted, Connection, Output, StartError};
+use crate::{Accepted, Connection, Gate, Output, RejectedConnections, StartError};
 
 /// Handles requests. Each I/O thread has its own instance, which need not be `Send` or `Sync`.
 pub trait Service: 'static {
@@ -61,6 +61,12 @@ pub trait Service: 'static {
 
     /// Writes a pending response. Called once for each, after [`Service::end_turn`].
     fn finish(&self, peer: &Connection, pending: Self::Ticket, out: &mut Output);
+
+    /// Whether peers outside the perimeter are served now, although [`ServerOptions::gate`] has no passwords. The
+    /// service must then check their requests itself.
+    fn serves_outsiders(&self) -> bool {
+        false
+    }
 
     /// Called when a connection opens.
     fn opened(&self, _peer: &Connection) {}
@@ -93,6 +99,8 @@ pub struct Listen {
 pub struct ServerOptions {
     /// Where to listen. [`Connection::listener`] is an index into it.
     pub listen: Vec<Listen>,
+    /// Whom the server serves. Default: private networks and this machine.
+    pub gate: Gate,
     /// The number of I/O threads. Default: the number of processors.
     pub io_threads: usize,
     /// Whether to add a spare thread, which runs the accept loop and serves new connections only while all others are
@@ -139,6 +147,7 @@ impl Default for ServerOptions {
     fn default() -> Self {
         ServerOptions {
             listen: Vec::new(),
+            gate: Gate::default(),
             io_threads: std::thread::available_parallelism().map_or(1, usize::from),
             has_spare_thread: false,
             name: "io".to_owned(),
@@ -178,6 +187,8 @@ struct Common {
     /// Open connections of all threads.
     connections: AtomicUsize,
     connections_rejected: AtomicU64,
+    /// The connections that the gate has rejected.
+    outsiders: RejectedConnections,
     next_id: AtomicU64,
     /// One permit for each byte by which the outboxes together may exceed their limits.
     overflow: Arc<Semaphore>,
@@ -228,6 +239,7 @@ impl Server {
             options,
             connections: AtomicUsize::new(0),
             connections_rejected: AtomicU64::new(0),
+            outsiders: RejectedConnections::default(),
             next_id: AtomicU64::new(1),
             warnings: Warnings::new(),
             tls,

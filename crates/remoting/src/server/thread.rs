@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use super::frame_budget::FrameBudget;
 use super::{Common, Service};
 use crate::calls::TIMEOUT_MAX;
 use crate::connection::{Connection, Mailbox, Notifier};
-use crate::proxy_protocol;
 use crate::socket::Socket;
+use crate::{Rejection, proxy_protocol};
 
 /// A control message for a thread.
 pub(super) enum Control {
@@ -162,8 +162,12 @@ impl<S: Service> Thread<S> {
             match control {
                 Control::Accept(listeners, distributor) => {
                     for (index, listener) in listeners.into_iter().enumerate() {
+                        let thread = self.clone();
+                        let check = move |peer| thread.check((peer, peer));
                         match tokio::net::TcpListener::from_std(listener) {
-                            Ok(listener) => acceptors.push(spawn_local(distributor.clone().accept(listener, index))),
+                            Ok(listener) => {
+                                acceptors.push(spawn_local(distributor.clone().accept(listener, index, check)))
+                            }
                             Err(error) => {
                                 tracing::error!(%error, index, "cannot register the listener with the event loop")
                             }
@@ -212,8 +216,15 @@ impl<S: Service> Thread<S> {
             public.set_other_end(&client);
         }
         let conn = Rc::new(Conn::new(public, socket, slot));
+        conn.classify(self);
         self.connections.borrow_mut().insert(endpoints.id, conn.clone());
         spawn_local(serve(self.clone(), conn));
+    }
+
+    /// Decides whether a peer, and the client that it names, are served now.
+    pub(super) fn check(&self, from: (IpAddr, IpAddr)) -> Result<(), Rejection> {
+        let gate = &self.common.options.gate;
+        if self.service.serves_outsiders() { gate.check_proxy_header(from) } else { gate.check(from) }
     }
 
     /// Unregisters a closed connection.

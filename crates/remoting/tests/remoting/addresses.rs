@@ -3,15 +3,15 @@
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
-use raptormq_config::{TlsConfig, TlsMode};
-use raptormq_protocol::code::RequestCode;
+use raptormq_config::{Networks, TlsConfig, TlsMode, Value as _};
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Head;
-use raptormq_remoting::{Client, ClientOptions, Request};
+use raptormq_remoting::{Acceptor, Client, ClientOptions, Gate, Passwords, Perimeter, Request, reject_requests};
 use tokio::io::AsyncReadExt;
 
 use crate::support::*;
 
-const HEADER: &[u8] = b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n";
+const HEADER: &[u8] = b"PROXY TCP4 10.0.2.1 10.0.2.2 1 2\r\n";
 
 #[tokio::test]
 async fn a_wildcard_address_listens_on_both_families_and_ipv4_stays_ipv4() {
@@ -46,7 +46,7 @@ async fn a_proxy_header_names_the_client_and_the_peer_stays_known() {
         raw.send(&[&HEADER[cut..], &request(Head::request(NOW, 1), b"x")].concat()).await;
         assert_eq!(raw.read().await.unwrap().body, b"x");
         let connection = seen.connections.lock().pop().unwrap();
-        assert_eq!(connection.client_addr().to_string(), "192.0.2.1:1");
+        assert_eq!(connection.client_addr().to_string(), "10.0.2.1:1");
         assert_eq!(connection.peer_addr(), raw.stream.local_addr().unwrap());
     }
     let mut twice = Raw::connect(&server).await;
@@ -66,4 +66,42 @@ async fn tls_is_accepted_and_enforced_after_a_proxy_header() {
     raw.send(&[HEADER, &request(Head::request(NOW, 1), b"")].concat()).await;
     assert_eq!(raw.read().await, None);
     server.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_public_client_of_a_load_balancer_needs_passwords_or_the_list() {
+    for (has_passwords, listed, is_served) in [(false, "", false), (true, "", true), (false, "203.0.113.0/24", true)] {
+        let perimeter = Perimeter::new(Networks::read(listed).unwrap(), &[]);
+        let gate = Gate { perimeter, passwords: Passwords::new(has_passwords, "someKey") };
+        let (server, _) = server(|options| options.gate = gate);
+        for header in ["PROXY TCP4 203.0.113.7 10.0.0.1 1 2\r\n", "PROXY TCP6 ::ffff:203.0.113.7 fd00::1 1 2\r\n"] {
+            let mut raw = Raw::connect(&server).await;
+            raw.send(&[header.as_bytes(), &request(Head::request(NOW, 1), b"x")].concat()).await;
+            assert_eq!(raw.read().await.unwrap().body == b"x", is_served, "{has_passwords} {listed} {header}");
+        }
+        server.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn each_request_of_a_rejected_connection_gets_the_reason() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let outsider = "203.0.113.7".parse().unwrap();
+    let gate = Gate { passwords: Passwords::Off("someKey"), ..Gate::default() };
+    tokio::spawn(async move {
+        let acceptor = Acceptor::new(&TlsConfig::default()).unwrap();
+        let connection = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+        reject_requests(connection, gate.check((outsider, outsider)).unwrap_err()).await;
+    });
+
+    let client = Client::new(ClientOptions::default(), Arc::new(()));
+    // The last body is more than is ever read.
+    for body_bytes in [0, 100_000, 4 << 20] {
+        let request = Request::new(RequestCode(NOW)).body(vec![0; body_bytes]);
+        let response = client.call(&address, request, LONG).await.unwrap();
+        let remark = response.remark.unwrap();
+        assert_eq!(response.code, ResponseCode::NO_PERMISSION);
+        assert!(["203.0.113.7", "someKey", "allowedNetworks"].iter().all(|word| remark.contains(word)), "{remark}");
+    }
 }

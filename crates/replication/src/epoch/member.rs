@@ -210,6 +210,10 @@ struct Inbox {
 }
 
 impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
+    fn admits(&self, peer: std::net::IpAddr) -> bool {
+        self.host.admits(peer)
+    }
+
     fn replica(&self) -> Replica {
         let store = self.host.store();
         let position = store.position();

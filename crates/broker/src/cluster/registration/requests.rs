@@ -17,7 +17,7 @@ use raptormq_protocol::header::{
     RegisterBrokerResponseHeader, UnRegisterBrokerRequestHeader,
 };
 use raptormq_protocol::json::{self, JsonError};
-use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
+use raptormq_protocol::route::{AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD, LOST_TOPICS_FIELD};
 use raptormq_protocol::unstable::releases::{Feature, ServerKind};
 use raptormq_protocol::unstable::roster::{IDENTITY_FIELD, PEER_IDENTITY};
 use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
@@ -267,6 +267,9 @@ fn registration(NameServer { cluster, side, .. }: NameServer<'_>, body: Bytes, c
     }
     if settings.auth.authentication_enabled {
         request = request.field(AUTHENTICATES_FIELD, "true");
+    }
+    if identity.acl_enable {
+        request = request.field(CHECKS_ACCOUNTS_FIELD, "true");
     }
     if !settings.system.zone.is_empty() {
         request = request.field(ZONE_NAME, &settings.system.zone);

@@ -72,7 +72,7 @@ struct Options {
     /// Require a login for the console, and open it to other hosts with --bind
     #[arg(long = "login")]
     login: bool,
-    /// Open the console to other hosts with --bind, without a login
+    /// Open the console to private networks with --bind, without a login
     #[arg(long = "insecure")]
     insecure: bool,
     /// Comma-separated host names that the console accepts without a login; * for any
@@ -113,8 +113,8 @@ impl Standalone {
         Standalone { namesrv, broker }
     }
 
-    /// Loads the broker's settings and returns the warnings. TLS and the maximum frame size also apply to the name
-    /// server.
+    /// Loads the broker's settings and returns the warnings. TLS, `allowedNetworks` and the maximum frame size also
+    /// apply to the name server.
     fn load(&mut self, options: &Options, invocation: &Invocation) -> Result<Vec<String>, ConfigError> {
         let mut properties = invocation.system_properties.clone();
         properties.retain(|key, _| !super::console::is_key(key));
@@ -130,6 +130,7 @@ impl Standalone {
         self.broker.settle()?;
         warnings.extend(raptormq_config::unstable::adjustment_warnings(&self.broker));
         self.trust_own_servers();
+        self.namesrv.server.allowed_networks = self.broker.server.allowed_networks.clone();
         self.namesrv.tls = self.broker.tls.clone();
         self.namesrv.client.use_tls = self.broker.client.use_tls;
         let longest = &mut self.namesrv.server.frame_bytes_max;

@@ -7,10 +7,8 @@ use raptormq_config::Environment;
 use raptormq_config::unstable::mark_overridden;
 
 use super::{LOOPBACK, Options, Standalone};
+use crate::container;
 use crate::role::home::image;
-
-/// Set in every Kubernetes pod.
-const KUBERNETES_VARIABLE: &str = "KUBERNETES_SERVICE_HOST";
 
 /// Sets the addresses of the name server and the broker, and returns the one that they listen on. The
 /// replication port stays on loopback unless the file sets `brokerIP2`: by default it has no access control.
@@ -38,7 +36,7 @@ pub(super) fn configure(settings: &mut Standalone, options: &Options, machine: &
     let own_ip = if bind.is_unspecified() { machine.ip.clone() } else { bind.to_string() };
     // Ports of a container are mapped to the host's loopback address, while pods reach each other directly.
     let is_routed = match options.in_container || image::home().is_some() {
-        true => std::env::var_os(KUBERNETES_VARIABLE).is_some(),
+        true => container::is_pod(),
         false => options.bind.is_some(),
     };
     let from_file = broker.origin("brokerIP1").map(|_| broker.broker.broker_ip1.clone());

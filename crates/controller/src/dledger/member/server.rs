@@ -42,6 +42,10 @@ pub(super) async fn run(node: &Node, mut listener: Box<dyn Listener>) {
                 }
             }
             connection = listener.accept() => {
+                if !connection.address().is_ok_and(|peer| node.host.admits(peer.ip())) {
+                    continue;
+                }
+
                 let (greeted, handle) = abortable(greet(node, connection));
                 greeting.push(greeted);
                 latest.push_back(handle);
