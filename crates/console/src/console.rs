@@ -6,8 +6,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use parking_lot::Mutex;
 use raptormq_client::Client;
-use raptormq_remoting::RejectionLog;
-use raptormq_remoting::task;
+use raptormq_remoting::{Gate, Passwords, Perimeter, RejectionLog, task};
 use tokio::sync::Semaphore;
 
 use crate::bodies::FormatStore;
@@ -16,6 +15,7 @@ use crate::dead_letters::MarkStore;
 use crate::failure::{Code, Result};
 use crate::files::history::History;
 use crate::files::settings::Settings;
+use crate::files::token;
 use crate::login::{self, Logins};
 use crate::options::Options;
 use crate::worker::Worker;
@@ -27,6 +27,9 @@ const CHANGES_MAX: u32 = 64;
 
 pub(crate) struct Console {
     pub(crate) options: Options,
+    pub(crate) gate: Gate,
+    /// What other accounts of this machine must present. `None` with a login, and with `--insecure`.
+    pub(crate) token: Option<String>,
     pub(crate) logins: Logins,
     pub(crate) rejections: RejectionLog,
     pub(crate) formats: FormatStore,
@@ -60,7 +63,9 @@ impl Console {
         let logins = Logins::new(&options)?;
         let formats = FormatStore::load(directory)?;
         let dead_letters = MarkStore::load(directory)?;
-        let console = Arc::new(Console::new(options, settings.clone(), logins, formats, dead_letters)?);
+        let token = (!options.login_required && !options.insecure).then(|| token::load_or_create(directory));
+        let console =
+            Arc::new(Console { token, ..Console::new(options, settings.clone(), logins, formats, dead_letters)? });
         let state = console.connect(settings).await?;
         *console.state.lock() = state;
         if console.options.login_required {
@@ -86,8 +91,14 @@ impl Console {
         formats: FormatStore,
         dead_letters: MarkStore,
     ) -> anyhow::Result<Console> {
+        let gate = Gate {
+            perimeter: Perimeter::new(options.allowed_networks.clone(), &[]),
+            passwords: Passwords::new(options.login_required, "--login"),
+        };
         Ok(Console {
             options,
+            gate,
+            token: None,
             logins,
             rejections: RejectionLog::default(),
             formats,

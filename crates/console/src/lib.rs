@@ -45,6 +45,7 @@ pub use self::options::{AuthMode, Options};
 pub struct RunningConsole {
     address: SocketAddr,
     url: String,
+    token: Option<String>,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
@@ -62,22 +63,23 @@ pub fn start(mut options: Options) -> anyhow::Result<RunningConsole> {
     let (report_start, started) = std::sync::mpsc::sync_channel(1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let serve = async move {
-        let opened =
-            Console::open(options).await.and_then(|console| Ok((listener.serve(http::router(&console))?, console)));
+        let opened = Console::open(options)
+            .await
+            .and_then(|console| Ok((listener.serve(http::router(&console), console.gate.clone())?, console)));
         // The calling thread waits for one of these two results.
         let (accepting, console) = match opened {
             Ok(both) => both,
             Err(error) => return drop(report_start.send(Err(error))),
         };
-        drop(report_start.send(Ok(())));
+        drop(report_start.send(Ok(console.token.clone())));
         // Dropping the sender is the stop signal.
         let _: Result<(), _> = stopped.await;
         accepting.abort();
         console.finish_changes().await;
     };
     let thread = std::thread::Builder::new().name("console".into()).spawn(move || runtime.block_on(serve))?;
-    started.recv()??;
-    Ok(RunningConsole { address, url, running: Some((stop, thread)) })
+    let token = started.recv()??;
+    Ok(RunningConsole { address, url, token, running: Some((stop, thread)) })
 }
 
 impl RunningConsole {
@@ -89,6 +91,11 @@ impl RunningConsole {
     /// The URL of the web UI, with a trailing slash.
     pub fn url(&self) -> &str {
         &self.url
+    }
+
+    /// The URL with the token that other accounts of this machine need, if the console has one.
+    pub fn link(&self) -> Option<String> {
+        self.token.as_ref().map(|token| format!("{}?token={token}", self.url))
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use ipnet::IpNet;
 use raptormq_client::TlsConfig;
-use raptormq_config::host_port;
+use raptormq_config::{Networks, Value as _, host_port};
 use raptormq_protocol::names;
 
 use crate::login::oidc::OidcOptions;
@@ -52,6 +52,8 @@ pub struct Options {
     pub(crate) oidc: Option<OidcOptions>,
     /// Whether the console may listen on a non-loopback address without a login.
     pub insecure: bool,
+    /// The networks, besides private ones, that are served without a login.
+    pub allowed_networks: Networks,
     /// The host names, besides `localhost`, that are accepted in the `Host` header if login is disabled.
     pub allowed_hosts: Vec<String>,
     /// Reverse proxies whose `X-Forwarded-For` names the client. Set with [`Options::set`].
@@ -97,6 +99,7 @@ impl Default for Options {
             auth_mode: AuthMode::File,
             oidc: None,
             insecure: false,
+            allowed_networks: Networks::default(),
             allowed_hosts: Vec::new(),
             trusted_proxies: Vec::new(),
             data_dir: "raptormq-data/console".into(),
@@ -167,6 +170,15 @@ impl Options {
             "rocketmqconfigaccesskey" => self.access_key = value.into(),
             "rocketmqconfigsecretkey" => self.secret_key = value.into(),
             "rocketmqconfiginsecure" => self.insecure = boolean()?,
+            // Only this spelling may lack the prefix, because a variable ALLOWED_NETWORKS may be another program's.
+            _ if key == "allowedNetworks" || name == "rocketmqconfigallowednetworks" => {
+                let networks = Networks::read(value);
+                let networks = networks.with_context(|| format!("{key}={value}: expected {}", Networks::expected()))?;
+                if !appends {
+                    self.allowed_networks = Networks::default();
+                }
+                self.allowed_networks.extend(&networks);
+            }
             "rocketmqconfigallowedhosts" => list(&mut self.allowed_hosts),
             "rocketmqconfigtrustedproxies" => {
                 let expected =

@@ -43,7 +43,7 @@ struct Flags {
     /// Require users to log in
     #[arg(long)]
     login: bool,
-    /// Allow remote access without a login
+    /// Allow access from private networks without a login
     #[arg(long)]
     insecure: bool,
     /// Host name to accept in requests when login is off; * accepts any
@@ -86,7 +86,7 @@ const DASHBOARD_PREFIX: &str = "rocketmq.config.";
 
 /// Runs the console until it receives a shutdown signal.
 pub(crate) fn run(mut invocation: Invocation) -> ExitCode {
-    let key_of = |word: &str| pair(word, "--").filter(|(key, _)| key.contains('.'));
+    let key_of = |word: &str| pair(word, "--").filter(|(key, _)| key.contains('.') || key == "allowedNetworks");
     let mut keys: Pairs = invocation.system_properties.clone().into_iter().collect();
     keys.extend(invocation.words.iter().filter_map(|word| key_of(word)));
     invocation.words.retain(|word| key_of(word).is_none());
@@ -118,11 +118,17 @@ fn serve(flags: &Flags, keys: Pairs, invocation: &Invocation) -> anyhow::Result<
     // Scripts take the address from the end of the line.
     let hint = if is_local_by_default { " for this machine only (--login opens it to others)," } else { "" };
     super::print(&format!(
-        "The console boot success. name server is {name_servers},{hint} address {}\n",
-        console.url()
+        "The console boot success. name server is {name_servers},{hint} address {}\n{}",
+        console.url(),
+        link_line(&console)
     ));
     stop.wait();
     Ok(())
+}
+
+/// The line with the console's token, or nothing if it has none.
+pub(super) fn link_line(console: &RunningConsole) -> String {
+    console.link().map(|link| format!("If the console asks for its token, open {link}\n")).unwrap_or_default()
 }
 
 fn start_on_a_free_port(mut options: Options) -> anyhow::Result<RunningConsole> {
@@ -267,6 +273,7 @@ fn options(flags: &Flags, sources: Vec<(String, Pairs)>, environment: &Environme
     options.login_required |= flags.login;
     options.insecure |= flags.insecure;
     options.allowed_hosts.extend_from_slice(&flags.allow_host);
+    options.allowed_networks.extend(&environment.container_networks);
     options.ui_dir.clone_from(&flags.ui_dir);
     Ok(options)
 }

@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod history;
 pub(crate) mod settings;
 pub(crate) mod state;
+pub(crate) mod token;
 pub(crate) mod users;
 
 use std::fs::File;

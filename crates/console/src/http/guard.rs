@@ -3,14 +3,16 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use axum::http::uri::Authority;
+use axum::http::{HeaderMap, Uri};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use raptormq_config::host_port;
 use subtle::ConstantTimeEq;
 
 use super::call::Call;
 use super::endpoint::Dialect;
+use super::forwarded;
 use crate::console::Console;
 use crate::failure::{Code, Result};
 use crate::files::users::User;
@@ -24,6 +26,23 @@ const BROWSER: &str = "SSO";
 
 pub(super) fn header<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+/// Without a login, rejects and logs the peers outside private networks, and such clients of a trusted reverse proxy.
+/// Probes may come from anywhere.
+pub(super) fn check_address(console: &Console, peer: IpAddr, head: &Parts) -> Result<()> {
+    let options = &console.options;
+    if options.login_required || is_probe(options, &head.uri) {
+        return Ok(());
+    }
+
+    let client = forwarded::client(&options.trusted_proxies, &head.headers, peer);
+    let checked = console.gate.check((peer, peer)).and_then(|()| console.gate.check((peer, client)));
+    checked.map_err(|rejection| Code::Forbidden.because(rejection.report()))
+}
+
+pub(super) fn is_probe(options: &Options, uri: &Uri) -> bool {
+    uri.path().strip_prefix(&options.base_path) == Some("/healthz")
 }
 
 /// Guards against DNS rebinding: another site can resolve its name to this machine, which makes it same-origin for the
@@ -93,12 +112,12 @@ pub(super) fn basic_credentials(headers: &HeaderMap) -> Option<(String, String)>
 }
 
 /// The name includes the port, because browsers share cookies among the ports of a host.
-fn cookie_name(options: &Options, kind: &str) -> String {
+pub(super) fn cookie_name(options: &Options, kind: &str) -> String {
     format!("RAPTORMQ_{kind}_{}", options.port)
 }
 
 /// Reads the first cookie with this name that `read` accepts.
-fn find_cookie<T>(headers: &HeaderMap, name: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
+pub(super) fn find_cookie<T>(headers: &HeaderMap, name: &str, read: impl Fn(&str) -> Option<T>) -> Option<T> {
     let read = |cookie: &str| read(cookie.trim().strip_prefix(name)?.strip_prefix('=')?);
     // Other programs on the same host may have set non-ASCII cookies.
     headers.get_all("cookie").iter().find_map(|all| String::from_utf8_lossy(all.as_bytes()).split(';').find_map(read))

@@ -13,8 +13,8 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use parking_lot::Mutex;
-use raptormq_remoting::task;
 use raptormq_remoting::unstable::CertificateWatch;
+use raptormq_remoting::{Gate, RejectedConnections, task};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -24,6 +24,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+use super::local;
 use crate::options::Options;
 
 /// Further connections wait in the listen backlog.
@@ -67,9 +68,10 @@ impl Listener {
         Ok(Listener { address: socket.local_addr()?, socket, tls: tls.transpose()? })
     }
 
-    pub(crate) fn serve(self, router: Router) -> std::io::Result<JoinHandle<()>> {
+    pub(crate) fn serve(self, router: Router, gate: Gate) -> std::io::Result<JoinHandle<()>> {
         let socket = tokio::net::TcpListener::from_std(self.socket)?;
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let outsiders = RejectedConnections::default();
         Ok(task::spawn(async move {
             while let Ok(permit) = permits.clone().acquire_owned().await {
                 let Ok((stream, peer)) = socket.accept().await else {
@@ -78,6 +80,12 @@ impl Listener {
                     continue;
                 };
                 let served = connection(stream, peer, self.tls.as_ref().map(Tls::acceptor), router.clone());
+                // The router rejects its requests.
+                if gate.check((peer.ip(), peer.ip())).is_err() {
+                    outsiders.spawn(async { drop(served.await) });
+                    continue;
+                }
+
                 task::spawn(async move {
                     if let Err(error) = served.await {
                         tracing::debug!(%peer, %error, "console connection closed with an error");
@@ -96,6 +104,7 @@ async fn connection(
     router: Router,
 ) -> anyhow::Result<()> {
     stream.set_nodelay(true)?;
+    let socket = local::Socket::new(peer, stream.local_addr()?);
     let transport: Box<dyn Transport> = match tls {
         Some(tls) => Box::new(timeout(HEAD_TIMEOUT, tls.accept(stream)).await??),
         None => Box::new(stream),
@@ -103,6 +112,7 @@ async fn connection(
     let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(peer);
+        request.extensions_mut().insert(socket.clone());
         router.call(request)
     });
     let mut http = hyper::server::conn::http1::Builder::new();

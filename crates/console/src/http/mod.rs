@@ -6,6 +6,7 @@ pub(crate) mod endpoint;
 pub(crate) mod forwarded;
 pub(crate) mod guard;
 pub(crate) mod listener;
+mod local;
 pub(crate) mod reply;
 pub(crate) mod request;
 
@@ -97,18 +98,36 @@ async fn protect(
     request: Request,
     next: Next,
 ) -> Response {
-    let mut response = match guard::check_host(&console.options, request.headers()) {
-        Ok(()) => next.run(request).await,
-        Err(failure) => {
-            log_rejection(&console, Origin { peer: peer.ip(), head: &request.into_parts().0 }, None, &failure);
-            Dialect::V1.reject(&failure)
-        }
+    let (head, body) = request.into_parts();
+    let mut response = match intercept(&console, Origin { peer: peer.ip(), head: &head }).await {
+        Some(response) => response,
+        None => next.run(Request::from_parts(head, body)).await,
     };
     for (name, value) in POLICY {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response.headers_mut().entry("cache-control").or_insert(HeaderValue::from_static("no-store"));
     response
+}
+
+/// The response to a request that no route may see.
+async fn intercept(console: &Console, origin @ Origin { peer, head }: Origin<'_>) -> Option<Response> {
+    // The gate logs its own rejections.
+    if let Err(failure) = guard::check_address(console, peer, head) {
+        return Some(Dialect::V1.reject(&failure));
+    }
+
+    let reject = |failure: Failure| {
+        log_rejection(console, origin, None, &failure);
+        Dialect::V1.reject(&failure)
+    };
+    if let Err(failure) = guard::check_host(&console.options, &head.headers) {
+        return Some(reject(failure));
+    }
+    if let Some(redirect) = local::follow_link(console, &head.uri) {
+        return Some(redirect);
+    }
+    local::check(console, head).await.err().map(reject)
 }
 
 /// Logs an authentication, authorization or rate limit failure. The query string is omitted because it may contain a

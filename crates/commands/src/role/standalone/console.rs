@@ -8,7 +8,7 @@ use raptormq_console::RunningConsole;
 
 use super::Options;
 use crate::argv::Invocation;
-use crate::role::console::{environment_variables, is_key, set_all, use_tools_account};
+use crate::role::console::{environment_variables, is_key, link_line, set_all, use_tools_account};
 
 /// The console's usual default, 8080, is used by the proxy here.
 pub(crate) const CONSOLE_PORT: u16 = 8082;
@@ -51,6 +51,8 @@ impl ConsoleSetup {
         options.port = flags.port.unwrap_or(options.port);
         options.login_required |= flags.login;
         options.insecure |= flags.insecure;
+        options.allowed_networks.extend(&settings.server.allowed_networks);
+        options.allowed_networks.extend(&settings.environment().container_networks);
         options.allowed_hosts.extend(flags.allow_host.iter().chain(&flags.advertise).cloned());
         let advice = [choose_address(&mut options, bind), &choose_account(&mut options, settings, invocation)].concat();
         Ok(ConsoleSetup { options, host: settings.broker.broker_ip1.clone(), advice })
@@ -75,6 +77,7 @@ impl ConsoleSetup {
         if address.ip().is_unspecified() {
             url = url.replacen(&address.to_string(), &host_port::join(&host, address.port()), 1);
         }
+        lines += &link_line(&console);
         Ok((Some(console), format!("{lines}Console: {url}")))
     }
 }
