@@ -160,7 +160,8 @@ The [proxy](../operating/proxy.md) reads the proxy, server, client, TLS and acce
   need a restart, and the response says so. **fixed**: cannot be changed at runtime.
 - **own**: a RaptorMQ key that RocketMQ does not have.
 
-Defaults that depend on the machine are shown for two processors. `${user.home}` is `HOME`, `${host}` the host name, and `${ip}`
+Defaults that depend on the machine are shown for two processors and ample memory. Less memory
+[lowers the budgets](../operating/sizing.md#memory-limits). `${user.home}` is `HOME`, `${host}` the host name, and `${ip}`
 the first address that is not loopback; VPNs and interfaces that are down come last. A JVM takes the home directory from the
 user database instead, so a server warns if it starts without data and finds some there. A name server's `listenPort` is 9876.
 A controller ignores `listenPort`: it listens on the port of its own entry in the list of controllers.

@@ -56,6 +56,7 @@ pub(crate) fn server_options(settings: &BrokerSettings) -> Result<ServerOptions,
         name,
         tls,
         serialization: serialization(settings),
+        socket_buffer_bytes: settings.environment().memory.socket_buffer_bytes(),
         ..ServerOptions::from(server)
     })
 }

@@ -49,6 +49,9 @@ struct Section {
 /// The command whose exit statuses depend on whether it is invoked as RocketMQ's script.
 const ADMIN: &str = "admin";
 
+/// The commands that run a server.
+const SERVERS: [&str; 6] = ["standalone", "namesrv", "broker", "controller", "proxy", "console"];
+
 /// All commands, in the order of the help text.
 const SECTIONS: &[Section] = &[
     Section {
@@ -310,9 +313,12 @@ fn run(command: &Command, mut invocation: Invocation) -> ExitCode {
         _ => None,
     };
     let mut warnings = jvm::prepare(program, &mut invocation);
-    // This may start the process again, so the warnings are printed afterwards.
+    // These may start the process again, so the warnings are printed afterwards.
     if let Err(warning) = time_zone::follow(&invocation) {
         warnings.push(warning);
+    }
+    if SERVERS.contains(&command.name) {
+        warnings.extend(allocator::follow_memory_limit().err());
     }
     for warning in &warnings {
         // A server must start even if standard error cannot be written.

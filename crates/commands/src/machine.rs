@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
 use std::time::Instant;
 
-use raptormq_config::Environment;
+use raptormq_config::{Environment, MemoryLimit};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The system properties that [`environment`] reads.
@@ -43,6 +45,23 @@ pub(crate) fn environment(system_properties: &BTreeMap<String, String>) -> Envir
         ip_reason,
         container_networks: crate::container::networks(),
         cores: std::thread::available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX)),
+        memory: memory(),
+    }
+}
+
+/// The memory of the whole process.
+pub(crate) fn memory() -> MemoryLimit {
+    MemoryLimit::new(raptormq_store::memory_bytes())
+}
+
+/// Replaces this process with one that has this environment variable. Safe code cannot set one in its own process.
+/// Returns only if that fails.
+pub(crate) fn restart_with(variable: &str, value: &str) -> std::io::Error {
+    let mut words = std::env::args_os();
+    let called = words.next().unwrap_or_default();
+    match std::env::current_exe() {
+        Ok(binary) => Command::new(binary).arg0(called).args(words).env(variable, value).exec(),
+        Err(error) => error,
     }
 }
 

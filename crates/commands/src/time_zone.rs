@@ -4,13 +4,11 @@
 //! Every crate uses the system time zone, which follows `TZ`. Safe code cannot set an environment variable in its own
 //! process, so the process re-executes itself with `TZ` set.
 
-use std::os::unix::process::CommandExt as _;
-use std::process::Command;
-
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 
 use crate::argv::Invocation;
+use crate::machine::restart_with;
 
 /// The system property.
 pub(crate) const PROPERTY: &str = "user.timezone";
@@ -38,7 +36,9 @@ pub(crate) fn follow(invocation: &Invocation) -> Result<(), String> {
     };
 
     let reason = match wanted {
-        Ok(Some(zone)) if current.as_ref() != Some(&zone) => format!("{}; set TZ='{zone}' instead", restart_in(&zone)),
+        Ok(Some(zone)) if current.as_ref() != Some(&zone) => {
+            format!("{}; set TZ='{zone}' instead", restart_with("TZ", &zone))
+        }
         Ok(_) => return Ok(()),
         Err(reason) => reason.to_owned(),
     };
@@ -66,16 +66,6 @@ fn choose_machine_zone(name: &str, system: &TimeZone) -> Result<Option<String>, 
         Ok(Some(value))
     } else {
         Err("/etc/localtime has another zone, which applies; set TZ to the zone that you want")
-    }
-}
-
-/// Replaces this process with one that has `TZ` set. Returns only if that fails.
-fn restart_in(zone: &str) -> std::io::Error {
-    let mut words = std::env::args_os();
-    let called = words.next().unwrap_or_default();
-    match std::env::current_exe() {
-        Ok(binary) => Command::new(binary).arg0(called).args(words).env("TZ", zone).exec(),
-        Err(error) => error,
     }
 }
 

@@ -89,9 +89,9 @@ config! {
         /// Maximum number of completed sends waiting for a thread. RaptorMQ does not queue them.
         pub put_thread_pool_queue_capacity: u32 = "putThreadPoolQueueCapacity" => 10_000, no_effect;
         /// Maximum number of pulls waiting for a thread; further pulls are rejected.
-        pub pull_thread_pool_queue_capacity: u32 = "pullThreadPoolQueueCapacity" {AtLeast(1)} => 100_000;
+        pub pull_thread_pool_queue_capacity: u32 = "pullThreadPoolQueueCapacity" {AtLeast(1)} (env) => env.memory.budget(25_000, 100_000);
         /// Maximum number of pulls by lite consumers waiting for a thread; further pulls are rejected.
-        pub lite_pull_thread_pool_queue_capacity: u32 = "litePullThreadPoolQueueCapacity" {AtLeast(1)} => 100_000;
+        pub lite_pull_thread_pool_queue_capacity: u32 = "litePullThreadPoolQueueCapacity" {AtLeast(1)} (env) => env.memory.budget(25_000, 100_000);
         /// Maximum number of acks waiting for a thread. RaptorMQ has no such queue.
         pub ack_thread_pool_queue_capacity: u32 = "ackThreadPoolQueueCapacity" => 100_000, no_effect;
         /// Maximum number of replies waiting for the requester to accept them; further replies are rejected.
@@ -206,7 +206,7 @@ config! {
         /// Maximum number of queues with suspended pops.
         pub pop_polling_map_size: u32 = "popPollingMapSize" => 100_000, dynamic;
         /// Maximum total number of suspended pops.
-        pub max_pop_polling_size: u32 = "maxPopPollingSize" => 100_000, dynamic;
+        pub max_pop_polling_size: u32 = "maxPopPollingSize" (env) => env.memory.budget(12_500, 100_000), dynamic;
         /// Number of queues of the revive topic, which is used to redeliver unacknowledged messages.
         pub revive_queue_num: u32 = "reviveQueueNum" {Between(1, 999)} => 8;
         /// Interval in milliseconds between revive passes, which redeliver unacknowledged messages.
@@ -229,7 +229,7 @@ config! {
         pub pop_ck_stay_buffer_time_out: u64 = "popCkStayBufferTimeOut" in Milliseconds => 3000, dynamic, no_effect;
         /// Maximum number of checkpoints in memory. From half this number they are written early; at the limit, pops
         /// return no messages.
-        pub pop_ck_max_buffer_size: u32 = "popCkMaxBufferSize" {AtLeast(1)} => 200_000, dynamic;
+        pub pop_ck_max_buffer_size: u32 = "popCkMaxBufferSize" {AtLeast(1)} (env) => env.memory.budget(50_000, 200_000), dynamic;
         /// Maximum number of checkpoints in memory per queue.
         pub pop_ck_offset_max_queue_size: u32 = "popCkOffsetMaxQueueSize" => 20_000, dynamic, no_effect;
         /// Write the acks of a batch as one record.
@@ -554,13 +554,13 @@ config! {
         pub cold_read_group_thresholds: GroupThresholds = "coldReadGroupThresholds" => GroupThresholds::default(), dynamic, own;
         /// Total memory in bytes for client state: group members, subscriptions, queue locks and suspended pulls. Above
         /// the limit, heartbeats are rejected, queues are not locked, and pulls return immediately.
-        pub client_bytes_max: u64 = "clientBytesMax" in Bytes [1048576..=1099511627776] => 256 * 1024 * 1024, own;
+        pub client_bytes_max: u64 = "clientBytesMax" in Bytes [1048576..=1099511627776] (env) => env.memory.budget(32 << 20, 256 << 20), own;
         /// Milliseconds for which a consumer group's members must stay the same before the broker reports that they
         /// disagree. While members keep joining or leaving, the broker waits up to ten times as long.
         pub group_disagreement_grace_millis: u64 = "groupDisagreementGraceMillis" in Milliseconds [1000..=86400000] => 60_000, dynamic, own;
         /// Maximum number of message ids that are remembered for all topics with the attribute dedup.window.seconds, at
         /// up to 100 bytes each. At the limit, the oldest ids are forgotten before their window ends.
-        pub dedup_max_entries: u32 = "dedupMaxEntries" [64..=1000000000] => 1_000_000, dynamic, own;
+        pub dedup_max_entries: u32 = "dedupMaxEntries" [64..=1000000000] (env) => env.memory.budget(250_000, 1_000_000), dynamic, own;
         /// The name servers of the other region, as host:port, separated by semicolons. A broker with a new store becomes
         /// a standby of the group there. A master registers there too, while it has a standby there.
         pub peer_namesrv_addr: String = "peerNamesrvAddr" => "", dynamic, later, own;

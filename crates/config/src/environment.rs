@@ -1,6 +1,6 @@
 //! The facts about the machine, user and process that defaults depend on.
 
-use crate::Networks;
+use crate::{MemoryLimit, Networks};
 
 /// The default host of the address server. Java: `MixAll.DEFAULT_NAMESRV_ADDR_LOOKUP`.
 const ADDRESS_SERVER_DOMAIN: &str = "jmenv.tbsite.net";
@@ -30,9 +30,16 @@ pub struct Environment {
     pub container_networks: Networks,
     /// Processors that this process may use, at least one.
     pub cores: u32,
+    /// This role's share of the machine's memory, or of the limit of its control group if that is less.
+    pub memory: MemoryLimit,
 }
 
 impl Environment {
+    /// The environment of a broker and a proxy in one process, which share its memory.
+    pub fn shared(&self) -> Environment {
+        Environment { memory: self.memory.halved(), ..self.clone() }
+    }
+
     /// The environment shown in the documentation: placeholders for machine-specific values, and two cores.
     pub fn example() -> Environment {
         Environment {
@@ -48,7 +55,7 @@ impl Environment {
 }
 
 impl Default for Environment {
-    /// A machine-independent environment: loopback, the current directory and one core.
+    /// A machine-independent environment: loopback, the current directory, one core and no memory limit.
     fn default() -> Environment {
         Environment {
             home: ".".into(),
@@ -61,6 +68,7 @@ impl Default for Environment {
             ip_reason: "no network interface was examined".into(),
             container_networks: Networks::default(),
             cores: 1,
+            memory: MemoryLimit::NONE,
         }
     }
 }

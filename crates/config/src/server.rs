@@ -49,11 +49,11 @@ config! {
         pub use_epoll_native_selector: bool = "useEpollNativeSelector" => false, no_effect;
         /// Number of I/O threads. Each handles its connections from read to write, including appends. With SYNC_FLUSH,
         /// a broker has one extra thread for connections that arrive while all the others wait for the disk.
-        pub io_threads: u32 = "ioThreads" [1..=1024] (env) => (env.cores / 2).clamp(1, 8), own;
+        pub io_threads: u32 = "ioThreads" [1..=1024] (env) => (env.cores / 2).clamp(1, env.memory.budget_from(1, 8)), own;
         /// Maximum frame size in bytes, including the length field. A larger frame closes the connection.
         pub frame_bytes_max: u32 = "frameBytesMax" in Bytes [1024..=1073741824] => 16 * 1024 * 1024, own;
         /// Maximum number of connections; further connections are closed immediately.
-        pub connections_max: u32 = "connectionsMax" [1..=10000000] => 65_536, own;
+        pub connections_max: u32 = "connectionsMax" [1..=10000000] (env) => env.memory.budget(4096, 65_536), own;
         /// Maximum number of bytes read from one connection before other connections are served. As many again may be
         /// read to complete a large request.
         pub turn_bytes_max: u32 = "turnBytesMax" in Bytes [1024..=1073741824] {AtLeast(4096)} => 256 * 1024, own;
@@ -62,12 +62,13 @@ config! {
         /// Total memory in bytes for partially received frames. Near the limit, large frames are read one at a time.
         /// Above it, the connection with the oldest partial frame is closed. At a proxy, also the memory for large gRPC
         /// requests.
-        pub unfinished_bytes_max: u64 = "unfinishedBytesMax" in Bytes [1048576..=1099511627776] => 96 * 1024 * 1024, own;
+        pub unfinished_bytes_max: u64 = "unfinishedBytesMax" in Bytes [1048576..=1099511627776] (env) => env.memory.budget_from(32 << 20, 96 << 20), own;
         /// Unsent bytes above which the server stops reading from a connection until the client catches up.
         pub output_bytes_max: u64 = "outputBytesMax" in Bytes [65536..=1099511627776] => 4 * 1024 * 1024, own;
         /// Unsent bytes above which no more requests are sent to a client. Responses beyond the limit use a pool of
         /// eight times this size that all connections share; a connection that finds the pool exhausted is closed.
-        /// At a proxy, also the limit on the unread responses of a gRPC connection.
-        pub outbox_bytes_max: u64 = "outboxBytesMax" in Bytes [65536..=1099511627776] => 64 * 1024 * 1024, own;
+        /// While all connections together have four times this size unsent, each must read its responses before it gets
+        /// more. At a proxy, also the limit on the unread responses of a gRPC connection.
+        pub outbox_bytes_max: u64 = "outboxBytesMax" in Bytes [65536..=1099511627776] (env) => env.memory.budget_from(8 << 20, 64 << 20), own;
     }
 }

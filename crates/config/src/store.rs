@@ -52,7 +52,7 @@ config! {
         /// Milliseconds between compactions of the compacted topics.
         pub compaction_schedule_internal: u64 = "compactionScheduleInternal" in Milliseconds {AtLeast(100)} => 900_000, dynamic;
         /// Bytes of memory for the keys of a compaction. More keys take several passes.
-        pub max_offset_map_size: u64 = "maxOffsetMapSize" in Bytes {AtLeast(1_048_576)} => 104_857_600, dynamic;
+        pub max_offset_map_size: u64 = "maxOffsetMapSize" in Bytes {AtLeast(1_048_576)} (env) => env.memory.budget(25 << 20, 100 << 20), dynamic;
         /// Threads for compactions.
         pub compaction_thread_num: u32 = "compactionThreadNum" => 6, no_effect;
         /// Compact topics with `cleanup.policy=COMPACTION` periodically. If false, they are compacted only when their

@@ -55,7 +55,7 @@ config! {
         pub upload_interval_ms: u64 = "tieredStoreUploadInterval" in Milliseconds [1..=2147483647] => 300_000, dynamic, own;
         /// Bytes of memory for tiered storage. Half is the read cache, and half is the size of a segment (at most
         /// 256 MiB).
-        pub memory_limit_bytes: u64 = "tieredStoreMemoryLimit" in Bytes [1048576..=1099511627776] => 268_435_456, own;
+        pub memory_limit_bytes: u64 = "tieredStoreMemoryLimit" in Bytes [1048576..=1099511627776] (env) => env.memory.budget(64 << 20, 256 << 20), own;
         /// Milliseconds within which expired and deleted messages leave the bucket. A lower value rewrites more
         /// objects. After a retention was shortened, messages stay in the bucket for this long.
         pub reclaim_delay_ms: u64 = "tieredStoreReclaimDelay" in Milliseconds [0..=315360000000] => 86_400_000, dynamic, own;

@@ -19,6 +19,7 @@ use tonic_health::server::HealthReporter;
 use crate::access::{Access, Checks};
 use crate::brokers::own_cluster::OwnCluster;
 use crate::brokers::{Brokers, BrokersOptions, CacheLimits, LocalBroker};
+use crate::connection::Memory;
 use crate::health::{self, Readiness};
 use crate::ports::{Port, Ports, Services};
 use crate::remoting::{self, RequestLimits};
@@ -332,6 +333,8 @@ fn brokers_options(settings: &ProxySettings) -> Result<BrokersOptions, StartErro
         client: ClientOptions {
             tls: ClientTls::of(&settings.client, &settings.tls).map_err(Tls)?,
             frame_bytes_max: settings.server.frame_bytes_max as usize,
+            // The requests that wait for a broker are in the proxy's budgets, so one connection must take all of them.
+            outbox_bytes_max: Memory::total_bytes(settings),
             ..ClientOptions::from(&settings.client)
         },
         credentials: Credentials::inner(&settings.auth)

@@ -39,6 +39,7 @@ mod stored_request;
 pub mod task;
 mod timing;
 mod tls;
+mod unsent;
 #[doc(hidden)]
 pub mod unstable;
 mod warnings;
@@ -58,7 +59,7 @@ pub use self::output::Output;
 pub use self::rejections::RejectionLog;
 pub use self::resolve::{connect, look_up, pending_lookup, resolve, resolve_host};
 pub use self::server::{ConnectionUsage, ServerProbe};
-pub use self::server::{InProcess, IoThread, Listen, Outcome, Server, ServerOptions, Service, listen};
+pub use self::server::{InProcess, IoThread, Listen, Outcome, Server, ServerOptions, Service, limit_buffers, listen};
 pub use self::timing::{Served, Timed};
 pub use self::tls::{ClientTls, Expiries, Expiry, PeerStream, PeerTls, TlsError, presented_until};
 pub use self::warnings::Warnings;

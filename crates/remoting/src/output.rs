@@ -196,6 +196,28 @@ impl Output {
         self.len() == 0
     }
 
+    /// The memory that only this output keeps alive, for the commands from a [mark](Output::mark) on. A slice of a
+    /// mapping or of a shared buffer is not unique.
+    pub(crate) fn own_bytes_after(&self, mark: usize) -> usize {
+        let attached = self.slices.iter().rev().take_while(|(at, _)| mark == 0 || *at > mark);
+        let own = attached.filter(|(_, slice)| slice.is_unique()).map(|(_, slice)| slice.len());
+        self.buffer.len() - mark + own.sum::<usize>()
+    }
+
+    /// Frees the sent part of the buffer once it is the larger one. Otherwise the buffer of a peer that always reads,
+    /// but never catches up, would grow forever.
+    pub(crate) fn discard_sent(&mut self) {
+        if self.sent < TRIM_BYTES.max(self.buffer.len() / 2) {
+            return;
+        }
+
+        self.buffer = self.buffer[self.sent..].to_vec();
+        for (at, _) in &mut self.slices {
+            *at -= self.sent;
+        }
+        self.sent = 0;
+    }
+
     /// Moves the contents of `other` to the end of this output.
     pub(crate) fn append(&mut self, other: &mut Output) {
         if self.is_empty() {
@@ -438,6 +460,29 @@ mod tests {
             prop_assert_eq!(got, expected);
             prop_assert_eq!(first.len(), 0);
         }
+    }
+
+    #[test]
+    fn the_buffer_of_a_peer_that_never_catches_up_stays_small() {
+        let mut output = Output::default();
+        let mut expected = Vec::new();
+        let mut received = Vec::new();
+        for round in 0..200_u8 {
+            output.buffer().extend_from_slice(&[round; 10_000]);
+            output.attach(vec![!round; 3000].into());
+            expected.extend([round; 10_000].into_iter().chain([!round; 3000]));
+
+            let wanted_bytes = expected.len() - 5000;
+            let write = |slices: &[IoSlice<'_>]| {
+                let count = slices[0].len().min(wanted_bytes - received.len());
+                received.extend_from_slice(&slices[0][..count]);
+                if count == 0 { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(count) }
+            };
+            assert!(!output.send(write).unwrap());
+            output.discard_sent();
+            assert!(output.own_bytes_after(0) < 2 * TRIM_BYTES);
+        }
+        assert!(expected.starts_with(&received));
     }
 
     #[test]

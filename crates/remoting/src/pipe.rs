@@ -10,6 +10,8 @@ use parking_lot::Mutex;
 
 /// Capacity of one direction, equal to what a server reads per turn.
 const BYTES_MAX: usize = 256 << 10;
+/// A larger queue is freed when it is idle. A proxy has a pipe for each of its clients.
+const RETAINED_BYTES_MAX: usize = 16 << 10;
 
 /// One end of a pipe. Dropping it closes both directions.
 pub(crate) struct Pipe {
@@ -41,6 +43,9 @@ impl Pipe {
             return Poll::Pending;
         }
         let (count, writer) = (direction.bytes.read(buffer), direction.waiting.take());
+        if direction.bytes.is_empty() && writer.is_none() && direction.bytes.capacity() > RETAINED_BYTES_MAX {
+            direction.bytes = VecDeque::new();
+        }
         drop(direction);
         wake(writer);
         Poll::Ready(count)

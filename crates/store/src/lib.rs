@@ -78,7 +78,9 @@ pub use offline::check::{Finding, Summary};
 pub use offline::dledger::{DledgerLog, DledgerSummary};
 pub use options::bit_maps::BitMaps;
 pub use options::clean::{CleanOptions, Hours, HoursError};
-pub use options::{DELAY_LEVELS, OptionsError, StoreOptions, TransferLimits, in_memory_bytes, parse_delay_levels};
+pub use options::{
+    DELAY_LEVELS, OptionsError, StoreOptions, TransferLimits, in_memory_bytes, memory_bytes, parse_delay_levels,
+};
 pub use read::key_query::{IndexKey, QueryResult};
 pub use read::pull::{Filter, GetLimits, GetResult, GetStatus, WantsExtended, WantsRecord};
 pub use read::statistics::Statistics;

@@ -9,6 +9,7 @@ use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::consume::pull::response::read_cached;
 use crate::consume::pull::{Pull, read_later, suspend, throttle};
+use crate::consume::reader::space::reserved_bytes;
 
 /// Responds with the pull's messages, or suspends it.
 #[inline(always)]
@@ -19,6 +20,7 @@ pub(super) fn serve(
     mut pull: Pull,
 ) -> Result<Reply, Failure> {
     let wait_ms = (header.sys_flag & pull_flag::SUSPEND != 0).then_some(header.suspend_timeout_millis);
+    pull.reserved_bytes = reserved_bytes(call.incoming());
     pull.reader.limit(&broker.consumers, call.incoming(), header.topic, header.consumer_group);
     let is_throttled = throttle::apply(&mut pull);
     if is_throttled || wait_ms.is_some() {

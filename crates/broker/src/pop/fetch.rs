@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -74,7 +75,7 @@ pub(crate) struct Batch {
     pub(crate) offsets: Vec<i64>,
     /// For an ordered pop: how often messages were delivered before, by offset.
     pub(crate) counts: BTreeMap<i64, i32>,
-    /// The records; those that follow each other in the log are one slice.
+    /// The records; those that follow each other in the log are one slice, and a renamed retry is several.
     pub(crate) slices: Vec<Bytes>,
 }
 
@@ -577,10 +578,12 @@ impl<'a> Pass<'a> {
         if request.kind == Kind::Pop && queue.topic != origin && !config.pop_response_return_actual_retry_topic {
             let receipt = Receipt { start_offset: batch.start_offset, ..self.popped.receipt };
             let handle = |view: &RecordView<'_>| receipt.handle(&config.broker_name, queue, view.queue_offset);
-            let renamed = records(&result.slices).map(|view| retry::under_origin(&view, origin, &handle(&view)));
+            let rename = |slice, view| retry::under_origin(slice, &view, origin, &handle(&view));
+            let renamed =
+                result.slices.iter().flat_map(|slice| records(slice::from_ref(slice)).map(|view| rename(slice, view)));
             // If renaming fails, send the records as stored, which clients also accept.
-            if let Some(renamed) = renamed.collect() {
-                batch.slices = renamed;
+            if let Some(renamed) = renamed.collect::<Option<Vec<_>>>() {
+                batch.slices = renamed.into_flattened();
             }
         }
         self.popped.batches.push(batch);

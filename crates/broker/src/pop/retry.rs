@@ -104,8 +104,9 @@ pub(super) fn stage(
 }
 
 /// A record of a retry topic as consumers receive it: under the requested topic, and with its receipt handle, which
-/// they can then no longer derive. `None` if the properties would be too long.
-pub(super) fn under_origin(view: &RecordView<'_>, origin: &str, handle: &str) -> Option<Bytes> {
+/// they can then no longer derive. `None` if the properties would be too long. The second of its three parts is the
+/// body, which stays in the `stored` slice, so that all consumers share it.
+pub(super) fn under_origin(stored: &Bytes, view: &RecordView<'_>, origin: &str, handle: &str) -> Option<[Bytes; 3]> {
     let text = properties::changed(&view.properties(), &[(name::POP_CK, Some(handle))]);
     let parts = RecordParts {
         topic: origin,
@@ -117,12 +118,15 @@ pub(super) fn under_origin(view: &RecordView<'_>, origin: &str, handle: &str) ->
         store_host: view.store_host,
         reconsume_times: view.reconsume_times,
         prepared_transaction_offset: view.prepared_transaction_offset,
-        body: view.body,
+        body: &[],
         properties: &[&text],
     };
     let mut bytes = Vec::new();
     record::encode(&parts, &mut bytes).ok()?;
     let RecordView { queue_offset, log_offset, store_timestamp_ms, .. } = *view;
     record::patch(&mut bytes, &Placement { queue_offset, log_offset, store_timestamp_ms });
-    Some(bytes.into())
+    let body_at = record::detach_body(&mut bytes, view);
+
+    let bytes = Bytes::from(bytes);
+    Some([bytes.slice(..body_at), stored.slice_ref(view.body), bytes.slice(body_at..)])
 }

@@ -113,7 +113,11 @@ fn settings(
     let mut proxy = ProxySettings::new(&Environment { rocketmq_home, ..environment.clone() });
     let (file, mut warnings) = path.map(|path| proxy.read(&path)).transpose()?.unwrap_or_default();
     let namesrv_addr = options.namesrv_addr.as_deref().or(file.get("namesrvAddr")).filter(|named| !named.is_empty());
-    let broker = match mode(options, &file)? {
+    let mode = mode(options, &file)?;
+    if mode == ProxyMode::Local {
+        proxy = ProxySettings::new(&proxy.environment().shared());
+    }
+    let broker = match mode {
         ProxyMode::Cluster => {
             if options.broker_file.is_some() || options.config_file.is_some() {
                 warnings.push(
@@ -132,7 +136,7 @@ fn settings(
             let default_path = Some(Path::new(&proxy.proxy.broker_config_path)).filter(|path| path.exists());
             let named = options.broker_file.as_deref().or(options.config_file.as_deref());
             let path = named.or(file.get("brokerConfigPath").map(Path::new)).or(default_path);
-            let mut broker = BrokerSettings::new(environment);
+            let mut broker = BrokerSettings::new(&environment.shared());
             warnings.extend(broker::load(&mut broker, properties, path, namesrv_addr)?);
             if namesrv_addr.is_some() && options.namesrv_addr.is_none() {
                 mark_overridden(&mut broker, "namesrvAddr", "the proxy's file");
@@ -180,7 +184,10 @@ pub(super) fn load_local(
     broker_settings: &BrokerSettings,
     file: &Properties,
 ) -> Result<Vec<String>, ConfigError> {
-    let BrokerSettings { broker, server, client, tls, auth, .. } = broker_settings.clone();
+    let BrokerSettings { broker, mut server, client, tls, auth, .. } = broker_settings.clone();
+    if broker_settings.origin("connectionsMax").is_none() {
+        server.connections_max = settings.server.connections_max;
+    }
     (settings.server, settings.client, settings.tls) = (server, client, tls);
     settings.auth.inner_client_authentication_credentials = auth.inner_client_authentication_credentials;
     settings.proxy.rocketmq_cluster_name = broker.broker_cluster_name;

@@ -94,12 +94,12 @@ config! {
         /// Milliseconds without an open call after which a gRPC connection is closed.
         pub grpc_client_idle_time_mills: u64 = "grpcClientIdleTimeMills" in Milliseconds [1..=2147483647] => 120_000;
         /// Maximum size of a gRPC request in bytes.
-        pub grpc_max_inbound_message_size: u32 = "grpcMaxInboundMessageSize" in Bytes [1..=2147483647] => 130 * 1024 * 1024;
+        pub grpc_max_inbound_message_size: u32 = "grpcMaxInboundMessageSize" in Bytes [1..=2147483647] (env) => env.memory.budget_from(16 << 20, 130 << 20);
         /// Maximum number of concurrent calls per gRPC connection. The client queues further calls.
         pub grpc_max_concurrent_calls_per_connection: u32 = "grpcMaxConcurrentCallsPerConnection" [1..=2147483647] => 4096;
         /// Maximum number of gRPC clients; further clients are rejected. A lower value also lowers the memory for their
         /// subscriptions.
-        pub grpc_clients_max: u32 = "grpcClientsMax" [1..=2147483647] => 100_000, own;
+        pub grpc_clients_max: u32 = "grpcClientsMax" [1..=2147483647] (env) => env.memory.budget(12_500, 100_000), own;
         /// Milliseconds without a heartbeat after which a gRPC client is removed.
         pub channel_expired_timeout: u64 = "channelExpiredTimeout" in Milliseconds [1..=2147483647] => 120_000;
         /// Timeout in seconds for a client's response to a request from a broker.
@@ -199,9 +199,9 @@ config! {
         /// Maximum number of sends in flight from remoting clients; further sends are rejected as busy.
         pub remoting_send_thread_pool_queue_capacity: u32 = "remotingSendThreadPoolQueueCapacity" [1..=2147483647] => 10_000;
         /// Maximum number of pulls and pops in flight from remoting clients.
-        pub remoting_pull_thread_pool_queue_capacity: u32 = "remotingPullThreadPoolQueueCapacity" [1..=2147483647] => 50_000;
+        pub remoting_pull_thread_pool_queue_capacity: u32 = "remotingPullThreadPoolQueueCapacity" [1..=2147483647] (env) => env.memory.budget_from(10_000, 50_000);
         /// Maximum number of other requests in flight from remoting clients.
-        pub remoting_default_thread_pool_queue_capacity: u32 = "remotingDefaultThreadPoolQueueCapacity" [1..=2147483647] => 50_000;
+        pub remoting_default_thread_pool_queue_capacity: u32 = "remotingDefaultThreadPoolQueueCapacity" [1..=2147483647] (env) => env.memory.budget_from(10_000, 50_000);
         /// Where gRPC clients send their own metrics: off or on (metricCollectorAddress). The value proxy is read as
         /// off, because a proxy has no collector.
         pub metric_collector_mode: MetricCollectorMode = "metricCollectorMode" => MetricCollectorMode::Off;

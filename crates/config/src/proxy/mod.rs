@@ -12,6 +12,9 @@ use crate::limits::{self, dependent};
 use crate::settings::{self, LoadWarnings};
 use crate::{AuthConfig, ClientNetConfig, ConfigError, Environment, Properties, ServerConfig, TlsConfig};
 
+/// What a gRPC request may have besides the body of its message.
+const REQUEST_OVERHEAD_BYTES: u32 = 1 << 20;
+
 /// The complete configuration of a proxy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProxySettings {
@@ -31,9 +34,11 @@ pub struct ProxySettings {
 impl ProxySettings {
     /// The defaults on this machine: ports 8081 and 8080.
     pub fn new(environment: &Environment) -> ProxySettings {
+        // A proxy's connection takes more memory than a broker's: it has the state of HTTP/2, or connections to brokers.
+        let connections_max = environment.memory.budget_from(1024, ServerConfig::default().connections_max);
         ProxySettings {
             proxy: ProxyConfig::new(environment),
-            server: ServerConfig::new(environment),
+            server: ServerConfig { connections_max, ..ServerConfig::new(environment) },
             client: ClientNetConfig::new(environment),
             tls: TlsConfig::new(environment),
             auth: AuthConfig::new(environment),
@@ -86,11 +91,22 @@ impl ProxySettings {
         if names_certificate && properties.get("tlsTestModeEnable").is_none() {
             loaded.proxy.tls_test_mode_enable = false;
         }
+        if properties.get("grpcMaxInboundMessageSize").is_none() && properties.get("maxMessageSize").is_some() {
+            loaded.fit_largest_message();
+        }
 
         let rules = dependent::of_proxy(&loaded);
         warnings.taken = limits::apply_to_file(&mut loaded.families_mut(), &rules, properties);
         *self = loaded;
         Ok(warnings)
+    }
+
+    /// Keeps a memory limit from lowering the size of a gRPC request below what the largest message needs.
+    fn fit_largest_message(&mut self) {
+        let message_bytes = u32::try_from(self.proxy.max_message_size.max(0)).unwrap_or(u32::MAX);
+        let usual_bytes = ProxyConfig::default().grpc_max_inbound_message_size;
+        let needed_bytes = message_bytes.saturating_add(REQUEST_OVERHEAD_BYTES).min(usual_bytes);
+        self.proxy.grpc_max_inbound_message_size = self.proxy.grpc_max_inbound_message_size.max(needed_bytes);
     }
 
     /// The name servers of `namesrvAddr`.

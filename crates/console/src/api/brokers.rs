@@ -200,6 +200,7 @@ fn defaults() -> BTreeMap<&'static str, String> {
         host_name: other.clone(),
         ip: other,
         cores: 1,
+        memory: raptormq_config::MemoryLimit::new(0),
         ..one.clone()
     };
     let [one, other] = [one, other].map(|machine| BrokerSettings::new(&machine).pairs());

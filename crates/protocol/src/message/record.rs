@@ -144,6 +144,18 @@ pub fn encode(parts: &RecordParts<'_>, out: &mut Vec<u8>) -> Result<usize, Encod
     Ok(size)
 }
 
+/// Makes a record that was encoded without a body describe the body of `source`, and returns the position at which that
+/// body belongs. The caller sends it as a slice of its own, instead of copying it.
+pub fn detach_body(record: &mut [u8], source: &RecordView<'_>) -> usize {
+    let flags = i32::from_be_bytes(*record[SYS_FLAG_AT..].first_chunk().expect("the record is complete"));
+    let len_at = BODY_LEN_AT + sys_flag::born_host_len(flags) - 8 + sys_flag::store_host_len(flags) - 8;
+    let size = record.len() + source.body.len();
+    for (at, number) in [(0, size as i32), (CRC_AT, source.body_crc), (len_at, source.body.len() as i32)] {
+        record[at..at + 4].copy_from_slice(&number.to_be_bytes());
+    }
+    len_at + 4
+}
+
 /// The encoded parts that the records of a batch share. They differ in flag, body and their own properties.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
@@ -617,6 +629,17 @@ mod tests {
         assert_eq!(size, out.len());
         patch(&mut out, &PLACEMENT);
         out
+    }
+
+    #[test]
+    fn a_detached_body_completes_the_same_record() {
+        for born_host in ["10.0.0.1:1234", "[fd00::1]:1234"] {
+            let parts = RecordParts { born_host: born_host.parse().unwrap(), ..parts() };
+            let whole = encoded(&parts);
+            let mut rest = encoded(&RecordParts { body: &[], ..parts });
+            let body_at = detach_body(&mut rest, &RecordView::parse(&whole).unwrap());
+            assert_eq!([&rest[..body_at], parts.body, &rest[body_at..]].concat(), whole);
+        }
     }
 
     #[test]

@@ -2,8 +2,11 @@
 //!
 //! A pop names the size of the records that it accepts. If its messages need more, the broker takes none, and responds
 //! with POLLING_TIMEOUT and [`NEEDED_FIELD`]. RocketMQ, and RaptorMQ up to 0.4.0, ignore the size.
+//!
+//! A pull can name the size too, and then gets PULL_RETRY_IMMEDIATELY for the same offset instead. RaptorMQ 1.0.0 ignores
+//! the size of a pull.
 
-/// The field of a pop or a lite pop with that size.
+/// The field of a pop, a lite pop or a pull with that size.
 pub const FIELD: &str = "reservedBytes";
-/// The field of the response with the size that the next pop should name.
+/// The field of the response with the size that the next request should name.
 pub const NEEDED_FIELD: &str = "neededBytes";

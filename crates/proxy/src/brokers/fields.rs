@@ -9,9 +9,6 @@ use raptormq_remoting::{OwnedFields, Response};
 
 use super::Attributed;
 
-/// What a pop accepts without a reservation.
-pub(crate) const UNRESERVED_BYTES: usize = 256 << 10;
-
 /// Adds a field, or replaces it.
 pub(crate) fn set_field(fields: &mut OwnedFields, key: &str, value: &str) {
     let old = std::mem::take(fields);
@@ -36,9 +33,9 @@ pub(crate) fn with_reservation(pop: &Attributed, bytes: usize) -> Attributed {
     copy
 }
 
-/// The space that the broker's next messages need, if the pop had less.
+/// The space that the broker's next messages need, if the pop or pull had less.
 pub(crate) fn needed_bytes(response: &Response) -> Option<usize> {
-    if response.code != ResponseCode::POLLING_TIMEOUT {
+    if !matches!(response.code, ResponseCode::POLLING_TIMEOUT | ResponseCode::PULL_RETRY_IMMEDIATELY) {
         return None;
     }
     response.fields.get(pop_space::NEEDED_FIELD)?.parse().ok()

@@ -32,6 +32,13 @@ const TOLERATED_DIVISOR: usize = 64;
 /// scarce a fixed size.
 const UNQUEUED_DIVISOR: usize = 4;
 const UNQUEUED_SCARCE_BYTES: usize = 256 << 10;
+/// The range of [`Memory::unreserved_bytes`], from a memory limit of 512 MiB to none. The lower end still fits a batch of
+/// 32 messages of 1 KiB.
+const UNRESERVED_BYTES_MIN: u32 = 64 << 10;
+const UNRESERVED_BYTES_MAX: u32 = 256 << 10;
+/// The same for [`Memory::window_bytes`]. The lower end is about what HTTP/2 allows before the first settings.
+const WINDOW_BYTES_MIN: u32 = 64 << 10;
+pub(crate) const WINDOW_BYTES_MAX: u32 = 1 << 20;
 
 #[derive(Debug)]
 pub(crate) struct Memory {
@@ -45,6 +52,10 @@ pub(crate) struct Memory {
     /// The unread bytes at which a connection is full: normally, and while memory is scarce.
     pub(super) outbox_bytes_max: usize,
     output_bytes_max: usize,
+    /// What a pop or a pull accepts without a reservation. All that wait can get this much at once.
+    pub(crate) unreserved_bytes: usize,
+    /// What each gRPC connection can send before it has a reservation.
+    pub(crate) window_bytes: u32,
     pub(super) workers: Arc<Semaphore>,
     /// By the address of the [`Connection`].
     connections: Mutex<HashMap<usize, Entry>>,
@@ -66,22 +77,29 @@ struct Progress {
 }
 
 impl Memory {
-    pub(crate) fn new(ProxySettings { proxy, server, .. }: &ProxySettings) -> Arc<Memory> {
-        let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS / OUTBOXES);
-        let reservable_bytes = size(server.unfinished_bytes_max.max(proxy.grpc_max_inbound_message_size.into()));
-        let outbox_bytes_max = size(server.outbox_bytes_max);
+    pub(crate) fn new(settings: &ProxySettings) -> Arc<Memory> {
+        let server = &settings.server;
+        let limit = settings.environment().memory;
+        let reservable_bytes = reservable_bytes(settings);
+        let outbox_bytes_max = to_size(server.outbox_bytes_max);
         Arc::new(Memory {
             used_bytes: AtomicUsize::new(0),
-            // Two requests of the largest size can have reservations at once.
-            bytes_max: 2 * reservable_bytes + OUTBOXES * outbox_bytes_max,
+            bytes_max: Memory::total_bytes(settings),
             reservable: Arc::new(Semaphore::new(reservable_bytes)),
             share_bytes: reservable_bytes / 2,
             outbox_bytes_max,
-            output_bytes_max: size(server.output_bytes_max).min(outbox_bytes_max),
+            output_bytes_max: to_size(server.output_bytes_max).min(outbox_bytes_max),
+            unreserved_bytes: limit.budget_from(UNRESERVED_BYTES_MIN, UNRESERVED_BYTES_MAX) as usize,
+            window_bytes: limit.budget_from(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX),
             workers: Arc::new(Semaphore::new(server.io_threads as usize)),
             connections: Mutex::default(),
             warnings: Warnings::default(),
         })
+    }
+
+    /// The limit for all connections together. Two requests of the largest size can have reservations at once.
+    pub(crate) fn total_bytes(settings: &ProxySettings) -> usize {
+        2 * reservable_bytes(settings) + OUTBOXES * to_size(settings.server.outbox_bytes_max)
     }
 
     /// Evicts stalled connections while memory is needed. Never returns.
@@ -136,6 +154,12 @@ impl Memory {
     /// Whether a quarter of the total would stay free, for what needs no reservation.
     pub(super) fn has_space_for(&self, bytes: usize) -> bool {
         self.used_bytes.load(Relaxed) + bytes <= self.bytes_max - self.bytes_max / 4
+    }
+
+    /// Whether an eighth of the total would stay free. So small responses pass while large ones wait for space.
+    #[inline]
+    pub(super) fn has_unreserved_space_for(&self, bytes: usize) -> bool {
+        self.used_bytes.load(Relaxed) + bytes <= self.bytes_max - self.bytes_max / 8
     }
 
     pub(super) fn unqueued_bytes_max(&self) -> usize {
@@ -211,6 +235,14 @@ impl Progress {
         self.slow_periods = if is_slow { self.slow_periods.saturating_add(1) } else { 0 };
         if self.slow_periods >= STALLED_PERIODS { owed_bytes } else { 0 }
     }
+}
+
+fn reservable_bytes(ProxySettings { proxy, server, .. }: &ProxySettings) -> usize {
+    to_size(server.unfinished_bytes_max.max(proxy.grpc_max_inbound_message_size.into()))
+}
+
+fn to_size(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS / OUTBOXES)
 }
 
 fn size(connection: &Connection) -> usize {

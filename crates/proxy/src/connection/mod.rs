@@ -2,7 +2,7 @@
 //!
 //! Each byte of a call is a [`Charge`] of its connection, until the response is written. A large request needs a
 //! [`Reservation`] before it is read further, and large messages need [space](Connection::reserve_delivery) before they
-//! are popped. [`memory`] has the totals, and evicts connections. Of a remoting client, only large responses are charged.
+//! are popped or pulled. [`memory`] has the totals, and evicts connections. Of a remoting client, only large responses are charged.
 
 mod memory;
 
@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
-pub(crate) use self::memory::Memory;
+pub(crate) use self::memory::{Memory, WINDOW_BYTES_MAX};
 
 /// What `h2` keeps for a stream whose response has not been written.
 pub(crate) const STREAM_BYTES: usize = 1024;
@@ -29,6 +29,8 @@ const ROOM_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Connection {
     memory: Arc<Memory>,
     peer: SocketAddr,
+    /// The transport of a remoting client.
+    remoting: Option<raptormq_remoting::Connection>,
     /// Indexed by [`Use`].
     bytes: [AtomicUsize; 6],
     /// All bytes that a gRPC connection has written.
@@ -88,9 +90,22 @@ struct Charged<T> {
 
 impl Connection {
     pub(crate) fn new(memory: &Arc<Memory>, peer: SocketAddr) -> Arc<Connection> {
+        Connection::register(memory, peer, None)
+    }
+
+    pub(crate) fn of_remoting(memory: &Arc<Memory>, transport: raptormq_remoting::Connection) -> Arc<Connection> {
+        Connection::register(memory, transport.peer_addr(), Some(transport))
+    }
+
+    fn register(
+        memory: &Arc<Memory>,
+        peer: SocketAddr,
+        remoting: Option<raptormq_remoting::Connection>,
+    ) -> Arc<Connection> {
         let connection = Arc::new(Connection {
             memory: memory.clone(),
             peer,
+            remoting,
             bytes: Default::default(),
             written_bytes: AtomicU64::new(0),
             uploaded_bytes: AtomicU64::new(0),
@@ -146,12 +161,11 @@ impl Connection {
         self.handlers.load(Relaxed) > 0
     }
 
-    /// Grows as the client reads responses. Of a remoting client, only whole responses are known.
+    /// Grows as the client reads responses.
     fn downloaded_bytes(&self) -> u64 {
-        match self.written_bytes.load(Relaxed) {
-            0 => self.responded_bytes.load(Relaxed).saturating_sub(self.bytes(Use::Unread) as u64),
-            written => written,
-        }
+        let Some(transport) = &self.remoting else { return self.written_bytes.load(Relaxed) };
+        let whole_bytes = self.responded_bytes.load(Relaxed).saturating_sub(self.bytes(Use::Unread) as u64);
+        whole_bytes + transport.partly_sent_bytes()
     }
 
     /// How many bytes its requests may reserve.
@@ -221,6 +235,12 @@ impl Connection {
         self.owed_bytes() >= self.memory.unread_bytes_max()
     }
 
+    /// Whether it may keep a response for which nothing was reserved.
+    #[inline]
+    pub(crate) fn accepts_unreserved(&self, bytes: usize) -> bool {
+        !self.has_backlog() && self.memory.has_unreserved_space_for(bytes)
+    }
+
     /// Waits until the connection has no [backlog](Connection::has_backlog).
     pub(crate) async fn backlog_read(&self) {
         let _first = self.delivery_queue.lock().await;
@@ -229,7 +249,7 @@ impl Connection {
         }
     }
 
-    /// Waits for its turn to pop this many bytes. They count twice: as records, and as the response.
+    /// Waits for its turn to pop or pull this many bytes. They count twice: as records, and as the response.
     pub(crate) async fn reserve_delivery(self: &Arc<Self>, bytes: usize) -> Charge {
         let bytes = bytes.saturating_mul(2).min(self.memory.delivery_bytes_max());
         let _first = self.delivery_queue.lock().await;

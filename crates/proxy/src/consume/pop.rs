@@ -26,7 +26,7 @@ use super::lite::{self, LiteConsumer};
 use super::receipt::{Location, Receipt, Source};
 use super::{BATCH_MAX, arrival};
 use crate::Proxy;
-use crate::brokers::fields::{UNRESERVED_BYTES, needed_bytes, with_reservation};
+use crate::brokers::fields::{needed_bytes, with_reservation};
 use crate::brokers::{Attributed, BrokerError, Route, TIMEOUT, is_master_failure, success, with_poll_time};
 use crate::connection::{Charge, Connection};
 use crate::status::{RpcError, require};
@@ -100,7 +100,7 @@ impl Pop {
             };
             let Some(bytes) = needed_bytes(&response) else {
                 // Only a broker that knows no reservations returns that much.
-                is_overrun = response.body.len() > UNRESERVED_BYTES && self.connection.is_overrun();
+                is_overrun = response.body.len() > self.proxy.memory.unreserved_bytes && self.connection.is_overrun();
                 break response;
             };
             drop(response);

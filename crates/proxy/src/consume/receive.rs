@@ -22,7 +22,6 @@ use super::lite::LiteConsumer;
 use super::pop::{PollWindow, Pop, no_new_message};
 use super::receipt::Source;
 use super::{BATCH_MAX, order_warning, renewal, settle, signed, trace};
-use crate::brokers::fields::UNRESERVED_BYTES;
 use crate::brokers::{BrokerError, Route, TIMEOUT};
 use crate::call::Call;
 use crate::connection::Use;
@@ -155,7 +154,7 @@ async fn prepare(proxy: &Arc<Proxy>, call: &Call, mut request: pb::ReceiveMessag
         Some(lite) => lite.request(&header),
         None => Request::new(RequestCode::POP_MESSAGE).header(&header),
     };
-    let pop = pop.known_field(pop_space::FIELD, FieldValue::Integer(UNRESERVED_BYTES as i64));
+    let pop = pop.known_field(pop_space::FIELD, FieldValue::Integer(proxy.memory.unreserved_bytes as i64));
     let text_bytes = filter.sub_string.len() + header.attempt_id.map_or(0, str::len);
     let kept_bytes = || (COPIES + route.readable.len()) * text_bytes + filter.tags_set.len() * TAG_BYTES;
     Ok(Pop {

@@ -24,10 +24,10 @@ use super::calls::Calls;
 use super::exchange::Link;
 use super::socket::{SharedSocket, Socket};
 use super::wakeups::{Part, Wakeups};
-use super::windows::{WINDOW_BYTES, Windows};
+use super::windows::Windows;
 use super::{Phase, Ports, services};
 use crate::call::{ClientCache, Peer};
-use crate::connection::{Charge, Connection, STREAM_BYTES, Use};
+use crate::connection::{Charge, Connection, STREAM_BYTES, Use, WINDOW_BYTES_MAX};
 
 /// How long a client has to read its last responses after GOAWAY.
 const LINGER: Duration = Duration::from_secs(2);
@@ -171,15 +171,16 @@ impl<'s> Driver<'s> {
             None => ports.proxy.config.grpc_max_concurrent_calls_per_connection,
             Some(_) => CALLS_STEP as u32,
         };
+        let window_bytes = ports.proxy.memory.window_bytes;
         let h2 = h2::server::Builder::new()
-            .initial_window_size(WINDOW_BYTES)
-            .initial_connection_window_size(WINDOW_BYTES)
+            .initial_window_size(window_bytes)
+            .initial_connection_window_size(window_bytes)
             .max_header_list_size(HEADER_LIST_BYTES_MAX)
             .header_table_size(if has_header_table { HEADER_TABLE_BYTES } else { 0 })
             .max_concurrent_streams(calls_max)
             // A consumer that stops cancels all its polls at once.
             .max_pending_accept_reset_streams(calls_max as usize)
-            .data_frame_budget(WINDOW_BYTES as usize / 2 + SMALL_FRAMES_BYTES * calls_max as usize)
+            .data_frame_budget(WINDOW_BYTES_MAX as usize / 2 + SMALL_FRAMES_BYTES * calls_max as usize)
             .handshake(SharedSocket(socket))
             .await?;
         let wakeups = Wakeups::new().await;
@@ -193,7 +194,7 @@ impl<'s> Driver<'s> {
             calls_charge: connection.charge(Use::Held, 0),
             unflushed_count: 0,
             has_backlog: false,
-            windows: Windows::new(),
+            windows: Windows::new(window_bytes),
             lingered_bytes: 0,
             link: Arc::new(Link { services: ports.services.clone(), peer, connection, rejection }),
             idle_since: Instant::now(),

@@ -72,8 +72,12 @@ impl Port {
         let host = &settings.server.bind_address;
         let unresolved = |error| StartError::setting("bindAddress", format!("cannot resolve {host}: {error}"));
         let address = raptormq_remoting::resolve_host(host, port).map_err(unresolved)?;
-        raptormq_remoting::listen(address)
-            .map_err(|source| raptormq_remoting::StartError::Listen { address, key: self.key(), source }.into())
+        let listen_error = |source| raptormq_remoting::StartError::Listen { address, key: self.key(), source };
+        let listener = raptormq_remoting::listen(address).map_err(listen_error)?;
+        if let Some(bytes) = settings.environment().memory.socket_buffer_bytes() {
+            raptormq_remoting::limit_buffers(&listener, bytes).map_err(listen_error)?;
+        }
+        Ok(listener)
     }
 }
 

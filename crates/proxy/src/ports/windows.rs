@@ -8,23 +8,24 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::connection::{Connection, Use};
 
-/// The usual window for requests, per call and per connection.
-pub(super) const WINDOW_BYTES: u32 = 1 << 20;
 /// The window per call is halved for each such part of the connection's share that is withheld, down to 32 KiB.
 const SHARE_PARTS: usize = 4;
 const HALVINGS_MAX: usize = 5;
+const STREAM_BYTES_MIN: u32 = 32 << 10;
 /// Well below the limit of HTTP/2.
 const EXTENSION_BYTES_MAX: usize = 1 << 30;
 
 /// The sizes that `h2` has been given.
 pub(super) struct Windows {
+    /// The usual window for requests, per call and per connection.
+    usual_bytes: u32,
     stream_bytes: u32,
     connection_bytes: u32,
 }
 
 impl Windows {
-    pub(super) fn new() -> Windows {
-        Windows { stream_bytes: WINDOW_BYTES, connection_bytes: WINDOW_BYTES }
+    pub(super) fn new(usual_bytes: u32) -> Windows {
+        Windows { usual_bytes, stream_bytes: usual_bytes, connection_bytes: usual_bytes }
     }
 
     /// Returns whether `h2` has new frames to write.
@@ -37,7 +38,8 @@ impl Windows {
         T: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
     {
         let (before, withheld) = ((self.stream_bytes, self.connection_bytes), connection.bytes(Use::Withheld));
-        let stream_bytes = WINDOW_BYTES >> (withheld / (connection.share_bytes() / SHARE_PARTS)).min(HALVINGS_MAX);
+        let halvings = (withheld / (connection.share_bytes() / SHARE_PARTS)).min(HALVINGS_MAX);
+        let stream_bytes = (self.usual_bytes >> halvings).max(STREAM_BYTES_MIN);
         // This fails until the client has acknowledged the previous settings.
         if stream_bytes != self.stream_bytes && h2.set_initial_window_size(stream_bytes).is_ok() {
             self.stream_bytes = stream_bytes;
@@ -46,7 +48,7 @@ impl Windows {
         let is_extended = connection.bytes(Use::Expected) > 0
             || (connection.is_authenticated.load(Relaxed) && !connection.is_memory_scarce());
         let extension = if is_extended { withheld.min(EXTENSION_BYTES_MAX) } else { 0 };
-        let connection_bytes = WINDOW_BYTES + extension as u32;
+        let connection_bytes = self.usual_bytes + extension as u32;
         if std::mem::replace(&mut self.connection_bytes, connection_bytes) != connection_bytes {
             h2.set_target_window_size(connection_bytes);
         }
@@ -55,6 +57,6 @@ impl Windows {
 
     /// Whether the windows are not the usual ones, so that a change may be outstanding.
     pub(super) fn are_adjusted(&self) -> bool {
-        (self.stream_bytes, self.connection_bytes) != (WINDOW_BYTES, WINDOW_BYTES)
+        (self.stream_bytes, self.connection_bytes) != (self.usual_bytes, self.usual_bytes)
     }
 }

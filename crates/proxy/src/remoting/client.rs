@@ -24,8 +24,6 @@ use crate::{Proxy, connection};
 
 /// Smaller bodies are copied into the output of their connection, which has its own limit.
 const CHARGED_BYTES_MIN: usize = 4096;
-/// The remark for a pop or pull that has waited in vain for its client to read.
-pub(super) const NO_SPACE: &str = "the proxy has too many unread messages; read them faster, or raise outboxBytesMax";
 
 /// Lives until its connection has ended and its last request has been forwarded. Then its broker connections close.
 pub(super) struct Client {
@@ -48,7 +46,7 @@ impl Client {
         let registration = Arc::<Registration>::default();
         let relay = Relay { proxy: proxy.clone(), client: connection.clone(), registration: registration.clone() };
         let brokers = proxy.brokers.with_own_connections(language, Arc::new(relay));
-        let account = connection::Connection::new(&proxy.memory, connection.peer_addr());
+        let account = connection::Connection::of_remoting(&proxy.memory, connection.clone());
         Client {
             proxy,
             connection,

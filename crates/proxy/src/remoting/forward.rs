@@ -50,7 +50,9 @@ pub(super) async fn poll(
         match request.code {
             // Boxed, so that the tasks of other requests stay small.
             Code::POP_MESSAGE => Box::pin(pop::call(client, broker, &mut request, time, TIMEOUT)).await,
-            Code::PULL_MESSAGE | Code::LITE_PULL_MESSAGE => pull::call(client, broker, &request, time + TIMEOUT).await,
+            Code::PULL_MESSAGE | Code::LITE_PULL_MESSAGE => {
+                pull::call(client, broker, &mut request, time + TIMEOUT).await
+            }
             _ => client.brokers.call(broker, &request, time + TIMEOUT).await,
         }
     };

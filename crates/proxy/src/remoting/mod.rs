@@ -3,7 +3,7 @@
 //! Each [`client`] gets dedicated connections to the brokers, so the proxy does not track groups. The brokers see every
 //! client, whichever proxy it uses, and their own requests (rebalance, transaction check, reply) reach it the same way.
 //! [`classify`] determines how a request is served, and [`admission`] checks it against the permissions and the
-//! [`limits`]. [`target`] finds its broker, and [`forward`], [`all_brokers`] and [`route`] serve it. [`register`] keeps
+//! [`limits`], below which [`pacing`] keeps large ones. [`target`] finds its broker, and [`forward`], [`all_brokers`] and [`route`] serve it. [`register`] keeps
 //! clients registered, and [`relay`] forwards the brokers' requests to them.
 
 mod admission;
@@ -12,6 +12,7 @@ mod checked_body;
 mod client;
 mod forward;
 mod limits;
+mod pacing;
 mod pop;
 mod pull;
 mod register;
@@ -26,6 +27,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use raptormq_config::ServerConfig;
@@ -43,6 +45,7 @@ use self::admission::{Admission, Admitted};
 use self::client::Client;
 use self::limits::Permits;
 pub(crate) use self::limits::RequestLimits;
+use self::pacing::Pacer;
 use crate::Proxy;
 use crate::access::{AccessError, Caller};
 use crate::brokers::{Attributed, BrokerError};
@@ -92,9 +95,11 @@ pub(crate) fn server(
     // The ports have checked the addresses, and access control checks them again if the passwords go away.
     let gate = Gate { perimeter, passwords: Passwords::On };
     let options = ServerOptions { gate, name: "proxy-io".to_owned(), shutdown_wait: Duration::ZERO, ..config.into() };
+    let config = config.clone();
     Server::start(options, move |_| Thread {
         proxy: proxy.clone(),
         limits: limits.clone(),
+        pacer: Rc::new(Pacer::new(&config)),
         warnings: Rc::default(),
         clients: RefCell::default(),
     })
@@ -104,6 +109,7 @@ pub(crate) fn server(
 struct Thread {
     proxy: Arc<Proxy>,
     limits: Arc<RequestLimits>,
+    pacer: Rc<Pacer>,
     warnings: Rc<Warnings>,
     clients: RefCell<HashMap<u64, Rc<Client>>>,
 }
@@ -118,6 +124,11 @@ impl Service for Thread {
             out.respond_with(command, &with_region(&self.proxy, response));
         }
         Outcome::Done
+    }
+
+    #[inline]
+    fn poll_read_limit(&self, peer: &Connection, frame_bytes: usize, context: &mut Context<'_>) -> Poll<usize> {
+        self.pacer.poll_read_limit(peer.id(), frame_bytes, context)
     }
 
     fn end_turn(&self) {}
@@ -155,7 +166,7 @@ impl Thread {
             _ => peer.responder(command),
         };
         let (limits, warnings) = (self.limits.clone(), self.warnings.clone());
-        tokio::task::spawn_local(async move {
+        let serving = async move {
             // The permits last until the response is queued, because a stop waits for them.
             let (result, _permits) = match admission.complete(&limits, &client, kind).await {
                 Ok(Admitted { request, caller, mut permits }) => {
@@ -166,7 +177,11 @@ impl Thread {
             if let Some(response) = requester.response(result, &client.connection, &warnings) {
                 responder.respond_with(&client.charged(with_region(&client.proxy, response)));
             }
-        });
+        };
+        match self.pacer.count(command.body.len()) {
+            Some(paced) => tokio::task::spawn_local(paced.during(serving)),
+            None => tokio::task::spawn_local(serving),
+        };
         Ok(())
     }
 }

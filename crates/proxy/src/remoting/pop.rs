@@ -10,9 +10,11 @@ use raptormq_remoting::Response;
 use tokio::time::{Instant, timeout_at};
 
 use super::Client;
-use super::client::NO_SPACE;
-use crate::brokers::fields::{UNRESERVED_BYTES, needed_bytes, set_field, with_reservation};
+use crate::brokers::fields::{needed_bytes, set_field, with_reservation};
 use crate::brokers::{Attributed, BrokerError};
+
+/// The remark for a pop that has waited in vain for its client to read.
+const NO_SPACE: &str = "the proxy has too many unread messages; read them faster, or raise outboxBytesMax";
 
 /// The broker has `timeout` in addition to `poll_time`. The caller must queue the response at once.
 pub(super) async fn call(
@@ -28,7 +30,7 @@ pub(super) async fn call(
     if account.has_backlog() && timeout_at(space_deadline, account.backlog_read()).await.is_err() {
         return Ok(no_space());
     }
-    let mut reserved_bytes = UNRESERVED_BYTES;
+    let mut reserved_bytes = client.proxy.memory.unreserved_bytes;
     set_field(&mut request.fields, pop_space::FIELD, &reserved_bytes.to_string());
     let mut response = client.brokers.call(broker, &*request, poll_time + timeout).await?;
     while let Some(bytes) = needed_bytes(&response).filter(|bytes| *bytes > reserved_bytes) {

@@ -48,6 +48,16 @@ async fn concurrent_sends_beyond_the_whole_budget_wait_and_are_stored() {
 }
 
 #[tokio::test]
+async fn sends_that_the_budget_admits_all_fit_into_the_connection_to_the_broker() {
+    const PRODUCER_COUNT: usize = 48;
+    let fixture = Fixture::with(Mode::Cluster, &[], &[]).await;
+    let message = large(4 * MIB - 1000);
+    let producers = Vec::from_iter((0..PRODUCER_COUNT).map(|number| fixture.client(&format!("c{number}"))));
+    join_all(producers.iter().map(|producer| producer.sent(message.clone()))).await;
+    assert_eq!(fixture.broker.max_offset("T", 0).await, PRODUCER_COUNT as i64);
+}
+
+#[tokio::test]
 async fn one_stalled_upload_delays_nobody_and_two_are_evicted() {
     let fixture = Fixture::with(Mode::Local, &[], &SMALL).await;
     let (client, (first, _first_body)) = (fixture.client("c"), stalled_upload(&fixture).await);

@@ -16,11 +16,14 @@ use super::pool::Pool;
 use super::read_buffer::{ReadBuffer, Received};
 use super::silence::Silence;
 use crate::calls::{NoResponse, TIMEOUT_MAX};
+use crate::connection::COLLECT_BYTES_MAX;
 use crate::socket::Socket;
 use crate::{Connection, Output};
 
 /// Maximum number of reads before yielding to other tasks.
 const READS_MAX: usize = 16;
+/// The same for [one of many clients](super::free_read_buffers), all of which may read before a response is handled.
+const FRUGAL_READS_MAX: usize = 2;
 
 /// Drives one connection until it closes.
 pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<str>, pool: Arc<Pool>) {
@@ -93,7 +96,8 @@ impl Link {
             self.has_yielded = true;
             return pin!(tokio::task::yield_now()).poll(context).map(|()| unreachable!("it yields before it is ready"));
         }
-        match self.connection.collect(&mut self.output, false) {
+        let has_capacity = self.output.len() < COLLECT_BYTES_MAX;
+        match self.connection.collect(&mut self.output, has_capacity) {
             Some(close) if close.immediate => return Poll::Ready(close.reason),
             Some(close) => drop(self.closing.get_or_insert(close.reason)),
             None => {}
@@ -129,7 +133,8 @@ impl Link {
         if self.is_read_paused {
             return Poll::Pending;
         }
-        for _ in 0..READS_MAX {
+        let reads_max = if self.input.frees_lent { FRUGAL_READS_MAX } else { READS_MAX };
+        for _ in 0..reads_max {
             match self.socket.poll_read(context, self.input.space()) {
                 Poll::Ready(Ok(0)) => return Poll::Ready("closed by the server".to_owned()),
                 Poll::Ready(Ok(count)) => {

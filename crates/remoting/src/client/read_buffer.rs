@@ -29,7 +29,7 @@ pub(super) struct ReadBuffer {
     /// Earlier buffers, each of which is used again once its response has been dropped.
     lent: Vec<Bytes>,
     /// Whether a lent buffer is freed with its response instead.
-    frees_lent: bool,
+    pub(super) frees_lent: bool,
 }
 
 /// A complete frame.

@@ -9,7 +9,7 @@ mod wait_queue;
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -29,6 +29,7 @@ pub use self::responder::Responder;
 use self::wait_queue::WaitQueue;
 use crate::calls::{Calls, NoResponse, Outgoing, Recipient, ResponseFuture, Timing, Waiter};
 use crate::message::{self, ExtraField};
+use crate::unsent::{SCARCE_OUTPUT_BYTES, Unsent, UnsentBudget};
 use crate::{CallError, CallbackRequest, Exchange, Output, Request, Response};
 
 /// A connection to a peer, on the client or the server side. Cheap to clone; does not keep the socket open.
@@ -44,9 +45,12 @@ pub(crate) struct Peer {
     listener: usize,
     is_in_process: bool,
     settings: Settings,
-    /// The largest frame of a [part](parts). An outbox with no more than this is within all limits.
+    /// The largest frame of a [part](parts).
     part_bytes: usize,
+    /// An outbox with no more than this is within all limits, and is not charged.
+    free_bytes: usize,
     received_bytes_max: AtomicUsize,
+    partly_sent_bytes: AtomicU64,
     notifier: Notifier,
     /// Whether the owner has been notified and has not checked the outbox yet.
     notified: AtomicBool,
@@ -108,12 +112,13 @@ pub(crate) struct Mailbox {
     turn: Waker,
     /// One permit for each byte by which the server's outboxes together may exceed their limits.
     overflow: Arc<Semaphore>,
+    unsent: Arc<UnsentBudget>,
 }
 
 impl Mailbox {
     /// `turn` wakes the task that ends the thread's turn.
-    pub(crate) fn new(turn: Waker, overflow: Arc<Semaphore>) -> Mailbox {
-        Mailbox { notified: Mutex::new(Vec::new()), turn, overflow }
+    pub(crate) fn new(turn: Waker, overflow: Arc<Semaphore>, unsent: Arc<UnsentBudget>) -> Mailbox {
+        Mailbox { notified: Mutex::new(Vec::new()), turn, overflow, unsent }
     }
 
     /// Wakes the task that ends the thread's turn.
@@ -130,6 +135,8 @@ impl Mailbox {
 
 struct Outbox {
     output: Output,
+    /// On a server: the memory of `output`, once that is large.
+    unsent: Option<Unsent>,
     /// Permits for the bytes of `output` that exceed the limit.
     overflow: Option<OwnedSemaphorePermit>,
     /// Permits for excess bytes that the owner has collected and is sending.
@@ -175,6 +182,7 @@ impl Connection {
     pub(crate) fn new(endpoints: Endpoints, settings: Settings, notifier: Notifier) -> Connection {
         let outbox = Outbox {
             output: Output::new(settings.serialization),
+            unsent: None,
             overflow: None,
             overflow_collected: None,
             direct_output: None,
@@ -184,6 +192,7 @@ impl Connection {
             retired: false,
         };
         let Endpoints { id, address, local, listener, is_in_process } = endpoints;
+        let part_bytes = parts::PART_BYTES.min(settings.frame_bytes_max).min(settings.outbox_bytes_max);
         let peer = Peer {
             id,
             address,
@@ -191,8 +200,10 @@ impl Connection {
             listener,
             is_in_process,
             settings,
-            part_bytes: parts::PART_BYTES.min(settings.frame_bytes_max).min(settings.outbox_bytes_max),
+            part_bytes,
+            free_bytes: part_bytes.min(SCARCE_OUTPUT_BYTES),
             received_bytes_max: settings.frame_bytes_max.into(),
+            partly_sent_bytes: 0.into(),
             notifier,
             notified: false.into(),
             outbox: Mutex::new(outbox),
@@ -249,6 +260,15 @@ impl Connection {
     /// Whether the connection is closed. It may close at any time after this returns `false`.
     pub fn is_closed(&self) -> bool {
         self.peer.outbox.lock().end.is_some()
+    }
+
+    /// On a server, the bytes of all writes that left some output behind. It grows while a slow peer reads.
+    pub fn partly_sent_bytes(&self) -> u64 {
+        self.peer.partly_sent_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_partly_sent(&self, bytes: usize) {
+        self.peer.partly_sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Creates a handle for responding later, from any thread.
@@ -494,13 +514,11 @@ impl Connection {
         }
     }
 
-    /// Appends the outbox to `output`, unless `output` is already too large and that is not `is_forced`. Returns the
-    /// close request, if there is one.
-    pub(crate) fn collect(&self, output: &mut Output, is_forced: bool) -> Option<Close> {
+    /// Appends the outbox to `output`, if that `has_capacity`. Returns the close request, if there is one.
+    pub(crate) fn collect(&self, output: &mut Output, has_capacity: bool) -> Option<Close> {
         if !self.is_notified() {
             return None;
         }
-        let has_capacity = is_forced || output.len() < COLLECT_BYTES_MAX;
         if has_capacity {
             self.peer.notified.swap(false, Ordering::AcqRel);
         }
@@ -510,6 +528,7 @@ impl Connection {
             if !outbox.output.is_empty() {
                 output.append(&mut outbox.output);
             }
+            outbox.unsent = None;
             outbox.overflow_collected = outbox.overflow.take();
             if outbox.overflow_collected.is_some() {
                 // Make the owner collect again once this is sent, which releases the permits.
@@ -556,6 +575,7 @@ impl Connection {
         let mut outbox = self.peer.outbox.lock();
         outbox.end.get_or_insert_with(|| reason.to_owned());
         outbox.output = Output::new(self.peer.settings.serialization);
+        outbox.unsent = None;
         let calls = outbox.calls.take_all();
         (outbox.overflow, outbox.overflow_collected) = (None, None);
         drop(outbox);

@@ -9,6 +9,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::parts::{self, Framing};
 use super::{Close, Connection, Notifier, Outbox, Peer};
 use crate::timing::Deferred;
+use crate::unsent::Unsent;
 use crate::{Exchange, Output, Response};
 
 /// A handle for responding to a request later, from any thread. If it is dropped unused, the requester waits until it
@@ -82,7 +83,7 @@ impl Responder {
         if is_direct {
             return self.connection.respond_directly(outbox, self.to.opaque);
         }
-        if outbox.output.len() > peer.part_bytes {
+        if outbox.output.len() > peer.free_bytes {
             return self.queue_within_limits(outbox, mark);
         }
         drop(outbox);
@@ -93,7 +94,10 @@ impl Responder {
     #[inline(never)]
     fn queue_within_limits(&self, mut outbox: MutexGuard<'_, Outbox>, mark: usize) {
         let peer = &self.connection.peer;
-        if let Some(framing) = self.framing {
+        outbox.charge(peer, mark);
+        if let Some(framing) = self.framing
+            && outbox.output.len() > peer.part_bytes
+        {
             parts::fit(peer, &mut outbox, mark, self.to, framing);
         }
         if !outbox.reserve(peer) {
@@ -128,6 +132,14 @@ impl Drop for Responder {
 }
 
 impl Outbox {
+    /// Charges the response at `mark` to the server's budget, and the earlier ones if it is the first to be charged.
+    fn charge(&mut self, peer: &Peer, mark: usize) {
+        let Notifier::Mailbox(mailbox) = &peer.notifier else { return };
+        let from = if self.unsent.is_some() { mark } else { 0 };
+        let unsent = self.unsent.get_or_insert_with(|| Unsent::new(mailbox.unsent.clone()));
+        unsent.set(unsent.bytes() + self.output.own_bytes_after(from));
+    }
+
     /// Reserves the memory for everything that is queued. Returns `false` if there is not enough.
     pub(super) fn reserve(&mut self, peer: &Peer) -> bool {
         self.output.len() <= peer.settings.outbox_bytes_max || overflow(peer, self)

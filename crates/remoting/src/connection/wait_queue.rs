@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, Semaphore};
 
-use super::{Connection, EnqueueError, Limit};
+use super::{Connection, EnqueueError, Limit, Notifier};
 use crate::Request;
 use crate::calls::{ResponseFuture, Timing};
 
@@ -52,7 +52,12 @@ impl Connection {
     /// a burst of them can overflow the outbox, which closes the connection.
     #[doc(hidden)]
     pub fn is_congested(&self) -> bool {
-        self.peer.outbox.lock().output.len() > self.peer.settings.outbox_bytes_max / CONGESTION_DIVISOR
+        let queued_bytes = self.peer.outbox.lock().output.len();
+        let usual_bytes = self.peer.settings.outbox_bytes_max / CONGESTION_DIVISOR;
+        match &self.peer.notifier {
+            Notifier::Mailbox(mailbox) => queued_bytes > mailbox.unsent.limit(usual_bytes),
+            Notifier::Task(_) => queued_bytes > usual_bytes,
+        }
     }
 
     /// Waits until the peer has read enough, or the connection has closed. Waiters proceed one at a time.

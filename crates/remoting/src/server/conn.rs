@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{Command, CommandError, Version};
@@ -22,8 +22,9 @@ use crate::connection::{COLLECT_BYTES_MAX, Connection};
 use crate::gate::REJECTION_TIMEOUT;
 use crate::inbox::{Flow, Inbox};
 use crate::socket::Socket;
-use crate::tls::Session;
 use crate::{Output, task};
+use crate::tls::{self, Session};
+use crate::unsent::Unsent;
 
 /// The state of a connection that only its I/O thread uses.
 pub(super) struct Conn<S: Service> {
@@ -32,6 +33,8 @@ pub(super) struct Conn<S: Service> {
     pub(super) partial_frame: Cell<Option<u64>>,
     /// Bytes of partial frames charged to the thread's budget.
     pub(super) charged_bytes: Cell<usize>,
+    /// While its output is charged to the server's budget: when the peer last read some of it.
+    pub(super) blocked_since: Cell<Option<Instant>>,
     /// Whether it is waiting for the end of the turn.
     in_turn: Cell<bool>,
     /// Whether the thread is shutting down and only waits for the peer to close.
@@ -54,6 +57,8 @@ struct State<T> {
     inbox: Inbox,
     reservation: Reservation,
     output: Output,
+    /// The memory of the output that the socket has not taken.
+    unsent: Unsent,
     pending_responses: Vec<T>,
     waker: Option<Waker>,
     /// Whether reading stopped early, so that the inbox may still contain complete frames.
@@ -105,12 +110,13 @@ impl<S: Service> Drop for CloseGuard<S> {
 }
 
 impl<S: Service> Conn<S> {
-    pub(super) fn new(public: Connection, socket: Socket, slot: ConnectionSlot) -> Conn<S> {
+    pub(super) fn new(public: Connection, socket: Socket, slot: ConnectionSlot, unsent: Unsent) -> Conn<S> {
         let state = State {
             socket,
             inbox: Inbox::default(),
             reservation: Reservation::None,
             output: public.new_output(),
+            unsent,
             pending_responses: Vec::new(),
             waker: None,
             has_backlog: false,
@@ -122,6 +128,7 @@ impl<S: Service> Conn<S> {
             public,
             partial_frame: Cell::new(None),
             charged_bytes: Cell::new(0),
+            blocked_since: Cell::new(None),
             in_turn: Cell::new(false),
             lingers: Cell::new(false),
             is_timed: Cell::new(false),
@@ -169,6 +176,16 @@ impl<S: Service> Conn<S> {
         state.wake();
     }
 
+    /// Like [`Conn::abort`], and frees the output at once.
+    pub(super) fn evict(&self) {
+        self.abort();
+        self.public.ended("it did not read its responses");
+
+        let mut state = self.state.borrow_mut();
+        state.output = self.public.new_output();
+        self.unblock(&mut state);
+    }
+
     /// Writes the pending responses of this turn and sends everything with one write.
     #[inline(always)]
     pub(super) fn finish_turn(&self, thread: &Thread<S>) {
@@ -201,9 +218,9 @@ impl<S: Service> Conn<S> {
         if state.end.is_none() && !state.last_pass {
             // Requests and the outbox get their turns together. Otherwise immediate responses could keep the output
             // full, and deferred ones would wait until the outbox overflows.
-            let is_low = state.output.len() < COLLECT_BYTES_MAX;
+            let is_low = self.has_space_for_outbox(thread, state);
             state.is_outbox_due |= is_low;
-            if state.output.len() < thread.common.options.output_bytes_max && (is_low || !self.public.is_notified()) {
+            if state.output.len() < thread.output_bytes_max() && (is_low || !self.public.is_notified()) {
                 self.read(thread, state, context);
                 state.last_pass = thread.phase.get() == Phase::Closing;
             } else {
@@ -247,11 +264,8 @@ impl<S: Service> Conn<S> {
             flow = self.handle(thread, state, &[], &mut pass);
         }
         while flow == Flow::Continue && state.end.is_none() && pass.bytes > 0 {
-            let read = match thread.frame_budget.poll_read_limit(&mut state.reservation, &state.inbox, context) {
-                Poll::Ready(limit) => {
-                    let limit = limit.min(thread.read_bytes);
-                    state.socket.poll_read(context, &mut input[..limit])
-                }
+            let read = match self.poll_read_limit(thread, state, context) {
+                Poll::Ready(limit) => state.socket.poll_read(context, &mut input[..limit]),
                 Poll::Pending => Poll::Pending,
             };
             match read {
@@ -279,6 +293,20 @@ impl<S: Service> Conn<S> {
         }
         self.track_session(thread, state);
         state.has_backlog = true;
+    }
+
+    /// Waits until the service and the memory allow a read, and returns its maximum size.
+    #[inline(always)]
+    fn poll_read_limit(
+        &self,
+        thread: &Thread<S>,
+        state: &mut State<S::Ticket>,
+        context: &mut Context<'_>,
+    ) -> Poll<usize> {
+        let frame_bytes = state.inbox.announced_len().unwrap_or(0);
+        let for_service = ready!(thread.service.poll_read_limit(&self.public, frame_bytes, context));
+        let for_memory = ready!(thread.frame_budget.poll_read_limit(&mut state.reservation, &state.inbox, context));
+        Poll::Ready(thread.read_bytes.min(for_service).min(for_memory))
     }
 
     /// After a full read, reads the rest of the large frame that it has cut, and returns the number of bytes added to
@@ -310,6 +338,7 @@ impl<S: Service> Conn<S> {
         let State { socket, inbox, reservation, output, pending_responses, .. } = state;
         let options = &thread.common.options;
         output.lend_buffer(|| thread.spare_buffer());
+        let output_bytes_max = thread.output_bytes_max();
         let frames_before = pass.frames;
         let mut decode_error: Option<CommandError> = None;
         let mut reader = thread.reader.borrow_mut();
@@ -329,7 +358,7 @@ impl<S: Service> Conn<S> {
                 }
             }
             pass.frames = pass.frames.saturating_sub(1);
-            if pass.frames == 0 || output.len() >= options.output_bytes_max { Flow::Stop } else { Flow::Continue }
+            if pass.frames == 0 || output.len() >= output_bytes_max { Flow::Stop } else { Flow::Continue }
         });
         reader.trim();
         let buffered_bytes = inbox.capacity() + socket.tls().map_or(0, Session::buffered_bytes);
@@ -435,9 +464,15 @@ impl<S: Service> Conn<S> {
         }
     }
 
+    #[inline(always)]
+    fn has_space_for_outbox(&self, thread: &Thread<S>, state: &State<S::Ticket>) -> bool {
+        state.output.is_empty() || state.output.len() < thread.common.unsent.limit(COLLECT_BYTES_MAX)
+    }
+
     /// Moves the outbox into the output and applies any close request.
     fn collect(&self, thread: &Thread<S>, state: &mut State<S::Ticket>) {
-        if let Some(close) = self.public.collect(&mut state.output, std::mem::take(&mut state.is_outbox_due)) {
+        let has_space = std::mem::take(&mut state.is_outbox_due) || self.has_space_for_outbox(thread, state);
+        if let Some(close) = self.public.collect(&mut state.output, has_space) {
             if close.immediate {
                 tracing::warn!(peer = %self.public.peer_addr(), reason = close.reason, "connection closed");
                 state.end = Some(End::Broken);
@@ -461,15 +496,44 @@ impl<S: Service> Conn<S> {
             match state.socket.send(&mut state.output) {
                 Ok(true) => {}
                 Ok(false) => {
-                    self.active.set(self.active.get() || state.output.len() < waiting);
+                    self.block(thread, state, waiting - state.output.len());
                     return false;
                 }
                 Err(_) => state.end = Some(End::Broken),
             }
             self.active.set(true);
         }
+        if state.unsent.bytes() > 0 {
+            self.unblock(state);
+        }
         thread.recycle_buffer(state.output.take_buffer());
         true
+    }
+
+    /// Charges the output that is left after the socket has taken `sent_bytes`.
+    #[cold]
+    fn block(&self, thread: &Thread<S>, state: &mut State<S::Ticket>, sent_bytes: usize) {
+        if sent_bytes > 0 {
+            self.active.set(true);
+            self.public.note_partly_sent(sent_bytes);
+        }
+        if sent_bytes > 0 || self.blocked_since.get().is_none() {
+            self.blocked_since.set(Some(Instant::now()));
+        }
+
+        state.output.discard_sent();
+        let encrypted_bytes = if state.socket.has_unsent() { tls::UNSENT_BYTES_MAX } else { 0 };
+        // At least one byte, because the charge also says that the connection is blocked.
+        state.unsent.set((state.output.own_bytes_after(0) + encrypted_bytes).max(1));
+        if thread.common.unsent.is_over_limit() {
+            thread.evict_slowest_readers(self);
+        }
+    }
+
+    #[cold]
+    fn unblock(&self, state: &mut State<S::Ticket>) {
+        state.unsent.set(0);
+        self.blocked_since.set(None);
     }
 
     /// Decides whether to close, linger or wait, once all output is sent.

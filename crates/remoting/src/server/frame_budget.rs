@@ -19,7 +19,7 @@ use crate::inbox::Inbox;
 /// Frames up to this length never wait.
 const SHORT_FRAME_BYTES: usize = 128 << 10;
 /// Read size while memory is scarce, so that a waiting frame uses little.
-const SCARCE_READ_BYTES: usize = 32 << 10;
+const SCARCE_READ_BYTES: usize = 8 << 10;
 /// Frames keep waiting while those with reservations together receive this many bytes per [`PROGRESS_PERIOD`].
 const PROGRESS_BYTES_MIN: u64 = 512 << 10;
 /// The period over which progress is measured.

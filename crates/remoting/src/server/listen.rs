@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 /// The listen backlog. Java: `serverSocketBacklog`.
 const BACKLOG: i32 = 1024;
@@ -20,6 +20,19 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
         return Ok(listener);
     }
     bind(address)
+}
+
+/// Limits what the kernel buffers for each connection that `listener` accepts: the bytes that wait to be sent, and those
+/// that wait to be read. A control group is charged for both, and the kernel would let each grow to megabytes.
+///
+/// # Errors
+/// The system rejects a socket option.
+pub fn limit_buffers(listener: &TcpListener, bytes: usize) -> io::Result<()> {
+    let socket = SockRef::from(listener);
+    // Unlike a fixed send buffer, this leaves the bytes in flight alone, so it does not slow down a long link.
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_notsent_lowat(u32::try_from(bytes).unwrap_or(u32::MAX))?;
+    socket.set_recv_buffer_size(bytes)
 }
 
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {

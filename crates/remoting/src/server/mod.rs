@@ -19,6 +19,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -31,12 +32,13 @@ pub use self::accept::InProcess;
 use self::accept::{Distributor, ThreadHandle};
 use self::blocking::BlockedSince;
 pub use self::blocking::IoThread;
-pub use self::listen::listen;
+pub use self::listen::{limit_buffers, listen};
 pub use self::probe::{ConnectionUsage, ServerProbe, end_turns};
 use self::thread::Control;
 pub use self::watch::Watch;
 use crate::connection::Settings;
 use crate::tls::ServerTls;
+use crate::unsent::UnsentBudget;
 use crate::warnings::Warnings;
 use crate::{Accepted, Connection, Gate, Output, RejectedConnections, StartError};
 
@@ -57,6 +59,13 @@ pub trait Service: 'static {
     #[doc(hidden)]
     fn is_turn_full(&self) -> bool {
         false
+    }
+
+    /// Waits until more may be read from a connection, and returns the maximum size of the read. `frame_bytes` is the
+    /// length of the frame that the connection has begun, or 0. For a service that keeps its requests in memory.
+    #[inline(always)]
+    fn poll_read_limit(&self, _peer: &Connection, _frame_bytes: usize, _context: &mut Context<'_>) -> Poll<usize> {
+        Poll::Ready(usize::MAX)
     }
 
     /// Writes a pending response. Called once for each, after [`Service::end_turn`].
@@ -127,7 +136,10 @@ pub struct ServerOptions {
     /// Unsent bytes of deferred responses and of requests to a client above which further requests to it are rejected.
     /// Default: 64 MiB. Responses may exceed it using a budget of eight times this size, shared by all connections. A
     /// connection that finds the budget exhausted is closed.
+    /// The budget for the unsent responses of all connections is a multiple of it too.
     pub outbox_bytes_max: usize,
+    /// The [limit on the kernel's buffers](limit_buffers) for each connection. Default: none.
+    pub socket_buffer_bytes: Option<usize>,
     /// Maximum open connections; further ones are closed immediately. Default: 65,536.
     pub connections_max: usize,
     /// Maximum calls in flight to one client; further calls wait. Default: 64, as in Java.
@@ -159,6 +171,7 @@ impl Default for ServerOptions {
             unfinished_bytes_max: 96 << 20,
             output_bytes_max: 4 << 20,
             outbox_bytes_max: 64 << 20,
+            socket_buffer_bytes: None,
             connections_max: 65_536,
             calls_max: 64,
             idle_timeout: Duration::from_secs(120),
@@ -192,6 +205,7 @@ struct Common {
     next_id: AtomicU64,
     /// One permit for each byte by which the outboxes together may exceed their limits.
     overflow: Arc<Semaphore>,
+    unsent: Arc<UnsentBudget>,
     warnings: Warnings,
     tls: Option<Arc<ServerTls>>,
 }
@@ -227,6 +241,9 @@ impl Server {
         for &Listen { mut address, key } in &options.listen {
             let listen_error = move |source| StartError::Listen { address, key, source };
             let listener = listen(address).map_err(listen_error)?;
+            if let Some(bytes) = options.socket_buffer_bytes {
+                limit_buffers(&listener, bytes).map_err(listen_error)?;
+            }
             address.set_port(listener.local_addr().map_err(listen_error)?.port());
             local_addrs.push(address);
             listeners.push(listener);
@@ -236,6 +253,7 @@ impl Server {
         let overflow_bytes = options.outbox_bytes_max.saturating_mul(OVERFLOW_OUTBOXES).min(Semaphore::MAX_PERMITS);
         let common = Arc::new(Common {
             overflow: Arc::new(Semaphore::new(overflow_bytes)),
+            unsent: Arc::new(UnsentBudget::new(options.outbox_bytes_max.max(options.output_bytes_max))),
             options,
             connections: AtomicUsize::new(0),
             connections_rejected: AtomicU64::new(0),

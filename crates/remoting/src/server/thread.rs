@@ -28,6 +28,7 @@ use crate::calls::TIMEOUT_MAX;
 use crate::connection::{Connection, Mailbox, Notifier};
 use crate::socket::Socket;
 use crate::{Rejection, proxy_protocol};
+use crate::unsent::Unsent;
 
 /// A control message for a thread.
 pub(super) enum Control {
@@ -133,7 +134,7 @@ impl<S: Service> Thread<S> {
         let turn = waker_receiver.await.expect("the end-of-turn task sends its waker first");
         let read_bytes = common.options.turn_bytes_max.max(proxy_protocol::HEADER_BYTES_MAX);
         let frame_budget = Rc::new(FrameBudget::new(&common.options));
-        let mailbox = Arc::new(Mailbox::new(turn, common.overflow.clone()));
+        let mailbox = Arc::new(Mailbox::new(turn, common.overflow.clone(), common.unsent.clone()));
         let thread = Rc::new(Thread {
             service,
             common,
@@ -215,7 +216,7 @@ impl<S: Service> Thread<S> {
         if let Some(client) = client {
             public.set_other_end(&client);
         }
-        let conn = Rc::new(Conn::new(public, socket, slot));
+        let conn = Rc::new(Conn::new(public, socket, slot, Unsent::new(self.common.unsent.clone())));
         conn.classify(self);
         self.connections.borrow_mut().insert(endpoints.id, conn.clone());
         spawn_local(serve(self.clone(), conn));
@@ -294,6 +295,12 @@ impl<S: Service> Thread<S> {
         }
     }
 
+    /// The unsent bytes at which a connection's requests wait.
+    #[inline(always)]
+    pub(super) fn output_bytes_max(&self) -> usize {
+        self.common.unsent.limit(self.common.options.output_bytes_max)
+    }
+
     /// An empty buffer to write into.
     pub(super) fn spare_buffer(&self) -> Vec<u8> {
         self.spare.borrow_mut().pop().unwrap_or_else(|| Vec::with_capacity(4096))
@@ -324,6 +331,23 @@ impl<S: Service> Thread<S> {
             conn.partial_frame.set(None);
             conn.public
                 .close("partially received frames exceed unfinishedBytesMax, and this connection has the oldest");
+        }
+    }
+
+    /// Enforces the memory limit for unsent responses by closing the connections that have read nothing for the longest
+    /// time. `current` has just written, and stays.
+    #[cold]
+    pub(super) fn evict_slowest_readers(&self, current: &Conn<S>) {
+        let connections = self.connections.borrow();
+        while self.common.unsent.is_over_limit() {
+            let others = connections.values().filter(|conn| conn.public != current.public);
+            let blocked = others.filter_map(|conn| Some((conn.blocked_since.get()?, conn)));
+            let Some((_, conn)) = blocked.min_by_key(|(since, _)| *since) else { return };
+            if let Some(suppressed) = self.common.warnings.allow() {
+                let reason = "unread responses exceed 16 times outboxBytesMax, and this peer has stalled the longest";
+                tracing::warn!(peer = %conn.public.peer_addr(), reason, suppressed, "connection closed");
+            }
+            conn.evict();
         }
     }
 

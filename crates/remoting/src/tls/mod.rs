@@ -34,7 +34,7 @@ use thiserror::Error;
 pub use self::expiry::{Expiries, Expiry, presented_until};
 use self::peer::MasterProbe;
 pub use self::peer::PeerTls;
-pub(crate) use self::session::{HANDSHAKE_BYTE, Session};
+pub(crate) use self::session::{HANDSHAKE_BYTE, Session, UNSENT_BYTES_MAX};
 pub use self::stream::PeerStream;
 use self::suites::Allowed;
 use self::trust::NameCheck;

@@ -27,8 +27,8 @@ const RECORD_BYTES_MAX: usize = (16 << 10) + 2048;
 const RECORD_TYPES: std::ops::RangeInclusive<u8> = 20..=23;
 /// Maximum bytes that a peer may send without completing the handshake or yielding plaintext.
 const NO_PROGRESS_BYTES_MAX: usize = 128 << 10;
-/// Maximum bytes buffered for sending before the socket must accept some.
-const UNSENT_BYTES_MAX: usize = 256 << 10;
+/// Maximum bytes buffered for sending before the socket must accept some. Each peer that stops reading keeps this much.
+pub(crate) const UNSENT_BYTES_MAX: usize = 64 << 10;
 
 /// The first byte of a TLS connection: a handshake record. No valid frame starts with it, because it would be too
 /// large.

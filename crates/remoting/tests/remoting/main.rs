@@ -13,3 +13,4 @@ mod server;
 mod support;
 mod tables;
 mod tls;
+mod unsent;

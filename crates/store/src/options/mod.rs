@@ -226,6 +226,11 @@ impl StoreOptions {
     }
 }
 
+/// The machine's memory, or the limit of this process's container or service if that is less.
+pub fn memory_bytes() -> u64 {
+    MEMORY_BYTES.unsigned_abs()
+}
+
 /// The given percentage of the machine's memory, or of the container's limit if that is less, in bytes.
 pub fn in_memory_bytes(percent: i64) -> i64 {
     *MEMORY_BYTES / 100 * percent

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::scan::Read;
+use super::scan::{JOINED_BYTES_MAX, Read};
 use crate::base::entry::QueueType;
 use crate::base::read_mode::ReadMode;
 use crate::consume_queue::Queue;
@@ -195,9 +195,14 @@ impl Store {
     }
 
     /// The result of a read that starts at a newly appended message, built without a lookup. `None` if the queue may
-    /// have further messages, or the message has expired, as it may have at a slave that is catching up.
+    /// have further messages, or the message has expired, as it may have at a slave that is catching up. Also `None`
+    /// for a long record: each reader would get a copy, whereas the slices of an ordinary read share the log's pages.
     pub fn get_arrived(&self, arrival: &Arrival<'_>) -> Option<GetResult> {
         let Arrival { queue, queue_offset, log_offset, record, .. } = *arrival;
+        if record.len() > JOINED_BYTES_MAX {
+            return None;
+        }
+
         let (min, max) = (queue.min_offset(), self.visible_end_with(queue, ReadMode::Memory).ok()?);
         let is_last = queue.queue_type == QueueType::Simple && queue_offset + 1 == max;
         let is_expired = || self.shared.queues.policy.has_reserve_times() && self.unless_expired(record).is_none();

@@ -22,7 +22,7 @@ const FETCH_BYTES: usize = 16 << 10;
 const READ_AHEAD_BYTES: usize = 2 << 20;
 
 /// Records up to this length are cheaper to copy than to send as separate slices.
-const JOINED_BYTES_MAX: usize = 2048;
+pub(super) const JOINED_BYTES_MAX: usize = 2048;
 
 /// A read in progress.
 pub(super) struct Read<'a> {

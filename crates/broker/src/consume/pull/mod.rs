@@ -40,6 +40,8 @@ pub(crate) struct Pull {
     pub(crate) queue_offset: i64,
     pub(crate) filter: PullFilter,
     limits: GetLimits,
+    /// The [space](super::reader::space) that a proxy has for the response.
+    pub(crate) reserved_bytes: usize,
     is_lite: bool,
     /// The client has set [`LITE_PULL`](raptormq_protocol::unstable::pull_flag::LITE_PULL), whatever its request code.
     pub(super) is_from_lite_consumer: bool,
@@ -84,6 +86,9 @@ pub(crate) fn read_later(consumers: &Consumers, pull: Pull, responder: Responder
         if responder.connection().is_closed() {
             return;
         }
+        if must_repeat(&pull, &responder) {
+            return repeat(consumers, &pull, responder);
+        }
         let response = read(consumers, &pull);
         match wait_ms {
             Some(wait_ms) if response.code == ResponseCode::PULL_NOT_FOUND => {
@@ -92,6 +97,20 @@ pub(crate) fn read_later(consumers: &Consumers, pull: Pull, responder: Responder
             _ => responder.write_response(|to, out| response.write(to, out)),
         }
     });
+}
+
+/// Whether a deferred pull has messages, but its client has yet to read earlier responses. All pulls of a connection
+/// can complete at once, and nothing else would bound their responses.
+#[inline]
+fn must_repeat(pull: &Pull, responder: &Responder) -> bool {
+    responder.connection().is_congested() && pull.queue_offset < pull.queue.max_offset() && !pull.progress.is_reset()
+}
+
+/// Makes the client pull the same offset again. The server reads that request only when the client has caught up.
+#[cold]
+fn repeat(consumers: &Consumers, pull: &Pull, responder: Responder) {
+    let response = redirect(consumers, pull, pull.queue_offset);
+    responder.write_response(|to, out| response.write(to, out));
 }
 
 pub(crate) fn suspend(consumers: &Consumers, pull: Pull, mut responder: Responder, asked_ms: i64) {
@@ -132,8 +151,10 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
     // The client filters the response again, by the tags that it had when it sent the pull. Those can be outdated
     // even if the group's tags are unchanged, because another member may have subscribed to the new tags first.
     if old_tags.is_some_and(|old| !pull.filter.is_from(&old)) && !pull.progress.is_reset() {
-        let response = redirect(consumers, &pull, pull.queue_offset);
-        return responder.write_response(|to, out| response.write(to, out));
+        return repeat(consumers, &pull, responder);
+    }
+    if must_repeat(&pull, &responder) {
+        return repeat(consumers, &pull, responder);
     }
     let arrived = arrival.filter(|arrival| !has_other_rules && pull.begins_at(arrival));
     let response = match arrived.and_then(|arrival| consumers.core.store.get_arrived(arrival)) {

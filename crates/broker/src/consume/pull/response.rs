@@ -1,15 +1,16 @@
 //! Reads the messages of a pull and builds the response. Java: `processor/DefaultPullMessageResultHandler.java`.
 
+use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{Language, Version, write_found};
 use raptormq_protocol::frame::Serialization;
-use raptormq_protocol::header::PullMessageResponseHeader;
+use raptormq_protocol::header::{FieldSink as _, FieldValue, PullMessageResponseHeader};
 use raptormq_protocol::heartbeat::MessageModel;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::unstable::standby::StandbyState;
-use raptormq_protocol::unstable::store_host;
+use raptormq_protocol::unstable::{pop_space, store_host};
 use raptormq_remoting::{Connection, Exchange, Output};
 use raptormq_store::{Extension, Filter, GetResult, GetStatus, Queue};
 
@@ -28,6 +29,8 @@ pub(crate) struct PullResponse {
     pub(crate) code: ResponseCode,
     header: PullMessageResponseHeader,
     result: GetResult,
+    /// The size of the messages that were left out, because they exceed the space of a proxy.
+    needed_bytes: Option<NonZeroU32>,
 }
 
 /// Reads the pull's messages, waiting for the disk if necessary.
@@ -89,6 +92,10 @@ pub(crate) fn read_cached(consumers: &Consumers, pull: &Pull) -> Option<PullResp
 
 /// Builds the response for a read that lasted `took`.
 pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetResult, took: Duration) -> PullResponse {
+    if result.bytes > pull.reserved_bytes {
+        return request_space(consumers, pull, result.bytes);
+    }
+
     consumers.stats.note_get_time(took);
     let is_unreadable = result.status == GetStatus::OffsetFoundNull && result.next_offset == pull.queue_offset;
     let is_corrected = corrects_offsets(&consumers.core, result.status);
@@ -155,7 +162,15 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         Some(position) => position.translate(code, &mut header, result.status == GetStatus::OffsetReset),
         None => code,
     };
-    PullResponse { code, header, result }
+    PullResponse { code, header, result, needed_bytes: None }
+}
+
+/// Tells a proxy how much space to reserve before it pulls the same offset again.
+#[cold]
+#[inline(never)]
+fn request_space(consumers: &Consumers, pull: &Pull, bytes: usize) -> PullResponse {
+    let needed_bytes = NonZeroU32::new(u32::try_from(bytes).unwrap_or(u32::MAX));
+    PullResponse { needed_bytes, ..redirect(consumers, pull, pull.queue_offset) }
 }
 
 /// Makes the records of a detached copy name this broker as their store host. Java's clients of 4.x send some retries to
@@ -190,7 +205,7 @@ fn refer(consumers: &Consumers, pull: &Pull, result: GetResult) -> PullResponse 
     if let Some(position) = &pull.logical {
         position.translate(code, &mut header, true);
     }
-    PullResponse { code, header, result }
+    PullResponse { code, header, result, needed_bytes: None }
 }
 
 #[inline(always)]
@@ -282,7 +297,10 @@ impl PullResponse {
         if self.code == ResponseCode::SUCCESS && !to.oneway && out.serialization() == Serialization::Json {
             write_found(out.buffer(), to.opaque, &self.header, bytes);
         } else {
-            let Some(writer) = out.write_response(to, self.code, Some(remark)) else { return };
+            let Some(mut writer) = out.write_response(to, self.code, Some(remark)) else { return };
+            if let Some(needed_bytes) = self.needed_bytes {
+                writer.field(pop_space::NEEDED_FIELD, FieldValue::Integer(needed_bytes.get().into()));
+            }
             writer.header(&self.header).finish_detached(bytes);
         }
         for slice in self.result.slices {

@@ -48,6 +48,7 @@ pub(crate) fn validate(
             count: usize::try_from(header.max_msg_nums).unwrap_or(0).max(1),
             bytes: bytes.unwrap_or(BYTES_MAX).min(BYTES_MAX),
         },
+        reserved_bytes: usize::MAX,
         is_lite,
         is_from_lite_consumer: header.sys_flag & pull_flag::LITE_PULL != 0,
         has_own_filter,

@@ -1,4 +1,4 @@
-//! The space that a proxy has reserved for the response to a pop. See [`pop_space`].
+//! The space that a proxy has reserved for the response to a pop or a pull. See [`pop_space`].
 
 use std::num::NonZeroU8;
 
@@ -18,11 +18,15 @@ pub(crate) struct Space {
     needed_bytes: Option<usize>,
 }
 
+/// The size of the records that a request accepts. Unlimited if it names none.
+#[inline]
+pub(crate) fn reserved_bytes(call: Incoming<'_, '_>) -> usize {
+    call.request.fields.get(pop_space::FIELD).and_then(|text| text.parse().ok()).unwrap_or(usize::MAX)
+}
+
 impl Space {
-    /// Unlimited if the request names no size.
     pub(crate) fn of(call: Incoming<'_, '_>) -> Space {
-        let reserved = call.request.fields.get(pop_space::FIELD).and_then(|text| text.parse().ok());
-        Space { left_bytes: reserved.unwrap_or(usize::MAX), is_used: false, needed_bytes: None }
+        Space { left_bytes: reserved_bytes(call), is_used: false, needed_bytes: None }
     }
 
     /// Whether messages that were read may be claimed. The first ones need space for a full response of their like, so

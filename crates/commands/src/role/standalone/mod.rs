@@ -99,7 +99,7 @@ impl Standalone {
             ip: LOOPBACK.into(),
             host_name: "broker-a".into(),
             namesrv_addr: String::new(),
-            ..environment.clone()
+            ..environment.shared()
         };
         let mut namesrv = NamesrvSettings::new(&environment);
         namesrv.server.bind_address = LOOPBACK.into();

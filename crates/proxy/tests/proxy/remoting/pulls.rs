@@ -15,7 +15,7 @@ const BODY_BYTES: usize = 1 << 20;
 const SMALL_BUDGETS: [(&str, &str); 3] =
     [("outboxBytesMax", "1MiB"), ("unfinishedBytesMax", "4MiB"), ("grpcMaxInboundMessageSize", "4194304")];
 
-fn encoded(request: &Request, opaque: usize) -> Vec<u8> {
+pub(super) fn encoded(request: &Request, opaque: usize) -> Vec<u8> {
     let fields: BTreeMap<_, _> = request.fields.iter().collect();
     let header = json!({
         "code": request.code.0, "language": "JAVA", "version": 475, "opaque": opaque, "flag": 0, "extFields": fields
@@ -45,7 +45,7 @@ async fn pulls_that_complete_at_once_are_slowed_down_and_keep_their_connection()
     until("every pull has returned the message", async || {
         match consumer.outcome().await {
             Outcome::Answered(ResponseCode::SUCCESS, _) => received_count += 1,
-            Outcome::Answered(ResponseCode::SYSTEM_BUSY, _) => consumer.say(&encoded(&long_poll(), 0)).await,
+            Outcome::Answered(ResponseCode::PULL_RETRY_IMMEDIATELY, _) => consumer.say(&encoded(&long_poll(), 0)).await,
             unexpected => panic!("{unexpected:?} after {received_count} responses"),
         }
         received_count == PULL_COUNT

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags};
@@ -88,10 +88,21 @@ fn memory_limit(mount: &Path, cgroups: &str) -> Option<i64> {
             _ if controllers.split(',').any(|name| name == "memory") => "memory.limit_in_bytes",
             _ => return None,
         };
-        let files = Path::new(cgroup).ancestors().map(|cgroup| mount.join(controllers).join(cgroup).join(file));
-        files.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse::<i64>().ok()).min()
+        let directories = Path::new(cgroup).ancestors().map(|cgroup| mount.join(controllers).join(cgroup));
+        let limits = |directory: PathBuf| [read_number(&directory.join(file)), inherited_limit(&directory)];
+        directories.flat_map(limits).flatten().min()
     };
     cgroups.lines().filter_map(of_line).min()
+}
+
+fn read_number(path: &Path) -> Option<i64> {
+    fs::read_to_string(path).ok()?.trim().parse().ok()
+}
+
+/// In version 1, a cgroup also shows the lowest limit of those above it, which a container cannot see.
+fn inherited_limit(directory: &Path) -> Option<i64> {
+    let statistics = fs::read_to_string(directory.join("memory.stat")).ok()?;
+    statistics.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit ")?.parse().ok())
 }
 
 /// Whether `syncfs` writes everything and reports failures on the file system that contains, or will contain,
@@ -126,6 +137,8 @@ mod tests {
             ("pod/broker/memory.max", "max\n"),
             ("pod/small/memory.max", "500\n"),
             ("memory/memory.limit_in_bytes", "2000\n"),
+            ("memory/task/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/task/memory.stat", "rss 7\nhierarchical_memory_limit 1500\n"),
         ] {
             let path = mount.path().join(file);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -134,6 +147,7 @@ mod tests {
         let limit = |cgroups| memory_limit(mount.path(), cgroups);
         assert_eq!((limit("0::/pod/broker\n"), limit("0::/pod/small\n")), (Some(1000), Some(500)));
         assert_eq!(limit("5:cpu:/pod\n4:memory:/docker/1f\n0::/\n"), Some(2000));
+        assert_eq!(limit("4:memory:/task\n"), Some(1500));
         assert_eq!((limit("0::/other\n"), limit("")), (None, None));
     }
 
