@@ -36,6 +36,7 @@ mod namesrv;
 mod networks;
 mod no_effect;
 mod normalize;
+pub mod private;
 mod properties;
 mod proxy;
 mod rate_limits;

@@ -56,9 +56,10 @@ struct State {
 impl Console {
     pub(crate) async fn open(options: Options) -> anyhow::Result<Arc<Console>> {
         let directory = &options.data_dir;
-        std::fs::create_dir_all(directory).with_context(|| {
+        raptormq_config::private::create_directory(directory).with_context(|| {
             format!("cannot create the data directory {} (use --data-dir to choose another)", directory.display())
         })?;
+        raptormq_config::private::close(directory);
         let settings = Settings::load(&options)?;
         let logins = Logins::new(&options)?;
         let formats = FormatStore::load(directory)?;

@@ -5,7 +5,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raptormq_config::file::rewrite;
+use raptormq_config::file::rewrite_secret;
 use raptormq_config::{NamesrvSettings, TERMINAL};
 
 use crate::file;
@@ -22,7 +22,7 @@ pub(crate) fn load(settings: &NamesrvSettings) -> Drains {
 
 pub(crate) fn save(settings: &NamesrvSettings, text: serde_json::Result<Vec<u8>>) {
     let path = path(settings);
-    if let Err(error) = text.map_err(io::Error::from).and_then(|text| rewrite(&path, &text)) {
+    if let Err(error) = text.map_err(io::Error::from).and_then(|text| rewrite_secret(&path, &text)) {
         tracing::warn!(
             target: TERMINAL,
             "cannot save {}: {error}; repeat wipeWritePerm or addWritePerm after this name server restarts",

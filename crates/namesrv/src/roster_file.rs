@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use raptormq_config::NamesrvSettings;
-use raptormq_config::file::rewrite;
+use raptormq_config::file::rewrite_secret;
 use raptormq_protocol::unstable::retirement::RETIRED_BROKERS;
 use raptormq_protocol::unstable::roster::Roster;
 
@@ -75,6 +75,6 @@ impl RosterFile {
     }
 
     fn write(&self, roster: &Roster) -> io::Result<()> {
-        rewrite(&self.path, &serde_json::to_vec(roster)?)
+        rewrite_secret(&self.path, &serde_json::to_vec(roster)?)
     }
 }

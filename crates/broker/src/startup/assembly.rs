@@ -107,7 +107,7 @@ impl Broker {
             let reader = reader.spawn_scoped(scope, || history_files::read(&persister));
             let reader = reader.map_err(|source| LaunchError::thread(HISTORY_THREAD, source))?;
             let store = rocketmq_store::open_store(&settings, options.clone(), &topics, &disk, Arc::clone(&clock))?;
-            crate::metadata::file_modes::restrict(&settings, &*disk, &store, &options);
+            crate::metadata::file_modes::restrict(&*disk, &options);
             // Read the progress again: another broker may have held the store and written it since the preflight.
             let offsets = persister.load_offsets()?;
             let history = reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));

@@ -31,7 +31,8 @@ impl Files {
     /// Creates and locks the directory, and returns the stored content, if there is any.
     pub(super) fn open(directory: &Path) -> Result<(Files, Option<Vec<u8>>), String> {
         let advice = |error| format!("{error}; check controllerStorePath and its permissions");
-        fs::create_dir_all(directory).map_err(advice)?;
+        raptormq_config::private::create_directory(directory).map_err(advice)?;
+        raptormq_config::private::close(directory);
         let lock = File::create(directory.join(LOCK_NAME)).map_err(advice)?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => {

@@ -158,7 +158,7 @@ fn read_file(path: PathBuf) -> Result<String, Error> {
 fn write(path: &Path, content: Option<&str>) -> io::Result<()> {
     if let Some(content) = content {
         if let Some(directory) = path.parent() {
-            fs::create_dir_all(directory)?;
+            raptormq_config::private::create_directory(directory)?;
         }
         return replacement::replace(path, content.as_bytes());
     }

@@ -60,8 +60,8 @@ pub trait Disk: Send + Sync + 'static {
         self.replace(path, content)
     }
 
-    /// Removes access for users outside the owner and group from a file, or from a directory and its files. Files that
-    /// [`Disk::create`] later creates in that directory are restricted too.
+    /// Removes access for users outside the owner and group from a file, or from a directory and its files. New
+    /// files and directories never grant it.
     fn restrict(&self, _path: &Path) -> io::Result<()> {
         Ok(())
     }

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Once};
 use std::time::UNIX_EPOCH;
 
+use raptormq_config::private;
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
@@ -50,11 +51,8 @@ impl RealDisk {
 impl Disk for RealDisk {
     fn create(&self, path: &Path, len: u64, space: Space) -> io::Result<Arc<dyn LogFile>> {
         let make = || {
-            path.parent().map_or(Ok(()), fs::create_dir_all)?;
-            let directory = path.parent().and_then(|directory| fs::metadata(directory).ok());
-            let is_restricted = directory.is_some_and(|directory| directory.mode() & OTHERS_MODE == 0);
-            let mode = if is_restricted { 0o666 & !OTHERS_MODE } else { 0o666 };
-            OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path)
+            path.parent().map_or(Ok(()), private::create_directory)?;
+            OpenOptions::new().read(true).write(true).create_new(true).mode(private::FILE_MODE).open(path)
         };
         let file = make().map_err(|error| at(path, error))?;
         let sized = match space {
@@ -89,7 +87,7 @@ impl Disk for RealDisk {
     }
 
     fn replace(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        self.replace_with_mode(path, content, 0o666)
+        self.replace_with_mode(path, content, private::FILE_MODE)
     }
 
     fn replace_private(&self, path: &Path, content: &[u8]) -> io::Result<()> {
@@ -167,7 +165,7 @@ impl Disk for RealDisk {
 
     fn create_folder(&self, directory: &Path) -> io::Result<()> {
         let missing: Vec<&Path> = directory.ancestors().take_while(|directory| !directory.exists()).collect();
-        fs::create_dir_all(directory)?;
+        private::create_directory(directory)?;
         for made in missing.into_iter().rev() {
             // A relative path of one name has an empty parent, which is the working directory.
             let above = made.parent().filter(|above| !above.as_os_str().is_empty()).unwrap_or(Path::new("."));

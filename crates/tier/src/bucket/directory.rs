@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::future::Future;
 use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use parking_lot::Mutex;
+use raptormq_config::private;
 use tokio::runtime::Handle;
 
 use super::failure::{Failure, is_full};
@@ -36,12 +38,20 @@ pub(super) struct Directory {
     /// Whether the probe, which is never deleted, has been seen. Its absence then reveals an empty mount point.
     had_probe: AtomicBool,
     swept_at: Mutex<Instant>,
+    /// Closes the objects of earlier releases to other accounts.
+    closing: std::sync::Once,
 }
 
 impl Directory {
     pub(super) fn new(root: &object_store::path::Path, objects: &object_store::path::Path) -> Directory {
         let (root, objects) = (format!("/{root}").into(), format!("/{objects}").into());
-        Directory { root, objects, had_probe: AtomicBool::new(false), swept_at: Mutex::new(Instant::now()) }
+        Directory {
+            root,
+            objects,
+            had_probe: AtomicBool::new(false),
+            swept_at: Mutex::new(Instant::now()),
+            closing: std::sync::Once::new(),
+        }
     }
 
     /// Runs a request, and fails it if the file system is gone. Otherwise the bucket would seem empty, and objects would
@@ -75,6 +85,7 @@ impl Directory {
         let (path, bytes) = (self.objects.join(name), parts.iter().map(|part| part.len() as u64).sum());
         self.run(runtime, bytes, move |directory| {
             directory.check_mounted()?;
+            directory.closing.call_once(|| private::close(&directory.objects));
             let written = directory.write_file(&path, &parts, operation == Operation::Put);
             if written.as_ref().is_err_and(is_full) && directory.is_sweep_due(FULL_SWEEP_INTERVAL) {
                 // The caller gets the error of the write.
@@ -124,7 +135,7 @@ impl Directory {
             return Ok(());
         };
         self.create_parent(parent)?;
-        match fs::create_dir(parent) {
+        match private::builder().create(parent) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
             _ => sync_parent(parent),
         }
@@ -174,7 +185,7 @@ fn create_temporary(path: &Path) -> io::Result<(File, PathBuf)> {
     let mut number = 1_u32;
     loop {
         let temporary = PathBuf::from(format!("{}#{number}", path.display()));
-        match File::create_new(&temporary) {
+        match File::options().write(true).create_new(true).mode(private::FILE_MODE).open(&temporary) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
             file => return Ok((file?, temporary)),
         }
