@@ -73,12 +73,8 @@ fn every_shipped_properties_file_loads_without_warnings() {
 fn the_other_shipped_settings_are_what_their_readers_expect() {
     let home = tempfile::tempdir().unwrap();
     let conf = installation(home.path()).join("conf");
-    let tools = yaml(&conf.join("tools.yml"));
-    let accounts = yaml(&conf.join("plain_acl.yml"));
-    let accounts = accounts["accounts"].as_sequence().unwrap();
-    let is_tools = |account: &&Value| account["accessKey"] == tools["accessKey"];
-    let account = accounts.iter().find(is_tools).expect("plain_acl.yml has the account of tools.yml");
-    assert_eq!((&account["secretKey"], &account["admin"]), (&tools["secretKey"], &Value::Bool(true)));
+    assert!(yaml(&conf.join("tools.yml")).is_null());
+    assert!(yaml(&conf.join("plain_acl.yml"))["accounts"].is_null());
     let proxy = std::fs::read(conf.join("rmq-proxy.json")).unwrap();
     let proxy: serde_json::Value = serde_json::from_slice(&proxy).unwrap();
     assert_eq!(proxy["rocketMQClusterName"], "DefaultCluster");
