@@ -29,7 +29,8 @@ TIMEOUT_US = 60_000_000
 OWN_DELAY_US, SHARED_DELAY_US = 100, 200_000
 # The date is simulated, so that it changes equally often on every machine. It changes less often for a real client.
 CALLS_PER_SECOND = 32
-START_S = 1_800_000_000
+# A signature expires after a day.
+START_S = int(time.time()) // 3600 * 3600
 
 numbers = itertools.count()
 randomness = random.Random(0)

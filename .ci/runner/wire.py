@@ -6,6 +6,7 @@ import itertools
 import json
 import socket
 import struct
+import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -24,7 +25,7 @@ CHUNK_BYTES = 256 << 10
 DATA, HEADERS, RESET, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
 INITIAL_WINDOW_SIZE, DEFAULT_WINDOW_BYTES, WINDOW_BYTES_MAX, FRAME_BYTES_MAX = 4, 65_535, (1 << 31) - 1, 16_384
-DATE = "20260101T000000Z"
+DATE = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
 
 
 class Peer:

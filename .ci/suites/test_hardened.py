@@ -13,7 +13,7 @@ from runner.result import Failure
 pytestmark = [pytest.mark.interop, pytest.mark.job(cores=0.2, minutes=1.5, needs=["binary", "kits"])]
 
 PAGE = (ROOT / "docs/operating/security.md").read_text()
-SECRETS = ["ADMIN_PASSWORD", "SERVER_PASSWORD", "APP_PASSWORD", "REPLICATION_SECRET"]
+SECRETS = ["ADMIN_PASSWORD", "SERVER_PASSWORD", "APP_PASSWORD"]
 MEMBERS = {f"n{index}": (PORT_B + 10 * index, 20011 + index) for index in range(3)}
 CONTROLLERS = {f"controller{index}": 20021 + index for index in range(3)}
 CONTROLLED = {"c0": 23911, "c1": 23921}
@@ -172,7 +172,7 @@ def rotate_inner_credentials(job, cluster, checklist):
 def test_hardened(job):
     """The hardening checklist works as written, each port allows only what its table says, and secrets can be rotated."""
     # The probes include a request for a broker id without any field.
-    job.expected_errors += ["haTlsMode=enforcing", "haSharedSecret", "rejected a broker: clusterName: expected"]
+    job.expected_errors += ["haTlsMode=enforcing", "are not a Super user's", "rejected a broker: clusterName: expected"]
     checklist = Checklist(job)
     job.succeeds(job.start("dist", RAPTORMQ, "dist", job.directory / "dist"))
     job.succeeds(checklist.shell(checklist.block("# certificates")))
@@ -191,9 +191,6 @@ def test_hardened(job):
         check_files(job, cluster, checklist)
 
         rotate_inner_credentials(job, cluster, checklist)
-        checklist.values["REPLICATION_SECRET"] = secrets.token_hex(24)
-        checklist.restart(cluster, *BROKERS)
-        checklist.wait_until_served()
 
 
 def test_java_registers_with_credentials(job):

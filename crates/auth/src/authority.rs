@@ -10,8 +10,9 @@ use crate::binding::{BOUND, Receiver};
 use crate::error::AccessError;
 use crate::principal::{Identity, Origin, Principal};
 use crate::rules::Rules;
-use crate::signature::{ACCESS_KEY, GrpcSignature, Invalid, SIGNATURE};
-use crate::users::Users;
+use crate::sample;
+use crate::signature::{ACCESS_KEY, GrpcSignature, SIGNATURE};
+use crate::users::{User, Users};
 
 /// Header fields in which a proxy or a broker identifies the client of a forwarded request: the name, and the addresses
 /// `peer,client`.
@@ -37,6 +38,8 @@ pub enum Authority {
 pub struct Checking {
     /// `authorizationEnabled`.
     pub has_rights: bool,
+    /// Whether that key has its default, under which [exempt users](Users::exempt_names) may do everything.
+    pub honors_exemptions: bool,
     without_signature: Vec<String>,
     without_authorization: Vec<String>,
 }
@@ -48,9 +51,20 @@ impl Checking {
             |text: &str| text.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect();
         Checking {
             has_rights: config.authorization_enabled,
+            honors_exemptions: false,
             without_signature: list(&config.authentication_whitelist),
             without_authorization: list(&config.authorization_whitelist),
         }
+    }
+
+    /// The enabled user of that name, with the permissions that apply here.
+    #[inline]
+    fn user(&self, users: &Users, name: &str) -> Result<Arc<User>, AccessError> {
+        let mut user = users.enabled(name)?;
+        if user.is_exempt && !self.honors_exemptions {
+            Arc::make_mut(&mut user).is_exempt = false;
+        }
+        Ok(user)
     }
 }
 
@@ -101,7 +115,7 @@ impl Authority {
         }
         let signature = GrpcSignature::parse(authorization, date_time)?;
         let named = self.named(signature.name, from, |listed| listed.strip_prefix(GRPC_PACKAGE) == Some(message))?;
-        named.proven(|secret| secret.has_signed_call(&signature).then_some(()).ok_or(Invalid::Signature))
+        named.proven(|secret| secret.verify_call(&signature))
     }
 
     /// The principal whose permissions apply to a request of `signer`: the client that an administrator names with
@@ -138,8 +152,8 @@ impl Authority {
                 let is_same = Arc::ptr_eq(now, account) || now.secret.is_same(&account.secret);
                 is_same.then(|| Principal(Identity::Account(Arc::clone(now)))).ok_or_else(outdated)
             }
-            (Authority::Users(users, _), Identity::User(user, from)) => {
-                let now = users.enabled(&user.username)?;
+            (Authority::Users(users, checking), Identity::User(user, from)) => {
+                let now = checking.user(users, &user.username)?;
                 (now.password == user.password).then_some(Principal(Identity::User(now, *from))).ok_or_else(outdated)
             }
             _ => Err(outdated()),
@@ -157,17 +171,23 @@ impl Authority {
         Ok(Principal(match self {
             Authority::Open => Identity::Trusted,
             Authority::Accounts(rules) => {
+                if let Some(account) = name.and_then(|name| rules.account(name).ok())
+                    && !from.addresses().all(|address| rules.trusts(address))
+                {
+                    sample::check(account.access_key(), &account.secret, from)?;
+                }
                 let account = from.addresses().find_map(|address| rules.named(name, address).transpose());
                 account.transpose()?.cloned().map_or(Identity::Trusted, Identity::Account)
             }
             Authority::Users(users, checking) => {
                 let needs_authorization = checking.has_rights && !is_in(&checking.without_authorization);
-                match !needs_authorization && is_in(&checking.without_signature) {
-                    true => Identity::Anybody,
-                    false => {
-                        Identity::User(users.enabled(name.unwrap_or_default())?, needs_authorization.then_some(from))
-                    }
+                if !needs_authorization && is_in(&checking.without_signature) {
+                    return Ok(Principal(Identity::Anybody));
                 }
+
+                let user = checking.user(users, name.unwrap_or_default())?;
+                sample::check(&user.username, &user.password.secret, from)?;
+                Identity::User(user, needs_authorization.then_some(from))
             }
         }))
     }
@@ -184,7 +204,7 @@ impl Origin {
     }
 
     /// `peer,client`. A proxy writes this for each message, and mostly both are the same IPv4 address.
-    fn text(self) -> String {
+    pub fn text(self) -> String {
         let (IpAddr::V4(address), true) = (self.peer, self.peer == self.client) else {
             return format!("{},{}", self.peer, self.client);
         };
@@ -197,7 +217,8 @@ impl Origin {
         text
     }
 
-    fn parse(text: &str) -> Option<Origin> {
+    /// Reads [`Origin::text`].
+    pub fn parse(text: &str) -> Option<Origin> {
         let (first, second) = text.split_once(',')?;
         let peer = first.parse().ok()?;
         Some(Origin { peer, client: if second == first { peer } else { second.parse().ok()? } })

@@ -1,4 +1,4 @@
-//! Bound signatures: valid for one request code at one receiver.
+//! Bound signatures: valid for one request code at one receiver, for a day.
 //!
 //! RocketMQ signs the header values and the body, but not the request code, the receiver or the keys. A bound request
 //! has one more field, whose key sorts first and whose value names all three. RocketMQ signs it like any other field.
@@ -9,13 +9,13 @@
 //! result themselves.
 
 use std::fmt;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use raptormq_protocol::code::RequestCode;
 use ring::digest::{Context, SHA256};
 
+use crate::age;
 use crate::signature::{Field, content, is_always_signed};
 
 /// The header field. Its value is `MARKER LENGTH CODE TIME_MS DIGEST RECEIVER`.
@@ -91,8 +91,8 @@ impl fmt::Display for Receiver<'_> {
 
 /// The value of [`BOUND`] for a request with these other fields, which are sorted and have no duplicates.
 pub(crate) fn new(code: RequestCode, receiver: Receiver<'_>, fields: &[Field<'_>], body: &[u8]) -> String {
-    // The time is never compared with a clock. It gives each sealed response a different key.
-    let time_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    // The time also gives each sealed response a different key.
+    let time_ms = age::now_ms();
     let receiver = receiver.to_string();
     let rest = format!("{} {time_ms} {} {receiver}", code.0, digest(&receiver, fields, body));
     let others: usize = content(fields, false, body).map(<[u8]>::len).sum();
@@ -115,24 +115,24 @@ pub(crate) fn begins<'c>(content: impl Iterator<Item = &'c [u8]> + Clone) -> boo
 pub(crate) fn verify(code: i32, at: Option<Receiver<'_>>, fields: &[Field<'_>], body: &[u8]) -> Result<(), String> {
     let changed = || "the signature is bound to a request with other header fields".to_owned();
     let Some(((BOUND, value), others)) = fields.split_first() else { return Err(changed()) };
-    let (bound_code, bound_digest, receiver) = parse(value).ok_or_else(changed)?;
+    let (bound_code, signed_ms, bound_digest, receiver) = parse(value).ok_or_else(changed)?;
     if bound_digest != digest(receiver, others, body) {
         return Err(changed());
     }
     if bound_code != code {
         return Err(format!("the signature is bound to request code {bound_code}, not {code}"));
     }
+    age::check(signed_ms)?;
     match at.filter(|at| !Receiver::parse(receiver).is_some_and(|bound| at.accepts(bound))) {
         Some(at) => Err(format!("the signature is bound to the receiver {receiver:.200}, not {at}")),
         None => Ok(()),
     }
 }
 
-/// Code, digest and receiver. The receiver comes last, because whoever registers a broker chooses its name.
-fn parse(value: &str) -> Option<(i32, &str, &str)> {
+/// Code, time, digest and receiver. The receiver comes last, because whoever registers a broker chooses its name.
+fn parse(value: &str) -> Option<(i32, i64, &str, &str)> {
     let mut parts = value.splitn(6, ' ').skip(2);
-    let (code, _time_ms) = (parts.next()?.parse().ok()?, parts.next()?);
-    Some((code, parts.next()?, parts.next()?))
+    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?, parts.next()?, parts.next()?))
 }
 
 /// Covers what RocketMQ's signature leaves open: the keys, and where each value ends.

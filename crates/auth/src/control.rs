@@ -37,6 +37,15 @@ impl AccessControl {
         AccessControl { plain, inner, users: ArcSwapOption::from_pointee(users), checking }
     }
 
+    /// Sets [`Checking::honors_exemptions`].
+    #[must_use]
+    pub fn honoring_exemptions(mut self, honors_exemptions: bool) -> AccessControl {
+        if let Some(checking) = &mut self.checking {
+            Arc::make_mut(checking).honors_exemptions = honors_exemptions;
+        }
+        self
+    }
+
     /// The access control that is currently in force.
     pub fn authority(&self) -> Authority {
         match (&self.checking, &self.plain) {

@@ -7,13 +7,14 @@
 //!
 //! [`AccessControl`] holds a broker's accounts and users, and returns the current [`Authority`]. That authenticates a
 //! remoting request or a gRPC call by its signature, and yields a [`Principal`], which is then checked for each
-//! [`Want`]. [`Credentials`] signs requests, either bound to one [`Receiver`] or as RocketMQ does. The crate does no
-//! network I/O.
+//! [`Want`]. [`Credentials`] signs requests, either bound to one [`Receiver`] or as RocketMQ does. The crate sends
+//! nothing over the network.
 
 #![forbid(unsafe_code)]
 
 mod account;
 mod address;
+mod age;
 mod authority;
 mod binding;
 mod broker_names;
@@ -23,8 +24,11 @@ mod file;
 mod permission;
 mod plain;
 mod principal;
+mod registration;
+mod replica;
 mod requests;
 mod rules;
+mod sample;
 mod seal;
 mod signature;
 mod spelling;

@@ -149,11 +149,16 @@ impl Rules {
     }
 
     pub(crate) fn named(&self, access_key: Option<&str>, address: IpAddr) -> Result<Option<&Arc<Account>>, Denied> {
-        if self.global.iter().any(|rule| rule.matches(address)) {
+        if self.trusts(address) {
             return Ok(None);
         }
         let account = self.account(access_key.ok_or(Denied::NoAccessKey)?)?;
         Ok((!account.trusts(address)).then_some(account))
+    }
+
+    /// Whether the global whitelist has this address.
+    pub(crate) fn trusts(&self, address: IpAddr) -> bool {
+        self.global.iter().any(|rule| rule.matches(address))
     }
 
     pub(crate) fn account(&self, access_key: &str) -> Result<&Arc<Account>, Denied> {

@@ -16,6 +16,7 @@ use sha1::Sha1;
 use smallvec::SmallVec;
 use subtle::ConstantTimeEq as _;
 
+use crate::age;
 use crate::binding::{self, BOUND, Receiver};
 use crate::error::AccessError;
 use crate::rules::Rules;
@@ -30,7 +31,7 @@ pub(crate) const SIGNATURE: &str = "Signature";
 const UNIQUE_KEY_QUERY: &str = "_UNIQUE_KEY_QUERY";
 
 /// An HMAC-SHA1.
-type Tag = [u8; 20];
+pub(crate) type Tag = [u8; 20];
 
 /// A header field's key and value.
 pub(crate) type Field<'f> = (&'f str, &'f str);
@@ -47,7 +48,7 @@ pub(crate) enum Verified {
 pub(crate) enum Invalid {
     /// It was not made with this secret.
     Signature,
-    /// It was made with this secret, but for another request, as this text explains.
+    /// It was made with this secret, but for another request or at another time, as this text explains.
     Binding(String),
 }
 
@@ -72,7 +73,7 @@ impl Secret {
     }
 
     /// Compares in constant time.
-    fn has_signed<'c>(&self, content: impl Iterator<Item = &'c [u8]>, given: &[u8]) -> bool {
+    pub(crate) fn has_signed<'c>(&self, content: impl Iterator<Item = &'c [u8]>, given: &[u8]) -> bool {
         self.hash(content).verify_slice(given).is_ok()
     }
 
@@ -100,10 +101,13 @@ impl Secret {
         binding::verify(request.code, at, &fields, body).map(|()| Verified::Bound).map_err(Invalid::Binding)
     }
 
-    /// Whether a gRPC call was signed with this secret. The date is not compared with a clock, because most clients
-    /// send their local time.
-    pub(crate) fn has_signed_call(&self, call: &GrpcSignature<'_>) -> bool {
-        from_hex(call.hex).is_some_and(|given| self.has_signed([call.date_time.as_bytes()].into_iter(), &given))
+    /// Verifies the signature of a gRPC call, and its age.
+    pub(crate) fn verify_call(&self, call: &GrpcSignature<'_>) -> Result<(), Invalid> {
+        let given = from_hex(call.hex).ok_or(Invalid::Signature)?;
+        if !self.has_signed([call.date_time.as_bytes()].into_iter(), &given) {
+            return Err(Invalid::Signature);
+        }
+        age::check(call.signed_ms).map_err(Invalid::Binding)
     }
 }
 
@@ -120,7 +124,7 @@ pub(crate) fn is_always_signed((key, _): &Field<'_>) -> bool {
 }
 
 /// The fields in signing order. If a key appears twice, the last value wins, as in Java's map.
-fn sorted<'f>(fields: impl Iterator<Item = Field<'f>>) -> SmallVec<[Field<'f>; 24]> {
+pub(crate) fn sorted<'f>(fields: impl Iterator<Item = Field<'f>>) -> SmallVec<[Field<'f>; 24]> {
     let mut fields: SmallVec<[Field<'f>; 24]> = fields.filter(|(key, _)| *key != SIGNATURE).collect();
     // The first byte mostly decides, which saves a call to compare the texts.
     let order = |(key, _): &Field<'f>| (key.bytes().next(), *key);
@@ -145,29 +149,13 @@ pub(crate) fn content<'c>(
     signed.map(|(_, value)| value.as_bytes()).chain([body])
 }
 
-/// Whether a text has the form `20260801T101500Z` or that of RFC 3339, which the Rust client writes. Any other text
-/// could be the content of a remoting request, whose signature would then pass for every gRPC call.
-fn is_date_time(text: &str) -> bool {
-    /// The rest of `text` after a pattern in which `0` stands for a digit.
-    #[inline(always)]
-    fn after<'t>(text: &'t str, pattern: &str) -> Option<&'t str> {
-        let (start, rest) = text.split_at_checked(pattern.len())?;
-        let fits = |(byte, wanted): (u8, u8)| if wanted == b'0' { byte.is_ascii_digit() } else { byte == wanted };
-        start.bytes().zip(pattern.bytes()).all(fits).then_some(rest)
-    }
-    let Some(rest) = after(text, "00000000T000000").or_else(|| after(text, "0000-00-00T00:00:00")) else {
-        return false;
-    };
-    let zone = after(rest, ".0").map_or(rest, |rest| rest.trim_start_matches(|digit: char| digit.is_ascii_digit()));
-    ["Z", "", "+00:00", "-00:00", "+0000", "-0000"].iter().any(|pattern| after(zone, pattern) == Some(""))
-}
-
 /// The parsed headers `authorization` and `x-mq-date-time` of a gRPC call.
 #[derive(Default)]
 pub(crate) struct GrpcSignature<'h> {
     pub(crate) name: Option<&'h str>,
     hex: &'h str,
     date_time: &'h str,
+    signed_ms: i64,
 }
 
 impl<'h> GrpcSignature<'h> {
@@ -176,11 +164,10 @@ impl<'h> GrpcSignature<'h> {
         let bad = |text: &str| AccessError::Unauthenticated(text.to_owned());
         let Some(header) = authorization.filter(|header| !header.is_empty()) else { return Ok(Self::default()) };
         let date_time = date_time.filter(|date| !date.is_empty()).ok_or_else(|| bad("datetime is null."))?;
-        if !is_date_time(date_time) {
-            return Err(bad("x-mq-date-time must be a date such as 20260801T101500Z or 2026-08-01T10:15:00Z."));
-        }
+        let signed_ms = age::parse_ms(date_time)
+            .ok_or_else(|| bad("x-mq-date-time must be a date such as 20260801T101500Z or 2026-08-01T10:15:00Z."))?;
         let pairs = cut(header, b' ').1.ok_or_else(|| bad("authentication header is incorrect."))?;
-        let mut signature = GrpcSignature { date_time, ..Self::default() };
+        let mut signature = GrpcSignature { date_time, signed_ms, ..Self::default() };
         let mut rest = Some(pairs);
         while let Some(pairs) = rest {
             let pair;
@@ -368,16 +355,5 @@ mod tests {
     #[test]
     fn the_last_value_of_a_duplicate_key_is_signed() {
         assert_eq!(*sorted([("b", "0"), ("a", "1"), ("a", "2"), ("a", "3")].into_iter()), [("a", "3"), ("b", "0")]);
-    }
-
-    #[test]
-    fn the_dates_of_all_official_clients_are_dates_and_nothing_longer_is() {
-        for date in ["20260801T101500Z", "2026-08-01T10:15:00Z", "2026-08-01T10:15:00.123456789+08:00"] {
-            assert!(is_date_time(date), "{date}");
-            assert!(!is_date_time(&format!("{date}admin")) && !is_date_time(&format!("admin{date}")), "{date}");
-        }
-        for other in ["admin", "20260801", "20260801T10150€", "2026-08-01T10:15:00.Z"] {
-            assert!(!is_date_time(other), "{other}");
-        }
     }
 }

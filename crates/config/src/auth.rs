@@ -30,7 +30,8 @@ config! {
         pub init_authentication_user: Secret = "initAuthenticationUser" => "", fixed, hidden;
         /// Credentials that the broker signs its own requests with, as JSON.
         pub inner_client_authentication_credentials: Secret = "innerClientAuthenticationCredentials" => "", hidden;
-        /// Check the user's permissions for every request.
+        /// Check the user's permissions for every request. Defaults to authenticationEnabled. Unless it is written, users
+        /// from RocketMQ or from before 2.0.0 that have had no policy since may do everything.
         pub authorization_enabled: bool = "authorizationEnabled" => false, fixed, hidden;
         /// Java class that checks permissions.
         pub authorization_provider: String = "authorizationProvider" => "", hidden, no_effect;
@@ -64,6 +65,10 @@ config! {
         pub stateful_authorization_cache_expired_second: u32 = "statefulAuthorizationCacheExpiredSecond" in Seconds => 60, hidden, no_effect;
     }
 }
+
+/// What GET_BROKER_CONFIG lists for `authorizationEnabled` while users without a policy keep their access. Proxies
+/// before 2.0.0 would reject those users if it were `true`, and now leave the checks to the broker.
+pub const AUTHORIZATION_WITH_EXEMPTIONS: &str = "exceptOldUsersWithoutPolicy";
 
 impl AuthConfig {
     /// Whether a broker with these settings stores users and policies.

@@ -518,7 +518,8 @@ config! {
         /// closed to admit a new one; if there are none, the new one is closed.
         pub ha_connections_max: u32 = "haConnectionsMax" [1..=1000] => 32, own;
         /// Secret with which master and slaves authenticate each other on haListenPort. Must be the same on all brokers
-        /// of a group. Leave it empty if the group includes Java brokers.
+        /// of a group, none of which may be a Java broker. Without it, a broker with access control serves only slaves
+        /// that prove their innerClientAuthenticationCredentials, and members of its group that cannot prove any.
         pub ha_shared_secret: Secret = "haSharedSecret" => "", hidden, fixed, own;
         /// A second secret with which a slave accepts its master, while haSharedSecret is being rotated. Not used in DLedger
         /// mode.

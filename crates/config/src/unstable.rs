@@ -1,5 +1,6 @@
 //! What RaptorMQ's servers and tools share to report a change of settings. Any release may change this module.
 
+pub use crate::auth::AUTHORIZATION_WITH_EXEMPTIONS;
 use crate::file::join_notices;
 use crate::key::AnyFamily;
 pub use crate::limits::Limit;

@@ -37,7 +37,7 @@ pub use dledger::{Bound, Disk, Group, Machine, Member, Options, Peer, PeerPort, 
 pub use elector::{AlterError, Controllers, Elector, Role, SyncState};
 pub use error::Error;
 pub use host::{Host, Position, Replica};
-pub use network::{Connection, Listener, Network, Tls};
+pub use network::{Connection, Listener, Network, Passwords, Tls};
 pub use running::Running;
 
 /// A broker's number in its group. In controller mode it is the id that the controllers have assigned. In DLedger mode

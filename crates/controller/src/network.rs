@@ -26,6 +26,18 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {
     }
 }
 
+/// Proves and verifies inner credentials between the brokers of a group that has no `haSharedSecret`.
+pub trait Passwords: Send + Sync + 'static {
+    /// Whether this broker has access control, and so serves only its own group.
+    fn are_required(&self) -> bool;
+
+    /// This broker's response to a challenge.
+    fn prove(&self, challenge: &[u8]) -> Vec<u8>;
+
+    /// Whether another broker's response is valid.
+    fn accepts(&self, challenge: &[u8], proof: &[u8]) -> bool;
+}
+
 /// Negotiates TLS on new connections, before anything else is read or written. The caller applies the timeout.
 ///
 /// The resulting connection may be plain. It needs no flush, provided that a write is followed by a read or another

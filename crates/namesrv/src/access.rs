@@ -6,6 +6,7 @@ use raptormq_auth::{Credentials, Receiver};
 use raptormq_config::{BadValue, ConfigError, NamesrvSettings, TERMINAL};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
+use raptormq_protocol::route::AUTHENTICATING_BROKERS;
 use raptormq_remoting::unstable::audit::{Recording, audited_rejections};
 use raptormq_remoting::{Connection, Gate, Output, Passwords, Perimeter, RejectionLog};
 
@@ -64,6 +65,22 @@ impl WriteAccess {
             None => None,
         };
         Recording::begin(SERVER, user, peer, request, out)
+    }
+
+    /// Whether `namesrvWriteCredentials` is set.
+    pub(crate) fn has_writers(&self) -> bool {
+        self.writers.is_some()
+    }
+
+    /// Logs the rejection of a stranger by a [signed group](crate::signed_groups), and returns its reason.
+    pub(crate) fn reject_stranger(&self, request: &Command<'_>, from: (IpAddr, IpAddr), group: &str) -> String {
+        let reason = format!(
+            "permission denied: the master of {group:.200} has signed its registration, so its members need the group's \
+             innerClientAuthenticationCredentials. If that group is gone, run `mqadmin deleteKvConfig -n 127.0.0.1:PORT -s \
+             {AUTHENTICATING_BROKERS} -k {group:.200}` on this name server's machine"
+        );
+        self.rejections.record(from, request.fields.get("AccessKey"), RequestCode(request.code), &reason);
+        reason
     }
 
     /// Logs a rejection, and returns its reason. `from` is the peer's address and the client's.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use raptormq_config::file::rewrite;
+use raptormq_config::file::rewrite_secret;
 
 /// Replaces the contents of `path`, saves the previous version as `path.bak`, and creates missing directories. The new
 /// file and its directory entry are durable when this returns.
@@ -12,12 +12,12 @@ use raptormq_config::file::rewrite;
 /// An I/O error, such as a full disk or missing permissions. `path` is unchanged.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     if let Some(before) = read(path)?
-        && let Err(error) = rewrite(&sibling(path, ".bak"), &before)
+        && let Err(error) = rewrite_secret(&sibling(path, ".bak"), &before)
     {
         // A bind-mounted file may be in a read-only directory.
         tracing::warn!(path = %path.display(), %error, "cannot write the backup file");
     }
-    rewrite(path, content)
+    rewrite_secret(path, content)
 }
 
 /// Returns the contents of `path`, or `None` if the file does not exist.
@@ -29,6 +29,13 @@ pub(crate) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
         Ok(content) => Ok(Some(content)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
+    }
+}
+
+/// Closes the files that RocketMQ or an earlier release has left open to other accounts. Their directory may be shared.
+pub(crate) fn close_all(kv_config_path: &Path) {
+    for ending in ["", ".bak", ".drained", ".roster"] {
+        raptormq_config::private::close(&sibling(kv_config_path, ending));
     }
 }
 

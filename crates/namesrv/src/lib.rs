@@ -24,6 +24,7 @@ mod remembered;
 mod roster_file;
 mod routes;
 mod server;
+mod signed_groups;
 mod writer;
 
 pub use self::access::check_settings;

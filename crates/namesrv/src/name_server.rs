@@ -14,6 +14,7 @@ use crate::kv_config::{KvConfig, KvConfigError};
 use crate::networks::Networks;
 use crate::roster_file::RosterFile;
 use crate::routes::{ConnectionId, MinBrokerIdChanged, Routes};
+use crate::signed_groups::SignedGroups;
 
 /// Returns the current time in milliseconds since the Unix epoch.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
@@ -29,6 +30,7 @@ pub(crate) struct NameServer {
     /// Replaced as a whole, so that a request sees one consistent configuration.
     settings: RwLock<Arc<NamesrvSettings>>,
     pub(crate) write_access: WriteAccess,
+    pub(crate) signed_groups: SignedGroups,
     pub(crate) routes: RwLock<Routes>,
     /// Kept up to date only while `adaptBrokerAddress` is on.
     pub(crate) networks: RwLock<Networks>,
@@ -49,6 +51,7 @@ impl NameServer {
         clock: Clock,
     ) -> Result<(NameServer, mpsc::Receiver<MinBrokerIdChanged>), KvConfigError> {
         let kv_config = KvConfig::load(Path::new(&settings.namesrv.kv_config_path))?;
+        crate::file::close_all(Path::new(&settings.namesrv.kv_config_path));
         let (notices, to_send) = mpsc::channel(NOTICES_MAX);
         let started_ms = clock();
         let roster_file = RosterFile::new(&settings);
@@ -59,6 +62,7 @@ impl NameServer {
             started_ms,
             clock,
             write_access: WriteAccess::new(&settings),
+            signed_groups: SignedGroups::load(&settings),
             routes: RwLock::new(routes),
             settings: RwLock::new(Arc::new(settings)),
             networks: RwLock::default(),

@@ -157,6 +157,7 @@ fn forget(namesrv: &NameServer, broker: &str, addr: Option<&str>) {
 
 /// Returns whether the file is up to date.
 fn save_remembered(namesrv: &NameServer) -> bool {
+    namesrv.signed_groups.save();
     if !namesrv.has_unsaved_entries.swap(false, Ordering::AcqRel) {
         return true;
     }

@@ -12,8 +12,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raptormq_auth::Origin;
+use raptormq_auth::unstable::SENDER_FIELD;
 use raptormq_config::NamesrvSettings;
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::NotifyMinBrokerIdChangeRequestHeader;
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD};
@@ -21,10 +23,12 @@ use raptormq_protocol::unstable::tables::returns_table;
 use raptormq_remoting::task;
 use raptormq_remoting::unstable::{StoredRequest, table_responder};
 use raptormq_remoting::{
-    Client, ClientOptions, ClientTls, Connection, Listen, Outcome, Output, Request, Server, ServerOptions, Service,
+    Client, ClientOptions, ClientTls, Connection, Listen, Outcome, Output, Request, Responder, Server, ServerOptions,
+    Service,
 };
 use thiserror::Error;
-use tokio::sync::{mpsc, oneshot};
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 
 use crate::handlers::{self, Call, Reply};
@@ -39,6 +43,10 @@ use crate::writer::Writer;
 const INLINE_BYTES_MAX: usize = 8 << 10;
 /// Timeout for notifying one broker, including connecting. Java: 300 ms in `RouteInfoManager`.
 const NOTICE_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a member has to verify the signature of a broker that joins its group. RocketMQ 4 waits 3 s or more.
+const VOUCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many brokers may wait for that at once.
+const QUESTIONS_MAX: usize = 8;
 /// How long to wait for the response to a probe. A late response still counts, unless the master has been replaced.
 const PROBE_WAIT: Duration = Duration::from_secs(120);
 
@@ -118,11 +126,13 @@ fn start_on(addresses: &[SocketAddr], settings: NamesrvSettings, clock: Clock) -
     let watch = Watch::start(namesrv.clone(), brokers.clone(), notices, client_options).map_err(StartError::Thread)?;
     let queue = persister.queue();
     let shared = Arc::clone(&namesrv);
+    let questions = Arc::new(Semaphore::new(QUESTIONS_MAX));
     let server = Server::start(options, move |_| Requests {
         namesrv: shared.clone(),
         brokers: brokers.clone(),
         persister: queue.clone(),
         writer: writer.clone(),
+        questions: Arc::clone(&questions),
     });
     match server {
         Ok(server) => {
@@ -184,11 +194,14 @@ impl Brokers {
 }
 
 /// The service of one I/O thread.
+#[derive(Clone)]
 struct Requests {
     namesrv: Arc<NameServer>,
     brokers: Arc<Brokers>,
     persister: persister::Queue,
     writer: Writer,
+    /// Limits the requests that wait for [`vouches`], each of which may have a copy of a frame.
+    questions: Arc<Semaphore>,
 }
 
 impl Requests {
@@ -202,12 +215,12 @@ impl Requests {
             self.pass_to_writer(peer, request);
             return;
         }
-        match dispatch(&self.namesrv, peer, request) {
+        match dispatch(&self.namesrv, peer, request, None) {
             Reply::Now(response) if returns_table(RequestCode(request.code)) => {
                 table_responder(peer, request).respond_with(&response);
             }
             Reply::Now(response) => out.respond_with(request, &response),
-            Reply::Persist(change) => self.persister.put(change, peer.responder(request)),
+            reply => self.complete(reply, StoredRequest::new(peer, request), peer.responder(request)),
         }
     }
 
@@ -221,22 +234,69 @@ impl Requests {
     }
 
     fn pass_to_writer(&self, peer: &Connection, request: &Command<'_>) {
-        let namesrv = Arc::clone(&self.namesrv);
-        let persister = self.persister.clone();
+        let requests = self.clone();
         let stored = StoredRequest::new(peer, request);
         let responder = peer.responder(request);
-        self.writer.put(Box::new(move || match dispatch(&namesrv, &stored.peer, &stored.command()) {
+        let runtime = Handle::current();
+        self.writer.put(Box::new(move || {
+            let reply = dispatch(&requests.namesrv, &stored.peer, &stored.command(), None);
+            let _context = runtime.enter();
+            requests.complete(reply, stored, responder);
+        }));
+    }
+
+    fn complete(&self, reply: Reply, stored: StoredRequest, responder: Responder) {
+        match reply {
             Reply::Now(response) => responder.respond_with(&response),
-            Reply::Persist(change) => persister.put(change, responder),
+            Reply::Persist(change) => self.persister.put(change, responder),
+            Reply::AskMember(member) => {
+                let Ok(permit) = Arc::clone(&self.questions).try_acquire_owned() else {
+                    return responder
+                        .respond(ResponseCode::SYSTEM_BUSY, Some("too many unknown brokers are registering"));
+                };
+                let requests = self.clone();
+                task::spawn(async move {
+                    let is_vouched = vouches(requests.brokers.get(member), &stored).await;
+                    drop(permit);
+                    requests.resume(stored, responder, is_vouched);
+                });
+            }
+        }
+    }
+
+    /// Dispatches a request again, after a member has been asked.
+    fn resume(&self, stored: StoredRequest, responder: Responder, is_vouched: bool) {
+        let requests = self.clone();
+        self.writer.put(Box::new(move || {
+            // Nothing would remove a broker whose connection has closed meanwhile.
+            let is_gone = stored.command().code == RequestCode::REGISTER_BROKER.0
+                && requests.brokers.get(stored.peer.id()).is_none();
+            if !is_gone {
+                let reply = dispatch(&requests.namesrv, &stored.peer, &stored.command(), Some(is_vouched));
+                requests.complete(reply, stored, responder);
+            }
         }));
     }
 }
 
-fn dispatch(namesrv: &NameServer, peer: &Connection, request: &Command<'_>) -> Reply {
+/// Whether a member of the group accepts the signature of this request.
+async fn vouches(member: Option<Connection>, stored: &StoredRequest) -> bool {
+    let Some(member) = member else { return false };
+    let request = {
+        let command = stored.command();
+        let sender = Origin { peer: stored.peer.peer_addr().ip(), client: stored.peer.client_addr().ip() };
+        let request = Request::new(RequestCode(command.code)).body(command.body.to_vec());
+        let fields = command.fields.iter().filter(|(key, _)| *key != SENDER_FIELD);
+        fields.fold(request, |request, (key, value)| request.field(key, value)).field(SENDER_FIELD, &sender.text())
+    };
+    member.call(request, VOUCH_TIMEOUT).await.is_ok_and(|response| response.is_success())
+}
+
+fn dispatch(namesrv: &NameServer, peer: &Connection, request: &Command<'_>, is_vouched: Option<bool>) -> Reply {
     let from = (peer.peer_addr().ip(), peer.client_addr().ip());
     let is_balanced = peer.client_addr() != peer.peer_addr();
     let endpoints = (!is_balanced).then(|| Endpoints { peer: from.0, local: peer.local_addr().ip() });
-    handlers::dispatch(namesrv, &Call { request, connection: peer.id(), from, endpoints })
+    handlers::dispatch(namesrv, &Call { request, connection: peer.id(), from, endpoints, is_vouched })
 }
 
 impl Service for Requests {

@@ -311,7 +311,7 @@ fn context(
     let plain = config.enable_acl.then(|| PlainAcl::open(home.as_ref(), "conf/plain_acl.yml".as_ref(), 0));
     let plain = plain.transpose().map_err(|error| StartError::setting("enableACL", error))?;
     settings.auth.check()?;
-    let own = Checks { auth: settings.auth.clone(), plain, gate };
+    let own = Checks { auth: settings.auth.clone(), honors_exemptions: !settings.is_authorization_set, plain, gate };
     let access = match broker_access {
         Some(broker_access) => Access::local(broker_access, own),
         None => Access::cluster(Arc::new(OwnCluster::new(brokers.clone(), &config.rocketmq_cluster_name)), own),

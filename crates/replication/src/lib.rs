@@ -29,6 +29,7 @@ mod master;
 mod missing;
 mod options;
 mod port;
+mod proof;
 mod rate;
 mod rejections;
 mod secret;
@@ -43,7 +44,7 @@ use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use raptormq_controller::Tls;
+use raptormq_controller::{Passwords, Tls};
 use raptormq_store::{Arrival, Store};
 
 pub use controlled::{
@@ -86,6 +87,21 @@ pub trait Host: Send + Sync + 'static {
     #[doc(hidden)]
     fn alternate_secret(&self) -> String {
         String::new()
+    }
+
+    /// The broker's access control and inner credentials, which apply without `haSharedSecret`.
+    fn passwords(&self) -> Option<&dyn Passwords> {
+        None
+    }
+
+    /// Whether the master at this address understands a proof of inner credentials. Called before each connection.
+    fn master_takes_proof(&self, _ha_address: &str) -> impl Future<Output = bool> + Send {
+        async { false }
+    }
+
+    /// Whether this is the address of a member of the group that cannot prove inner credentials.
+    fn is_member_without_proof(&self, _ip: IpAddr) -> impl Future<Output = bool> + Send {
+        async { false }
     }
 
     /// Whether this broker cannot read its group's messages in tiered storage, its encrypted users, or its tables. Must

@@ -73,8 +73,8 @@ pub async fn serve<H: Host>(host: Arc<H>, listeners: Vec<std::net::TcpListener>)
 
 async fn serve_connection<H: Host>(fetcher: Arc<Fetcher<H>>, slot: Slot, transport: Transport) {
     let host = &*fetcher.host;
-    let mut transport = match port::admit(host, transport).await {
-        Ok(transport) => transport,
+    let (mut transport, head) = match port::admit(host, &slot, transport).await {
+        Ok(admitted) => admitted,
         Err(Disconnect::Rejected(rejection)) => {
             host.slaves().rejections.log(slot.address, &rejection);
             return;
@@ -85,11 +85,11 @@ async fn serve_connection<H: Host>(fetcher: Arc<Fetcher<H>>, slot: Slot, transpo
     let end = match &mut transport {
         Transport::Plain(stream) => {
             let (reader, writer) = stream.split();
-            serve_slave(&fetcher, &slot, reader, writer, false).await
+            serve_slave(&fetcher, &slot, head, (reader, writer), false).await
         }
         Transport::Boxed(stream) => {
             let (reader, writer) = tokio::io::split(stream);
-            serve_slave(&fetcher, &slot, reader, writer, true).await
+            serve_slave(&fetcher, &slot, head, (reader, writer), true).await
         }
     };
 
@@ -104,8 +104,8 @@ async fn serve_connection<H: Host>(fetcher: Arc<Fetcher<H>>, slot: Slot, transpo
 async fn serve_slave<H: Host>(
     fetcher: &Fetcher<H>,
     slot: &Slot,
-    reader: impl AsyncRead + Unpin,
-    mut writer: impl AsyncWrite + Unpin,
+    head: Option<i64>,
+    (reader, mut writer): (impl AsyncRead + Unpin, impl AsyncWrite + Unpin),
     is_encrypted: bool,
 ) -> Disconnect {
     let host = &fetcher.host;
@@ -114,7 +114,11 @@ async fn serve_slave<H: Host>(
     let intervals = slaves.options.intervals();
 
     let mut reports = Reports::new(reader);
-    let first = match reports.next(intervals.timeout).await {
+    let first = match head {
+        Some(head) => Ok(head),
+        None => reports.next(intervals.timeout).await,
+    };
+    let first = match first {
         Ok(first) => first,
         Err(end) => {
             tracing::debug!(peer = %address, reason = %end, "connection closed before the slave reported its offset");

@@ -178,8 +178,13 @@ impl Drop for Slot {
     }
 }
 
-/// Negotiates TLS, and checks `haSharedSecret`.
-pub(crate) async fn admit(host: &impl Host, transport: Transport) -> Result<Transport, Disconnect> {
+/// Negotiates TLS, and checks `haSharedSecret` or the [inner credentials](crate::proof). Also returns the first eight
+/// bytes of the stream, if that check has read them.
+pub(crate) async fn admit(
+    host: &impl Host,
+    slot: &Slot,
+    transport: Transport,
+) -> Result<(Transport, Option<i64>), Disconnect> {
     let options = &host.slaves().options;
     let timed_out = |_| Disconnect::TimedOut(options.housekeeping_interval);
     if let Transport::Plain(stream) = &transport {
@@ -204,6 +209,10 @@ pub(crate) async fn admit(host: &impl Host, transport: Transport) -> Result<Tran
             Err(AuthError::Wrong) => return Err(Rejection::Unauthenticated.into()),
             Err(AuthError::Io(error)) => return Err(error.into()),
         }
+    } else if let Some(passwords) = host.passwords().filter(|passwords| passwords.are_required()) {
+        let admitting = crate::proof::admit(host, passwords, transport.stream(), slot.address.ip());
+        let head = timeout(options.housekeeping_interval, admitting).await.map_err(timed_out)??;
+        return Ok((transport, Some(head)));
     }
-    Ok(transport)
+    Ok((transport, None))
 }

@@ -19,6 +19,11 @@ pub(crate) enum Rejection {
     Displaced(usize),
     #[error("authentication failed: its haSharedSecret is missing or different")]
     Unauthenticated,
+    #[error(
+        "authentication failed: it has not proved the innerClientAuthenticationCredentials of a Super user or of this \
+         broker. A slave of RocketMQ or of an earlier release must connect from the address that it has registered"
+    )]
+    Unproven,
     #[error("it has haSharedSecret set, but this master does not")]
     ExpectsSecret,
     #[error(
@@ -69,7 +74,12 @@ impl RejectionLog {
             return false;
         }
 
-        tracing::error!(slave = %address, reason = %rejection, "rejected a slave");
+        if matches!(rejection, Rejection::Unproven) {
+            // A slave may connect before it has registered, and is accepted at its next attempt.
+            tracing::warn!(slave = %address, reason = %rejection, "rejected a slave");
+        } else {
+            tracing::error!(slave = %address, reason = %rejection, "rejected a slave");
+        }
         if logged.len() >= LOGGED_MAX {
             logged.remove(0);
         }

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// The first bytes from a slave that has a secret. They are negative, so they cannot be mistaken for a report.
 const GREETING: i64 = i64::from_be_bytes(*b"RaptorHA") | i64::MIN;
-const RANDOM_BYTES: usize = 16;
+pub(crate) const RANDOM_BYTES: usize = 16;
 const TAG_BYTES: usize = 32;
 
 /// The secret, as an HMAC key.
@@ -108,7 +108,7 @@ impl Secret {
     }
 }
 
-fn random() -> io::Result<[u8; RANDOM_BYTES]> {
+pub(crate) fn random() -> io::Result<[u8; RANDOM_BYTES]> {
     let mut bytes = [0; RANDOM_BYTES];
     SystemRandom::new()
         .fill(&mut bytes)

@@ -247,15 +247,17 @@ async fn connect_without_epoch(host: &impl Host, master: &str) -> Result<Transpo
     Ok(transport)
 }
 
-/// Connects to the master, negotiates TLS, and proves `haSharedSecret`.
+/// Connects to the master, negotiates TLS, and proves `haSharedSecret` or the inner credentials.
 pub(crate) async fn connect(host: &impl Host, master: &str) -> Result<Transport, Disconnect> {
+    let sends_proof = host.slaves().options.shared_secret.is_empty() && host.master_takes_proof(master).await;
+
     let connecting = async { TcpStream::connect(host.resolve(master).await?.as_slice()).await };
     let connected = timeout(CONNECT_TIMEOUT, connecting).await;
     let stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(Disconnect::Connect)?;
     stream.set_nodelay(true)?;
 
     let timed_out = |_| Disconnect::TimedOut(CONNECT_TIMEOUT);
-    let transport = match host.tls() {
+    let mut transport = match host.tls() {
         None => Transport::Plain(stream),
         Some(tls) => match timeout(CONNECT_TIMEOUT, tls.connect(stream, master)).await.map_err(timed_out)? {
             Ok(connection) => Transport::of(connection)?,
@@ -263,6 +265,9 @@ pub(crate) async fn connect(host: &impl Host, master: &str) -> Result<Transport,
             Err(error) => return Err(Disconnect::Connect(error)),
         },
     };
+    if sends_proof && let Some(passwords) = host.passwords() {
+        timeout(CONNECT_TIMEOUT, crate::proof::send(passwords, transport.stream())).await.map_err(timed_out)??;
+    }
     authenticate(host, transport).await
 }
 

@@ -253,13 +253,18 @@ impl Cluster {
     /// # Errors
     /// The start fails.
     pub fn member(&self, id: &str, peers: &str) -> anyhow::Result<Slave> {
+        self.member_with(id, peers, &[])
+    }
+
+    /// Like [`Cluster::member`], with additional keys.
+    ///
+    /// # Errors
+    /// The start fails.
+    pub fn member_with(&self, id: &str, peers: &str, pairs: &[(&str, &str)]) -> anyhow::Result<Slave> {
         let group = self.broker_name();
-        self.start_replica(&[
-            ("enableDLegerCommitLog", "true"),
-            ("dLegerGroup", group),
-            ("dLegerSelfId", id),
-            ("dLegerPeers", peers),
-        ])
+        let own =
+            [("enableDLegerCommitLog", "true"), ("dLegerGroup", group), ("dLegerSelfId", id), ("dLegerPeers", peers)];
+        self.start_replica(&[&own[..], pairs].concat())
     }
 
     /// Starts a broker in controller mode. It has the broker's name unless `pairs` sets another.

@@ -11,6 +11,7 @@
 mod cluster;
 mod controllers;
 mod descriptors;
+pub mod grpc_signature;
 mod impostor;
 mod machine;
 mod page;

@@ -151,17 +151,17 @@ def replication(port: int) -> Iterator[Check]:
 
 
 def dledger(port: int) -> Iterator[Check]:
-    """Poses as n0 with what the member says of itself, and without the secret."""
+    """Poses as n0 with what the member says of itself, and without credentials."""
     with negotiated(port) as peer, peer.makefile("rb") as stream:
         magic = stream.read(8)
         hello = json.loads(stream.read(struct.unpack(">i", stream.read(4))[0]))
-    yield "hello", set(hello), {"group", "broker_name", "peers", "id", "wants", "nonce", "log_file_bytes"}
+    yield "hello", set(hello), {"group", "broker_name", "peers", "id", "wants", "nonce", "log_file_bytes", "challenge"}
     for purpose in ["Heartbeats", "Calls", "Log"]:
         claim = hello | {"id": (hello["id"] + 1) % 3, "wants": [hello["id"], purpose]}
         greeting = magic + frame(json.dumps(claim).encode()) + frame(bytes(32))
         response = exchange(negotiated(port), greeting)
         after_hello = response[12 + int.from_bytes(response[8:12]) :]
-        yield f"{purpose} gives at most the proof of the secret", len(after_hello) <= 4 + 32, True
+        yield f"{purpose} gives nothing", after_hello, b""
         yield f"{purpose} in plain text", b"peers" in exchange(plain(port), greeting), False
 
 

@@ -50,12 +50,16 @@ fn latest_user(brokers: &[Broker<'_>], source: &Users, name: &str) -> Option<Use
     let policies = Vec::from_iter(copies.iter().copied().map(entries));
     let parts = BTreeSet::from_iter(policies.iter().flat_map(BTreeMap::keys));
     let latest_entries = parts.into_iter().filter_map(|part| policies[index_of(part)].get(part));
+    let merged: Vec<_> = latest_entries.flatten().copied().cloned().collect();
+    // Each broker checks its own copy again.
+    let is_exempt = merged.is_empty() && copies.iter().flatten().any(|user| user.is_exempt);
     Some(User {
         username: name.to_owned(),
         password: latest(PASSWORD).password.clone(),
         user_type: latest(TYPE).user_type,
         user_status: latest(STATUS).user_status,
-        policies: latest_entries.flatten().copied().cloned().collect(),
+        policies: merged,
+        is_exempt,
     })
 }
 

@@ -69,8 +69,14 @@ impl Users {
                 );
             }
             all.create(&user)?;
+            if let Some(user) = all.change(&user.username) {
+                user.is_exempt = !user.is_super();
+            }
         }
         for acl in list::<AclInfo>(acls)? {
+            if let Some(user) = name_of(&acl.subject).ok().and_then(|name| all.change(name)) {
+                user.is_exempt = false;
+            }
             if let Err(error) = all.put_acl(&acl) {
                 tracing::debug!(subject = acl.subject, %error, "skipping invalid policies from another broker");
             }
@@ -99,10 +105,23 @@ impl Users {
         self.0.get(name).is_some_and(|user| user.is_super())
     }
 
+    /// The Normal users from RocketMQ or a release before 2.0.0 that have had no policy since. They keep their access
+    /// while `authorizationEnabled` has its default, which used to be false.
+    pub fn exempt_names(&self) -> impl Iterator<Item = &str> {
+        self.0.values().filter(|user| user.is_exempt).map(|user| user.username.as_str())
+    }
+
+    /// Holds every user to its policies from now on.
+    pub fn end_exemptions(&mut self) {
+        for user in self.0.values_mut().filter(|user| user.is_exempt) {
+            Arc::make_mut(user).is_exempt = false;
+        }
+    }
+
     /// Whether the user exists exactly as [`Users::create`] would create it.
     pub fn has(&self, info: &UserInfo) -> bool {
         let (Some(known), Ok(new)) = (self.0.get(&info.username), User::new(info)) else { return false };
-        **known == User { policies: known.policies.clone(), ..new }
+        **known == User { policies: known.policies.clone(), is_exempt: known.is_exempt, ..new }
     }
 
     /// Adds a user.
@@ -160,6 +179,7 @@ impl Users {
         let (name, entries) = (name_of(&acl.subject)?, policy::parse(&acl.policies)?);
         let user = self.change(name).ok_or_else(|| UserError(format!("The subject of User:{name} is not exist.")))?;
         policy::merge(&mut user.policies, entries);
+        user.is_exempt = false;
         Ok(())
     }
 
@@ -169,7 +189,13 @@ impl Users {
     /// There is no such user, it has no policies, or type or resource is not understood.
     pub fn delete_acl(&mut self, subject: &str, policy_type: &str, resource: Option<&str>) -> Result<()> {
         let (policy_type, resource) = (PolicyType::parse(policy_type)?, resource.map(Resource::parse).transpose()?);
-        let policies = &mut self.change(name_of(subject)?).ok_or(NO_SUBJECT)?.policies;
+        let user = self.change(name_of(subject)?).ok_or(NO_SUBJECT)?;
+        if user.is_exempt && resource.is_none() {
+            user.is_exempt = false;
+            return Ok(());
+        }
+
+        let policies = &mut user.policies;
         if policies.is_empty() {
             return Err("The acl is not exist.".into());
         }

@@ -170,6 +170,17 @@ pub(super) fn show(entries: &[Entry], resource_part: &str) -> Vec<PolicyInfo> {
 }
 
 impl Entry {
+    /// An entry without actions, which no request can create.
+    pub(super) fn placeholder() -> Entry {
+        Entry {
+            policy_type: PolicyType::Default,
+            resource: Resource::Any,
+            actions: Vec::new(),
+            source_ips: Vec::new(),
+            decision: Decision::Deny,
+        }
+    }
+
     fn parse(policy_type: &str, info: &PolicyEntryInfo) -> Result<Entry> {
         use Action::{All, Create, Delete, Get, List, Pub, Sub, Update};
         let action = |word: &String| match word.eq_ignore_ascii_case("Any") {

@@ -13,7 +13,7 @@ use crate::signature::Secret;
 use crate::want::Want;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
+#[serde(from = "StoredUser", into = "StoredUser")]
 pub(crate) struct User {
     pub(crate) username: String,
     pub(crate) password: Password,
@@ -21,6 +21,42 @@ pub(crate) struct User {
     pub(super) user_status: UserStatus,
     /// In creation order, which does not affect decisions.
     pub(super) policies: Vec<Entry>,
+    /// A Normal user from RocketMQ or a release before 2.0.0 that has had no policy since. Its broker may not have
+    /// checked permissions.
+    pub(crate) is_exempt: bool,
+}
+
+/// A user in files and between servers.
+///
+/// Releases before 2.0.0 reject unknown keys, but keep every entry. A Normal user that has no policy and is not exempt
+/// therefore gets an [entry that matches nothing](Entry::placeholder).
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct StoredUser {
+    username: String,
+    password: Password,
+    user_type: UserType,
+    user_status: UserStatus,
+    policies: Vec<Entry>,
+}
+
+impl From<StoredUser> for User {
+    fn from(stored: StoredUser) -> User {
+        let StoredUser { username, password, user_type, user_status, mut policies } = stored;
+        let is_exempt = user_type == UserType::Normal && policies.is_empty();
+        policies.retain(|entry| *entry != Entry::placeholder());
+        User { username, password, user_type, user_status, policies, is_exempt }
+    }
+}
+
+impl From<User> for StoredUser {
+    fn from(user: User) -> StoredUser {
+        let User { username, password, user_type, user_status, mut policies, is_exempt } = user;
+        if user_type == UserType::Normal && policies.is_empty() && !is_exempt {
+            policies.push(Entry::placeholder());
+        }
+        StoredUser { username, password, user_type, user_status, policies }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +86,7 @@ impl User {
             user_type: UserType::Normal,
             user_status: UserStatus::Enable,
             policies: Vec::new(),
+            is_exempt: false,
         })
     }
 
@@ -60,6 +97,7 @@ impl User {
             given(info.user_type.as_deref()).map_or(Ok(self.user_type), user_type)?,
             given(info.user_status.as_deref()).map_or(Ok(self.user_status), user_status)?,
         );
+        self.is_exempt &= !self.is_super();
         if let Some(password) = info.password.as_deref().and_then(Password::new) {
             self.password = password;
         }
@@ -75,12 +113,13 @@ impl User {
     }
 
     pub(crate) fn may(&self, want: Want<'_>, address: IpAddr) -> Result<(), AccessError> {
-        let (name, address) = (&self.username, address.to_canonical());
-        let reason = match self
-            .is_super()
-            .then_some(Decision::Allow)
-            .or_else(|| policy::decide(&self.policies, want, address))
-        {
+        if self.is_super() || self.is_exempt {
+            return Ok(());
+        }
+
+        let name = &self.username;
+        let address = address.to_canonical();
+        let reason = match policy::decide(&self.policies, want, address) {
             Some(Decision::Allow) => return Ok(()),
             Some(Decision::Deny) => "the decision is deny",
             None => "no matched policies",

@@ -1,16 +1,16 @@
 //! Which entry decides, which policies and files are rejected, signatures of gRPC calls, and accounts that become users.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use raptormq_auth::{
     AccessError, AclInfo, Authority, Checking, Origin, PlainAcl, PolicyEntryInfo, PolicyInfo, Principal, UserInfo,
     Users, Want,
 };
 use raptormq_config::AuthConfig;
+use raptormq_testkit::grpc_signature;
 
-const DATE: &str = "20260801T101500Z";
-/// printf 20260801T101500Z | openssl dgst -sha1 -hmac 12345678
-const SIGNATURE: &str = "89bce098a99cd2d2c3b97058610b037e4e761253";
+static DATE: LazyLock<String> = LazyLock::new(|| grpc_signature::date(0));
+static SIGNATURE: LazyLock<String> = LazyLock::new(|| grpc_signature::signature(&DATE, "12345678"));
 
 /// Entries of the user `account`, each as `TYPE DECISION RESOURCE ACTION,… SOURCE …`.
 pub(crate) fn acl(entries: &[&str]) -> AclInfo {
@@ -48,11 +48,11 @@ fn origin(peer: &str, client: &str) -> Origin {
 
 fn call(authority: &Authority, credential: &str, signature: &str, from: Origin) -> Result<Principal, AccessError> {
     let header = format!("MQv2-HMAC-SHA1 Credential={credential}, SignedHeaders=x-mq-date-time, Signature={signature}");
-    authority.caller("SendMessageRequest", Some(&header), Some(DATE), from)
+    authority.caller("SendMessageRequest", Some(&header), Some(&DATE), from)
 }
 
 fn may(authority: &Authority, want: Want<'_>) -> bool {
-    call(authority, "account", SIGNATURE, origin("::1", "::1")).unwrap().may(want).is_ok()
+    call(authority, "account", &SIGNATURE, origin("::1", "::1")).unwrap().may(want).is_ok()
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn source_addresses_must_hold_for_the_peer_and_for_the_client_that_it_names() {
         ("192.0.2.2", "10.1.2.3", false),
         ("10.1.2.3", "fd01::7", false),
     ] {
-        let who = call(&authority, "account", SIGNATURE, origin(peer, client)).unwrap();
+        let who = call(&authority, "account", &SIGNATURE, origin(peer, client)).unwrap();
         assert_eq!(who.may(Want::publish("t")).is_ok(), is_allowed, "{peer} {client}");
     }
 }
@@ -172,8 +172,8 @@ fn grpc_calls_are_authenticated_by_the_signature_of_their_date() {
     for wrong in (0..SIGNATURE.len()).map(|length| &SIGNATURE[..length]).chain(["aé1"]) {
         assert_eq!(refusal("account", wrong), "check signature failed.");
     }
-    assert_eq!(refusal("", SIGNATURE), "username cannot be null.");
-    assert_eq!(refusal("other", SIGNATURE), "User:other is not found.");
+    assert_eq!(refusal("", &SIGNATURE), "username cannot be null.");
+    assert_eq!(refusal("other", &SIGNATURE), "User:other is not found.");
     assert!(authority.caller("SendMessageRequest", None, None, from).is_err());
 }
 
@@ -196,4 +196,66 @@ fn a_migrated_account_may_send_and_consume_exactly_what_it_could() {
             assert_eq!(may(&new, want), may(&old, want), "{default} {listed} {want:?}");
         }
     }
+}
+
+#[test]
+fn a_grpc_signature_expires_after_a_day() {
+    let authority = authority(users(&["Custom Allow * All"]));
+    for (hours, is_valid) in [(-23, true), (14, true), (-25, false), (25, false), (-24_000, false)] {
+        let date = grpc_signature::date(hours);
+        let header = grpc_signature::authorization(&date, "account", "12345678");
+        let result = authority.caller("SendMessageRequest", Some(&header), Some(&date), origin("::1", "::1"));
+        assert_eq!(result.as_ref().is_err_and(|error| error.to_string().contains("expired")), !is_valid, "{result:?}");
+    }
+}
+
+#[test]
+fn a_sample_account_works_only_from_this_machine() {
+    let home = tempfile::tempdir().unwrap();
+    let account = |name| format!("- accessKey: {name}\n  secretKey: 12345678\n  admin: true\n");
+    let file = format!("accounts:\n{}", ["rocketmq2", "RocketMQ", "account"].map(account).concat());
+    std::fs::write(home.path().join("acl.yml"), file).unwrap();
+    let rules = Arc::clone(&PlainAcl::open(home.path(), "acl.yml".as_ref(), 0).unwrap().rules());
+
+    for authority in [authority(Users::of_accounts(&rules)), Authority::Accounts(rules)] {
+        for (name, peer, client, is_accepted) in [
+            ("rocketmq2", "127.0.0.1", "127.0.0.1", true),
+            ("rocketmq2", "192.0.2.77", "192.0.2.77", false),
+            ("RocketMQ", "192.0.2.77", "127.0.0.1", false),
+            ("RocketMQ", "127.0.0.1", "192.0.2.77", false),
+            ("account", "192.0.2.77", "192.0.2.77", true),
+        ] {
+            assert_eq!(call(&authority, name, &SIGNATURE, origin(peer, client)).is_ok(), is_accepted, "{name} {peer}");
+        }
+    }
+}
+
+#[test]
+fn only_an_old_user_without_a_policy_keeps_its_access() {
+    let by_default = |users: &Users| {
+        let mut checking = Checking::new(&AuthConfig { authorization_enabled: true, ..AuthConfig::default() });
+        checking.honors_exemptions = true;
+        // Through the file, as after a restart.
+        let users = serde_json::from_str(&serde_json::to_string(users).unwrap()).unwrap();
+        may(&Authority::Users(Arc::new(users), Arc::new(checking)), Want::publish("T"))
+    };
+    let file = r#"{"users":[{"username":"account","password":"12345678","userType":"Normal","userStatus":"enable","policies":[]}]}"#;
+    let old: Users = serde_json::from_str(file).unwrap();
+    assert!(by_default(&old));
+    assert!(!may(&authority(old.clone()), Want::publish("T")), "the key is written");
+
+    let mut granted = old.clone();
+    granted.put_acl(&acl(&["Custom Allow Topic:other Pub"])).unwrap();
+    assert!(!by_default(&granted));
+    granted.delete_acl("User:account", "", None).unwrap();
+    assert!(!by_default(&granted));
+
+    let mut revoked = old.clone();
+    revoked.delete_acl("User:account", "", None).unwrap();
+    assert!(!by_default(&revoked));
+
+    let mut new = Users::default();
+    new.create(&old.user("account").unwrap()).unwrap();
+    assert!(!by_default(&new));
+    assert!(new.acl("User:account").unwrap().is_none());
 }

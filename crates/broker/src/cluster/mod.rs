@@ -7,6 +7,7 @@
 //! layers, and uses none of the tasks.
 
 pub(crate) mod address_server;
+pub(crate) mod admission;
 mod bucket_master;
 mod bucket_slave;
 pub(crate) mod configured;

@@ -5,14 +5,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use raptormq_controller::Tls;
+use raptormq_controller::{Passwords, Tls};
 use raptormq_remoting::{Client, Gate};
 use raptormq_replication::unstable::StandbyLink;
 use raptormq_replication::{Following, Host, Slaves};
 use raptormq_store::{Arrival, Store};
 
 use super::configured::{follow, saved};
-use super::{Cluster, standby};
+use super::{Cluster, admission, standby};
 use crate::consume::long_polling;
 use crate::core::obstacle::Obstacle;
 use crate::metadata::names::{METADATA_TOPIC, SYNC_QUEUE_ID};
@@ -83,6 +83,18 @@ impl Host for Replica {
 
     fn alternate_secret(&self) -> String {
         self.cluster.core.settings().store.ha_alternate_shared_secret.clone()
+    }
+
+    fn passwords(&self) -> Option<&dyn Passwords> {
+        Some(&*self.cluster.core.access.passwords)
+    }
+
+    async fn master_takes_proof(&self, ha_address: &str) -> bool {
+        admission::master_takes_proof(&self.cluster, &self.master_client, ha_address).await
+    }
+
+    async fn is_member_without_proof(&self, ip: IpAddr) -> bool {
+        admission::is_member_without_proof(&self.cluster, &self.client, ip).await
     }
 
     fn lacks_archive(&self) -> bool {

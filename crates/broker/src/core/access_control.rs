@@ -10,6 +10,7 @@ use raptormq_remoting::unstable::audit::audited_rejections;
 use raptormq_store::disk::Disk;
 
 use super::Core;
+use super::replica_access::{OldReplicas, ReplicaPasswords};
 use crate::base::failure::Failure;
 use crate::error::StartError;
 use crate::metadata::users::UserFile;
@@ -22,6 +23,8 @@ pub(crate) struct Access {
     /// Whether requests are checked. If not, this is the only field that a request reads.
     pub(crate) is_on: bool,
     pub(crate) control: Arc<AccessControl>,
+    pub(crate) passwords: Arc<ReplicaPasswords>,
+    pub(crate) old_replicas: OldReplicas,
     pub(crate) file: UserFile,
     pub(crate) rejections: RejectionLog,
     /// Since the start, a member that cannot read sealed users has asked for the replication address.
@@ -37,9 +40,13 @@ impl Access {
         let plain = broker.acl_enable.then(open_plain).transpose()?;
         let inner = Credentials::inner(auth).map_err(StartError::InnerCredentials)?;
         let (file, users) = UserFile::open(settings, disk, now_ms)?;
-        let control = Arc::new(AccessControl::new(auth, plain, users, inner));
+        let control = AccessControl::new(auth, plain, users, inner);
+        let control = Arc::new(control.honoring_exemptions(!settings.is_authorization_set()));
+        let is_on = broker.acl_enable || auth.authentication_enabled;
         Ok(Access {
-            is_on: broker.acl_enable || auth.authentication_enabled,
+            is_on,
+            passwords: Arc::new(ReplicaPasswords { control: Arc::clone(&control), are_required: is_on }),
+            old_replicas: OldReplicas::default(),
             control,
             file,
             rejections: audited_rejections("broker"),
@@ -54,24 +61,17 @@ impl Access {
         if self.control.plain.as_ref().is_some_and(|plain| plain.rules().configs.is_empty()) {
             tracing::warn!(target: TERMINAL, home = settings.broker.rocketmq_home, "aclEnable=true and no account is configured: every request will be rejected");
         }
-        if self.is_on && settings.store.ha_shared_secret.is_empty() {
-            let warning = match (settings.store.enable_dleger_commit_log, self.control.users().is_some()) {
-                (true, true) => "the port in dLegerPeers can read the log, which has the passwords; set haSharedSecret",
-                (true, false) => "the port in dLegerPeers can read all messages; set haSharedSecret",
-                (false, true) if settings.broker.enable_controller_mode => {
-                    "haListenPort can read the log, which has the passwords; set haSharedSecret, or use a firewall if the \
-                     group has a RocketMQ broker"
-                }
-                (false, _) => {
-                    "haListenPort can read all messages; set haSharedSecret, or use a firewall if the group has a \
-                     RocketMQ broker"
-                }
-            };
-            tracing::warn!(target: TERMINAL, "whoever reaches {warning}");
-        }
         let Some(users) = self.control.users() else { return };
         if settings.auth.authentication_enabled && users.users().next().is_none() {
             tracing::warn!(target: TERMINAL, "there is no user, so every request will be rejected; set initAuthenticationUser");
+        }
+        let exempt = Vec::from_iter(users.exempt_names()).join(", ");
+        if settings.auth.authorization_enabled && !exempt.is_empty() {
+            tracing::warn!(
+                target: TERMINAL,
+                "these users have no policy, and may do everything, as before the upgrade: {exempt}; give each one a \
+                 role with `mqadmin grantRole`"
+            );
         }
         if !self.is_on {
             tracing::warn!(target: TERMINAL, "without authenticationEnabled, whoever reaches this broker can read and change its users");

@@ -12,6 +12,7 @@ pub(crate) mod identity;
 pub(crate) mod members;
 pub(crate) mod obstacle;
 pub(crate) mod quorum;
+pub(crate) mod replica_access;
 pub(crate) mod replicas;
 pub(crate) mod role;
 pub(crate) mod settings_change;

@@ -34,6 +34,10 @@ pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fai
         pairs.insert("minInSyncReplicas", broker.cluster.sync_state_size_min().to_string());
     }
     let control = &core.access.control;
+    if settings.auth.authorization_enabled && control.users().is_some_and(|users| users.exempt_names().next().is_some())
+    {
+        pairs.insert("authorizationEnabled", raptormq_config::unstable::AUTHORIZATION_WITH_EXEMPTIONS.to_owned());
+    }
     if control.plain.is_none() || settings.auth.keeps_users() || !Sender::of(&broker.core, call.incoming())?.is_admin()
     {
         pairs.retain(|key, value| !reveals_secret(key, value));

@@ -7,9 +7,7 @@ use raptormq_auth::unstable::BOUND;
 use raptormq_protocol::body::{
     EpochEntryCache, EpochRange, HAClientRuntimeInfo, HAConnectionRuntimeInfo, HARuntimeInfo,
 };
-use raptormq_protocol::header::{
-    ExchangeHAInfoRequestHeader, ExchangeHAInfoResponseHeader, FieldValue, NotifyMinBrokerIdChangeRequestHeader,
-};
+use raptormq_protocol::header::{ExchangeHAInfoRequestHeader, FieldValue, NotifyMinBrokerIdChangeRequestHeader};
 use raptormq_replication::SlaveStatus;
 
 use super::call::{Call, Reply};
@@ -17,9 +15,9 @@ use crate::access;
 use crate::base::failure::Failure;
 use crate::broker::Broker;
 use crate::cluster::elected::controlled::STREAM_FIELD;
-use crate::cluster::membership;
+use crate::cluster::{admission, membership};
 use crate::core::Core;
-use crate::peers::signing::SEALED_USERS_FIELD;
+use crate::peers::signing::{PROVES_FIELD, SEALED_USERS_FIELD};
 
 /// GET_BROKER_HA_STATUS (907).
 pub(crate) fn status(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
@@ -120,29 +118,38 @@ pub(crate) fn exchange(
         }
         return Ok(call.success());
     }
+    note_old_replica(&broker.core, call.incoming());
+
+    let registrar = &broker.cluster.registrar;
+    let mut fields = admission::announcement(&broker.cluster);
+    let is_controlled = broker.cluster.controlled().is_some();
     // An elected master takes id 0 only after its slaves have connected, so it responds in any role.
-    if broker.cluster.controlled().is_some() {
+    if is_controlled || !broker.core.is_slave() {
+        fields.push(("masterHaAddress", registrar.ha_server_addr()));
+        fields.push(("masterAddress", registrar.broker_addr()));
+    }
+    if is_controlled {
         note_older_member(&broker.core, call);
-        let registrar = &broker.cluster.registrar;
-        let (ha_address, address) = (registrar.ha_server_addr(), registrar.broker_addr());
-        return Ok(call.success_fields_body(
-            |field| {
-                field("masterHaAddress", FieldValue::Text(&ha_address));
-                field("masterAddress", FieldValue::Text(&address));
-                field(STREAM_FIELD, FieldValue::Boolean(true));
-            },
-            Vec::new(),
-        ));
+        fields.push((STREAM_FIELD, "true".to_owned()));
+    } else if !broker.core.is_slave() {
+        fields.push(("masterFlushOffset", broker.core.store.watermarks().flushed.value().to_string()));
     }
-    if broker.core.is_slave() {
-        return Ok(call.success());
+    Ok(call.success_fields_body(
+        |field| fields.iter().for_each(|(key, value)| field(key, FieldValue::Text(value))),
+        Vec::new(),
+    ))
+}
+
+/// Admits the sender of a replica's request to the replication port, if it is an administrator that cannot prove so there.
+pub(super) fn note_old_replica(core: &Core, call: access::Incoming<'_, '_>) {
+    if !core.access.is_on || call.peer.is_in_process() || call.request.fields.get(PROVES_FIELD).is_some() {
+        return;
     }
-    let response = ExchangeHAInfoResponseHeader {
-        master_ha_address: Some(&broker.cluster.registrar.ha_server_addr()),
-        master_flush_offset: Some(broker.core.store.watermarks().flushed.value()),
-        master_address: Some(&broker.cluster.registrar.broker_addr()),
-    };
-    Ok(call.success_with(&response))
+
+    let inner = core.access.control.inner.as_ref().map(|inner| inner.access_key());
+    if access::verified_sender(core, call).is_ok_and(|who| who.is_admin() || (inner.is_some() && who.name() == inner)) {
+        core.access.old_replicas.note(call.peer.peer_addr().ip());
+    }
 }
 
 /// Stops sealing the users if the sender runs a release before 0.5.0. RocketMQ does not bind its signatures.

@@ -170,5 +170,6 @@ pub(crate) fn earliest_time(
 
 /// GET_ALL_DELAY_OFFSET (45).
 pub(crate) fn all_delay_offsets(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Failure> {
+    super::ha::note_old_replica(&broker.core, call.incoming());
     call.success_json(&broker.deferred.delay_offsets())
 }

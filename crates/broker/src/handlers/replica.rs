@@ -22,6 +22,7 @@ use crate::peers::standby::command::Command;
 pub(crate) fn state(broker: &Broker, call: &PoolCall<'_, '_>) -> Result<Response, Failure> {
     let core = &*broker.core;
     let query: Query = serde_json::from_slice(call.request.body).map_err(Failure::body)?;
+    super::ha::note_old_replica(core, call.incoming());
 
     let is_allowed = match Sender::of(core, call.incoming())?.slave_comparison(core, call.incoming()) {
         Some(SlaveComparison::Inner) => true,

@@ -31,6 +31,8 @@ pub(crate) struct UserFile {
     path: PathBuf,
     /// The users from the settings and `plain_acl.yml`, until the group is known to have them.
     initial: Mutex<Users>,
+    /// With `authorizationEnabled=true` in the file. Removing that line must not give a user more than it had.
+    ends_exemptions: bool,
     /// Locked while the users change.
     state: Mutex<State>,
 }
@@ -60,7 +62,8 @@ impl UserFile {
         };
         let revisions = users.as_ref().map(|users| read_revisions(&*disk, &path, users)).unwrap_or_default();
         let state = Mutex::new(State { revisions, is_unsaved: false });
-        Ok((UserFile { disk, path, initial: initial.unwrap_or_default().into(), state }, users))
+        let ends_exemptions = settings.auth.authorization_enabled && settings.is_authorization_set();
+        Ok((UserFile { disk, path, initial: initial.unwrap_or_default().into(), ends_exemptions, state }, users))
     }
 
     /// The users with their revisions. Waits for a change that is being written.
@@ -110,6 +113,9 @@ impl UserFile {
         let Some(before) = state.table(control) else { return };
         let mut table = before.clone();
         change(&mut table);
+        if self.ends_exemptions {
+            table.users.end_exemptions();
+        }
         if table != before || state.is_unsaved {
             let written = self.write(&table.users).and_then(|()| self.write_revisions(&table.revisions));
             state.activate(control, table, written);

@@ -22,8 +22,7 @@ pub(crate) fn frame_bytes_max(settings: &BrokerSettings) -> usize {
 /// The signer for requests to brokers and name servers, if `innerClientAuthenticationCredentials` is set.
 fn signer(settings: &BrokerSettings) -> Result<Option<Arc<dyn Signer>>, StartError> {
     let inner = Credentials::inner(&settings.auth).map_err(StartError::InnerCredentials)?;
-    let broker_name = settings.broker.broker_name.clone();
-    Ok(inner.map(|credentials| Arc::new(Signing { credentials, broker_name }) as _))
+    Ok(inner.map(|credentials| Arc::new(Signing::new(credentials, settings)) as _))
 }
 
 /// A client for name servers and other brokers.

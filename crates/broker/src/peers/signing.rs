@@ -1,6 +1,8 @@
 //! Signs the broker's own requests, each for one request code at one receiver.
 
+use raptormq_auth::unstable::GroupKey;
 use raptormq_auth::{Credentials, Receiver};
+use raptormq_config::BrokerSettings;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Request, Signer};
 
@@ -8,10 +10,54 @@ use raptormq_remoting::{Request, Signer};
 /// request without it makes the receiver stop sealing.
 pub(crate) const SEALED_USERS_FIELD: &str = "readsSealedUsers";
 
+/// Says that a replica proves its credentials at the replication port, so that its address need not be admitted there.
+pub(crate) const PROVES_FIELD: &str = "sendsProof";
+
 pub(super) struct Signing {
-    pub(super) credentials: Credentials,
+    credentials: Credentials,
     /// The receiver of requests that are not for name servers and name no other broker.
-    pub(super) broker_name: String,
+    broker_name: String,
+    /// With access control.
+    group_key: Option<GroupKey>,
+    sends_proof: bool,
+}
+
+/// With `haMasterAddress`, a slave cannot tell which broker is at that address, and so whether it takes a proof.
+pub(crate) fn may_prove(settings: &BrokerSettings) -> bool {
+    settings.store.ha_master_address.trim().is_empty()
+}
+
+impl Signing {
+    pub(super) fn new(credentials: Credentials, settings: &BrokerSettings) -> Signing {
+        let broker_name = settings.broker.broker_name.clone();
+        let has_access_control = settings.broker.acl_enable || settings.auth.authentication_enabled;
+        let group_key = has_access_control.then(|| GroupKey::new(&credentials, &broker_name));
+        Signing { credentials, broker_name, group_key, sends_proof: may_prove(settings) }
+    }
+
+    /// The fields that the signature covers besides those of the request.
+    fn added_fields(&self, request: &Request) -> Vec<(&'static str, String)> {
+        let mut added = Vec::new();
+        if request.code == RequestCode::EXCHANGE_BROKER_HA_INFO {
+            added.push((SEALED_USERS_FIELD, "true".to_owned()));
+        }
+
+        match request.code {
+            RequestCode::EXCHANGE_BROKER_HA_INFO
+            | RequestCode::GET_REPLICA_STATE
+            | RequestCode::GET_ALL_DELAY_OFFSET
+                if self.sends_proof =>
+            {
+                added.push((PROVES_FIELD, "true".to_owned()));
+            }
+            RequestCode::REGISTER_BROKER | RequestCode::UNREGISTER_BROKER => {
+                let key = self.group_key.as_ref();
+                added.extend(key.map(|key| key.sign(request.code, request.fields.iter(), &request.body)));
+            }
+            _ => {}
+        }
+        added
+    }
 }
 
 impl Signer for Signing {
@@ -19,10 +65,11 @@ impl Signer for Signing {
         let receiver = Receiver::of_code(request.code)
             .or_else(|| Receiver::named_in(|key| request.fields.get(key)))
             .unwrap_or(Receiver::Broker(&self.broker_name));
-        let added = (request.code == RequestCode::EXCHANGE_BROKER_HA_INFO).then_some((SEALED_USERS_FIELD, "true"));
-        let fields = request.fields.iter().chain(added);
+
+        let added = self.added_fields(request);
+        let fields = request.fields.iter().chain(added.iter().map(|(key, value)| (*key, value.as_str())));
         let mut signed = Vec::from(self.credentials.sign_bound(request.code, receiver, fields, &request.body));
-        signed.extend(added.map(|(key, value)| (key, value.to_owned())));
+        signed.extend(added);
         signed
     }
 

@@ -26,6 +26,7 @@ use raptormq_store::disk::Disk;
 use raptormq_store::{OpenError, QueueNameError, StoreOptions};
 use raptormq_tier::bucket::Bucket;
 
+use crate::cluster::admission::Voucher;
 use crate::cluster::elected::{controlled, dledger};
 use crate::cluster::ha;
 use crate::core::access_control::Access;
@@ -87,10 +88,13 @@ pub(crate) struct LaunchError(StartError);
 
 impl Preflight {
     pub(crate) fn run(settings: &BrokerSettings, disk: &Arc<dyn Disk>, now_ms: i64) -> Result<Preflight, StartError> {
-        let preflight =
-            Preflight { network: Network::new(settings)?, state: LoadedState::load(settings, disk, now_ms)? };
+        let mut network = Network::new(settings)?;
+        let state = LoadedState::load(settings, disk, now_ms)?;
+        let voucher = Voucher(Arc::clone(&state.access.control));
+        network.housekeeping_client = client::with_inbound(settings, Arc::new(voucher))?;
+
         group_access::check(settings)?;
-        Ok(preflight)
+        Ok(Preflight { network, state })
     }
 }
 

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use raptormq_config::unstable::AUTHORIZATION_WITH_EXEMPTIONS;
+
 use crate::Admin;
 
 /// Why a broker does not enforce the permissions that it stores. `Display` gives the warning.
@@ -15,6 +17,8 @@ pub enum Unenforced {
     NoAuthentication,
     /// The broker checks only passwords.
     NoAuthorization,
+    /// Users from before the upgrade to 2.0.0 that have no policy may do everything.
+    ExemptUsers,
 }
 
 impl Unenforced {
@@ -22,6 +26,9 @@ impl Unenforced {
     pub fn of(config: &BTreeMap<String, String>) -> Option<Unenforced> {
         if is_on(config, "authorizationEnabled") {
             return None;
+        }
+        if config.get("authorizationEnabled").is_some_and(|value| value == AUTHORIZATION_WITH_EXEMPTIONS) {
+            return Some(Unenforced::ExemptUsers);
         }
         if is_on(config, "authenticationEnabled") {
             return Some(Unenforced::NoAuthorization);
@@ -43,6 +50,12 @@ impl Unenforced {
 impl fmt::Display for Unenforced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (effect, keys) = match self {
+            Unenforced::ExemptUsers => {
+                return f.write_str(
+                    "users from before the upgrade that have no policy may still do everything at this broker; give \
+                     each one a role with `mqadmin grantRole`",
+                );
+            }
             Unenforced::NoAuthentication => (
                 "it stores users and policies, but checks neither",
                 "authenticationEnabled=true and authorizationEnabled=true",

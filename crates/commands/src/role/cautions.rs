@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use raptormq_client::unstable::enforcement::Unenforced;
 use raptormq_config::{BrokerRole, BrokerSettings, ControllerSettings, Family as _};
 
 /// Directories that systemd empties at boot, or from which it deletes old files.
@@ -26,14 +25,6 @@ pub(super) fn warnings(settings: &BrokerSettings) -> Vec<String> {
              acknowledged messages that the new master lacks; remove the line, or set it to true"
                 .to_owned(),
         );
-    }
-    if settings.auth.keeps_users() && !settings.auth.authorization_enabled {
-        let unenforced = if settings.auth.authentication_enabled {
-            Unenforced::NoAuthorization
-        } else {
-            Unenforced::NoAuthentication
-        };
-        warnings.push(unenforced.to_string());
     }
     if !store.timer_wheel_enable {
         warnings.push(

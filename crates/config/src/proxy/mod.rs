@@ -28,6 +28,8 @@ pub struct ProxySettings {
     pub tls: TlsConfig,
     /// The proxy's own access checks, and the credentials that it signs with.
     pub auth: AuthConfig,
+    /// Whether `authorizationEnabled` was written. Otherwise it follows `authenticationEnabled`.
+    pub is_authorization_set: bool,
     environment: Environment,
 }
 
@@ -42,6 +44,7 @@ impl ProxySettings {
             client: ClientNetConfig::new(environment),
             tls: TlsConfig::new(environment),
             auth: AuthConfig::new(environment),
+            is_authorization_set: false,
             environment: environment.clone(),
         }
     }
@@ -93,6 +96,10 @@ impl ProxySettings {
         }
         if properties.get("grpcMaxInboundMessageSize").is_none() && properties.get("maxMessageSize").is_some() {
             loaded.fit_largest_message();
+        }
+        loaded.is_authorization_set |= properties.get("authorizationEnabled").is_some();
+        if properties.get("authenticationEnabled").is_some() && !loaded.is_authorization_set {
+            loaded.auth.authorization_enabled = loaded.auth.authentication_enabled;
         }
 
         let rules = dependent::of_proxy(&loaded);

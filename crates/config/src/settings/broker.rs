@@ -121,6 +121,9 @@ impl BrokerSettings {
         }
         derive_use_tls(&loaded.tls, &mut loaded.client, properties);
         loaded.record_origins(properties);
+        if properties.get("authenticationEnabled").is_some() && !loaded.is_authorization_set() {
+            loaded.auth.authorization_enabled = loaded.auth.authentication_enabled;
+        }
         *self = loaded;
         Ok(warnings)
     }
@@ -175,6 +178,11 @@ impl BrokerSettings {
         } else {
             &self.broker.broker_config_path
         }
+    }
+
+    /// Whether `authorizationEnabled` was written. Otherwise it follows `authenticationEnabled`.
+    pub fn is_authorization_set(&self) -> bool {
+        self.origins.contains_key("authorizationEnabled")
     }
 
     /// The URL of the bucket, from `tieredStoreUrl` or from RocketMQ's keys. `None` if tiered storage is off.
@@ -367,7 +375,7 @@ impl BrokerSettings {
     pub fn ignored_acl_warning(&self) -> Option<String> {
         let permissions = match self.auth.authorization_enabled {
             true => "",
-            false => " Without authorizationEnabled=true, every user has all permissions.",
+            false => " With authorizationEnabled=false, every user has all permissions.",
         };
         (self.broker.acl_enable && self.auth.authentication_enabled).then(|| {
             format!(

@@ -11,6 +11,8 @@ use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use raptormq_auth::Origin;
+use raptormq_auth::unstable::check_sample_login;
 use raptormq_auth::unstable::{LatestUsers, UserTable};
 use raptormq_auth::{UserCopy, UserInfo, UserSource, Users};
 use raptormq_protocol::code::RequestCode;
@@ -170,6 +172,8 @@ pub(crate) async fn verify(
     password: &str,
 ) -> Result<Arc<User>> {
     let peer = forwarded::client(&console.options.trusted_proxies, headers, peer);
+    check_sample_login(name, password, Origin { peer, client: peer })
+        .map_err(|error| Code::Login.because(error.to_string()))?;
     let logins = &console.logins;
     let counted = &name[..name.floor_char_boundary(256)];
     logins.admit(peer, counted)?;

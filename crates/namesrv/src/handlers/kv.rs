@@ -5,6 +5,7 @@ use raptormq_protocol::header::{
     DeleteKVConfigRequestHeader, GetKVConfigRequestHeader, GetKVConfigResponseHeader,
     GetKVListByNamespaceRequestHeader, PutKVConfigRequestHeader,
 };
+use raptormq_protocol::route::AUTHENTICATING_BROKERS;
 use raptormq_protocol::unstable::roster::FORGET_NAMESPACE;
 use raptormq_remoting::Response;
 
@@ -43,13 +44,18 @@ pub(super) fn get(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Fa
 }
 
 /// DELETE_KV_CONFIG (102).
-pub(super) fn delete(_: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failure> {
+pub(super) fn delete(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply, Failure> {
     let header: DeleteKVConfigRequestHeader<'_> = call.request.header()?;
     let (Some(namespace), Some(key)) = (header.namespace, header.key) else {
         return Err(Failure::system(PART_MISSING));
     };
     if namespace == FORGET_NAMESPACE {
         return roster::forget(call, key);
+    }
+    if namespace == AUTHENTICATING_BROKERS
+        && [call.from.0, call.from.1].iter().all(|ip| ip.to_canonical().is_loopback())
+    {
+        namesrv.signed_groups.release(&namesrv.routes.read(), key);
     }
     Ok(Reply::Persist(Change::DeleteKv { namespace: namespace.to_owned(), key: key.to_owned() }))
 }

@@ -27,6 +27,7 @@ use crate::name_server::NameServer;
 use crate::networks::Endpoints;
 use crate::persister::Change;
 use crate::routes::ConnectionId;
+use crate::signed_groups::{Claim, Verdict};
 
 /// A request and where it came from.
 pub(crate) struct Call<'c, 'a> {
@@ -36,6 +37,8 @@ pub(crate) struct Call<'c, 'a> {
     pub(crate) from: (IpAddr, IpAddr),
     /// `None` if a PROXY header shows that the peer is a load balancer.
     pub(crate) endpoints: Option<Endpoints>,
+    /// What a member has said about the signature, after [`Reply::AskMember`].
+    pub(crate) is_vouched: Option<bool>,
 }
 
 /// The result of a handler.
@@ -45,6 +48,8 @@ pub(crate) enum Reply {
     Now(Response),
     /// Persist this change, then respond with success.
     Persist(Change),
+    /// Ask the broker on this connection whether it knows the signer, then dispatch the request again.
+    AskMember(ConnectionId),
 }
 
 /// The response code and remark of a failed request.
@@ -111,7 +116,7 @@ pub(crate) fn dispatch(namesrv: &NameServer, call: &Call<'_, '_>) -> Reply {
     let result = match REQUESTS.iter().find(|(code, ..)| code.0 == call.request.code) {
         Some((_, Read, handler)) => handler(namesrv, call),
         Some((_, Registration | Write, handler)) => match namesrv.write_access.check(call.request, call.from) {
-            Ok(()) => handler(namesrv, call),
+            Ok(()) => as_member(namesrv, call, *handler),
             Err(remark) => Err(Failure { code: ResponseCode::NO_PERMISSION, remark }),
         },
         None => Err(Failure {
@@ -120,6 +125,31 @@ pub(crate) fn dispatch(namesrv: &NameServer, call: &Call<'_, '_>) -> Reply {
         }),
     };
     result.unwrap_or_else(|failure| Reply::Now(failure.into_response()))
+}
+
+/// Runs the handler, unless the request is a stranger's attempt to join or change a [signed group](crate::signed_groups).
+fn as_member(namesrv: &NameServer, call: &Call<'_, '_>, handler: Handler) -> Result<Reply, Failure> {
+    if namesrv.write_access.has_writers() {
+        return handler(namesrv, call);
+    }
+    let Some(claim) = Claim::of(call) else { return handler(namesrv, call) };
+
+    let verdict = namesrv.signed_groups.check(&namesrv.routes.read(), &claim, call.is_vouched == Some(true));
+    match verdict {
+        Verdict::Accepted => {}
+        Verdict::Unknown(member) if call.is_vouched.is_none() => return Ok(Reply::AskMember(member)),
+        Verdict::Unknown(_) | Verdict::Rejected => {
+            let remark = namesrv.write_access.reject_stranger(call.request, call.from, claim.name);
+            return Err(Failure { code: ResponseCode::NO_PERMISSION, remark });
+        }
+    }
+
+    let reply = handler(namesrv, call)?;
+    let is_rejected = matches!(&reply, Reply::Now(response) if !response.is_success());
+    if call.request.code == RequestCode::REGISTER_BROKER.0 && !is_rejected {
+        namesrv.signed_groups.record(&namesrv.routes.read(), &claim);
+    }
+    Ok(reply)
 }
 
 impl Failure {
@@ -199,7 +229,11 @@ mod testing {
         let frame = frame::split(&bytes, FRAME_BYTES_MAX).unwrap().unwrap();
         let mut scratch = Vec::new();
         let request = Command::decode(&bytes, &frame, &mut scratch).unwrap();
-        match dispatch(namesrv, &Call { request: &request, connection: 1, from: (LOOPBACK, LOOPBACK), endpoints }) {
+        match dispatch(
+            namesrv,
+            &Call { request: &request, connection: 1, from: (LOOPBACK, LOOPBACK), endpoints, is_vouched: Some(false) },
+        ) {
+            Reply::AskMember(_) => unreachable!("a member has been asked"),
             Reply::Now(response) => response,
             Reply::Persist(change) => match crate::persister::apply(namesrv, change) {
                 Ok(response) => response,

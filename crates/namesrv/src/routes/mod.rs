@@ -119,6 +119,16 @@ impl Routes {
         self.live.get(&BrokerKey::new(cluster, addr)).map(|live| live.data_version)
     }
 
+    /// The connection of the broker that is registered at this address.
+    pub(crate) fn connection_of(&self, cluster: &str, addr: &str) -> Option<ConnectionId> {
+        self.live.get(&BrokerKey::new(cluster, addr)).map(|live| live.connection)
+    }
+
+    /// The name of the broker that is registered at this address.
+    pub(crate) fn name_at(&self, cluster: &str, addr: &str) -> Option<&str> {
+        self.live.get(&BrokerKey::new(cluster, addr)).map(|live| live.broker_name.as_str())
+    }
+
     /// The addresses of the connection that a broker registered on.
     pub(crate) fn endpoints(&self, cluster: &str, addr: &str) -> Option<Endpoints> {
         self.live.get(&BrokerKey::new(cluster, addr))?.endpoints

@@ -15,6 +15,7 @@ use parking_lot::RwLock;
 use raptormq_auth::unstable::{LatestUsers, UserTable};
 use raptormq_auth::{AccessError, Authority, Checking, Credentials, Rules, UserCopy, UserSource, Users};
 use raptormq_config::AuthConfig;
+use raptormq_config::unstable::AUTHORIZATION_WITH_EXEMPTIONS;
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
@@ -59,6 +60,7 @@ pub trait AskBrokers: Send + Sync + 'static {
 pub(super) struct Cluster {
     brokers: Arc<dyn AskBrokers>,
     own: AuthConfig,
+    own_checking: Checking,
     has_own_file: bool,
     signs: bool,
     credentials: Option<Credentials>,
@@ -103,6 +105,7 @@ impl Cluster {
         Cluster {
             brokers,
             own: own.auth.clone(),
+            own_checking: own.checking(),
             has_own_file: own.plain.is_some(),
             signs: own.signs(),
             // An invalid setting has already been rejected at startup.
@@ -189,7 +192,7 @@ impl Cluster {
             let was_open = self.was_open().unwrap_or(!self.signs);
             for broker in open {
                 if self.own.authentication_enabled {
-                    checking.push(Broker { mode: Mode::Users(Checking::new(&self.own)), ..broker });
+                    checking.push(Broker { mode: Mode::Users(self.own_checking.clone()), ..broker });
                 } else if failure.is_none() || was_open {
                     checking.push(broker);
                 }
@@ -323,12 +326,15 @@ impl Mode {
         let value = |key: &str| setting(settings, key);
         let is_on = |key: &str| value(key).eq_ignore_ascii_case("true");
         if is_on("authenticationEnabled") || is_on("authorizationEnabled") {
-            return Mode::Users(Checking::new(&AuthConfig {
-                authorization_enabled: is_on("authorizationEnabled"),
+            let honors_exemptions = value("authorizationEnabled") == AUTHORIZATION_WITH_EXEMPTIONS;
+            let mut checking = Checking::new(&AuthConfig {
+                authorization_enabled: is_on("authorizationEnabled") || honors_exemptions,
                 authentication_whitelist: value("authenticationWhitelist").to_owned(),
                 authorization_whitelist: value("authorizationWhitelist").to_owned(),
                 ..AuthConfig::default()
-            }));
+            });
+            checking.honors_exemptions = honors_exemptions;
+            return Mode::Users(checking);
         }
         if is_on("aclEnable") { Mode::Accounts } else { Mode::Open }
     }
@@ -340,6 +346,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use parking_lot::Mutex;
+    use raptormq_testkit::grpc_signature;
 
     use super::*;
     use crate::access::{Access, Caller, Origin, Want};
@@ -382,10 +389,10 @@ mod tests {
     }
 
     async fn call(access: &Access, name: &str) -> Result<Caller, AccessError> {
-        // printf 20260801T101500Z | openssl dgst -sha1 -hmac 12345678
-        let header = format!("MQv2-HMAC-SHA1 Credential={name}, Signature=89bce098a99cd2d2c3b97058610b037e4e761253");
+        let date = grpc_signature::date(0);
+        let header = grpc_signature::authorization(&date, name, "12345678");
         let from = Origin { peer: Ipv4Addr::LOCALHOST.into(), client: Ipv4Addr::LOCALHOST.into() };
-        access.grpc("SendMessageRequest", Some(&header), Some("20260801T101500Z"), from).await
+        access.grpc("SendMessageRequest", Some(&header), Some(&date), from).await
     }
 
     #[tokio::test(start_paused = true)]

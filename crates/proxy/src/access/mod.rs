@@ -32,9 +32,6 @@ const FILE_INTERVAL: Duration = Duration::from_secs(1);
 const NO_USERS: &str =
     "the proxy has authenticationEnabled, but its broker has no user store; set that key in broker.conf too";
 
-const UNENFORCED: &str = "permissions are not enforced by this proxy or by its brokers, so any user can use any topic; \
-    set authorizationEnabled=true in broker.conf";
-
 /// The proxy's access control. The default admits everyone.
 #[derive(Clone, Default)]
 pub struct Access(Option<Arc<Checker>>);
@@ -44,6 +41,8 @@ pub struct Access(Option<Arc<Checker>>);
 pub struct Checks {
     /// The settings of ACL 2.0.
     pub auth: AuthConfig,
+    /// Whether `authorizationEnabled` has its default; see [`Checking::honors_exemptions`].
+    pub honors_exemptions: bool,
     /// The proxy's own accounts, if `enableACL` is set. They apply if the brokers have no access control, or do not
     /// expose their accounts.
     pub plain: Option<PlainAcl>,
@@ -57,7 +56,6 @@ struct Checker {
     /// Whether the proxy signs its requests, and therefore has permissions that its clients lack.
     signs: bool,
     following: Once,
-    unenforced_warning: Once,
     rejections: RejectionLog,
 }
 
@@ -105,14 +103,15 @@ impl Access {
             Authority::Accounts(_) => true,
             Authority::Users(_, checking) => checking.has_rights,
         });
-        if (own.auth.authorization_enabled || own.plain.is_some()) && !is_checked_by_broker {
+        if ((own.auth.authorization_enabled && !own.honors_exemptions) || own.plain.is_some()) && !is_checked_by_broker
+        {
             tracing::warn!(
                 "unless the brokers also check permissions, a consumer can have any message copied into its retry or \
                  dead-letter topic; set authorizationEnabled or aclEnable in broker.conf"
             );
         }
         let (following, rejections) = (Once::new(), audited_rejections("proxy"));
-        Access(Some(Arc::new(Checker { source, own, signs, following, unenforced_warning: Once::new(), rejections })))
+        Access(Some(Arc::new(Checker { source, own, signs, following, rejections })))
     }
 
     /// Authenticates a gRPC call by its `authorization` and `x-mq-date-time` headers. `request` is the name of the
@@ -171,7 +170,6 @@ impl Access {
         if let Source::Cluster(cluster) = &checker.source {
             cluster.follow();
             cluster.refresh().await;
-            checker.warn_if_unenforced();
         }
     }
 
@@ -242,19 +240,19 @@ impl fmt::Debug for Access {
 }
 
 impl Checks {
+    /// The checks of a proxy whose brokers store users, but check nothing.
+    fn checking(&self) -> Checking {
+        let mut checking = Checking::new(&self.auth);
+        checking.honors_exemptions = self.honors_exemptions;
+        checking
+    }
+
     fn signs(&self) -> bool {
         !self.auth.inner_client_authentication_credentials.trim().is_empty()
     }
 }
 
 impl Checker {
-    /// Warns once if neither the proxy nor its brokers check the permissions of users. In local mode, the broker warns.
-    fn warn_if_unenforced(&self) {
-        if matches!(self.authority(), Ok((Authority::Users(_, checking), _)) if !checking.has_rights) {
-            self.unenforced_warning.call_once(|| tracing::warn!(target: raptormq_config::TERMINAL, "{UNENFORCED}"));
-        }
-    }
-
     /// The current authority, and whether it comes from the proxy's own file, which is unknown to brokers.
     fn authority(&self) -> Result<(Authority, bool), AccessError> {
         let own = &self.own.auth;
@@ -263,15 +261,21 @@ impl Checker {
             Source::Local(broker) => match broker.authority() {
                 Authority::Open if own.authentication_enabled => {
                     let users = broker.users().ok_or_else(|| AccessError::Unavailable(NO_USERS.to_owned()))?;
-                    Authority::Users(users, Arc::new(Checking::new(own)))
+                    Authority::Users(users, Arc::new(self.own.checking()))
                 }
                 authority => authority,
             },
         };
         Ok(match (of_brokers, &self.own.plain) {
             (Authority::Open, Some(plain)) => (Authority::Accounts(Arc::clone(&plain.rules())), true),
-            (Authority::Users(users, mut checking), _) if own.authorization_enabled && !checking.has_rights => {
-                Arc::make_mut(&mut checking).has_rights = true;
+            (Authority::Users(users, mut checking), _) if own.authorization_enabled => {
+                let honors_exemptions =
+                    self.own.honors_exemptions && (checking.honors_exemptions || !checking.has_rights);
+                if !checking.has_rights || checking.honors_exemptions != honors_exemptions {
+                    let checking = Arc::make_mut(&mut checking);
+                    checking.has_rights = true;
+                    checking.honors_exemptions = honors_exemptions;
+                }
                 (Authority::Users(users, checking), false)
             }
             (authority, _) => (authority, false),

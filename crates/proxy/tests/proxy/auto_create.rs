@@ -8,7 +8,7 @@ use raptormq_protocol::json;
 use raptormq_remoting::Request;
 use raptormq_testkit::{Peer, Slave};
 
-use crate::permissions::{SIGNATURE, signed};
+use crate::permissions::{PASSWORD, signed};
 use crate::receiving::{receive, receive_request};
 use crate::routes::{endpoints, route};
 use crate::support::*;
@@ -248,7 +248,7 @@ accounts:
             let fixture =
                 Fixture::with(mode, &keys, if mode == Mode::Cluster { &proxy_keys } else { &[ENABLED] }).await;
             let unsigned = fixture.client("client");
-            let [sending, reading] = ["sending", "reading"].map(|user| signed(&unsigned, user, SIGNATURE));
+            let [sending, reading] = ["sending", "reading"].map(|user| signed(&unsigned, user, PASSWORD));
             let forged = signed(&unsigned, "sending", &"0".repeat(40));
             for (client, topic) in [(&unsigned, "New"), (&forged, "New"), (&reading, "New"), (&sending, "Other")] {
                 let status = send(client, topic, "NORMAL").await;

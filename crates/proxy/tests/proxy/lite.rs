@@ -17,7 +17,7 @@ use raptormq_remoting::{Request, Response};
 use raptormq_testkit::{Impostor, Peer, peer};
 
 use crate::failover::route_is;
-use crate::permissions::{SIGNATURE, signed};
+use crate::permissions::{PASSWORD, signed};
 use crate::receiving::{Received, ack, change, fixture, forward, receive, receive_request, suspend, take};
 use crate::routes::{endpoints, route};
 use crate::support::*;
@@ -375,7 +375,7 @@ async fn a_user_needs_only_the_permissions_for_parent_and_group() {
         assert!(fixture.admin(request).await.is_success());
     }
     crate::health::is_ready(&fixture.proxy).await;
-    let [client, outsider] = ["shopping", "outsider"].map(|user| signed(&fixture.client("c"), user, SIGNATURE));
+    let [client, outsider] = ["shopping", "outsider"].map(|user| signed(&fixture.client("c"), user, PASSWORD));
     synced(&client, PartialAdd, &["a"]).await;
     assert_eq!(sync(&outsider, sync_request(CompleteAdd, &[])).await.code, 40100);
     assert_eq!(outsider.terminate().await, 40100);

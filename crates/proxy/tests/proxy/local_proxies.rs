@@ -13,7 +13,7 @@ use raptormq_remoting::{Request, Response};
 use raptormq_testkit::{Cluster, Peer, Slave, peer};
 use tempfile::TempDir;
 
-use crate::permissions::{ACCOUNTS, SIGNATURE, signed};
+use crate::permissions::{ACCOUNTS, PASSWORD, signed};
 use crate::receiving::receive_request;
 use crate::routes::{endpoints, route};
 use crate::support::*;
@@ -101,7 +101,7 @@ impl Node {
     }
 
     fn client(&self) -> Client {
-        signed(&self.unsigned_client(), "shopping", SIGNATURE)
+        signed(&self.unsigned_client(), "shopping", PASSWORD)
     }
 
     async fn admin(&self, request: Request) -> Response {

@@ -1,7 +1,7 @@
 //! No gRPC call bypasses the broker's access control, even though the proxy's own settings enable none.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -13,7 +13,7 @@ use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_protocol::code::RequestCode;
 use raptormq_proxy::access::{Access, AskBrokers, Checks, Origin};
 use raptormq_remoting::Request;
-use raptormq_testkit::{Peer, rejections, request_table};
+use raptormq_testkit::{Peer, grpc_signature, rejections, request_table};
 
 use crate::receiving::{ack, receive, receive_request, take};
 use crate::support::{Client, Fixture, Mode, Queues, call, code, consumer, plain, producer, until};
@@ -30,17 +30,16 @@ accounts:
   topicPerms: ['T=PUB|SUB']
   groupPerms: ['G=SUB']
 ";
-/// Clients send their local time here, so an old date must be accepted.
-const DATE: &str = "20200101T000000Z";
-/// `printf %s $DATE | openssl dgst -sha1 -hmac 12345678`
-pub(crate) const SIGNATURE: &str = "3f1acbcd1b305be1bb21a1c4686f6415e450b68d";
+/// Clients send their local time here.
+static DATE: LazyLock<String> = LazyLock::new(|| grpc_signature::date(14));
+pub(crate) const PASSWORD: &str = "12345678";
 
-pub(crate) fn signed(client: &Client, user: &str, signature: &str) -> Client {
-    client.with("x-mq-date-time", DATE).with("authorization", &authorization(user, signature))
+pub(crate) fn signed(client: &Client, user: &str, password: &str) -> Client {
+    client.with("x-mq-date-time", &DATE).with("authorization", &authorization(user, password))
 }
 
-fn authorization(user: &str, signature: &str) -> String {
-    format!("MQv2-HMAC-SHA1 Credential={user}//Rocketmq, SignedHeaders=x-mq-date-time, Signature={signature}")
+fn authorization(user: &str, password: &str) -> String {
+    grpc_signature::authorization(&DATE, user, password)
 }
 
 /// The code of a unary call with these fields.
@@ -93,7 +92,7 @@ async fn every_call_is_checked(mode: Mode, switches: &[&str]) {
     fixture.topic("Secret", "MIXED", Queues { read: 1, write: 1, perm: 6 }).await;
 
     let unsigned = fixture.client("client").with("x-mq-authorization-ak", "operator");
-    let shopping = signed(&unsigned, "shopping", SIGNATURE);
+    let shopping = signed(&unsigned, "shopping", PASSWORD);
     let allowed = [&topic_calls(&shopping, "T").await[..], &consumer_calls(&shopping, "G", "T").await].concat();
     assert!(allowed[0] == 20000 && allowed.iter().all(|code| *code != 40100), "{allowed:?}");
 
@@ -127,7 +126,7 @@ async fn every_call_is_checked(mode: Mode, switches: &[&str]) {
 
     // Another user cannot take over the session by claiming its client id.
     let _session = shopping.exchange_settings(consumer("G", "T", "*")).await;
-    for other in [signed(&unsigned, "outsider", SIGNATURE), signed(&unsigned, "shopping", &"0".repeat(40)), unsigned] {
+    for other in [signed(&unsigned, "outsider", PASSWORD), signed(&unsigned, "shopping", &"0".repeat(40)), unsigned] {
         assert_eq!(
             [other.heartbeat().await, other.terminate().await, settings_code(&other, producer("")).await],
             [40100; 3]
@@ -200,8 +199,8 @@ async fn the_manual_lists_the_permission_and_the_limit_of_every_call() {
     let fixture = Fixture::with(Mode::Local, &keys, &[]).await;
     let raw = Raw::connect(&fixture).await;
     let call = async |method: &str, user: &str, request: &[u8]| {
-        let authorization = authorization(user, SIGNATURE);
-        let headers = [("x-mq-date-time", DATE), ("authorization", &authorization), ("x-mq-client-id", user)];
+        let authorization = authorization(user, PASSWORD);
+        let headers = [("x-mq-date-time", DATE.as_str()), ("authorization", &authorization), ("x-mq-client-id", user)];
         raw.call(method, &headers, &[request]).await
     };
     // Every response has its status in the same field.
@@ -248,7 +247,7 @@ async fn an_ack_on_the_white_list_needs_no_permission_at_the_broker() {
         ("authorizationWhitelist", "apache.rocketmq.v2.AckMessageRequest"),
     ];
     let fixture = Fixture::with(Mode::Local, &[&switches[..], &more].concat(), &[]).await;
-    let [shopping, outsider] = ["shopping", "outsider"].map(|user| signed(&fixture.client(user), user, SIGNATURE));
+    let [shopping, outsider] = ["shopping", "outsider"].map(|user| signed(&fixture.client(user), user, PASSWORD));
     shopping.sent(plain("T", "a")).await;
     let handle = take(&shopping, receive_request(|_| ())).await.handles.remove(0);
     assert_eq!(ack(&outsider, "G", &[&handle]).await, 20000);
@@ -264,7 +263,7 @@ async fn the_proxy_follows_changes_of_its_own_accounts() {
     access.refresh().await;
     let is_admitted = async |user| {
         let from = Origin { peer: [127, 0, 0, 1].into(), client: [127, 0, 0, 1].into() };
-        access.grpc("HeartbeatRequest", Some(&authorization(user, SIGNATURE)), Some(DATE), from).await.is_ok()
+        access.grpc("HeartbeatRequest", Some(&authorization(user, PASSWORD)), Some(&DATE), from).await.is_ok()
     };
     assert!(is_admitted("shopping").await && !is_admitted("checkout-2").await);
 
@@ -284,7 +283,7 @@ async fn rejections_at_both_ports_are_logged_without_the_signature() {
             .await;
     let client = fixture.client("client");
     assert_eq!(signed(&client, "audited", &"0".repeat(40)).heartbeat().await, 40100);
-    assert_eq!(code(signed(&client, "audited", SIGNATURE).send([plain("T", "id")]).await.status), 40100);
+    assert_eq!(code(signed(&client, "audited", PASSWORD).send([plain("T", "id")]).await.status), 40100);
     let route = Request::new(RequestCode::GET_ROUTEINFO_BY_TOPIC).field("topic", "T").field("AccessKey", "audited");
     Peer::new(fixture.proxy.remoting_address().unwrap().to_string()).rejected(route).await;
 
@@ -325,7 +324,7 @@ async fn a_broker_that_has_missed_a_change_of_users_does_not_take_over_from_one_
         *brokers.0.lock() = running.iter().copied().collect();
         access.refresh().await;
         let from = Origin { peer: [127, 0, 0, 1].into(), client: [127, 0, 0, 1].into() };
-        access.grpc("HeartbeatRequest", Some(&authorization("shopping", SIGNATURE)), Some(DATE), from).await.is_ok()
+        access.grpc("HeartbeatRequest", Some(&authorization("shopping", PASSWORD)), Some(&DATE), from).await.is_ok()
     };
     assert!(is_admitted_with(&[("a", CURRENT), ("b", "old")]).await);
     assert!(!is_admitted_with(&[("b", "old")]).await);
@@ -367,7 +366,7 @@ async fn a_user_that_was_deleted_while_a_broker_was_down_is_not_taken_from_that_
         access.refresh().await;
         for (index, user) in ALL.iter().enumerate() {
             let from = Origin { peer: [127, 0, 0, 1].into(), client: [127, 0, 0, 1].into() };
-            let result = access.grpc("HeartbeatRequest", Some(&authorization(user, SIGNATURE)), Some(DATE), from).await;
+            let result = access.grpc("HeartbeatRequest", Some(&authorization(user, PASSWORD)), Some(&DATE), from).await;
             assert_eq!(result.is_ok(), index < user_count, "{user} of {user_count}");
         }
     }

@@ -6,7 +6,7 @@ use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_remoting::Request;
 use raptormq_testkit::Peer;
 
-use crate::permissions::{SIGNATURE, signed};
+use crate::permissions::{PASSWORD, signed};
 use crate::support::{Fixture, Mode, code, plain};
 
 const ACCOUNTS: &str = "
@@ -27,7 +27,7 @@ async fn each_user_has_its_own_limit(mode: Mode) {
     let keys = [("rocketmqHome", home.path().to_str().unwrap()), ("aclEnable", "true"), ("userRateLimits", limits)];
     let inner = [("innerClientAuthenticationCredentials", r#"{"accessKey":"operator","secretKey":"12345678"}"#)];
     let fixture = Fixture::with(mode, &keys, if mode == Mode::Cluster { &inner } else { &[] }).await;
-    let [noisy, quiet] = ["noisy-user", "quiet-user"].map(|user| signed(&fixture.client(user), user, SIGNATURE));
+    let [noisy, quiet] = ["noisy-user", "quiet-user"].map(|user| signed(&fixture.client(user), user, PASSWORD));
     let mut large = plain("T", "id");
     large.body = vec![b'x'; 10_000].into();
 

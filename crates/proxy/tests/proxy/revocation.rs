@@ -6,7 +6,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use tempfile::TempDir;
 
-use crate::permissions::{ACCOUNTS, SIGNATURE, signed};
+use crate::permissions::{ACCOUNTS, PASSWORD, signed};
 use crate::receiving::{ack, change, receive, receive_request, take};
 use crate::support::*;
 
@@ -35,7 +35,7 @@ impl Secured {
     }
 
     fn client(&self, user: &str) -> Client {
-        signed(&self.fixture.client(user), user, SIGNATURE)
+        signed(&self.fixture.client(user), user, PASSWORD)
     }
 
     /// Changes the account `shopping`, and waits until its new calls are rejected.

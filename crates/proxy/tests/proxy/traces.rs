@@ -16,7 +16,7 @@ use raptormq_remoting::{Request, Response};
 use raptormq_testkit::{Impostor, free_broker_port, peer};
 
 use crate::failover::register;
-use crate::permissions::{ACCOUNTS, SIGNATURE, signed};
+use crate::permissions::{ACCOUNTS, PASSWORD, signed};
 use crate::receiving::{change, fixture, forward, receive_request, take};
 use crate::support::{Client, Fixture, Mode, call, code, message, now_ms, plain, proxy, until};
 
@@ -78,10 +78,10 @@ async fn a_client_without_permission_on_the_trace_topic_is_traced_from_send_to_a
         ];
         let inner = ("innerClientAuthenticationCredentials", r#"{"accessKey":"operator","secretKey":"12345678"}"#);
         let fixture = Fixture::with(mode, &broker_keys, &[ENABLED, inner]).await;
-        let outsider = signed(&fixture.client("outsider"), "outsider", SIGNATURE);
+        let outsider = signed(&fixture.client("outsider"), "outsider", PASSWORD);
         assert_eq!(code(outsider.send([plain("T", "id")]).await.status), 40100);
 
-        let client = signed(&fixture.client("client"), "shopping", SIGNATURE);
+        let client = signed(&fixture.client("client"), "shopping", PASSWORD);
         let order = message("T", "id", |system| {
             system.tag = Some("paid".into());
             system.keys = vec!["a".into(), "b".into()];

@@ -87,10 +87,7 @@ async fn a_check_is_resolved_with_pub_on_the_topic_and_by_no_other_user() {
         for request in [account.field("username", name), acl.field("subject", &format!("User:{name}"))] {
             assert!(fixture.admin(request).await.is_success());
         }
-        // `printf 20200101T000000Z | openssl dgst -sha1 -hmac 12345678`
-        let signature = "SignedHeaders=x-mq-date-time, Signature=3f1acbcd1b305be1bb21a1c4686f6415e450b68d";
-        let client = fixture.client(name).with("x-mq-date-time", "20200101T000000Z");
-        client.with("authorization", &format!("MQv2-HMAC-SHA1 Credential={name}, {signature}"))
+        crate::permissions::signed(&fixture.client(name), name, "12345678")
     };
     let (owner, other) = (user("owner", "T").await, user("other", "U").await);
     until("the proxy knows both users", async || end(&other, "U", "0-0-broker-a", Unspecified).await == 20000).await;

@@ -266,10 +266,4 @@ fn settings_that_would_protect_nothing_are_reported_at_the_start() {
     let unverified = ["-Dtls.enable=true", "-Dtls.client.verifyHostname=true", "-Dtls.client.authServer=false"];
     let ended = servers.tool(&[&["admin"], &unverified[..], &["clusterList"]].concat());
     assert!(ended.status != Some(0) && ended.stderr.contains("when tls.client.verifyHostname=true"), "{ended:?}");
-    for (keys, is_warned) in
-        [("", false), ("authenticationEnabled=true", true), ("authenticationEnabled=true\nhaSharedSecret=hush", false)]
-    {
-        let stderr = servers.start(0, keys).stop("TERM").stderr;
-        assert_eq!(stderr.contains("whoever reaches haListenPort"), is_warned, "{keys}: {stderr}");
-    }
 }

@@ -148,7 +148,6 @@ fn doctor_gives_the_warnings_of_the_start() {
         ("brokerIP1=1..2", &[], "brokerIP1=1..2 cannot be resolved here"),
         (&format!("metricsExporterType=PROM\nmetricsPromExporterPort={taken}"), &[], "without metrics"),
         ("", &[("store/config/topics.json", "{"), ("store/config/topics.json.bak", "{}")], "topics.json.bak is used"),
-        (&format!("{USERS}\n{}", dledger(free_broker_port())), &[], "haSharedSecret"),
     ];
     for (lines, files, text) in cases {
         let site = Site::new(lines, files);
@@ -239,5 +238,5 @@ async fn acl_enable_beside_users_is_ignored_with_a_warning() {
         assert_eq!(client.admin().runtime_info(&address).await.is_ok(), is_accepted, "{name}");
     }
     let warnings = broker.stop("TERM").stderr;
-    assert!(warnings.contains("aclEnable=true is ignored") && warnings.contains("authorizationEnabled"), "{warnings}");
+    assert!(warnings.contains("aclEnable=true is ignored"), "{warnings}");
 }

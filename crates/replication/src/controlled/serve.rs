@@ -85,9 +85,9 @@ async fn admit<H: ControlledHost>(
     slot: &Slot,
     transport: Transport,
 ) -> Result<(Admitted<H>, Transport), Disconnect> {
-    let mut transport = port::admit(&*mode.host, transport).await?;
+    let (mut transport, head) = port::admit(&*mode.host, slot, transport).await?;
     let limit = mode.host.slaves().options.housekeeping_interval;
-    let admitted = within(limit, greet(mode, slot, transport.stream())).await?;
+    let admitted = within(limit, greet(mode, slot, head, transport.stream())).await?;
     Ok((admitted, transport))
 }
 
@@ -99,9 +99,13 @@ async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, Disconn
 async fn greet<H: ControlledHost>(
     mode: &Controlled<H>,
     slot: &Slot,
+    head: Option<i64>,
     stream: &mut dyn Connection,
 ) -> Result<Admitted<H>, Disconnect> {
-    let head = stream.read_i64().await?;
+    let head = match head {
+        Some(head) => head,
+        None => stream.read_i64().await?,
+    };
     if secret::is_greeting(head) {
         return Err(Rejection::ExpectsSecret.into());
     }

@@ -16,6 +16,7 @@ mod large_tables;
 mod limits;
 mod members;
 mod message_state;
+mod passwords;
 mod producing;
 mod promotion;
 mod pulling;

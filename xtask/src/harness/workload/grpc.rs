@@ -10,7 +10,7 @@ use raptormq_grpc::unstable::receive_message_response::Content;
 use raptormq_grpc::unstable::settings::PubSub;
 use raptormq_grpc::unstable::telemetry_command::Command;
 use raptormq_protocol::body::LiteSubscriptionAction;
-use ring::hmac;
+use raptormq_testkit::grpc_signature;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
@@ -24,8 +24,6 @@ use crate::harness::topology::broker_name;
 
 /// The shortest that the proxy allows.
 const POLLING_TIME: Duration = Duration::from_secs(5);
-/// The proxy does not check the age of a signature.
-const DATE: &str = "20250101T000000Z";
 
 pub(super) struct Grpc {
     pub(super) channel: Channel,
@@ -60,12 +58,11 @@ impl Grpc {
     pub(super) fn new(load: &Load, id: String) -> Grpc {
         let endpoint =
             Endpoint::from_shared(format!("http://{}:8081", load.proxy_host)).expect("the host is an address");
-        let mut headers = vec![("x-mq-client-id", id), ("x-mq-date-time", DATE.to_owned())];
+        // A signature lasts for a day, which is longer than any schedule.
+        let date = grpc_signature::date(0);
+        let mut headers = vec![("x-mq-client-id", id), ("x-mq-date-time", date.clone())];
         if let Some((name, password)) = load.user() {
-            let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
-            let hex: String = hmac::sign(&key, DATE.as_bytes()).as_ref().iter().map(|it| format!("{it:02x}")).collect();
-            let header = format!("MQv2-HMAC-SHA1 Credential={name}, SignedHeaders=x-mq-date-time, Signature={hex}");
-            headers.push(("authorization", header));
+            headers.push(("authorization", grpc_signature::authorization(&date, name, password)));
         }
         Grpc { channel: endpoint.connect_timeout(REQUEST_TIMEOUT).connect_lazy(), headers }
     }

@@ -69,6 +69,10 @@ pub(super) async fn join(
     if let Some(tls) = cluster.ha_tls.clone() {
         bound = bound.with_tls(tls);
     }
+    let access = &cluster.core.access;
+    if access.is_on || access.control.inner.is_some() {
+        bound = bound.with_passwords(access.passwords.clone());
+    }
 
     if cluster.core.store.epochs().is_empty() {
         outlast_other_master(cluster, &replica.client, member.group()).await;

@@ -86,7 +86,8 @@ fn advice(code: ResponseCode) -> &'static str {
     if code != ResponseCode::NO_PERMISSION {
         return "";
     }
-    "; innerClientAuthenticationCredentials of this broker must be listed in namesrvWriteCredentials of the name server"
+    "; innerClientAuthenticationCredentials of this broker must be listed in namesrvWriteCredentials of the name server, \
+     or without that key be valid in this broker's group"
 }
 
 impl From<CallError> for NotRegistered {

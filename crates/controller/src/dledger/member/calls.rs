@@ -54,7 +54,8 @@ impl Shared {
             }
 
             let log_file_bytes = self.log_file_bytes.get().copied();
-            hello::exchange(&self.options, log_file_bytes, &mut connection, Some((to, purpose))).await?;
+            let passwords = self.passwords.get().map(|passwords| &**passwords);
+            hello::exchange(&self.options, passwords, log_file_bytes, &mut connection, Some((to, purpose))).await?;
             Ok(connection)
         };
 

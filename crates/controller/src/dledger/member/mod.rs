@@ -86,6 +86,7 @@ impl Member {
             persister: Arc::new(Persister::new(saved, machine.disk)),
             network: machine.network,
             tls: OnceLock::new(),
+            passwords: OnceLock::new(),
             idle: Mutex::default(),
             log_file_bytes: OnceLock::new(),
             options,
@@ -100,6 +101,11 @@ impl Member {
     /// Must be called before [`Member::run`].
     pub(crate) fn set_tls(&self, tls: Arc<dyn Tls>) {
         self.0.tls.get_or_init(|| tls);
+    }
+
+    /// Must be called before [`Member::run`].
+    pub(crate) fn set_passwords(&self, passwords: Arc<dyn crate::Passwords>) {
+        self.0.passwords.get_or_init(|| passwords);
     }
 
     /// Participates in the group for as long as the future is polled. Must be called only once.
@@ -222,6 +228,8 @@ struct Shared {
     network: Arc<dyn Network>,
     /// Empty with `haTlsMode=disabled`.
     tls: OnceLock<Arc<dyn Tls>>,
+    /// Empty without access control and inner credentials.
+    passwords: OnceLock<Arc<dyn crate::Passwords>>,
     persister: Arc<Persister>,
     view: Observed<View>,
     /// Notified when a heartbeat is due.

@@ -1,18 +1,21 @@
 //! The peer port.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
 
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::calls::{Call, DIAL_TIMEOUT, IDLE_MAX};
 use super::{Node, heartbeats, join};
 use crate::dledger::peer::hello::{self, Purpose, Rejection};
 use crate::dledger::peer::{read_frame, write_frame};
-use crate::{Connection, Listener, MemberId};
+use crate::{Connection, Listener, MemberId, Passwords};
 
 /// A connection without a hello is closed once this many newer ones have arrived, so idle connections cannot lock out
 /// members.
@@ -24,9 +27,15 @@ struct Inbound {
     id: MemberId,
     purpose: Purpose,
     connection: Box<dyn Connection>,
+    /// Lives as long as the connection is served.
+    presence: Arc<()>,
 }
 
+/// For each member, the latest connection for heartbeats on which it has proved its credentials.
+type Proven = Mutex<BTreeMap<MemberId, Weak<()>>>;
+
 pub(super) async fn run(node: &Node, mut listener: Box<dyn Listener>) {
+    let proven = Proven::default();
     let mut greeting = FuturesUnordered::new();
     let mut serving = FuturesUnordered::new();
     let mut latest = VecDeque::<AbortHandle>::new();
@@ -46,7 +55,7 @@ pub(super) async fn run(node: &Node, mut listener: Box<dyn Listener>) {
                     continue;
                 }
 
-                let (greeted, handle) = abortable(greet(node, connection));
+                let (greeted, handle) = abortable(greet(node, &proven, connection));
                 greeting.push(greeted);
                 latest.push_back(handle);
                 if latest.len() > UNAUTHENTICATED_MAX && let Some(oldest) = latest.pop_front() {
@@ -57,15 +66,21 @@ pub(super) async fn run(node: &Node, mut listener: Box<dyn Listener>) {
     }
 }
 
-async fn greet(node: &Node, mut connection: Box<dyn Connection>) -> Option<Inbound> {
+async fn greet(node: &Node, proven: &Proven, mut connection: Box<dyn Connection>) -> Option<Inbound> {
     let ip = connection.address().ok()?.ip().to_canonical();
     let shared = &node.shared;
     let greeting = async move {
         if let Some(tls) = shared.tls.get() {
             connection = tls.accept(connection.into_socket()?).await.map_err(Rejection::from_tls_error)?;
         }
-        let hello =
-            hello::exchange(&shared.options, shared.log_file_bytes.get().copied(), &mut connection, None).await?;
+        let passwords = shared.passwords.get().map(|passwords| &**passwords);
+        let log_file_bytes = shared.log_file_bytes.get().copied();
+        let hello = hello::exchange(&shared.options, passwords, log_file_bytes, &mut connection, None).await?;
+
+        let needs_proof = shared.options.secret.is_empty() && passwords.is_some_and(Passwords::are_required);
+        if needs_proof && !hello.has_proof && !may_lack_proof(node, proven, hello.id, ip).await {
+            return Err(Rejection::Unproven);
+        }
         Ok((hello, connection))
     };
 
@@ -73,7 +88,11 @@ async fn greet(node: &Node, mut connection: Box<dyn Connection>) -> Option<Inbou
         Ok((hello, connection)) => {
             check_broker_name(node, hello.id, &hello.broker_name);
             let (_, purpose) = hello.wants?;
-            Some(Inbound { id: hello.id, purpose, connection })
+            let presence = Arc::new(());
+            if hello.has_proof && purpose == Purpose::Heartbeats {
+                proven.lock().insert(hello.id, Arc::downgrade(&presence));
+            }
+            Some(Inbound { id: hello.id, purpose, connection, presence })
         }
         // Health checks connect and close.
         Err(Rejection::Io(_) | Rejection::Foreign) => None,
@@ -82,6 +101,20 @@ async fn greet(node: &Node, mut connection: Box<dyn Connection>) -> Option<Inbou
             None
         }
     }
+}
+
+/// A member of an earlier release, or with an outdated password, is known only by the addresses in `dLegerPeers`. Nobody
+/// can use that to pose as a member that is connected and has proved its credentials.
+async fn may_lack_proof(node: &Node, proven: &Proven, member: MemberId, ip: IpAddr) -> bool {
+    if proven.lock().get(&member).is_some_and(|presence| presence.strong_count() > 0) {
+        return false;
+    }
+
+    let Some(peer) = node.group().peer(member) else { return false };
+    let addresses = (node.shared.options.resolve)(peer.address.clone()).await.unwrap_or_default();
+    // Connections to any loopback address come from the first one.
+    let is_same = |listed: IpAddr| listed == ip || (listed.is_loopback() && ip.is_loopback());
+    addresses.iter().any(|address| is_same(address.ip().to_canonical()))
 }
 
 /// Warns if another member has a different `brokerName`.
@@ -100,7 +133,7 @@ fn check_broker_name(node: &Node, member: MemberId, broker_name: &str) {
 }
 
 async fn serve(node: &Node, inbound: Inbound) -> io::Result<()> {
-    let Inbound { id, purpose, mut connection } = inbound;
+    let Inbound { id, purpose, mut connection, presence: _presence } = inbound;
     match purpose {
         Purpose::Heartbeats => heartbeats::send(node, connection).await,
         Purpose::Log => {

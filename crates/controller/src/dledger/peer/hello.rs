@@ -3,6 +3,7 @@
 //! ```text
 //! each side, at once    "RaptorG1" (8), a frame with its Hello
 //! with haSharedSecret   a frame with the HMAC-SHA256 of its own Hello and the other's
+//! with two challenges   from the side that has dialled, a frame with its proof for the two Hellos
 //! ```
 
 use std::io;
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::{read_frame, write_frame};
-use crate::{MemberId, Options};
+use crate::{MemberId, Options, Passwords};
 
 /// A Java broker starts with a frame length, whose first byte is 0, so it never sends this. The digit is the version.
 const MAGIC: [u8; 8] = *b"RaptorG1";
@@ -40,6 +41,12 @@ pub(crate) struct Hello {
     nonce: Option<[u8; 16]>,
     /// `mappedFileSizeCommitLog`; `None` from an earlier release.
     log_file_bytes: Option<u64>,
+    /// Present if the sender has no secret, but [`Passwords`]. Releases before 2.0.0 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    challenge: Option<[u8; 16]>,
+    /// Whether the sender has dialled, and proved its inner credentials.
+    #[serde(skip)]
+    pub has_proof: bool,
 }
 
 /// Why a peer is rejected.
@@ -56,6 +63,11 @@ pub(crate) enum Rejection {
     Tls(io::Error),
     #[error("authentication failed: its haSharedSecret differs from this broker's; set the same value on all members")]
     Secret,
+    #[error(
+        "authentication failed: its innerClientAuthenticationCredentials are not a Super user's or this broker's. A member \
+         that cannot prove any must connect from its address in dLegerPeers"
+    )]
+    Unproven,
     #[error("it has dLegerGroup={theirs}, but this broker has dLegerGroup={ours}; correct dLegerGroup or dLegerPeers")]
     OtherGroup { theirs: String, ours: String },
     #[error("it has {key}={theirs}, but this broker has {key}={ours}; set the same value on all members")]
@@ -84,12 +96,14 @@ impl Rejection {
 /// Exchanges hellos, and returns the peer's if it is a member of the same group.
 pub(crate) async fn exchange(
     options: &Options,
+    passwords: Option<&dyn Passwords>,
     log_file_bytes: Option<u64>,
     connection: &mut (impl AsyncRead + AsyncWrite + Unpin),
     wants: Option<(MemberId, Purpose)>,
 ) -> Result<Hello, Rejection> {
     let Options { group, broker_name, secret, .. } = options;
     let nonce = if secret.is_empty() { None } else { Some(random()?) };
+    let challenge = if secret.is_empty() && passwords.is_some() { Some(random()?) } else { None };
     let ours = Hello {
         group: group.name.clone(),
         broker_name: broker_name.clone(),
@@ -98,13 +112,15 @@ pub(crate) async fn exchange(
         wants,
         nonce,
         log_file_bytes,
+        challenge,
+        has_proof: false,
     };
 
     let sent = serde_json::to_vec(&ours).map_err(io::Error::from)?;
     let mut greeting = MAGIC.to_vec();
     write_frame(&mut greeting, &sent).await?;
     connection.write_all(&greeting).await?;
-    let (theirs, received) = read(connection).await?;
+    let (mut theirs, received) = read(connection).await?;
 
     // Exactly one side has dialled, so neither a hello nor its signature can be replayed to its sender.
     let (dialled, found) = match (ours.wants, theirs.wants) {
@@ -118,6 +134,16 @@ pub(crate) async fn exchange(
     }
     if nonce.is_some() {
         authenticate(connection, secret, &sent, &received).await?;
+    }
+    if let Some(passwords) = passwords
+        && challenge.is_some()
+        && theirs.challenge.is_some()
+    {
+        if wants.is_some() {
+            write_frame(connection, &passwords.prove(&[&sent[..], &received].concat())).await?;
+        } else {
+            theirs.has_proof = passwords.accepts(&[&received[..], &sent].concat(), &read_frame(connection).await?);
+        }
     }
 
     compare_settings(ours, &theirs)?;
@@ -207,7 +233,7 @@ mod tests {
             secret: String::new(),
             resolve: |_| unreachable!(),
         };
-        exchange(&options, Some(4096), &mut tokio::io::join(bytes, tokio::io::sink()), None).await
+        exchange(&options, None, Some(4096), &mut tokio::io::join(bytes, tokio::io::sink()), None).await
     }
 
     #[tokio::test]

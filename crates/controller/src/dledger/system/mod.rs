@@ -65,6 +65,13 @@ impl Bound {
         self
     }
 
+    /// Proves and requires inner credentials on all connections, unless the group has a secret.
+    #[must_use]
+    pub fn with_passwords(self, passwords: Arc<dyn crate::Passwords>) -> Bound {
+        self.member.set_passwords(passwords);
+        self
+    }
+
     /// A handle on the member.
     pub fn member(&self) -> Member {
         self.member.clone()

@@ -42,7 +42,7 @@ async fn without_credentials_every_permission_is_still_checked() {
     let cluster = name_server().await;
     let [a, b] = pair(&cluster, &[ADVERTISE], "").await;
     for node in [&a, &b] {
-        for client in [node.unsigned_client(), signed(&node.unsigned_client(), "outsider", SIGNATURE)] {
+        for client in [node.unsigned_client(), signed(&node.unsigned_client(), "outsider", PASSWORD)] {
             assert_eq!(code(client.send([plain("T", "denied")]).await.status), 40100);
             assert_eq!(receive(&client, node.receive_request()).await.code, 40100);
         }

@@ -206,7 +206,7 @@ async fn a_proxy_without_credentials_directs_clients_to_a_topic_that_its_broker_
     let [a, b] = pair(&cluster, &[ADVERTISE], "").await;
     b.create_topic("U", "").await;
 
-    let client = signed(&a.unsigned_client(), "operator", SIGNATURE);
+    let client = signed(&a.unsigned_client(), "operator", PASSWORD);
     until("the route", async || ports(route(&client, "U").await.message_queues) == [b.port()]).await;
     assert_eq!(ports(assignments(&client, "U").await), [b.port()]);
 }

@@ -1,0 +1,236 @@
+//! Protects the registration of each group whose master has signed it, unless `namesrvWriteCredentials` protects all.
+//!
+//! The name server knows no password. It remembers the [public key](GroupKey) of the master's last registration, and
+//! then lets only these brokers register in the group or leave it:
+//!
+//! - a broker that signs with that key;
+//! - a member that comes from the same machine as before. It may be RocketMQ or an earlier release, or its password may
+//!   have been changed or removed. Nobody can pose as a member that has signed and is still registered;
+//! - a broker whose ordinary signature a running member has verified.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use raptormq_auth::unstable::GroupKey;
+use raptormq_config::file::rewrite_secret;
+use raptormq_config::{NamesrvSettings, TERMINAL};
+use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::{RegisterBrokerRequestHeader, UnRegisterBrokerRequestHeader};
+use serde::{Deserialize, Serialize};
+
+use crate::file;
+use crate::handlers::Call;
+use crate::routes::{ConnectionId, MASTER_ID, Routes};
+
+/// Above this number, a group forgets the members that are not registered.
+const MEMBERS_MAX: usize = 16;
+
+/// The protected groups, and their file. The lock is taken after that of the routes.
+pub(crate) struct SignedGroups {
+    groups: Mutex<BTreeMap<String, Group>>,
+    groups_max: usize,
+    path: PathBuf,
+    is_unsaved: AtomicBool,
+    is_failing: AtomicBool,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Group {
+    key: String,
+    /// By registered address.
+    members: BTreeMap<String, Member>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Member {
+    cluster: String,
+    /// The peer's address and the client's, at its last registration.
+    from: (IpAddr, IpAddr),
+    /// Whether that registration was signed with the group's key.
+    has_key: bool,
+}
+
+/// What a request to register or unregister says about its sender.
+pub(crate) struct Claim<'r> {
+    pub(crate) name: &'r str,
+    cluster: &'r str,
+    address: &'r str,
+    is_master: bool,
+    key: Option<&'r str>,
+    from: (IpAddr, IpAddr),
+}
+
+/// Whether a claim is accepted.
+pub(crate) enum Verdict {
+    Accepted,
+    /// The member on this connection can tell.
+    Unknown(ConnectionId),
+    Rejected,
+}
+
+impl<'r> Claim<'r> {
+    /// `None` for other requests, and for a header that the handler will reject.
+    pub(crate) fn of(call: &Call<'_, 'r>) -> Option<Claim<'r>> {
+        let request = call.request;
+        let (name, cluster, address, is_master) = match RequestCode(request.code) {
+            RequestCode::REGISTER_BROKER => {
+                let header: RegisterBrokerRequestHeader<'r> = request.header().ok()?;
+                (header.broker_name, header.cluster_name, header.broker_addr, header.broker_id == MASTER_ID)
+            }
+            RequestCode::UNREGISTER_BROKER => {
+                let header: UnRegisterBrokerRequestHeader<'r> = request.header().ok()?;
+                (header.broker_name, header.cluster_name, header.broker_addr, false)
+            }
+            _ => return None,
+        };
+        Some(Claim { name, cluster, address, is_master, key: GroupKey::signer_of(request), from: call.from })
+    }
+}
+
+impl SignedGroups {
+    /// Reads the file. Without a valid one, each group is protected again when its master registers.
+    pub(crate) fn load(settings: &NamesrvSettings) -> SignedGroups {
+        let path = file::sibling(Path::new(&settings.namesrv.kv_config_path), ".signed");
+        let groups = read(&path).unwrap_or_else(|error| {
+            tracing::warn!(target: TERMINAL, "cannot read {}: {error}; anybody can register in a group until its master has", path.display());
+            BTreeMap::new()
+        });
+
+        SignedGroups {
+            groups: Mutex::new(groups),
+            groups_max: settings.namesrv.brokers_max as usize,
+            path,
+            is_unsaved: AtomicBool::new(false),
+            is_failing: AtomicBool::new(false),
+        }
+    }
+
+    /// Decides on a claim. `is_vouched` is whether a member has verified its signature.
+    pub(crate) fn check(&self, routes: &Routes, claim: &Claim<'_>, is_vouched: bool) -> Verdict {
+        let groups = self.groups.lock();
+        // Routes know a broker by its address, so a request under another name would remove it too.
+        if let Some(owner) = routes.name_at(claim.cluster, claim.address)
+            && owner != claim.name
+            && let Some(member) = groups.get(owner).and_then(|group| group.members.get(claim.address))
+            && (member.has_key || member.from != claim.from)
+        {
+            return Verdict::Rejected;
+        }
+
+        let Some(group) = groups.get(claim.name) else { return Verdict::Accepted };
+        if is_vouched || claim.key == Some(&group.key) {
+            return Verdict::Accepted;
+        }
+
+        let signing_connection = |address: &str, member: &Member| {
+            if member.has_key { routes.connection_of(&member.cluster, address) } else { None }
+        };
+        if let Some(member) = group.members.get(claim.address)
+            && member.from == claim.from
+            && signing_connection(claim.address, member).is_none()
+        {
+            return Verdict::Accepted;
+        }
+
+        let mut connections = group.members.iter().filter_map(|(address, member)| signing_connection(address, member));
+        connections.next().map_or(Verdict::Rejected, Verdict::Unknown)
+    }
+
+    /// Records a registration that the routes have taken. A master's registration begins or ends the protection.
+    pub(crate) fn record(&self, routes: &Routes, claim: &Claim<'_>) {
+        // The routes ignore a master that has been replaced.
+        if routes.name_at(claim.cluster, claim.address) != Some(claim.name) {
+            return;
+        }
+
+        let mut groups = self.groups.lock();
+        let before = groups.get(claim.name).cloned();
+        let mut after = before.clone();
+        if claim.is_master {
+            after = claim.key.map(|key| with_key(after.unwrap_or_else(|| registered_members(routes, claim)), key));
+        }
+
+        if let Some(group) = &mut after {
+            let has_key = claim.key == Some(&group.key);
+            let member = Member { cluster: claim.cluster.to_owned(), from: claim.from, has_key };
+            group.members.insert(claim.address.to_owned(), member);
+            if group.members.len() > MEMBERS_MAX {
+                group.members.retain(|address, member| routes.connection_of(&member.cluster, address).is_some());
+            }
+        }
+        if after == before {
+            return;
+        }
+
+        match after {
+            Some(_) if before.is_none() && groups.len() >= self.groups_max => {
+                tracing::warn!(
+                    broker = claim.name,
+                    "cannot protect the registration of another group; raise brokersMax"
+                );
+            }
+            Some(group) => drop(groups.insert(claim.name.to_owned(), group)),
+            None => drop(groups.remove(claim.name)),
+        }
+        self.is_unsaved.store(true, Ordering::Release);
+    }
+
+    /// Ends the protection of a group, unless a member is registered.
+    pub(crate) fn release(&self, routes: &Routes, name: &str) {
+        let mut groups = self.groups.lock();
+        let Some(group) = groups.get(name) else { return };
+        if group.members.iter().all(|(address, member)| routes.name_at(&member.cluster, address) != Some(name)) {
+            groups.remove(name);
+            self.is_unsaved.store(true, Ordering::Release);
+        }
+    }
+
+    /// Saves a change. Only the persister calls this, and its next call repeats a failed attempt.
+    pub(crate) fn save(&self) {
+        if !self.is_unsaved.swap(false, Ordering::AcqRel) {
+            return;
+        }
+
+        let content = serde_json::to_vec(&*self.groups.lock());
+        let outcome = content.map_err(io::Error::from).and_then(|content| rewrite_secret(&self.path, &content));
+        let was_failing = self.is_failing.swap(outcome.is_err(), Ordering::Relaxed);
+        let Err(error) = outcome else { return };
+        self.is_unsaved.store(true, Ordering::Release);
+        if !was_failing {
+            tracing::warn!(
+                path = %self.path.display(),
+                %error,
+                "cannot save the keys of broker groups; after a restart, anybody can register in a group until its master has"
+            );
+        }
+    }
+}
+
+fn read(path: &Path) -> io::Result<BTreeMap<String, Group>> {
+    let Some(content) = file::read(path)? else { return Ok(BTreeMap::new()) };
+    Ok(serde_json::from_slice(&content)?)
+}
+
+fn with_key(mut group: Group, key: &str) -> Group {
+    if group.key != key {
+        key.clone_into(&mut group.key);
+        group.members.values_mut().for_each(|member| member.has_key = false);
+    }
+    group
+}
+
+/// The brokers that have registered before their master has signed. One of them may have to succeed it at once.
+fn registered_members(routes: &Routes, claim: &Claim<'_>) -> Group {
+    let mut group = Group::default();
+    for address in routes.member_group(claim.cluster, claim.name).broker_addrs.into_values() {
+        let Some(endpoints) = routes.endpoints(claim.cluster, &address) else { continue };
+        let from = (endpoints.peer, endpoints.peer);
+        group.members.insert(address, Member { cluster: claim.cluster.to_owned(), from, has_key: false });
+    }
+    group
+}

@@ -1,0 +1,224 @@
+//! What `authenticationEnabled` closes without any further key: permissions, replication and registration.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use raptormq_auth::Credentials;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_remoting::Request;
+use raptormq_testkit::peer::send_header;
+use raptormq_testkit::{Cluster, Peer, free_broker_port};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::common::until;
+
+const ON: (&str, &str) = ("authenticationEnabled", "true");
+const INNER: &str = "innerClientAuthenticationCredentials";
+const BROKERS: (&str, &str) = (INNER, r#"{"accessKey":"brokers","secretKey":"brokers-secret"}"#);
+
+async fn cluster() -> Cluster {
+    let builder = Cluster::builder().set(ON.0, ON.1).set(BROKERS.0, BROKERS.1).set("brokerRole", "SYNC_MASTER");
+    builder.start().await.unwrap()
+}
+
+fn signed(user: &str, request: Request) -> Request {
+    let signature = Credentials::new(user, &format!("{user}-secret")).sign(request.fields.iter(), &request.body);
+    signature.into_iter().fold(request, |request, (key, value)| request.field(key, &value))
+}
+
+fn send(user: &str) -> Request {
+    signed(user, Request::new(RequestCode::SEND_MESSAGE_V2).header(&send_header("p", "T")).body("x"))
+}
+
+async fn create_user(master: &Peer, name: &str, user_type: &str) {
+    let body = format!(r#"{{"password":"{name}-secret","userType":"{user_type}"}}"#);
+    master.ok(signed("brokers", Request::new(RequestCode::AUTH_CREATE_USER).field("username", name).body(body))).await;
+}
+
+/// Whether the replication port responds to RocketMQ's first report with anything.
+async fn serves_plain_slave(master: &Peer) -> bool {
+    // Not EXCHANGE_BROKER_HA_INFO, which would make this machine a replica's.
+    let settings = master.ok(signed("brokers", Request::new(RequestCode::GET_BROKER_CONFIG))).await;
+    let settings = String::from_utf8_lossy(&settings.body).into_owned();
+    let port = settings.lines().find_map(|line| line.strip_prefix("haListenPort=")).unwrap();
+
+    let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).await.unwrap();
+    stream.write_i64(0).await.unwrap();
+    stream.read_u8().await.is_ok()
+}
+
+fn registration(code: RequestCode, name: &str, address: &str, id: &str) -> Request {
+    let request = Request::new(code).field("clusterName", "DefaultCluster").field("brokerName", name);
+    request.field("brokerAddr", address).field("brokerId", id).field("haServerAddr", address)
+}
+
+#[tokio::test]
+async fn permissions_follow_passwords_and_old_users_keep_their_access() {
+    let mut cluster = Cluster::builder().set(ON.0, ON.1).set(BROKERS.0, BROKERS.1).start().await.unwrap();
+    cluster.stop_broker().await;
+    let old = r#"{"username":"old","password":"old-secret","userType":"Normal","userStatus":"enable","policies":[]}"#;
+    std::fs::write(cluster.store_directory().join("config/auth.json"), format!(r#"{{"users":[{old}]}}"#)).unwrap();
+    cluster.restart_broker().await.unwrap();
+    create_user(&Peer::new(cluster.broker_addr()), "new", "Normal").await;
+
+    cluster.stop_broker().await;
+    cluster.restart_broker().await.unwrap();
+    let master = Peer::new(cluster.broker_addr());
+    master.ok(send("old")).await;
+    assert_eq!(master.call(send("new")).await.code, ResponseCode::NO_PERMISSION);
+
+    // A proxy of 1.0.0 would reject the old user if this were `true`.
+    let is_listed_as_on = async || {
+        let settings = master.ok(signed("brokers", Request::new(RequestCode::GET_BROKER_CONFIG))).await;
+        String::from_utf8_lossy(&settings.body).contains("authorizationEnabled=true")
+    };
+    assert!(!is_listed_as_on().await);
+    let policy = r#"{"policies":[{"entries":[{"resource":"Topic:U","actions":["Pub"],"decision":"Allow"}]}]}"#;
+    master
+        .ok(signed("brokers", Request::new(RequestCode::AUTH_CREATE_ACL).field("subject", "User:old").body(policy)))
+        .await;
+    assert_eq!(master.call(send("old")).await.code, ResponseCode::NO_PERMISSION);
+    assert!(is_listed_as_on().await);
+}
+
+#[tokio::test]
+async fn slaves_replicate_with_any_super_user_and_a_stranger_on_their_machine_does_not() {
+    let cluster = cluster().await;
+    let master = Peer::new(cluster.broker_addr());
+    create_user(&master, "next", "Super").await;
+
+    for (id, inner) in [(1, BROKERS), (2, (INNER, r#"{"accessKey":"next","secretKey":"next-secret"}"#))] {
+        let mut slave = cluster.slave(id, &[ON, inner]).await.unwrap();
+        until("the slave has a message", async || master.call(send("brokers")).await.is_success()).await;
+        assert!(!serves_plain_slave(&master).await);
+        slave.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_slave_of_rocketmq_replicates_once_it_has_registered_or_signed() {
+    for is_registered in [true, false] {
+        let cluster = cluster().await;
+        let master = Peer::new(cluster.broker_addr());
+        let name_server = Peer::new(cluster.namesrv_addr());
+        master.call(send("brokers")).await;
+        assert!(!serves_plain_slave(&master).await);
+
+        if is_registered {
+            let address = format!("127.0.0.1:{}", free_broker_port());
+            let request = registration(RequestCode::REGISTER_BROKER, cluster.broker_name(), &address, "1");
+            name_server.ok(signed("brokers", request)).await;
+        } else {
+            master.ok(signed("brokers", Request::new(RequestCode::GET_ALL_DELAY_OFFSET))).await;
+        }
+        assert!(serves_plain_slave(&master).await);
+    }
+}
+
+#[tokio::test]
+async fn a_stranger_cannot_change_a_signed_group_even_while_it_is_down() {
+    let mut cluster = cluster().await;
+    create_user(&Peer::new(cluster.broker_addr()), "app", "Normal").await;
+    let name = cluster.broker_name().to_owned();
+    let other = format!("127.0.0.1:{}", free_broker_port());
+    let join = |id| registration(RequestCode::REGISTER_BROKER, &name, &other, id);
+
+    let stranger = Peer::new(cluster.namesrv_addr());
+    for request in [
+        join("1"),
+        signed("app", join("1")),
+        registration(RequestCode::REGISTER_BROKER, &name, cluster.broker_addr(), "0"),
+        registration(RequestCode::REGISTER_BROKER, "another", cluster.broker_addr(), "0"),
+        registration(RequestCode::UNREGISTER_BROKER, &name, cluster.broker_addr(), "0"),
+    ] {
+        assert_eq!(stranger.call(request).await.code, ResponseCode::NO_PERMISSION);
+    }
+    stranger.ok(registration(RequestCode::REGISTER_BROKER, "another", &other, "0")).await;
+
+    cluster.stop_broker().await;
+    cluster.stop_name_server().await;
+    cluster.start_name_server().await.unwrap();
+    let stranger = Peer::new(cluster.namesrv_addr());
+    let (_, remark) = stranger.rejected(join("0")).await;
+    assert!(remark.contains("mqadmin deleteKvConfig"), "{remark}");
+
+    let release = Request::new(RequestCode::DELETE_KV_CONFIG).field("namespace", "AUTHENTICATING_BROKERS");
+    stranger.ok(release.field("key", &name)).await;
+    stranger.ok(join("0")).await;
+}
+
+#[tokio::test]
+async fn a_master_may_return_to_its_address_with_another_password_or_none() {
+    let mut cluster = cluster().await;
+    cluster.stop_broker().await;
+    let port = cluster.broker_addr().rsplit(':').next().unwrap();
+    let changed = (INNER, r#"{"accessKey":"brokers","secretKey":"changed"}"#);
+
+    for keys in [[ON, changed], [("authenticationEnabled", "false"), (INNER, "")]] {
+        let keys = [keys[0], keys[1], ("brokerRole", "ASYNC_MASTER"), ("listenPort", port)];
+        let mut master = cluster.slave(0, &keys).await.unwrap();
+        let brokers = Peer::new(cluster.namesrv_addr()).ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await;
+        assert!(String::from_utf8_lossy(&brokers.body).contains(cluster.broker_addr()));
+        master.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_dledger_member_without_a_proof_cannot_pose_as_one_that_is_connected() {
+    let mut cluster = Cluster::builder().set(ON.0, ON.1).set(BROKERS.0, BROKERS.1).start().await.unwrap();
+    cluster.stop_broker().await;
+    let ports = [(); 3].map(|()| free_broker_port());
+    let peers = format!("n0-127.0.0.1:{};n1-127.0.0.1:{};n2-127.0.0.1:{}", ports[0], ports[1], ports[2]);
+    let mut members = Vec::new();
+    for id in ["n0", "n1", "n2"] {
+        members.push(cluster.member_with(id, &peers, &[ON, BROKERS]).unwrap());
+    }
+    until("a majority has a message", async || {
+        Peer::new(members[0].addr()).call(send("brokers")).await.is_success()
+            || Peer::new(members[1].addr()).call(send("brokers")).await.is_success()
+            || Peer::new(members[2].addr()).call(send("brokers")).await.is_success()
+    })
+    .await;
+
+    // What n1 would send with release 1.0.0.
+    let serves_old_member = async || {
+        let group = cluster.broker_name();
+        let hello =
+            format!(r#"{{"group":"{group}","broker_name":"b","peers":"{peers}","id":1,"wants":[0,"Heartbeats"]}}"#);
+        let mut stream = TcpStream::connect(("127.0.0.1", ports[0])).await.unwrap();
+        let greeting = [b"RaptorG1", &(hello.len() as u32).to_be_bytes()[..], hello.as_bytes()].concat();
+        stream.write_all(&greeting).await.unwrap();
+        stream.read_u64().await.unwrap();
+        let mut theirs = vec![0; stream.read_u32().await.unwrap() as usize];
+        stream.read_exact(&mut theirs).await.unwrap();
+        stream.read_u32().await.is_ok()
+    };
+    until("the connected member is protected", async || !serves_old_member().await).await;
+    members[1].stop().await;
+    until("the member may return with the earlier release", serves_old_member).await;
+}
+
+#[tokio::test]
+async fn no_other_account_can_enter_a_store_or_read_a_name_servers_files() {
+    fn assert_closed(directory: &Path) {
+        for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
+            assert_eq!(entry.metadata().unwrap().permissions().mode() & 0o007, 0, "{}", entry.path().display());
+        }
+    }
+
+    let mut cluster = Cluster::start().await.unwrap();
+    Peer::new(cluster.broker_addr()).send("T", 0, "x").await;
+    let entry = Request::new(RequestCode::PUT_KV_CONFIG).field("namespace", "n").field("key", "k").field("value", "v");
+    Peer::new(cluster.namesrv_addr()).ok(entry).await;
+    cluster.stop_broker().await;
+
+    let store = cluster.store_directory();
+    assert_closed(&store.join("commitlog"));
+    assert_closed(&store.join("config"));
+    assert_closed(&cluster.directory().join("namesrv"));
+
+    std::fs::set_permissions(&store, std::fs::Permissions::from_mode(0o755)).unwrap();
+    cluster.restart_broker().await.unwrap();
+    assert_eq!(store.metadata().unwrap().permissions().mode() & 0o777, 0o750);
+}
