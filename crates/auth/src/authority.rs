@@ -133,12 +133,6 @@ impl Authority {
         self.named(request.fields.get(ON_BEHALF_OF), from, |listed| listed.parse() == Ok(request.code))
     }
 
-    /// The earlier name of [`Authority::effective_principal`].
-    #[doc(hidden)]
-    pub fn behind(&self, signer: Principal, request: &Command<'_>) -> Result<Principal, AccessError> {
-        self.effective_principal(signer, request)
-    }
-
     /// Refreshes a principal that was authenticated earlier with its current permissions.
     ///
     /// # Errors

@@ -43,8 +43,6 @@ pub use self::authority::{Authority, Checking, is_for_anonymous_client, is_ident
 pub use self::binding::Receiver;
 pub use self::broker_names::BrokerNames;
 pub use self::control::AccessControl;
-#[doc(hidden)]
-pub use self::error::AccessError as Refused;
 pub use self::error::{AccessError, AclError, Denied};
 pub use self::file::{AccountConfig, Version};
 pub use self::permission::Permissions;

@@ -100,13 +100,6 @@ impl Principal {
         if self.is_restricted() { requests::check(self, request, cluster) } else { Ok(()) }
     }
 
-    /// The earlier name of [`Principal::authorize`].
-    #[doc(hidden)]
-    #[inline]
-    pub fn may_ask(&self, request: &Command<'_>, cluster: &str) -> Result<(), AccessError> {
-        self.authorize(request, cluster)
-    }
-
     /// Returns the principal if it needs no signature, or if `verify` accepts its secret.
     pub(crate) fn proven(self, verify: impl Fn(&Secret) -> Result<(), Invalid>) -> Result<Principal, AccessError> {
         match &self.0 {

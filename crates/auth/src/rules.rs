@@ -72,12 +72,6 @@ impl Rules {
         }
     }
 
-    /// The earlier name of [`Rules::from_response`].
-    #[doc(hidden)]
-    pub fn from_answer(body: &[u8]) -> Result<Rules, AclError> {
-        Rules::from_response(body)
-    }
-
     /// Adds a file's content. Accounts defined in an earlier file are skipped, and so are invalid entries, which then grant
     /// nothing. A file without a version is dated now.
     pub(crate) fn add_file(&mut self, path: PathBuf, content: Content, now_ms: i64) {

@@ -128,9 +128,6 @@ pub use self::admin::{
 };
 #[doc(hidden)]
 pub use self::admin::{IndexType, KeyQueue};
-// The names of these types in 0.1 and 0.2.
-#[doc(hidden)]
-pub use self::admin::{KeyQueryResult as Found, PullResult as Pulled};
 pub use self::client::{Client, ClientBuilder};
 pub use self::consumer::allocate::Allocation;
 pub use self::consumer::idempotence::{Claim, KeyStore, KeyStoreError, Once, RecentKeys};

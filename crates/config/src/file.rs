@@ -53,9 +53,6 @@ fn save(path: &str, changes: &Properties, changed: &[&Key]) -> Result<Option<Str
     }
 }
 
-#[doc(hidden)]
-pub use self::persist_changes as keep_changes;
-
 fn edit(path: &Path, changes: &Properties) -> io::Result<()> {
     // A name server and its controller edit the same file.
     #[expect(clippy::disallowed_types, reason = "this crate does not depend on parking_lot")]

@@ -72,8 +72,6 @@ pub use rate_limits::{GroupThresholds, RateLimits};
 pub use secret::{is_declared, is_secret, may_be_secret, may_reveal_secret, reveals_secret, secret_keys};
 pub use server::ServerConfig;
 #[doc(hidden)]
-pub use settings::LoadWarnings as Remarks;
-#[doc(hidden)]
 pub use settings::address_server_url;
 pub use settings::{BrokerSettings, ControllerSettings, LoadWarnings, NamesrvSettings, Origin};
 pub use store::{BrokerRole, FlushDiskType, StoreConfig};

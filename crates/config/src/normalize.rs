@@ -29,13 +29,6 @@ impl Properties {
         Ok((Properties { source: self.source.clone(), entries }, warnings))
     }
 
-    /// The former name of [`Properties::normalize`].
-    #[doc(hidden)]
-    #[inline]
-    pub fn as_meant(&self, keys: &[Key], environment: &Environment) -> Result<(Properties, Vec<String>), ConfigError> {
-        self.normalize(keys, environment)
-    }
-
     /// Like [`Properties::normalize`], but keeps an ambiguous value as it is written, as RocketMQ does, with a warning.
     pub(crate) fn normalize_or_keep(&self, keys: &[Key], environment: &Environment) -> (Properties, Vec<String>) {
         let (mut entries, mut warnings) = (Vec::new(), Vec::new());

@@ -30,8 +30,6 @@ mod value;
 
 pub use error::ParseError;
 pub use value::ComparisonError;
-#[doc(hidden)]
-pub use {error::ParseError as Invalid, value::ComparisonError as Unfit};
 
 use node::Node;
 use parse::Dialect;

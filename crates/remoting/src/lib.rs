@@ -63,7 +63,3 @@ pub use self::server::{InProcess, IoThread, Listen, Outcome, Server, ServerOptio
 pub use self::timing::{Served, Timed};
 pub use self::tls::{ClientTls, Expiries, Expiry, PeerStream, PeerTls, TlsError, presented_until};
 pub use self::warnings::Warnings;
-
-// Former names of public items.
-#[doc(hidden)]
-pub use self::{CallbackRequest as Inquiry, NoResponse as Unanswered, query_address_server as ask_address_server};

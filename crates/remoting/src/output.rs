@@ -97,18 +97,6 @@ impl Output {
         Some(self.writer(Head::response(code.0, opaque, remark)))
     }
 
-    /// The former name of [`Output::write_response`].
-    #[doc(hidden)]
-    #[inline]
-    pub fn answer<'h>(
-        &mut self,
-        to: impl Into<Exchange>,
-        code: ResponseCode,
-        remark: Option<&'h str>,
-    ) -> Option<CommandWriter<'_, 'h>> {
-        self.write_response(to, code, remark)
-    }
-
     /// Responds without fields or body, unless the request is one-way.
     pub fn respond(&mut self, to: impl Into<Exchange>, code: ResponseCode, remark: Option<&str>) {
         if let Some(writer) = self.write_response(to, code, remark) {

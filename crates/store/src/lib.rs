@@ -32,7 +32,6 @@
 //! | `watermark` | log offsets that tasks can wait for |
 //! | [`disk`], [`clock`] | all file access, and the time |
 
-mod aliases;
 mod archive;
 mod base;
 pub mod clock;
@@ -92,23 +91,3 @@ pub use startup::recovery::Recovered;
 pub use store::{Store, Watermarks};
 pub use watermark::{Reached, Stopped, Watermark};
 pub use write::replication::{CopyError, LogCopy};
-
-// Names used by earlier releases.
-#[doc(hidden)]
-pub use self::BATCH_ENTRY_BYTES as BATCH_UNIT_BYTES;
-#[doc(hidden)]
-pub use self::BatchQueueEntry as BatchUnit;
-#[doc(hidden)]
-pub use self::DispatchProperties as Facts;
-#[doc(hidden)]
-pub use self::ENTRY_BYTES as UNIT_BYTES;
-#[doc(hidden)]
-pub use self::LayoutError as Unfit;
-#[doc(hidden)]
-pub use self::Preflight as Unopened;
-#[doc(hidden)]
-pub use self::PutResult as Placed;
-#[doc(hidden)]
-pub use self::QueueEntry as Unit;
-#[doc(hidden)]
-pub use self::Statistics as Figures;

@@ -158,19 +158,9 @@ impl Cluster {
         PathBuf::from(&self.settings.store.store_path_root_dir)
     }
 
-    #[doc(hidden)]
-    pub fn store_folder(&self) -> PathBuf {
-        self.store_directory()
-    }
-
     /// A directory for the test's own files. It is removed with the cluster.
     pub fn directory(&self) -> &Path {
         self.directory.path()
-    }
-
-    #[doc(hidden)]
-    pub fn folder(&self) -> &Path {
-        self.directory()
     }
 
     /// Waits for a round of all background work of the running broker; see [`unstable::settle`].
@@ -316,11 +306,6 @@ impl Slave {
     /// The directory of its store.
     pub fn store_directory(&self) -> PathBuf {
         PathBuf::from(&self.settings.store.store_path_root_dir)
-    }
-
-    #[doc(hidden)]
-    pub fn store_folder(&self) -> PathBuf {
-        self.store_directory()
     }
 
     /// The slave itself; `None` while it is stopped.

@@ -31,8 +31,6 @@ pub mod unstable {
 
 pub use raptormq_wait::{Readiness, TIMEOUT, repeat_until, try_until_blocking, until, until_blocking, usual_or_full};
 
-#[doc(hidden)]
-pub use self::TIMEOUT as PATIENCE;
 pub use self::cluster::{Cluster, ClusterBuilder, Slave};
 pub use self::controllers::Controllers;
 pub use self::impostor::Impostor;

@@ -163,11 +163,6 @@ impl Peer {
         (response.code, response.remark.unwrap_or_default())
     }
 
-    #[doc(hidden)]
-    pub async fn refused(&self, request: Request) -> (ResponseCode, String) {
-        self.rejected(request).await
-    }
-
     /// Sends a one-way request.
     pub async fn oneway(&self, request: &Request) {
         self.client.oneway(&self.address, request).await.expect("the peer is connected");
@@ -382,9 +377,6 @@ pub fn long_poll_header<'a>(consumer_group: &'a str, topic: &'a str, timeout_ms:
         ..pull_header(consumer_group, topic)
     }
 }
-
-#[doc(hidden)]
-pub use self::long_poll_header as held_pull_header;
 
 /// A request that creates or updates a topic (code 17).
 pub fn topic_request(config: &TopicConfig) -> Request {

@@ -84,12 +84,6 @@ impl Users {
         Ok(all)
     }
 
-    /// The earlier name of [`Users::from_responses`].
-    #[doc(hidden)]
-    pub fn from_answers(users: &[u8], acls: &[u8]) -> Result<Users> {
-        Users::from_responses(users, acls)
-    }
-
     /// A user, with the password.
     pub fn user(&self, name: &str) -> Option<UserInfo> {
         self.0.get(name).map(|user| user.info())

@@ -59,7 +59,6 @@ const STORE: Layers = Layers {
     directory: "../../crates/store/src/",
     ordered: &["clock", "disk", "watermark", "base", "options", "consume_queue", "index", "staging", "commit_log"],
     top: &[
-        "aliases",
         "archive",
         "compaction",
         "epoch",

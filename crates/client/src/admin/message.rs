@@ -198,18 +198,6 @@ impl Admin {
         }
     }
 
-    /// The former name of [`Admin::queue_entries`].
-    #[doc(hidden)]
-    #[inline]
-    pub async fn queue_units(
-        &self,
-        address: &str,
-        range: QueueRange<'_>,
-        consumer_group: Option<&str>,
-    ) -> Result<QueryConsumeQueueResponseBody> {
-        self.queue_entries(address, range, consumer_group).await
-    }
-
     /// Pulls messages of a queue, without waiting for new ones and without committing anything.
     pub async fn pull(&self, address: &str, from: PullFrom<'_>) -> Result<PullResult> {
         let PullFrom { queue, group, expression, offset, messages_max } = from;

@@ -228,9 +228,6 @@ pub struct Placement {
     pub store_timestamp_ms: i64,
 }
 
-#[doc(hidden)]
-pub use self::Placement as Place;
-
 /// Sets the fields of `placement` in a record that [`encode`] wrote.
 ///
 /// # Panics

@@ -10,8 +10,6 @@ use std::fmt::{self, Display};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use raptormq_auth::AccessError as Refused;
 use raptormq_auth::unstable::describe_checks;
 use raptormq_auth::{AccessControl, Authority, Checking, PlainAcl, Principal, Receiver};
 pub use raptormq_auth::{AccessError, Origin, Want};

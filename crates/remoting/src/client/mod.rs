@@ -303,19 +303,6 @@ impl Client {
         }
     }
 
-    /// The former name of [`Client::begin_with_callback`].
-    #[doc(hidden)]
-    #[inline]
-    pub fn begin_inquiry<T: CallbackRequest>(
-        &self,
-        address: &str,
-        request: Box<T>,
-        began: Instant,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<(), (CallError, Box<T>)>> {
-        self.begin_with_callback(address, request, began, timeout)
-    }
-
     fn explain(&self, error: EnqueueError, address: &str, code: RequestCode) -> CallError {
         error.explain(address.to_owned(), code, self.shared.pool.options.frame_bytes_max)
     }

@@ -114,13 +114,6 @@ impl Responder {
         drop(outbox);
         self.connection.notify();
     }
-
-    /// The former name of [`Responder::write_response`].
-    #[doc(hidden)]
-    #[inline]
-    pub fn answer(self, write: impl FnOnce(Exchange, &mut Output)) {
-        self.write_response(write);
-    }
 }
 
 impl Drop for Responder {

@@ -29,13 +29,6 @@ impl IoThread {
         let _guard = self.blocked_since.begin(now);
         wait()
     }
-
-    /// The former name of [`IoThread::run_blocking`].
-    #[doc(hidden)]
-    #[inline]
-    pub fn away<T>(&self, now: Instant, wait: impl FnOnce() -> T) -> T {
-        self.run_blocking(now, wait)
-    }
 }
 
 /// Records since when a thread has been blocked. Clones share the state.

@@ -22,9 +22,9 @@ use crate::connection::{COLLECT_BYTES_MAX, Connection};
 use crate::gate::REJECTION_TIMEOUT;
 use crate::inbox::{Flow, Inbox};
 use crate::socket::Socket;
-use crate::{Output, task};
 use crate::tls::{self, Session};
 use crate::unsent::Unsent;
+use crate::{Output, task};
 
 /// The state of a connection that only its I/O thread uses.
 pub(super) struct Conn<S: Service> {

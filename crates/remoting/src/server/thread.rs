@@ -27,8 +27,8 @@ use super::{Common, Service};
 use crate::calls::TIMEOUT_MAX;
 use crate::connection::{Connection, Mailbox, Notifier};
 use crate::socket::Socket;
-use crate::{Rejection, proxy_protocol};
 use crate::unsent::Unsent;
+use crate::{Rejection, proxy_protocol};
 
 /// A control message for a thread.
 pub(super) enum Control {

@@ -44,12 +44,6 @@ use self::roll::Successors;
 use self::wheel::Wheel;
 use crate::Queue;
 
-// Names used by earlier releases.
-#[doc(hidden)]
-pub use self::TimerStatistics as TimerFigures;
-#[doc(hidden)]
-pub use self::TopicStatistics as TopicFigures;
-
 /// The topic in whose queue 0 timer messages wait.
 pub const TOPIC: &str = raptormq_protocol::names::TIMER_TOPIC;
 
