@@ -487,6 +487,7 @@ def check_access(chart, passwords):
         f"admin updateControllerConfig -a mq-controller-headless.{DOMAIN}:9878 -k enableElectUncleanMaster -v true",
     ]:
         chart.node.until(f"{command} is rejected", partial(is_rejected, command))
+    chart.node.pods[TOOLS].sh("grep -x haTlsMode=enforcing /run/raptormq/conf/broker.properties")
     visible = json.dumps([chart.kubernetes.items("configmaps"), chart.kubernetes.items("pods")])
     for pod in chart.node.pods.values():
         visible += pod.sh("test ! -w /home/rocketmq; cat /proc/1/cmdline /proc/1/environ")

@@ -84,6 +84,22 @@ case $role in
   controller | broker | proxy) settings[metricsPromExporterHost]=$wildcard ;;
   console) grep -qiE '^server[._-]?address=' /etc/raptormq/config/console.properties || settings[server.address]=$wildcard ;;
 esac
+
+# set_default KEY VALUE: sets a key that the role's `config` lacks.
+set_default() { grep -qsE "^ *\"?$1(=|\":)" /etc/raptormq/config/{"$role".properties,proxy.json} || settings[$1]=$2; }
+tls=/etc/raptormq/server-tls
+if [[ -e $tls/ca.crt ]]; then
+  set_default tls.client.trustCertPath $tls/ca.crt
+  if [[ $role == console ]]; then
+    set_default rocketmq.config.useTLS true
+  else
+    set_default tls.enable true
+    set_default tls.server.certPath $tls/tls.crt
+    set_default tls.server.keyPath $tls/tls.key
+  fi
+  [[ $role != broker ]] || set_default haTlsMode enforcing
+fi
+
 for file in /etc/raptormq/config-secret/*; do settings[${file##*/}]=$(read_secret "$file"); done
 
 if [[ $role == proxy ]]; then

@@ -9,6 +9,10 @@
 {{- .Values.auth.existingSecret | default (printf "%s-auth" (include "raptormq.fullname" .)) -}}
 {{- end -}}
 
+{{- define "raptormq.tlsSecretName" -}}
+{{- include "raptormq.fullname" . }}-server-tls
+{{- end -}}
+
 {{/* The DNS name of a Service. Takes (list $ SUFFIX). */}}
 {{- define "raptormq.host" -}}
 {{- $root := first . -}}

@@ -77,6 +77,7 @@ spec:
       volumeMounts:
         - {name: config, mountPath: /etc/raptormq/config, readOnly: true}
         - {name: auth, mountPath: /etc/raptormq/auth, readOnly: true}
+        - {name: server-tls, mountPath: /etc/raptormq/server-tls, readOnly: true}
         {{- if $isRotating }}
         - {name: also-accept, mountPath: /etc/raptormq/also-accept, readOnly: true}
         {{- end }}
@@ -101,6 +102,13 @@ spec:
           {{- range .secrets }}
           - {key: {{ . }}, path: {{ . }}}
           {{- end }}
+    - name: server-tls
+      secret:
+        secretName: {{ include "raptormq.tlsSecretName" .root }}
+        optional: true
+        {{- if eq .role "console" }}
+        items: [{key: ca.crt, path: ca.crt}]
+        {{- end }}
     {{- if $isRotating }}
     - name: also-accept
       secret:
