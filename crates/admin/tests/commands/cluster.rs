@@ -126,7 +126,9 @@ async fn a_message_is_sent_and_found_in_every_way() {
     assert!(ok(&cluster, "queryCq -t Orders -q 1 -i 0 -c 1").await.starts_with("Queue data: \nmax: 1, min: 0\n"));
     assert!(nothing_found(&cluster, "queryMsgById -t Orders -i xyz").await.contains("no message xyz in topic Orders"));
     assert!(
-        rejected(&cluster, &format!("queryMsgByOffset -t Orders -b {name} -i 1 -o 9")).await.contains("from 0 to 1")
+        nothing_found(&cluster, &format!("queryMsgByOffset -t Orders -b {name} -i 1 -o 9"))
+            .await
+            .contains("from 0 to 1")
     );
     assert!(rejected(&cluster, "printMsgByQueue -t Orders -a nobody -i 1").await.contains("it is on"));
     cluster.shutdown().await;
@@ -300,17 +302,10 @@ async fn output_is_available_as_json() {
     assert_eq!(status[0]["figures"]["brokerVersionDesc"], "V5_3_3");
     let replication = records(&cluster, "haStatus -c DefaultCluster").await;
     assert_eq!((&replication[0]["address"], &replication[0]["haStatus"]["master"]), (&address.into(), &true.into()));
-    let output = rejected_with(&cluster, "updateTopic -c DefaultCluster -t Orders --json", 2).await;
+    let output = rejected(&cluster, "updateTopic -c DefaultCluster -t Orders --json").await;
     assert_eq!(output, "mqadmin updateTopic: --json is not supported by this command; it accepts --dry-run\n");
-    assert!(rejected_with(&cluster, "topicList --watch 0", 2).await.contains("expected a number of seconds"));
+    assert!(rejected(&cluster, "topicList --watch 0").await.contains("expected a number of seconds"));
     cluster.shutdown().await;
-}
-
-/// As [`rejected`], with this status.
-async fn rejected_with(cluster: &Cluster, line: &str, status: u8) -> String {
-    let outcome = call(cluster, line).await;
-    assert_eq!((outcome.status, outcome.errors.lines().count()), (status, 1), "{line}: {outcome:?}");
-    outcome.errors
 }
 
 /// Captures the state that the modifying commands could change.
@@ -446,7 +441,7 @@ async fn a_message_is_found_by_its_id_on_a_broker_that_is_registered_by_host_nam
     let query = format!("queryMsgById -t Orders -i {id}");
     assert_eq!(records(&cluster, &format!("{query} -f UTF-8")).await[0]["body"], "hello");
     let of_another_host = format!("queryMsgById -t Orders -i 7F000002{}", &id[id.len() - 24..]);
-    assert!(rejected(&cluster, &of_another_host).await.contains("none of its brokers has it"));
+    assert!(nothing_found(&cluster, &of_another_host).await.contains("none of its brokers has it"));
 
     let consumer = client.consumer("readers").subscribe("Orders", "*").from(ConsumeFrom::First);
     let consumer = consumer.start(|_| async { Ok(()) }).await.unwrap();

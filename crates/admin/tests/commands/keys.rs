@@ -164,7 +164,8 @@ async fn a_name_server_remembers_the_brokers_of_a_compacted_topic_until_they_are
     cluster.stop_name_server().await;
     cluster.start_name_server().await.unwrap();
     order_is("Retired", 1, Some("broker-a:2;broker-b:2")).await;
-    moves_keys(&cluster, "updateTopic -c DefaultCluster -t Retired -r 3 -w 3").await;
+    let grown = call(&cluster, "updateTopic -c DefaultCluster -t Retired -r 3 -w 3").await;
+    assert!(grown.status == 1 && grown.errors.contains("keys move to other queues"), "{grown:?}");
     order_is("Retired", 1, Some("broker-a:3;broker-b:2")).await;
     until("the count is stored", async || {
         admin.kv_config("COMPACTED_TOPICS", "Retired").await.unwrap().contains("a:3")
@@ -179,13 +180,10 @@ async fn a_name_server_remembers_the_brokers_of_a_compacted_topic_until_they_are
     ok(&cluster, &remedy.replace("-k TOPIC", "-k Retired")).await;
     order_is("Retired", 1, None).await;
 
-    warns(&cluster, "deleteTopic -c DefaultCluster -t Deleted", "broker-b has been down").await;
-    warns(
-        &cluster,
-        &format!("updateTopic -c DefaultCluster -t Deleted -r 2 -w 2 {COMPACTED}"),
-        "broker-b has been down",
-    )
-    .await;
+    for change in ["deleteTopic", &format!("updateTopic -r 2 -w 2 {COMPACTED}")] {
+        let outcome = call(&cluster, &format!("{change} -c DefaultCluster -t Deleted")).await;
+        assert!(outcome.status == 1 && outcome.errors.contains("broker-b has been down"), "{outcome:?}");
+    }
     order_is("Deleted", 1, None).await;
 }
 

@@ -5,7 +5,7 @@ use raptormq_client::Client;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_testkit::{Cluster, until};
 
-use crate::cluster::{call, ok, rejected};
+use crate::cluster::{call, nothing_found, ok, rejected};
 
 const ALL: &str = "-c DefaultCluster";
 const RESET: &str = "resetOffsetByTime -g billing -t Orders";
@@ -210,7 +210,5 @@ async fn a_message_key_is_not_the_id_of_a_trace() {
     let cluster = Cluster::builder().set("traceTopicEnable", "true").start().await.unwrap();
     ok(&cluster, "sendMessage -t Orders -p hello -k order-1 -m true").await;
     until_shown(&cluster, "queryMsgByKey -t RMQ_SYS_TRACE_TOPIC -k order-1", "#QID").await;
-    assert!(
-        crate::cluster::nothing_found(&cluster, "queryMsgTraceById -i order-1").await.contains("no trace of order-1")
-    );
+    assert!(nothing_found(&cluster, "queryMsgTraceById -i order-1").await.contains("no trace of order-1"));
 }

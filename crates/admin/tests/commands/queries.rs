@@ -3,7 +3,7 @@
 use raptormq_client::{Client, Message};
 use raptormq_testkit::{Cluster, TIMEOUT};
 
-use crate::cluster::{call, ok, rejected};
+use crate::cluster::{call, nothing_found, ok, rejected};
 
 #[tokio::test]
 async fn a_message_is_found_by_tag_by_time_and_in_its_lite_topic() {
@@ -19,12 +19,12 @@ async fn a_message_is_found_by_tag_by_time_and_in_its_lite_topic() {
     let by_tag = ok(&cluster, "queryMsgByKey -t Chats -k red -p T").await;
     let [heading, row] = by_tag.lines().collect::<Vec<_>>()[..] else { panic!("{by_tag}") };
     assert!(heading.contains(" #IndexKey ") && row.contains(&format!("00000@Chats@T@red@{id}@")), "{by_tag}");
-    assert!(rejected(&cluster, "queryMsgByKey -t Chats -k blue -p T").await.contains("indexTagsEnable"));
+    assert!(nothing_found(&cluster, "queryMsgByKey -t Chats -k blue -p T").await.contains("indexTagsEnable"));
     assert!(rejected(&cluster, "queryMsgByKey -t Chats -k red -p U").await.contains("-p U: expected K or T"));
 
     let by_id = format!("queryMsgByUniqueKey -t Chats -i {id}");
     assert_eq!(ok(&cluster, &format!("{by_id} --s")).await, ok(&cluster, &format!("{by_id} -a -s 1000")).await);
-    assert!(crate::cluster::nothing_found(&cluster, &format!("{by_id} -s 0 -e 1000")).await.contains("no message"));
+    assert!(nothing_found(&cluster, &format!("{by_id} -s 0 -e 1000")).await.contains("no message"));
 
     let in_lite_topic = ok(&cluster, "queryMsgByOffset -t %LMQ%$Chats$b -r Chats -b broker-a -i 0 -o 0 -f UTF-8").await;
     assert!(in_lite_topic.contains("Message Body:        second\n"), "{in_lite_topic}");

@@ -8,7 +8,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{ClientOptions, Request};
 use raptormq_testkit::{Cluster, TIMEOUT, free_broker_port, until};
 
-use crate::cluster::{call, ok, rejected};
+use crate::cluster::{call, nothing_found, ok, rejected};
 
 /// A cluster whose topic Orders has one message, which the group readers has not consumed.
 async fn with_orders() -> Cluster {
@@ -106,9 +106,9 @@ async fn a_query_that_finds_nothing_has_those_words_too_but_succeeds() {
         ("producerConnection -g writers -t Orders", "no producer"),
         ("queryMsgByKey -t Orders -k none", "CODE: 208 "),
         (&format!("queryMsgByOffset -t Orders -b {} -i 0 -o 99", cluster.broker_name()), "no message"),
-        ("updateOrderConf -t Orders -m get", "no order configuration"),
+        ("updateOrderConf -t Unordered -m get", "no order configuration"),
     ] {
-        let output = crate::cluster::nothing_found(&cluster, line).await;
+        let output = nothing_found(&cluster, line).await;
         assert!(output.contains("SubCommandException") && output.contains(cause), "{output}");
     }
 }

@@ -98,10 +98,10 @@ async fn the_rust_client_follows_moving_queues() {
     ok(&cluster, "queryMsgByOffset -t Moving -b broker-a -i 0 -o 0").await;
 }
 
-/// Deletes a topic while `broker-b` is down, which succeeds with a warning.
+/// Deletes a topic while `broker-b` is down, which deletes it elsewhere and fails.
 async fn delete_during_outage(cluster: &Cluster, topic: &str) {
     let outcome = call(cluster, &format!("deleteTopic -c DefaultCluster -t {topic}")).await;
-    assert!(outcome.status == 0 && outcome.errors.contains("broker-b has been down"), "{outcome:?}");
+    assert!(outcome.status == 1 && outcome.errors.contains("broker-b has been down"), "{outcome:?}");
 }
 
 #[tokio::test]

@@ -92,7 +92,7 @@ async fn a_role_reaches_slaves_and_a_broker_that_fails_does_not_stop_the_others(
 }
 
 #[tokio::test]
-async fn a_change_that_misses_a_broker_is_a_failure_until_that_is_retired() {
+async fn a_change_that_misses_a_broker_is_a_failure() {
     let cluster = with_user().await;
     for (name, its_cluster) in [("absent", "DefaultCluster"), ("unrelated", "Other")] {
         let builder =
@@ -106,7 +106,7 @@ async fn a_change_that_misses_a_broker_is_a_failure_until_that_is_retired() {
     assert_eq!((listed.status, listed.out.as_str()), (0, ""));
     assert!(listed.errors.contains("absent has been down") && !listed.errors.contains("unrelated"), "{listed:?}");
     ok(&cluster, "deleteKvConfig -s AUTHENTICATING_BROKERS -k absent").await;
-    warns(&cluster, &format!("createUser {ALL} -u app -p secret"), "absent has been down").await;
+    assert!(rejected(&cluster, &format!("createUser {ALL} -u app -p secret")).await.contains("absent has been down"));
 }
 
 /// Makes a change at the master, and grants `user` a role before the change has reached the slave.
@@ -186,8 +186,8 @@ async fn a_change_of_users_without_effect_is_pointed_out() {
     warns(&cluster, &format!("deleteUser {ALL} -u ap"), "there is no such user").await;
     let revoked = ok(&cluster, &format!("revokeRole {ALL} -u app -r consumer -t Orders -g readers")).await;
     assert!(revoked.contains("changed nothing") && !revoked.contains("success"), "{revoked}");
-    warns(&cluster, &format!("copyUser {between} -u ap"), "has no user ap").await;
-    warns(&cluster, &format!("copyAcl {between} -s User:app"), "has no policies").await;
+    assert!(rejected(&cluster, &format!("copyUser {between} -u ap")).await.contains("has no user ap"));
+    assert!(rejected(&cluster, &format!("copyAcl {between} -s User:app")).await.contains("has no policies"));
     ok(&cluster, &format!("updateUser {ALL} -u app -t Super")).await;
     warns(&cluster, &format!("createAcl {ALL} -s User:app -r * -a All -d Deny"), "do not limit a Super user").await;
     let blank =

@@ -76,8 +76,11 @@ const MAY_BE_NEW: &[(&str, &str)] = &[
     ("consumerProgress", "c"),
     ("resetOffsetByTime", "c"),
     ("skipAccumulatedMessage", "c"),
-    // Brokers do not tell an unknown producer group from one without clients, and name servers need no topic for an order.
+    // A broker does not tell an unknown group from one without clients, so the query finds nothing.
     ("producerConnection", "g"),
+    ("consumerConnection", "g"),
+    ("consumerStatus", "g"),
+    // Name servers keep an order even without its topic.
     ("updateOrderConf", "t"),
     // The offline group is reported first.
     ("getConsumerStatus", "t"),

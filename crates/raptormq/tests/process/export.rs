@@ -178,7 +178,8 @@ async fn a_message_of_a_stopped_broker_is_not_imported_into_another_queue() {
     let line = |name| format!("{{\"body\":\"0\",\"brokerName\":\"{name}\",\"queueId\":0}}\n");
     let sent = site.import("Orders", line("broker-a") + &line("broker-b"));
     assert!(sent.status == Some(1) && sent.stderr.contains("line 2: broker-b has been down"), "{sent:?}");
-    assert_eq!(site.numbers("Orders"), [[0]]);
+    let exported = site.run("recv Orders --until last");
+    assert_eq!((exported.status, exported.stdout.as_str()), (Some(4), "0\n"), "{exported:?}");
 }
 
 #[tokio::test]
