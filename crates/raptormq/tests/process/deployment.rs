@@ -57,8 +57,12 @@ fn sent(home: &Path, names: &str, status: &str) -> usize {
     let out = home.join("sent");
     command.env("NAMESRV_ADDR", names).stdin(Stdio::null()).stdout(std::fs::File::create(&out).unwrap());
     let ended = Process::start(command.stderr(Stdio::piped())).wait();
-    assert_eq!(ended.status, Some(0), "{ended:?}");
-    std::fs::read_to_string(out).unwrap().matches(&format!("sendStatus={status},")).count()
+    let results = std::fs::read_to_string(out).unwrap();
+    assert_eq!(results.matches("sendStatus=").count(), MESSAGES, "{ended:?}");
+
+    let is_confirmed = results.matches("sendStatus=SEND_OK,").count() == MESSAGES;
+    assert_eq!(ended.status, Some(if is_confirmed { 0 } else { 1 }), "{ended:?}");
+    results.matches(&format!("sendStatus={status},")).count()
 }
 
 /// Starts two name servers, two masters and two slaves, sends, and ends a slave and then the rest.
