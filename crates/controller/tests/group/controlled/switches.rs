@@ -207,6 +207,34 @@ fn under_rocketmqs_controller_an_emptied_master_waits_for_the_operator() {
 }
 
 #[test]
+fn the_default_minimum_of_a_group_of_three_lasts_until_a_member_is_removed() {
+    for vendor in VENDORS {
+        check(vendor, 3, async |world| {
+            let master = running(world).await;
+            let size_min = |world: &World| world.broker(master).agent().default_size_min();
+            let slaves = [(master + 1) % 3, (master + 2) % 3];
+            let removed_id = world.broker(slaves[0]).agent().slave_id().unwrap();
+            for slave in slaves {
+                world.kill(slave).await;
+            }
+            sleep(ms(15_000)).await;
+
+            world.kill(master).await;
+            world.start(master);
+            sleep(ms(15_000)).await;
+            assert_eq!(size_min(world), 2);
+
+            let removal = Request::new(RequestCode::CLEAN_BROKER_DATA)
+                .field("clusterName", CLUSTER)
+                .field("brokerName", BROKER_NAME)
+                .field("brokerControllerIdsToClean", &removed_id.to_string());
+            world.ask_leader(removal).await.unwrap();
+            world.until("the minimum is lowered", |world| size_min(world) == 1).await;
+        });
+    }
+}
+
+#[test]
 fn a_dledger_group_is_converted_with_its_master_last_and_continues_its_epochs() {
     for vendor in VENDORS {
         check(vendor, 3, async |world| {

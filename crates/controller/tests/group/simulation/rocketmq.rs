@@ -158,7 +158,10 @@ impl RocketMq {
                 self.elect(group, number("brokerId"), text("designateElect") == "true").map(|()| success)
             }
             Ask::CLEAN_BROKER_DATA => {
-                *group = Group::default();
+                match request.fields.get("brokerControllerIdsToClean") {
+                    Some(_) => drop(group.replicas.remove(&number("brokerControllerIdsToClean"))),
+                    None => *group = Group::default(),
+                }
                 Ok(success)
             }
             _ => Err(Code::REQUEST_CODE_NOT_SUPPORTED),
