@@ -213,7 +213,7 @@ fn the_default_minimum_of_a_group_of_three_lasts_until_a_member_is_removed() {
             let master = running(world).await;
             let size_min = |world: &World| world.broker(master).agent().default_size_min();
             let slaves = [(master + 1) % 3, (master + 2) % 3];
-            let removed_id = world.broker(slaves[0]).agent().slave_id().unwrap();
+            let removed_id = world.broker(slaves[0]).elector.slave_id().unwrap();
             for slave in slaves {
                 world.kill(slave).await;
             }
