@@ -71,7 +71,10 @@ pub(crate) fn client_gate(settings: &BrokerSettings, perimeter: Perimeter) -> Ga
 /// Whom the replication port and DLedger's peer port serve.
 pub(crate) fn replication_gate(settings: &BrokerSettings, perimeter: Perimeter) -> Gate {
     let tls = raptormq_config::TlsConfig { server_mode: settings.store.ha_tls_mode, ..settings.tls.clone() };
-    let has_passwords = !settings.store.ha_shared_secret.is_empty() || tls.authenticates_clients();
+    let has_access_control = settings.auth.authentication_enabled || settings.broker.acl_enable;
+    // DLedger's members are named in `dLegerPeers`, so they are served at any address anyway.
+    let checks_slaves = has_access_control && !settings.store.enable_dleger_commit_log;
+    let has_passwords = checks_slaves || !settings.store.ha_shared_secret.is_empty() || tls.authenticates_clients();
     Gate { perimeter, passwords: Passwords::new(has_passwords, "haSharedSecret") }
 }
 
