@@ -13,6 +13,8 @@ const TIGHT_BYTES: u64 = 2 << 30;
 const SMALLEST_BYTES: u64 = 128 << 20;
 /// One direction of a socket gets this part of a tight limit: 128 KiB of 512 MiB.
 const SOCKET_DIVISOR: u64 = 4096;
+/// What a request may have besides the body of its message.
+pub(crate) const REQUEST_OVERHEAD_BYTES: u32 = 1 << 20;
 
 /// The memory that one role may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +96,19 @@ mod tests {
             );
             assert_eq!(budgets, expected, "{memory:?}");
         }
+    }
+
+    #[test]
+    fn a_broker_beside_a_proxy_has_smaller_frames_unless_its_messages_need_more() {
+        let frame_mib = |limit_mib: u64, pairs: &[(&str, &str)]| {
+            let mut settings = BrokerSettings::beside_proxy(&environment(MemoryLimit::new(limit_mib * MIB)));
+            settings.load(&Properties::from_pairs("the test", pairs.iter().copied())).unwrap();
+            u64::from(settings.server.frame_bytes_max) / MIB
+        };
+        assert_eq!([frame_mib(512, &[]), frame_mib(1024, &[])], [8, 16]);
+        assert_eq!(frame_mib(512, &[("maxMessageSize", "10MiB")]), 11);
+        assert_eq!(frame_mib(512, &[("maxMessageSize", "100MiB")]), 16);
+        assert_eq!(frame_mib(512, &[("maxMessageSize", "10MiB"), ("frameBytesMax", "8MiB")]), 8);
     }
 
     #[test]

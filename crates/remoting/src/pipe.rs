@@ -8,8 +8,10 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-/// Capacity of one direction, equal to what a server reads per turn.
-const BYTES_MAX: usize = 256 << 10;
+/// The usual capacity of one direction, equal to what a server reads per turn.
+const USUAL_BYTES: usize = 256 << 10;
+/// A server that limits its sockets' buffers gives a pipe this part of one. Unlike those, it is in the process's heap.
+const SOCKET_DIVISOR: usize = 4;
 /// A larger queue is freed when it is idle. A proxy has a pipe for each of its clients.
 const RETAINED_BYTES_MAX: usize = 16 << 10;
 
@@ -17,6 +19,7 @@ const RETAINED_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct Pipe {
     incoming: Arc<Mutex<Direction>>,
     outgoing: Arc<Mutex<Direction>>,
+    bytes_max: usize,
 }
 
 #[derive(Default)]
@@ -28,9 +31,10 @@ struct Direction {
 }
 
 impl Pipe {
-    pub(crate) fn pair() -> (Pipe, Pipe) {
-        let one = Pipe { incoming: Arc::default(), outgoing: Arc::default() };
-        let other = Pipe { incoming: one.outgoing.clone(), outgoing: one.incoming.clone() };
+    pub(crate) fn pair(socket_buffer_bytes: Option<usize>) -> (Pipe, Pipe) {
+        let bytes_max = socket_buffer_bytes.map_or(USUAL_BYTES, |bytes| bytes.div_ceil(SOCKET_DIVISOR));
+        let one = Pipe { incoming: Arc::default(), outgoing: Arc::default(), bytes_max };
+        let other = Pipe { incoming: one.outgoing.clone(), outgoing: one.incoming.clone(), bytes_max };
         (one, other)
     }
 
@@ -59,11 +63,11 @@ impl Pipe {
         if direction.is_closed {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
-        if before == BYTES_MAX {
+        if before == self.bytes_max {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         for slice in slices {
-            let free = BYTES_MAX - direction.bytes.len();
+            let free = self.bytes_max - direction.bytes.len();
             direction.bytes.extend(&slice[..slice.len().min(free)]);
         }
         let (count, reader) = (direction.bytes.len() - before, direction.waiting.take());
@@ -75,7 +79,7 @@ impl Pipe {
     /// Waits until a write would not block.
     pub(crate) fn poll_write_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut direction = self.outgoing.lock();
-        if direction.bytes.len() < BYTES_MAX || direction.is_closed {
+        if direction.bytes.len() < self.bytes_max || direction.is_closed {
             return Poll::Ready(Ok(()));
         }
         direction.waiting = Some(context.waker().clone());

@@ -136,7 +136,7 @@ fn settings(
             let default_path = Some(Path::new(&proxy.proxy.broker_config_path)).filter(|path| path.exists());
             let named = options.broker_file.as_deref().or(options.config_file.as_deref());
             let path = named.or(file.get("brokerConfigPath").map(Path::new)).or(default_path);
-            let mut broker = BrokerSettings::new(&environment.shared());
+            let mut broker = BrokerSettings::beside_proxy(environment);
             warnings.extend(broker::load(&mut broker, properties, path, namesrv_addr)?);
             if namesrv_addr.is_some() && options.namesrv_addr.is_none() {
                 mark_overridden(&mut broker, "namesrvAddr", "the proxy's file");

@@ -9,11 +9,9 @@ pub use self::keys::{MetricCollectorMode, ProxyConfig, ProxyMode};
 use crate::key::{AnyFamily, Family as _};
 use crate::lenient::{combinations, repair};
 use crate::limits::{self, dependent};
+use crate::memory::REQUEST_OVERHEAD_BYTES;
 use crate::settings::{self, LoadWarnings};
 use crate::{AuthConfig, ClientNetConfig, ConfigError, Environment, Properties, ServerConfig, TlsConfig};
-
-/// What a gRPC request may have besides the body of its message.
-const REQUEST_OVERHEAD_BYTES: u32 = 1 << 20;
 
 /// The complete configuration of a proxy.
 #[derive(Clone, Debug, PartialEq)]

@@ -10,6 +10,7 @@ use super::update::update;
 use super::warnings::{LoadWarnings, collect_warnings};
 use crate::key::{AnyFamily, Family, Flags, Key};
 use crate::limits::{Adjustments, dependent};
+use crate::memory::REQUEST_OVERHEAD_BYTES;
 use crate::{
     AuthConfig, BrokerConfig, BrokerRole, ClientNetConfig, ConfigError, Entry, Environment, Properties, ServerConfig,
     StoreConfig, SystemConfig, TierConfig, TlsConfig, deletion, file_sizes, tier, unset,
@@ -98,6 +99,30 @@ impl BrokerSettings {
         }
     }
 
+    /// Like [`BrokerSettings::new`], for a broker that shares the memory of its process with a proxy.
+    pub fn beside_proxy(environment: &Environment) -> BrokerSettings {
+        let mut settings = BrokerSettings::new(&environment.shared());
+        settings.server.frame_bytes_max = settings.shared_frame_bytes();
+        settings
+    }
+
+    /// The broker and the proxy each build a request, which can take 14 times the size of its frame.
+    fn shared_frame_bytes(&self) -> u32 {
+        let usual_bytes = ServerConfig::default().frame_bytes_max;
+        self.environment.memory.budget(usual_bytes, usual_bytes).max(usual_bytes / 2)
+    }
+
+    /// Keeps a memory limit from lowering the size of a frame below what the largest message needs.
+    fn fit_largest_message(&mut self) {
+        if self.origin("frameBytesMax").is_some() || self.server.frame_bytes_max != self.shared_frame_bytes() {
+            return;
+        }
+
+        let needed_bytes = self.store.max_message_size.saturating_add(REQUEST_OVERHEAD_BYTES);
+        let usual_bytes = ServerConfig::default().frame_bytes_max;
+        self.server.frame_bytes_max = needed_bytes.clamp(self.server.frame_bytes_max, usual_bytes);
+    }
+
     /// Applies every key of the file. Unknown keys are reported in the returned warnings. An invalid value of a key that
     /// causes deletion [suspends that deletion](BrokerSettings::suspended_deletions).
     ///
@@ -124,6 +149,7 @@ impl BrokerSettings {
         if properties.get("authenticationEnabled").is_some() && !loaded.is_authorization_set() {
             loaded.auth.authorization_enabled = loaded.auth.authentication_enabled;
         }
+        loaded.fit_largest_message();
         *self = loaded;
         Ok(warnings)
     }

@@ -22,8 +22,9 @@ use crate::{Connection, Output};
 
 /// Maximum number of reads before yielding to other tasks.
 const READS_MAX: usize = 16;
-/// The same for [one of many clients](super::free_read_buffers), all of which may read before a response is handled.
-const FRUGAL_READS_MAX: usize = 2;
+/// [One of many clients](super::free_read_buffers) yields after a longer read, because all of them may read before
+/// any response is handled.
+const FRUGAL_READ_BYTES: usize = 16 << 10;
 
 /// Drives one connection until it closes.
 pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<str>, pool: Arc<Pool>) {
@@ -133,8 +134,7 @@ impl Link {
         if self.is_read_paused {
             return Poll::Pending;
         }
-        let reads_max = if self.input.frees_lent { FRUGAL_READS_MAX } else { READS_MAX };
-        for _ in 0..reads_max {
+        for _ in 0..READS_MAX {
             match self.socket.poll_read(context, self.input.space()) {
                 Poll::Ready(Ok(0)) => return Poll::Ready("closed by the server".to_owned()),
                 Poll::Ready(Ok(count)) => {
@@ -145,6 +145,9 @@ impl Link {
                     if let Err(reason) = self.handle() {
                         tracing::warn!(address = %self.address, reason, "connection closed: the server sent an invalid frame");
                         return Poll::Ready(reason);
+                    }
+                    if self.input.frees_lent && count > FRUGAL_READ_BYTES {
+                        break;
                     }
                 }
                 Poll::Ready(Err(error)) => return Poll::Ready(error.to_string()),

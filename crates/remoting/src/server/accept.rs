@@ -108,7 +108,7 @@ impl InProcess {
     /// Returns the pipe for `client`, a new connection, or `None` if the server has stopped. The connection limit does
     /// not apply, so network clients cannot crowd it out.
     pub(crate) fn connect(&self, client: Connection) -> Option<Pipe> {
-        let (near, far) = Pipe::pair();
+        let (near, far) = Pipe::pair(self.0.common.options.socket_buffer_bytes);
         self.0.assign(Stream::Pipe(far, client), Endpoints::in_process(self.0.next_id())).then_some(near)
     }
 }

@@ -86,7 +86,8 @@ pub(crate) fn read_later(consumers: &Consumers, pull: Pull, responder: Responder
         if responder.connection().is_closed() {
             return;
         }
-        if must_repeat(&pull, &responder) {
+        // A tool, which does not wait for messages, may take an empty response for the end of the queue.
+        if wait_ms.is_some() && must_repeat(&pull, &responder) {
             return repeat(consumers, &pull, responder);
         }
         let response = read(consumers, &pull);

@@ -99,12 +99,12 @@ impl Standalone {
             ip: LOOPBACK.into(),
             host_name: "broker-a".into(),
             namesrv_addr: String::new(),
-            ..environment.shared()
+            ..environment.clone()
         };
-        let mut namesrv = NamesrvSettings::new(&environment);
+        let mut namesrv = NamesrvSettings::new(&environment.shared());
         namesrv.server.bind_address = LOOPBACK.into();
         namesrv.server.listen_port = namesrv.server.listen_port.saturating_add(port_offset);
-        let mut broker = BrokerSettings::new(&environment);
+        let mut broker = BrokerSettings::beside_proxy(&environment);
         broker.server.bind_address = LOOPBACK.into();
         broker.server.listen_port = broker.server.listen_port.saturating_add(port_offset);
         broker.broker.listen_port = broker.server.listen_port;
