@@ -1,7 +1,7 @@
 """Servers that each run under a memory limit of their own.
 
 The limit is a control group below the one that the job runs in. That needs the memory controller of cgroup v1, because in v2 a
-group with processes cannot pass a controller on. Without it nothing kills a server, and only its measured peak fails the job.
+group with processes cannot pass a controller on.
 """
 
 import os
@@ -21,13 +21,19 @@ MIB = 1 << 20
 
 
 class Capped:
-    def __init__(self, process: Process) -> None:
+    def __init__(self, process: Process, group: Path) -> None:
         self.process = process
+        self._socket_peak = group / "memory.kmem.tcp.max_usage_in_bytes"
         (self._server,) = psutil.Process(process.nsenter.pid).children()
         self._proc = Path(f"/proc/{self._server.pid}")
 
     def reset_peak(self) -> None:
         (self._proc / "clear_refs").write_text("5")
+        self._socket_peak.write_text("0")
+
+    def socket_peak_bytes(self) -> int:
+        """The peak of the kernel's socket buffers since the reset. Only cgroup v2 counts them toward the limit."""
+        return int(self._socket_peak.read_text())
 
     def cpu_s(self) -> float:
         try:
@@ -52,8 +58,10 @@ class CappedCluster(Cluster):
         self.capped: dict[str, Capped] = {}
         self._bytes_max = bytes_max
         self._groups: list[Path] = []
-        self._parent = own_groups().get("memory")
-        self.is_enforced = self._parent is not None and os.access(self._parent, os.W_OK)
+        parent = own_groups().get("memory")
+        if parent is None or not os.access(parent, os.W_OK):
+            raise OSError("a memory limit needs the memory controller of cgroup v1, mounted for writing")
+        self._parent = parent
 
     def __exit__(self, *_: object) -> None:
         try:
@@ -70,16 +78,18 @@ class CappedCluster(Cluster):
     def boot(self, name: str, words: list[Word]) -> None:
         if name == "namesrv":
             return super().boot(name, words)
-        self._ours.append(self.job.start(f"ours-{name}", *self._enter_new_group(), *OURS, self.home(name), *words))
+        group = self._create_group()
+        enter: list[Word] = ["sh", "-c", 'echo 0 > "$0/cgroup.procs" && exec "$@"', group]
+        self._ours.append(self.job.start(f"ours-{name}", *enter, *OURS, self.home(name), *words))
         self._started[name] = booted(self._ours[-1]), words
-        self.capped[name] = Capped(self._ours[-1])
+        self.capped[name] = Capped(self._ours[-1], group)
 
-    def _enter_new_group(self) -> list[Word]:
-        if not (self._parent and self.is_enforced):
-            return []
+    def _create_group(self) -> Path:
         group = self._parent / f"raptormq-ci-{uuid.uuid4()}"
         group.mkdir()
         self._groups.append(group)
         (group / "memory.limit_in_bytes").write_text(str(self._bytes_max))
         (group / "memory.swappiness").write_text("0")
-        return ["sh", "-c", 'echo 0 > "$0/cgroup.procs" && exec "$@"', group]
+        # The kernel counts socket buffers only once they have a limit.
+        (group / "memory.kmem.tcp.limit_in_bytes").write_text(str(1 << 40))
+        return group

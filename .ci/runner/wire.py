@@ -5,6 +5,7 @@ import hmac
 import itertools
 import json
 import socket
+import ssl
 import struct
 import time
 from collections import Counter
@@ -31,7 +32,7 @@ DATE = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
 class Peer:
     """A TCP connection to the loopback interface. It discards what it receives, or does not read at all."""
 
-    def __init__(self, port: int, reads: bool = True) -> None:
+    def __init__(self, port: int, reads: bool = True, tls: ssl.SSLContext | None = None) -> None:
         self.transferred_bytes = 0
         self.is_closed = False
         # How often each response code has arrived.
@@ -44,6 +45,9 @@ class Peer:
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, CHUNK_BYTES)
         self._output: asyncio.Queue[bytes] = asyncio.Queue()
         self._changed = asyncio.Event()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._session = tls.wrap_bio(self._incoming, self._outgoing, server_hostname="127.0.0.1") if tls else None
         self._task = asyncio.create_task(self._run(port, reads))
 
     def write(self, *parts: bytes) -> None:
@@ -74,6 +78,8 @@ class Peer:
     async def _run(self, port: int, reads: bool) -> None:
         try:
             await asyncio.get_running_loop().sock_connect(self._socket, ("127.0.0.1", port))
+            if self._session:
+                await self._handshake(self._session)
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._send())
                 if reads:
@@ -84,12 +90,39 @@ class Peer:
             self.is_closed = True
             self._changed.set()
 
+    async def _handshake(self, session: ssl.SSLObject) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            with suppress(ssl.SSLWantReadError):
+                session.do_handshake()
+                return await loop.sock_sendall(self._socket, self._outgoing.read())
+            await loop.sock_sendall(self._socket, self._outgoing.read())
+            if not (data := await loop.sock_recv(self._socket, CHUNK_BYTES)):
+                raise ConnectionResetError
+            self._incoming.write(data)
+
+    def _encrypt(self, data: memoryview) -> bytes | memoryview:
+        if not self._session:
+            return data
+        self._session.write(data)
+        return self._outgoing.read()
+
+    def _decrypt(self, data: bytes) -> bytes:
+        if not self._session:
+            return data
+        self._incoming.write(data)
+        parts = []
+        with suppress(ssl.SSLWantReadError):
+            while part := self._session.read(FRAME_BYTES_MAX):
+                parts.append(part)
+        return b"".join(parts)
+
     async def _send(self) -> None:
         while True:
             data = memoryview(await self._output.get())
             for start in range(0, len(data), CHUNK_BYTES):
                 chunk = data[start : start + CHUNK_BYTES]
-                await asyncio.get_running_loop().sock_sendall(self._socket, chunk)
+                await asyncio.get_running_loop().sock_sendall(self._socket, self._encrypt(chunk))
                 self.transferred_bytes += len(chunk)
                 await asyncio.sleep(0)
 
@@ -97,7 +130,7 @@ class Peer:
         buffer = bytearray()
         while data := await asyncio.get_running_loop().sock_recv(self._socket, CHUNK_BYTES):
             self.transferred_bytes += len(data)
-            buffer += data
+            buffer += self._decrypt(data)
             del buffer[: self._parse(buffer)]
             self._changed.set()
             await asyncio.sleep(0)
@@ -105,8 +138,8 @@ class Peer:
 
 
 class Remoting(Peer):
-    def __init__(self, port: int, reads: bool = True) -> None:
-        super().__init__(port, reads)
+    def __init__(self, port: int, reads: bool = True, tls: ssl.SSLContext | None = None) -> None:
+        super().__init__(port, reads, tls)
         self._open_count = 0
         self._last: tuple[dict[str, Any], bytes] = {}, b""
 
@@ -115,13 +148,13 @@ class Remoting(Peer):
         batch = max(1, CHUNK_BYTES // len(request))
         self.write(*[request * batch] * (count // batch), request * (count % batch))
 
-    async def call(self, request: bytes) -> tuple[dict[str, str], bytes]:
-        """Returns the fields and the body of a response, which must be a success."""
+    async def call(self, request: bytes, codes: tuple[int, ...] = (0,)) -> tuple[dict[str, str], bytes]:
+        """Returns the fields and the body of a response, which must have one of these codes."""
         self.start(request)
         await self.answered()
         assert self.is_answered(), "the server closed the connection"
         header, body = self._last
-        assert header["code"] == 0, f"code {header['code']}, {header.get('remark')}"
+        assert header["code"] in codes, f"code {header['code']}, {header.get('remark')}"
         return header.get("extFields") or {}, body
 
     def is_answered(self) -> bool:
@@ -156,8 +189,10 @@ class Upload:
 class Grpc(Peer):
     """Obeys flow control. With `window_bytes=0` it reads the socket, but accepts no response. Headers are not decoded."""
 
-    def __init__(self, port: int, reads: bool = True, window_bytes: int = WINDOW_BYTES_MAX) -> None:
-        super().__init__(port, reads)
+    def __init__(
+        self, port: int, reads: bool = True, window_bytes: int = WINDOW_BYTES_MAX, tls: ssl.SSLContext | None = None
+    ) -> None:
+        super().__init__(port, reads, tls)
         self._next_stream = 1
         self._uploads: dict[int, Upload] = {}
         self._responses: dict[int, bytearray] = {}

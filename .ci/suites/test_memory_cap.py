@@ -1,6 +1,6 @@
-"""Runs brokers and proxies with the memory limit and the budgets of docs/operating/security.md, and sends their ports the most
-expensive input that they accept. No server may reach the limit, and every call of another client must succeed.
-The budgets give each server two I/O threads, so it builds two requests of an input at once.
+"""Runs a master, its slave and a proxy, each in a control group of 512 MiB and without a setting for its memory. Their ports get
+the most expensive input that they accept, and crowds of ordinary clients. No server may reach the limit, and every call of
+another client must succeed. The servers use TLS with each other, with that client and with the crowds.
 
 A case is named MODE-PORT-INPUT. `--only memory_cap:PART` selects those that contain PART, so `memory_cap:cluster,local` runs
 every input in both modes. `peaks.txt` in the job's directory has the memory and the responses of each case.
@@ -9,9 +9,9 @@ every input in both modes. `peaks.txt` in the job's directory has the memory and
 import asyncio
 import gzip
 import json
-import re
 import resource
 import shutil
+import ssl
 import struct
 import time
 from collections import Counter
@@ -20,26 +20,22 @@ from dataclasses import dataclass
 from functools import cache
 
 import pytest
-from runner import ROOT, users
+from runner import users
 from runner.capped import MIB, CappedCluster
-from runner.cluster import BROKER_A, PORT_A
+from runner.cluster import BROKER_A, PORT_A, PORT_SLAVE
+from runner.grpc import create_certificate
 from runner.machine import until
 from runner.result import Failure
 from runner.wire import Grpc, Peer, Remoting, command, headers, prefixed, proto, values
 
-pytestmark = pytest.mark.job(cores=0.6, minutes=5, needs=["binary"])
+pytestmark = pytest.mark.job(cores=0.9, minutes=6, needs=["binary"])
 
-PAGE = (ROOT / "docs/operating/security.md").read_text().partition("## Running under a memory limit")[2]
-BYTES_MAX = int(re.search(r"limit of (\d+) MiB", PAGE)[1]) * MIB
-PURGE_DELAY = re.search(r"^export MIMALLOC_PURGE_DELAY=(\d+)$", PAGE, re.M)[1]
-
-
-def budgets(title):
-    [block] = re.findall(rf"^# budgets of {title}\n(.*?)^```", PAGE, re.S | re.M)
-    return {key: int(value) for key, value in (line.split("=") for line in block.splitlines())}
-
-
-BROKER, PROXY = (budgets("brokers and proxies") | budgets(title) for title in ["brokers", "proxies"])
+BYTES_MAX = 512 * MIB
+# The defaults under that limit. In local mode, the broker has half as many pops and connections.
+GRPC_BYTES_MAX = 16 * MIB
+POPS_MAX = 12_500
+CONNECTIONS_MAX = {"grpc": 1024, "remoting": 1024, "broker": 4096}
+FRAME_BYTES_MAX = {"cluster": 16 * MIB, "local": 8 * MIB}
 PORTS = {"grpc": 8081, "remoting": 8080, "broker": PORT_A, "replication": PORT_A + 1, "metrics": 5557}
 TIMEOUT_S = 120
 ADMIN, GOOD, GREEDY = tuple(users.ROOT.values()), ("good", "good-secret"), ("greedy", "greedy-secret")
@@ -47,7 +43,8 @@ SEND, PULL, CREATE_TOPIC, HEARTBEAT, LOCK, UNLOCK, CREATE_GROUP, SEND_BATCH = 10
 CREATE_USER, CREATE_ACL, POP, LITE_SUBSCRIPTIONS, BATCH_ACK = 3001, 3006, 200050, 200071, 200151
 OK, BAD_REQUEST, ILLEGAL_TOPIC, MESSAGE_NOT_FOUND = 20_000, 40_000, 40_002, 40_401
 SEND_BACK, SYSTEM_ERROR, SYSTEM_BUSY, MESSAGE_ILLEGAL, ILLEGAL_ACCESS_POINT = 36, 1, 2, 13, 40_001
-# The limits that are not configured above. An input stays just below them, unless its name says otherwise.
+MAX_OFFSET, PULL_AGAIN = 30, 20
+# The fixed limits. An input stays just below them, unless its name says otherwise.
 CALLS_MAX, ENTRIES_MAX, ACKS_MAX, FIELDS_BYTES_MAX, FILTER_BYTES_MAX = 4096, 200_000, 4096, 4 * MIB, 64 << 10
 JSON_OBJECTS_MAX, JSON_ENTRIES_MAX, SUBSCRIPTIONS_MAX, BODY_BYTES_MAX = 125_000, 1_000_000, 65_536, 4 * MIB
 GROUP_POPS_MAX = 1024
@@ -58,6 +55,11 @@ HEALTH, REFLECTION = "/grpc.health.v1.Health/", "/grpc.reflection.v1.ServerRefle
 # `Large` has messages of the largest size, `Idle` has none, and `Sink` takes what the inputs send.
 TOPICS = {"Good-grpc": 1, "Good-remoting": 1, "Good-broker": 1, "Large": 1, "Idle": 16, "Sink": 1, "Wide": 64}
 TOPICS |= {"Wider": 900, "Widest": 16_384}
+# `Small` has a batch of the longest messages that a broker copies into its response. `News` gets messages that pulls wait for.
+TOPICS |= {"Small": 1, "News": 1}
+SMALL_COUNT, SMALL_BYTES = 32, 1800
+# This many messages of the largest size exceed the limit.
+CROWD_COUNT = 150
 LARGE_COUNT = 4
 READERS = [f"Reader{number}" for number in range(40)]
 
@@ -141,6 +143,14 @@ def compressed(request):
     return prefixed(gzip.compress(request, 6), is_compressed=True)
 
 
+async def pulled(peer, request):
+    """Returns the records of a pull. A server that is short of memory lets the consumer pull again."""
+    records = b""
+    while not records:
+        _, records = await peer.call(request, (0, PULL_AGAIN))
+    return records
+
+
 class GoodClient:
     """Sends and receives at each port, until it is cancelled or a call fails."""
 
@@ -148,12 +158,14 @@ class GoodClient:
     BODY_BYTES = [16, 140 << 10]
     PAUSE_S = 0.1
 
-    def __init__(self):
+    def __init__(self, tls):
+        self.tls = tls
         self._begun_count = self._ended_count = 0
         self._has_ended_round = asyncio.Event()
 
     async def run(self):
-        peers = {"grpc": Grpc(PORTS["grpc"]), "remoting": Remoting(PORTS["remoting"]), "broker": Remoting(PORTS["broker"])}
+        kinds = {"grpc": Grpc, "remoting": Remoting, "broker": Remoting}
+        peers = {port: kind(PORTS[port], tls=self.tls) for port, kind in kinds.items()}
         try:
             while True:
                 self._begun_count += 1
@@ -205,15 +217,17 @@ class GoodClient:
     async def _remoting_round(self, peer, name, body):
         await peer.call(heartbeat(GOOD, name, compact([{"topic": name, "subString": "*", "subVersion": 1}])))
         sent, _ = await peer.call(send(GOOD, name, body))
-        _, record = await peer.call(pull(GOOD, name, name, sent["queueOffset"]))
+        record = await pulled(peer, pull(GOOD, name, name, sent["queueOffset"]))
         assert body in record, "it received another body"
 
 
 class Load:
     """The connections of one input."""
 
-    def __init__(self, port, good, servers):
-        self.port, self.good, self.servers, self.peers = PORTS[port], good, servers, []
+    def __init__(self, case, good, servers):
+        self.port, self.good, self.servers, self.peers = PORTS[case.port], good, servers, []
+        self.connections_max = CONNECTIONS_MAX.get(case.port)
+        self.frame_bytes_max = FRAME_BYTES_MAX[case.mode]
 
     def connect(self, kind, count, **options):
         peers = [kind(self.port, **options) for _ in range(count)]
@@ -255,6 +269,7 @@ class Case:
     port: str
     apply: Callable[[Load], Awaitable[None]]
     expects: int | None
+    is_ordinary: bool
     is_default: bool
 
 
@@ -262,8 +277,9 @@ MODES = ["cluster", "local"]
 CASES = []
 
 
-def at(*ports, expects=None, in_both_modes=False):
+def at(*ports, expects=None, is_ordinary=False, in_both_modes=False):
     """Declares an input. A response with the code `expects` shows that it is accepted, and so reaches the expensive code.
+    No request of an input that `is_ordinary` may fail.
 
     To save time, most inputs run in one mode by default: those of the proxy's remoting port in cluster mode, and the others in
     local mode, where the broker and the proxy share the limit.
@@ -273,10 +289,54 @@ def at(*ports, expects=None, in_both_modes=False):
         for mode in MODES:
             for port in ports:
                 is_default = in_both_modes or (mode == "cluster") == (port == "remoting")
-                CASES.append(Case(f"{mode}-{port}-{function.__name__}", mode, port, function, expects, is_default))
+                CASES.append(Case(f"{mode}-{port}-{function.__name__}", mode, port, function, expects, is_ordinary, is_default))
         return function
 
     return declare
+
+
+# Crowds
+
+REMOTING = "broker", "remoting"
+
+
+@at("grpc", is_ordinary=True, in_both_modes=True)
+async def crowd_of_grpc_producers(load):
+    request = prefixed(message("Sink", bytes(BODY_BYTES_MAX - 1024)))
+    load.calls(CROWD_COUNT, 1, "SendMessage", GREEDY, request, tls=load.good.tls)
+    await load.answered()
+
+
+@at(*REMOTING, is_ordinary=True)
+async def crowd_of_producers(load):
+    load.requests(CROWD_COUNT, 1, send(GREEDY, "Sink", bytes(BODY_BYTES_MAX // 2)), tls=load.good.tls)
+    await load.answered()
+
+
+@at(*REMOTING, is_ordinary=True, in_both_modes=True)
+async def crowd_that_waits_for_one_message(load):
+    [producer] = load.connect(Remoting, 1)
+    end, _ = await producer.call(command(MAX_OFFSET, ADMIN, topic="News", queueId=0, bname="broker-a"))
+    request = pull(GREEDY, "News", "Greedy", end["offset"])
+    consumers = [asyncio.create_task(pulled(peer, request)) for peer in load.connect(Remoting, CROWD_COUNT, tls=load.good.tls)]
+    await load.stalled()
+
+    await producer.call(send(GREEDY, "News", bytes(BODY_BYTES_MAX - 1024)))
+    while consumers:
+        assert len(await consumers.pop()) > BODY_BYTES_MAX - 1024
+
+
+@at(*REMOTING, in_both_modes=True)
+async def crowd_with_unread_large_messages(load):
+    load.requests(CROWD_COUNT, LARGE_COUNT, pull(GREEDY, "Large", "Greedy"), reads=False, tls=load.good.tls)
+    await load.stalled()
+
+
+@at(*REMOTING, in_both_modes=True)
+async def crowd_with_unread_small_messages(load):
+    """Nearly as many connections as a proxy accepts."""
+    load.requests(CONNECTIONS_MAX["remoting"] - 20, 10, pull(GREEDY, "Small", "Greedy"), reads=False, tls=load.good.tls)
+    await load.stalled()
 
 
 # gRPC without credentials
@@ -290,7 +350,7 @@ async def unsigned_compressed_lists(load):
 
 @at("grpc")
 async def unsigned_partial_uploads(load):
-    load.calls(100, 2, "SendMessage", None, prefixed(bytes(PROXY["grpcMaxInboundMessageSize"]))[:-1], is_complete=False)
+    load.calls(100, 2, "SendMessage", None, prefixed(bytes(GRPC_BYTES_MAX))[:-1], is_complete=False)
     await load.stalled()
 
 
@@ -318,7 +378,7 @@ async def unsigned_unread_reflection(load):
 async def unsigned_connections(load):
     """More than `connectionsMax`, each with as much as its windows allow."""
     request = prefixed(proto(symbol_4="apache.rocketmq.v2.MessagingService"))
-    load.calls(PROXY["connectionsMax"] + 20, 1, REFLECTION, None, request * 30_000, is_complete=False, window_bytes=0)
+    load.calls(load.connections_max + 20, 1, REFLECTION, None, request * 30_000, is_complete=False, window_bytes=0)
     await load.stalled()
 
 
@@ -381,7 +441,7 @@ async def compressed_bodies(load):
 
 @at("grpc")
 async def partial_uploads(load):
-    load.calls(8, 16, "SendMessage", GREEDY, prefixed(bytes(PROXY["grpcMaxInboundMessageSize"]))[:-1], is_complete=False)
+    load.calls(8, 16, "SendMessage", GREEDY, prefixed(bytes(GRPC_BYTES_MAX))[:-1], is_complete=False)
     await load.stalled()
 
 
@@ -424,7 +484,7 @@ async def unread_messages(load):
 @at("grpc")
 async def waiting_receives(load):
     """More than `maxPopPollingSize`."""
-    for group in READERS[: BROKER["maxPopPollingSize"] // GROUP_POPS_MAX + 2]:
+    for group in READERS[: POPS_MAX // GROUP_POPS_MAX + 2]:
         load.calls(1, GROUP_POPS_MAX, "ReceiveMessage", GREEDY, prefixed(receive("Idle", group)))
     await load.stalled()
 
@@ -452,29 +512,27 @@ async def streams_of_many_connections(load):
     """Each has as much as its windows allow, and reads no response."""
     request = prefixed(proto(settings_2=proto(client_type_1=1, publishing_5=proto(topics_1=named("Sink")))))
     requests = request * 80_000
-    for _ in range(PROXY["connectionsMax"] - 20):
+    for _ in range(load.connections_max - 20):
         load.calls(1, 1, "Telemetry", GREEDY, requests, is_complete=False, window_bytes=0)
     await load.stalled()
 
 
 # Remoting without credentials
 
-REMOTING = "broker", "remoting"
 
-
-def largest_frame(user):
-    return send(user, "Sink", bytes(BROKER["frameBytesMax"] - 1024))
+def largest_frame(load):
+    return send(None, "Sink", bytes(load.frame_bytes_max - 1024))
 
 
 @at(*REMOTING, in_both_modes=True)
 async def unsigned_largest_frames(load):
-    load.requests(70, 1, largest_frame(None))
+    load.requests(70, 1, largest_frame(load))
     await load.answered()
 
 
 @at(*REMOTING)
 async def unsigned_partial_frames(load):
-    load.requests(70, 1, largest_frame(None)[:-1])
+    load.requests(70, 1, largest_frame(load)[:-1])
     await load.stalled()
 
 
@@ -493,7 +551,7 @@ async def unsigned_unread_responses(load):
 @at(*REMOTING)
 async def unsigned_remoting_connections(load):
     """More than `connectionsMax`, each with most of a frame that is too short to wait for memory."""
-    load.requests(BROKER["connectionsMax"] + 20, 1, send(None, "Sink", bytes(127 << 10))[:-1])
+    load.requests(load.connections_max + 20, 1, send(None, "Sink", bytes(127 << 10))[:-1])
     await load.stalled()
 
 
@@ -502,7 +560,7 @@ async def unsigned_remoting_connections(load):
 
 @at("broker")
 async def objects_above_the_limit(load):
-    body = b'{"subscriptionSet":' + repeated(b"{}", BROKER["frameBytesMax"] // 3 - 1000) + b"}"
+    body = b'{"subscriptionSet":' + repeated(b"{}", load.frame_bytes_max // 3 - 1000) + b"}"
     load.requests(2, 1, command(LITE_SUBSCRIPTIONS, GREEDY, body))
     await load.answered()
 
@@ -520,16 +578,17 @@ async def nulls_above_the_limit(load: Load) -> None:
     await load.answered()
 
 
-def largest_heartbeat() -> bytes:
-    """Each set takes a tree node, and the spelling of `CodeSet` makes a server parse the body twice."""
-    subscription = b'{"topic":"Idle","tagsSet":[1,2,3,4,5,6],"CodeSet":[1]}'
-    return heartbeat(GREEDY, "Greedy", repeated(subscription, JSON_OBJECTS_MAX - 2))
+def largest_heartbeat(load: Load) -> bytes:
+    """Each set takes a tree node, and the spelling of `CodeSet` makes a server parse the body twice. A body of the largest
+    size may have an object for each 64 bytes, and an entry for each 8."""
+    subscription = b'{"topic":"Idle","tagsSet":[1,2,3,4,5,6],"CodeSet":[1]}'.ljust(64)
+    return heartbeat(GREEDY, "Greedy", repeated(subscription, (load.frame_bytes_max - 4096) // 65))
 
 
 @at("remoting", in_both_modes=True)
 @at("broker", expects=0)
 async def largest_objects(load: Load) -> None:
-    load.requests(4, 1, largest_heartbeat())
+    load.requests(4, 1, largest_heartbeat(load))
     await load.answered()
 
 
@@ -603,7 +662,7 @@ async def largest_remoting_batches(load: Load) -> None:
 
 @at("broker", expects=0)
 async def largest_batches_and_objects(load: Load) -> None:
-    for request in [largest_heartbeat(), largest_batch()]:
+    for request in [largest_heartbeat(load), largest_batch()]:
         load.requests(2, 1, request)
     await load.answered()
 
@@ -720,16 +779,32 @@ async def unsigned_unread_pages(load):
     await load.stalled()
 
 
-def start(cluster, mode):
+def create_tls(job):
+    """The keys of all servers, and the context of the clients."""
+    created = create_certificate(job, "127.0.0.1")
+    ca = created.client_env["SSL_CERT_FILE"]
+    keys = {"tls.enable": "true", "tls.test.mode.enable": "false", "tls.client.trustCertPath": ca}
+    keys |= {
+        "tls.server.certPath": created.proxy_settings["tlsCertPath"],
+        "tls.server.keyPath": created.proxy_settings["tlsKeyPath"],
+    }
+    return keys, ssl.create_default_context(cafile=ca)
+
+
+def start(cluster, mode, tls_keys):
     name = "local" if mode == "local" else "broker"
-    shutil.rmtree(cluster.home(name) / "store", ignore_errors=True)
-    proxy = PROXY | users.INNER | {"authenticationEnabled": True, "remotingAccessAddr": "127.0.0.1"}
-    broker = BROKER | users.CHECKING | {"metricsExporterType": "PROM", "haSharedSecret": "replication-secret"}
+    for home in [name, "slave"]:
+        shutil.rmtree(cluster.home(home) / "store", ignore_errors=True)
+    proxy = tls_keys | users.INNER | {"authenticationEnabled": True, "remotingAccessAddr": "127.0.0.1"}
+    broker = (
+        tls_keys | users.CHECKING | {"haSharedSecret": "replication-secret", "haTlsMode": "enforcing", "brokerIP2": "127.0.0.1"}
+    )
     broker |= {"enableLmq": "true", "enableMultiDispatch": "true", "connectTimeoutMillis": 30_000}
-    cluster.namesrv()
+    cluster.namesrv(**tls_keys)
     local = ["--enable-proxy", "-pc", cluster.proxy_file(name, **proxy)] if mode == "local" else []
-    cluster.broker(name, *local, **broker)
+    cluster.broker(name, *local, **broker, metricsExporterType="PROM")
     cluster.registered(BROKER_A)
+    cluster.broker("slave", **broker, brokerRole="SLAVE", brokerId=1, listenPort=PORT_SLAVE)
     asyncio.run(fill())
     until("the name server has the topics", lambda: set(TOPICS) <= set(cluster.mqadmin("topicList").split()))
     if mode == "cluster":
@@ -753,12 +828,22 @@ async def fill():
         await admin.call(command(CREATE_GROUP, ADMIN, compact({"groupName": group, "attributes": attributes})))
     for _ in range(LARGE_COUNT):
         await admin.call(send(ADMIN, "Large", bytes(BODY_BYTES_MAX - 1024)))
+    # Messages that are adjacent in the log would not be copied.
+    for topic in ["Small", "Sink"] * SMALL_COUNT:
+        await admin.call(send(ADMIN, topic, bytes(SMALL_BYTES)))
     await admin.close()
 
 
-async def run_until_failure(job, cluster, cases):
+async def sink_end(port):
+    admin = Remoting(port)
+    fields, _ = await admin.call(command(MAX_OFFSET, ADMIN, topic="Sink", queueId=0))
+    await admin.close()
+    return fields["offset"]
+
+
+async def run_until_failure(job, cluster, cases, tls):
     """Takes cases from the list while they pass. What the servers keep of one input is still there during the next."""
-    good = GoodClient()
+    good = GoodClient(tls)
     running = asyncio.create_task(good.run())
 
     async def beside_good_client(work):
@@ -776,7 +861,7 @@ async def run_until_failure(job, cluster, cases):
         case = cases.pop(0)
         for server in cluster.capped.values():
             server.reset_peak()
-        load, began_s = Load(case.port, good, cluster.capped.values()), cpu_s(cluster)
+        load, began_s = Load(case, good, cluster.capped.values()), cpu_s(cluster)
         problems = await beside_good_client(case.apply(load))
         for peer in load.peers:
             await peer.close()
@@ -784,6 +869,8 @@ async def run_until_failure(job, cluster, cases):
         outcomes = sum((peer.outcomes for peer in load.peers), Counter())
         if case.expects is not None and not outcomes[case.expects]:
             problems.append(f"no response has the code {case.expects}: {dict(outcomes)}")
+        if case.is_ordinary and not outcomes.keys() <= {0, OK, PULL_AGAIN}:
+            problems.append(f"requests have failed: {dict(outcomes)}")
         peaks = {role: server.peak_bytes() for role, server in cluster.capped.items()}
         for role, peak in peaks.items():
             if peak is None:
@@ -791,7 +878,8 @@ async def run_until_failure(job, cluster, cases):
             elif peak >= BYTES_MAX:
                 problems.insert(0, f"ours-{role} took {peak // MIB} MiB")
         sizes = ", ".join(f"{role} {peak // MIB} MiB" if peak else f"{role} exited" for role, peak in peaks.items())
-        note(job, f"{case.name:48} {sizes:32} CPU {max(0, cpu_s(cluster) - began_s):4.1f} s {dict(outcomes)} {problems or ''}")
+        sizes += f", sockets {max(server.socket_peak_bytes() for server in cluster.capped.values()) // MIB} MiB"
+        note(job, f"{case.name:52} {sizes:64} CPU {max(0, cpu_s(cluster) - began_s):4.1f} s {dict(outcomes)} {problems or ''}")
         job.check(not problems, Failure(f"{case.name}: {'; '.join(problems)}", case=case.name))
     running.cancel()
     await asyncio.wait([running])
@@ -808,18 +896,19 @@ def note(job, line):
 
 
 def test_memory_cap(job):
-    """With the budgets for 512 MiB, servers survive the most expensive input of each port, and no other client's call fails.
-    Without cgroup v1, only the peak of anonymous memory is checked."""
+    """With default settings under an enforced limit of 512 MiB, a master, its slave and a proxy survive crowds of TLS clients and
+    the most expensive input of each port, and no other client's call fails."""
     job.expected_errors.append("rejected a slave")
     job.join_network()
-    job.env["MIMALLOC_PURGE_DELAY"] = PURGE_DELAY
+    tls_keys, tls = create_tls(job)
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     chosen = [case for case in CASES if (any(part in case.name for part in job.cases) if job.cases else case.is_default)]
     for mode in MODES:
         cases = [case for case in chosen if case.mode == mode]
         while cases:
             with CappedCluster(job, BYTES_MAX) as cluster:
-                note(job, "limited by control groups" if cluster.is_enforced else "no control groups: only the peaks are checked")
-                start(cluster, mode)
-                if not asyncio.run(run_until_failure(job, cluster, cases)):
+                start(cluster, mode, tls_keys)
+                if asyncio.run(run_until_failure(job, cluster, cases, tls)):
+                    until("the slave has caught up", lambda: asyncio.run(sink_end(PORT_SLAVE)) == asyncio.run(sink_end(PORT_A)))
+                else:
                     cluster.kill_all()
