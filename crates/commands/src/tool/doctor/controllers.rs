@@ -88,6 +88,7 @@ async fn prepare(
         report.add("configuration", Finding::Warning(warning, edit.to_owned()));
     }
     raptormq_controller_server::check_settings(&settings)?;
+    super::safety::examine_controller(report, &settings, edit);
     super::certificates::examine_files(report, &settings.tls);
     let mut builder = Client::builder().await_lookups().namesrv("").lazy();
     if let Some(tls) = ClientTls::of(&settings.client, &settings.tls)? {

@@ -3,7 +3,8 @@
 //!
 //! It loads the settings and runs the [`preflight`] checks as `mqbroker` does, inspects the [`host`], and queries the
 //! [`running`] broker, the [`network`] and the bucket of the [`tier`]. [`controllers`] has the checks of controller mode,
-//! and examines a controller's file. [`findings`] adds those of the console's dashboard. Nothing is changed.
+//! and examines a controller's file. [`findings`] adds those of the console's dashboard. [`safety`] names risky
+//! values, and [`certificates`] those that expire. Nothing is changed.
 //!
 //! With `--rocketmq`, it checks a RocketMQ [`installation`] before a move instead.
 
@@ -19,6 +20,7 @@ mod permissions;
 mod preflight;
 mod report;
 mod running;
+mod safety;
 mod stopped;
 mod tier;
 
@@ -133,6 +135,7 @@ async fn examine(report: &mut Report, options: &Options, invocation: &Invocation
     for warning in warnings.into_iter().chain(misplaced_store) {
         report.add("configuration", Finding::Warning(warning, target.edit()));
     }
+    safety::examine_broker(report, settings, &target.edit());
     certificates::examine_files(report, &settings.tls);
     let running = Running::find(settings, invocation).await;
     preflight::examine(report, &target, running.as_ref().map(|running| &running.settings));
