@@ -312,6 +312,12 @@ fn run(command: &Command, mut invocation: Invocation) -> ExitCode {
         "doctor" => tool::doctor::examined_program(&invocation),
         _ => None,
     };
+    if SERVERS.contains(&command.name)
+        && let Err(error) = role::home::image::check_volumes()
+    {
+        return tool::fail(&invocation.program, &error);
+    }
+
     let mut warnings = jvm::prepare(program, &mut invocation);
     // These may start the process again, so the warnings are printed afterwards.
     if let Err(warning) = time_zone::follow(&invocation) {

@@ -149,7 +149,7 @@ fn print_line(line: std::fmt::Arguments<'_>) {
 }
 
 /// Prints the error and returns the exit status.
-fn fail(program: &str, error: &anyhow::Error) -> ExitCode {
+pub(crate) fn fail(program: &str, error: &anyhow::Error) -> ExitCode {
     eprintln!("{program}: {error}");
     ExitCode::FAILURE
 }

@@ -5,6 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
+
 use crate::argv::Invocation;
 
 /// Set by the Dockerfile to the home directory of the image's own user.
@@ -62,8 +64,8 @@ fn prefers_image_home(user_home: &Path, image_home: &Path, volumes: &[PathBuf]) 
     }
     // The image declares volumes in its own home directory, so the user's must be looked for first.
     let has_volume = |name: &str| volumes.iter().any(|volume| user_home.join(name).starts_with(volume));
-    if DATA_DIRECTORIES.into_iter().any(has_volume) || volumes.iter().any(|it| it.starts_with(user_home.join("store")))
-    {
+    let has_volume_in_store = volumes.iter().any(|volume| volume.starts_with(user_home.join("store")));
+    if DATA_DIRECTORIES.into_iter().any(has_volume) || has_volume_in_store {
         return false;
     }
     let is_in_image_home = |volume: &PathBuf| {
@@ -71,6 +73,38 @@ fn prefers_image_home(user_home: &Path, image_home: &Path, volumes: &[PathBuf]) 
     };
     // Container engines give a user without an entry in /etc/passwd the home directory `/`.
     user_home.parent().is_none() || volumes.iter().any(is_in_image_home)
+}
+
+/// Checks that the image's own volumes do not hide a volume that the user has mounted at the whole home directory.
+/// The server would start empty, and store new messages where the next container does not find them.
+pub(crate) fn check_volumes() -> anyhow::Result<()> {
+    let Some(home) = home() else { return Ok(()) };
+    let mounts = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
+    ensure!(
+        !is_home_hidden(&home, &String::from_utf8_lossy(&mounts)),
+        "the data of the volume at {0} is hidden by anonymous volumes; mount the directory with this server's data \
+         instead, such as the volume's subdirectory store at {0}/store",
+        home.display()
+    );
+    Ok(())
+}
+
+/// A user who has mounted one of the data directories too has chosen where this server's data is.
+fn is_home_hidden(home: &Path, mountinfo: &str) -> bool {
+    let source_of = |point: &Path| {
+        mountinfo.lines().find_map(|line| {
+            let mut fields = line.split(' ').skip(3);
+            let source = fields.next()?;
+            (Path::new(fields.next()?) == point).then_some(source)
+        })
+    };
+    let is_anonymous = |name: &str| source_of(&home.join(name)).is_some_and(is_anonymous_volume);
+    source_of(home).is_some() && DATA_DIRECTORIES.into_iter().all(is_anonymous)
+}
+
+/// Container engines name such a volume with 64 hexadecimal digits.
+fn is_anonymous_volume(source: &str) -> bool {
+    source.split('/').any(|name| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// The directories that are mounted below the root. Without `/proc`, there are none.
@@ -86,6 +120,22 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     use super::*;
+
+    #[test]
+    fn a_volume_at_the_home_directory_is_hidden_unless_a_data_directory_is_mounted_too() {
+        let mount = |source: &str, point: &str| format!("9 8 254:0 {source} /home/mq{point} rw - ext4 /dev/vda rw\n");
+        let anonymous = |name: &&str| mount(&format!("/volumes/{}/_data", "0f".repeat(32)), &format!("/{name}"));
+        let all = String::from_iter(DATA_DIRECTORIES.iter().map(anonymous));
+        let own_store =
+            mount("/srv/mq/store", "/store") + &String::from_iter(DATA_DIRECTORIES[1..].iter().map(anonymous));
+        let parent = mount("/srv/mq", "");
+
+        for (mounts, expected) in
+            [(format!("{parent}{all}"), true), (format!("{parent}{own_store}"), false), (parent, false), (all, false)]
+        {
+            assert_eq!(is_home_hidden(Path::new("/home/mq"), &mounts), expected, "{mounts}");
+        }
+    }
 
     #[test]
     fn the_image_home_is_used_if_the_data_or_the_volumes_are_there() {
