@@ -86,6 +86,8 @@ struct Broker<'a> {
     address: &'a str,
     name: String,
     mode: Mode,
+    /// Whether a RocketMQ broker has a store of policies.
+    stores_policies: bool,
     is_sealed: bool,
 }
 
@@ -276,7 +278,12 @@ impl Cluster {
                     let authority = Authority::Users(Arc::new(table.users.clone()), Arc::new(checking));
                     return Ok((authority, Some(Arc::new(table))));
                 }
-                let has_rights = checking.has_rights || self.own.authorization_enabled;
+                // A RocketMQ broker without a store of policies fails the request for them. That must not lock out the
+                // clients of a proxy whose `authorizationEnabled` only has its default.
+                let is_default =
+                    self.own_checking.honors_exemptions && (checking.honors_exemptions || !checking.has_rights);
+                let has_rights =
+                    (checking.has_rights || self.own.authorization_enabled) && (broker.stores_policies || !is_default);
                 let (acls, are_acls_sealed) =
                     if has_rights { fetch(RequestCode::AUTH_LIST_ACL).await? } else { (Bytes::new(), true) };
                 let users = Users::from_responses(&users, &acls).map_err(|error| error.to_string())?;
@@ -317,7 +324,9 @@ fn setting<'a>(settings: &'a str, key: &str) -> &'a str {
 
 impl<'a> Broker<'a> {
     fn new(address: &'a str, settings: &str, is_sealed: bool) -> Broker<'a> {
-        Broker { address, name: setting(settings, "brokerName").to_owned(), mode: Mode::of(settings), is_sealed }
+        let name = setting(settings, "brokerName").to_owned();
+        let stores_policies = !setting(settings, "authorizationMetadataProvider").is_empty();
+        Broker { address, name, mode: Mode::of(settings), stores_policies, is_sealed }
     }
 }
 
