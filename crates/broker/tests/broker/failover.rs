@@ -153,6 +153,10 @@ async fn with_accounts_every_member_checks_permissions_and_nobody_reads_the_meta
     std::fs::write(home.path().join("conf/plain_acl.yml"), accounts).unwrap();
     let mut group = Group::in_mode(mode, 3, |settings| {
         settings.broker.acl_enable = true;
+        if mode == Mode::Controller {
+            // These members have no credentials, and no name server lists them.
+            settings.store.ha_shared_secret = "the secret of this group".into();
+        }
         settings.broker.rocketmq_home = home.path().to_string_lossy().into_owned();
     });
     let by = |account, request: Request| {

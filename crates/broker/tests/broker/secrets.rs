@@ -41,6 +41,8 @@ fn with_files(directory: &Path) -> Vec<PathBuf> {
 async fn controlled(count: usize) -> (Group, usize) {
     let group = Group::in_mode(Mode::Controller, count, |settings| {
         checking(settings);
+        // A member without a Super user must replicate here, although no name server lists it.
+        settings.store.ha_shared_secret = "for this group".into();
         settings.auth.authentication_whitelist = "28".into();
         settings.auth.authorization_whitelist = "28".into();
         settings.store.max_message_size = 64 << 10;

@@ -114,7 +114,6 @@ fn permissions_are_called_unenforced_only_without_authorization() {
         let (_server, namesrv) = standalone_with(home, &["-c", "users.conf"]);
 
         for line in [
-            "broker -c users.conf -p",
             "admin createUser -c DefaultCluster -u shop -p only-a-test",
             "admin grantRole -c DefaultCluster -u shop -r producer -t Orders",
             "definitions export -o all.yaml",

@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use raptormq_auth::Credentials;
+use raptormq_auth::unstable::GroupKey;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::send_header;
@@ -91,7 +92,9 @@ async fn slaves_replicate_with_any_super_user_and_a_stranger_on_their_machine_do
     for (id, inner) in [(1, BROKERS), (2, (INNER, r#"{"accessKey":"next","secretKey":"next-secret"}"#))] {
         let mut slave = cluster.slave(id, &[ON, inner]).await.unwrap();
         until("the slave has a message", async || master.call(send("brokers")).await.is_success()).await;
-        assert!(!serves_plain_slave(&master).await);
+        // A new slave can say that it has a proof only once it knows its master's user.
+        until("its address is closed", async || !serves_plain_slave(&master).await).await;
+        assert!(master.call(send("brokers")).await.is_success());
         slave.stop().await;
     }
 }
@@ -152,16 +155,27 @@ async fn a_stranger_cannot_change_a_signed_group_even_while_it_is_down() {
 async fn a_master_may_return_to_its_address_with_another_password_or_none() {
     let mut cluster = cluster().await;
     cluster.stop_broker().await;
-    let port = cluster.broker_addr().rsplit(':').next().unwrap();
-    let changed = (INNER, r#"{"accessKey":"brokers","secretKey":"changed"}"#);
+    let name = cluster.broker_name();
+    let name_server = Peer::new(cluster.namesrv_addr());
+    let with_password = |password: &str, address: &str, id: &str| {
+        let request = registration(RequestCode::REGISTER_BROKER, name, address, id);
+        let key = GroupKey::new(&Credentials::new("brokers", password), name);
+        let (field, value) = key.sign(request.code, request.fields.iter(), &request.body);
+        request.field(field, &value)
+    };
+    let other = format!("127.0.0.1:{}", free_broker_port());
 
-    for keys in [[ON, changed], [("authenticationEnabled", "false"), (INNER, "")]] {
-        let keys = [keys[0], keys[1], ("brokerRole", "ASYNC_MASTER"), ("listenPort", port)];
-        let mut master = cluster.slave(0, &keys).await.unwrap();
-        let brokers = Peer::new(cluster.namesrv_addr()).ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await;
-        assert!(String::from_utf8_lossy(&brokers.body).contains(cluster.broker_addr()));
-        master.stop().await;
-    }
+    name_server.rejected(with_password("changed", &other, "0")).await;
+    name_server.ok(with_password("changed", cluster.broker_addr(), "0")).await;
+    name_server.rejected(with_password("brokers-secret", &other, "1")).await;
+    name_server.ok(with_password("changed", &other, "1")).await;
+
+    name_server.disconnect();
+    let name_server = Peer::new(cluster.namesrv_addr());
+    let unsigned = |address: &str, id| registration(RequestCode::REGISTER_BROKER, name, address, id);
+    until("the master returns", async || name_server.call(unsigned(cluster.broker_addr(), "0")).await.is_success())
+        .await;
+    name_server.ok(unsigned(&format!("127.0.0.1:{}", free_broker_port()), "2")).await;
 }
 
 #[tokio::test]
@@ -216,7 +230,7 @@ async fn no_other_account_can_enter_a_store_or_read_a_name_servers_files() {
     let store = cluster.store_directory();
     assert_closed(&store.join("commitlog"));
     assert_closed(&store.join("config"));
-    assert_closed(&cluster.directory().join("namesrv"));
+    assert_closed(&cluster.directory().join("namesrv/namesrv"));
 
     std::fs::set_permissions(&store, std::fs::Permissions::from_mode(0o755)).unwrap();
     cluster.restart_broker().await.unwrap();

@@ -97,7 +97,9 @@ async fn requests_to_a_consumer_carry_no_credentials() {
 
 /// Whether a slave admits `intruder` after an impostor has taken the place of its master, and a second copy has begun.
 async fn admits_intruder(respond: fn(&Request) -> Option<Response>) -> bool {
-    let (real, mut cluster) = (checking().await, checking().await);
+    let real = checking().await;
+    // No master has signed here, so its name server admits the impostor, as RocketMQ's would.
+    let mut cluster = Cluster::builder().set("brokerName", "broker-a").start().await.unwrap();
     let intruder = Request::new(Code::AUTH_CREATE_USER).field("username", "intruder").body(r#"{"password":"known"}"#);
     Peer::new(real.broker_addr()).ok(unbound(intruder)).await;
     cluster.stop_broker().await;
