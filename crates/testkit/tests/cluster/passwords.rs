@@ -167,14 +167,20 @@ async fn a_master_may_return_to_its_address_with_another_password_or_none() {
 
     name_server.rejected(with_password("changed", &other, "0")).await;
     name_server.ok(with_password("changed", cluster.broker_addr(), "0")).await;
+
+    // This peer would vouch for everybody.
+    name_server.disconnect();
+    let name_server = Peer::new(cluster.namesrv_addr());
+    until("the master has left", async || {
+        let brokers = name_server.ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await;
+        !String::from_utf8_lossy(&brokers.body).contains(cluster.broker_addr())
+    })
+    .await;
     name_server.rejected(with_password("brokers-secret", &other, "1")).await;
     name_server.ok(with_password("changed", &other, "1")).await;
 
-    name_server.disconnect();
-    let name_server = Peer::new(cluster.namesrv_addr());
     let unsigned = |address: &str, id| registration(RequestCode::REGISTER_BROKER, name, address, id);
-    until("the master returns", async || name_server.call(unsigned(cluster.broker_addr(), "0")).await.is_success())
-        .await;
+    name_server.ok(unsigned(cluster.broker_addr(), "0")).await;
     name_server.ok(unsigned(&format!("127.0.0.1:{}", free_broker_port()), "2")).await;
 }
 
