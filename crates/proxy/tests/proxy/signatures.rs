@@ -152,9 +152,10 @@ async fn a_broker_that_has_lost_its_users_no_longer_provides_those_of_the_proxy(
 
 #[tokio::test]
 async fn a_deletion_that_one_broker_has_missed_applies_after_the_other_restarts_and_stops() {
-    let keys = [INNER, ("authenticationEnabled", "true"), ("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")];
-    let builder = Cluster::builder().set("brokerName", "broker-a").set(INNER.0, INNER.1);
-    let mut cluster = builder.set("authenticationEnabled", "true").start().await.unwrap();
+    let checks = [INNER, ("authenticationEnabled", "true"), ("authorizationEnabled", "false")];
+    let builder = checks.iter().fold(Cluster::builder(), |builder, (key, value)| builder.set(key, value));
+    let mut cluster = builder.set("brokerName", "broker-a").start().await.unwrap();
+    let keys = [&checks[..], &[("brokerRole", "ASYNC_MASTER"), ("brokerName", "broker-b")]].concat();
     let stale = cluster.slave(0, &keys).await.unwrap();
     let change = |code, user: &str| {
         let request = Request::new(code).field("username", user).body(format!(r#"{{"password":"{user}-secret"}}"#));
