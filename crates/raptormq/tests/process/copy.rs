@@ -469,8 +469,9 @@ async fn a_source_behind_a_proxy_has_its_own_account_and_tls() {
         let line = format!("copy --from 127.0.0.1:{} --topic Orders --until last {options}", 8080 + port_offset);
         process::run(target.command(&line).env("RAPTORMQ_FROM_SECRET_KEY", "hush-inner"))
     };
+    fs::write(target.cluster.directory().join("any.conf"), "tls.client.authServer=false\n").unwrap();
     until_blocking("the copy succeeds once the topic has a route", || {
-        let ended = copy("--from-access-key servers --from-tls");
+        let ended = copy("--from-access-key servers --from-tls-config any.conf");
         if ended.status == Some(0) { Ok(()) } else { Err(ended.stderr) }
     });
     assert_eq!(target.numbers("Orders"), dealt(0..100, 4));
@@ -478,6 +479,7 @@ async fn a_source_behind_a_proxy_has_its_own_account_and_tls() {
     fs::write(target.cluster.directory().join("ca.pem"), "-----BEGIN CERTIFICATE-----\n").unwrap();
     for (options, advice) in [
         ("", "--from-access-key"),
+        ("--from-access-key servers --from-tls", "tls.client.authServer=false"),
         ("--from-tls-config missing.conf", "missing.conf"),
         ("--from-access-key servers --from-tls-config ca.pem", "tls.client.trustCertPath="),
     ] {

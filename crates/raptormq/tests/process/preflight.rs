@@ -169,7 +169,9 @@ fn a_sync_master_without_a_slave_is_told_what_to_set() {
     assert!(log.contains("set inSyncReplicas=1"), "{log}");
     assert!(log.lines().all(|line| line.contains(&format!(" b:{}/", site.port))), "{log}");
     site.configure("brokerRole=SYNC_MASTER\ninSyncReplicas=1");
-    assert!(!site.doctor().contains("inSyncReplicas"));
+    let report = site.doctor();
+    assert!(!has(&report, "WARN  replication", "inSyncReplicas"));
+    assert!(has(&report, "WARN  safety", "inSyncReplicas=1 is less safe"));
 }
 
 #[test]

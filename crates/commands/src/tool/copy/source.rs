@@ -25,7 +25,7 @@ pub(super) struct SourceOptions {
     /// Access key for the source; the secret key is read from the environment variable RAPTORMQ_FROM_SECRET_KEY
     #[arg(long, value_name = "KEY", requires = "from")]
     from_access_key: Option<String>,
-    /// Use TLS for the source, without verifying its certificate
+    /// Use TLS for the source, and verify it with the system's certificates
     #[arg(long, requires = "from")]
     from_tls: bool,
     /// Use TLS for the source, with the tls.client.* keys in this file
