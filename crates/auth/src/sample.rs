@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use crate::error::AccessError;
 use crate::principal::Origin;
-use crate::signature::Secret;
+use crate::signature::{Credentials, Secret};
 
 /// The samples spell the first one in two ways.
 const NAMES: [&str; 2] = ["rocketmq", "rocketmq2"];
@@ -15,6 +15,13 @@ const PASSWORD: &str = "12345678";
 #[inline]
 pub(crate) fn is_sample(name: &str, secret: &Secret) -> bool {
     NAMES.iter().any(|sample| name.eq_ignore_ascii_case(sample)) && secret.is_same(&Secret::new(PASSWORD))
+}
+
+impl Credentials {
+    /// Whether these are a sample account with its published password.
+    pub fn is_sample(&self) -> bool {
+        is_sample(self.access_key(), self.secret())
+    }
 }
 
 /// Rejects a sample account that is used from another machine.

@@ -72,10 +72,10 @@ impl WriteAccess {
         self.writers.is_some()
     }
 
-    /// Logs the rejection of a stranger by a [signed group](crate::signed_groups), and returns its reason.
-    pub(crate) fn reject_stranger(&self, request: &Command<'_>, from: (IpAddr, IpAddr), group: &str) -> String {
+    /// Logs the rejection of an outsider by a [signed group](crate::signed_groups), and returns its reason.
+    pub(crate) fn reject_outsider(&self, request: &Command<'_>, from: (IpAddr, IpAddr), group: &str) -> String {
         let reason = format!(
-            "permission denied: the master of {group:.200} has signed its registration, so its members need the group's \
+            "permission denied: the master of {group:.200} has passwords, so its members need the group's \
              innerClientAuthenticationCredentials. If that group is gone, run `mqadmin deleteKvConfig -n 127.0.0.1:PORT -s \
              {AUTHENTICATING_BROKERS} -k {group:.200}` on this name server's machine"
         );

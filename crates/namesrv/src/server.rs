@@ -18,7 +18,7 @@ use raptormq_config::NamesrvSettings;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::NotifyMinBrokerIdChangeRequestHeader;
-use raptormq_protocol::route::{AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD};
+use raptormq_protocol::route::CHECKS_ACCOUNTS_FIELD;
 use raptormq_protocol::unstable::tables::returns_table;
 use raptormq_remoting::task;
 use raptormq_remoting::unstable::{StoredRequest, table_responder};
@@ -37,6 +37,7 @@ use crate::name_server::{Clock, NameServer};
 use crate::networks::Endpoints;
 use crate::persister::{self, Persister};
 use crate::routes::{BrokerKey, ConnectionId, MinBrokerIdChanged};
+use crate::signed_groups::announces_passwords;
 use crate::writer::Writer;
 
 /// The largest body of a change that an I/O thread parses. A compressed one of this size has up to 3,000 topics.
@@ -226,9 +227,11 @@ impl Requests {
 
     /// Only a peer that may write counts, so that an outsider cannot keep the name server open for itself.
     fn note_passwords(&self, peer: &Connection, registration: &Command<'_>) {
-        let is_set = |field| registration.fields.get(field) == Some("true");
+        // RocketMQ and release 1.0.0 do not announce `aclEnable`, so their signature must stand for it.
+        let fields = &registration.fields;
+        let is_implied = fields.get(CHECKS_ACCOUNTS_FIELD).is_none() && fields.get("AccessKey").is_some();
         let may_write = self.namesrv.write_access.gate.check((peer.peer_addr().ip(), peer.client_addr().ip())).is_ok();
-        if may_write && (is_set(AUTHENTICATES_FIELD) || is_set(CHECKS_ACCOUNTS_FIELD)) {
+        if may_write && (announces_passwords(registration) || is_implied) {
             self.brokers.with_passwords.lock().insert(peer.id());
         }
     }

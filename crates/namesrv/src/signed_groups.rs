@@ -1,12 +1,16 @@
-//! Protects the registration of each group whose master has signed it, unless `namesrvWriteCredentials` protects all.
+//! Protects the registration of each group whose master has passwords, unless `namesrvWriteCredentials` protects all.
 //!
 //! The name server knows no password. It remembers the [public key](GroupKey) of the master's last registration, and
 //! then lets only these brokers register in the group or leave it:
 //!
 //! - a broker that signs with that key;
+//! - a broker whose ordinary signature a running member has verified;
 //! - a member that comes from the same machine as before. It may be RocketMQ or an earlier release, or its password may
-//!   have been changed or removed. Nobody can pose as a member that has signed and is still registered;
-//! - a broker whose ordinary signature a running member has verified.
+//!   have been changed or removed. Nobody can pose as a member that has signed and is still registered. The address of
+//!   a slave that had passwords may have passed to somebody else, so it counts only while no member can be asked.
+//!
+//! A master without inner credentials has no key, and could not prove itself at a new address. Its group is protected
+//! only while a member with passwords is registered.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +23,9 @@ use raptormq_auth::unstable::GroupKey;
 use raptormq_config::file::rewrite_secret;
 use raptormq_config::{NamesrvSettings, TERMINAL};
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::command::Command;
 use raptormq_protocol::header::{RegisterBrokerRequestHeader, UnRegisterBrokerRequestHeader};
+use raptormq_protocol::route::{AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD};
 use serde::{Deserialize, Serialize};
 
 use crate::file;
@@ -40,7 +46,9 @@ pub(crate) struct SignedGroups {
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Group {
-    key: String,
+    key: Option<String>,
+    /// The address of the master that registered last.
+    master: String,
     /// By registered address.
     members: BTreeMap<String, Member>,
 }
@@ -53,6 +61,8 @@ struct Member {
     from: (IpAddr, IpAddr),
     /// Whether that registration was signed with the group's key.
     has_key: bool,
+    /// Whether the member can verify a signature.
+    has_passwords: bool,
 }
 
 /// What a request to register or unregister says about its sender.
@@ -62,6 +72,7 @@ pub(crate) struct Claim<'r> {
     address: &'r str,
     is_master: bool,
     key: Option<&'r str>,
+    has_passwords: bool,
     from: (IpAddr, IpAddr),
 }
 
@@ -88,7 +99,14 @@ impl<'r> Claim<'r> {
             }
             _ => return None,
         };
-        Some(Claim { name, cluster, address, is_master, key: GroupKey::signer_of(request), from: call.from })
+
+        let key = GroupKey::signer_of(request);
+        let has_passwords = key.is_some() || announces_passwords(request);
+        Some(Claim { name, cluster, address, is_master, key, has_passwords, from: call.from })
+    }
+
+    fn has_key_of(&self, group: &Group) -> bool {
+        self.key.is_some() && self.key == group.key.as_deref()
     }
 }
 
@@ -123,22 +141,23 @@ impl SignedGroups {
         }
 
         let Some(group) = groups.get(claim.name) else { return Verdict::Accepted };
-        if is_vouched || claim.key == Some(&group.key) {
+        if is_vouched || claim.has_key_of(group) {
             return Verdict::Accepted;
         }
 
-        let signing_connection = |address: &str, member: &Member| {
-            if member.has_key { routes.connection_of(&member.cluster, address) } else { None }
-        };
-        if let Some(member) = group.members.get(claim.address)
-            && member.from == claim.from
-            && signing_connection(claim.address, member).is_none()
-        {
+        let verifier = group.members.iter().find_map(|(address, member)| {
+            let connection = routes.connection_of(&member.cluster, address)?;
+            member.has_passwords.then_some(connection)
+        });
+        if is_returning_member(routes, group, claim, verifier.is_some()) {
             return Verdict::Accepted;
         }
 
-        let mut connections = group.members.iter().filter_map(|(address, member)| signing_connection(address, member));
-        connections.next().map_or(Verdict::Rejected, Verdict::Unknown)
+        match verifier {
+            Some(connection) => Verdict::Unknown(connection),
+            None if group.key.is_none() => Verdict::Accepted,
+            None => Verdict::Rejected,
+        }
     }
 
     /// Records a registration that the routes have taken. A master's registration begins or ends the protection.
@@ -152,12 +171,17 @@ impl SignedGroups {
         let before = groups.get(claim.name).cloned();
         let mut after = before.clone();
         if claim.is_master {
-            after = claim.key.map(|key| with_key(after.unwrap_or_else(|| registered_members(routes, claim)), key));
+            let group = after.unwrap_or_else(|| registered_members(routes, claim));
+            after = claim.has_passwords.then(|| with_master(group, claim));
         }
 
         if let Some(group) = &mut after {
-            let has_key = claim.key == Some(&group.key);
-            let member = Member { cluster: claim.cluster.to_owned(), from: claim.from, has_key };
+            let member = Member {
+                cluster: claim.cluster.to_owned(),
+                from: claim.from,
+                has_key: claim.has_key_of(group),
+                has_passwords: claim.has_passwords,
+            };
             group.members.insert(claim.address.to_owned(), member);
             if group.members.len() > MEMBERS_MAX {
                 group.members.retain(|address, member| routes.connection_of(&member.cluster, address).is_some());
@@ -180,14 +204,19 @@ impl SignedGroups {
         self.is_unsaved.store(true, Ordering::Release);
     }
 
-    /// Ends the protection of a group, unless a member is registered.
-    pub(crate) fn release(&self, routes: &Routes, name: &str) {
+    /// Forgets the members that are not registered, and with the last one the group. Returns the address of a member
+    /// that keeps the group protected.
+    pub(crate) fn release(&self, routes: &Routes, name: &str) -> Option<String> {
         let mut groups = self.groups.lock();
-        let Some(group) = groups.get(name) else { return };
-        if group.members.iter().all(|(address, member)| routes.name_at(&member.cluster, address) != Some(name)) {
+        let members = &mut groups.get_mut(name)?.members;
+        members.retain(|address, member| routes.name_at(&member.cluster, address) == Some(name));
+        self.is_unsaved.store(true, Ordering::Release);
+
+        let registered = members.keys().next().cloned();
+        if registered.is_none() {
             groups.remove(name);
-            self.is_unsaved.store(true, Ordering::Release);
         }
+        registered
     }
 
     /// Saves a change. Only the persister calls this, and its next call repeats a failed attempt.
@@ -216,9 +245,28 @@ fn read(path: &Path) -> io::Result<BTreeMap<String, Group>> {
     Ok(serde_json::from_slice(&content)?)
 }
 
-fn with_key(mut group: Group, key: &str) -> Group {
-    if group.key != key {
-        key.clone_into(&mut group.key);
+/// Whether a registration says that its broker has access control.
+pub(crate) fn announces_passwords(registration: &Command<'_>) -> bool {
+    [AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD].iter().any(|field| registration.fields.get(field) == Some("true"))
+}
+
+/// Whether the claim's address and machine are proof enough.
+fn is_returning_member(routes: &Routes, group: &Group, claim: &Claim<'_>, can_verify: bool) -> bool {
+    let Some(member) = group.members.get(claim.address) else { return false };
+    if member.from != claim.from {
+        return false;
+    }
+
+    if routes.connection_of(&member.cluster, claim.address).is_some() {
+        return !member.has_key;
+    }
+    !member.has_passwords || !can_verify || claim.address == group.master
+}
+
+fn with_master(mut group: Group, master: &Claim<'_>) -> Group {
+    master.address.clone_into(&mut group.master);
+    if group.key.as_deref() != master.key {
+        group.key = master.key.map(str::to_owned);
         group.members.values_mut().for_each(|member| member.has_key = false);
     }
     group
@@ -230,7 +278,8 @@ fn registered_members(routes: &Routes, claim: &Claim<'_>) -> Group {
     for address in routes.member_group(claim.cluster, claim.name).broker_addrs.into_values() {
         let Some(endpoints) = routes.endpoints(claim.cluster, &address) else { continue };
         let from = (endpoints.peer, endpoints.peer);
-        group.members.insert(address, Member { cluster: claim.cluster.to_owned(), from, has_key: false });
+        let member = Member { cluster: claim.cluster.to_owned(), from, has_key: false, has_passwords: false };
+        group.members.insert(address, member);
     }
     group
 }

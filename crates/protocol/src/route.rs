@@ -21,7 +21,7 @@ pub const AUTHENTICATING_BROKERS: &str = "AUTHENTICATING_BROKERS";
 #[doc(hidden)]
 pub const AUTHENTICATES_FIELD: &str = "authenticates";
 
-/// The field of a registration that is `true` if the broker has `aclEnable`.
+/// The field of a registration with the broker's `aclEnable`. A broker that signs always sends it.
 pub const CHECKS_ACCOUNTS_FIELD: &str = "checksAccounts";
 
 /// The field with which a registration asks for the compacted and static topics that it lacks, and in which the response

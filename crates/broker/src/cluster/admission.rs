@@ -104,5 +104,5 @@ fn is_from_member(control: &AccessControl, request: &Command<'_>, sender: Origin
     if control.authority().signer_at(request, sender, Receiver::NameServer).is_ok_and(|who| who.is_admin()) {
         return true;
     }
-    control.inner.as_ref().is_some_and(|inner| inner.has_signed(request, Receiver::NameServer))
+    control.inner.as_ref().is_some_and(|inner| !inner.is_sample() && inner.has_signed(request, Receiver::NameServer))
 }

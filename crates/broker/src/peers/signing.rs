@@ -17,7 +17,7 @@ pub(super) struct Signing {
     credentials: Credentials,
     /// The receiver of requests that are not for name servers and name no other broker.
     broker_name: String,
-    /// With access control.
+    /// With access control, unless everybody knows the password.
     group_key: Option<GroupKey>,
     sends_proof: bool,
 }
@@ -31,7 +31,8 @@ impl Signing {
     pub(super) fn new(credentials: Credentials, settings: &BrokerSettings) -> Signing {
         let broker_name = settings.broker.broker_name.clone();
         let has_access_control = settings.broker.acl_enable || settings.auth.authentication_enabled;
-        let group_key = has_access_control.then(|| GroupKey::new(&credentials, &broker_name));
+        let has_secret = has_access_control && !credentials.is_sample();
+        let group_key = has_secret.then(|| GroupKey::new(&credentials, &broker_name));
         Signing { credentials, broker_name, group_key, sends_proof: may_prove(settings) }
     }
 

@@ -339,11 +339,11 @@ async fn a_slave_awaits_the_ends_while_its_master_rejects_its_credentials() {
     ok(&master.peer(), publish(LAMP, "not copied")).await;
     roll_log(&master.peer()).await;
     users::checking(&mut master.settings);
-    // A master that signed its registration would keep this slave out of the group.
-    master.settings.auth.inner_client_authentication_credentials.clear();
-    master.settings.auth.init_authentication_user = r#"{"username":"inner","password":"inner-secret"}"#.into();
-    master.restart().await;
+    // The name server would not admit this slave after it has seen the master's passwords.
+    master.stop().await;
     let mut slave = member(names.namesrv_addr(), 1);
+    slave.broker().registered().await;
+    master.start();
     let log_end = async |slave: &Rig| slave.peer().runtime().await["commitLogMaxOffset"].clone();
     until("the slave has the log", async || log_end(&slave).await != "0").await;
     // It asks once per second.

@@ -54,8 +54,12 @@ pub(super) fn delete(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Reply,
     }
     if namespace == AUTHENTICATING_BROKERS
         && [call.from.0, call.from.1].iter().all(|ip| ip.to_canonical().is_loopback())
+        && let Some(member) = namesrv.signed_groups.release(&namesrv.routes.read(), key)
     {
-        namesrv.signed_groups.release(&namesrv.routes.read(), key);
+        return Err(Failure::system(format!(
+            "the stopped members of {key:.200} are forgotten, but the group stays protected while {member} is registered; \
+             stop that broker, and repeat the command"
+        )));
     }
     Ok(Reply::Persist(Change::DeleteKv { namespace: namespace.to_owned(), key: key.to_owned() }))
 }

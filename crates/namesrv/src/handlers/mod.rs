@@ -127,7 +127,7 @@ pub(crate) fn dispatch(namesrv: &NameServer, call: &Call<'_, '_>) -> Reply {
     result.unwrap_or_else(|failure| Reply::Now(failure.into_response()))
 }
 
-/// Runs the handler, unless the request is a stranger's attempt to join or change a [signed group](crate::signed_groups).
+/// Runs the handler, unless the request is an outsider's attempt to join or change a [signed group](crate::signed_groups).
 fn as_member(namesrv: &NameServer, call: &Call<'_, '_>, handler: Handler) -> Result<Reply, Failure> {
     if namesrv.write_access.has_writers() {
         return handler(namesrv, call);
@@ -139,7 +139,7 @@ fn as_member(namesrv: &NameServer, call: &Call<'_, '_>, handler: Handler) -> Res
         Verdict::Accepted => {}
         Verdict::Unknown(member) if call.is_vouched.is_none() => return Ok(Reply::AskMember(member)),
         Verdict::Unknown(_) | Verdict::Rejected => {
-            let remark = namesrv.write_access.reject_stranger(call.request, call.from, claim.name);
+            let remark = namesrv.write_access.reject_outsider(call.request, call.from, claim.name);
             return Err(Failure { code: ResponseCode::NO_PERMISSION, remark });
         }
     }

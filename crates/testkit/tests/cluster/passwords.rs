@@ -84,7 +84,7 @@ async fn permissions_follow_passwords_and_old_users_keep_their_access() {
 }
 
 #[tokio::test]
-async fn slaves_replicate_with_any_super_user_and_a_stranger_on_their_machine_does_not() {
+async fn slaves_replicate_with_any_super_user_and_an_outsider_on_their_machine_does_not() {
     let cluster = cluster().await;
     let master = Peer::new(cluster.broker_addr());
     create_user(&master, "next", "Super").await;
@@ -120,14 +120,14 @@ async fn a_slave_of_rocketmq_replicates_once_it_has_registered_or_signed() {
 }
 
 #[tokio::test]
-async fn a_stranger_cannot_change_a_signed_group_even_while_it_is_down() {
+async fn an_outsider_cannot_change_a_signed_group_even_while_it_is_down() {
     let mut cluster = cluster().await;
     create_user(&Peer::new(cluster.broker_addr()), "app", "Normal").await;
     let name = cluster.broker_name().to_owned();
     let other = format!("127.0.0.1:{}", free_broker_port());
     let join = |id| registration(RequestCode::REGISTER_BROKER, &name, &other, id);
 
-    let stranger = Peer::new(cluster.namesrv_addr());
+    let outsider = Peer::new(cluster.namesrv_addr());
     for request in [
         join("1"),
         signed("app", join("1")),
@@ -135,20 +135,63 @@ async fn a_stranger_cannot_change_a_signed_group_even_while_it_is_down() {
         registration(RequestCode::REGISTER_BROKER, "another", cluster.broker_addr(), "0"),
         registration(RequestCode::UNREGISTER_BROKER, &name, cluster.broker_addr(), "0"),
     ] {
-        assert_eq!(stranger.call(request).await.code, ResponseCode::NO_PERMISSION);
+        assert_eq!(outsider.call(request).await.code, ResponseCode::NO_PERMISSION);
     }
-    stranger.ok(registration(RequestCode::REGISTER_BROKER, "another", &other, "0")).await;
+    outsider.ok(registration(RequestCode::REGISTER_BROKER, "another", &other, "0")).await;
 
     cluster.stop_broker().await;
     cluster.stop_name_server().await;
     cluster.start_name_server().await.unwrap();
-    let stranger = Peer::new(cluster.namesrv_addr());
-    let (_, remark) = stranger.rejected(join("0")).await;
+    let outsider = Peer::new(cluster.namesrv_addr());
+    let (_, remark) = outsider.rejected(join("0")).await;
     assert!(remark.contains("mqadmin deleteKvConfig"), "{remark}");
 
     let release = Request::new(RequestCode::DELETE_KV_CONFIG).field("namespace", "AUTHENTICATING_BROKERS");
-    stranger.ok(release.field("key", &name)).await;
-    stranger.ok(join("0")).await;
+    outsider.ok(release.field("key", &name)).await;
+    outsider.ok(join("0")).await;
+}
+
+#[tokio::test]
+async fn a_group_without_a_secret_inner_password_is_closed_while_its_master_runs() {
+    let sample = (INNER, r#"{"accessKey":"rocketmq","secretKey":"12345678"}"#);
+    let first_user = ("initAuthenticationUser", r#"{"username":"admin","password":"admin-secret"}"#);
+    for (key, value) in [first_user, sample] {
+        let mut cluster = Cluster::builder().set(ON.0, ON.1).set(key, value).start().await.unwrap();
+        let name = cluster.broker_name().to_owned();
+        let other = format!("127.0.0.1:{}", free_broker_port());
+        let join = |id| registration(RequestCode::REGISTER_BROKER, &name, &other, id);
+        let peer = Peer::new(cluster.namesrv_addr());
+
+        let request = join("1");
+        let guessed = GroupKey::new(&Credentials::new("rocketmq", "12345678"), &name);
+        let (field, signature) = guessed.sign(request.code, request.fields.iter(), &request.body);
+        for request in [join("1"), request.field(field, &signature)] {
+            assert_eq!(peer.call(request).await.code, ResponseCode::NO_PERMISSION, "{key}");
+        }
+
+        // The master cannot prove itself, and must be able to move.
+        cluster.stop_broker().await;
+        until("the master registers at a new address", async || peer.call(join("0")).await.is_success()).await;
+    }
+}
+
+#[tokio::test]
+async fn the_address_of_a_stopped_slave_admits_nobody_without_a_password() {
+    let cluster = cluster().await;
+    let master = Peer::new(cluster.broker_addr());
+    let mut slave = cluster.slave(1, &[ON, BROKERS]).await.unwrap();
+    until("the slave has a message", async || master.call(send("brokers")).await.is_success()).await;
+    let address = slave.addr();
+    slave.stop().await;
+
+    let peer = Peer::new(cluster.namesrv_addr());
+    let join = || registration(RequestCode::REGISTER_BROKER, cluster.broker_name(), &address, "1");
+    assert_eq!(peer.call(join()).await.code, ResponseCode::NO_PERMISSION);
+    peer.ok(signed("brokers", join())).await;
+
+    let release = Request::new(RequestCode::DELETE_KV_CONFIG).field("namespace", "AUTHENTICATING_BROKERS");
+    let (_, remark) = peer.rejected(release.field("key", cluster.broker_name())).await;
+    assert!(remark.contains("stays protected"), "{remark}");
 }
 
 #[tokio::test]

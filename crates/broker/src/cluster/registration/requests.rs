@@ -269,8 +269,8 @@ fn registration(NameServer { cluster, side, .. }: NameServer<'_>, body: Bytes, c
     if settings.auth.authentication_enabled {
         request = request.field(AUTHENTICATES_FIELD, "true");
     }
-    if identity.acl_enable {
-        request = request.field(CHECKS_ACCOUNTS_FIELD, "true");
+    if identity.acl_enable || !settings.auth.inner_client_authentication_credentials.is_empty() {
+        request = request.field(CHECKS_ACCOUNTS_FIELD, &identity.acl_enable.to_string());
     }
     if !settings.system.zone.is_empty() {
         request = request.field(ZONE_NAME, &settings.system.zone);
