@@ -117,13 +117,16 @@ impl Properties {
     }
 
     /// Applies `changes` to the content of a properties file. Existing keys get their new values and new keys are
-    /// appended. Comments, order and encoding are preserved.
+    /// appended. A key that is unset loses its line. Comments, order and encoding are preserved.
     pub fn edit(original: &[u8], changes: &BTreeMap<String, String>) -> Vec<u8> {
         let (encoding, original) = Encoding::read(original);
         let mut edited = Vec::with_capacity(original.len() + 64 * changes.len());
         let mut left: BTreeMap<&String, &String> = changes.iter().collect();
+        left.retain(|key, value| !crate::unset::unsets(key, value));
         for line in logical_lines(&original) {
             match pair(&decode_line(&line.content)).ok().flatten().and_then(|(key, _)| changes.get_key_value(&key)) {
+                // An empty `brokerRole` beside a slave's id would be read as a template's mistake.
+                Some((key, value)) if crate::unset::unsets(key, value) => {}
                 Some((key, value)) => {
                     // A repeated key is updated on every line, because the last one wins.
                     left.remove(key);
@@ -354,6 +357,13 @@ mod tests {
         let changes = changes.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         let edited = String::from_utf8(Properties::edit(original, &changes)).unwrap();
         assert_eq!(edited, "# mine\nbrokerName=a\nlong=3\n#brokerId=9\nbrokerId=1\nnew\\ key=\\ x=\\\\\\u4e2d\n");
+    }
+
+    #[test]
+    fn a_key_that_is_unset_loses_its_line() {
+        let changes = ["brokerRole", "minInSyncReplicas", "namesrvAddr"].map(|key| (key.to_owned(), String::new()));
+        let edited = Properties::edit(b"brokerId=1\nbrokerRole=SLAVE\n", &BTreeMap::from(changes));
+        assert_eq!(String::from_utf8(edited).unwrap(), "brokerId=1\nnamesrvAddr=\n");
     }
 
     proptest! {

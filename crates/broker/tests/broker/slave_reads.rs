@@ -115,7 +115,7 @@ async fn only_an_explicit_false_forbids_it() {
     assert_ends_long_poll(peer, "slaveReadEnable=false", set(peer, "slaveReadEnable=false")).await;
     assert!(file().contains("slaveReadEnable=false\n"));
     set(peer, "slaveReadEnable=").await;
-    assert!(file().contains("slaveReadEnable=\n"));
+    assert!(!file().contains("slaveReadEnable"));
     wait_until_served(peer).await;
 }
 
