@@ -55,12 +55,15 @@ def sends():
     yield half()
 
 
-def store_in_every_way():
+RETRY_FAILS = {"differs": "a retry is as durable as a send"}
+
+
+def store_in_every_way(retry):
     yield from sends()
     yield end("first", 8, 0)
     yield end("second", 12, 1)
     for level in [0, -1]:
-        yield given_back("$one", "group", delayLevel=level)
+        yield {**given_back("$one", "group", delayLevel=level), **retry}
     yield reply("Topic")
 
 
@@ -69,7 +72,7 @@ def slow_disk():
     yield from prepare()
     yield settings(syncFlushTimeout=0)
     yield do("hang")
-    yield from store_in_every_way()
+    yield from store_in_every_way(RETRY_FAILS)
     yield do("heal")
 
 
@@ -78,7 +81,7 @@ def full_disk():
     yield from prepare()
     yield do("fill")
     yield {**send("Topic"), "until": 14}
-    yield from store_in_every_way()
+    yield from store_in_every_way({})
     yield pull("Other", group="group")
     yield ask(UPDATE_OFFSET, consumerGroup="group", topic="Topic", queueId=0, commitOffset=1)
     yield ask(QUERY_OFFSET, consumerGroup="group", topic="Topic", queueId=0)
@@ -111,7 +114,7 @@ def too_few():
     yield from sends()
     yield {**send("Topic", properties=properties(UNIQ_KEY="k", WAIT="false")), "save": "one"}
     yield group("group")
-    yield given_back("$one", "group")
+    yield {**given_back("$one", "group"), **RETRY_FAILS}
 
 
 def no_slave():
@@ -124,7 +127,7 @@ def no_slave():
     yield {**send_short("Topic"), **remark}
     yield {**send_short("Topic", code=BATCH, inner=["one", "two"], batch="true"), **remark}
     yield {**send("Topic", properties=properties(UNIQ_KEY="k", DELAY="3")), **remark}
-    yield given_back("$one", "group")
+    yield {**given_back("$one", "group"), **RETRY_FAILS}
 
 
 def busy_cache():

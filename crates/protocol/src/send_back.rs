@@ -11,6 +11,12 @@ pub fn ignores_errors(request: &Command<'_>) -> bool {
     RequestCode(request.code) == RequestCode::CONSUMER_SEND_MSG_BACK && request.language.name() == "GO"
 }
 
+/// Whether this request is from a client that commits the offset whatever becomes of it, even after a timeout. Python's
+/// builds of the C++ client do.
+pub fn never_repeats(request: &Command<'_>) -> bool {
+    request.language.name() == "CPP"
+}
+
 /// Whether a broker that responds with this code may accept the message later. Its other errors are always passed on,
 /// or the consumer's queue would never move on.
 pub fn is_temporary(code: ResponseCode) -> bool {

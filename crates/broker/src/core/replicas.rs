@@ -56,7 +56,7 @@ impl SyncRule {
     }
 
     /// Whether too few slaves are in sync for a send to succeed now.
-    pub(crate) fn lacks_slaves(self, core: &Core) -> bool {
+    fn lacks_slaves(self, core: &Core) -> bool {
         !self.is_optional() && core.slaves.in_sync_count(core.store.log_max_offset()) < self.slaves
     }
 }
@@ -149,6 +149,18 @@ pub(crate) fn sync_rule(core: &Core) -> Result<Option<SyncRule>, Failure> {
     let log_end = core.store.log_max_offset();
     let in_sync = core.members.alive().min(1 + core.slaves.in_sync_count(log_end));
     rule.needed(in_sync).map(SyncRule::of_replicas).ok_or_else(too_few_in_sync)
+}
+
+/// Like [`sync_rule`], for a retry. Fails as soon as slaves are missing, because a consumer takes a status such as
+/// SLAVE_NOT_AVAILABLE for success, and moves past the original message.
+pub(crate) fn retry_rule(core: &Core) -> Result<Option<SyncRule>, Failure> {
+    match sync_rule(core) {
+        Ok(rule) if !rule.is_some_and(|rule| rule.lacks_slaves(core)) => Ok(rule),
+        _ => Err(Failure::new(
+            ResponseCode::SERVICE_NOT_AVAILABLE,
+            "the retry was not stored, because too few slaves are in sync; start the slaves",
+        )),
+    }
 }
 
 /// Whether a message that ends at `log_end` must wait for slaves. The error is the response code if none is available.

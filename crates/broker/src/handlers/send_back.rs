@@ -11,6 +11,7 @@ use raptormq_protocol::command::Version;
 use raptormq_protocol::header::ConsumerSendMsgBackRequestHeader;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::send_back::never_repeats;
 pub(crate) use raptormq_protocol::send_back::{ignores_errors, is_temporary};
 use raptormq_protocol::state::ATTEMPTS_FIELD;
 use raptormq_protocol::unstable::inner_batch;
@@ -66,6 +67,7 @@ pub(crate) fn send_back(
     let back = SendBack {
         sender: Sender::of(&broker.core, call.incoming())?,
         ignores_errors: ignores_errors(call.request),
+        never_repeats: never_repeats(call.request),
         log_offset: header.offset,
         message_id: header.origin_msg_id.map(Into::into),
         delay_level: header.delay_level,
@@ -157,6 +159,7 @@ fn read_and_store(broker: &Broker, back: &SendBack, expiring: Option<&str>, resp
 struct SendBack {
     sender: Sender,
     ignores_errors: bool,
+    never_repeats: bool,
     log_offset: i64,
     /// Tells the messages of an inner batch apart.
     message_id: Option<Box<str>>,
@@ -212,7 +215,11 @@ impl SendBack {
         if config.broker_permission & PERM_WRITE as u32 == 0 && level.is_some() && !self.ignores_errors {
             return Err(Failure::forbidden(format!("the broker[{}] sending message is forbidden", config.broker_ip1)));
         }
-        let slaves = slaves_to_await(&broker.core)?;
+        let slaves = match slaves_to_await(&broker.core) {
+            // One copy is better than none.
+            Err(_) if self.never_repeats => None,
+            slaves => slaves?,
+        };
         let delay = level.and_then(|level| broker.deferred.schedule.delay(level));
         let (queue, routing) = match (level, &delay) {
             (None, _) => (dead_letters(&broker.core, &self.group.group_name)?, String::new()),
@@ -346,21 +353,12 @@ pub(crate) fn finish(broker: &Broker, responder: Responder, staged: StagedRetry,
     staged.respond(responder, Err(failure));
 }
 
-/// The slaves for which a retry waits at a master with a configured role. Fails if they are missing, before the retry
-/// is stored: after an error the consumer repeats the message itself, so a stored retry would double it at each attempt.
+/// The slaves for which a retry waits at a master with a configured role. Fails in every mode if replicas are missing,
+/// before the retry is stored: after an error the consumer repeats the message itself, so a stored retry would double it
+/// at each attempt.
 fn slaves_to_await(core: &Core) -> Result<Option<SyncRule>, Failure> {
-    if core.role.is_elected() {
-        return Ok(None);
-    }
-
-    match replicas::sync_rule(core) {
-        Ok(rule) if !rule.is_some_and(|rule| rule.lacks_slaves(core)) => Ok(rule),
-        _ => Err(Failure::new(
-            ResponseCode::SERVICE_NOT_AVAILABLE,
-            "the retry was not stored, because this SYNC_MASTER has too few slaves in sync; start its slaves, or lower \
-             inSyncReplicas",
-        )),
-    }
+    let rule = replicas::retry_rule(core)?;
+    Ok(if core.role.is_elected() { None } else { rule })
 }
 
 /// Calls `next` with whether a retry is as durable as an acknowledged send, because its consumer then commits the offset.

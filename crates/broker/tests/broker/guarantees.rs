@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use raptormq_config::{BrokerRole, BrokerSettings, Environment, FlushDiskType, Properties};
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::command::Language;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
 use raptormq_store::disk::faulty::FaultyDisk;
@@ -290,6 +291,15 @@ async fn a_retry_fails_where_a_send_would() {
     let response = peer.call(send_back(failed)).await;
     assert_eq!(response.code, ResponseCode::SERVICE_NOT_AVAILABLE);
     assert!(response.remark.unwrap().starts_with("the retry was not stored"));
+
+    // Java's consumer now sends its own copy, and would take SLAVE_NOT_AVAILABLE for success.
+    assert_eq!(peer.try_send("%RETRY%g", "copy").await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+
+    // This client would commit the offset even after an error.
+    let log_end = async || peer.runtime().await["commitLogMaxOffset"].clone();
+    let before = log_end().await;
+    Peer::speaking(master.addr(), Language::CPP).ok(send_back(failed)).await;
+    assert_ne!(log_end().await, before);
 }
 
 #[tokio::test]

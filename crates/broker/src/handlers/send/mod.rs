@@ -26,6 +26,7 @@ use raptormq_protocol::body::TopicFilterType;
 use raptormq_protocol::header::{SendMessageRequestHeader, SendMessageRequestHeaderV2};
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::sys_flag;
+use raptormq_protocol::names::RETRY_PREFIX;
 use raptormq_store::{NewBatch, NewMessage, Queue, Staging};
 
 use self::send_properties::SendProperties;
@@ -34,7 +35,8 @@ use super::call::{Call, Reply};
 use super::staged::{SendKind, StagedResponse, StagedSend};
 use crate::base::failure::Failure;
 use crate::broker::Broker;
-use crate::core::{Core, replicas};
+use crate::core::Core;
+use crate::core::replicas::{self, SyncRule};
 use crate::deferred::timer;
 use crate::deferred::transaction::Transactions;
 use crate::stats::Unconfirmed;
@@ -302,8 +304,11 @@ fn stage(
         (false, _) => staging.put(&queue, &message),
     };
     let count_rejection = |_: &Failure| broker.stats.counters.count_unconfirmed(Unconfirmed::InSyncReplicasNotEnough);
-    let is_sync = replicas::may_wait(core) && (parsed.waits || core.role.is_elected());
-    let rule = if is_sync { replicas::sync_rule(core).inspect_err(count_rejection)? } else { None };
+    let rule = if replicas::may_wait(core) {
+        slave_rule(core, send.topic, parsed.waits).inspect_err(count_rejection)?
+    } else {
+        None
+    };
     let (slot, key) = call.turn.stage(key, put).map_err(|error| validation::send_failure(broker, target, error))?;
     Ok(StagedSend {
         to: call.exchange(),
@@ -322,6 +327,15 @@ fn stage(
         waits_for_topic: target.is_new,
         topic_change_count: target.topic.change_count,
     })
+}
+
+/// The slaves for which a send waits. `waits` is false if the producer has asked not to wait.
+fn slave_rule(core: &Core, topic: &str, waits: bool) -> Result<Option<SyncRule>, Failure> {
+    // A consumer whose send-back has failed sends its own copy, which inherits the `WAIT=false` of an earlier retry.
+    if topic.starts_with(RETRY_PREFIX) {
+        return replicas::retry_rule(core);
+    }
+    if waits || core.role.is_elected() { replicas::sync_rule(core) } else { Ok(None) }
 }
 
 /// Returns the queue that the message is stored in first, and the properties that name its final destination.

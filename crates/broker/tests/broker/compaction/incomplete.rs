@@ -38,6 +38,8 @@ async fn group_after_a_failover(mode: Mode, cluster: &Cluster) -> (Group, usize)
         serve(settings);
         (settings.store.preferred_leader_id, settings.store.ha_tls_mode) = ("n0".into(), TlsMode::Enforcing);
         settings.tls.client_auth_server = false;
+        // One test needs a master without a slave.
+        settings.is_min_in_sync_replicas_set = true;
     })
     .await;
     wipe_and_obstruct(&mut group, 0).await;
