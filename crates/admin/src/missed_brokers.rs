@@ -26,6 +26,8 @@ pub(crate) struct MissedBrokers {
     clusters: Vec<String>,
     /// The names or addresses of the brokers that the options select. Empty means all.
     brokers: Vec<String>,
+    /// Whether the options select a topic.
+    has_topic: bool,
     /// The brokers that the command has reported by itself in this round.
     reported: RefCell<BTreeSet<String>>,
 }
@@ -34,15 +36,17 @@ impl MissedBrokers {
     pub(crate) fn new(command: &Command, arguments: &Arguments) -> MissedBrokers {
         let mut clusters = Vec::new();
         let mut brokers = Vec::new();
+        let mut has_topic = false;
         // The short names mean different things in different commands.
         for option in command.known() {
             match option.long.as_str() {
                 "cluster" | "clusterName" | "clusters" => clusters.extend(arguments.list(option.key())),
                 "broker" | "brokerAddr" | "brokerName" | "brokers" => brokers.extend(arguments.list(option.key())),
+                "topic" => has_topic = arguments.get(option.key()).is_some(),
                 _ => {}
             }
         }
-        MissedBrokers { kind: command.kind, clusters, brokers, reported: RefCell::default() }
+        MissedBrokers { kind: command.kind, clusters, brokers, has_topic, reported: RefCell::default() }
     }
 
     /// Prevents a second message about a broker in this round.
@@ -55,6 +59,10 @@ impl MissedBrokers {
         let reported = self.reported.take();
         let mut coverage = coverage::take(admin);
         coverage.clusters.clone_from(&self.clusters);
+        if self.kind == Kind::Gathers && self.has_topic && !coverage.routes.is_empty() {
+            // A broker without the topic has nothing to add.
+            coverage.needs_all_brokers = false;
+        }
 
         let mut missed = Vec::new();
         for gap in coverage.gaps(admin.client()).await {

@@ -195,7 +195,12 @@ async fn metadata(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
 async fn metadata_of_cluster(session: &Session<'_>, cluster: &str, special: bool) -> Result<(Value, Value)> {
     let mut topics: BTreeMap<String, TopicConfig> = BTreeMap::new();
     let mut groups: BTreeMap<String, SubscriptionGroupConfig> = BTreeMap::new();
-    for address in targets::masters(session, cluster).await? {
+    let masters = targets::masters(session, cluster).await?;
+    if masters.is_empty() {
+        return Err(Failure::argument("nothing was exported, and an earlier export is unchanged"));
+    }
+
+    for address in masters {
         for (name, mut topic) in topics_of(session, &address, special).await?.table.topic_config_table.0 {
             if let Some(known) = topics.get(&name) {
                 topic.write_queue_nums = topic.write_queue_nums.saturating_add(known.write_queue_nums);

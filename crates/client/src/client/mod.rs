@@ -295,6 +295,12 @@ impl Client {
             }
             return Err(not_writable(topic, &data));
         }
+        if remoting.awaits_lookups() {
+            // A send's timeout would include these lookups. It reports one that has failed.
+            let addresses = data.broker_datas.iter().flat_map(|broker| broker.broker_addrs.values());
+            crate::join::join_all(addresses.map(|address| raptormq_remoting::resolve(address))).await;
+        }
+
         let route = self.shared.store_route(topic, route);
         self.shared.wakeups.register.notify_one();
         Ok(route)

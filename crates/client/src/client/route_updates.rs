@@ -7,19 +7,9 @@ use super::Shared;
 use crate::name_server::RouteReport;
 use crate::route::{MASTER_ID, Route};
 
-/// Resolves the brokers' names before a send's timeout starts. A call to a broker reports a failed lookup.
-async fn look_up_brokers(report: &RouteReport) {
-    let addresses = report.data.broker_datas.iter().flat_map(|broker| broker.broker_addrs.values());
-    crate::join::join_all(addresses.map(|address| raptormq_remoting::resolve(address))).await;
-}
-
 impl Shared {
     /// Builds a route from a name server's response.
     pub(super) async fn route_of(&self, topic: &str, mut report: RouteReport) -> Route {
-        if self.remoting.awaits_lookups() {
-            look_up_brokers(&report).await;
-        }
-
         let mut running = self.having_master(self.missing_brokers(topic, &report)).await;
         if !running.is_empty() {
             // A broker may have returned between the two queries.

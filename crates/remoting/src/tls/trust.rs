@@ -25,6 +25,10 @@ const IS_AUTHORITY: &str = "CaUsedAsEndEntity";
 const UNLISTED_AUTHORITY: &str = "its certificate is self-signed or otherwise marked as an authority, and is not trusted; \
     add it to the trusted certificates, or have a trusted authority issue it with basicConstraints=CA:FALSE";
 
+/// Completes the error for a certificate that names only other hosts.
+const NAME_ADVICE: &str = "add that name to its subject alternative names, or set tls.client.verifyHostname=false \
+    (in a context: --tls-ignore-hostname)";
+
 /// Whether a server's certificate must name the host or IP address that was connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NameCheck {
@@ -189,9 +193,9 @@ pub(super) fn is_version_1(error: &Error) -> bool {
 pub(super) fn certificate_error(error: &Error) -> Option<String> {
     let Error::InvalidCertificate(cause) = error else { return None };
     match cause {
-        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => Some(format!(
-            "{error}; add that name to its subject alternative names, or set tls.client.verifyHostname=false"
-        )),
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            Some(format!("{error}; {NAME_ADVICE}"))
+        }
         // rustls includes the current time in these two errors, which would make each attempt look like a new failure.
         CertificateError::ExpiredContext { not_after, .. } => {
             Some(format!("its certificate expired at Unix time {}", not_after.as_secs()))

@@ -151,8 +151,8 @@ async fn connect_and_copy(invocation: &Invocation, options: &Options) -> anyhow:
 
     ensure!(
         !job.progress.has_unconfirmed(),
-        "the target has not confirmed all copies; keep the source until the target's slaves and disk have caught up, \
-         and then repeat the command"
+        "the target has not confirmed all copies; keep the source until `mqadmin haStatus` shows that the target's \
+         slaves have caught up. Repeating the command does not confirm these copies"
     );
     Ok(ExitCode::SUCCESS)
 }

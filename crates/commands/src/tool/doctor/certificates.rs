@@ -25,20 +25,19 @@ pub(super) fn examine_files(report: &mut Report, keys: &TlsConfig) {
     }
 }
 
-/// Checks what the name servers present, because they have no metrics. The other checks report a failed connection.
+/// Checks what the name servers present, because they have no metrics. One without TLS fails the handshake.
 pub(super) async fn examine_name_servers(report: &mut Report, settings: &BrokerSettings, addresses: &[String]) {
-    if !settings.client.use_tls {
-        return;
-    }
-
     let ask = |address| timeout(HANDSHAKE_TIMEOUT, raptormq_remoting::presented_until(address, &settings.tls));
     let ends = join_all(addresses.iter().map(|address| ask(address.as_str()))).await;
     for (address, end) in addresses.iter().zip(ends) {
         let Ok(Ok(not_after)) = end else { continue };
         let command =
             format!("openssl s_client -connect {} < /dev/null  # then renew its certificate", quoted(address));
-        report
-            .add(SUBJECT, finding(&format!("that of the name server {address}"), not_after, Timestamp::now(), command));
+        let finding = finding(&format!("that of the name server {address}"), not_after, Timestamp::now(), command);
+        // Most name servers present a generated certificate, which nobody needs to hear of.
+        if !matches!(finding, Finding::Ok(_)) {
+            report.add(SUBJECT, finding);
+        }
     }
 }
 

@@ -69,6 +69,9 @@ fn of_durability(settings: &BrokerSettings) -> Vec<Risk> {
     if store.flush_disk_type == FlushDiskType::AsyncFlush {
         risks.push(Risk::new("flushDiskType", "ASYNC_FLUSH", "a power cut can erase acknowledged messages"));
     }
+    if !store.check_crc_on_recover {
+        risks.push(Risk::new("checkCRCOnRecover", false, "a message that a crash has damaged can be delivered"));
+    }
     if settings.broker.enable_controller_mode && settings.is_min_in_sync_replicas_set && store.min_in_sync_replicas < 2
     {
         let consequence = "even a group of three acknowledges messages with one copy while its slaves are down";
@@ -114,6 +117,7 @@ fn of_memory(settings: &BrokerSettings) -> Vec<Risk> {
     let budgets = |settings: &BrokerSettings| {
         [
             ("unfinishedBytesMax", settings.server.unfinished_bytes_max),
+            ("connectionsMax", settings.server.connections_max.into()),
             ("outboxBytesMax", settings.server.outbox_bytes_max),
             ("clientBytesMax", settings.broker.client_bytes_max),
             ("tieredStoreMemoryLimit", settings.tier.memory_limit_bytes),
@@ -124,10 +128,10 @@ fn of_memory(settings: &BrokerSettings) -> Vec<Risk> {
     let usual = budgets(&BrokerSettings::new(&Environment::default()));
 
     let mut risks = Vec::new();
-    for (index, (key, bytes)) in written.into_iter().enumerate() {
-        let derived_bytes = derived[index].1;
-        if derived_bytes < usual[index].1 && bytes > derived_bytes {
-            risks.push(Risk::new(key, bytes, "the broker can exceed the memory that it has here"));
+    for (index, (key, value)) in written.into_iter().enumerate() {
+        let derived_value = derived[index].1;
+        if derived_value < usual[index].1 && value > derived_value {
+            risks.push(Risk::new(key, value, "the broker can exceed the memory that it has here"));
         }
     }
     risks
@@ -147,6 +151,7 @@ mod tests {
             ("", ""),
             ("flushDiskType=SYNC_FLUSH brokerRole=SYNC_MASTER authenticationEnabled=true useTLS=true", ""),
             ("flushDiskType=ASYNC_FLUSH brokerRole=ASYNC_MASTER", "flushDiskType brokerRole"),
+            ("checkCRCOnRecover=false", "checkCRCOnRecover"),
             ("brokerRole=SYNC_MASTER inSyncReplicas=1", "inSyncReplicas"),
             (&format!("{controlled} brokerRole=ASYNC_MASTER"), ""),
             (&format!("{controlled} minInSyncReplicas=1"), "minInSyncReplicas"),

@@ -212,6 +212,8 @@ async fn send_all(
     let producer = client.producer(&options.group).accept_weak_ack();
     let producer = if options.trace { producer.trace() } else { producer };
     let producer = producer.start().await?;
+    // Fetches the route and the brokers' addresses before any timeout starts. The first send reports a failure.
+    let _ = producer.queues(&options.topic).await;
     let is_ordered = queue.is_some() || options.ordering_key.is_some();
     let pace = if is_ordered { Pace::OneByOne } else { Pace::Unordered };
     let mut sender = Sender { producer: &producer, options, queue, pace, window: IN_FLIGHT_MAX, limited_since: None };
