@@ -49,15 +49,17 @@ async fn a_slave_is_not_ready_while_its_master_rejects_its_password() {
 }
 
 #[tokio::test]
-async fn a_slave_with_a_normal_user_may_not_replicate_and_does_not_become_ready() {
+async fn a_slave_that_may_copy_all_but_users_does_not_become_ready() {
     // A group would not admit this slave, but a name server with a list of writers does.
     let writers = r#"[{"accessKey":"brokers","secretKey":"s3cret"},{"accessKey":"normal","secretKey":"s3cret"}]"#;
-    let builder = Cluster::builder().set_namesrv("namesrvWriteCredentials", writers);
+    let builder =
+        Cluster::builder().set_namesrv("namesrvWriteCredentials", writers).set("authorizationEnabled", "false");
     let cluster = KEYS.iter().fold(builder, |builder, (key, value)| builder.set(key, value)).start().await.unwrap();
     put_user(&cluster, "s3cret", RequestCode::AUTH_CREATE_USER, "normal", r#"{"password":"s3cret"}"#).await;
     let keys = [KEYS[0], (INNER, r#"{"accessKey":"normal","secretKey":"s3cret"}"#)];
     let slave = cluster.slave(1, &keys).await.unwrap();
-    wait_for_checks(&slave, &["[not ready] replication", "innerClientAuthenticationCredentials"]).await;
+    wait_for_checks(&slave, &["[not ready] tables: users and policies have not been copied from the master yet: "])
+        .await;
 }
 
 #[tokio::test]
