@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::ServerOptions;
 use crate::inbox::Inbox;
 
-/// Frames up to this length never wait.
+/// Frames up to this length wait only when half of the budget is used.
 const SHORT_FRAME_BYTES: usize = 128 << 10;
 /// Read size while memory is scarce, so that a waiting frame uses little.
 const SCARCE_READ_BYTES: usize = 8 << 10;
@@ -107,7 +107,7 @@ impl FrameBudget {
                 Reservation::None if is_free => return Poll::Ready(usize::MAX),
                 Reservation::None => match inbox.announced_len() {
                     // A length prefix alone reserves nothing.
-                    Some(len) if len > SHORT_FRAME_BYTES && (SCARCE_READ_BYTES..len).contains(&inbox.capacity()) => {
+                    Some(len) if self.must_reserve(len) && (SCARCE_READ_BYTES..len).contains(&inbox.capacity()) => {
                         Reservation::Requested(Box::pin(self.clone().reserve(len - inbox.capacity())))
                     }
                     _ => return Poll::Ready(SCARCE_READ_BYTES),
@@ -116,6 +116,11 @@ impl FrameBudget {
                 Reservation::Granted { .. } => return Poll::Ready(usize::MAX),
             };
         }
+    }
+
+    /// Whether a frame of this length needs a reservation while memory is scarce.
+    fn must_reserve(&self, frame_bytes: usize) -> bool {
+        frame_bytes > SHORT_FRAME_BYTES || self.bytes.get() > self.bytes_max / 2
     }
 
     async fn reserve(self: Rc<Self>, bytes: usize) -> Reservation {
@@ -146,6 +151,18 @@ mod tests {
         let begun = [&frame_bytes.to_be_bytes()[..], &[0; SCARCE_READ_BYTES]].concat();
         inbox.drain(&begun, usize::MAX, &mut |_, _| Flow::Continue).unwrap();
         poll_fn(|context| Poll::Ready(budget.poll_read_limit(reservation, &inbox, context).is_ready())).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn short_frames_wait_too_before_a_crowd_of_them_reaches_the_limit() {
+        let budget = Rc::new(FrameBudget::new(&ServerOptions { io_threads: 8, ..ServerOptions::default() }));
+        budget.charge(0, 17 << 20);
+        let [mut long, mut short] = [const { Reservation::None }; 2];
+        assert!(may_read(&budget, &mut long, 15 << 20).await);
+        assert!(!may_read(&budget, &mut short, 100_000).await);
+
+        drop(long);
+        assert!(may_read(&budget, &mut short, 100_000).await);
     }
 
     #[tokio::test(start_paused = true)]
