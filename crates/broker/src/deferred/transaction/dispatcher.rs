@@ -22,6 +22,7 @@ use raptormq_store::{PutResult, Store};
 use super::TransactionTerm;
 use super::check_request::check_request;
 use super::copies::TRANSACTIONS_MAX;
+use super::unread_checks::UnreadChecks;
 use crate::consume::clients::Member;
 use crate::core::Core;
 use crate::core::quorum::{self, Scope};
@@ -55,6 +56,7 @@ pub(super) struct Dispatcher {
     blocked_count: usize,
     /// The unconfirmed checks, by connection id.
     windows: HashMap<u64, Vec<InFlight>>,
+    unread: UnreadChecks,
     /// The log offset up to which the quorum has the copies. A producer's response names a log offset, which the next
     /// master must not reuse for another half message.
     confirmed: Arc<AtomicI64>,
@@ -77,6 +79,7 @@ struct Check {
     /// 1 for a transaction's first check.
     number: i64,
     log_offset: i64,
+    record_bytes: usize,
     store_timestamp_ms: i64,
 }
 
@@ -118,6 +121,7 @@ impl Dispatcher {
             schedule: VecDeque::new(),
             blocked_count: 0,
             windows: HashMap::new(),
+            unread: UnreadChecks::default(),
             confirmed: Arc::default(),
             waker: Arc::new(AlarmWaker(Arc::downgrade(deferred))).into(),
             first_producer_index: 0,
@@ -142,6 +146,7 @@ impl Dispatcher {
             audience: Arc::clone(&backlog.audience),
             number: check_count(copy_properties).unwrap_or(1),
             log_offset: copy.log_offset,
+            record_bytes: half.size,
             store_timestamp_ms: half.store_timestamp_ms,
         };
         self.unsent.insert(copy.queue_offset, check);
@@ -180,6 +185,7 @@ impl Dispatcher {
     pub(super) fn begin_round(&mut self, store: &Store) {
         self.backlogs.retain(|_, backlog| backlog.unsent_count > 0 || backlog.is_scheduled);
         self.first_producer_index = self.first_producer_index.wrapping_add(1);
+        self.unread.forget_read();
         let stalled_bytes: u64 = self.backlogs.values().map(|backlog| backlog.stalled_bytes).sum();
         if stalled_bytes == 0 {
             return;
@@ -237,6 +243,10 @@ impl Dispatcher {
         if check.log_offset >= self.confirmed.load(Ordering::Acquire) {
             return None;
         }
+        if !self.unread.has_capacity(&deferred.core, check.record_bytes) {
+            return None;
+        }
+
         let backlog = self.backlogs.get_mut(&check.audience)?;
         let producer = backlog.next_producer(deferred, &self.windows)?;
         backlog.queue.remove(&(check.number, offset));
@@ -253,6 +263,9 @@ impl Dispatcher {
             true => begin_call(&producer.connection, &request.field("clientId", &producer.client_id)).map(Some),
             false => producer.connection.oneway(&request).map(|()| None),
         };
+        if begun.is_ok() {
+            self.unread.add(&producer.connection, bytes);
+        }
         match begun {
             Ok(Some(response)) => {
                 let in_flight = InFlight { offset, bytes, deadline: Instant::now() + CONFIRMATION_TIMEOUT, response };
