@@ -293,7 +293,8 @@ async fn a_retry_fails_where_a_send_would() {
     assert!(response.remark.unwrap().starts_with("the retry was not stored"));
 
     // Java's consumer now sends its own copy, and would take SLAVE_NOT_AVAILABLE for success.
-    assert_eq!(peer.try_send("%RETRY%g", "copy").await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+    let copy = Message { reconsume_times: Some(1), ..Message::new("%RETRY%g") };
+    assert_eq!(peer.call(copy.request("copy")).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
 
     // This client would commit the offset even after an error.
     let log_end = async || peer.runtime().await["commitLogMaxOffset"].clone();

@@ -191,7 +191,7 @@ async fn a_switch_does_not_write_a_role_that_the_master_lacked() {
     let group = Group::start(&["", SLAVE]).await;
     group.switch_to_each(&[0, 1]).await;
     let saved = std::fs::read_to_string(group.brokers[1].home.path().join("broker.conf")).unwrap();
-    assert!(saved.lines().any(|line| line == "brokerRole="), "{saved}");
+    assert!(!saved.contains("brokerRole"), "{saved}");
 }
 
 #[tokio::test]

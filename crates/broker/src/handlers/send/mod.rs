@@ -304,8 +304,9 @@ fn stage(
         (false, _) => staging.put(&queue, &message),
     };
     let count_rejection = |_: &Failure| broker.stats.counters.count_unconfirmed(Unconfirmed::InSyncReplicasNotEnough);
+    let is_retry = || send.reconsume_times > 0 && send.topic.starts_with(RETRY_PREFIX);
     let rule = if replicas::may_wait(core) {
-        slave_rule(core, send.topic, parsed.waits).inspect_err(count_rejection)?
+        slave_rule(core, is_retry(), parsed.waits).inspect_err(count_rejection)?
     } else {
         None
     };
@@ -330,9 +331,9 @@ fn stage(
 }
 
 /// The slaves for which a send waits. `waits` is false if the producer has asked not to wait.
-fn slave_rule(core: &Core, topic: &str, waits: bool) -> Result<Option<SyncRule>, Failure> {
+fn slave_rule(core: &Core, is_retry: bool, waits: bool) -> Result<Option<SyncRule>, Failure> {
     // A consumer whose send-back has failed sends its own copy, which inherits the `WAIT=false` of an earlier retry.
-    if topic.starts_with(RETRY_PREFIX) {
+    if is_retry {
         return replicas::retry_rule(core);
     }
     if waits || core.role.is_elected() { replicas::sync_rule(core) } else { Ok(None) }
