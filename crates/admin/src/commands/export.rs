@@ -177,7 +177,13 @@ async fn metadata(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
         return Ok(());
     }
     let Some(cluster) = arguments.get("c") else { return Err(Failure::Usage) };
-    let (all_topics, all_groups) = metadata_of_cluster(session, cluster, special).await?;
+    let masters = targets::masters(session, cluster).await?;
+    if masters.is_empty() {
+        // That was reported as a failure, and must not replace an earlier export with an empty one.
+        return Ok(());
+    }
+
+    let (all_topics, all_groups) = metadata_of_cluster(session, masters, special).await?;
     let when = ("exportTime", Value::Integer(text::now_ms()));
     let path = if topics {
         write(arguments, "topic.json", &map([("topicConfigTable", all_topics), when]))?
@@ -192,14 +198,13 @@ async fn metadata(session: &Session<'_>, arguments: &Arguments) -> Result<()> {
 }
 
 /// Merges the topics and groups of all masters, summing the queue counts of equal names.
-async fn metadata_of_cluster(session: &Session<'_>, cluster: &str, special: bool) -> Result<(Value, Value)> {
+async fn metadata_of_cluster(
+    session: &Session<'_>,
+    masters: BTreeSet<String>,
+    special: bool,
+) -> Result<(Value, Value)> {
     let mut topics: BTreeMap<String, TopicConfig> = BTreeMap::new();
     let mut groups: BTreeMap<String, SubscriptionGroupConfig> = BTreeMap::new();
-    let masters = targets::masters(session, cluster).await?;
-    if masters.is_empty() {
-        return Err(Failure::argument("nothing was exported, and an earlier export is unchanged"));
-    }
-
     for address in masters {
         for (name, mut topic) in topics_of(session, &address, special).await?.table.topic_config_table.0 {
             if let Some(known) = topics.get(&name) {
