@@ -41,7 +41,8 @@ def test_local_proxies_tls(job):
 
     with Cluster(job) as cluster:
         cluster.namesrv()
-        start_brokers(cluster, "inner", **tls.proxy_settings, **{"tls.server.mode": "enforcing", "tls.client.authServer": "false"})
+        enforcing = {"tls.server.mode": "enforcing", "tls.client.authServer": "false"}
+        start_brokers(cluster, "inner", **tls.proxy_settings, **enforcing)
         grpc.prepare(cluster, cases)
         grpc.run(job, cases, **SIGNED, **tls.client_env)
         users.check_none_rejected(job)
