@@ -60,6 +60,11 @@ impl Connection {
         }
     }
 
+    /// Whether all peers of this connection's server together have so much to read that a large request should wait.
+    pub fn is_memory_scarce(&self) -> bool {
+        matches!(&self.peer.notifier, Notifier::Mailbox(mailbox) if mailbox.unsent.is_scarce())
+    }
+
     /// Waits until the peer has read enough, or the connection has closed. Waiters proceed one at a time.
     #[doc(hidden)]
     pub async fn wait_until_uncongested(&self) {

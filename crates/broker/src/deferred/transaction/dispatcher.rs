@@ -22,7 +22,6 @@ use raptormq_store::{PutResult, Store};
 use super::TransactionTerm;
 use super::check_request::check_request;
 use super::copies::TRANSACTIONS_MAX;
-use super::unread_checks::UnreadChecks;
 use crate::consume::clients::Member;
 use crate::core::Core;
 use crate::core::quorum::{self, Scope};
@@ -35,6 +34,8 @@ const POLL_MS: i64 = 20;
 /// The unconfirmed checks on one connection. Responses to sends wait behind them, and tools need calls too.
 const WINDOW_COUNT: usize = 32;
 const WINDOW_BYTES: usize = 1 << 20;
+/// A check is a copy of its message. A larger one waits while the peers have too much to read.
+const SMALL_BYTES_MAX: usize = 16 << 10;
 /// A check that a proxy has not confirmed within this time is sent again.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a check that found no capacity.
@@ -56,7 +57,6 @@ pub(super) struct Dispatcher {
     blocked_count: usize,
     /// The unconfirmed checks, by connection id.
     windows: HashMap<u64, Vec<InFlight>>,
-    unread: UnreadChecks,
     /// The log offset up to which the quorum has the copies. A producer's response names a log offset, which the next
     /// master must not reuse for another half message.
     confirmed: Arc<AtomicI64>,
@@ -121,7 +121,6 @@ impl Dispatcher {
             schedule: VecDeque::new(),
             blocked_count: 0,
             windows: HashMap::new(),
-            unread: UnreadChecks::default(),
             confirmed: Arc::default(),
             waker: Arc::new(AlarmWaker(Arc::downgrade(deferred))).into(),
             first_producer_index: 0,
@@ -185,7 +184,6 @@ impl Dispatcher {
     pub(super) fn begin_round(&mut self, store: &Store) {
         self.backlogs.retain(|_, backlog| backlog.unsent_count > 0 || backlog.is_scheduled);
         self.first_producer_index = self.first_producer_index.wrapping_add(1);
-        self.unread.forget_read();
         let stalled_bytes: u64 = self.backlogs.values().map(|backlog| backlog.stalled_bytes).sum();
         if stalled_bytes == 0 {
             return;
@@ -243,12 +241,12 @@ impl Dispatcher {
         if check.log_offset >= self.confirmed.load(Ordering::Acquire) {
             return None;
         }
-        if !self.unread.has_capacity(&deferred.core, check.record_bytes) {
+        let backlog = self.backlogs.get_mut(&check.audience)?;
+        let producer = backlog.next_producer(deferred, &self.windows)?;
+        if check.record_bytes > SMALL_BYTES_MAX && producer.connection.is_memory_scarce() {
             return None;
         }
 
-        let backlog = self.backlogs.get_mut(&check.audience)?;
-        let producer = backlog.next_producer(deferred, &self.windows)?;
         backlog.queue.remove(&(check.number, offset));
         let record = deferred.core.store.local_record(check.log_offset).inspect_err(|error| {
             tracing::error!(offset, %error, "cannot read a half message; the next round will retry");
@@ -263,9 +261,6 @@ impl Dispatcher {
             true => begin_call(&producer.connection, &request.field("clientId", &producer.client_id)).map(Some),
             false => producer.connection.oneway(&request).map(|()| None),
         };
-        if begun.is_ok() {
-            self.unread.add(&producer.connection, bytes);
-        }
         match begun {
             Ok(Some(response)) => {
                 let in_flight = InFlight { offset, bytes, deadline: Instant::now() + CONFIRMATION_TIMEOUT, response };

@@ -15,7 +15,6 @@ pub(crate) mod checker;
 mod copies;
 mod dispatcher;
 mod ended_set;
-mod unread_checks;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::iter::successors;
