@@ -168,8 +168,8 @@ def check_tiered_storage(job: Job, cluster: Cluster) -> None:
 
 def check_queries(job):
     rules = api(job, "rules")["groups"][0]["rules"]
-    # A healthy group without standbys has no series for these rules, so alert_cases.yml tests them.
-    rules = [rule for rule in rules if not re.search("GroupMembersDisagree|Standby|BrokerReplaced", rule["name"])]
+    # A healthy group without standbys or certificates has no series for these rules, so alert_cases.yml tests them.
+    rules = [rule for rule in rules if not re.search("GroupMembersDisagree|Standby|BrokerReplaced|Certificate", rule["name"])]
     # Without its threshold a rule has a value on a healthy broker.
     queries = [*dashboard_queries(), *(re.sub(r" (>|==) \S+$", "", rule["query"]) for rule in rules)]
     # No election here is unclean.
