@@ -36,7 +36,9 @@ def test_dashboard(job, broker, pages):
         cluster.registered(BROKER_A)
         home = cluster.home("console")
         keys = {"namesrvAddrs[0]": NAMESRV, "dataPath": home, "proxyAddr": "127.0.0.1:8081", "timeoutMillis": 60_000}
-        booted(job.start("console", *OURS, home, "console", *(f"--rocketmq.config.{key}={keys[key]}" for key in keys)))
+        options = [f"--rocketmq.config.{key}={keys[key]}" for key in keys]
+        # One case turns TLS on, and the servers have generated certificates.
+        booted(job.start("console", *OURS, home, "console", "-Dtls.client.authServer=false", *options))
         if pages != ["acl"]:
             seed = job.start("Seed", *java(job.directory / "clients"), "Seed", NAMESRV)
             until_delivered("Seed has consumed its messages", lambda: seed.status is not None or "READY" in seed.output)
