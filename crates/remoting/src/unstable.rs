@@ -1,6 +1,7 @@
 //! For RaptorMQ's own crates. Any release may change this module.
 
-pub use crate::client::free_read_buffers;
+pub use crate::client::read_budget::ReadBudget;
+pub use crate::client::share_read_budget;
 pub use crate::client::versions::{known_version, version};
 pub use crate::connection::begin_call;
 pub use crate::connection::parts::accepts_parts;

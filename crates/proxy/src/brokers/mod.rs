@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use raptormq_auth::Credentials;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{HEADER_BYTES_MAX, Language};
+use raptormq_remoting::unstable::{ReadBudget, share_read_budget};
 use raptormq_remoting::{Client, ClientOptions, Connection, InProcess, Inbound, NameServerFailover, Request, Response};
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -78,6 +79,9 @@ pub(crate) struct BrokersOptions {
     pub(crate) confined_to: Option<String>,
     /// For connections over sockets.
     pub(crate) client: ClientOptions,
+    /// The memory for the large responses that the [clients' own connections](Brokers::with_own_connections) are
+    /// reading.
+    pub(crate) read_bytes_max: u64,
     /// Used to sign requests that are sent over sockets.
     pub(crate) credentials: Option<Credentials>,
     /// Limits of the route cache.
@@ -100,6 +104,7 @@ pub(crate) struct Brokers {
 
 struct Shared {
     options: ClientOptions,
+    read_budget: ReadBudget,
     local: Option<LocalBroker>,
     confined_to: Option<String>,
     signing: Option<Arc<Signing>>,
@@ -118,7 +123,7 @@ impl Brokers {
     /// Does not connect yet. `inbound` receives the requests that brokers send to the proxy.
     pub(crate) fn new(options: BrokersOptions, inbound: Arc<dyn Inbound>) -> Brokers {
         let metadata = Metadata::new(&options);
-        let BrokersOptions { name_servers, local, confined_to, mut client, credentials, .. } = options;
+        let BrokersOptions { name_servers, local, confined_to, mut client, read_bytes_max, credentials, .. } = options;
         let masters = Masters::new(local.as_ref());
         let signing = credentials.map(|credentials| Arc::new(Signing::new(credentials)));
         if let Some(signing) = &signing {
@@ -129,6 +134,7 @@ impl Brokers {
         let (suspended_calls, master_failed) = (Semaphore::new(failover::SUSPENDED_CALLS_MAX), Notify::new());
         let shared = Shared {
             options: client,
+            read_budget: ReadBudget::new(read_bytes_max),
             local,
             confined_to,
             signing,
@@ -149,8 +155,10 @@ impl Brokers {
     /// The same brokers over separate connections, which close when the last clone of the result is dropped.
     pub(crate) fn with_own_connections(&self, language: Language, inbound: Arc<dyn Inbound>) -> Brokers {
         let brokers = Brokers::of(self.shared.clone(), language, inbound);
-        // No memory budget covers what these connections would keep, and their number grows with the clients.
-        brokers.clients().for_each(raptormq_remoting::unstable::free_read_buffers);
+        // The number of these connections grows with the clients, and RocketMQ's broker responds with any size.
+        for client in brokers.clients() {
+            share_read_budget(client, &self.shared.read_budget);
+        }
         brokers
     }
 

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
@@ -13,6 +13,7 @@ use raptormq_protocol::unstable::tables::FLAG_PART;
 use tokio::time::{Instant, Sleep};
 
 use super::pool::Pool;
+use super::read_budget::Reservation;
 use super::read_buffer::{ReadBuffer, Received};
 use super::silence::Silence;
 use crate::calls::{NoResponse, TIMEOUT_MAX};
@@ -22,19 +23,21 @@ use crate::{Connection, Output};
 
 /// Maximum number of reads before yielding to other tasks.
 const READS_MAX: usize = 16;
-/// [One of many clients](super::free_read_buffers) yields after a longer read, because all of them may read before
+/// [One of many clients](super::share_read_budget) yields after a longer read, because all of them may read before
 /// any response is handled.
 const FRUGAL_READ_BYTES: usize = 16 << 10;
 
 /// Drives one connection until it closes.
 pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<str>, pool: Arc<Pool>) {
     let idle = pool.options.idle_timeout.min(TIMEOUT_MAX);
+    let reservation = pool.read_budget.get().cloned().map(Reservation::new);
     // `Link::drop` cleans up in every case, including runtime shutdown.
     let mut link = Link {
         output: connection.new_output(),
         connection,
         socket,
-        input: ReadBuffer::new(pool.frees_read_buffers.load(Ordering::Relaxed)),
+        input: ReadBuffer::new(reservation.is_some()),
+        reservation,
         address,
         pool,
         active: true,
@@ -55,6 +58,8 @@ struct Link {
     connection: Connection,
     socket: Socket,
     input: ReadBuffer,
+    /// Only for [one of many clients](super::share_read_budget).
+    reservation: Option<Reservation>,
     output: Output,
     address: Box<str>,
     pool: Arc<Pool>,
@@ -135,6 +140,10 @@ impl Link {
             return Poll::Pending;
         }
         for _ in 0..READS_MAX {
+            if let Some(reservation) = &mut self.reservation {
+                ready!(reservation.poll(self.input.large_frame_bytes(), context));
+            }
+
             match self.socket.poll_read(context, self.input.space()) {
                 Poll::Ready(Ok(0)) => return Poll::Ready("closed by the server".to_owned()),
                 Poll::Ready(Ok(count)) => {

@@ -5,6 +5,7 @@
 mod dial;
 mod link;
 mod pool;
+pub(crate) mod read_budget;
 mod read_buffer;
 mod silence;
 mod tls;
@@ -24,6 +25,7 @@ use raptormq_protocol::unstable::releases::SilentServers;
 use tokio::time::Instant;
 
 use self::pool::Pool;
+use self::read_budget::ReadBudget;
 use self::versions::Attempt;
 use crate::calls::{Begun, Outgoing, ResponseFuture, Timing};
 use crate::connection::{EnqueueError, Limit, Settings};
@@ -157,10 +159,10 @@ struct Shared {
     pool: Arc<Pool>,
 }
 
-/// Makes the client's future connections free the memory of a large response with that response, instead of keeping it
-/// for the next one. For a process with many clients, whose idle connections would each keep megabytes.
-pub fn free_read_buffers(client: &Client) {
-    client.shared.pool.frees_read_buffers.store(true, Ordering::Relaxed);
+/// For a process with many clients. The client's future connections read large responses within `budget`, and free the
+/// memory of each with that response. Otherwise every idle connection would keep megabytes for the next one.
+pub fn share_read_budget(client: &Client, budget: &ReadBudget) {
+    client.shared.pool.read_budget.get_or_init(|| budget.clone());
 }
 
 impl Client {

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use foldhash::HashMap;
@@ -14,6 +14,7 @@ use raptormq_protocol::code::RequestCode;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use super::read_budget::ReadBudget;
 use super::{ClientOptions, Inbound, with_signature};
 use super::{dial, link};
 use crate::calls::TIMEOUT_MAX;
@@ -31,8 +32,8 @@ pub(super) struct Pool {
     pub(super) server: Option<InProcess>,
     /// See [`Client::coalescing_writes`](super::Client::coalescing_writes).
     pub(super) coalesces_writes: AtomicBool,
-    /// See [`free_read_buffers`](super::free_read_buffers).
-    pub(super) frees_read_buffers: AtomicBool,
+    /// See [`share_read_budget`](super::share_read_budget).
+    pub(super) read_budget: OnceLock<ReadBudget>,
     /// See [`Client::receiving_up_to`](super::Client::receiving_up_to). Zero unless that was called.
     pub(super) received_bytes_max: AtomicUsize,
     next_id: AtomicU64,
@@ -69,7 +70,7 @@ impl Pool {
             inbound,
             server: None,
             coalesces_writes: false.into(),
-            frees_read_buffers: false.into(),
+            read_budget: OnceLock::new(),
             received_bytes_max: 0.into(),
             next_id: AtomicU64::new(1),
             state: Mutex::default(),

@@ -62,6 +62,11 @@ impl ReadBuffer {
         &mut self.bytes[self.filled..end]
     }
 
+    /// The length of the partly received frame, if the buffer has to grow for it.
+    pub(super) fn large_frame_bytes(&self) -> Option<usize> {
+        frame::announced_len(&self.bytes[self.handled..self.filled]).filter(|bytes| *bytes > READ_BYTES)
+    }
+
     /// Records a read into the [`space`](ReadBuffer::space).
     #[inline]
     pub(super) fn advance(&mut self, count: usize, now: Instant) {
