@@ -16,6 +16,7 @@ use raptormq_protocol::header::{
     AckMessageRequestHeader, Header, PopMessageRequestHeader, PopMessageResponseHeader, PullMessageRequestHeader,
     SendMessageRequestHeaderV2,
 };
+use raptormq_protocol::message::sys_flag;
 use raptormq_remoting::Request;
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
@@ -214,4 +215,32 @@ async fn idle_pop_groups_keep_no_cursors() {
         bytes_per_queue(&region, consuming.len()) <= SHARED_BYTES_MAX
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_round_of_transaction_checks_holds_few_large_half_messages_at_a_time() {
+    const HALF_COUNT: i64 = 60;
+    let _measuring = MEASURING.lock().await;
+    let rig = Rig::with(|settings| {
+        settings.broker.transaction_check_interval = 50;
+        settings.broker.transaction_time_out = i64::MAX as u64;
+        settings.broker.transaction_check_max = 1;
+    });
+    let peer = rig.peer();
+    let body = "x".repeat(1 << 20);
+    for _ in 0..HALF_COUNT {
+        let half = Message::new("T").property("TRAN_MSG", "true").property("PGROUP", "producers");
+        peer.ok(Message { sys_flag: sys_flag::TRANSACTION_PREPARED, ..half }.request(&body)).await;
+    }
+
+    let region = Region::new(ALLOCATOR);
+    let mut peak_bytes = 0;
+    peer.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("transactionTimeOut=0")).await;
+    until("each half message has been appended again", async || {
+        let change = region.change();
+        peak_bytes = peak_bytes.max(change.bytes_allocated.saturating_sub(change.bytes_deallocated));
+        peer.max_offset("RMQ_SYS_TRANS_HALF_TOPIC", 0).await == 2 * HALF_COUNT
+    })
+    .await;
+    assert!(peak_bytes < 16 << 20, "{peak_bytes} bytes");
 }

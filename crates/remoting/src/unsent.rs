@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
+
 /// What a connection may have unsent while memory is scarce, before its last response.
 pub(crate) const SCARCE_OUTPUT_BYTES: usize = 32 << 10;
 
@@ -31,6 +33,12 @@ pub(crate) struct UnsentBudget {
 pub(crate) struct Unsent {
     budget: Arc<UnsentBudget>,
     bytes: usize,
+}
+
+/// A body that counts by itself. No slice of it is unique, so an output does not count it again.
+struct Charged {
+    body: Vec<u8>,
+    _unsent: Unsent,
 }
 
 impl UnsentBudget {
@@ -64,6 +72,13 @@ impl Unsent {
         Unsent { budget, bytes: 0 }
     }
 
+    /// Charges `body` for as long as any slice of the result is alive.
+    pub(crate) fn charge(budget: Arc<UnsentBudget>, body: Vec<u8>) -> Bytes {
+        let mut unsent = Unsent::new(budget);
+        unsent.set(body.len());
+        Bytes::from_owner(Charged { body, _unsent: unsent })
+    }
+
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
@@ -76,6 +91,12 @@ impl Unsent {
             self.budget.bytes.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
             self.bytes = bytes;
         }
+    }
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
     }
 }
 

@@ -137,6 +137,8 @@ struct Outbox {
     output: Output,
     /// On a server: the memory of `output`, once that is large.
     unsent: Option<Unsent>,
+    /// The bytes of the first response in `output` that are mapped or shared. They do not count against the limit.
+    exempt_bytes: usize,
     /// Permits for the bytes of `output` that exceed the limit.
     overflow: Option<OwnedSemaphorePermit>,
     /// Permits for excess bytes that the owner has collected and is sending.
@@ -183,6 +185,7 @@ impl Connection {
         let outbox = Outbox {
             output: Output::new(settings.serialization),
             unsent: None,
+            exempt_bytes: 0,
             overflow: None,
             overflow_collected: None,
             direct_output: None,
@@ -529,6 +532,7 @@ impl Connection {
                 output.append(&mut outbox.output);
             }
             outbox.unsent = None;
+            outbox.exempt_bytes = 0;
             outbox.overflow_collected = outbox.overflow.take();
             if outbox.overflow_collected.is_some() {
                 // Make the owner collect again once this is sent, which releases the permits.

@@ -100,6 +100,10 @@ impl Responder {
         {
             parts::fit(peer, &mut outbox, mark, self.to, framing);
         }
+        if mark == 0 && self.framing.is_none() {
+            // The peer cannot have fallen behind yet, and a query may return hundreds of megabytes of the commit log.
+            outbox.exempt_bytes = outbox.output.len() - outbox.output.own_bytes_after(0);
+        }
         if !outbox.reserve(peer) {
             let waiting = outbox.output.len();
             let reason =
@@ -135,19 +139,18 @@ impl Outbox {
 
     /// Reserves the memory for everything that is queued. Returns `false` if there is not enough.
     pub(super) fn reserve(&mut self, peer: &Peer) -> bool {
-        self.output.len() <= peer.settings.outbox_bytes_max || overflow(peer, self)
+        let excess_bytes = (self.output.len() - self.exempt_bytes).saturating_sub(peer.settings.outbox_bytes_max);
+        excess_bytes == 0 || overflow(peer, self, excess_bytes)
     }
 }
 
 /// Charges the bytes above an outbox's limit to the server's shared overflow budget. Returns `false` if that is
 /// exhausted. The budget exists because all pulls of a consumer may complete at once, faster than it can read.
 #[cold]
-fn overflow(peer: &Peer, outbox: &mut Outbox) -> bool {
+fn overflow(peer: &Peer, outbox: &mut Outbox, excess_bytes: usize) -> bool {
     let Notifier::Mailbox(mailbox) = &peer.notifier else { return false };
     let permits = outbox.overflow.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-    let Ok(missing) = u32::try_from(outbox.output.len() - peer.settings.outbox_bytes_max - permits) else {
-        return false;
-    };
+    let Ok(missing) = u32::try_from(excess_bytes - permits) else { return false };
     let Ok(permit) = mailbox.overflow.clone().try_acquire_many_owned(missing) else { return false };
     match &mut outbox.overflow {
         Some(permits) => permits.merge(permit),

@@ -2,11 +2,13 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore};
 
 use super::{Connection, EnqueueError, Limit, Notifier};
 use crate::Request;
 use crate::calls::{ResponseFuture, Timing};
+use crate::unsent::Unsent;
 
 /// A connection is congested once its outbox has this fraction of its limit. The rest is for the last large response,
 /// and for small ones, which do not wait.
@@ -63,6 +65,15 @@ impl Connection {
     /// Whether all peers of this connection's server together have so much to read that a large request should wait.
     pub fn is_memory_scarce(&self) -> bool {
         matches!(&self.peer.notifier, Notifier::Mailbox(mailbox) if mailbox.unsent.is_scarce())
+    }
+
+    /// Makes the body of a server's request count as unsent from now until it is dropped. The owner of the connection
+    /// would count it only later, when the caller may have built many more.
+    pub fn charged_body(&self, body: Vec<u8>) -> Bytes {
+        match &self.peer.notifier {
+            Notifier::Mailbox(mailbox) => Unsent::charge(mailbox.unsent.clone(), body),
+            Notifier::Task(_) => body.into(),
+        }
     }
 
     /// Waits until the peer has read enough, or the connection has closed. Waiters proceed one at a time.

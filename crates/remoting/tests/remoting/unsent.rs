@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use raptormq_protocol::code::ResponseCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::{CommandWriter, Head};
 use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::{FieldSink as _, FieldValue};
-use raptormq_remoting::{Response, Server};
+use raptormq_remoting::{Request, Response, Server};
 
 use crate::server::empty_request;
 use crate::support::*;
@@ -100,4 +100,32 @@ async fn a_body_that_peers_share_does_not_count_for_each_of_them() {
     for peer in &mut peers {
         assert_eq!(peer.read().await.unwrap().body.len(), response.body.len());
     }
+}
+
+#[tokio::test]
+async fn one_shared_response_may_exceed_all_outboxes_together() {
+    let (server, seen) = server(|options| options.outbox_bytes_max = 256 << 10);
+    let response = Response::new(ResponseCode::SUCCESS).body(vec![7; LARGE_BYTES]);
+    let mut peer = Raw::served(&server).await;
+    for opaque in 0..2 {
+        peer.send(&empty_request(LATER, opaque)).await;
+        peer.round_trip().await;
+        seen.deferred.lock().pop().unwrap().respond_with(&response);
+        assert_eq!(peer.read().await.unwrap().body.len(), LARGE_BYTES);
+    }
+}
+
+#[tokio::test]
+async fn the_body_of_a_request_to_a_peer_counts_from_its_creation_until_it_is_read() {
+    let (server, seen) = small_server();
+    let mut peer = Raw::served(&server).await;
+    let connection = seen.connections.lock()[0].clone();
+    let bodies = [(); 2].map(|()| connection.charged_body(vec![7; LARGE_BYTES]));
+    assert!(connection.is_memory_scarce());
+
+    for body in bodies {
+        connection.oneway(&Request::new(RequestCode::CHECK_TRANSACTION_STATE).body(body)).unwrap();
+        assert_eq!(peer.read().await.unwrap().body.len(), LARGE_BYTES);
+    }
+    until("the memory is free", async || !connection.is_memory_scarce()).await;
 }

@@ -31,6 +31,8 @@ use crate::metadata::offsets::QueueOffset;
 
 /// Maximum number of half or op messages that a step reads.
 const STEP_COUNT_MAX: usize = 64;
+/// A step ends after this many bytes, because it holds a copy of each half message in memory.
+const STEP_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of ended half messages that a step skips. Skipping is cheap.
 const SKIPPED_MAX: usize = 65_536;
 /// Maximum duration of a round.
@@ -282,6 +284,9 @@ impl Checker {
             let is_end = position >= half.max_offset().min(carries_until) || self.staging.bytes() as i64 >= bytes_left;
             if is_end || self.transactions.is_pending(position) {
                 continues = false;
+                break;
+            }
+            if self.staging.bytes() >= STEP_BYTES_MAX {
                 break;
             }
             // A half message that an earlier run appended again is inspected at its copy instead.

@@ -251,7 +251,8 @@ impl Dispatcher {
         let record = deferred.core.store.local_record(check.log_offset).inspect_err(|error| {
             tracing::error!(offset, %error, "cannot read a half message; the next round will retry");
         });
-        let Some(request) = check_request(&deferred.core, &record.ok()?, check.store_timestamp_ms) else {
+        let request = check_request(&deferred.core, &producer.connection, &record.ok()?, check.store_timestamp_ms);
+        let Some(request) = request else {
             tracing::error!(offset, "half message has no valid destination; skipping the transaction check");
             self.remove(offset);
             return Some(());
