@@ -5,7 +5,8 @@
 //! group's **voters** are recorded. They are the replicas that have been in a sync state set of three or more, and have
 //! since neither been removed nor become learners.
 //!
-//! RaptorMQ's controllers record the voters together with the set. Under RocketMQ's, each broker records them.
+//! RaptorMQ's controllers record the voters together with the set. Each broker records them too, for RocketMQ's
+//! controllers and for ours after a loss of their data.
 
 use std::collections::BTreeSet;
 

@@ -47,6 +47,7 @@ pub(super) fn recovering(group: Group) -> Group {
 }
 
 pub(super) fn review(group: &Group, view: &View<'_>, context: Context) -> Result<Decision, String> {
+    let group = &with_reported_voters(group, view);
     if let Some(group) = adopt_our_master(group, view).or_else(|| adopt_java_master(group, view, context)) {
         return Ok(Decision::Elect { group, cause: ElectionCause::Adopted, is_unclean: false });
     }
@@ -70,7 +71,7 @@ pub(super) fn review(group: &Group, view: &View<'_>, context: Context) -> Result
 pub(super) fn review_imported(group: &Group, view: &View<'_>) -> Result<Decision, String> {
     let Some(master) = group.master.filter(|id| view.replicas.get(id).is_some_and(|seen| seen.heartbeat.is_none()))
     else {
-        return Ok(Decision::Update(Group { phase: Phase::Active, ..group.clone() }));
+        return Ok(Decision::Update(Group { phase: Phase::Active, ..with_reported_voters(group, view) }));
     };
     match voters(view).find(|(id, _)| group.sync_state_set.contains(id)) {
         Some((id, _)) if view.heard_for >= DEFAULT_TIMEOUT => Err(format!(
@@ -98,7 +99,7 @@ pub(super) fn designate(
         }
         None => check_fullest(view, heartbeat, Epoch::MAX)?,
     }
-    Ok(force(group, view, context, (id, ElectionCause::Operator)))
+    Ok(force(&with_reported_voters(group, view), view, context, (id, ElectionCause::Operator)))
 }
 
 /// The group with the master's set, if the earlier controllers changed that after it was imported or adopted.
@@ -123,6 +124,15 @@ pub(super) fn without_shorter_members(group: &Group, view: &View<'_>) -> Option<
     let may_have_all = |id: &BrokerId| view.alive(*id).is_none_or(|heartbeat| heartbeat.position() >= end);
     let set: BTreeSet<_> = group.sync_state_set.iter().copied().filter(may_have_all).collect_tree();
     (set != group.sync_state_set).then(|| group.with_set(set, group.sync_state_set_epoch + 1))
+}
+
+/// The group with the voters that its brokers remember. One of those may be down, and so unknown to these controllers.
+fn with_reported_voters(group: &Group, view: &View<'_>) -> Group {
+    let mut group = group.clone();
+    for report in voters(view).filter_map(|(_, heartbeat)| heartbeat.report.as_ref()) {
+        group.voters.extend(ids(&report.voters).difference(&group.removed));
+    }
+    group
 }
 
 /// A successor would have been a member of the set, and would know a higher epoch.

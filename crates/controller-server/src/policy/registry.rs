@@ -111,7 +111,9 @@ pub(crate) fn clean(
     if cleaned.replicas.is_empty() {
         return Ok(Decision::Remove);
     }
-    if cleaned.replicas.len() == group.replicas.len() {
+    // After a recovery, a voter that has stayed down is not a replica.
+    cleaned.voters.retain(|id| !ids.contains(id));
+    if cleaned == *group {
         return Ok(Decision::Keep);
     }
     cleaned.removed.extend(ids.iter().filter(|id| group.replicas.contains_key(id)));
@@ -121,7 +123,6 @@ pub(crate) fn clean(
     for holders in [&mut cleaned.sync_state_set, &mut cleaned.eligible, &mut cleaned.displaced] {
         holders.retain(|id| !ids.contains(id));
     }
-    cleaned.voters.retain(|id| !ids.contains(id));
     cleaned.sync_state_set_epoch += i32::from(cleaned.sync_state_set != group.sync_state_set);
     let Some(master) = group.master.filter(|master| ids.contains(master)) else { return Ok(Decision::Update(cleaned)) };
     if !view.is_dead(master) && eligibility::candidates(&cleaned, view).next().is_none() {

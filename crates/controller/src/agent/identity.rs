@@ -4,7 +4,7 @@
 //! crash. `brokerIdentity` is written once the id is assigned. Unlike RocketMQ, the broker removes the first file only
 //! when it has served in an epoch; until then the file proves that the id has acknowledged nothing.
 //!
-//! `brokerIdentity.voters` is RaptorMQ's own, and is written only under RocketMQ's controllers.
+//! `brokerIdentity.voters` is RaptorMQ's own.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

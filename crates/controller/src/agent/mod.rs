@@ -8,7 +8,7 @@
 //! - `polling` follows the group's state and requests elections.
 //! - `handover` passes the master role to another broker.
 //! - `refill` completes a slave's log.
-//! - `own_voters` records the group's voters, if the controllers do not.
+//! - `own_voters` records the group's voters.
 //!
 //! `requests` encodes the requests, and `problem` has every message for the operator. The loops reach the network, the
 //! disk and the wall clock through a [`Platform`], which `system` implements for a broker.

@@ -1,4 +1,4 @@
-//! Under RocketMQ's controllers, which know no [voters](crate::voters), a broker keeps its own record of them.
+//! A broker's own record of the [voters](crate::voters). RocketMQ's controllers know none, and ours can lose their data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,16 +24,17 @@ pub(super) async fn run(node: &Node) {
         let _ = timeout(INTERVAL, node.view().until(|view| view.voters != seen)).await;
         seen = node.view().read(|view| view.voters.clone());
 
-        let leader = node.links.read(|links| links.leader().map(|(address, vendor)| (address.to_owned(), vendor)));
-        let Some((address, vendor @ Vendor::RocketMq)) = leader else { continue };
-
         if seen != saved {
             match save(node, &seen).await {
                 Ok(()) => saved.clone_from(&seen),
                 Err(problem) => node.warn(&problem),
             }
         }
-        forget_removed(&Leader { node, address, vendor }).await;
+
+        let leader = node.links.read(|links| links.leader().map(|(address, vendor)| (address.to_owned(), vendor)));
+        if let Some((address, vendor @ Vendor::RocketMq)) = leader {
+            forget_removed(&Leader { node, address, vendor }).await;
+        }
     }
 }
 

@@ -29,6 +29,9 @@ pub struct ReplicaReport {
     pub defers_first_election: bool,
     /// Set at a master, so that controllers that have lost their data can rebuild it.
     pub mastership: Option<Mastership>,
+    /// The group's [voters](crate::voters) as the broker knows them, for controllers that have lost their data.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub voters: BTreeSet<MemberId>,
     /// Which older records the broker has. Set only in heartbeats. A change does not trigger a heartbeat.
     pub coverage: Option<Coverage>,
 }

@@ -288,6 +288,7 @@ impl View {
                 sync_state_set_epoch: *sync_state_set_epoch,
                 pending: self.pending.clone(),
             }),
+            voters: self.voters.clone(),
             coverage: None,
         }
     }

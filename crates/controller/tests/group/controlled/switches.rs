@@ -224,14 +224,41 @@ fn the_default_minimum_of_a_group_of_three_lasts_until_a_member_is_removed() {
             sleep(ms(15_000)).await;
             assert_eq!(size_min(world), 2);
 
-            let removal = Request::new(RequestCode::CLEAN_BROKER_DATA)
-                .field("clusterName", CLUSTER)
-                .field("brokerName", BROKER_NAME)
-                .field("brokerControllerIdsToClean", &removed_id.to_string());
-            world.ask_leader(removal).await.unwrap();
+            world.ask_leader(removal_of(removed_id)).await.unwrap();
             world.until("the minimum is lowered", |world| size_min(world) == 1).await;
         });
     }
+}
+
+#[test]
+fn controllers_that_rebuild_their_data_keep_the_minimum_of_a_group_whose_third_member_is_down() {
+    check(Vendor::RaptorMq(3), 3, async |world| {
+        let master = running(world).await;
+        let size_min = |world: &World| world.broker(master).agent().default_size_min();
+        let absent = (master + 1) % 3;
+        let absent_id = world.broker(absent).elector.slave_id().unwrap();
+        world.kill(absent).await;
+        sleep(ms(15_000)).await;
+
+        for controller in world.all_controllers() {
+            world.wipe(controller).await;
+        }
+        for controller in world.all_controllers() {
+            world.start(controller);
+        }
+        sleep(ms(15_000)).await;
+        assert_eq!((world.served().await, size_min(world)), (master, 2));
+
+        world.ask_leader(removal_of(absent_id)).await.unwrap();
+        world.until("the minimum is lowered", |world| size_min(world) == 1).await;
+    });
+}
+
+fn removal_of(id: impl ToString) -> Request {
+    Request::new(RequestCode::CLEAN_BROKER_DATA)
+        .field("clusterName", CLUSTER)
+        .field("brokerName", BROKER_NAME)
+        .field("brokerControllerIdsToClean", &id.to_string())
 }
 
 #[test]
