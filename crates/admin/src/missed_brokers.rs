@@ -28,6 +28,8 @@ pub(crate) struct MissedBrokers {
     brokers: Vec<String>,
     /// Whether the options select a topic.
     has_topic: bool,
+    /// Whether the options select a consumer group.
+    has_group: bool,
     /// The brokers that the command has reported by itself in this round.
     reported: RefCell<BTreeSet<String>>,
 }
@@ -37,16 +39,18 @@ impl MissedBrokers {
         let mut clusters = Vec::new();
         let mut brokers = Vec::new();
         let mut has_topic = false;
+        let mut has_group = false;
         // The short names mean different things in different commands.
         for option in command.known() {
             match option.long.as_str() {
                 "cluster" | "clusterName" | "clusters" => clusters.extend(arguments.list(option.key())),
                 "broker" | "brokerAddr" | "brokerName" | "brokers" => brokers.extend(arguments.list(option.key())),
                 "topic" => has_topic = arguments.get(option.key()).is_some(),
+                "groupName" => has_group = arguments.get(option.key()).is_some(),
                 _ => {}
             }
         }
-        MissedBrokers { kind: command.kind, clusters, brokers, has_topic, reported: RefCell::default() }
+        MissedBrokers { kind: command.kind, clusters, brokers, has_topic, has_group, reported: RefCell::default() }
     }
 
     /// Prevents a second message about a broker in this round.
@@ -58,7 +62,10 @@ impl MissedBrokers {
     pub(crate) async fn take(&self, admin: &Admin, has_found_nothing: bool) -> Vec<Missed> {
         let reported = self.reported.take();
         let mut coverage = coverage::take(admin);
-        coverage.clusters.clone_from(&self.clusters);
+        // The lookup of one group's progress has recorded that group's clusters.
+        if !self.has_group || !self.clusters.is_empty() {
+            coverage.clusters.clone_from(&self.clusters);
+        }
         if self.kind == Kind::Gathers && self.has_topic && !coverage.routes.is_empty() {
             // A broker without the topic has nothing to add.
             coverage.needs_all_brokers = false;

@@ -216,21 +216,21 @@ async fn monitor(session: &Session<'_>) -> Result<()> {
     let mut rounds = tokio::time::interval(ROUND_INTERVAL);
     loop {
         tokio::select! {
-                   _ = rounds.tick() => {
-                       session.continue_after(round(session).await)?;
-        session.report_missed_brokers().await;
-                   }
-                   event = moved.next() => {
-                       let Some(event) = event else { return Ok(()) };
-                       let stored_ms = event.ext().store_timestamp_ms;
-                       let body = String::from_utf8_lossy(event.body()).into_owned();
-                       record!(session, "event": "deleteMsgs", "offsetMovedEvent": body, "eventTimestamp": stored_ms);
-                       session.flush()?;
-                       session.report(&format!(
-                           "[MONITOR] reportDeleteMsgsEvent: DeleteMsgsEvent [offsetMovedEvent={body}, eventTimestamp={stored_ms}]"
-                       ));
-                   }
-               }
+            _ = rounds.tick() => {
+                session.continue_after(round(session).await)?;
+                session.report_missed_brokers().await;
+            }
+            event = moved.next() => {
+                let Some(event) = event else { return Ok(()) };
+                let stored_ms = event.ext().store_timestamp_ms;
+                let body = String::from_utf8_lossy(event.body()).into_owned();
+                record!(session, "event": "deleteMsgs", "offsetMovedEvent": body, "eventTimestamp": stored_ms);
+                session.flush()?;
+                session.report(&format!(
+                    "[MONITOR] reportDeleteMsgsEvent: DeleteMsgsEvent [offsetMovedEvent={body}, eventTimestamp={stored_ms}]"
+                ));
+            }
+        }
     }
 }
 

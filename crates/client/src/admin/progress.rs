@@ -61,6 +61,7 @@ impl Admin {
             listed: Some(all.iter().map(|broker| broker.broker_name.clone()).collect()),
             ..Coverage::default()
         };
+        self.record(|recorded| recorded.clusters.clone_from(&coverage.clusters));
         self.warn_of_gaps(coverage, group).await;
         Ok(progress)
     }

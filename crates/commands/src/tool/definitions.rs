@@ -1,5 +1,6 @@
 //! `raptormq definitions`: topics, groups, limits and policies as a file. The console has the implementation.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -94,7 +95,7 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
     match options {
         Options::Export { connection, cluster, output } => {
             let replaced = output.as_deref().filter(|path| path.is_file()).map_or(Ok(Vec::new()), read)?;
-            let brokers = connection.open(invocation, cluster.as_deref()).await?;
+            let brokers = connection.open(invocation, cluster.as_deref(), None).await?;
             let (text, warnings) = unstable::export(&brokers.tool, cluster.as_deref(), &replaced).await?;
             warn(&warnings);
             match output {
@@ -106,7 +107,7 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
         }
         Options::Diff { input: Input { file, connection, delete }, json } => {
             let (file, consent) = (read(&file)?, Consent { delete, ..Consent::default() });
-            let brokers = connection.open(invocation, None).await?;
+            let brokers = connection.open(invocation, None, unstable::listed_brokers(&file)).await?;
             let report = unstable::diff(&brokers.tool, &file, &consent).await?;
             if json {
                 print_json(&report);
@@ -118,7 +119,7 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
         }
         Options::Apply { input: Input { file, connection, delete }, allow_data_loss, plan } => {
             let (file, consent) = (read(&file)?, Consent { delete, allow_data_loss, plan });
-            let brokers = connection.open(invocation, None).await?;
+            let brokers = connection.open(invocation, None, unstable::listed_brokers(&file)).await?;
             let result = unstable::apply(&brokers.tool, &file, &consent).await;
             let report = result.map_err(|error| anyhow!("{}\nNothing was changed.", account::explain(error)))?;
             print(&report);
@@ -163,8 +164,13 @@ impl Brokers {
 }
 
 impl Connection {
-    /// Connects, and warns of each broker group that is missing in one cluster, or in all.
-    async fn open(&self, invocation: &Invocation, cluster: Option<&str>) -> anyhow::Result<Brokers> {
+    /// Connects, and warns of each broker group that is missing. `cluster` and `listed` limit the groups that matter.
+    async fn open(
+        &self,
+        invocation: &Invocation,
+        cluster: Option<&str>,
+        listed: Option<BTreeSet<String>>,
+    ) -> anyhow::Result<Brokers> {
         let builder = super::client(self.namesrv_addr.as_deref(), invocation);
         let client = self.account.find(invocation)?.connect(builder, invocation).await?;
 
@@ -174,7 +180,11 @@ impl Connection {
             // A failure to write to standard error cannot be reported.
             drop(writeln!(std::io::stderr(), "note: only running brokers are included; {outages}"));
         }
-        let gaps = coverage.gaps(&client).await;
+
+        let mut gaps = coverage.gaps(&client).await;
+        if let Some(listed) = listed {
+            gaps.retain(|gap| listed.contains(&gap.broker));
+        }
         for gap in &gaps {
             // A failure to write to standard error cannot be reported.
             drop(writeln!(std::io::stderr(), "warning: {gap}, so its definitions cannot be read or changed"));

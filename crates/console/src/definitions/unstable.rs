@@ -1,5 +1,7 @@
 //! For `raptormq definitions`. Any release may change this module.
 
+use std::collections::BTreeSet;
+
 use raptormq_client::unstable::plan::REORDERING;
 use serde_json::Value;
 
@@ -23,12 +25,17 @@ pub struct Report {
     pub error: Option<String>,
 }
 
+/// The brokers to which a file limits itself. `None` if it is for all brokers, or invalid.
+pub fn listed_brokers(file: &[u8]) -> Option<BTreeSet<String>> {
+    parse(file).ok()?.brokers
+}
+
 /// Like [`Tool::export`], with the warnings.
 ///
 /// # Errors
 /// As for [`Tool::export`].
 pub async fn export(tool: &Tool, cluster: Option<&str>, replaced: &[u8]) -> anyhow::Result<(String, Vec<String>)> {
-    let expected = parse(replaced).ok().and_then(|file| file.brokers).unwrap_or_default();
+    let expected = listed_brokers(replaced).unwrap_or_default();
     let remedy = "export to another file, or remove it from the brokers at the top of this one";
     let export = super::export(&tool.0, cluster, expected, remedy).await.map_err(for_terminal)?;
     Ok((export.text, export.unenforced.iter().map(|broker| unenforced_warning(broker)).collect()))

@@ -91,6 +91,33 @@ async fn a_stopped_group_is_named_until_it_is_forgotten() {
 }
 
 #[tokio::test]
+async fn a_stopped_group_of_another_cluster_fails_only_the_commands_about_all_clusters() {
+    let mut groups = Groups::in_clusters("Elsewhere").await;
+    let near = Peer::new(groups.near.broker_addr());
+    near.ok(Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(r#"{"groupName":"Own"}"#)).await;
+    let commit = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).field("consumerGroup", "Own");
+    near.ok(commit.field("topic", "Near").field("queueId", "0").field("commitOffset", "0")).await;
+    near.create_topic("%RETRY%Own", 1).await;
+    groups.wait_for_brokers_of("%RETRY%Own", 1).await;
+    groups.stop_far().await;
+    assert_eq!(groups.run("definitions export --cluster DefaultCluster -o own.yaml").status, Some(0));
+
+    for (line, status) in [
+        ("admin consumerProgress -g Own", 0),
+        ("admin statsAll -t Near", 0),
+        ("definitions diff own.yaml", 0),
+        ("definitions apply own.yaml", 0),
+        ("admin consumerProgress -g G", 1),
+        ("admin consumerProgress", 1),
+        ("admin statsAll", 1),
+        ("definitions diff empty.yaml", 4),
+    ] {
+        let exit = groups.run(line);
+        assert_eq!(exit.status, Some(status), "{line}: {exit:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_drained_group_is_not_missing() {
     let groups = Groups::start().await;
     assert_eq!(groups.run("admin wipeWritePerm -b broker-b").status, Some(0));
@@ -345,11 +372,16 @@ fn broker(name: &str, name_servers: &str) -> ClusterBuilder {
 
 impl Groups {
     async fn start() -> Groups {
+        Groups::in_clusters("DefaultCluster").await
+    }
+
+    async fn in_clusters(far_cluster: &str) -> Groups {
         let near_port = free_broker_port().to_string();
         let far_port = free_broker_port().to_string();
         let name_servers = format!("127.0.0.1:{near_port};127.0.0.1:{far_port}");
         let mut near = broker("broker-a", &name_servers).set_namesrv("listenPort", &near_port).start().await.unwrap();
-        let far = broker("broker-b", &name_servers).set_namesrv("listenPort", &far_port).start().await.unwrap();
+        let far = broker("broker-b", &name_servers).set("brokerClusterName", far_cluster);
+        let far = far.set_namesrv("listenPort", &far_port).start().await.unwrap();
         // The second name server was not running yet when this broker registered.
         near.restart_broker().await.unwrap();
 
