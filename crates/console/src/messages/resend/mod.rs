@@ -90,7 +90,7 @@ pub(crate) struct Rejection {
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Reason {
     AlreadyResent,
-    /// There was no response, so the message may have been delivered.
+    /// The broker has not confirmed the message, but may deliver it.
     Unconfirmed,
     /// The group does not consume the message's topic.
     NotConsumed,
