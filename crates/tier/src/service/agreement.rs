@@ -36,17 +36,18 @@ pub(super) struct Agreement {
 
 /// Finds how far the catalog has the local log. Unless `is_current`, the catalog may be an outdated copy.
 pub(super) fn compare(store: &Store, catalog: &RwLock<Catalog>, state: &State, is_current: bool) -> Result<Agreement> {
-    let (mut checkpoints, set_aside, rewound_to) = {
-        let catalog = catalog.read();
-        let ends = catalog.segments().iter().map(|segment| Checkpoint::new(segment.log.end, segment.last_record));
-        let new = catalog.set_aside().iter().filter(|segment| !state.set_aside.contains(&segment.name()));
-        let rewound_to = new.map(|segment| segment.log.start).min().unwrap_or(i64::MAX);
-        (Vec::from_iter(ends.chain([catalog.progress().into()])), set_aside_names(&catalog), rewound_to)
-    };
-    let progress = checkpoints[checkpoints.len() - 1];
+    let locked = catalog.read();
+    let progress = Checkpoint::from(locked.progress());
+    let segment_ends = locked.segments().iter().map(|segment| Checkpoint::new(segment.log.end, segment.last_record));
+    let mut checkpoints = Vec::from_iter(segment_ends.chain([progress]));
+    let rewound_to = rewound_to(&locked, state);
+    let set_aside = set_aside_names(&locked);
+    drop(locked);
+
     if progress.log_offset < state.verified.log_offset && !is_current {
         return Ok(Agreement { verified: state.verified, set_aside: state.set_aside.clone(), has_diverged: false });
     }
+
     // The fillers of a catch-up differ from the records that they replace, so what is verified is not searched again.
     if let Some(index) = checkpoints.iter().rposition(|checkpoint| checkpoint.log_offset == state.verified.log_offset)
         && state.verified.log_offset <= rewound_to
@@ -56,8 +57,12 @@ pub(super) fn compare(store: &Store, catalog: &RwLock<Catalog>, state: &State, i
         checkpoints[index] = state.verified;
         checkpoints.drain(..index);
     }
+
     let (last_shared, first_other) = search(store, &checkpoints)?;
-    let different_at = first_other.filter(|(_, local)| *local == Local::Different).map(|(at, _)| at.log_offset);
+    let different_at = match first_other {
+        Some((checkpoint, Local::Different)) => Some(checkpoint.log_offset),
+        _ => None,
+    };
 
     // What was verified earlier still counts, unless the catalog or the log has changed since.
     let mut verified = state.verified;
@@ -65,6 +70,7 @@ pub(super) fn compare(store: &Store, catalog: &RwLock<Catalog>, state: &State, i
     if verified.log_offset > limit || matches!(look_up(store, verified)?, Local::Different | Local::NotYet) {
         verified = Checkpoint::new(verified.log_offset.min(limit).min(store.log_min_offset()), None);
     }
+
     let continues = || continues_after_gap(store, &catalog.read(), state);
     match last_shared {
         Some((checkpoint, Local::Same)) if checkpoint.log_offset >= verified.log_offset => verified = checkpoint,
@@ -73,8 +79,15 @@ pub(super) fn compare(store: &Store, catalog: &RwLock<Catalog>, state: &State, i
         }
         _ => {}
     }
+
     let confirmed = store.confirmed().map_or(i64::MAX, |confirmed| confirmed.value());
     Ok(Agreement { verified, set_aside, has_diverged: different_at.is_some_and(|at| at <= confirmed) })
+}
+
+/// The start of the segments that were set aside since the last comparison; `i64::MAX` without any.
+fn rewound_to(catalog: &Catalog, state: &State) -> i64 {
+    let new = catalog.set_aside().iter().filter(|segment| !state.set_aside.contains(&segment.name()));
+    new.map(|segment| segment.log.start).min().unwrap_or(i64::MAX)
 }
 
 fn ends_with_filler(store: &Store, checkpoint: Checkpoint) -> bool {
@@ -86,16 +99,27 @@ fn ends_with_filler(store: &Store, checkpoint: Checkpoint) -> bool {
 
 type Probe = Option<(Checkpoint, Local)>;
 
-/// The last checkpoint that is gone or the same, and the one after it. Usually the last of all is, so it comes first.
+/// Returns the last checkpoint that is gone or the same, and the one after it. This is a binary search that tests the
+/// catalog's end first, because that usually matches.
 fn search(store: &Store, checkpoints: &[Checkpoint]) -> Result<(Probe, Probe)> {
-    let (mut low, mut high) = (0, checkpoints.len());
-    let (mut last_shared, mut first_other) = (None, None);
+    let mut low = 0;
+    let mut high = checkpoints.len();
+    let mut last_shared = None;
+    let mut first_other = None;
+
     while low < high {
         let index = if high == checkpoints.len() { high - 1 } else { low + (high - low) / 2 };
-        let probe = (checkpoints[index], look_up(store, checkpoints[index])?);
-        match probe.1 {
-            Local::Gone | Local::Same => (low, last_shared) = (index + 1, Some(probe)),
-            Local::Different | Local::NotYet => (high, first_other) = (index, Some(probe)),
+        let checkpoint = checkpoints[index];
+        let local = look_up(store, checkpoint)?;
+        match local {
+            Local::Gone | Local::Same => {
+                low = index + 1;
+                last_shared = Some((checkpoint, local));
+            }
+            Local::Different | Local::NotYet => {
+                high = index;
+                first_other = Some((checkpoint, local));
+            }
         }
     }
     Ok((last_shared, first_other))
@@ -105,6 +129,7 @@ fn look_up(store: &Store, checkpoint: Checkpoint) -> Result<Local> {
     if checkpoint.log_offset > store.log_max_offset() {
         return Ok(Local::NotYet);
     }
+
     let Some(expected) = checkpoint.last_record() else { return Ok(Local::Gone) };
     Ok(match fingerprint(store, expected.log_offset)? {
         Some(found) if found == expected => Local::Same,
@@ -120,6 +145,7 @@ fn continues_after_gap(store: &Store, catalog: &Catalog, state: &State) -> bool 
     if state.generation > 0 && state.generation == catalog.generation() && state.verified.log_offset > 0 {
         return true;
     }
+
     let progress = catalog.progress().log_offset;
     let has_restarted = |topic: &str, queue_id, end| {
         store.queue(topic, queue_id).is_some_and(|queue| (1..end).contains(&queue.max_offset()))

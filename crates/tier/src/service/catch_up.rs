@@ -29,13 +29,18 @@ const BLANK_BYTES: i64 = 8;
 
 /// Extends the log to `end`, and returns the last record that was appended. After an error it can be called again.
 pub(super) fn run(session: &mut Session, term: Term, catalog: &Catalog, end: i64) -> Result<Option<Fingerprint>> {
-    let (shared, host) = (session.shared.clone(), session.host.clone());
-    let (store, start) = (host.store(), host.store().log_max_offset());
+    let shared = session.shared.clone();
+    let host = session.host.clone();
+    let store = host.store();
+    let start = store.log_max_offset();
     let missed = missed_queues(store, catalog, start);
     let mut writer = Writer::new(&shared, store, term)?;
+    // Nothing is adopted unless this thread may extend the log.
     writer.guarded(|| Ok(()))?;
-    // First, because this master's tables will replace those in the bucket.
+
+    // The metadata is adopted first, because this master's tables will replace those in the bucket.
     host.adopt(&read_metadata(&shared, catalog)?, &missed);
+
     for segment in overlap::segments_in(catalog, start..end) {
         let records = overlap::download(&shared.bucket, catalog, segment, writer.end()..end)?;
         for uploaded in records.iter().filter(|uploaded| uploaded.is_live) {
@@ -44,19 +49,23 @@ pub(super) fn run(session: &mut Session, term: Term, catalog: &Catalog, end: i64
         }
         writer.fill_to(segment.log.end)?;
         writer.append()?;
+
         if writer.last.is_some() {
             // A comparison cannot find this point if a filler has replaced the segment's last record.
             store.sync_log().map_err(failed)?;
             let verified = Checkpoint::new(writer.end(), writer.last);
             let _ = shared.local.update(|state| state.verified = verified);
         }
-        // Lets retention delete what is uploaded. The next step reports the error.
+
+        // Publishing lets retention delete what is uploaded. The next step reports the error.
         let _ = session.publish();
         shared.gate.set(term, takeover::behind(&shared, end - writer.end()));
     }
+
     writer.fill_to(end)?;
     writer.append()?;
     store.sync_log().map_err(failed)?;
+
     // The last messages of these queues have expired.
     for MissedQueue { topic, queue_id, end, .. } in &missed {
         let Some(queue) = catalog.queue(topic, *queue_id) else { continue };
@@ -65,6 +74,7 @@ pub(super) fn run(session: &mut Session, term: Term, catalog: &Catalog, end: i64
             store.pad_queue_to(topic, *queue_id, *end).map_err(failed)
         })?;
     }
+
     tracing::warn!(
         target: raptormq_config::TERMINAL,
         "this master was behind {}, and has copied the messages at log offsets {start} to {end} from there; delayed, \
@@ -77,14 +87,26 @@ pub(super) fn run(session: &mut Session, term: Term, catalog: &Catalog, end: i64
 /// Whether a queue has advanced further than the log up to `end` explains. A restore leaves such a gap, which a queue
 /// with local messages cannot have.
 pub(super) fn crosses_restore(store: &Store, catalog: &Catalog, end: i64) -> bool {
-    let (log_start, missed_count_max) =
-        (store.log_min_offset(), (end - store.log_max_offset()) / RECORD_BYTES_MIN as i64);
-    catalog.queues().filter(|(_, _, queue)| queue.queue_type == QueueType::Simple).any(|(topic, queue_id, queue)| {
-        let local_end = store.queue(topic, queue_id).map(|local| local.max_offset());
-        let local_end = if log_start == 0 { local_end.or(Some(0)) } else { local_end.filter(|end| *end > 0) };
-        let is_gap = |count: i64| count > end - log_start || count > missed_count_max.max(RESTORE_GAP / 2);
-        local_end.is_some_and(|local_end| is_gap(queue.offsets.end - local_end))
-    })
+    let log_start = store.log_min_offset();
+    let missed_count_max = (end - store.log_max_offset()) / RECORD_BYTES_MIN as i64;
+
+    for (topic, queue_id, queue) in catalog.queues() {
+        if queue.queue_type != QueueType::Simple {
+            continue;
+        }
+
+        // Once the log has lost a file, an empty queue says nothing about its end.
+        let local_end = store.queue(topic, queue_id).map_or(0, |local| local.max_offset());
+        if local_end <= 0 && log_start != 0 {
+            continue;
+        }
+
+        let missed_count = queue.offsets.end - local_end;
+        if missed_count > end - log_start || missed_count > missed_count_max.max(RESTORE_GAP / 2) {
+            return true;
+        }
+    }
+    false
 }
 
 fn missed_queues(store: &Store, catalog: &Catalog, log_end: i64) -> Vec<MissedQueue> {
@@ -100,7 +122,8 @@ fn missed_queues(store: &Store, catalog: &Catalog, log_end: i64) -> Vec<MissedQu
 /// A lost object must not keep the messages from being served.
 fn read_metadata(shared: &Shared, catalog: &Catalog) -> Result<Metadata> {
     let Some((id, _)) = catalog.metadata() else { return Ok(Metadata::default()) };
-    let (name, bucket) = (metadata_name(id), &shared.bucket);
+    let name = metadata_name(id);
+    let bucket = &shared.bucket;
     match bucket.block_on(bucket.get(&name, Metadata::BYTES_MAX)).and_then(|bytes| Metadata::decode(&name, bytes)) {
         Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Corrupt) => {
             tracing::warn!(%error, "cannot read the previous master's topics; create those that this broker lacks");
@@ -141,21 +164,30 @@ impl<'a> Writer<'a> {
         self.last_ms = RecordView::parse(record).map_err(failed)?.store_timestamp_ms;
         self.last = Some(Fingerprint::of(self.end(), record));
         self.batch.extend_from_slice(record);
-        if self.batch.len() >= BATCH_BYTES { self.append() } else { Ok(()) }
+
+        if self.batch.len() >= BATCH_BYTES {
+            self.append()?;
+        }
+        Ok(())
     }
 
     fn fill_to(&mut self, log_offset: i64) -> Result<()> {
         let file_bytes = self.store.log_file_bytes() as i64;
         while self.end() < log_offset {
-            let (at, left) = (self.end(), (log_offset - self.end()) as usize);
-            let in_file = file_bytes - at % file_bytes;
-            if left < in_file as usize {
-                self.push_filler(if left >= 2 * BATCH_BYTES { BATCH_BYTES } else { left })?;
-            } else if in_file == file_bytes {
+            let at = self.end();
+            let gap_bytes = (log_offset - at) as usize;
+            let file_left_bytes = file_bytes - at % file_bytes;
+
+            if gap_bytes < file_left_bytes as usize {
+                // The last filler takes the remainder, which might be too short for a record of its own.
+                let filler_bytes = if gap_bytes >= 2 * BATCH_BYTES { BATCH_BYTES } else { gap_bytes };
+                self.push_filler(filler_bytes)?;
+            } else if file_left_bytes == file_bytes {
                 // Recovery takes a file without a record for the end of the log.
-                self.push_filler((RECORD_BYTES_MIN + SELF_TEST_TOPIC.len()).min((in_file - BLANK_BYTES) as usize))?;
+                let filler_bytes = RECORD_BYTES_MIN + SELF_TEST_TOPIC.len();
+                self.push_filler(filler_bytes.min((file_left_bytes - BLANK_BYTES) as usize))?;
             } else {
-                self.end_file(at + in_file)?;
+                self.end_file(at + file_left_bytes)?;
             }
         }
         Ok(())
@@ -163,9 +195,11 @@ impl<'a> Writer<'a> {
 
     /// A filler is a rolled-back message, which neither a queue nor the index has.
     fn push_filler(&mut self, bytes: usize) -> Result<()> {
-        let Some(free) = bytes.checked_sub(RECORD_BYTES_MIN).filter(|free| *free > 0) else {
+        if bytes <= RECORD_BYTES_MIN {
             return Err(failed(format_args!("no record fits the {bytes} bytes at log offset {}", self.end())));
-        };
+        }
+
+        let free = bytes - RECORD_BYTES_MIN;
         let topic = &SELF_TEST_TOPIC[..free.min(SELF_TEST_TOPIC.len())];
         let host = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         let parts = RecordParts {
@@ -181,6 +215,7 @@ impl<'a> Writer<'a> {
             body: &vec![0; free - topic.len()],
             properties: &[],
         };
+
         let mut filler = Vec::new();
         record::encode(&parts, &mut filler).map_err(failed)?;
         let placement = Placement { queue_offset: 0, log_offset: self.end(), store_timestamp_ms: self.last_ms };
@@ -192,15 +227,20 @@ impl<'a> Writer<'a> {
         let blank = record::blank(u32::try_from(file_end - self.end()).map_err(failed)?);
         self.batch.extend_from_slice(&blank);
         self.append()?;
+
         // The log has moved on to the next file.
         self.copy = Writer::new(self.shared, self.store, self.term)?.copy;
-        if self.end() == file_end { Ok(()) } else { Err(failed("the commit log has changed meanwhile")) }
+        if self.end() != file_end {
+            return Err(failed("the commit log has changed meanwhile"));
+        }
+        Ok(())
     }
 
     fn append(&mut self) -> Result<()> {
-        let (shared, store, term, batch) = (self.shared, self.store, self.term, std::mem::take(&mut self.batch));
-        let (at, copy) = (self.copy.next(), &mut self.copy);
-        guarded(shared, term, || store.append_copy(copy, at, &batch, &mut |_| {}).map_err(failed))
+        let batch = std::mem::take(&mut self.batch);
+        let at = self.copy.next();
+        let append = || self.store.append_copy(&mut self.copy, at, &batch, &mut |_| {}).map_err(failed);
+        guarded(self.shared, self.term, append)
     }
 
     fn guarded(&self, change: impl FnOnce() -> Result<()>) -> Result<()> {
@@ -208,9 +248,14 @@ impl<'a> Writer<'a> {
     }
 }
 
+/// Runs `change` if the tier's thread may extend the log, and fails otherwise.
 fn guarded(shared: &Shared, term: Term, change: impl FnOnce() -> Result<()>) -> Result<()> {
-    let changed = shared.stopping().is_none().then(|| shared.gate.while_behind(term, change)).flatten();
-    changed.unwrap_or_else(|| Err(failed("the broker is changing its role")))
+    if shared.stopping().is_none()
+        && let Some(result) = shared.gate.while_behind(term, change)
+    {
+        return result;
+    }
+    Err(failed("the broker is changing its role"))
 }
 
 fn failed(reason: impl std::fmt::Display) -> Error {

@@ -23,7 +23,7 @@ const RANGE_BYTES: u64 = 8 << 20;
 /// The result of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overlap {
-    /// The log and the bucket have the same messages in the range. With the range's last record.
+    /// The log and the bucket have the same messages in the range. The value is the range's last record.
     Same(Option<Fingerprint>),
     /// They have different ones, or nothing shows that they belong together.
     Different,
@@ -41,10 +41,8 @@ pub(super) struct Uploaded {
 /// further, by records that are not uploaded.
 pub(super) fn messages_end(catalog: &Catalog) -> i64 {
     let end = catalog.segments().last().map_or(0, |last| last.log.end);
-    match catalog.queues().any(|(_, _, queue)| queue.last_log_offset >= end) {
-        true => catalog.progress().log_offset,
-        false => end,
-    }
+    let has_later_messages = catalog.queues().any(|(_, _, queue)| queue.last_log_offset >= end);
+    if has_later_messages { catalog.progress().log_offset } else { end }
 }
 
 /// The log offset after the messages that the bucket still has.
@@ -55,9 +53,12 @@ pub(super) fn stored_end(catalog: &Catalog) -> i64 {
 /// Compares the log from the verified offset up to `end`. The last result is remembered, so retries download nothing.
 pub(super) fn compare(shared: &Shared, store: &Store, catalog: &Catalog, state: &State, end: i64) -> Result<Overlap> {
     let range = state.verified.log_offset..end;
-    if let Some((_, overlap)) = shared.last_overlap.lock().as_ref().filter(|(compared, _)| *compared == range) {
+    if let Some((compared, overlap)) = &*shared.last_overlap.lock()
+        && *compared == range
+    {
         return Ok(*overlap);
     }
+
     let overlap = compare_records(&shared.bucket, store, catalog, state, end)?;
     *shared.last_overlap.lock() = Some((range, overlap));
     Ok(overlap)
@@ -66,23 +67,32 @@ pub(super) fn compare(shared: &Shared, store: &Store, catalog: &Catalog, state: 
 fn compare_records(bucket: &Bucket, store: &Store, catalog: &Catalog, state: &State, end: i64) -> Result<Overlap> {
     let verified_to = state.verified.log_offset;
     let mut next = verified_to.max(store.log_min_offset());
-    let (mut last, mut is_related) = (state.verified.last_record(), verified_to > 0 && verified_to == next);
+    let mut last = state.verified.last_record();
+    let mut is_related = verified_to > 0 && verified_to == next;
+
     for segment in segments_in(catalog, next..end) {
         for uploaded in download(bucket, catalog, segment, next..end)? {
             if local_record(store, uploaded.log_offset)?.as_ref() != Some(&uploaded.bytes) {
                 return Ok(Overlap::Different);
             }
             next = uploaded.log_offset + uploaded.bytes.len() as i64;
-            (last, is_related) = (Some(Fingerprint::of(uploaded.log_offset, &uploaded.bytes)), true);
+            last = Some(Fingerprint::of(uploaded.log_offset, &uploaded.bytes));
+            is_related = true;
         }
     }
+
+    if !is_related {
+        return Ok(Overlap::Different);
+    }
+
     // After the last common record, the log must have no message that the bucket should have too.
-    while is_related && next < end {
+    while next < end {
         let head = store.log_part(next, size_of::<u64>()).map_err(unreadable)?.unwrap_or_default();
         if let RecordHead::Blank(len @ 1..) = RecordHead::read(&head) {
             next += len as i64;
             continue;
         }
+
         let bytes = local_record(store, next)?.unwrap_or_default();
         let Ok(record) = RecordView::parse(&bytes) else { return Ok(Overlap::Different) };
         let is_own = state.master_from.is_some_and(|from| from <= next);
@@ -90,10 +100,11 @@ fn compare_records(bucket: &Bucket, store: &Store, catalog: &Catalog, state: &St
         if is_uploaded(record.topic) && sys_flag::is_queued(record.sys_flag) && (is_own || is_live) {
             return Ok(Overlap::Different);
         }
+
         last = Some(Fingerprint::of(next, &bytes));
         next += bytes.len() as i64;
     }
-    Ok(if is_related && next == end { Overlap::Same(last) } else { Overlap::Different })
+    Ok(if next == end { Overlap::Same(last) } else { Overlap::Different })
 }
 
 /// The segments that cover a part of a range of the log.
@@ -111,11 +122,15 @@ pub(super) fn download(
 ) -> Result<Vec<Uploaded>> {
     let get = |range| bucket.block_on(bucket.get_range(&segment.name(), range));
     let directory = Directory::decode(segment, &get(segment.directory_at..segment.bytes)?)?;
-    let (mut records, mut range, mut bytes) = (Vec::new(), 0..0, Bytes::new());
+    let mut records = Vec::new();
+    let mut range = 0..0;
+    let mut bytes = Bytes::new();
+
     for (run, numbers) in directory.runs() {
         if run.last_log_offset < log.start || run.first_log_offset >= log.end {
             continue;
         }
+
         let live_from = catalog.queue(&run.topic, run.queue_id).map_or(i64::MAX, |queue| queue.live_from);
         for block in &directory.blocks()[numbers.clone()] {
             let Range { start, end } = block.range;
@@ -123,6 +138,7 @@ pub(super) fn download(
                 range = start..end.max(segment.table_at.min(start + RANGE_BYTES));
                 bytes = get(range.clone())?;
             }
+
             let content = &bytes[(start - range.start) as usize..(end - range.start) as usize];
             segment.verify_block(block, content)?;
             for record in segment::records(content) {
@@ -135,6 +151,7 @@ pub(super) fn download(
             }
         }
     }
+
     records.dyn_sort_by_key(|record| record.log_offset);
     Ok(records)
 }

@@ -16,9 +16,10 @@ use crate::bucket::Bucket;
 use crate::error::Loss;
 use crate::{Error, ErrorKind, Result};
 
-/// The bounds of the time between two looks of a master, which is a quarter of the upload interval.
-const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
-/// A master that misses this many counts as stopped.
+/// The bounds of the time between two polls of a master, which is a quarter of the upload interval.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(250);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// A master that misses this many polls counts as stopped.
 const MISSED_POLL_COUNT: u32 = 3;
 
 const CONTENT: &[u8] = b"A restored RaptorMQ broker takes this prefix over, unless its master deletes this object.\n";
@@ -40,11 +41,15 @@ impl Challenge {
         let bucket = &shared.bucket;
         let url = bucket.url();
         let writer = shared.catalog.read().writer().map(|(_, address)| address.to_owned());
-        let must_ask = !self.is_passed && restored::is_new(session) && !shared.gate.may_replace_writer(term);
-        let Some(writer) = writer.filter(|_| must_ask) else {
-            shared.has_running_original.store(false, Ordering::Release);
-            return Ok(true);
+        let must_test = !self.is_passed && restored::is_new(session) && !shared.gate.may_replace_writer(term);
+        let writer = match writer {
+            Some(writer) if must_test => writer,
+            _ => {
+                shared.has_running_original.store(false, Ordering::Release);
+                return Ok(true);
+            }
         };
+
         if !shared.has_running_original.load(Ordering::Acquire) {
             let timeout = MISSED_POLL_COUNT * poll_interval(shared);
             let reason = format!(
@@ -52,11 +57,13 @@ impl Challenge {
                  that takes longer, see the health check tier"
             );
             shared.gate.set(term, Standing::Behind(reason));
+
             if let Some(silence) = self.silence(bucket).map_err(|error| error.with_loss(Loss::Writer))? {
                 self.is_passed = silence >= timeout;
                 return Ok(self.is_passed);
             }
         }
+
         let reason = format!(
             "this store was restored from {url}, which the master {writer} was still using at this broker's start; stop \
              that master and restore again, or set tieredStoreReadOnly=true for a rehearsal"
@@ -77,8 +84,10 @@ impl Challenge {
             bucket.block_on(bucket.put(Bucket::CLAIM, vec![Bytes::from_static(CONTENT)]))?;
             self.is_written = true;
         }
+
         let silence = self.seen_since.get_or_insert_with(Instant::now).elapsed();
-        Ok(bucket.block_on(is_claimed(bucket))?.then_some(silence))
+        let is_unanswered = bucket.block_on(is_claimed(bucket))?;
+        Ok(is_unanswered.then_some(silence))
     }
 }
 
@@ -115,5 +124,5 @@ async fn is_claimed(bucket: &Bucket) -> Result<bool> {
 }
 
 fn poll_interval(shared: &Shared) -> Duration {
-    (shared.options.load().upload_interval / 4).clamp(POLL_INTERVALS.0, POLL_INTERVALS.1)
+    (shared.options.load().upload_interval / 4).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
 }

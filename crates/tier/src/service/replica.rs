@@ -47,11 +47,16 @@ impl Tier {
     pub async fn standing_change(&self, known: Option<&Standing>) {
         loop {
             let changed = self.shared.gate.changed.notified();
-            match self.standing() {
-                standing if standing.as_ref() != known => return,
-                // Only a call finds that the bucket has been silent for too long.
-                Some(Standing::Checking) => drop(tokio::time::timeout(SILENCE_INTERVAL, changed).await),
-                _ => changed.await,
+            let standing = self.standing();
+            if standing.as_ref() != known {
+                return;
+            }
+
+            if standing == Some(Standing::Checking) {
+                // Only a call of `standing` finds that the bucket has been silent for too long.
+                let _ = tokio::time::timeout(SILENCE_INTERVAL, changed).await;
+            } else {
+                changed.await;
             }
         }
     }
@@ -86,7 +91,8 @@ impl Tier {
     /// At a slave: durably records that its master has a catalog, with the id if it reports one. A bucket without that
     /// catalog is an error from then on, also after a promotion.
     pub fn expect_catalog(&self, id: Option<u64>) {
-        let (local, id) = (&self.shared.local, Some(id.unwrap_or(ANY_CATALOG)));
+        let local = &self.shared.local;
+        let id = Some(id.unwrap_or(ANY_CATALOG));
         if local.term().is_none() && local.state().master_catalog_id != id {
             // The thread repeats the write, and reports its error.
             let _ = local.update(|state| state.master_catalog_id = id);
@@ -97,17 +103,23 @@ impl Tier {
     /// At a slave: whether the bucket has all messages of the log, which may then be dropped. The result is `None`
     /// until the thread has compared them; ask again.
     pub fn has_uploaded_log(&self) -> Option<bool> {
-        let (shared, store) = (&*self.shared, self.host.store());
+        let shared = &*self.shared;
+        let store = self.host.store();
         let end = store.log_max_offset();
         if store.log_min_offset() == end || shared.verified_to() == end {
             return Some(true);
         }
+
         let mut inquiry = shared.inquiry.lock();
-        if let Some(Inquiry { is_uploaded: Some(is_uploaded), .. }) = inquiry.filter(|asked| asked.log_end == end) {
+        if let Some(Inquiry { log_end, is_uploaded: Some(is_uploaded) }) = *inquiry
+            && log_end == end
+        {
             *inquiry = None;
             return Some(is_uploaded);
         }
-        if inquiry.replace(Inquiry { log_end: end, is_uploaded: None }).is_none() {
+
+        let earlier = inquiry.replace(Inquiry { log_end: end, is_uploaded: None });
+        if earlier.is_none() {
             drop(inquiry);
             shared.request_refresh();
             shared.wake();
@@ -125,9 +137,12 @@ pub(super) struct Inquiry {
 
 /// Answers the open inquiry, if there is one. The catalog must just have been read.
 pub(super) fn answer(session: &Session) -> Result<()> {
-    let (shared, store) = (&*session.shared, session.host.store());
+    let shared = &*session.shared;
+    let store = session.host.store();
     let Some(Inquiry { log_end, is_uploaded: None }) = *shared.inquiry.lock() else { return Ok(()) };
-    let (state, catalog) = (shared.local.state(), shared.catalog.read().clone());
+
+    let state = shared.local.state();
+    let catalog = shared.catalog.read().clone();
     let is_uploaded = log_end <= catalog.progress().log_offset
         && overlap::compare(shared, store, &catalog, &state, log_end)? != Overlap::Different;
     *shared.inquiry.lock() = Some(Inquiry { log_end, is_uploaded: Some(is_uploaded) });

@@ -30,24 +30,39 @@ pub(super) fn record_gaps(session: &mut Session) -> Result<()> {
     if let Some(changes) = additions(session) {
         session.commit(changes)?;
     }
+
     let last = session.shared.catalog.read().segments().last().cloned();
-    match last.filter(|segment| segment.bytes == 0) {
-        Some(segment) => session.commit(vec![Change::Replace { old: vec![segment.id], new: None, dropped: vec![] }]),
-        None => Ok(()),
+    if let Some(segment) = last
+        && segment.bytes == 0
+    {
+        session.commit(vec![Change::Replace { old: vec![segment.id], new: None, dropped: vec![] }])?;
     }
+    Ok(())
 }
 
 /// The segment reaches from the catalog's progress to the end of the record with which a restored log begins.
 fn additions(session: &mut Session) -> Option<Vec<Change>> {
-    let (store, catalog) = (session.host.store(), &session.shared.catalog);
-    let (progress, log_start) = (catalog.read().progress(), store.log_min_offset());
-    let record = (progress.log_offset < log_start).then(|| store.local_record(log_start).ok())??;
-    let first = RecordView::parse(&record).ok().filter(|first| first.topic == SELF_TEST_TOPIC)?;
-    let (log, last_ms) = (progress.log_offset..log_start + first.size as i64, first.store_timestamp_ms);
+    let store = session.host.store();
+    let catalog = &session.shared.catalog;
+    let progress = catalog.read().progress();
+    let log_start = store.log_min_offset();
+    if progress.log_offset >= log_start {
+        return None;
+    }
+
+    let record = store.local_record(log_start).ok()?;
+    let first = RecordView::parse(&record).ok()?;
+    if first.topic != SELF_TEST_TOPIC {
+        return None;
+    }
+
+    let log = progress.log_offset..log_start + first.size as i64;
+    let last_ms = first.store_timestamp_ms;
     let mut runs = Vec::new();
     for queue in store.queues().iter().filter(|queue| is_uploaded(&queue.topic)) {
         let start = queue.local_min_offset();
-        if start > catalog.read().queue(&queue.topic, queue.queue_id).map_or(0, |queue| queue.offsets.end) {
+        let archived_end = catalog.read().queue(&queue.topic, queue.queue_id).map_or(0, |queue| queue.offsets.end);
+        if start > archived_end {
             runs.push(Run {
                 topic: queue.topic.clone(),
                 queue_id: queue.queue_id,
@@ -60,6 +75,7 @@ fn additions(session: &mut Session) -> Option<Vec<Change>> {
             });
         }
     }
+
     let last_record = Some(Fingerprint::of(log_start, &record));
     let progress = Progress { log_offset: log.end, last_record, ..progress };
     let id = session.log.next_id();

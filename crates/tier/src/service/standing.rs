@@ -50,10 +50,9 @@ struct Check {
 
 impl Gate {
     pub(super) fn begin(&self, term: Term, timeout: Duration) {
-        let standing = Standing::Checking;
         *self.check.lock() = Some(Check {
             term,
-            standing,
+            standing: Standing::Checking,
             timeout,
             heard: None,
             is_read: false,
@@ -77,10 +76,15 @@ impl Gate {
     /// bucket extends the wait until it is read.
     pub(super) fn overdue(&self, response_count: u64) -> Option<Term> {
         let mut check = self.check.lock();
-        let check = check.as_mut().filter(|check| check.standing == Standing::Checking)?;
+        let check = check.as_mut()?;
+        if check.standing != Standing::Checking {
+            return None;
+        }
+
         let (at, count) = check.heard.get_or_insert_with(|| (Instant::now(), response_count));
         if !check.is_read && *count != response_count {
-            (*at, *count) = (Instant::now(), response_count);
+            *at = Instant::now();
+            *count = response_count;
         }
         (at.elapsed() >= check.timeout).then_some(check.term)
     }
@@ -136,23 +140,28 @@ impl Gate {
 
     /// Lets the broker append, if the standing allows that.
     pub(super) fn begin_appending(&self) -> bool {
-        self.check.lock().as_mut().is_none_or(|check| {
-            check.is_broker_appending |= matches!(check.standing, Standing::Agreed | Standing::Diverged(_));
-            check.is_broker_appending
-        })
+        let mut check = self.check.lock();
+        let Some(check) = check.as_mut() else { return true };
+        if matches!(check.standing, Standing::Agreed | Standing::Diverged(_)) {
+            check.is_broker_appending = true;
+        }
+        check.is_broker_appending
     }
 
     pub(super) fn end_appending(&self) {
-        self.check.lock().iter_mut().for_each(|check| check.is_broker_appending = false);
+        if let Some(check) = self.check.lock().as_mut() {
+            check.is_broker_appending = false;
+        }
     }
 
     /// Runs `append` if the tier's thread may extend the log. The term cannot end meanwhile.
     pub(super) fn while_behind<T>(&self, term: Term, append: impl FnOnce() -> T) -> Option<T> {
-        let check = self.check.lock();
-        let is_allowed = |check: &Check| {
-            check.term == term && matches!(check.standing, Standing::Behind(_)) && !check.is_broker_appending
-        };
-        check.as_ref().is_some_and(is_allowed).then(append)
+        let locked = self.check.lock();
+        let check = locked.as_ref()?;
+        if check.term != term || !matches!(check.standing, Standing::Behind(_)) || check.is_broker_appending {
+            return None;
+        }
+        Some(append())
     }
 
     fn has_accepted_any(&self, term: Term, is_wanted: impl Fn(&Loss) -> bool) -> bool {
@@ -160,7 +169,9 @@ impl Gate {
     }
 
     fn change(&self, term: Term, change: impl FnOnce(&mut Check)) {
-        if let Some(check) = self.check.lock().as_mut().filter(|check| check.term == term) {
+        if let Some(check) = self.check.lock().as_mut()
+            && check.term == term
+        {
             change(check);
         }
     }

@@ -16,33 +16,37 @@ use crate::{Error, ErrorKind, Result};
 /// Where the log and the catalog are to meet.
 #[derive(Clone, Copy)]
 struct Plan {
-    /// The bucket has no message after it, unless an operator has given those up.
+    /// The bucket has no message after this offset, unless an operator has given those up.
     log_offset: i64,
-    /// The last record before it that the log has.
+    /// The last record before `log_offset` that the log has.
     last_record: Option<Fingerprint>,
-    /// Whether the log ends before it.
+    /// Whether the log ends before `log_offset`.
     is_behind: bool,
 }
 
 /// Becomes the catalog's writer, if the log continues it or can be made to. Otherwise nothing is written.
 pub(super) fn claim(session: &mut Session, term: Term) -> Result<()> {
-    let (shared, address) = (&*session.shared, session.host.address());
-    let (state, catalog) = (shared.local.state(), shared.catalog.read().clone());
+    let shared = &*session.shared;
+    let address = session.host.address();
+    let state = shared.local.state();
+    let catalog = shared.catalog.read().clone();
     let (writer_epoch, writer) = catalog.writer().unwrap_or_default();
     let is_chosen = shared.gate.may_replace_writer(term);
+
     let is_replaced = !state.was_slave && (1..catalog.generation()).contains(&state.generation) && writer != address;
     if is_replaced && !is_chosen {
         return Err(stay_out(session, term, ErrorKind::Foreign));
     }
-    // That writer is either a successor, or from before this group's stores were put back. The next election tells.
-    if (1..writer_epoch).contains(&term.epoch)
-        && !is_chosen
-        && !term.known.is_current
-        && term.known.generation != catalog.generation()
-    {
+
+    // A writer with a higher epoch is either a successor, or from before this group's stores were put back. The next
+    // election tells.
+    let has_higher_epoch = (1..writer_epoch).contains(&term.epoch);
+    let is_unknown_writer = !term.known.is_current && term.known.generation != catalog.generation();
+    if has_higher_epoch && is_unknown_writer && !is_chosen {
         shared.gate.set(term, Standing::Outranked);
         return Err(stay_out(session, term, ErrorKind::Fenced));
     }
+
     let plan = plan(session, term, &catalog)?;
     // Without elections the previous master may still be uploading messages that this one lacks.
     let awaits_fence = term.epoch == 0 && state.generation != catalog.generation();
@@ -56,12 +60,14 @@ pub(super) fn claim(session: &mut Session, term: Term) -> Result<()> {
     // uploaded more than this log has, that needs more proof: this master still has its quorum.
     let is_level = !plan.is_behind && plan.log_offset == catalog.progress().log_offset;
     let precedes = term.known.generation == catalog.generation() && (is_level || session.host.store().term().is_some());
-    if (precedes || is_chosen) && (1..writer_epoch).contains(&term.epoch) {
+    if has_higher_epoch && (precedes || is_chosen) {
         changes.insert(0, Change::TakeOver { epoch: 0, address });
     }
+
     shared.bucket.block_on(shared.bucket.check_conditional_writes())?;
-    // Recorded first, so that a restart does not mistake this takeover for another master's. On a full disk the
-    // address has to do.
+
+    // The generation is recorded first, so that a restart does not mistake this takeover for another master's. On a
+    // full disk the address has to do.
     let _ = shared.local.update(|state| {
         // A value that was changed while another broker was the master must not apply at some later election.
         if state.generation < catalog.generation() {
@@ -69,6 +75,7 @@ pub(super) fn claim(session: &mut Session, term: Term) -> Result<()> {
         }
         state.generation = catalog.generation() + changes.len() as u64;
     });
+
     session.commit(changes)?;
     let generation = session.shared.catalog.read().generation();
     let _ = session.shared.local.update(|state| state.generation = generation);
@@ -81,14 +88,18 @@ pub(super) fn align(session: &mut Session, term: Term) -> Result<()> {
     let Plan { log_offset, mut last_record, is_behind } = plan(session, term, &catalog)?;
     if is_behind {
         let copied = catch_up::run(session, term, &catalog, log_offset);
-        last_record = copied.map_err(|error| with_loss_if_damage(&session.shared, &catalog, error))?.or(last_record);
+        let last_copied = copied.map_err(|error| with_loss_if_damage(&session.shared, &catalog, error))?;
+        last_record = last_copied.or(last_record);
     }
+
     let mut progress = Progress { last_record, ..catalog.progress() };
     if log_offset < progress.log_offset {
         let last_kept = catalog.segments().iter().rfind(|segment| segment.log.end <= log_offset);
         let last_ms = last_kept.map_or(0, |last| last.last_ms);
-        (progress.log_offset, progress.complete_ms) = (log_offset, last_ms.min(progress.complete_ms));
+        progress.log_offset = log_offset;
+        progress.complete_ms = last_ms.min(progress.complete_ms);
     }
+
     if log_offset < overlap::messages_end(&catalog) {
         rewind::commit(session, &catalog, progress)?;
     } else if progress != catalog.progress() {
@@ -96,6 +107,7 @@ pub(super) fn align(session: &mut Session, term: Term) -> Result<()> {
     } else if is_behind {
         session.publish()?;
     }
+
     repeat_lost_deletions(session);
     session.shared.local.took_over(term);
     session.shared.gate.forget_accepted(term);
@@ -106,7 +118,8 @@ pub(super) fn align(session: &mut Session, term: Term) -> Result<()> {
 
 /// A bucket from a backup has the topics that were deleted after its last upload.
 fn repeat_lost_deletions(session: &Session) {
-    let (mut uncommitted, catalog) = (session.host.deletions(), session.shared.catalog.read());
+    let mut uncommitted = session.host.deletions();
+    let catalog = session.shared.catalog.read();
     uncommitted.retain(|deletion| {
         let is_deleted = |queue: &QueueState| !queue.offsets.is_empty() && queue.last_log_offset < deletion.log_end;
         deletion.log_end >= catalog.progress().log_offset
@@ -120,8 +133,10 @@ fn repeat_lost_deletions(session: &Session) {
 
 /// The error of a master that another one has replaced. It accepts sends until that one uploads a message.
 pub(super) fn stay_out(session: &Session, term: Term, kind: ErrorKind) -> Error {
-    let (shared, catalog) = (&*session.shared, session.shared.catalog.read().clone());
-    let (url, (writer_epoch, writer)) = (shared.bucket.url(), catalog.writer().unwrap_or_default());
+    let shared = &*session.shared;
+    let catalog = session.shared.catalog.read().clone();
+    let url = shared.bucket.url();
+    let (writer_epoch, writer) = catalog.writer().unwrap_or_default();
     if shared.gate.standing() == Some(Standing::Outranked) {
         let message = format!(
             "the master {writer} has taken over {url} in epoch {writer_epoch}, which this broker did not know when it \
@@ -130,15 +145,18 @@ pub(super) fn stay_out(session: &Session, term: Term, kind: ErrorKind) -> Error 
         );
         return Error::new(kind, message);
     }
+
     let message = format!(
         "the master {writer} has taken over {url}, so this broker uploads nothing. Start this broker as a slave of that \
          master. If that one is gone for good, or was only a copy, stop it and run `raptormq replicas resume` for \
          this broker. If they are different brokers, give each its own tieredStoreUrl"
     );
+
     if overlap::stored_end(&catalog) <= shared.verified_to() {
         shared.gate.set(term, Standing::Agreed);
         return Error::new(kind, message).with_loss(Loss::Writer);
     }
+
     match plan(session, term, &catalog) {
         Ok(Plan { is_behind: true, .. }) => shared.gate.set(term, Standing::Behind(message.clone())),
         Ok(_) => shared.gate.set(term, Standing::Agreed),
@@ -151,7 +169,7 @@ pub(super) fn stay_out(session: &Session, term: Term, kind: ErrorKind) -> Error 
     Error::new(kind, message).with_loss(Loss::Writer)
 }
 
-/// The standing by the catalog in memory, for when the bucket does not answer.
+/// The standing by the catalog in memory, for when the bucket does not respond.
 pub(super) fn presumed(shared: &Shared, store: &Store) -> Standing {
     let end = overlap::stored_end(&shared.catalog.read());
     if store.log_max_offset() < end {
@@ -166,10 +184,16 @@ pub(super) fn presumed(shared: &Shared, store: &Store) -> Standing {
 /// The standing of a master that only the catalog can tell where its queues end. A send could reuse an offset.
 fn awaiting_catalog(shared: &Shared, store: &Store) -> Option<Standing> {
     let is_blank = store.log_min_offset() == store.log_max_offset() && shared.catalog.read().version() == 0;
-    let reason = match shared.gate.is_read() {
-        false if is_blank => "this store is empty",
-        false if has_skipped(shared, store, &shared.local.state()) => "this store lacks the start of the commit log",
-        _ => return None,
+    if shared.gate.is_read() {
+        return None;
+    }
+
+    let reason = if is_blank {
+        "this store is empty"
+    } else if has_skipped(shared, store, &shared.local.state()) {
+        "this store lacks the start of the commit log"
+    } else {
+        return None;
     };
     Some(Standing::Behind(format!(
         "{reason}, and cannot read {} to learn where its queues end; sends are accepted when it can, so see the health \
@@ -180,7 +204,7 @@ fn awaiting_catalog(shared: &Shared, store: &Store) -> Option<Standing> {
 
 /// Whether a replica has skipped a part of the log whose queues its copy of the catalog does not know yet.
 pub(super) fn has_skipped(shared: &Shared, store: &Store, state: &State) -> bool {
-    // With that key, it may have had the part and deleted it.
+    // With `tieredStoreDeleteUnuploaded`, the replica may have had the part and deleted it.
     !shared.options.load().deletes_unuploaded
         && state.was_slave
         && store.log_min_offset() > state.verified.log_offset.max(state.first_log_start)
@@ -222,21 +246,24 @@ pub(super) fn diverged(shared: &Shared, reason: &str) -> String {
     )
 }
 
-/// Sets the standing, unless the result is a plan that is not behind.
+/// Decides where the log and the catalog meet. Sets the standing, unless the result is a plan that is not behind.
 fn plan(session: &Session, term: Term, catalog: &Catalog) -> Result<Plan> {
-    let (shared, store) = (&*session.shared, session.host.store());
-    let (state, url) = (shared.local.state(), shared.bucket.url());
-    let reject = |standing: fn(String) -> Standing, message: String, loss| {
-        shared.gate.set(term, standing(message.clone()));
-        Error::new(ErrorKind::Foreign, message).with_loss(loss)
-    };
+    let shared = &*session.shared;
+    let store = session.host.store();
+    let state = shared.local.state();
+    let url = shared.bucket.url();
+
     if shared.gate.has_accepted(term, Loss::MastersBucket) {
         // The follower repeats the write, and reports its error.
         let _ = shared.local.update(|state| state.master_catalog_id = None);
     }
-    check_catalog_id(shared).map_err(|error| reject(Standing::Diverged, error.to_string(), Loss::MastersBucket))?;
-    let (verified_to, progress, log_end) =
-        (state.verified.log_offset, catalog.progress().log_offset, store.log_max_offset());
+    if let Err(error) = check_catalog_id(shared) {
+        return Err(reject(shared, term, Standing::Diverged, error.to_string(), Loss::MastersBucket));
+    }
+
+    let verified_to = state.verified.log_offset;
+    let progress = catalog.progress().log_offset;
+    let log_end = store.log_max_offset();
     if verified_to > progress {
         let message = format!(
             "tieredStoreUrl={url} has no catalog, but the log before offset {verified_to} was uploaded. Correct the \
@@ -244,64 +271,102 @@ fn plan(session: &Session, term: Term, catalog: &Catalog) -> Result<Plan> {
         );
         return Err(Error::new(ErrorKind::Foreign, message));
     }
+
     let restarted =
         catalog.queues().find(|(topic, id, queue)| reuses_offsets(shared, store, &state, (topic, *id), queue));
-    if let Some((topic, ..)) = restarted.filter(|_| !shared.gate.has_accepted(term, Loss::RestartedQueues)) {
+    if let Some((topic, ..)) = restarted
+        && !shared.gate.has_accepted(term, Loss::RestartedQueues)
+    {
         let reason = format!("the topic {topic} restarted at offset 0 here before its archived messages were known");
-        return Err(reject(Standing::Diverged, diverged(shared, &reason), Loss::RestartedQueues));
+        return Err(reject(shared, term, Standing::Diverged, diverged(shared, &reason), Loss::RestartedQueues));
     }
+
     let common = common_end(catalog, &state);
     let later_segments = Loss::Segments { from: common.log_offset };
     if shared.gate.has_accepted(term, later_segments) {
         return Ok(Plan { log_offset: common.log_offset, last_record: common.last_record(), is_behind: false });
     }
+
     if verified_to < progress && store.log_min_offset() == log_end {
         let message = format!(
             "this store is empty, but {url} has its broker's messages. Promote a replica that has them, and start this \
              broker as its slave. Without one, stop this broker, move its store away and run `raptormq store restore`; \
              with elections, do that at every member"
         );
-        return Err(reject(Standing::Behind, message, later_segments));
+        return Err(reject(shared, term, Standing::Behind, message, later_segments));
     }
+
     if is_outdated_restore(catalog, &state) {
         let message = format!(
             "the previous master has uploaded messages to {url} since this store was restored, and consumers would skip \
              them. Stop both brokers, move this store away and run `raptormq store restore` again"
         );
-        return Err(reject(Standing::Behind, message, later_segments));
+        return Err(reject(shared, term, Standing::Behind, message, later_segments));
     }
-    let end = overlap::messages_end(catalog);
-    let at_verified = Plan { log_offset: verified_to, last_record: state.verified.last_record(), is_behind: false };
+
     if verified_to == progress {
         return Ok(Plan { log_offset: progress, last_record: catalog.progress().last_record, is_behind: false });
-    } else if verified_to >= end {
+    }
+    plan_unverified(session, term, catalog, &state, log_end)
+}
+
+/// The plan for a catalog that continues after the verified offset. The local log ends at `log_end`.
+fn plan_unverified(session: &Session, term: Term, catalog: &Catalog, state: &State, log_end: i64) -> Result<Plan> {
+    let shared = &*session.shared;
+    let store = session.host.store();
+    let verified_to = state.verified.log_offset;
+    debug_assert!(verified_to < catalog.progress().log_offset, "the catalog has no unverified part to compare");
+
+    let end = overlap::messages_end(catalog);
+    let at_verified = Plan { log_offset: verified_to, last_record: state.verified.last_record(), is_behind: false };
+    if verified_to >= end {
         return Ok(at_verified);
     }
+
     let is_behind = log_end < end;
     if is_behind {
         shared.gate.set_if(term, presumed(shared, store), |old| *old == Standing::Agreed);
     }
-    let compared = overlap::compare(shared, store, catalog, &state, end.min(log_end));
-    match compared.map_err(|error| with_loss_if_damage(shared, catalog, error))? {
-        Overlap::Same(last_record) if !catch_up::crosses_restore(store, catalog, end) => {
-            shared.gate.set_if(term, behind(shared, end - log_end), |_| is_behind);
-            Ok(Plan { log_offset: end, last_record, is_behind })
+
+    let compared = overlap::compare(shared, store, catalog, state, end.min(log_end))
+        .map_err(|error| with_loss_if_damage(shared, catalog, error))?;
+    if let Overlap::Same(last_record) = compared
+        && !catch_up::crosses_restore(store, catalog, end)
+    {
+        if is_behind {
+            shared.gate.set(term, behind(shared, end - log_end));
         }
-        _ if overlap::stored_end(catalog) <= verified_to => Ok(at_verified),
-        Overlap::Same(_) => {
-            Err(reject(Standing::Diverged, diverged(shared, "the broker has been restored since"), later_segments))
-        }
-        Overlap::Different => {
-            let reason = format!("those from log offset {verified_to} to {end} are not those of the local commit log");
-            Err(reject(Standing::Diverged, diverged(shared, &reason), later_segments))
-        }
+        return Ok(Plan { log_offset: end, last_record, is_behind });
     }
+
+    // The bucket no longer has the unverified messages, so the catalog can be rewound.
+    if overlap::stored_end(catalog) <= verified_to {
+        return Ok(at_verified);
+    }
+
+    let reason = match compared {
+        Overlap::Same(_) => "the broker has been restored since".to_owned(),
+        Overlap::Different => {
+            format!("those from log offset {verified_to} to {end} are not those of the local commit log")
+        }
+    };
+    let later_segments = Loss::Segments { from: common_end(catalog, state).log_offset };
+    Err(reject(shared, term, Standing::Diverged, diverged(shared, &reason), later_segments))
+}
+
+/// Sets the standing, and returns an error that an operator can end by accepting `loss`.
+fn reject(shared: &Shared, term: Term, standing: fn(String) -> Standing, message: String, loss: Loss) -> Error {
+    shared.gate.set(term, standing(message.clone()));
+    Error::new(ErrorKind::Foreign, message).with_loss(loss)
 }
 
 /// Where the catalog ends without the segments that are not known to be from this log.
 fn common_end(catalog: &Catalog, state: &State) -> Checkpoint {
-    let restored_at = state.restored_at.filter(|_| is_outdated_restore(catalog, state));
-    rewind::boundary(catalog, restored_at.map_or(state.verified, |log_offset| Checkpoint::new(log_offset, None)))
+    let common = match state.restored_at {
+        Some(restored_at) if is_outdated_restore(catalog, state) => Checkpoint::new(restored_at, None),
+        _ => state.verified,
+    };
+    rewind::boundary(catalog, common)
 }
 
 /// Lets an operator give up the segments that a damaged object keeps this master from comparing or copying.
@@ -312,23 +377,28 @@ fn with_loss_if_damage(shared: &Shared, catalog: &Catalog, error: Error) -> Erro
 
 /// Whether the bucket has got messages between the point of this store's restore and the start of its log.
 fn is_outdated_restore(catalog: &Catalog, state: &State) -> bool {
-    let restored_at = state.restored_at.filter(|_| state.verified.log_offset <= state.first_log_start);
-    restored_at.is_some_and(|restored_at| {
-        let mut later = catalog.segments().iter().filter(|segment| segment.bytes > 0 && segment.log.end > restored_at);
-        later.any(|segment| segment.log.start < state.first_log_start)
-    })
+    let Some(restored_at) = state.restored_at else { return false };
+    if state.verified.log_offset > state.first_log_start {
+        return false;
+    }
+
+    let mut later = catalog.segments().iter().filter(|segment| segment.bytes > 0 && segment.log.end > restored_at);
+    later.any(|segment| segment.log.start < state.first_log_start)
 }
 
 /// Whether this master began the queue again because it had neither a record of it nor the catalog. An upload would
 /// look like a recreated topic, and delete the archived messages.
 fn reuses_offsets(shared: &Shared, store: &Store, state: &State, name: (&str, i32), archived: &QueueState) -> bool {
+    let (topic, queue_id) = name;
     let is_unseen = archived.last_log_offset < store.log_min_offset().min(state.verified.log_offset);
-    if !is_unseen
-        || archived.offsets.is_empty()
-        || shared.local.deleted_before(name.0, name.1) > archived.last_log_offset
-    {
+    if !is_unseen || archived.offsets.is_empty() {
         return false;
     }
-    let first = store.queue(name.0, name.1).and_then(|queue| store.local_log_offset_of(&queue, 0).ok()?);
-    first.zip(state.master_from).is_some_and(|(first, master_from)| first >= master_from)
+    if shared.local.deleted_before(topic, queue_id) > archived.last_log_offset {
+        return false;
+    }
+
+    let Some(queue) = store.queue(topic, queue_id) else { return false };
+    let Ok(Some(first)) = store.local_log_offset_of(&queue, 0) else { return false };
+    state.master_from.is_some_and(|master_from| first >= master_from)
 }

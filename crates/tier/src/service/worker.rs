@@ -81,22 +81,13 @@ impl Worker {
             if shared.stopping().is_some() && result.is_err() {
                 return;
             }
-            if let Some(term) = self.term.filter(|_| result.is_err())
-                && !shared.gate.has_accepted(term, Loss::Comparison)
-            {
-                let presumed = takeover::presumed(&shared, self.session.host.store());
-                shared.gate.set_if(term, presumed, |old| matches!(old, Standing::Checking | Standing::Agreed));
+
+            if result.is_err() {
+                self.presume_standing();
             }
             let interval = shared.options.load().upload_interval;
-            let mut report = shared.report.lock();
-            report.is_uploader = matches!(self.stage, Stage::Uploading(_));
-            report.note(result.clone().err());
-            drop(report);
-            if let Some(round) = self.session.awaited_round
-                && !result.as_ref().is_ok_and(|has_more| *has_more || self.is_writing())
-            {
-                shared.finish_round(round);
-            }
+            self.report(&result);
+
             match result {
                 Ok(has_more) => {
                     backoff = Duration::ZERO;
@@ -113,11 +104,46 @@ impl Worker {
                 }
             }
         }
-        if let (Some(Stop::AfterUpload(log_end)), Stage::Uploading(master)) = (shared.stopping(), &mut self.stage)
-            && self.refreshed_at.is_some()
-            && self.term == shared.local.term()
-            && let Err(error) = master.finish(&mut self.session, log_end)
-        {
+
+        self.upload_before_stop();
+    }
+
+    /// After a failed step, lets the catalog in memory decide whether a master may append.
+    fn presume_standing(&self) {
+        let Some(term) = self.term else { return };
+        let shared = &*self.session.shared;
+        if shared.gate.has_accepted(term, Loss::Comparison) {
+            return;
+        }
+
+        let presumed = takeover::presumed(shared, self.session.host.store());
+        shared.gate.set_if(term, presumed, |old| matches!(old, Standing::Checking | Standing::Agreed));
+    }
+
+    /// Shows the result of a step to operators, and to a test that waits for a round.
+    fn report(&self, result: &Result<bool>) {
+        let shared = &*self.session.shared;
+        let mut report = shared.report.lock();
+        report.is_uploader = matches!(self.stage, Stage::Uploading(_));
+        report.note(result.clone().err());
+        drop(report);
+
+        let Some(round) = self.session.awaited_round else { return };
+        let is_busy = result.as_ref().is_ok_and(|has_more| *has_more || self.is_writing());
+        if !is_busy {
+            shared.finish_round(round);
+        }
+    }
+
+    /// Makes the last upload of a clean stop, unless the last step has failed or the term has ended.
+    fn upload_before_stop(&mut self) {
+        let Some(Stop::AfterUpload(log_end)) = self.session.shared.stopping() else { return };
+        let Stage::Uploading(master) = &mut self.stage else { return };
+        if self.refreshed_at.is_none() || self.term != self.session.shared.local.term() {
+            return;
+        }
+
+        if let Err(error) = master.finish(&mut self.session, log_end) {
             tracing::warn!(%error, "the last upload did not finish; it continues after the next start");
         }
     }
@@ -133,48 +159,63 @@ impl Worker {
             if self.term.is_some() {
                 self.session.shared.has_running_original.store(false, Ordering::Release);
             }
-            (self.term, self.refreshed_at, self.presence) = (term, None, None);
+            self.term = term;
+            self.refreshed_at = None;
+            self.presence = None;
             self.stage = Stage::Claiming(Challenge::default());
             *self.session.shared.last_overlap.lock() = None;
         }
+
         // The master may have created its catalog since the last look.
         let lacks_catalog = takeover::check_catalog_id(&self.session.shared).is_err();
         if lacks_catalog {
             self.refreshed_at = None;
         }
         status::measure_lag(&self.session.shared, &*self.session.host);
+
         let refreshed = self.refresh_if_due();
         // The log changes during an outage too.
         let published = self.session.publish();
         if !matches!(refreshed, Ok(false)) {
             self.session.shared.refresh_ended();
         }
+
         let is_fresh = refreshed.map_err(|error| error.with_loss(Loss::Comparison))?;
-        term.inspect(|term| self.session.shared.gate.note_read(*term));
+        if let Some(term) = term {
+            self.session.shared.gate.note_read(term);
+        }
         if !matches!(self.stage, Stage::Uploading(_)) {
             clock::observe(&self.session.shared, &*self.session.host);
         }
+
         // A queue that cannot be continued must not stop the uploads that free the disk.
         let has_more = match term {
             Some(term) => self.lead(term)?,
-            None => self.check_slave(is_fresh, lacks_catalog).map(|()| false)?,
+            None => {
+                self.check_slave(is_fresh, lacks_catalog)?;
+                false
+            }
         };
         published.map(|()| has_more)
     }
 
-    /// Returns whether it was due.
+    /// Reads the catalog if that is due, and returns whether it was.
     fn refresh_if_due(&mut self) -> Result<bool> {
-        let (shared, store) = (&*self.session.shared, self.session.host.store());
+        let shared = &*self.session.shared;
+        let store = self.session.host.store();
         let upload_interval = shared.options.load().upload_interval;
         let is_behind = !matches!(self.stage, Stage::Uploading(_)) && shared.verified_to() < store.log_max_offset();
-        let interval = match is_behind {
-            true if store.awaited_upload().is_some() => (upload_interval / 2).min(IDLE_INTERVAL_MIN),
-            true => (upload_interval / 2).min(FOLLOW_INTERVAL),
-            false => upload_interval.clamp(IDLE_INTERVAL_MIN, IDLE_INTERVAL_MAX),
+        let interval = if !is_behind {
+            upload_interval.clamp(IDLE_INTERVAL_MIN, IDLE_INTERVAL_MAX)
+        } else if store.awaited_upload().is_some() {
+            (upload_interval / 2).min(IDLE_INTERVAL_MIN)
+        } else {
+            (upload_interval / 2).min(FOLLOW_INTERVAL)
         };
         if !shared.take_refresh_request() && self.refreshed_at.is_some_and(|at| at.elapsed() < interval) {
             return Ok(false);
         }
+
         self.session.log.refresh()?;
         shared.follower.lock().is_current = true;
         self.refreshed_at = Some(Instant::now());
@@ -182,6 +223,13 @@ impl Worker {
     }
 
     fn lead(&mut self, term: Term) -> Result<bool> {
+        debug_assert_eq!(self.term, Some(term), "a master would continue at the stage of another term");
+        debug_assert_eq!(
+            self.presence.is_some(),
+            matches!(self.stage, Stage::Aligning | Stage::Uploading(_)),
+            "a master must respond to restored copies exactly while it holds the catalog"
+        );
+
         let session = &mut self.session;
         let result = match &mut self.stage {
             Stage::Fenced if session.shared.gate.may_replace_writer(term) => {
@@ -199,27 +247,36 @@ impl Worker {
                 if !challenge.has_passed(session, term).inspect_err(make_space)? {
                     return Ok(false);
                 }
+
                 takeover::claim(session, term).inspect_err(make_space)?;
                 self.presence = Some(Presence::start(&session.shared));
                 self.stage = Stage::Aligning;
                 return Ok(true);
             }
             _ if !session.log.is_writer() => Err(Error::new(ErrorKind::Fenced, "another master has taken over")),
-            Stage::Aligning => takeover::align(session, term).and_then(|()| restored::record_gaps(session)).map(|()| {
-                tracing::info!(url = session.shared.bucket.url(), "this broker uploads to tiered storage");
-                self.stage = Stage::Uploading(Box::default());
-                true
-            }),
+            Stage::Aligning => self.align(term),
             Stage::Uploading(master) => master.step(session),
         };
-        result.map_err(|error| {
-            if error.kind != ErrorKind::Fenced {
-                return error;
+
+        match result {
+            Err(error) if error.kind == ErrorKind::Fenced => {
+                self.stage = Stage::Fenced;
+                self.presence = None;
+                self.session.shared.gate.forget_accepted(term);
+                Err(takeover::stay_out(&self.session, term, ErrorKind::Fenced))
             }
-            (self.stage, self.presence) = (Stage::Fenced, None);
-            self.session.shared.gate.forget_accepted(term);
-            takeover::stay_out(&self.session, term, ErrorKind::Fenced)
-        })
+            result => result,
+        }
+    }
+
+    /// Completes the takeover. There is then more to do at once.
+    fn align(&mut self, term: Term) -> Result<bool> {
+        takeover::align(&mut self.session, term)?;
+        restored::record_gaps(&mut self.session)?;
+
+        tracing::info!(url = self.session.shared.bucket.url(), "this broker uploads to tiered storage");
+        self.stage = Stage::Uploading(Box::default());
+        Ok(true)
     }
 
     /// Rejects a catalog that is not the master's, or has another log. If one only ends differently, replication or the
@@ -232,10 +289,11 @@ impl Worker {
         if lacked_catalog {
             takeover::check_catalog_id(shared)?;
         }
-        match shared.follower.lock().has_diverged && shared.verified_to() == 0 {
-            true => Err(Error::new(ErrorKind::Foreign, takeover::diverged(shared, "it has another commit log"))),
-            false => Ok(()),
+
+        if shared.follower.lock().has_diverged && shared.verified_to() == 0 {
+            return Err(Error::new(ErrorKind::Foreign, takeover::diverged(shared, "it has another commit log")));
         }
+        Ok(())
     }
 }
 
