@@ -33,7 +33,7 @@ pub(super) struct Copier {
     planned: Option<Instant>,
     /// The copies to write; the last one is in progress.
     due: Vec<Job>,
-    /// Those that wait for the next index.
+    /// The written copies that wait for the next index.
     written: Vec<Job>,
     /// Since when there may be objects that no index names.
     untidy_since: Option<Instant>,
@@ -55,9 +55,12 @@ impl Copier {
         if copied.is_ok() && !self.due.is_empty() {
             return Ok(true);
         }
-        // Also after a failure, so that a full bucket can be freed.
+
+        // Maintenance also runs after a failure, so that a full bucket can be freed.
         let maintained = self.maintain(session);
-        copied.and(maintained).map(|()| !self.due.is_empty())
+        copied?;
+        maintained?;
+        Ok(!self.due.is_empty())
     }
 
     /// Updates the index, deletes what it no longer names, and looks for outdated copies.
@@ -67,18 +70,20 @@ impl Copier {
         if self.planned.is_some_and(|planned| planned.elapsed() < interval) && self.written.is_empty() {
             return Ok(());
         }
+
         let grace = GRACE.min(Duration::from_millis(options.reclaim_delay_ms.unsigned_abs()));
-        let index = match &self.index {
-            Some(index) => index.clone(),
+        let index = if let Some(index) = &self.index {
+            index.clone()
+        } else {
             // Without compacted topics, there can only be the copies of deleted ones.
-            None if self.began.get_or_insert_with(Instant::now).elapsed() < grace
-                && session.host.store().compacted_queues().is_empty() =>
-            {
+            let began = self.began.get_or_insert_with(Instant::now);
+            if began.elapsed() < grace && session.host.store().compacted_queues().is_empty() {
                 self.planned = Some(Instant::now());
                 return Ok(());
             }
-            None => self.read_index(session)?,
+            self.read_index(session)?
         };
+
         let swept = self.sweep(session, &index, grace);
         let index = self.publish(session, index)?;
         if self.due.is_empty() && self.planned.is_none_or(|planned| planned.elapsed() >= interval) {
@@ -102,11 +107,14 @@ impl Copier {
 
     /// Writes a new index if a copy is ready, or its queue was deleted.
     fn publish(&mut self, session: &mut Session, index: Index) -> Result<Index> {
-        let (deletions, catalog) = (deletions(session), session.shared.catalog.read());
+        let deletions = deletions(session);
+        let catalog = session.shared.catalog.read();
         let is_deleted = |copy: &QueueCopy| copy.is_deleted(&catalog, deletions.get(copy.topic.as_str()).copied());
-        if self.written.extract_if(.., |job| job.queue.is_deleted() || is_deleted(&job.copy)).count() > 0 {
+        let deleted_count = self.written.extract_if(.., |job| job.queue.is_deleted() || is_deleted(&job.copy)).count();
+        if deleted_count > 0 {
             self.untidy_since = Some(Instant::now());
         }
+
         let is_ready = |job: &&Job| job.compacted_end <= uploaded_end(&catalog, &job.queue);
         let mut copies = Vec::from_iter(self.written.iter().filter(is_ready).map(|job| job.copy.clone()));
         let ready: HashSet<_> = copies.iter().map(|copy| (SmolStr::from(&copy.topic), copy.queue_id)).collect();
@@ -116,6 +124,7 @@ impl Copier {
         if ready.is_empty() && copies.len() == index.copies.len() {
             return Ok(index);
         }
+
         // A write that fails may have taken effect too.
         self.untidy_since.get_or_insert_with(Instant::now);
         let index = Index::write(&session.shared.bucket, session.log.next_id(), copies)?;
@@ -125,46 +134,59 @@ impl Copier {
 
     /// Lists the queues whose copies are missing or outdated.
     fn plan(&mut self, session: &Session, index: &Index) {
+        debug_assert!(self.due.is_empty(), "a queue whose copy is in progress would be copied twice");
         self.planned = Some(Instant::now());
-        let (store, deletions, now_ms) = (session.host.store(), deletions(session), session.host.now_ms());
+        let store = session.host.store();
+        let deletions = deletions(session);
+        let now_ms = session.host.now_ms();
+
         let copies: HashMap<_, _> = index.copies.iter().map(|copy| ((&*copy.topic, copy.queue_id), copy)).collect();
         let written: HashSet<_> = self.written.iter().map(|job| (&*job.queue.topic, job.queue.queue_id)).collect();
         let age_ms_max = AGE_MS_MAX.min(session.shared.retention.default_ms() / 2);
+
         for queue in store.compacted_queues() {
             let name = (&*queue.topic, queue.queue_id);
             if queue.lack().is_some() || written.contains(&name) {
                 continue;
             }
+
             let status = store.compaction_status(&queue);
             let catalog = session.shared.catalog.read();
-            let (end, progress) = (uploaded_end(&catalog, &queue), catalog.progress());
+            let end = uploaded_end(&catalog, &queue);
+            let progress = catalog.progress();
             let mut copy = QueueCopy {
-                topic: name.0.to_owned(),
-                queue_id: name.1,
+                topic: queue.topic.to_string(),
+                queue_id: queue.queue_id,
                 end,
                 whole_end: end,
                 log_end: progress.log_offset.max(store.log_min_offset()),
                 complete_ms: progress.complete_ms,
-                is_listed: catalog.queue(name.0, name.1).is_some(),
+                is_listed: catalog.queue(&queue.topic, queue.queue_id).is_some(),
                 parts: Vec::new(),
             };
+
             let is_outdated = |old: &QueueCopy, is_complete: bool| {
                 let is_old = now_ms.saturating_sub(old.complete_ms) >= age_ms_max;
                 let bytes = old.parts.iter().map(|part| part.bytes).sum::<u64>();
-                let has_shrunk = old.end <= status.end_offset && status.bytes < if is_old { bytes } else { bytes / 2 };
-                old.end < end && is_old || is_complete && (has_shrunk || !old.is_whole())
+                let shrunk_below_bytes = if is_old { bytes } else { bytes / 2 };
+                let has_shrunk = old.end <= status.end_offset && status.bytes < shrunk_below_bytes;
+                let has_grown = old.end < end;
+                (has_grown && is_old) || (is_complete && (has_shrunk || !old.is_whole()))
             };
             let old = copies.get(&name);
             let is_due = |is_complete: bool| old.is_none_or(|old| is_outdated(old, is_complete));
-            if end == 0 || copy.is_deleted(&catalog, deletions.get(name.0).copied()) || !is_due(status.is_complete) {
+            let deleted_at = deletions.get(&queue.topic).copied();
+            if end == 0 || copy.is_deleted(&catalog, deleted_at) || !is_due(status.is_complete) {
                 continue;
             }
             drop(catalog);
+
             // The status knows only of the gaps that compaction has reached.
             let is_complete = status.is_complete && !may_have_blanks(store, &queue, status.end_offset, end);
             if !is_due(is_complete) {
                 continue;
             }
+
             let mut next = 0;
             if !is_complete {
                 // What a complete replica has copied must not be replaced by less.
@@ -178,25 +200,38 @@ impl Copier {
 
     /// Continues the copy in progress. A queue that cannot be read does not hold up the others.
     fn write_part(&mut self, session: &mut Session) -> Result<()> {
-        let (Some(mut job), store) = (self.due.pop(), session.host.store()) else { return Ok(()) };
+        let Some(mut job) = self.due.pop() else { return Ok(()) };
+        let store = session.host.store();
         let read = read_part(store, &job.queue, job.next, job.copy.end);
         job.compacted_end = store.compaction_status(&job.queue).end_offset;
-        let (records, next) = match read {
-            Ok(read) if !job.queue.is_deleted() => read,
-            read => {
-                self.untidy_since.get_or_insert_with(Instant::now);
-                return if job.queue.is_deleted() { Ok(()) } else { read.map(drop) };
+
+        // A deletion or a failed read drops the job, which leaves its earlier parts unused.
+        let is_deleted = job.queue.is_deleted();
+        if is_deleted || read.is_err() {
+            self.untidy_since.get_or_insert_with(Instant::now);
+        }
+        if is_deleted {
+            return Ok(());
+        }
+        let (records, next) = read?;
+
+        if !records.is_empty() {
+            match Part::write(&session.shared.bucket, session.log.next_id(), records.into(), next) {
+                Ok(part) => job.copy.parts.push(part),
+                Err(error) => {
+                    self.due.push(job);
+                    return Err(error);
+                }
             }
-        };
-        let bucket = &session.shared.bucket;
-        let part = (!records.is_empty()).then(|| Part::write(bucket, session.log.next_id(), records.into(), next));
-        let result = part.transpose().map(|part| {
-            job.copy.parts.extend(part);
-            job.next = next;
-        });
-        let jobs = if job.next < job.copy.end { &mut self.due } else { &mut self.written };
-        jobs.push(job);
-        result
+        }
+
+        job.next = next;
+        if job.next < job.copy.end {
+            self.due.push(job);
+        } else {
+            self.written.push(job);
+        }
+        Ok(())
     }
 
     /// Deletes the objects that are no longer needed.
@@ -204,11 +239,14 @@ impl Copier {
         if self.untidy_since.is_none_or(|since| since.elapsed() < grace) {
             return Ok(());
         }
+
         let copies = index.copies.iter().chain(self.written.iter().chain(&self.due).map(|job| &job.copy));
         let used: HashSet<_> = copies.flat_map(|copy| &copy.parts).map(Part::name).chain(index.name.clone()).collect();
-        let (bucket, generation) = (session.shared.bucket.clone(), session.shared.catalog.read().generation());
+        let bucket = session.shared.bucket.clone();
+        let generation = session.shared.catalog.read().generation();
         let mut unused = compacted::list(&bucket, generation)?;
         unused.retain(|name| !used.contains(name));
+
         if !unused.is_empty() {
             // Only a successful commit proves that no other master relies on an earlier index.
             session.commit(vec![Change::Purge(Vec::new())])?;
@@ -216,6 +254,7 @@ impl Copier {
             bucket.block_on(bucket.delete_all(indexes))?;
             bucket.block_on(bucket.delete_all(parts))?;
         }
+
         self.untidy_since = None;
         Ok(())
     }
@@ -233,8 +272,13 @@ fn uploaded_end(catalog: &Catalog, queue: &Queue) -> i64 {
 
 /// Whether an offset from `from` to `end` has no message in the local queue, or cannot be read.
 fn may_have_blanks(store: &Store, queue: &Arc<Queue>, from: i64, end: i64) -> bool {
-    let (mut next, end) = (from.max(queue.local_min_offset()), end.min(queue.max_offset()));
-    while queue.queue_type == QueueType::Simple && next < end {
+    let mut next = from.max(queue.local_min_offset());
+    let end = end.min(queue.max_offset());
+    if queue.queue_type != QueueType::Simple {
+        return false;
+    }
+
+    while next < end {
         let entries = store.entries(queue, next, (end - next).min(1024) as usize).unwrap_or_default();
         if entries.is_empty() || entries.iter().any(|entry| entry.is_blank()) {
             return true;
@@ -253,6 +297,7 @@ fn read_part(store: &Store, queue: &Arc<Queue>, mut from: i64, end: i64) -> Resu
             let message = format!("cannot copy offset {from} of the compacted queue {queue:?}; see the broker's log");
             return Err(Error::new(ErrorKind::Local, message));
         }
+
         for record in read.slices.iter().flat_map(|slice| segment::records(slice)) {
             let record = record?;
             if RecordView::parse(record).is_ok_and(|view| view.queue_offset < end) {

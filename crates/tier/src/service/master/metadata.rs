@@ -91,35 +91,46 @@ impl MetadataUpload {
     pub(super) fn finish(&mut self, session: &mut Session, is_awaited: bool) -> Result<()> {
         self.commit_deletions(session)?;
         self.start(session)?;
-        self.in_flight.iter_mut().for_each(|(.., request)| request.wait());
+        if let Some((.., request)) = &mut self.in_flight {
+            request.wait();
+        }
         self.complete(session, is_awaited).map(drop)
     }
 
     fn is_due(&self, session: &Session) -> bool {
-        let (interval, topics_version) = (session.shared.options.load().upload_interval, session.host.topics_version());
+        let interval = session.shared.options.load().upload_interval;
+        let topics_version = session.host.topics_version();
         let is_outdated = |last: &Version| {
             let is_same = last.topics_version == topics_version;
-            last.at.elapsed() >= if is_same { interval } else { interval.min(TOPICS_DELAY) }
+            let delay = if is_same { interval } else { interval.min(TOPICS_DELAY) };
+            last.at.elapsed() >= delay
         };
         !self.deletions.is_empty() || session.awaited_round.is_some() || self.uploaded.as_ref().is_none_or(is_outdated)
     }
 
     /// Begins to write the metadata, if it has changed.
     fn start(&mut self, session: &mut Session) -> Result<()> {
-        let (topics_version, time_ms) = (session.host.topics_version(), session.host.now_ms());
+        let topics_version = session.host.topics_version();
+        let time_ms = session.host.now_ms();
         let parts = session.host.metadata()?.encode();
-        let (crc, deletions) = (parts.last().cloned(), self.deletions.clone());
+        let crc = parts.last().cloned();
+        let deletions = self.deletions.clone();
         let mut version = Version { at: Instant::now(), time_ms, topics_version, crc, last_retry: None, deletions };
+
         self.in_flight = None;
         if self.uploaded.as_ref().is_some_and(|last| last.crc == version.crc) {
             self.note_uploaded(session, version);
             return Ok(());
         }
-        if parts.iter().map(|part| part.len() as u64).sum::<u64>() > Metadata::BYTES_MAX {
+
+        let bytes: u64 = parts.iter().map(|part| part.len() as u64).sum();
+        if bytes > Metadata::BYTES_MAX {
             return Err(Error::new(ErrorKind::Local, "topics, groups and offsets exceed 1 GiB; delete unused ones"));
         }
+
         version.last_retry = last_retry(session.host.store())?;
-        let (id, bucket) = (session.log.next_id(), session.shared.bucket.clone());
+        let id = session.log.next_id();
+        let bucket = session.shared.bucket.clone();
         let request = Request::start(&session.shared, async move { bucket.put(&metadata_name(id), parts).await });
         self.in_flight = Some((id, version, request));
         Ok(())
@@ -130,11 +141,15 @@ impl MetadataUpload {
         let Some((id, version, mut request)) = self.in_flight.take() else { return Ok(Outcome::Done) };
         let uploaded_to = session.shared.catalog.read().progress().log_offset;
         let may_commit = is_awaited || version.last_retry.is_none_or(|retry| retry < uploaded_to);
-        let Some(result) = request.result().filter(|result| may_commit || result.is_err()) else {
-            self.in_flight = Some((id, version, request));
-            return Ok(Outcome::Waiting);
-        };
-        result?;
+        match request.result() {
+            Some(Err(error)) => return Err(error),
+            Some(Ok(())) if may_commit => {}
+            Some(Ok(())) | None => {
+                self.in_flight = Some((id, version, request));
+                return Ok(Outcome::Waiting);
+            }
+        }
+
         // The commit may take effect although it fails.
         self.uploaded = None;
         session.commit(vec![Change::Metadata(id, version.time_ms)])?;

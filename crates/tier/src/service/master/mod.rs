@@ -62,6 +62,7 @@ impl Master {
         if !session.log.is_settled() {
             self.headroom.release(&session.shared.bucket);
         }
+
         if self.tasks.errors().any(Error::is_full) {
             self.full_at = Some(Instant::now());
         }
@@ -104,18 +105,24 @@ impl Master {
 
     fn reclaim(&mut self, session: &mut Session) -> Result<bool> {
         self.tasks.retention.run(session, |session| self.recorder.step(session).map(|()| Outcome::Done))?;
+
         let options = self.reclaim_options(session);
-        let has_reclaimed = !self.uploads.has_priority()
-            && self.tasks.reclaim.run(session, |session| {
+        let mut has_reclaimed = false;
+        if !self.uploads.has_priority() {
+            has_reclaimed = self.tasks.reclaim.run(session, |session| {
                 let failed_count = session.shared.bucket.counts(Operation::Create).errors;
                 let result = reclaim_segment(&mut self.reclaimer, session, &options, &mut self.uploads.spare);
-                let has_failed =
+                let has_failed_to_create =
                     result.is_err() && session.shared.bucket.counts(Operation::Create).errors > failed_count;
-                match has_failed && self.headroom.release(&session.shared.bucket) && session.log.is_settled() {
-                    true => reclaim_segment(&mut self.reclaimer, session, &options, &mut self.uploads.spare),
-                    false => result,
+
+                // The write may succeed in the space of the headroom.
+                if has_failed_to_create && self.headroom.release(&session.shared.bucket) && session.log.is_settled() {
+                    return reclaim_segment(&mut self.reclaimer, session, &options, &mut self.uploads.spare);
                 }
+                result
             })?;
+        }
+
         let has_collected = self.tasks.garbage.run(session, |session| {
             self.reclaimer.collect(&mut session.log, &session.shared.bucket, &options).map(Outcome::more_if)
         })?;
@@ -123,19 +130,27 @@ impl Master {
     }
 
     fn reclaim_options(&self, session: &Session) -> ReclaimOptions {
-        let (shared, host) = (&*session.shared, &*session.host);
-        let (options, bucket_ms) = (shared.options.load(), shared.clock.reached_ms());
+        let shared = &*session.shared;
+        let host = &*session.host;
+        let options = shared.options.load();
+        let bucket_ms = shared.clock.reached_ms();
         let is_full = self.full_at.is_some_and(|at| at.elapsed() < FULL_FOR);
         let may_expire =
             bucket_ms.is_some() && self.tasks.retention.error().is_none() && host.retention_origin() != Origin::Invalid;
+
+        let now_ms = host.now_ms();
+        let expires_before = if !may_expire {
+            i64::MIN
+        } else if is_full {
+            i64::MAX
+        } else {
+            host.store().log_min_offset()
+        };
+
         ReclaimOptions {
-            now_ms: host.now_ms(),
+            now_ms,
             bucket_ms: bucket_ms.unwrap_or(i64::MIN),
-            expires_before: match (may_expire, is_full) {
-                (false, _) => i64::MIN,
-                (true, false) => host.store().log_min_offset(),
-                (true, true) => i64::MAX,
-            },
+            expires_before,
             delay_ms: if is_full { 0 } else { options.reclaim_delay_ms },
             memory_bytes: segment_bytes(options.memory_bytes),
             first_in_flight: self.uploads.first_id().into_iter().chain(self.metadata.id()).min(),

@@ -11,13 +11,16 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// The tier's thread is woken when it ends.
+    /// Starts the write, and wakes the tier's thread when it ends.
     pub(super) fn start(shared: &Arc<Shared>, write: impl Future<Output = Result<()>> + Send + 'static) -> Request {
-        let ((sender, receiver), woken) = (mpsc::sync_channel(1), Arc::downgrade(shared));
+        let (sender, receiver) = mpsc::sync_channel(1);
+        let woken = Arc::downgrade(shared);
         shared.bucket.spawn(async move {
             // The term may have ended meanwhile.
             let _ = sender.send(write.await);
-            woken.upgrade().inspect(|shared| shared.wake());
+            if let Some(shared) = woken.upgrade() {
+                shared.wake();
+            }
         });
         Request { receiver, result: None }
     }
@@ -26,14 +29,15 @@ impl Request {
     pub(super) fn result(&mut self) -> Option<Result<()>> {
         if self.result.is_none() {
             self.result = match self.receiver.try_recv() {
+                Ok(result) => Some(result),
                 Err(mpsc::TryRecvError::Empty) => None,
-                received => Some(received.unwrap_or_else(|_| Err(aborted()))),
+                Err(mpsc::TryRecvError::Disconnected) => Some(Err(aborted())),
             };
         }
         self.result.clone()
     }
 
-    /// Waits until it has a result.
+    /// Waits until the write has ended.
     pub(super) fn wait(&mut self) {
         self.result.get_or_insert_with(|| self.receiver.recv().unwrap_or_else(|_| Err(aborted())));
     }

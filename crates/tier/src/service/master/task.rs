@@ -39,6 +39,7 @@ impl Task {
         if self.failure.as_ref().is_some_and(|(_, at)| at.elapsed() < self.backoff) {
             return Ok(false);
         }
+
         match step(session) {
             Ok(Outcome::Waiting) => Ok(false),
             Ok(outcome) => {

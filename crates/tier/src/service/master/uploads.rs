@@ -56,9 +56,13 @@ impl Uploads {
             if self.pending.is_empty() {
                 self.build(session, metadata, Some(log_end))?;
             }
+
             let Some(first) = self.pending.front_mut() else { return Ok(()) };
             first.send(session);
-            first.request.iter_mut().for_each(Request::wait);
+            if let Some(request) = &mut first.request {
+                request.wait();
+            }
+
             if self.waits_for(metadata) {
                 metadata.finish(session, true)?;
             }
@@ -84,21 +88,29 @@ impl Uploads {
 
     /// Builds the segments that are due, and begins to write each.
     fn build(&mut self, session: &mut Session, metadata: &mut MetadataUpload, final_end: Option<i64>) -> Result<()> {
-        let (store, options) = (session.host.store(), session.shared.options.load_full());
+        debug_assert!(self.pending.is_empty(), "new segments would repeat the records of those that are pending");
+
+        let store = session.host.store();
+        let options = session.shared.options.load_full();
         let now_ms = session.host.now_ms();
         let watermarks = store.watermarks();
         let confirmed = confirmed_end(store);
         let durable = confirmed.min(watermarks.flushed.value()).min(watermarks.dispatched.value());
-        let log_end = durable.min(final_end.unwrap_or_else(|| self.replicated(session.host.replicated_to(), durable)));
-        // Read after the log's end, so that no segment with a recreated topic precedes the deletion of the old one.
+        let allowed_end = final_end.unwrap_or_else(|| self.replicated(session.host.replicated_to(), durable));
+        let log_end = durable.min(allowed_end);
+
+        // The deletions are read after the log's end, so that no segment with a recreated topic precedes the deletion
+        // of the old one.
         metadata.commit_deletions(session)?;
 
-        let (store, mut progress) = (session.host.store(), session.shared.catalog.read().progress());
+        let store = session.host.store();
+        let mut progress = session.shared.catalog.read().progress();
         let start = progress.log_offset.max(store.log_min_offset());
         if confirmed <= start {
             self.waiting_since = None;
             return Ok(());
         }
+
         let memory_bytes = segment_bytes(options.memory_bytes);
         let full_count = (log_end - start) / memory_bytes.max(1) as i64;
         let is_due = self.waiting_since.get_or_insert_with(Instant::now).elapsed() >= options.upload_interval
@@ -110,14 +122,15 @@ impl Uploads {
         if !is_due || log_end <= start {
             return Ok(());
         }
+
         // Records after the end are confirmed too, so the upload is complete only up to the time of the first of them.
-        let complete_ms = match log_end < confirmed {
-            true => stored_ms(store, log_end).unwrap_or(progress.complete_ms),
-            false => now_ms,
-        };
+        let complete_ms =
+            if log_end < confirmed { stored_ms(store, log_end).unwrap_or(progress.complete_ms) } else { now_ms };
         let count = if full_count > 1 { IN_FLIGHT_MAX } else { 1 };
-        let (memory_bytes, skips_damage) = (memory_bytes / count, options.deletes_unuploaded);
+        let memory_bytes = memory_bytes / count;
+        let skips_damage = options.deletes_unuploaded;
         let upload_options = UploadOptions { log_end, complete_ms, memory_bytes, skips_damage };
+
         while self.pending.len() < count {
             let upload = match Upload::build(store, progress, session.log.next_id(), &upload_options, &mut self.spare) {
                 Ok(Some(upload)) => upload,
@@ -125,6 +138,7 @@ impl Uploads {
                 Err(error) if self.pending.is_empty() => return Err(error),
                 Ok(None) | Err(_) => break,
             };
+
             // A full segment restarts the interval too, so that a steady stream leaves no small ones.
             if upload.is_complete || full_count > 0 {
                 self.waiting_since = None;
@@ -139,24 +153,34 @@ impl Uploads {
 
     /// Commits the first segments, as far as they are written.
     fn commit_written(&mut self, session: &mut Session, metadata: &MetadataUpload) -> Result<Outcome> {
-        let mut outcome = Outcome::Done;
-        self.pending.iter_mut().for_each(|pending| pending.send(session));
+        for pending in &mut self.pending {
+            pending.send(session);
+        }
+
+        let mut has_committed = false;
         while let Some(first) = self.pending.front_mut() {
-            match first.request.as_mut().map_or(Some(Ok(())), Request::result) {
-                Some(Ok(())) if !metadata.is_awaited_by(first.upload.runs()) => commit(session, &first.upload)?,
-                Some(Err(error)) => {
-                    self.pending.iter_mut().for_each(Pending::forget_failure);
-                    return Err(error);
+            let written = match &mut first.request {
+                Some(request) => request.result(),
+                // An upload without a segment has nothing to write.
+                None => Some(Ok(())),
+            };
+            if let Some(Err(error)) = written {
+                for pending in &mut self.pending {
+                    pending.forget_failure();
                 }
-                _ if outcome == Outcome::Done => return Ok(Outcome::Waiting),
-                _ => break,
+                return Err(error);
             }
+            if written.is_none() || metadata.is_awaited_by(first.upload.runs()) {
+                return Ok(if has_committed { Outcome::More } else { Outcome::Waiting });
+            }
+
+            commit(session, &first.upload)?;
             if let Some(built) = self.pending.pop_front().and_then(|committed| committed.upload.built) {
                 self.spare.keep(built);
             }
-            outcome = Outcome::More;
+            has_committed = true;
         }
-        Ok(outcome)
+        Ok(Outcome::more_if(has_committed))
     }
 
     /// How much of the log before `log_end` may be uploaded, if the slaves have it up to `replicated_to`.
@@ -165,8 +189,10 @@ impl Uploads {
         if let Some((awaited, since)) = self.awaited_from_slaves
             && (awaited <= replicated_to || since.elapsed() >= SLAVE_WAIT_MAX)
         {
-            (self.released_to, self.awaited_from_slaves) = (awaited, None);
+            self.released_to = awaited;
+            self.awaited_from_slaves = None;
         }
+
         let allowed = replicated_to.max(self.released_to);
         if allowed < log_end {
             self.awaited_from_slaves.get_or_insert_with(|| (log_end, Instant::now()));
@@ -178,8 +204,14 @@ impl Uploads {
 impl Pending {
     /// Begins to write the segment, unless that has begun.
     fn send(&mut self, session: &Session) {
-        let Some(built) = self.upload.built.as_ref().filter(|_| self.request.is_none()) else { return };
-        let (bucket, segment, parts) = (session.shared.bucket.clone(), built.segment.clone(), built.parts.clone());
+        if self.request.is_some() {
+            return;
+        }
+        let Some(built) = &self.upload.built else { return };
+
+        let bucket = session.shared.bucket.clone();
+        let segment = built.segment.clone();
+        let parts = built.parts.clone();
         let write = async move { write_segment(&bucket, &segment, parts).await };
         self.request = Some(Request::start(&session.shared, write));
     }
@@ -197,8 +229,11 @@ fn commit(session: &mut Session, upload: &Upload) -> Result<()> {
         changes.extend(upload.changes());
         session.commit(changes)?;
     }
+
     session.shared.report.lock().uploaded_bytes += upload.built.as_ref().map_or(0, |built| built.segment.bytes);
-    if let Some(gap) = upload.gap.as_ref().filter(|gap| gap.end > session.shared.local.state().first_log_start) {
+    if let Some(gap) = &upload.gap
+        && gap.end > session.shared.local.state().first_log_start
+    {
         tracing::warn!(?gap, "this range of the commit log was deleted before it was uploaded; its messages are lost");
     }
     if upload.damaged_bytes > 0 {
