@@ -43,6 +43,7 @@ impl Archive for VerifiedArchive {
         wait: Wait,
     ) -> io::Result<Option<ArchivedRecords>> {
         let Some(records) = self.reader.read(topic, queue_id, offset, not_before_ms, wait)? else { return Ok(None) };
+
         // The first record decides, because the store takes nothing from the archive that its log has.
         let log_offset = RecordView::parse(&records.bytes).map_err(io::Error::other)?.log_offset;
         if log_offset < self.shared.verified_to() {
@@ -51,9 +52,13 @@ impl Archive for VerifiedArchive {
         if self.shared.is_read_only.load(Ordering::Acquire) {
             return Ok(None);
         }
+
         // The reader has passed over expired messages to a segment that is newer than the last comparison.
         let is_local = self.shared.host.upgrade().is_some_and(|host| log_offset >= host.store().log_min_offset());
-        if is_local && records.offsets.start > offset { Ok(None) } else { Err(self.unverified(log_offset)) }
+        if is_local && records.offsets.start > offset {
+            return Ok(None);
+        }
+        Err(self.unverified(log_offset))
     }
 
     fn offset_by_time(&self, topic: &str, queue_id: i32, timestamp_ms: i64) -> io::Result<Option<i64>> {
@@ -65,10 +70,12 @@ impl Archive for VerifiedArchive {
     }
 
     fn record(&self, log_offset: i64, wait: Wait) -> io::Result<Option<Bytes>> {
-        match log_offset < self.shared.verified_to() {
-            true => self.reader.record(log_offset, wait),
-            false if self.shared.is_complete() => Ok(None),
-            false => Err(self.unverified(log_offset)),
+        if log_offset < self.shared.verified_to() {
+            self.reader.record(log_offset, wait)
+        } else if self.shared.is_complete() {
+            Ok(None)
+        } else {
+            Err(self.unverified(log_offset))
         }
     }
 

@@ -19,7 +19,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The same for a broker that may not write, while it has no reading.
 const OBSERVE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
-/// Between two readings it advances with the monotonic clock, which cannot be set.
+/// Between two readings, this clock advances with the monotonic clock, which cannot be set.
 pub(super) struct BucketClock {
     state: Mutex<State>,
     /// Expiry goes no further than this time. Until the first reading, it is the persisted one.
@@ -44,6 +44,16 @@ struct Reading {
 impl Reading {
     fn now_ms(self) -> i64 {
         self.bucket_ms.saturating_add(self.at.elapsed().as_millis() as i64)
+    }
+
+    /// Whether the reading is exact and recent. It ages sooner if the broker's clock has jumped since.
+    fn is_valid(self, host: &dyn Host) -> bool {
+        let skew_now_ms = host.now_ms().saturating_sub(self.now_ms());
+        let Some(skew_ms) = self.skew_ms else { return false };
+
+        let has_jumped = skew_ms.abs_diff(skew_now_ms) > TOLERANCE_MS as u64;
+        let valid_for = if has_jumped { INTERVAL_MIN } else { INTERVAL };
+        self.at.elapsed() < valid_for
     }
 }
 
@@ -85,35 +95,31 @@ pub(super) fn advance(shared: &Shared, host: &dyn Host) {
 
 /// Reads the clock by writing the probe, at intervals and after a jump of the broker's clock.
 pub(super) fn measure(shared: &Shared, host: &dyn Host) -> Result<()> {
-    let is_valid = |reading: Reading| {
-        let skew_now_ms = host.now_ms().saturating_sub(reading.now_ms());
-        let valid_for = |skew_ms: i64| match skew_ms.abs_diff(skew_now_ms) > TOLERANCE_MS as u64 {
-            true => INTERVAL_MIN,
-            false => INTERVAL,
-        };
-        reading.skew_ms.is_some_and(|skew_ms| reading.at.elapsed() < valid_for(skew_ms))
-    };
-    if shared.clock.state.lock().reading.is_some_and(is_valid) {
+    if shared.clock.state.lock().reading.is_some_and(|reading| reading.is_valid(host)) {
         return Ok(());
     }
+
     // A full bucket rejects the write, and still needs expiry.
     let bucket_ms = shared.bucket.block_on(shared.bucket.server_time_ms()).inspect_err(|_| observe(shared, host))?;
     let skew_ms = host.now_ms().saturating_sub(bucket_ms);
     let disagrees = skew_ms.unsigned_abs() > TOLERANCE_MS as u64;
+
     let mut state = shared.clock.state.lock();
     state.reading = Some(Reading { bucket_ms, at: Instant::now(), skew_ms: Some(skew_ms) });
-    match (std::mem::replace(&mut state.disagrees, disagrees), disagrees) {
-        (false, true) => tracing::warn!(
+    let disagreed = std::mem::replace(&mut state.disagrees, disagrees);
+    if disagrees && !disagreed {
+        tracing::warn!(
             "the clock of this machine is {} s {} that of {}; messages expire only when they are old enough by both. \
              Correct the wrong clock",
             skew_ms.unsigned_abs() / 1000,
             if skew_ms > 0 { "ahead of" } else { "behind" },
             shared.bucket.url(),
-        ),
-        (true, false) => tracing::info!("the clock of this machine agrees with that of the bucket again"),
-        _ => {}
+        );
+    } else if disagreed && !disagrees {
+        tracing::info!("the clock of this machine agrees with that of the bucket again");
     }
     drop(state);
+
     advance(shared, host);
     Ok(())
 }
@@ -128,6 +134,7 @@ pub(super) fn observe(shared: &Shared, host: &dyn Host) {
         }
         state.attempted = Some(Instant::now());
     }
+
     // Without a reading expiry only waits, and the requests for the catalog report what is wrong.
     let Ok(probe) = shared.bucket.block_on(shared.bucket.head(Bucket::PROBE)) else { return };
     if shared.clock.reached_ms() < Some(probe.modified_ms) {

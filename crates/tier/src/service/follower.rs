@@ -70,7 +70,7 @@ struct Publication {
     queue_id: i32,
     last_log_offset: i64,
     start: Option<i64>,
-    /// Where it continues if it has no local messages.
+    /// Where the queue continues if it has no local messages.
     end: Option<(QueueType, i64)>,
 }
 
@@ -83,22 +83,29 @@ pub(super) fn update_or_warn(shared: &Shared, host: &dyn Host) {
 
 /// Brings the store up to date with the catalog in memory. This is cheap if nothing has changed.
 pub(super) fn update(shared: &Shared, host: &dyn Host) -> Result<()> {
-    let (mut follower, store) = (shared.follower.lock(), host.store());
+    let mut follower = shared.follower.lock();
+    let store = host.store();
     retention::update(shared, host);
     clock::advance(shared, host);
+
     let (catalog_version, catalog_shortenings, progress) = {
         let catalog = shared.catalog.read();
         (catalog.version(), catalog.shortenings(), catalog.progress().log_offset)
     };
+
     // An empty catalog proves nothing against what was verified: the URL may be wrong.
     let is_current = follower.is_current && catalog_version > 0;
     if follower.verified != Some((catalog_version, is_current)) {
         let found = agreement::compare(store, &shared.catalog, &shared.local.state(), is_current)?;
         follower.has_diverged = found.has_diverged;
         follower.verified = (found.verified.log_offset == progress).then_some((catalog_version, is_current));
-        // The next statement reports the error.
-        let _ = shared.local.update(|state| (state.verified, state.set_aside) = (found.verified, found.set_aside));
+        // The next write reports the error.
+        let _ = shared.local.update(|state| {
+            state.verified = found.verified;
+            state.set_aside = found.set_aside;
+        });
     }
+
     let is_saved = shared.local.update(|_| {}).inspect_err(|error| shared.report.lock().note_unsaved(error)).is_ok();
     let state = shared.local.state();
     let verified_to = state.verified.log_offset.min(progress);
@@ -123,20 +130,24 @@ pub(super) fn update(shared: &Shared, host: &dyn Host) -> Result<()> {
         continued = publish(shared, host, inputs, follower.published, changed);
         follower.published = continued.is_ok().then_some(inputs);
     }
+
     let fits_catalog = state.fits_catalog(shared.catalog_id());
     shared.lacks_catalog.store(!fits_catalog || takeover::has_skipped(shared, store, &state), Ordering::Relaxed);
+
     // Without the master's catalog, only a log that has lost no file is complete.
     let has_catalog = fits_catalog || store.log_min_offset() == 0;
     let is_complete = has_catalog && is_complete(&follower, store, &state, &shared.catalog.read());
     shared.set_complete(is_complete);
     store.set_archive_known(is_complete);
 
-    // If a full disk rejects the state file, the record that was compared must stay, so that a restart finds it again.
-    let compared_at = || state.verified.last_record().map_or(0, |record| record.log_offset).max(store.archived_to());
-    let deletable_to = match (follower.durable_version == catalog_version, is_saved) {
-        (true, true) => verified_to,
-        (true, false) => compared_at(),
-        (false, _) => store.archived_to(),
+    let deletable_to = if follower.durable_version != catalog_version {
+        store.archived_to()
+    } else if is_saved {
+        verified_to
+    } else {
+        // If a full disk rejects the state file, the compared record must stay, so that a restart finds it again.
+        let compared_at = state.verified.last_record().map_or(0, |record| record.log_offset);
+        compared_at.max(store.archived_to())
     };
     store.set_archived_to(deletable_to.min(verified_to));
     continued
@@ -144,16 +155,17 @@ pub(super) fn update(shared: &Shared, host: &dyn Host) -> Result<()> {
 
 /// Whether nothing before the start of the log can exist besides what is verified.
 fn is_complete(follower: &Follower, store: &Store, state: &State, catalog: &Catalog) -> bool {
-    let (verified_to, is_master) = (state.verified.log_offset, state.master_from.is_some());
+    let verified_to = state.verified.log_offset;
+    let is_master = state.master_from.is_some();
     // The local copy was lost, or an empty slave is about to begin in the middle of the log.
-    if catalog.progress().log_offset < verified_to || !is_master && store.log_max_offset() == 0 {
+    if catalog.progress().log_offset < verified_to || (!is_master && store.log_max_offset() == 0) {
         return false;
     }
+
+    let has_no_gap = store.log_min_offset() <= verified_to.max(state.first_log_start);
     let is_only_writer = is_master && !state.was_slave;
-    let is_unrelated = catalog.version() == 0 || verified_to == 0 && follower.has_diverged;
-    store.log_min_offset() <= verified_to.max(state.first_log_start)
-        || is_only_writer
-        || follower.is_current && is_unrelated
+    let is_unrelated = catalog.version() == 0 || (verified_to == 0 && follower.has_diverged);
+    has_no_gap || is_only_writer || (follower.is_current && is_unrelated)
 }
 
 fn publish(
@@ -167,23 +179,34 @@ fn publish(
     let catalog = shared.catalog.read();
     let (kept, gone): (Vec<_>, Vec<_>) =
         changed.into_iter().partition(|(topic, queue_id)| catalog.queue(topic, *queue_id).is_some());
-    let publications =
-        publications(shared, host, &catalog, inputs, outdated_queues(&catalog, inputs, published, &kept));
+    let outdated = outdated_queues(&catalog, inputs, published, &kept);
+    let publications = publications(shared, host, &catalog, inputs, outdated);
     drop(catalog);
 
-    gone.iter().for_each(|(topic, queue_id)| store.set_archived_from(topic, *queue_id, None));
-    let (mut result, mut has_continued) = (Ok(()), false);
+    for (topic, queue_id) in &gone {
+        store.set_archived_from(topic, *queue_id, None);
+    }
+
+    let mut result = Ok(());
+    let mut has_continued = false;
     for Publication { topic, queue_id, last_log_offset, start, end } in publications {
         let local_end = || store.queue(&topic, queue_id).map_or(0, |queue| queue.max_offset());
         let unreached_end = end.filter(|(_, end)| local_end() < *end);
-        // Read after the queue: a deletion is recorded before it removes the queue, which must not be created again.
-        let is_live = shared.local.deleted_before(&topic, queue_id) <= last_log_offset;
-        if let Some((queue_type, end)) = unreached_end.filter(|_| is_live) {
+
+        // A deletion is recorded before it removes the queue, which must not be created again. So the deletions are
+        // read after the queue.
+        if shared.local.deleted_before(&topic, queue_id) > last_log_offset {
+            store.set_archived_from(&topic, queue_id, None);
+            continue;
+        }
+
+        if let Some((queue_type, end)) = unreached_end {
             result = result.and(store.continue_queue_at(&topic, queue_id, queue_type, end));
             has_continued |= local_end() == end;
         }
-        store.set_archived_from(&topic, queue_id, start.filter(|_| is_live));
+        store.set_archived_from(&topic, queue_id, start);
     }
+
     if has_continued {
         result = result.and(store.sync_queues());
     }
@@ -216,6 +239,7 @@ fn publications(
         Some((*latest_ms, segment.log.end))
     });
     let latest = Vec::from_iter(latest);
+
     let publication = |(topic, queue_id, queue): CatalogQueue<'_>| {
         let expiry_ms = shared.expiry_ms(host, catalog, topic);
         let expired = &latest[..latest.partition_point(|(latest_ms, _)| *latest_ms < expiry_ms)];

@@ -73,6 +73,7 @@ impl Local {
         }
         state.was_slave |= !is_master;
         state.master_from = is_master.then(|| state.master_from.unwrap_or(store.log_max_offset()));
+
         let mut hidden = Hidden::default();
         hidden.replace(&state.deletions());
         let inner = Mutex::new(Inner { state, saved, term: is_master.then(Term::default), term_count: 0 });
@@ -95,7 +96,8 @@ impl Local {
         self.save(&mut inner)
     }
 
-    /// Records that the master of `term` holds the catalog. It needs to be a slave again before it may replace another.
+    /// Records that the master of `term` holds the catalog. The broker must be a slave again before it may replace
+    /// another master.
     pub(super) fn took_over(&self, term: Term) {
         let mut inner = self.inner.lock();
         inner.state.was_slave = inner.term != Some(term);
@@ -108,6 +110,7 @@ impl Local {
         let epoch = election.as_ref().map_or(0, |election| election.epoch);
         inner.term = Some(Term { number: inner.term_count, epoch, known });
         inner.state.master_from = Some(log_end);
+
         // The log may have been truncated since this store's own deletions, but the election's fit it.
         if let Some(election) = election {
             inner.state.set_deletions(election.deletions);
@@ -121,18 +124,24 @@ impl Local {
         self.add(&mut self.inner.lock(), deletions);
     }
 
-    fn add(&self, inner: &mut Inner, MissingDeletions { uncommitted: mut deletions, unread }: MissingDeletions) {
-        let (waiting, mut hidden) = (inner.state.deletions(), self.hidden.write());
+    fn add(&self, inner: &mut Inner, missing: MissingDeletions) {
+        let MissingDeletions { uncommitted: mut deletions, unread } = missing;
+        let waiting = inner.state.deletions();
+        let mut hidden = self.hidden.write();
         hidden.replace(&waiting);
-        deletions
-            .retain(|new| hidden.topics.get(&new.topic).and_then(|ends| ends.get(&new.queue_id)) < Some(&new.log_end));
-        deletions.iter().chain(&unread).for_each(|deletion| hidden.insert(deletion));
+
+        deletions.retain(|new| !hidden.covers(new));
+        for deletion in deletions.iter().chain(&unread) {
+            hidden.insert(deletion);
+        }
         inner.state.set_deletions(waiting.into_iter().chain(deletions));
     }
 
     pub(super) fn demote(&self) {
         let mut inner = self.inner.lock();
-        (inner.term, inner.state.master_from, inner.state.was_slave) = (None, None, true);
+        inner.term = None;
+        inner.state.master_from = None;
+        inner.state.was_slave = true;
         self.save_or_postpone(&mut inner);
     }
 
@@ -142,11 +151,16 @@ impl Local {
         if inner.term.is_some() {
             let before = inner.state.deletions();
             let is_covered = |old: &Deletion| {
-                (&old.topic, old.queue_id) == (&deletion.topic, deletion.queue_id) && old.log_end <= deletion.log_end
+                old.topic == deletion.topic && old.queue_id == deletion.queue_id && old.log_end <= deletion.log_end
             };
             inner.state.set_deletions(before.iter().filter(|old| !is_covered(old)).chain([&deletion]).cloned());
-            self.save(&mut inner).inspect_err(|_| inner.state.set_deletions(before))?;
+
+            if let Err(error) = self.save(&mut inner) {
+                inner.state.set_deletions(before);
+                return Err(error);
+            }
         }
+
         self.hidden.write().insert(&deletion);
         Ok(())
     }
@@ -185,6 +199,12 @@ impl Local {
     }
 
     fn save(&self, inner: &mut Inner) -> Result<()> {
+        debug_assert_eq!(
+            inner.term.is_some(),
+            inner.state.master_from.is_some(),
+            "the state file would record another role than the broker has"
+        );
+
         if inner.saved.as_ref() != Some(&inner.state) {
             inner.state.save(&*self.disk, &self.directory)?;
             inner.saved = Some(inner.state.clone());
@@ -200,6 +220,12 @@ impl Local {
 }
 
 impl Hidden {
+    /// Whether the same queues are already hidden up to the deletion's log end.
+    fn covers(&self, deletion: &Deletion) -> bool {
+        let end = self.topics.get(&deletion.topic).and_then(|ends| ends.get(&deletion.queue_id));
+        end.is_some_and(|end| *end >= deletion.log_end)
+    }
+
     fn insert(&mut self, deletion: &Deletion) {
         let end = self.topics.entry(deletion.topic.clone()).or_default().entry(deletion.queue_id).or_insert(i64::MIN);
         *end = deletion.log_end.max(*end);
@@ -208,7 +234,9 @@ impl Hidden {
 
     fn replace(&mut self, deletions: &[Deletion]) {
         self.retain(|_| false);
-        deletions.iter().for_each(|deletion| self.insert(deletion));
+        for deletion in deletions {
+            self.insert(deletion);
+        }
     }
 
     fn retain(&mut self, is_kept: impl Fn(&Deletion) -> bool) {

@@ -164,15 +164,18 @@ impl Tier {
     /// Loads the local state, and attaches the archive to the host's store. Sends no request.
     pub fn open(location: Location<'_>, options: TierOptions, host: Arc<dyn Host>, is_master: bool) -> Result<Tier> {
         let Location { bucket, owner, disk, root } = location;
-        let (store, directory) = (host.store(), root.join(state::DIRECTORY));
+        let store = host.store();
+        let directory = root.join(state::DIRECTORY);
         let local = Local::load(Arc::clone(&disk), &directory, store, is_master)?;
         let log = Log::open(bucket.clone(), Some(owner), Some((disk, &directory)))?;
+
         let cache_bytes = options.memory_bytes / 2;
         store.set_deletes_unarchived(options.deletes_unuploaded);
         let shared = Arc::new(Shared::new(&host, bucket.clone(), Arc::clone(log.catalog()), local, options));
         let reader = Reader::new(bucket, Arc::clone(log.catalog()), Arc::clone(&shared) as _, cache_bytes);
         store.set_archive(Arc::new(VerifiedArchive { reader: Arc::clone(&reader), shared: Arc::clone(&shared) }));
         store.set_archived_to(0);
+
         shared.follower.lock().durable_version = log.catalog().read().version();
         shared.set_catalog_id(log.catalog_id());
         if let Some(term) = shared.local.term() {
@@ -180,6 +183,7 @@ impl Tier {
             shared.local.add_deletions(missing_deletions(&shared, &*host));
         }
         follower::update_or_warn(&shared, &*host);
+
         let (alive, running) = watch::channel(());
         let worker = Mutex::new(Some(Worker::new(Arc::clone(&host), Arc::clone(&shared), log, alive)));
         Ok(Tier { host, shared, reader, worker, thread: Mutex::default(), running })
@@ -208,10 +212,12 @@ impl Tier {
     /// Begins a term as master. The broker must append nothing until [`Tier::begin_appending`] allows it. May wait
     /// for the disk, and for a second for the bucket.
     pub fn promote(&self, election: Option<Election>) {
-        let (shared, store) = (&*self.shared, self.host.store());
+        let shared = &*self.shared;
+        let store = self.host.store();
         if shared.is_read_only.load(Ordering::Acquire) {
             return;
         }
+
         follower::update_or_warn(shared, &*self.host);
         let has_records = store.log_min_offset() < store.log_max_offset();
         let is_informed = has_records && shared.follower.lock().is_current;
@@ -220,12 +226,16 @@ impl Tier {
             shared.wait_for_refresh(PROMOTION_WAIT_MAX);
             timeout = timeout.min(CHECK_TIMEOUT - PROMOTION_WAIT_MAX);
         }
+
         // The thread must not see the term before the gate does.
         let follower = shared.follower.lock();
         let known = local::Known { generation: shared.catalog.read().generation(), is_current: follower.is_current };
         shared.local.promote(store.log_max_offset(), known, election, missing_deletions(shared, &*self.host));
-        shared.local.term().inspect(|term| shared.gate.begin(*term, timeout));
+        if let Some(term) = shared.local.term() {
+            shared.gate.begin(term, timeout);
+        }
         drop(follower);
+
         follower::update_or_warn(shared, &*self.host);
         shared.wake();
     }
@@ -240,16 +250,20 @@ impl Tier {
     /// Applies changed settings. At a master, a changed retention or reclaim delay counts as an operator's choice.
     pub fn set_options(&self, options: TierOptions) {
         self.host.store().set_deletes_unarchived(options.deletes_unuploaded);
-        let (new, retention) = (Arc::new(options), &self.shared.retention);
+        let new = Arc::new(options);
+        let retention = &self.shared.retention;
         let old = self.shared.options.swap(Arc::clone(&new));
+
         // Turning deletion off and on again does not say that this broker's retention is the right one.
-        let (old_ms, new_ms) = (old.default_reserved_ms, new.default_reserved_ms);
+        let old_ms = old.default_reserved_ms;
+        let new_ms = new.default_reserved_ms;
         if old_ms != new_ms && old_ms.max(new_ms) != FOREVER_MS {
             retention.choose_default(self.shared.local.term());
         }
         if old.reclaim_delay_ms != new.reclaim_delay_ms {
             retention.choose_delay(self.shared.local.term());
         }
+
         retention::update(&self.shared, &*self.host);
         retention.note_change();
         self.shared.wake();
@@ -341,6 +355,7 @@ impl Tier {
     pub fn stop(&self) {
         self.shared.stop(Stop::Now);
         self.bucket().close();
+
         if self.thread.lock().take().is_some_and(|thread| thread.join().is_err()) {
             tracing::error!("the thread broker-tier panicked");
         }
@@ -355,7 +370,8 @@ impl Drop for Tier {
 
 /// The host's deletions that the catalog may lack. A master commits a deletion before it uploads the log after it.
 fn missing_deletions(shared: &Shared, host: &dyn Host) -> MissingDeletions {
-    let (verified_to, log_start) = (shared.local.state().verified.log_offset, host.store().log_min_offset());
+    let verified_to = shared.local.state().verified.log_offset;
+    let log_start = host.store().log_min_offset();
     let later = host.deletions().into_iter().filter(|deletion| deletion.log_end >= verified_to);
     let (uncommitted, unread) = later.partition(|deletion| deletion.log_end >= log_start);
     MissingDeletions { uncommitted, unread }

@@ -103,7 +103,8 @@ impl Shared {
     }
 
     pub(super) fn catalog_id(&self) -> Option<u64> {
-        Some(self.catalog_id.load(Ordering::Acquire)).filter(|id| *id != 0)
+        let id = self.catalog_id.load(Ordering::Acquire);
+        (id != 0).then_some(id)
     }
 
     pub(super) fn set_catalog_id(&self, id: Option<u64>) {
@@ -153,7 +154,7 @@ impl Shared {
         signals.is_woken = false;
     }
 
-    /// Makes the thread's next step read the catalog. It is not woken, so failing reads cause few requests.
+    /// Makes the thread's next step read the catalog. The thread is not woken, so failing reads cause few requests.
     pub(super) fn request_refresh(&self) {
         self.signals.lock().wants_refresh = true;
     }
@@ -166,7 +167,8 @@ impl Shared {
     pub(super) fn wait_for_refresh(&self, timeout: Duration) {
         let mut signals = self.signals.lock();
         let count = signals.refresh_count;
-        (signals.wants_refresh, signals.is_woken) = (true, true);
+        signals.wants_refresh = true;
+        signals.is_woken = true;
         self.signaled.notify_all();
         self.signaled.wait_while_for(&mut signals, |signals| signals.refresh_count == count, timeout);
     }
@@ -178,7 +180,8 @@ impl Shared {
     pub(super) fn request_round(&self) -> u64 {
         self.signal(|signals| {
             signals.requested_round += 1;
-            (signals.wants_refresh, signals.is_woken) = (true, true);
+            signals.wants_refresh = true;
+            signals.is_woken = true;
         });
         self.signals.lock().requested_round
     }

@@ -62,15 +62,21 @@ impl Status {
     }
 
     pub(super) fn collect(shared: &Shared, host: &dyn Host, reads: ReadCounters) -> Status {
-        let (complete_ms, segment_count, bytes) = {
-            let catalog = shared.catalog.read();
-            let segments = catalog.segments();
-            (catalog.progress().complete_ms, segments.len(), segments.iter().map(|segment| segment.bytes).sum())
-        };
-        let (store, uploaded_to) = (host.store(), shared.verified_to());
+        let catalog = shared.catalog.read();
+        let complete_ms = catalog.progress().complete_ms;
+        let segment_count = catalog.segments().len();
+        let bytes = catalog.segments().iter().map(|segment| segment.bytes).sum();
+        drop(catalog);
+
+        let store = host.store();
+        let uploaded_to = shared.verified_to();
         let lag_bytes = (confirmed_end(store) - uploaded_to.max(store.log_min_offset())).max(0) as u64;
+
         let report = shared.report.lock();
-        let oldest = report.oldest.filter(|_| lag_bytes > 0);
+        let lag_ms = match report.oldest {
+            Some((_, stored_ms)) if lag_bytes > 0 => host.now_ms().saturating_sub(stored_ms).max(0),
+            _ => 0,
+        };
         Status {
             url: shared.bucket.url().to_owned(),
             is_uploader: report.is_uploader,
@@ -78,7 +84,7 @@ impl Status {
             error_count: report.error_count,
             uploaded_to,
             lag_bytes,
-            lag_ms: oldest.map_or(0, |(_, stored_ms)| host.now_ms().saturating_sub(stored_ms).max(0)),
+            lag_ms,
             complete_ms,
             segment_count,
             bytes,
@@ -98,10 +104,13 @@ impl super::Tier {
 
 impl Report {
     /// Records the outcome of a step, and logs it if the kind of problem has changed.
-    pub(super) fn note(&mut self, error: Option<Error>) {
+    pub(super) fn note(&mut self, mut error: Option<Error>) {
         self.error_count += u64::from(error.is_some());
         self.can_upload = self.is_uploader && error.is_none() && !self.are_uploads_failing;
-        let error = error.or(self.task_error.clone().filter(|_| self.is_uploader));
+        if error.is_none() && self.is_uploader {
+            error = self.task_error.clone();
+        }
+
         match (&error, &self.error) {
             (Some(new), Some(old)) if new.kind == old.kind => {}
             (Some(new), _) if new.needs_operator() => {
@@ -115,7 +124,8 @@ impl Report {
     }
 
     pub(super) fn set_task_error(&mut self, error: Option<Error>, are_uploads_failing: bool) {
-        (self.task_error, self.are_uploads_failing) = (error, are_uploads_failing);
+        self.task_error = error;
+        self.are_uploads_failing = are_uploads_failing;
     }
 
     /// Logs the first failure to write the state file.
@@ -133,14 +143,20 @@ pub(super) fn measure_lag(shared: &Shared, host: &dyn Host) {
     if shared.report.lock().oldest.is_some_and(|(log_offset, _)| log_offset == first) {
         return;
     }
-    let oldest =
-        (first < confirmed_end(store)).then(|| (first, stored_ms(store, first).unwrap_or_else(|| host.now_ms())));
+
+    let mut oldest = None;
+    if first < confirmed_end(store) {
+        let first_ms = stored_ms(store, first).unwrap_or_else(|| host.now_ms());
+        oldest = Some((first, first_ms));
+    }
     shared.report.lock().oldest = oldest;
 }
 
 /// The store time of the local record at a log offset, if one starts there.
 pub(super) fn stored_ms(store: &Store, log_offset: i64) -> Option<i64> {
-    Some(RecordView::parse(&store.local_record(log_offset).ok()?).ok()?.store_timestamp_ms)
+    let record = store.local_record(log_offset).ok()?;
+    let view = RecordView::parse(&record).ok()?;
+    Some(view.store_timestamp_ms)
 }
 
 /// The end of the part of the log that is never truncated.

@@ -38,7 +38,7 @@ struct Choices {
     delay: Option<Term>,
     /// Whether another master has used the catalog, with a default retention that it did not record.
     has_unknown_predecessor: bool,
-    /// What the host was last told of: the catalog's retention version and generation, and the default.
+    /// What the host was last told of: the catalog's retention version and generation, and the default retention.
     announced: Option<(u64, u64, i64)>,
 }
 
@@ -86,6 +86,7 @@ impl Retention {
         let is_chosen = host.is_reserve_time_chosen(topic);
         let recorded = catalog.reserved_ms(topic);
         let Some(own) = own_reserved_ms(host, topic) else { return recorded };
+
         let length_ms = |reserved_ms: Option<i64>| reserved_ms.unwrap_or_else(|| self.default_ms());
         // An unlimited default may only stand in for one that is unknown or invalid.
         let lengthens = length_ms(own) >= length_ms(recorded) && (own.is_some() || self.default_ms() != FOREVER_MS);
@@ -104,13 +105,17 @@ fn own_reserved_ms(host: &dyn Host, topic: &str) -> Option<Option<i64>> {
 
 /// Decides the default retention again, and tells the host if a topic's reserve time may have changed.
 pub(super) fn update(shared: &Shared, host: &dyn Host) {
-    let (term, state) = (shared.local.term(), shared.local.state());
-    let (mut choices, catalog) = (shared.retention.choices.lock(), shared.catalog.read());
+    let term = shared.local.term();
+    let state = shared.local.state();
+    let mut choices = shared.retention.choices.lock();
+    let catalog = shared.catalog.read();
     choices.has_unknown_predecessor |= catalog.default_retention().is_none()
         && !catalog.segments().is_empty()
         && catalog.writer().is_some_and(|(_, address)| address != host.address());
+
     let options = shared.options.load();
-    let (own_ms, origin) = (options.default_reserved_ms, host.retention_origin());
+    let own_ms = options.default_reserved_ms;
+    let origin = host.retention_origin();
     let may_shorten = || term.is_some() && (choices.default == term || has_changed(shared, host, &catalog, &state));
     let default_ms = match (origin, catalog.default_retention()) {
         (Origin::Invalid, _) => FOREVER_MS,
@@ -124,10 +129,13 @@ pub(super) fn update(shared: &Shared, host: &dyn Host) {
             if has_messages_before(&catalog, expired_ms) { FOREVER_MS } else { own_ms }
         }
     };
+
     shared.retention.default_ms.store(default_ms, Ordering::Relaxed);
     let current = Some((catalog.retention_version(), catalog.generation(), default_ms));
     let is_news = std::mem::replace(&mut choices.announced, current) != current;
-    drop((choices, catalog));
+    drop(choices);
+    drop(catalog);
+
     if is_news {
         host.retention_changed();
     }
@@ -148,8 +156,11 @@ fn has_changed(shared: &Shared, host: &dyn Host, catalog: &Catalog, state: &Stat
 /// Whether a topic without its own reserve time has live messages that were stored before a time.
 fn has_messages_before(catalog: &Catalog, time_ms: i64) -> bool {
     catalog.queues().any(|(topic, _, queue)| {
-        let first_at = queue.marks.first().filter(|_| queue.has_all_marks()).map(|mark| mark.log_offset);
-        let segment = catalog.segment_at(first_at.unwrap_or(queue.live_from));
+        let first_at = match queue.marks.first() {
+            Some(mark) if queue.has_all_marks() => mark.log_offset,
+            _ => queue.live_from,
+        };
+        let segment = catalog.segment_at(first_at);
         let stored_by_ms = segment.map_or(queue.last_ms, |segment| segment.last_ms.min(queue.last_ms));
         !queue.offsets.is_empty() && stored_by_ms < time_ms && catalog.reserved_ms(topic).is_none()
     })

@@ -37,31 +37,43 @@ struct Plan {
 impl Recorder {
     /// After it has succeeded, the catalog's retention may be enforced.
     pub(in crate::service) fn step(&mut self, session: &mut Session) -> Result<()> {
-        let (shared, host) = (&*session.shared.clone(), &*session.host.clone());
+        let shared = &*session.shared.clone();
+        let host = &*session.host.clone();
         super::update(shared, host);
+
         let versions = (host.topics_version(), shared.catalog.read().version(), shared.retention.version());
         if self.checked != Some(versions) {
             self.record(session)?;
             self.checked = Some(versions);
         }
+
         let changes = self.review_holds(shared, host);
-        if changes.is_empty() { Ok(()) } else { session.commit(changes) }
+        if !changes.is_empty() {
+            session.commit(changes)?;
+        }
+        Ok(())
     }
 
     fn record(&mut self, session: &mut Session) -> Result<()> {
-        let (shared, host) = (&*session.shared.clone(), &*session.host.clone());
+        let shared = &*session.shared.clone();
+        let host = &*session.host.clone();
         let default = wanted_default(shared, host);
         let Plan { changes, changed } = plan(shared, host, default);
         if !changes.is_empty() {
             session.commit(changes)?;
         }
+
         // If this is lost, a changed setting needs a request to apply.
         let _ = shared.local.update(|state| {
-            if let Some(default) = default.filter(|default| default.generation == state.generation) {
-                (state.retention_generation, state.retention_address) = (default.generation, host.address());
+            if let Some(default) = default
+                && default.generation == state.generation
+            {
+                state.retention_generation = default.generation;
+                state.retention_address = host.address();
             }
             shared.retention.settle_configured(state);
         });
+
         for (scope, reserved_ms) in changed {
             match Shortening::of(shared, host, &scope) {
                 Some(shortening) => tracing::warn!("{shortening}"),
@@ -75,16 +87,22 @@ impl Recorder {
     /// Removes the holds that have ended by the bucket's clock and by one of this broker's. A master with a shorter
     /// reclaim delay than theirs ends them sooner only if an operator has set that delay in this term.
     fn review_holds(&mut self, shared: &Shared, host: &dyn Host) -> Vec<Change> {
-        let Some(bucket_ms) = shared.clock.reached_ms().filter(|_| host.retention_origin() != Origin::Invalid) else {
+        let Some(bucket_ms) = shared.clock.reached_ms() else { return Vec::new() };
+        if host.retention_origin() == Origin::Invalid {
             return Vec::new();
-        };
-        let (term, own_ms) = (shared.local.term(), shared.options.load().reclaim_delay_ms);
+        }
+
+        let term = shared.local.term();
+        let own_ms = shared.options.load().reclaim_delay_ms;
         let is_chosen = term.is_some() && shared.retention.choices.lock().delay == term;
-        let (seen, mut changes) = (std::mem::take(&mut self.held_since), Vec::new());
+
+        let seen = std::mem::take(&mut self.held_since);
+        let mut changes = Vec::new();
         for (scope, hold) in shared.catalog.read().holds() {
             let key = (SmolStr::from(scope), hold.since_ms);
             let seen_at = seen.get(&key).copied().unwrap_or_else(Instant::now);
             self.held_since.insert(key, seen_at);
+
             let delay_ms = if is_chosen { own_ms } else { own_ms.max(hold.delay_ms) };
             let broker_ms = host.now_ms().max(hold.since_ms.saturating_add(seen_at.elapsed().as_millis() as i64));
             if bucket_ms.min(broker_ms) >= hold.since_ms.saturating_add(delay_ms) {
@@ -102,7 +120,8 @@ impl Recorder {
 
     /// Warns once of each setting that is shorter than the retention that applies.
     fn report_overruled(&mut self, shared: &Shared, host: &dyn Host) {
-        let (default_ms, own_ms) = (shared.retention.default_ms(), shared.options.load().default_reserved_ms);
+        let default_ms = shared.retention.default_ms();
+        let own_ms = shared.options.load().default_reserved_ms;
         let mut is_new = |scope: &str, own| self.reported.insert(scope.into(), own) != Some(own);
         if own_ms < default_ms && host.retention_origin() != Origin::Invalid && is_new(DEFAULT_SCOPE, Some(own_ms)) {
             tracing::warn!(
@@ -114,6 +133,7 @@ impl Recorder {
                 Length(own_ms),
             );
         }
+
         let catalog = shared.catalog.read();
         for topic in catalog.topics_with_messages() {
             let Some(own) = super::own_reserved_ms(host, topic) else { continue };
@@ -133,7 +153,8 @@ impl Recorder {
 /// The reserve times of the topics that get their first messages with this segment. They belong into the same entry,
 /// because from then on the catalog decides. If messages have expired already, the reserve time counts as a shortening.
 pub(in crate::service) fn first_reserve_times(shared: &Shared, host: &dyn Host, built: &Built) -> Vec<Change> {
-    let (catalog, mut changes) = (shared.catalog.read(), Vec::new());
+    let catalog = shared.catalog.read();
+    let mut changes = Vec::new();
     let topics = built.runs.chunk_by(|one, other| one.topic == other.topic).map(|runs| &runs[0].topic);
     for topic in topics.filter(|topic| !catalog.has_messages(topic)) {
         let wanted = shared.retention.reserved_ms(host, &catalog, topic);
@@ -141,8 +162,12 @@ pub(in crate::service) fn first_reserve_times(shared: &Shared, host: &dyn Host, 
             continue;
         }
         changes.push(Change::Reserve(topic.clone(), wanted));
-        let (kept_ms, age_ms) = (catalog.kept_ms(topic), host.now_ms().saturating_sub(built.segment.first_ms));
-        if let Some(reserved_ms) = wanted.filter(|reserved_ms| *reserved_ms < kept_ms.min(age_ms)) {
+
+        let kept_ms = catalog.kept_ms(topic);
+        let age_ms = host.now_ms().saturating_sub(built.segment.first_ms);
+        if let Some(reserved_ms) = wanted
+            && reserved_ms < kept_ms.min(age_ms)
+        {
             tracing::warn!(
                 "the first upload of topic {topic} may have messages that are older than its reserve.time of {}; they \
                  are not readable, and will be removed from the bucket after tieredStoreReclaimDelay unless it is raised",
@@ -158,19 +183,28 @@ pub(in crate::service) fn first_reserve_times(shared: &Shared, host: &dyn Host, 
 fn wanted_default(shared: &Shared, host: &dyn Host) -> Option<DefaultRetention> {
     let term = shared.local.term();
     let is_chosen = term.is_some() && shared.retention.choices.lock().default == term;
-    let (catalog, reserved_ms) = (shared.catalog.read(), shared.retention.default_ms());
-    match catalog.default_retention() {
-        recorded if host.retention_origin() == Origin::Invalid => recorded,
+    let catalog = shared.catalog.read();
+    let reserved_ms = shared.retention.default_ms();
+    let recorded = catalog.default_retention();
+    if host.retention_origin() == Origin::Invalid {
+        return recorded;
+    }
+
+    match recorded {
         Some(recorded) if recorded.reserved_ms == reserved_ms && !is_chosen => Some(recorded),
         _ => Some(DefaultRetention { reserved_ms, generation: catalog.generation() }),
     }
 }
 
 fn plan(shared: &Shared, host: &dyn Host, default: Option<DefaultRetention>) -> Plan {
-    let (catalog, mut plan) = (shared.catalog.read(), Plan::default());
+    let catalog = shared.catalog.read();
+    let mut plan = Plan::default();
     let hold = |scope: &str| new_hold(shared, host, catalog.kept_ms(scope));
     let default_ms = default.map_or(FOREVER_MS, |default| default.reserved_ms);
-    if let Some(default) = default.filter(|default| Some(*default) != catalog.default_retention()) {
+
+    if let Some(default) = default
+        && Some(default) != catalog.default_retention()
+    {
         plan.changes.extend(default.changes());
         if default_ms != catalog.default_reserved_ms() {
             // A new catalog has nothing to hold.
@@ -178,6 +212,7 @@ fn plan(shared: &Shared, host: &dyn Host, default: Option<DefaultRetention>) -> 
             plan.change(&catalog, DEFAULT_SCOPE, default_ms, is_used.then(|| hold(DEFAULT_SCOPE)));
         }
     }
+
     let topics: BTreeSet<_> = catalog.topics_with_messages().collect();
     for &topic in &topics {
         let wanted = shared.retention.reserved_ms(host, &catalog, topic);
@@ -186,6 +221,7 @@ fn plan(shared: &Shared, host: &dyn Host, default: Option<DefaultRetention>) -> 
             plan.change(&catalog, topic, wanted.unwrap_or(default_ms), Some(hold(topic)));
         }
     }
+
     let unused = catalog.reserved().filter(|(topic, _)| !topics.contains(topic));
     plan.changes.extend(unused.map(|(topic, _)| Change::Reserve(topic.clone(), None)));
     plan

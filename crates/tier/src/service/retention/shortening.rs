@@ -31,35 +31,48 @@ impl Shortening {
     /// `None` unless the bucket keeps the scope's messages for longer than they are readable. The result is the same
     /// before and after the master has recorded the change.
     pub(in crate::service) fn of(shared: &Shared, host: &dyn Host, scope: &str) -> Option<Shortening> {
-        let (latest_ms, delay_ms) = (shared.clock.latest_ms(host), shared.options.load().reclaim_delay_ms);
-        let (catalog, retention) = (shared.catalog.read(), &shared.retention);
+        let latest_ms = shared.clock.latest_ms(host);
+        let delay_ms = shared.options.load().reclaim_delay_ms;
+        let catalog = shared.catalog.read();
+        let retention = &shared.retention;
         let own_ms = |topic: &str| retention.reserved_ms(host, &catalog, topic);
         let own = if scope == DEFAULT_SCOPE { None } else { own_ms(scope) };
-        let (reserved_ms, kept_ms) = (own.unwrap_or(retention.default_ms()), catalog.kept_ms(scope));
+        let reserved_ms = own.unwrap_or(retention.default_ms());
+        let kept_ms = catalog.kept_ms(scope);
         if kept_ms <= reserved_ms {
             return None;
         }
-        let topics: Vec<&str> = match scope {
-            DEFAULT_SCOPE => {
-                catalog.topics_with_messages().map(SmolStr::as_str).filter(|topic| own_ms(topic).is_none()).collect()
-            }
-            topic => catalog.has_messages(topic).then_some(topic).into_iter().collect(),
+
+        let topics: Vec<&str> = if scope == DEFAULT_SCOPE {
+            catalog.topics_with_messages().map(SmolStr::as_str).filter(|topic| own_ms(topic).is_none()).collect()
+        } else if catalog.has_messages(scope) {
+            vec![scope]
+        } else {
+            Vec::new()
         };
         if topics.is_empty() {
             return None;
         }
 
-        let (segments, now_ms) = (catalog.segments(), shared.clock.expiry_now_ms(host));
+        let segments = catalog.segments();
+        let now_ms = shared.clock.expiry_now_ms(host);
         let gone = segments.iter().take_while(|one| one.last_ms < now_ms.saturating_sub(kept_ms)).last();
         let expired = segments.iter().rfind(|one| one.first_ms < now_ms.saturating_sub(reserved_ms));
-        let [from, to] = [gone, expired].map(|segment| segment.map_or(0, |segment| segment.log.end));
-        let sizes = topics.iter().map(|topic| size_within(&catalog, topic, from..to));
-        let (message_count, bytes) = sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1));
+        let from = gone.map_or(0, |segment| segment.log.end);
+        let to = expired.map_or(0, |segment| segment.log.end);
+
+        let mut message_count = 0;
+        let mut bytes = 0;
+        for topic in topics {
+            let (topic_count, topic_bytes) = size_within(&catalog, topic, from..to);
+            message_count += topic_count;
+            bytes += topic_bytes;
+        }
 
         let is_recorded = catalog.reserved_ms(scope).unwrap_or(catalog.default_reserved_ms()) == reserved_ms;
-        let until_ms = match catalog.hold(scope).or(catalog.hold(DEFAULT_SCOPE)).filter(|_| is_recorded) {
-            Some(hold) => hold.since_ms.saturating_add(hold.delay_ms),
-            None => latest_ms.saturating_add(delay_ms),
+        let until_ms = match catalog.hold(scope).or(catalog.hold(DEFAULT_SCOPE)) {
+            Some(hold) if is_recorded => hold.since_ms.saturating_add(hold.delay_ms),
+            _ => latest_ms.saturating_add(delay_ms),
         };
         Some(Shortening { scope: scope.into(), reserved_ms, message_count, bytes, until_ms })
     }
@@ -67,7 +80,8 @@ impl Shortening {
 
 /// The number of a topic's messages in a range of the log, and their share of its bytes.
 fn size_within(catalog: &Catalog, topic: &str, log: std::ops::Range<i64>) -> (u64, u64) {
-    let (mut count, mut total) = (0, 0);
+    let mut count = 0;
+    let mut total = 0;
     for (_, queue) in catalog.queues_of(topic) {
         count += (offset_at(queue, log.end) - offset_at(queue, log.start)).max(0).unsigned_abs();
         total += queue.offsets.end.abs_diff(queue.offsets.start);
@@ -86,7 +100,7 @@ fn offset_at(queue: &QueueState, log_offset: i64) -> i64 {
 
 impl fmt::Display for Shortening {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // It may have been raised, but not to the length that is held.
+        // The retention may have been raised, but not to the length that is held.
         let change = if self.message_count == 0 { "now" } else { "shortened to" };
         write!(f, "the retention of {} is {change} {}: ", Scope(&self.scope), Length(self.reserved_ms))?;
         let until = jiff::Timestamp::from_second(self.until_ms / 1000).unwrap_or(jiff::Timestamp::MAX);
