@@ -9,13 +9,16 @@ impl CommitLog {
     /// The oldest file, which is deleted next, unless it is the only one. The last file is never deleted.
     pub(crate) fn oldest_path(&self) -> Option<PathBuf> {
         let segments = self.segments.read();
-        segments.front().filter(|_| segments.len() > 1).map(|segment| segment.path.clone())
+        if segments.len() <= 1 {
+            return None;
+        }
+        Some(segments[0].path.clone())
     }
 
     /// The log offset at which the leading run of files that satisfy `matches` ends, found by binary search. The last
     /// file is never part of that run.
     pub(crate) fn end_of_files(&self, matches: impl Fn(&Segment) -> bool) -> i64 {
-        // A copy, because `matches` may wait for the disk.
+        // The list is copied, because `matches` may wait for the disk.
         let segments: Vec<_> = self.segments.read().iter().cloned().collect();
         let Some((_, older)) = segments.split_last() else { return self.appended.value() };
         segments[older.partition_point(|segment| matches(segment))].start
@@ -30,11 +33,14 @@ impl CommitLog {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        path.parent().map_or(Ok(()), |directory| self.disk.sync_folder(directory))?;
+        if let Some(directory) = path.parent() {
+            self.disk.sync_folder(directory)?;
+        }
+
         let mut segments = self.segments.write();
         let gone = if segments.len() > 1 { segments.pop_front_if(|first| first.path == path) } else { None };
         drop(segments);
-        // Outside of the lock: unmapping a file takes time.
+        // Unmapping a file takes time, so the lock is released first.
         drop(gone);
         Ok(())
     }

@@ -17,12 +17,15 @@ impl Queue {
         if self.is_deleted() {
             return Ok(0);
         }
+
         self.correct_min_offset(files, log_min)?;
         self.ext_follow_log(files)?;
+
         let last_written = self.tail.lock().written - 1;
         let entries = files.entries_per_file(self.queue_type);
         let end = self.first().min(last_written) / entries;
         let first = self.origin.load(Ordering::Acquire) / entries;
+
         let mut deleted = 0;
         for number in files.numbers(self, first..end)? {
             deleted += usize::from(files.delete(self, number)?);
@@ -35,7 +38,8 @@ impl Queue {
     /// Bytes of its files.
     pub(crate) fn file_bytes(&self, files: &QueueFiles) -> u64 {
         let entries = files.entries_per_file(self.queue_type);
-        let (first, end) = (self.origin.load(Ordering::Acquire), self.tail.lock().written);
+        let first = self.origin.load(Ordering::Acquire);
+        let end = self.tail.lock().written;
         let count = (end + entries - 1) / entries - first / entries;
         count.max(0) as u64 * files.file_bytes(self.queue_type) as u64
     }
@@ -45,11 +49,13 @@ impl Queue {
         if self.first_log_offset.load(Ordering::Acquire) >= log_min {
             return Ok(());
         }
+
         // Entries added after this point are at or past the current end of the log.
         let (end, last) = {
             let tail = self.tail.lock();
             (self.end(), tail.last_entry(self.queue_type))
         };
+
         let mut first_log_offset = log_min;
         let mut first = end;
         if last.is_none_or(|last| last.log_end() > log_min) {
@@ -69,6 +75,7 @@ impl Queue {
                 first = self.partition_point(files, second..end, is_in_log)?;
             }
         }
+
         match &self.batch {
             None => self.set_local_min_offset(first),
             Some(positions) => self.set_batch_first(positions, files, first)?,

@@ -21,6 +21,7 @@ impl Index {
             state.deleted += count;
             state.files.drain(..count).collect()
         };
+
         for file in gone {
             tracing::info!(path = %file.path.display(), "deleted an index file");
             // A file that remains after an error is loaded again at the next start.

@@ -94,7 +94,9 @@ impl CleanOptions {
         // On a small disk, the deletion of a single file must not make a member look as if it had space.
         let margin = SPARE_MARGIN.max(file_bytes as f64 / capacity_bytes.max(1) as f64);
         let mut spare = limit - margin - used.log.max(used.queues);
-        if let Some(share) = used.share.filter(|_| self.is_forcible) {
+        if let Some(share) = used.share
+            && self.is_forcible
+        {
             spare = spare.min((self.share_forcible_ratio - SPARE_MARGIN - share) / f64::from(self.brokers_on_disk));
         }
         (spare * capacity_bytes as f64) as i64
@@ -170,8 +172,9 @@ impl Full {
                 *full = false;
             }
             need.is_scarce |= *full || ratio > options.forcible_ratio;
-            need.reclaim |= need.is_scarce || used.share.is_none() && ratio > options.reclaim_ratio;
+            need.reclaim |= need.is_scarce || (used.share.is_none() && ratio > options.reclaim_ratio);
         }
+
         if let Some(share) = used.share {
             need.is_scarce |= share > options.share_forcible_ratio;
             need.reclaim |= need.is_scarce || share > options.reclaim_ratio;

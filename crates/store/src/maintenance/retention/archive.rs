@@ -30,7 +30,8 @@ impl DeletionLimit {
 
     /// Whether the file that ends at `file_end` may be deleted. If not, deletion now waits for its upload.
     pub(super) fn admit(&self, file_end: i64, need: Need) -> bool {
-        // Stored first, so that an upload that completes at this moment is either seen here or resumes the deletion.
+        // The wait is stored first, so that an upload that completes at this moment is either seen here or resumes the
+        // deletion.
         self.awaited.store(file_end, Ordering::SeqCst);
         let is_admitted = self.covers(file_end) || self.may_lose(need);
         if is_admitted {
@@ -90,6 +91,7 @@ impl Store {
     /// The log offset up to which the log must be archived before retention can continue, if it is waiting.
     pub fn awaited_upload(&self) -> Option<i64> {
         let limit = &self.shared.clean.limit;
-        Some(limit.awaited.load(Ordering::SeqCst)).filter(|awaited| !limit.covers(*awaited))
+        let awaited = limit.awaited.load(Ordering::SeqCst);
+        if limit.covers(awaited) { None } else { Some(awaited) }
     }
 }

@@ -9,22 +9,31 @@ use parking_lot::Mutex;
 use crate::consume_queue::Queue;
 use crate::store::{Shared, Store};
 
-/// The end of the log file that retention last wanted to delete, and the queues that have uncopied records before it.
+/// The copies that retention waits for.
 #[derive(Default)]
-pub(crate) struct AwaitedCompaction(Mutex<(i64, Vec<Arc<Queue>>)>);
+pub(crate) struct AwaitedCompaction(Mutex<Awaited>);
+
+#[derive(Default)]
+struct Awaited {
+    /// The end of the log file that retention last wanted to delete.
+    file_end: i64,
+    /// The queues that have uncopied records before that end.
+    queues: Vec<Arc<Queue>>,
+}
 
 impl AwaitedCompaction {
     /// The log offset up to which retention needs a queue to be copied, if it waits for it.
     pub(crate) fn awaited_from(&self, queue: &Arc<Queue>) -> Option<i64> {
-        let (file_end, queues) = &*self.0.lock();
-        queues.iter().any(|awaited| Arc::ptr_eq(awaited, queue)).then_some(*file_end)
+        let awaited = self.0.lock();
+        let is_awaited = awaited.queues.iter().any(|other| Arc::ptr_eq(other, queue));
+        is_awaited.then_some(awaited.file_end)
     }
 }
 
 impl Store {
     /// The queues that must be [compacted](Store::compact) before retention can continue. Does not read the disk.
     pub fn queues_awaiting_compaction(&self) -> Vec<Arc<Queue>> {
-        let mut queues = self.shared.clean.compaction.0.lock().1.clone();
+        let mut queues = self.shared.clean.compaction.0.lock().queues.clone();
         queues.retain(|queue| self.shared.is_compacted(queue));
         queues
     }
@@ -33,17 +42,20 @@ impl Store {
 impl Shared {
     /// Whether the file that ends at `file_end` may be deleted. If not, deletion now waits for compaction.
     pub(super) fn is_copied(&self, file_end: i64) -> io::Result<bool> {
-        let mut awaited = Vec::new();
+        let mut queues = Vec::new();
         for queue in self.compacted_queues() {
-            match self.verify_compacted(&queue).and_then(|_| self.has_uncopied(&queue, file_end)) {
-                _ if queue.is_deleted() => {}
-                Ok(true) => awaited.push(queue),
-                Ok(false) => {}
-                Err(error) => return Err(error),
+            let has_uncopied = self.verify_compacted(&queue).and_then(|_| self.has_uncopied(&queue, file_end));
+            // The queue may have been deleted meanwhile, and then an error does not matter.
+            if queue.is_deleted() {
+                continue;
+            }
+            if has_uncopied? {
+                queues.push(queue);
             }
         }
-        let is_copied = awaited.is_empty();
-        *self.clean.compaction.0.lock() = (file_end, awaited);
+
+        let is_copied = queues.is_empty();
+        *self.clean.compaction.0.lock() = Awaited { file_end, queues };
         Ok(is_copied)
     }
 
@@ -53,10 +65,12 @@ impl Shared {
         if self.has_uncopied(queue, file_end)? {
             return Ok(false);
         }
+
         let mut awaited = self.clean.compaction.0.lock();
-        awaited.1.retain(|other| !Arc::ptr_eq(other, queue) && self.is_compacted(other));
-        let awaits_others = !awaited.1.is_empty();
+        awaited.queues.retain(|other| !Arc::ptr_eq(other, queue) && self.is_compacted(other));
+        let awaits_others = !awaited.queues.is_empty();
         drop(awaited);
+
         if !awaits_others {
             self.clean.is_urgent.store(true, Ordering::Release);
             self.signals.maintainer.wake();

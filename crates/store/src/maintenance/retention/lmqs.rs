@@ -18,15 +18,21 @@ impl Store {
         let empty = queues.unused_lmqs(REMOVED_MAX);
         let ends = empty.iter().map(|queue| (hash(&queue.topic), queue.max_offset()));
         queues.lmq_ends.record(&**disk, &options.root, ends)?;
+
         let mut count = 0;
         for queue in empty.iter().take_while(|_| !is_closed.load(Ordering::Acquire)) {
             // A pull creates an LMQ, but no file.
             let has_files = queue.max_offset() > 0;
             let remove_files = || {
+                if !has_files {
+                    return Ok(());
+                }
                 files.remove(queue)?;
                 files.remove_topic(&queue.topic)
             };
-            count += usize::from(queues.remove_unused_lmq(queue, || if has_files { remove_files() } else { Ok(()) })?);
+            if queues.remove_unused_lmq(queue, remove_files)? {
+                count += 1;
+            }
         }
         Ok(count)
     }
@@ -35,11 +41,12 @@ impl Store {
     /// offset. Returns the first `count_max` from the hash `from` on, in ascending order. Blocks on the disk.
     pub fn lmq_ends(&self, log_offset: i64, from: u64, count_max: usize) -> io::Result<Vec<(u64, i64)>> {
         let queues = &self.shared.queues;
-        // First, because an LMQ's end is recorded before it is removed.
+        // The existing LMQs are listed first, because an LMQ's end is recorded before it is removed.
         let lmqs = queues.lmqs(|queue| queue.max_offset() > 0 && hash(&queue.topic) >= from);
         let mut lmqs: Vec<_> = lmqs.into_iter().map(|queue| (hash(&queue.topic), queue)).collect();
         lmqs.sort_unstable_by_key(|(key, _)| *key);
         lmqs.truncate(count_max);
+
         let mut ends = queues.lmq_ends.page(from, count_max);
         for (key, queue) in lmqs {
             ends.push((key, self.offsets_in_log(&queue, 0, log_offset..i64::MAX)?.start));
@@ -53,14 +60,18 @@ impl Store {
     pub fn continue_lmqs(&self, ends: Vec<(u64, i64)>) -> io::Result<()> {
         let Shared { queues, tails, disk, options, maintenance, log, dispatch, .. } = &*self.shared;
         queues.lmq_ends.record(&**disk, &options.root, ends.into_iter())?;
+
         // Pulls have created these, or a refill has emptied them.
         let behind = queues.lmqs(|queue| queues.continued_at(queue) > Some(queue.max_offset()));
-        // Excludes snapshots of the queue ends.
+
+        // This lock excludes snapshots of the queue ends.
         let _maintenance = maintenance.lock();
         tails.forget()?;
         log.between_appends(|_| {
             let _dispatch = dispatch.lock();
-            behind.iter().for_each(|queue| queues.continue_lmq(queue));
+            for queue in &behind {
+                queues.continue_lmq(queue);
+            }
             Ok(())
         })
     }

@@ -1,12 +1,13 @@
 //! Retention: deleting expired files, and detecting a full disk.
 //!
 //! [`Shared::clean_step`] checks the time and the disk usage, and deletes at most one log file, the oldest. The queues
-//! and the index are then trimmed to the new start of the log. The [policy](crate::options::clean) decides what may be deleted, within the limit
-//! that the [`archive`], [`compaction`], [`pending`] messages and the broker's [`tables`] set.
+//! and the index are then trimmed to the new start of the log. The [policy](crate::options::clean) decides what may be
+//! deleted, within the limit that the [`archive`], [`compaction`], [`pending`] messages and the broker's [`tables`] set.
 //! Locks that appends need are held only to update a number or a list.
 
 use std::collections::VecDeque;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 
@@ -71,7 +72,7 @@ struct State {
     grace: Option<Pause>,
     /// The round in progress.
     round: Option<Round>,
-    /// Whether it waits for the answer to an inquiry, which wakes the thread.
+    /// Whether the round waits for the answer to an inquiry, which wakes the thread.
     awaits_answer: bool,
     /// Delay until the next round.
     rounds: Pause,
@@ -93,6 +94,15 @@ struct StepContext<'a> {
     now_ms: i64,
     need: Need,
     options: &'a CleanOptions,
+}
+
+/// One measurement of the disks.
+struct Measurement {
+    used: Used,
+    /// The capacity of the log's emptiest disk.
+    capacity_bytes: u64,
+    /// The capacity of all the log's disks.
+    total_bytes: u64,
 }
 
 /// One round of deleting log files.
@@ -191,19 +201,23 @@ impl Shared {
         let state = &mut *self.clean.state.lock();
         let need = self.check_disks(state, &options, now_ms);
         let context = StepContext { now_ms, need, options: &options };
+
         self.begin_round(state, &context);
         if let Some(round) = state.round
             && state.segments.is_over(now_ms)
         {
             state.round = self.delete_segment(state, round, &context);
         }
+
         self.persist_expired();
         self.settle_ends();
         self.follow_log(state, &context);
         self.keep_reserve(&options, now_ms);
-        let deletes = state.round.filter(|_| !state.awaits_answer).map(|_| state.segments.left_ms(now_ms));
-        let follows = (!state.queues.is_empty()).then(|| state.following.left_ms(now_ms));
-        deletes.into_iter().chain(follows).min()
+
+        let deletes = state.round.is_some() && !state.awaits_answer;
+        let deletion_ms = deletes.then(|| state.segments.left_ms(now_ms));
+        let trimming_ms = (!state.queues.is_empty()).then(|| state.following.left_ms(now_ms));
+        deletion_ms.into_iter().chain(trimming_ms).min()
     }
 
     /// Called after opening, when every queue starts where the log does. A full disk rejects messages from the start.
@@ -236,7 +250,7 @@ impl Shared {
 
     fn check_disks(&self, state: &mut State, options: &CleanOptions, now_ms: i64) -> Need {
         let before = state.full;
-        let (used, capacity_bytes, total_bytes) = match self.used(state, options) {
+        let Measurement { used, capacity_bytes, total_bytes } = match self.measure(state, options) {
             Ok(measured) => measured,
             Err(error) => {
                 self.update_coverage(options, DiskSpace::default(), now_ms);
@@ -247,6 +261,7 @@ impl Shared {
                 return Need::default();
             }
         };
+
         let reserve_bytes = (options.full_ratio.midpoint(1.0) - used.log.max(used.queues)) * capacity_bytes as f64;
         // Headroom must not cause the deletion of files that are not uploaded.
         let headroom =
@@ -254,6 +269,7 @@ impl Shared {
         let used = Used { log: used.log + headroom, ..used };
         let need = state.full.judge(used, options);
         state.grace = need.is_scarce.then(|| state.grace.unwrap_or(Pause::new(now_ms, HAND_OVER_GRACE_MS)));
+
         let file_bytes = self.options.segment_bytes;
         let space = DiskSpace {
             spare_bytes: options.spare_bytes(used, capacity_bytes, file_bytes),
@@ -262,36 +278,42 @@ impl Shared {
         };
         self.update_coverage(options, space, now_ms);
         self.clean.pending.allow_deliveries_until(self.log.appended.value().saturating_add(reserve_bytes as i64));
+
         let is_full = state.full.log || state.full.queues;
         self.clean.is_full.store(is_full, Ordering::Release);
-        match (before != state.full, is_full) {
-            (true, true) => {
+        debug_assert!(!is_full || need.is_scarce, "a full disk would reject messages without freeing space");
+        debug_assert!(!need.is_scarce || need.reclaim, "scarce space would not start a round of deletions");
+
+        if before != state.full {
+            if is_full {
                 tracing::error!(log = used.log, queues = used.queues, "the disk is full; rejecting messages");
+            } else {
+                tracing::info!(
+                    log = used.log,
+                    queues = used.queues,
+                    "the disk has free space again; accepting messages"
+                );
             }
-            (true, false) => tracing::info!(
-                log = used.log,
-                queues = used.queues,
-                "the disk has free space again; accepting messages"
-            ),
-            (false, _) => {}
         }
         need
     }
 
-    /// Returns the disk usage, the capacity of the log's emptiest disk, and that of all its disks. Also marks the log
-    /// directories that are too full for new files.
-    fn used(&self, state: &State, options: &CleanOptions) -> io::Result<(Used, u64, u64)> {
+    /// Measures the disks, and marks the log directories that are too full for new files.
+    fn measure(&self, state: &State, options: &CleanOptions) -> io::Result<Measurement> {
         let root = self.disk.usage(&self.options.root)?;
         let of_log = self.log_usages()?;
         let full = of_log.iter().filter(|(_, usage)| usage.used_ratio() > options.forcible_ratio);
         self.log.set_full_directories(full.map(|(directory, _)| directory.clone()).collect());
+
         let log = emptiest(&of_log).unwrap_or(root);
         let share = (options.brokers_on_disk > 1).then(|| {
             let own_bytes = self.log.file_bytes() + state.queue_bytes + self.index.file_bytes();
             own_bytes as f64 / (log.total_bytes / u64::from(options.brokers_on_disk)).max(1) as f64
         });
+
         let used = Used { log: log.used_ratio(), queues: root.used_ratio(), share };
-        Ok((used, log.capacity_bytes(), total_capacity_bytes(&of_log).max(log.capacity_bytes())))
+        let capacity_bytes = log.capacity_bytes();
+        Ok(Measurement { used, capacity_bytes, total_bytes: total_capacity_bytes(&of_log).max(capacity_bytes) })
     }
 
     /// Starts a deletion round if one is due and needed.
@@ -301,17 +323,20 @@ impl Shared {
         if state.round.is_some() || !(is_urgent || state.rounds.is_over(now_ms)) {
             return;
         }
+
         state.rounds = Pause::new(now_ms, options.interval_ms);
         self.expire_absent_files(options, now_ms);
         if options.brokers_on_disk > 1 {
             state.queue_bytes = self.queues.all().iter().map(|queue| queue.file_bytes(&self.files)).sum();
             state.queue_bytes += self.files.links.bytes();
         }
+
         // Only a request raises the count, and a race with one is harmless.
         let requested = self.clean.requested.load(Ordering::Acquire);
         if requested > 0 {
             self.clean.requested.store(requested - 1, Ordering::Release);
         }
+
         let is_scheduled = requested > 0 || options.hours.contain(now_ms, TimeZone::system());
         if is_scheduled || need.reclaim {
             state.round = Some(Round { left: options.segments_max.max(1), is_scheduled });
@@ -331,75 +356,11 @@ impl Shared {
             state.warn_of_low_space(need);
             return None;
         };
+
         let may_hand_over =
             state.grace.is_some_and(|grace| !grace.is_over(now_ms)) && self.epochs.get().is_some_and(Epochs::is_master);
-        let modified_ms = match self.disk.modified_ms(&path) {
-            // A file that an operator has removed is due at once. Its space is freed only when it is closed.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(i64::MIN),
-            result => result,
-        };
-        let outcome = modified_ms.and_then(|modified_ms| {
-            let is_old = options.is_old(modified_ms, now_ms);
-            let next_start = self.log.next_segment_start(self.log.min_offset());
-            let pending = &self.clean.pending;
-            // Timer messages can be carried forward, and popped ones read from the archive.
-            let is_kept = match pending.keeps() {
-                true => pending.is_referenced(next_start) && !need.is_scarce,
-                false => self.clean.is_kept(next_start),
-            };
-            let is_forced = options.is_forcible && need.is_scarce && !may_hand_over;
-            let is_unneeded = is_old && !is_kept || is_forced;
-            let has_tables = self.clean.keeps_for_tables(next_start, is_unneeded && need.is_scarce);
-            let is_due = is_unneeded && !has_tables;
-            if !is_due {
-                self.clean.limit.stop_waiting();
-                match pending.keeps() && options.is_forcible && need.reclaim {
-                    // The file is due soon, here and at the slaves, so it is emptied ahead of time.
-                    true => drop(pending.inquire(next_start)),
-                    false => pending.withdraw(),
-                }
-                return Ok(Outcome::NotDue);
-            }
-            if !self.clean.limit.admit(next_start, need) {
-                return Ok(Outcome::AwaitsUpload);
-            }
-            if !self.is_copied(next_start)? {
-                return Ok(Outcome::AwaitsCompaction);
-            }
-            let has_waiting = |lost: PendingCounts| lost.of(PendingKind::Delayed) + lost.of(PendingKind::Half) > 0;
-            let lost = match pending.judge(next_start, self.clean.limit.may_lose(need), self.clean.is_full()) {
-                // Like timer messages, delayed and half messages do not expire. The next round asks again.
-                Verdict::Delete(lost)
-                    if !is_forced && !pending.keeps() && lost.is_none_or(has_waiting) =>
-                {
-                    pending.withdraw();
-                    return Ok(Outcome::NotDue);
-                }
-                Verdict::Delete(lost) => lost,
-                Verdict::Wait => return Ok(Outcome::AwaitsAnswer),
-                Verdict::Keep(counts) => {
-                    // Carrying them forward needs space.
-                    self.release_reserve_if_needed();
-                    return Ok(Outcome::HasPending(counts));
-                }
-            };
-            if is_old && !is_kept {
-                // The record comes first, so that the file never looks missing, even after a crash.
-                self.note_expired_file(options, next_start, now_ms);
-            }
-            self.settle_and_delete(&path, next_start)?;
-            self.log_earliest_time();
-            tracing::info!(path = %path.display(), is_old, log_min = self.log.min_offset(), "deleted a commit log file");
-            pending.note_deleted(&path, lost);
-            if !self.clean.limit.covers(next_start) {
-                tracing::warn!(
-                    path = %path.display(),
-                    "deleted a commit log file before its upload, because disk space is low and \
-                     tieredStoreDeleteUnuploaded=true"
-                );
-            }
-            Ok(Outcome::Deleted)
-        });
+        let outcome = self.delete_if_allowed(&path, may_hand_over, context);
+
         state.awaits_answer = matches!(outcome, Ok(Outcome::AwaitsAnswer));
         match outcome {
             Ok(Outcome::Deleted) => {
@@ -449,6 +410,93 @@ impl Shared {
         }
     }
 
+    /// Deletes the oldest log file, unless it is not due or something keeps it. With `may_hand_over`, scarce space does
+    /// not yet force the deletion.
+    fn delete_if_allowed(&self, path: &Path, may_hand_over: bool, context: &StepContext<'_>) -> io::Result<Outcome> {
+        let StepContext { now_ms, need, options } = *context;
+        let pending = &self.clean.pending;
+        let modified_ms = match self.disk.modified_ms(path) {
+            // A file that an operator has removed is due at once. Its space is freed only when it is closed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => i64::MIN,
+            result => result?,
+        };
+        let is_old = options.is_old(modified_ms, now_ms);
+        let file_end = self.log.next_segment_start(self.log.min_offset());
+
+        let is_kept = if pending.keeps() {
+            // Timer messages can be carried forward, and popped ones read from the archive.
+            pending.is_referenced(file_end) && !need.is_scarce
+        } else {
+            self.clean.is_kept(file_end)
+        };
+        let is_expired = is_old && !is_kept;
+        let is_forced = options.is_forcible && need.is_scarce && !may_hand_over;
+        let is_unneeded = is_expired || is_forced;
+        let has_tables = self.clean.keeps_for_tables(file_end, is_unneeded && need.is_scarce);
+        if !is_unneeded || has_tables {
+            self.clean.limit.stop_waiting();
+            if pending.keeps() && options.is_forcible && need.reclaim {
+                // The file is due soon, here and at the slaves, so it is emptied ahead of time.
+                pending.inquire(file_end);
+            } else {
+                pending.withdraw();
+            }
+            return Ok(Outcome::NotDue);
+        }
+
+        if !self.clean.limit.admit(file_end, need) {
+            return Ok(Outcome::AwaitsUpload);
+        }
+        if !self.is_copied(file_end)? {
+            return Ok(Outcome::AwaitsCompaction);
+        }
+
+        let may_lose = self.clean.limit.may_lose(need);
+        let lost = match pending.judge(file_end, may_lose, self.clean.is_full()) {
+            Verdict::Delete(lost) => lost,
+            Verdict::Wait => return Ok(Outcome::AwaitsAnswer),
+            Verdict::Keep(counts) => {
+                // Carrying the pending messages forward needs space.
+                self.release_reserve_if_needed();
+                return Ok(Outcome::HasPending(counts));
+            }
+        };
+        debug_assert!(
+            !pending.keeps() || may_lose || lost.is_some_and(|lost| lost.is_empty()),
+            "a store that keeps pending messages would delete some without the operator's consent"
+        );
+
+        // Like timer messages, delayed and half messages do not expire. The next round asks again.
+        let may_have_waiting = lost.is_none_or(|lost| lost.of(PendingKind::Delayed) + lost.of(PendingKind::Half) > 0);
+        if may_have_waiting && !is_forced && !pending.keeps() {
+            pending.withdraw();
+            return Ok(Outcome::NotDue);
+        }
+
+        if is_expired {
+            // The record comes first, so that the file never looks missing, even after a crash.
+            self.note_expired_file(options, file_end, now_ms);
+        }
+        self.settle_and_delete(path, file_end)?;
+        self.note_deleted_file(path, file_end, is_old, lost);
+        Ok(Outcome::Deleted)
+    }
+
+    /// Reports a deleted log file, and what was lost with it.
+    fn note_deleted_file(&self, path: &Path, file_end: i64, is_old: bool, lost: Option<PendingCounts>) {
+        self.log_earliest_time();
+        tracing::info!(path = %path.display(), is_old, log_min = self.log.min_offset(), "deleted a commit log file");
+        self.clean.pending.note_deleted(path, lost);
+
+        if !self.clean.limit.covers(file_end) {
+            tracing::warn!(
+                path = %path.display(),
+                "deleted a commit log file before its upload, because disk space is low and \
+                 tieredStoreDeleteUnuploaded=true"
+            );
+        }
+    }
+
     /// Trims the queues and the index to the start of the log.
     fn follow_log(&self, state: &mut State, context: &StepContext<'_>) {
         let StepContext { now_ms, options, .. } = *context;
@@ -460,9 +508,11 @@ impl Shared {
                 state.warn_once(format!("cannot delete an expired index file: {error}"));
             }
         }
+
         if state.queues.is_empty() || !state.following.is_over(now_ms) {
             return;
         }
+
         let count = state.queues.len().min(QUEUES_PER_STEP);
         let batch: Vec<_> = state.queues.drain(..count).collect();
         let mut deleted = 0;
@@ -477,6 +527,7 @@ impl Shared {
                 }
             }
         }
+
         if has_failed {
             state.following = Pause::new(now_ms, options.retry_interval_ms);
         } else if deleted > 0 {
@@ -492,10 +543,10 @@ impl State {
         }
     }
 
-    fn warn_once(&mut self, of: String) {
-        if self.last_warning.as_ref() != Some(&of) {
-            tracing::warn!("{of}");
-            self.last_warning = Some(of);
+    fn warn_once(&mut self, warning: String) {
+        if self.last_warning.as_ref() != Some(&warning) {
+            tracing::warn!("{warning}");
+            self.last_warning = Some(warning);
         }
     }
 }

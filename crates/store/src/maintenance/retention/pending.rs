@@ -19,7 +19,7 @@ use crate::store::Store;
 
 /// How long a deletion that may lose pending messages waits for their count.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How long it lets the broker carry them forward, unless sends are rejected already.
+/// How long such a deletion lets the broker carry them forward, unless sends are rejected already.
 const CARRY_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Copies are copied again once other records of this fraction of their size were appended or dropped, or any after the
 /// pause. Otherwise a log with nothing but pending messages would be rewritten forever.
@@ -190,12 +190,15 @@ impl PendingGuard {
         self.keeps.load(Ordering::Relaxed)
     }
 
-    /// Opens an inquiry about the file that ends at `file_end`, unless there is one.
+    /// Opens an inquiry about the file that ends at `file_end`, unless there is one. Returns its age and its answer.
     pub(super) fn inquire(&self, file_end: i64) -> (Duration, Option<PendingCounts>) {
         let mut state = self.state.lock();
-        if let Some(open) = state.open.filter(|open| open.file_end == file_end) {
+        if let Some(open) = state.open
+            && open.file_end == file_end
+        {
             return (open.since.elapsed(), open.answer);
         }
+
         state.open = Some(Open { file_end, since: Instant::now(), answer: None });
         drop(state);
         if let Some(wake) = self.wake.get() {
@@ -217,6 +220,7 @@ impl PendingGuard {
         if !keeps && self.wake.get().is_none() {
             return Verdict::Delete(Some(PendingCounts::default()));
         }
+
         let (waited, answer) = self.inquire(file_end);
         match answer {
             Some(counts) if counts.is_empty() || !keeps => Verdict::Delete(answer),
@@ -232,16 +236,23 @@ impl PendingGuard {
         self.withdraw();
         let path = path.display();
         let Some(lost) = lost else {
-            return tracing::warn!(%path, "deleted a commit log file before its pending messages could be counted");
+            tracing::warn!(%path, "deleted a commit log file before its pending messages could be counted");
+            return;
         };
-        if !lost.is_empty() {
-            self.state.lock().deleted.0.iter_mut().zip(lost.0).for_each(|(sum, count)| *sum += count);
-            let remedy = match self.keeps() {
-                true => "disk space is low and tieredStoreDeleteUnuploaded=true",
-                false => "raise fileReservedTime, add disk space or turn on tiered storage to keep them",
-            };
-            tracing::warn!(%path, pending = %lost, "deleted a commit log file with pending messages; {remedy}");
+        if lost.is_empty() {
+            return;
         }
+
+        for (sum, count) in self.state.lock().deleted.0.iter_mut().zip(lost.0) {
+            *sum += count;
+        }
+
+        let remedy = if self.keeps() {
+            "disk space is low and tieredStoreDeleteUnuploaded=true"
+        } else {
+            "raise fileReservedTime, add disk space or turn on tiered storage to keep them"
+        };
+        tracing::warn!(%path, pending = %lost, "deleted a commit log file with pending messages; {remedy}");
     }
 
     /// Lets deliveries extend the log up to this offset, even if the disk is too full for producers.
@@ -304,11 +315,15 @@ impl Store {
 
     /// The inquiry that needs an answer, or a better one.
     pub fn inquiry(&self) -> Option<Inquiry> {
-        let (shared, keeps) = (&*self.shared, self.keeps_pending());
+        let shared = &*self.shared;
+        let keeps = self.keeps_pending();
         let Open { file_end, answer, .. } = shared.clean.pending.state.lock().open?;
         let is_dispatched = shared.dispatched.value() >= file_end.min(self.log_max_offset());
-        let is_open = is_dispatched && answer.is_none_or(|counts| keeps && !counts.is_empty());
-        is_open.then(|| Inquiry { file_end, is_archived: keeps && shared.clean.limit.covers(file_end) })
+        let needs_answer = answer.is_none_or(|counts| keeps && !counts.is_empty());
+        if !is_dispatched || !needs_answer {
+            return None;
+        }
+        Some(Inquiry { file_end, is_archived: keeps && shared.clean.limit.covers(file_end) })
     }
 
     /// Reports the pending messages of an inquiry's file. In a store that keeps them, "none" is final, so the records
@@ -316,12 +331,14 @@ impl Store {
     pub fn answer_inquiry(&self, inquiry: Inquiry, counts: PendingCounts) {
         let clean = &self.shared.clean;
         let mut state = clean.pending.state.lock();
-        let Some(open) = state.open.as_mut().filter(|open| open.file_end == inquiry.file_end) else { return };
-        if open.answer.is_some_and(|earlier| earlier.is_empty()) {
+        let Some(open) = &mut state.open else { return };
+        let is_final = open.answer.is_some_and(|earlier| earlier.is_empty());
+        if open.file_end != inquiry.file_end || is_final {
             return;
         }
         let earlier = open.answer.replace(counts);
         drop(state);
+
         if earlier.is_some() && counts.is_empty() {
             clean.is_urgent.store(true, Ordering::Release);
         }
@@ -338,6 +355,7 @@ impl Store {
         if !guard.keeps() || state.open.is_none_or(|open| open.file_end != inquiry.file_end) {
             return false;
         }
+
         let now = Lap {
             log_end: self.log_max_offset(),
             changed_bytes: self.shared.appended_bytes.load(Ordering::Relaxed)
@@ -354,6 +372,7 @@ impl Store {
             }
             *lap = now;
         }
+
         guard.carries_before.store(inquiry.file_end, Ordering::Release);
         true
     }
@@ -377,9 +396,10 @@ impl Store {
     /// use half of a full disk's reserve: otherwise a disk that they have filled would stay full.
     pub fn append_due(&self, staging: &mut Staging) {
         let has_reserve = || self.due_bytes_left().is_some_and(|bytes| bytes > 0);
-        match self.shared.clean.is_full() && !staging.is_empty() && has_reserve() {
-            true => self.append_to_reserve(staging),
-            false => self.append(staging),
+        if self.shared.clean.is_full() && !staging.is_empty() && has_reserve() {
+            self.append_to_reserve(staging);
+        } else {
+            self.append(staging);
         }
     }
 
@@ -411,9 +431,15 @@ impl Store {
     pub fn pending_statistics(&self) -> PendingStatistics {
         let guard = &self.shared.clean.pending;
         let state = guard.state.lock();
+        let answer = state.open.and_then(|open| open.answer);
+        let blocking = match answer {
+            Some(counts) if guard.keeps() => counts,
+            _ => PendingCounts::default(),
+        };
+
         PendingStatistics {
             deleted: state.deleted,
-            blocking: state.open.and_then(|open| open.answer).filter(|_| guard.keeps()).unwrap_or_default(),
+            blocking,
             carried_bytes: guard.carried_bytes.load(Ordering::Relaxed),
         }
     }

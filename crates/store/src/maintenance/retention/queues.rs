@@ -32,43 +32,54 @@ impl DoomedQueues {
     }
 
     fn remove_all(&self) -> io::Result<usize> {
-        let Shared { queues, files, tails, .. } = &*self.shared;
         let mut count = 0;
         for of_topic in self.queues.chunk_by(|one, other| one.topic == other.topic) {
-            for queue in of_topic {
-                // Skip a queue that was replaced: its topic may have been recreated meanwhile.
-                if queue.is_deleted() {
-                    continue;
-                }
-                self.shared.forget_archived(
-                    &queue.topic,
-                    Some(queue.queue_id),
-                    std::slice::from_ref(queue),
-                    i64::MAX,
-                )?;
-                self.shared.delete_compacted(&queue.topic, Some(queue.queue_id))?;
-            }
-            let removed: Vec<_> = of_topic.iter().filter(|queue| queues.remove_queue(queue)).cloned().collect();
-            let has_records = removed.iter().any(|queue| queue.first() < queue.end());
-            if has_records || self.queues.len() <= NOTED_EMPTY_MAX {
-                self.shared.note_removed_queues(&removed)?;
-            } else {
-                tails.forget()?;
-            }
-            for queue in &removed {
-                self.shared.delete_compacted(&queue.topic, Some(queue.queue_id))?;
-                tracing::info!(?queue, "deleted a queue");
-                files.remove(queue)?;
-            }
-            count += removed.len();
-            let topic = &of_topic[0].topic;
-            if queues.of_topic(topic).is_empty() {
-                files.remove_topic(topic)?;
-                self.shared.remove_compacted_directory(topic)?;
-                self.shared.delete_lite_topics_of(topic, i64::MAX)?;
-            }
+            count += self.remove_of_topic(of_topic)?;
         }
         Ok(count)
+    }
+
+    /// Removes the selected queues of one topic, and the rest of the topic's data if it has no other queue.
+    fn remove_of_topic(&self, of_topic: &[Arc<Queue>]) -> io::Result<usize> {
+        let shared = &*self.shared;
+        let Shared { queues, files, tails, .. } = shared;
+        let topic = &of_topic[0].topic;
+
+        for queue in of_topic {
+            // A queue that was replaced is skipped, because its topic may have been recreated meanwhile.
+            if queue.is_deleted() {
+                continue;
+            }
+            shared.forget_archived(topic, Some(queue.queue_id), std::slice::from_ref(queue), i64::MAX)?;
+            shared.delete_compacted(topic, Some(queue.queue_id))?;
+        }
+
+        let mut removed = Vec::new();
+        for queue in of_topic {
+            if queues.remove_queue(queue) {
+                removed.push(Arc::clone(queue));
+            }
+        }
+
+        let has_records = removed.iter().any(|queue| queue.first() < queue.end());
+        if has_records || self.queues.len() <= NOTED_EMPTY_MAX {
+            shared.note_removed_queues(&removed)?;
+        } else {
+            tails.forget()?;
+        }
+
+        for queue in &removed {
+            shared.delete_compacted(topic, Some(queue.queue_id))?;
+            tracing::info!(?queue, "deleted a queue");
+            files.remove(queue)?;
+        }
+
+        if queues.of_topic(topic).is_empty() {
+            files.remove_topic(topic)?;
+            shared.remove_compacted_directory(topic)?;
+            shared.delete_lite_topics_of(topic, i64::MAX)?;
+        }
+        Ok(removed.len())
     }
 }
 
@@ -83,7 +94,8 @@ impl Shared {
         log_end_max: i64,
     ) -> io::Result<()> {
         let Some(archive) = self.queues.policy.archive_of(topic) else { return Ok(()) };
-        // As low as possible: unconfirmed records may be replaced by those of a recreated topic.
+
+        // The end is as low as possible, because unconfirmed records may be replaced by those of a recreated topic.
         let mut log_end = self.epochs.get().map_or(&self.log.appended, |epochs| &epochs.confirmed).value();
         for queue in queues {
             log_end = log_end.max(queue.last_entry(&self.files)?.map_or(0, |last| last.log_end()));

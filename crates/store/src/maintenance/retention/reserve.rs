@@ -51,29 +51,35 @@ impl Shared {
             }
             return;
         }
+
         let state = &mut *self.clean.reserve.0.lock();
         if !state.sizing.is_over(now_ms) || self.log.oldest_path().is_none() {
             return;
         }
+
         state.sizing = Pause::new(now_ms, options.interval_ms);
-        let resized = self.disk.usage(&self.options.root).and_then(|usage| {
-            let bytes = self.reserve_bytes(options, usage, state.bytes.unwrap_or(0))?;
-            if state.bytes != Some(bytes) {
-                self.ends.hold_space(self.base_bytes(usage) / ENDS_PARTS)?;
-                self.disk.hold_space(&self.options.root.join(FILE), bytes)?;
-            }
-            Ok(bytes)
-        });
-        match resized {
+        match self.resize_reserve(options, state.bytes) {
             Ok(bytes) => state.bytes = Some(bytes),
             // Whatever causes this also fails the store's other writes, which report it.
             Err(error) => tracing::debug!(%error, "cannot resize {FILE}; will retry"),
         }
     }
 
+    /// Resizes the reserve, whose size is `held` if that is known. Returns the new size.
+    fn resize_reserve(&self, options: &CleanOptions, held: Option<u64>) -> io::Result<u64> {
+        let usage = self.disk.usage(&self.options.root)?;
+        let bytes = self.reserve_bytes(options, usage, held.unwrap_or(0))?;
+        if held != Some(bytes) {
+            self.ends.hold_space(self.base_bytes(usage) / ENDS_PARTS)?;
+            self.disk.hold_space(&self.options.root.join(FILE), bytes)?;
+        }
+        Ok(bytes)
+    }
+
     /// The size that the reserve should have instead of `held`. Its growth never makes disk space low.
     fn reserve_bytes(&self, options: &CleanOptions, usage: Usage, held: u64) -> io::Result<u64> {
-        let (file_bytes, file_end) = (self.options.segment_bytes, self.log.next_segment_start(self.log.min_offset()));
+        let file_bytes = self.options.segment_bytes;
+        let file_end = self.log.next_segment_start(self.log.min_offset());
         let base = self.base_bytes(usage);
         for queue in self.compacted_queues() {
             if self.has_uncopied(&queue, file_end)? {
@@ -130,27 +136,35 @@ impl Shared {
     /// are saved right after the deletion; a crash in between makes a queue without later messages repeat offsets.
     pub(super) fn settle_and_delete(&self, path: &Path, file_end: i64) -> io::Result<()> {
         match self.settle_before(file_end) {
-            Err(error) if is_full(&error) && self.clean.is_full() => {
-                let ends = self.unwritten_ends(file_end)?;
-                let are_ends_saved = match self.with_reserve(|| self.ends.append(&ends)) {
-                    Err(error) if is_full(&error) => false,
-                    saved => saved.map(|()| true)?,
-                };
-                tracing::warn!(
-                    path = %path.display(),
-                    are_ends_saved,
-                    "the disk is full; deleting a commit log file to make space for its own consume queue entries"
-                );
-                self.log.delete_oldest(path)?;
-                // At once, before the next log file takes the space. The next step retries and reports a failure.
-                if !are_ends_saved {
-                    let _ = self.ends.append(&ends);
-                }
-                let _ = self.settle_before(file_end);
-                Ok(())
-            }
-            settled => settled.and_then(|()| self.log.delete_oldest(path)),
+            Ok(()) => self.log.delete_oldest(path),
+            Err(error) if is_full(&error) && self.clean.is_full() => self.delete_and_settle(path, file_end),
+            Err(error) => Err(error),
         }
+    }
+
+    /// Deletes the oldest log file of a disk that has no space for the file's queue entries, and writes them afterwards.
+    fn delete_and_settle(&self, path: &Path, file_end: i64) -> io::Result<()> {
+        let ends = self.unwritten_ends(file_end)?;
+        let are_ends_saved = match self.with_reserve(|| self.ends.append(&ends)) {
+            Ok(()) => true,
+            Err(error) if is_full(&error) => false,
+            Err(error) => return Err(error),
+        };
+
+        tracing::warn!(
+            path = %path.display(),
+            are_ends_saved,
+            "the disk is full; deleting a commit log file to make space for its own consume queue entries"
+        );
+        self.log.delete_oldest(path)?;
+
+        // These writes follow at once, before the next log file takes the space. The next step retries them, and
+        // reports a failure.
+        if !are_ends_saved {
+            let _ = self.ends.append(&ends);
+        }
+        let _ = self.settle_before(file_end);
+        Ok(())
     }
 
     /// The ends that only the oldest log file, which ends at `file_end`, could restore.
@@ -160,6 +174,7 @@ impl Shared {
         for queue in self.queues.all() {
             ends.extend(queue.unwritten_end(&self.files, file_end)?);
         }
+
         let file = self.log.min_offset()..file_end;
         ends.retain(|end| file.contains(&end.log_offset));
         Ok(ends)
@@ -171,6 +186,7 @@ impl Shared {
         if self.ends.is_empty() {
             return;
         }
+
         let settled = self.settle_queues().and_then(|()| self.settle_lite_topics(i64::MAX));
         if let Err(error) = settled.and_then(|()| self.ends.clear()) {
             // The regular writes of the queues report it.

@@ -27,6 +27,7 @@ impl Store {
         let shared = &*self.shared;
         // A copied record could create a queue whose files are still being removed.
         let _copying = shared.copying.lock();
+
         let mut old = Vec::new();
         for queue in self.queues_of(topic).into_iter().filter(|queue| !queue.is_lite()) {
             if self.ends_before(&queue, log_end)? {
@@ -35,15 +36,21 @@ impl Store {
                 return Ok(false);
             }
         }
+
         shared.forget_archived(topic, None, &old, log_end)?;
-        // First so that a failure changes nothing else, and again for a compaction that began in between.
+        // The compacted logs are deleted first, so that a failure changes nothing else, and again for a compaction
+        // that began in between.
         shared.delete_compacted_before(topic, log_end)?;
         if !shared.unlist(&old, log_end) {
             return Ok(false);
         }
+
         shared.delete_compacted_before(topic, log_end)?;
         shared.note_removed_queues(&old)?;
-        old.iter().try_for_each(|queue| shared.files.remove(queue))?;
+        for queue in &old {
+            shared.files.remove(queue)?;
+        }
+
         if self.queues_of(topic).is_empty() {
             shared.files.remove_topic(topic)?;
             // Otherwise a later topic may have messages that are older than the log.
@@ -51,7 +58,9 @@ impl Store {
                 shared.remove_compacted_topic(topic)?;
             }
         }
-        shared.delete_lite_topics_of(topic, log_end).map(|()| true)
+
+        shared.delete_lite_topics_of(topic, log_end)?;
+        Ok(true)
     }
 
     /// Replaces a topic's queues with ones built from its records from a log offset on. They get `queue_type`, unless the
@@ -61,7 +70,7 @@ impl Store {
     pub fn rebuild_queues(&self, topic: &str, queue_type: QueueType, from: i64) -> io::Result<()> {
         let shared = &*self.shared;
         let _copying = shared.copying.lock();
-        // Excludes truncation, and keeps the checkpoint where it is.
+        // This lock excludes truncation, and keeps the checkpoint where it is.
         let _maintenance = shared.maintenance.lock();
         let old = self.queues_of(topic);
 
@@ -93,20 +102,23 @@ impl Store {
 
     /// The log offset of a queue's last message, if it is known. Rarely reads the disk.
     pub fn last_log_offset_of(&self, queue: &Queue) -> io::Result<Option<i64>> {
-        Ok(queue.last_entry(&self.shared.files)?.filter(|_| !queue.is_continued()).map(|last| last.log_offset))
+        let Some(last) = queue.last_entry(&self.shared.files)? else { return Ok(None) };
+        if queue.is_continued() {
+            return Ok(None);
+        }
+        Ok(Some(last.log_offset))
     }
 
     /// Whether a queue is known to have had no message from a log offset on. Rarely reads the disk.
     pub fn ends_before(&self, queue: &Queue, log_end: i64) -> io::Result<bool> {
-        Ok(match self.last_log_offset_of(queue)? {
-            Some(last) => last < log_end,
-            // Only its end is known. That may come from a master, and so be the end of a later queue.
-            None => {
-                queue.max_offset() == 0
-                    || self.log_min_offset() <= log_end
-                    || self.shared.is_compacted_before(queue, log_end)
-            }
-        })
+        if let Some(last) = self.last_log_offset_of(queue)? {
+            return Ok(last < log_end);
+        }
+
+        // Only the queue's end is known. That may come from a master, and so be the end of a later queue.
+        Ok(queue.max_offset() == 0
+            || self.log_min_offset() <= log_end
+            || self.shared.is_compacted_before(queue, log_end))
     }
 }
 
@@ -118,14 +130,20 @@ impl Shared {
 
     /// Removes the queues from the table, unless one has got a message from `log_end` on meanwhile.
     fn unlist(&self, queues: &[Arc<Queue>], log_end: i64) -> bool {
+        debug_assert!(self.copying.is_locked(), "a copied record could create a queue whose files are being removed");
+
         self.log.between_appends(|_| {
             let _dispatch = self.dispatch.lock();
             let are_old =
                 queues.iter().all(|queue| queue.cached_last_entry().is_none_or(|last| last.log_offset < log_end));
-            if are_old {
-                queues.iter().for_each(|queue| _ = self.queues.remove_queue(queue));
+            if !are_old {
+                return false;
             }
-            are_old
+
+            for queue in queues {
+                self.queues.remove_queue(queue);
+            }
+            true
         })
     }
 }
