@@ -17,8 +17,10 @@ impl Preflight<'_> {
     /// Sets aside the compacted logs of the topics that a broker which does not know those files seems to have deleted.
     pub fn set_aside_compacted_if(&self, seems_deleted: impl Fn(&str) -> bool) -> io::Result<()> {
         let shared = self.shared;
-        for ((topic, queue_id), log) in shared.compaction.logs().into_iter().filter(|(name, _)| seems_deleted(&name.0))
-        {
+        for ((topic, queue_id), log) in shared.compaction.logs() {
+            if !seems_deleted(&topic) {
+                continue;
+            }
             shared.set_aside(&topic, queue_id, &log, "its topic is no longer listed as compacted")?;
             shared.compaction.mark(&topic, false);
         }

@@ -52,6 +52,7 @@ impl Store {
         if current.revision != awaited.revision || current == awaited {
             return Ok(());
         }
+
         // The ends that were learned must survive a crash too.
         self.sync_queues()?;
         if current.lacks_lite_backlog && !awaited.lacks_lite_backlog && self.shared.queues.lite.count() > 0 {
@@ -61,6 +62,7 @@ impl Store {
             }
             self.shared.commit_lite_topics()?;
         }
+
         self.shared.save_awaited(awaited)
     }
 
@@ -75,7 +77,11 @@ impl Store {
     /// Like [`Queue::lack`], also for a queue that does not exist yet.
     pub fn lack_of(&self, topic: &str, queue_id: i32) -> Option<Lack> {
         let of_topic = self.shared.queues.policy.awaited(topic)?;
-        self.queue(topic, queue_id).map_or((of_topic == Lack::End).then_some(Lack::End), |queue| queue.lack())
+        match self.queue(topic, queue_id) {
+            Some(queue) => queue.lack(),
+            None if of_topic == Lack::End => Some(Lack::End),
+            None => None,
+        }
     }
 }
 
@@ -102,13 +108,20 @@ impl Shared {
 
     /// Runs `skip`, which makes the log of a replica begin at `log_offset`.
     pub(crate) fn skip_log_to<T>(&self, log_offset: i64, skip: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let skip = || skip().inspect(|_| _ = self.compaction.log_restart_count.fetch_add(1, Ordering::AcqRel));
+        let skip = || {
+            let skipped = skip()?;
+            self.compaction.log_restart_count.fetch_add(1, Ordering::AcqRel);
+            Ok(skipped)
+        };
         if log_offset == 0 || !self.compaction.awaits_after_skips.load(Ordering::Acquire) {
             return skip();
         }
+
         let _awaiting = self.compaction.awaiting.lock();
-        let (lacks_lmq_ends, lacks_lite_backlog) = (self.options.light_enabled, self.clean.pending.keeps());
+        let lacks_lmq_ends = self.options.light_enabled;
+        let lacks_lite_backlog = self.clean.pending.keeps();
         self.save_awaited(AwaitedTopics { is_open: true, lacks_lmq_ends, lacks_lite_backlog, ..Default::default() })?;
+
         let skipped = skip();
         // Whatever was concluded from the queues meanwhile is out of date.
         self.queues.policy.awaited.write().revision += 1;
@@ -126,7 +139,10 @@ impl Shared {
     pub(crate) fn stop_awaiting(&self, topic: &str) -> io::Result<()> {
         let _awaiting = self.compaction.awaiting.lock();
         let mut awaited = self.queues.policy.awaited.read().clone();
-        if awaited.topics.remove(topic).is_some() { self.save_awaited(awaited) } else { Ok(()) }
+        if awaited.topics.remove(topic).is_none() {
+            return Ok(());
+        }
+        self.save_awaited(awaited)
     }
 
     /// Called when a compacted log turns out to be that of an earlier topic, so that the present one may not be copied.
@@ -134,11 +150,15 @@ impl Shared {
         let _awaiting = self.compaction.awaiting.lock();
         let mut awaited = self.queues.policy.awaited.read().clone();
         awaited.topics.insert(topic.to_owned(), Lack::End);
-        if self.compaction.awaits_after_skips.load(Ordering::Acquire) { self.save_awaited(awaited) } else { Ok(()) }
+        if !self.compaction.awaits_after_skips.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        self.save_awaited(awaited)
     }
 
     fn save_awaited(&self, awaited: AwaitedTopics) -> io::Result<()> {
         assert!(self.compaction.awaiting.is_locked(), "the awaited topics are saved while the log could skip");
+
         let path = self.options.root.join(FILE);
         if awaited.is_empty() {
             match self.disk.remove(&path) {
@@ -148,6 +168,7 @@ impl Shared {
         } else {
             self.disk.replace(&path, awaited.encode().as_bytes()).map_err(in_file)?;
         }
+
         self.install_awaited(awaited);
         Ok(())
     }
@@ -155,7 +176,9 @@ impl Shared {
     fn install_awaited(&self, new: AwaitedTopics) {
         self.queues.change_awaited(|awaited| {
             *awaited = AwaitedTopics { revision: awaited.revision + 1, ..new };
-            self.compaction.marked_topics().iter().for_each(|topic| awaited.add_if_open(topic));
+            for topic in &self.compaction.marked_topics() {
+                awaited.add_if_open(topic);
+            }
         });
     }
 }
@@ -163,10 +186,11 @@ impl Shared {
 impl Queue {
     /// Fails if the message at an offset may exist at another replica only.
     pub(crate) fn check_copied(&self, offset: i64) -> io::Result<()> {
-        match self.lack().filter(|lack| *lack == Lack::End || offset < self.local_min_offset()) {
-            Some(lack) => Err(io::Error::other(lack)),
-            None => Ok(()),
+        let Some(lack) = self.lack() else { return Ok(()) };
+        if lack == Lack::End || offset < self.local_min_offset() {
+            return Err(io::Error::other(lack));
         }
+        Ok(())
     }
 }
 
@@ -182,13 +206,24 @@ impl AwaitedTopics {
     }
 
     fn encode(&self) -> String {
-        let lines = self.topics.iter().map(|(topic, lack)| match lack {
-            Lack::End => format!("{topic} ends\n"),
-            Lack::Messages => format!("{topic} messages\n"),
-        });
-        let lines = lines.chain(self.lacks_lmq_ends.then(|| format!("{LMQ_PREFIX} ends\n")));
-        let lines = lines.chain(self.lacks_lite_backlog.then(|| format!("{LMQ_PREFIX} lite\n")));
-        lines.chain(self.is_open.then(|| "*\n".to_owned())).collect()
+        let mut text = String::new();
+        for (topic, lack) in &self.topics {
+            text += &match lack {
+                Lack::End => format!("{topic} ends\n"),
+                Lack::Messages => format!("{topic} messages\n"),
+            };
+        }
+
+        if self.lacks_lmq_ends {
+            text += &format!("{LMQ_PREFIX} ends\n");
+        }
+        if self.lacks_lite_backlog {
+            text += &format!("{LMQ_PREFIX} lite\n");
+        }
+        if self.is_open {
+            text += "*\n";
+        }
+        text
     }
 
     fn decode(bytes: &[u8]) -> AwaitedTopics {

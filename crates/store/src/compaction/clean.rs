@@ -2,7 +2,7 @@
 //!
 //! A pass maps the keys of the records that were not cleaned yet, as many as fit, and then filters the segments up to
 //! there. Each new segment is committed on its own, so a pass needs little free space. That is safe because a record is
-//! removed only for a later one in the same log, and a tombstone only after a pass that ended behind it.
+//! removed only for a later one in the same log, and a tombstone only after a pass that ended after it.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -29,7 +29,8 @@ impl Run<'_> {
 
     /// Runs passes until each key has one record at most.
     pub(super) fn clean(&mut self) -> io::Result<()> {
-        // Determined once, so that readers have time to see a tombstone even if its retention is very short.
+        // The expired tombstones are determined once, so that readers have time to see a tombstone even if its
+        // retention is very short.
         self.pass(self.expired_tombstones_before())?;
         while self.manifest.is_dirty(0) {
             self.pass(0)?;
@@ -46,6 +47,7 @@ impl Run<'_> {
         let (map, mapped_end) = self.map_keys()?;
         let before = self.manifest.clone();
         assert!(mapped_end >= before.clean_offset, "a cleaning pass would move the clean offset back");
+
         let mut group = Group::default();
         for info in before.segments.iter().take_while(|segment| segment.span.first < mapped_end) {
             let next = self.filter(info, &map, tombstones_before)?;
@@ -60,6 +62,7 @@ impl Run<'_> {
 
         let now_ms = self.store.shared.clock.now_ms();
         let mut manifest = Manifest { clean_offset: mapped_end, cleaned_ms: now_ms, ..Manifest::clone(&self.manifest) };
+
         // One set of tombstones waits at a time. The later ones follow when it is gone, so none waits more than twice.
         if tombstones_before > 0 {
             manifest.tombstones_before = 0;
@@ -68,7 +71,8 @@ impl Run<'_> {
             && !manifest.is_dirty(0)
             && manifest.segments.iter().any(|segment| segment.tombstones > 0)
         {
-            (manifest.tombstones_before, manifest.tombstones_since_ms) = (mapped_end, now_ms);
+            manifest.tombstones_before = mapped_end;
+            manifest.tombstones_since_ms = now_ms;
         }
         self.commit(manifest, None)
     }
@@ -79,6 +83,7 @@ impl Run<'_> {
         let dirty = self.manifest.segments_from(from);
         let records = dirty.iter().map(|segment| u64::from(segment.records)).sum();
         let mut map = KeyMap::new(self.options.map_bytes, records, from);
+
         let mut full_at = None;
         for info in dirty {
             let segment = self.log.open_segment(&*self.store.shared.disk, info)?;
@@ -112,8 +117,10 @@ impl Run<'_> {
             segment.for_each_in(block, |view, record| {
                 let properties = view.properties();
                 let keyed = Keyed::of(self.queue, view, &properties);
-                let is_replaced = keyed.key.and_then(|key| map.get(key)).is_some_and(|last| last > keyed.offsets.start);
-                if is_replaced || keyed.is_tombstone && keyed.offsets.start < tombstones_before {
+                let last_offset = keyed.key.and_then(|key| map.get(key));
+                let is_replaced = last_offset.is_some_and(|last| last > keyed.offsets.start);
+                let is_expired_tombstone = keyed.is_tombstone && keyed.offsets.start < tombstones_before;
+                if is_replaced || is_expired_tombstone {
                     group.removed_records += 1;
                 } else {
                     group.kept.push(view, &keyed, record);
@@ -127,12 +134,17 @@ impl Run<'_> {
     /// Replaces a group's segments by one, unless that would change nothing.
     fn rewrite(&mut self, group: Group) -> io::Result<()> {
         let Group { sources, kept, removed_records } = group;
-        let Some(first) = sources.first().filter(|_| sources.len() > 1 || removed_records > 0) else { return Ok(()) };
+        let Some(first) = sources.first() else { return Ok(()) };
+        if sources.len() == 1 && removed_records == 0 {
+            return Ok(());
+        }
+
         let added = self.log.write_segment(&self.store.shared, kept)?;
         let mut manifest = Manifest::clone(&self.manifest);
         let at = manifest.segments.partition_point(|segment| segment.span.first < first.span.first);
         assert!(manifest.segments[at..].starts_with(&sources), "a rewrite would replace segments that it has not read");
         manifest.segments.splice(at..at + sources.len(), added.as_ref().map(|segment| segment.info));
+
         self.commit(manifest, added)?;
         self.log.removed_records.fetch_add(removed_records, Ordering::Relaxed);
         Ok(())

@@ -39,17 +39,21 @@ impl Run<'_> {
                 break;
             }
         }
+
         let Copy { builder, mut manifest } = copy;
         // A gap alone is not recorded, because a member whose log is being refilled may yet receive those messages.
-        if manifest.end == self.manifest.end || builder.len() == 0 && manifest.end.last_log_offset < 0 {
+        let is_only_gap = builder.len() == 0 && manifest.end.last_log_offset < 0;
+        if manifest.end == self.manifest.end || is_only_gap {
             return Ok(false);
         }
+
         if !manifest.is_dirty(0) {
             manifest.dirty_since_ms = shared.clock.now_ms();
         }
         let added = self.log.write_segment(shared, builder)?;
         manifest.segments.extend(added.as_ref().map(|segment| segment.info));
-        self.commit(manifest, added).map(|()| true)
+        self.commit(manifest, added)?;
+        Ok(true)
     }
 
     /// Copies some records from the commit log. Returns whether more may follow.
@@ -58,27 +62,19 @@ impl Run<'_> {
         let entries = self.store.local_entries(queue, copy.manifest.end.offset, ENTRIES)?;
         for entry in &entries {
             let offset = copy.manifest.end.offset;
-            if copy.builder.len() >= self.options.segment_bytes() || !entry.is_blank() && entry.log_end() > log_end {
+            if copy.builder.len() >= self.options.segment_bytes() {
                 return Ok(false);
-            } else if entry.is_blank() {
+            }
+            if entry.is_blank() {
                 copy.manifest.has_gap = true;
                 copy.manifest.end = End { offset: offset + 1, last_log_offset: -1, ..copy.manifest.end };
                 continue;
             }
-            let copied = self.read_record(entry).and_then(|record| {
-                let view = check_record(&record, entry.log_offset)?;
-                let properties = view.properties();
-                let keyed = Keyed::of(queue, &view, &properties);
-                if view.topic != queue.topic || view.queue_id != queue.queue_id || keyed.offsets.start != offset {
-                    let reason = "the record does not match its consume queue entry".to_owned();
-                    return Err(ReadError::Damaged { log_offset: entry.log_offset, reason });
-                } else if view.store_timestamp_ms > not_after_ms {
-                    return Ok(None);
-                }
-                copy.builder.push(&view, &keyed, &record[..view.size]);
-                Ok(Some(keyed.offsets.end))
-            });
-            let offset = match copied {
+            if entry.log_end() > log_end {
+                return Ok(false);
+            }
+
+            let next_offset = match self.copy_record(&mut copy.builder, entry, offset, not_after_ms) {
                 Ok(Some(next)) => next,
                 Ok(None) => return Ok(false),
                 Err(ReadError::Io(error)) => return Err(error),
@@ -87,14 +83,43 @@ impl Run<'_> {
                     if matches!(error, ReadError::Damaged { .. }) {
                         tracing::error!(?queue, offset, %error, "compaction skips a corrupt message");
                     }
+
                     copy.manifest.has_gap = true;
                     let files = &self.store.shared.files;
                     queue.offset_after(files, queue.position_of(files, offset)?)?
                 }
             };
-            copy.manifest.end = End { offset, log_end: entry.log_end(), last_log_offset: entry.log_offset };
+            copy.manifest.end =
+                End { offset: next_offset, log_end: entry.log_end(), last_log_offset: entry.log_offset };
         }
         Ok(!entries.is_empty())
+    }
+
+    /// Copies the record of the entry at a queue offset, and returns the offset after it. Returns `None` if the record
+    /// was stored after `not_after_ms`.
+    fn copy_record(
+        &self,
+        builder: &mut SegmentBuilder,
+        entry: &QueueEntry,
+        offset: i64,
+        not_after_ms: i64,
+    ) -> Result<Option<i64>, ReadError> {
+        let queue = self.queue;
+        let record = self.read_record(entry)?;
+        let view = check_record(&record, entry.log_offset)?;
+        let properties = view.properties();
+        let keyed = Keyed::of(queue, &view, &properties);
+
+        if view.topic != queue.topic || view.queue_id != queue.queue_id || keyed.offsets.start != offset {
+            let reason = "the record does not match its consume queue entry".to_owned();
+            return Err(ReadError::Damaged { log_offset: entry.log_offset, reason });
+        }
+        if view.store_timestamp_ms > not_after_ms {
+            return Ok(None);
+        }
+
+        builder.push(&view, &keyed, &record[..view.size]);
+        Ok(Some(keyed.offsets.end))
     }
 
     fn read_record(&self, entry: &QueueEntry) -> Result<Bytes, ReadError> {
@@ -110,12 +135,18 @@ impl Run<'_> {
     /// Copies a block of the messages that left the commit log before they were copied, as after a restore from tiered
     /// storage. Passes over those that the archive lacks too.
     fn copy_archived(&self, copy: &mut Copy, local_min: i64) -> io::Result<()> {
-        let (shared, from) = (&*self.store.shared, copy.manifest.end.offset);
+        let shared = &*self.store.shared;
+        let from = copy.manifest.end.offset;
         let archived = shared.archived(self.queue);
-        let mut block = archived.map(|archived| archived.read(from, i64::MIN, Wait::Yes)).transpose()?.flatten();
+        let mut block = match archived {
+            Some(archived) => archived.read(from, i64::MIN, Wait::Yes)?,
+            None => None,
+        };
+
         let mut next = from;
         while let Some(block) = &mut block
-            && let Some(record) = block.next_record()?.filter(|record| record.offsets.start < local_min)
+            && let Some(record) = block.next_record()?
+            && record.offsets.start < local_min
         {
             let bytes = &block.bytes[record.position];
             let view = RecordView::parse(bytes).map_err(io::Error::other)?;
@@ -123,9 +154,12 @@ impl Run<'_> {
             copy.manifest.has_gap |= record.offsets.start > next;
             next = record.offsets.end;
         }
+
         if next == from {
-            (copy.manifest.has_gap, next) = (true, local_min);
+            copy.manifest.has_gap = true;
+            next = local_min;
         }
+
         let log_end = shared.log.min_offset().max(copy.manifest.end.log_end);
         copy.manifest.end = End { offset: next, log_end, last_log_offset: -1 };
         Ok(())

@@ -13,11 +13,13 @@ impl Shared {
         if !is_directory_name(topic) {
             return Ok(());
         }
+
         let mut logs = self.compaction.logs_of(topic);
         logs.retain(|(_, log)| log.manifest().ends_before(log_end) || log.manifest().begins_before(log_end));
         if log_end < self.log.min_offset() && !logs.is_empty() {
             self.await_again(topic)?;
         }
+
         for (queue_id, log) in logs {
             if log.manifest().ends_before(log_end) {
                 self.delete_log(topic, queue_id, &log)?;
@@ -25,6 +27,7 @@ impl Shared {
                 self.set_aside(topic, queue_id, &log, "it also has messages of a deleted topic with the same name")?;
             }
         }
+
         self.delete_set_aside(topic, |directory| {
             Manifest::read(&*self.disk, &directory.join(manifest::FILE)).is_ok_and(|kept| kept.ends_before(log_end))
         })

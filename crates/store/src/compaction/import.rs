@@ -41,6 +41,7 @@ impl Store {
         if is_internal(topic) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("topic {topic} cannot be compacted")));
         }
+
         let queue = self.queue_or_create(topic, queue_id).map_err(io::Error::other)?;
         let restarts = self.shared.verify_compacted(&queue)?;
         Ok(CompactedImport {
@@ -67,14 +68,17 @@ impl CompactedImport {
             if view.topic != self.queue.topic || view.queue_id != self.queue.queue_id {
                 return Err(self.invalid(format!("record {offset} belongs to {}-{}", view.topic, view.queue_id)));
             }
+
             let properties = view.properties();
             let keyed = Keyed::of(&self.queue, &view, &properties);
             if keyed.offsets.is_empty() {
                 return Err(self.invalid(format!("offset {offset} is too large")));
-            } else if keyed.offsets.start >= self.next_offset {
+            }
+            if keyed.offsets.start >= self.next_offset {
                 self.builder.push(&view, &keyed, &records[..view.size]);
                 self.next_offset = keyed.offsets.end;
             }
+
             if self.builder.len() >= self.segment_bytes {
                 self.write_segment()?;
             }
@@ -102,10 +106,13 @@ impl CompactedImport {
         if self.has_failed {
             return Err(self.invalid("an earlier write has failed"));
         }
-        let (shared, queue) = (&*self.shared, &*self.queue);
+
+        let shared = &*self.shared;
+        let queue = &*self.queue;
         if !queue.is_deleted() {
             shared.continue_queue_at(&queue.topic, queue.queue_id, queue.queue_type, end_offset)?;
         }
+
         // Retention must not delete a file on the strength of the log that is being replaced.
         let _maintenance = shared.maintenance.lock();
         shared.files.sync()?;
@@ -115,6 +122,7 @@ impl CompactedImport {
         if !local.contains(&end_offset) {
             return Err(self.invalid(format!("they end at offset {end_offset}, but the commit log has {local:?}")));
         }
+
         let end = match shared.entry_at(queue, end_offset - 1)? {
             Some(last) if last.log_end() > shared.lasting_end() => {
                 return Err(self.invalid(format!("offset {} is not flushed and confirmed yet", end_offset - 1)));
@@ -128,6 +136,7 @@ impl CompactedImport {
         if end_offset == 0 {
             return Ok(());
         }
+
         let added = std::mem::take(&mut self.written);
         assert!(
             added.iter().all(|segment| segment.info.span.end <= end_offset),
@@ -136,6 +145,7 @@ impl CompactedImport {
         let segments = added.iter().map(|segment| segment.info).collect();
         let manifest =
             Manifest { end, has_gap, dirty_since_ms: shared.clock.now_ms(), segments, ..Manifest::default() };
+
         if has_gap && self.log.manifest().first_offset() < manifest.first_offset() {
             let reason = "it was replaced by an incomplete copy that begins later";
             shared.keep_aside(&queue.topic, queue.queue_id, &self.log, reason)?;
@@ -156,6 +166,7 @@ impl CompactedImport {
     fn cut_at(&mut self, end_offset: i64) -> io::Result<()> {
         self.written.retain(|segment| segment.info.span.first < end_offset);
         let Some(last) = self.written.pop_if(|segment| segment.info.span.end > end_offset) else { return Ok(()) };
+
         self.log.open_segment(&*self.shared.disk, &last.info)?.for_each_record(|view, record| {
             let properties = view.properties();
             let keyed = Keyed::of(&self.queue, view, &properties);

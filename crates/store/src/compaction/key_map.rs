@@ -25,8 +25,10 @@ impl KeyMap {
         KeyMap { slots: vec![0; len], free: len - len.div_ceil(5), base, hasher: RandomState::new() }
     }
 
-    /// Sets a key's offset. Returns false if there is no room for the key or the offset.
+    /// Sets a key's offset. Returns false if the map has no capacity for the key or the offset.
     pub(super) fn insert(&mut self, key: &str, offset: i64) -> bool {
+        debug_assert!(offset >= self.base, "an offset before the base could be taken for an empty slot");
+
         let Ok(relative) = u32::try_from(offset - self.base + 1) else { return false };
         let (hash, at) = self.find(key);
         if self.slots[at] == 0 {
@@ -44,7 +46,8 @@ impl KeyMap {
 
     /// A key's hash, and its slot or the empty one that it would take.
     fn find(&self, key: &str) -> (u128, usize) {
-        let (high, low) = (self.hasher.hash_one((0_u8, key)), self.hasher.hash_one((1_u8, key)));
+        let high = self.hasher.hash_one((0_u8, key));
+        let low = self.hasher.hash_one((1_u8, key));
         let hash = (u128::from(high) << 64 | u128::from(low)) >> OFFSET_BITS;
         let mut at = ((u128::from(high) * self.slots.len() as u128) >> 64) as usize;
         while self.slots[at] != 0 && self.slots[at] >> OFFSET_BITS != hash {

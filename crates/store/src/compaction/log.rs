@@ -80,7 +80,8 @@ impl CompactedLog {
         let path = self.directory.join(file_name(info.number));
         let in_file = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         let segment = Segment::open(disk.open_to_read(&path).map_err(in_file)?, &path)?;
-        segment.check_against(info).map(|()| segment)
+        segment.check_against(info)?;
+        Ok(segment)
     }
 
     /// Writes and syncs a segment file, unless there are no records.
@@ -88,11 +89,13 @@ impl CompactedLog {
         let Some((info, [header, records])) = builder.finish(shared.compaction.next_number()) else { return Ok(None) };
         let path = self.directory.join(file_name(info.number));
         let segment = NewSegment { info, disk: shared.disk.clone(), path: Some(path.clone()) };
+
         let file = {
             let _changing = self.changing.lock();
             self.create_directory(shared)?;
             shared.disk.create(&path, info.bytes, Space::Reserved)?
         };
+
         file.write_at(0, &header)?;
         file.write_at(header.len() as u64, &records)?;
         file.sync()?;
@@ -114,10 +117,12 @@ impl CompactedLog {
         if !self.is_current(queue, restarts) || base.is_some_and(|base| !Arc::ptr_eq(base, &old)) {
             return Err(overtaken());
         }
+
         // The offsets come from files and from the archive. The next start would reject such a manifest.
         if !manifest.is_ordered() {
             return Err(corrupt(&self.directory, "the offsets of the new records are out of order"));
         }
+
         let listed: HashSet<u64> = manifest.segments.iter().map(|segment| segment.number).collect();
         let synced = old.segments.iter().chain(added.iter().map(|segment| &segment.info)).map(|info| info.number);
         assert!(listed.is_subset(&synced.collect()), "the manifest of {queue:?} lists a segment that is not on disk");
@@ -125,6 +130,7 @@ impl CompactedLog {
             added.iter().all(|segment| listed.contains(&segment.info.number)),
             "the manifest of {queue:?} omits a new segment, whose records would be lost"
         );
+
         self.create_directory(shared)?;
         if !added.is_empty() {
             shared.disk.sync_folder(&self.directory)?;
@@ -138,9 +144,11 @@ impl CompactedLog {
             }
         }
         replaced?;
+
         let manifest = Arc::new(manifest);
         *self.manifest.write() = manifest.clone();
         publish(&manifest, queue, restarts);
+
         let known = unlisted.drain(..).chain(old.segments.iter().map(|segment| segment.number));
         for number in known.filter(|number| !listed.contains(number)) {
             let path = self.directory.join(file_name(number));
@@ -166,14 +174,20 @@ impl CompactedLog {
         let manifest = self.manifest();
         if manifest.segments.is_empty() {
             return Ok(false);
-        } else if !disk.list(directory)?.is_empty() {
+        }
+        if !disk.list(directory)?.is_empty() {
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{} exists", directory.display())));
         }
+
         disk.create_folder(directory)?;
         let mut names = manifest.segments.iter().map(|it| file_name(it.number)).chain([manifest::FILE.to_owned()]);
         let linked = names.try_for_each(|name| disk.link(&self.directory.join(&name), &directory.join(&name)));
-        // The log itself is unchanged, and repeated attempts must not fill the disk. The first error is the one to report.
-        linked.and_then(|()| disk.sync_folder(directory)).inspect_err(|_| drop(disk.remove_folder(directory)))?;
+        if let Err(error) = linked.and_then(|()| disk.sync_folder(directory)) {
+            // The log itself is unchanged, and repeated attempts must not fill the disk. The first error is the one to
+            // report.
+            let _ = disk.remove_folder(directory);
+            return Err(error);
+        }
         Ok(true)
     }
 
@@ -183,35 +197,45 @@ impl CompactedLog {
         if self.is_deleted.load(Ordering::Acquire) {
             return Ok(());
         }
+
         let files = shared.disk.list(&self.directory)?;
         if files.iter().any(|file| file.name == manifest::FILE) {
             shared.disk.remove(&self.directory.join(manifest::FILE))?;
             shared.disk.sync_folder(&self.directory)?;
         }
+
         self.is_deleted.store(true, Ordering::Release);
         if let Some(queue) = queue {
             queue.forget_compacted();
         }
         let old = std::mem::take(&mut *self.manifest.write());
+
         if !files.is_empty()
             && let Err(error) = shared.disk.remove_folder(&self.directory)
         {
             let path = self.directory.display();
             tracing::warn!(%path, %error, "cannot remove a deleted compacted log; the next start will");
         }
-        old.segments.iter().for_each(|segment| shared.compaction.segments.evict(segment.number));
+        for segment in &old.segments {
+            shared.compaction.segments.evict(segment.number);
+        }
         Ok(())
     }
 
-    /// Precedes every write. The caller holds `changing`.
+    /// Creates the directory, unless nothing may be written any more. This precedes every write.
     fn create_directory(&self, shared: &Shared) -> io::Result<()> {
+        debug_assert!(self.changing.is_locked(), "a compacted log is written while it could be deleted");
+
         if self.is_deleted.load(Ordering::Acquire) {
             return Err(overtaken());
-        } else if let Some(reason) = shared.fuse.reason() {
+        }
+        if let Some(reason) = shared.fuse.reason() {
             return Err(io::Error::other(format!("the disk has failed: {reason}")));
-        } else if shared.is_closed.load(Ordering::Acquire) {
+        }
+        if shared.is_closed.load(Ordering::Acquire) {
             return Err(io::Error::other("the store is closed"));
         }
+
         shared.disk.create_folder(&self.directory)
     }
 }

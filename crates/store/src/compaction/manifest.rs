@@ -60,7 +60,10 @@ impl Manifest {
     pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Manifest> {
         let bytes = disk.read(path, BYTES_MAX)?;
         let manifest = Manifest::decode(unseal(MAGIC, &bytes, path)?).map_err(|error| corrupt(path, error))?;
-        if manifest.is_ordered() { Ok(manifest) } else { Err(corrupt(path, "the offsets are out of order")) }
+        if !manifest.is_ordered() {
+            return Err(corrupt(path, "the offsets are out of order"));
+        }
+        Ok(manifest)
     }
 
     pub(super) fn is_ordered(&self) -> bool {

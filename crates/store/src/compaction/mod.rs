@@ -149,11 +149,12 @@ impl Store {
 
     /// The state of a queue's compacted log. Does not read the disk.
     pub fn compaction_status(&self, queue: &Queue) -> CompactionStatus {
-        // Read first, because the local files are trimmed only after the copy.
+        // The local minimum is read first, because the local files are trimmed only after the copy.
         let local_min = queue.local_min_offset();
         let Some(log) = self.shared.compaction.get(queue) else {
             return CompactionStatus { is_complete: local_min == 0, ..CompactionStatus::default() };
         };
+
         let manifest = log.manifest();
         let segments = || manifest.segments.iter();
         CompactionStatus {
@@ -185,6 +186,7 @@ impl Store {
         if !self.is_compacted(&queue.topic) || queue.is_deleted() {
             return Ok(());
         }
+
         let restarts = self.shared.verify_compacted(queue)?;
         let log = self.shared.compaction.get_or_create(queue);
         let mut run = Run { store: self, queue, options, is_cancelled, manifest: log.manifest(), log, restarts };
@@ -221,11 +223,14 @@ impl Run<'_> {
                 return Ok(());
             }
         }
+
         if shared.clean.is_full() {
             // Further copies would take the space that other queues need for the next log file.
             return if self.is_cleaning_due() { self.clean() } else { Ok(()) };
         }
-        let (end, lag_ms) = (self.queue.max_offset(), self.options.min_lag_ms);
+
+        let end = self.queue.max_offset();
+        let lag_ms = self.options.min_lag_ms;
         let not_after_ms = if lag_ms > 0 { shared.clock.now_ms().saturating_sub(lag_ms) } else { i64::MAX };
         let mut has_cleaned = false;
         while self.copy_segment(end, i64::MAX, not_after_ms)? {
@@ -234,7 +239,9 @@ impl Run<'_> {
                 has_cleaned = true;
             }
         }
-        if has_cleaned && self.manifest.is_dirty(0) || self.is_cleaning_due() {
+
+        let has_remainder = has_cleaned && self.manifest.is_dirty(0);
+        if has_remainder || self.is_cleaning_due() {
             self.clean()?;
         }
         Ok(())

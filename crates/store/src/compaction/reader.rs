@@ -79,9 +79,11 @@ impl Shared {
         if !self.may_have_compacted(log_offset) {
             return Ok(None);
         }
+
         for ((topic, queue_id), _) in self.compaction.logs() {
-            let reader = self.queues.get(&topic, queue_id).and_then(|queue| self.compacted_reader(&queue));
-            if let Some(record) = reader.map(|reader| reader.record_at(log_offset)).transpose()?.flatten() {
+            let Some(queue) = self.queues.get(&topic, queue_id) else { continue };
+            let Some(reader) = self.compacted_reader(&queue) else { continue };
+            if let Some(record) = reader.record_at(log_offset)? {
                 return Ok(Some(record));
             }
         }
@@ -112,9 +114,12 @@ impl CompactedReader<'_> {
             let Some(info) = manifest.segments.iter().find(|info| is_late(&info.span)) else { return Ok(None) };
             let segment = self.segment(info, ReadMode::Disk)?;
             let Some(block) = segment.blocks.iter().find(|block| is_late(&block.span)) else { return Ok(None) };
+
             let mut found = None;
             segment.for_each_in(block, |view, _| {
-                found = found.or((view.store_timestamp_ms >= timestamp_ms).then_some(view.queue_offset));
+                if found.is_none() && view.store_timestamp_ms >= timestamp_ms {
+                    found = Some(view.queue_offset);
+                }
                 Ok(())
             })?;
             Ok(found)
@@ -128,9 +133,12 @@ impl CompactedReader<'_> {
             let Some(info) = manifest.segments.iter().rfind(|info| is_early(&info.span)) else { return Ok(None) };
             let segment = self.segment(info, ReadMode::Disk)?;
             let Some(block) = segment.blocks.iter().rfind(|block| is_early(&block.span)) else { return Ok(None) };
+
             let mut found = None;
             segment.for_each_in(block, |view, _| {
-                found = (view.queue_offset < offset).then_some(view.queue_offset).or(found);
+                if view.queue_offset < offset {
+                    found = Some(view.queue_offset);
+                }
                 Ok(())
             })?;
             Ok(found)
@@ -171,10 +179,12 @@ impl CompactedReader<'_> {
             if !result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
                 return result;
             }
+
             let current = self.log.manifest();
             if Arc::ptr_eq(&current, &manifest) {
                 return result;
-            } else if current.end.offset < self.end() {
+            }
+            if current.end.offset < self.end() {
                 return Err(archive_error(io::Error::other("the compacted log was replaced; retry later")));
             }
             manifest = current;
@@ -185,9 +195,11 @@ impl CompactedReader<'_> {
         let cache = &self.shared.compaction.segments;
         if let Some(segment) = cache.get(info.number) {
             return Ok(segment);
-        } else if mode == ReadMode::Memory {
+        }
+        if mode == ReadMode::Memory {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+
         let segment = Arc::new(self.log.open_segment(&*self.shared.disk, info)?);
         cache.insert(info.number, segment.clone());
         // An open file keeps its disk space, so one that was replaced meanwhile must not stay in the cache.

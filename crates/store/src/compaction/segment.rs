@@ -61,10 +61,12 @@ impl Segment {
             let mut bytes = vec![0; len as usize];
             file.read_at(0, &mut bytes).map(|()| bytes)
         };
+
         let count = check_prefix(MAGIC, &read(HEAD_BYTES as u64)?, path)?.get_u32();
         let mut at = (HEAD_BYTES + CRC_BYTES) as u64 + u64::from(count) * INDEX_ENTRY_BYTES as u64;
         let header = read(at)?;
         let mut index = &unseal(MAGIC, &header, path)?[HEAD_BYTES - PREFIX_BYTES..];
+
         let decode = |_| {
             let span = Span::decode(&mut index)?;
             let block = BlockInfo { span, at, len: index.try_get_u32()?, crc: index.try_get_u32()? };
@@ -73,6 +75,7 @@ impl Segment {
         };
         let blocks: Result<Vec<_>, TryGetError> = (0..count).map(decode).collect();
         let blocks = blocks.map_err(|error| corrupt(path, error))?;
+
         if at != file.len() || !Span::are_ascending(blocks.iter().map(|block| block.span)) {
             return Err(corrupt(path, "the index does not match the file"));
         }
@@ -83,7 +86,10 @@ impl Segment {
     pub(crate) fn check_against(&self, info: &SegmentInfo) -> io::Result<()> {
         let span = self.blocks.iter().map(|block| block.span).reduce(Span::join);
         let is_same = span == Some(info.span) && self.file.len() == info.bytes;
-        if is_same { Ok(()) } else { Err(corrupt(&self.path, "the file does not match the manifest")) }
+        if !is_same {
+            return Err(corrupt(&self.path, "the file does not match the manifest"));
+        }
+        Ok(())
     }
 
     /// Reads and verifies a block.
@@ -134,7 +140,8 @@ pub(super) struct Keyed<'a> {
 
 impl<'a> Keyed<'a> {
     pub(super) fn of(queue: &Queue, view: &RecordView<'_>, properties: &'a str) -> Keyed<'a> {
-        let (mut key, mut is_tombstone) = (None, false);
+        let mut key = None;
+        let mut is_tombstone = false;
         for (property, value) in Properties(properties).iter() {
             match property {
                 name::KEYS => key = Some(value),
@@ -142,11 +149,13 @@ impl<'a> Keyed<'a> {
                 _ => {}
             }
         }
-        let (first, count) = match queue.queue_type {
+
+        let batch_place = match queue.queue_type {
             QueueType::Simple => None,
             QueueType::Batch => place(queue, view, &DispatchProperties::read(&[properties])),
-        }
-        .unwrap_or((view.queue_offset, 1));
+        };
+        let (first, count) = batch_place.unwrap_or((view.queue_offset, 1));
+
         // Different keys that are not UTF-8 may have the same text.
         let is_exact = properties.as_bytes() == view.properties_bytes;
         let key = key.filter(|key| !key.is_empty() && count == 1 && (is_exact || !key.contains('\u{fffd}')));
@@ -178,10 +187,14 @@ impl SegmentBuilder {
             stored_ms: view.store_timestamp_ms,
             log_offsets: (view.log_offset, view.log_offset),
         };
-        match self.blocks.last_mut().filter(|(_, len)| *len < BLOCK_BYTES) {
-            Some((last, len)) => (*last, *len) = (last.join(span), *len + record.len()),
-            None => self.blocks.push((span, record.len())),
+        match self.blocks.last_mut() {
+            Some((last, len)) if *len < BLOCK_BYTES => {
+                *last = last.join(span);
+                *len += record.len();
+            }
+            _ => self.blocks.push((span, record.len())),
         }
+
         self.records.extend_from_slice(record);
         self.record_count += 1;
         self.tombstones += u32::from(keyed.is_tombstone);

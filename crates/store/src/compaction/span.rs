@@ -44,7 +44,14 @@ impl Span {
     }
 
     /// Whether the spans are not empty, and follow each other without overlapping.
-    pub(super) fn are_ascending(mut spans: impl Iterator<Item = Span>) -> bool {
-        spans.try_fold(0, |end, span| (end <= span.first && span.first < span.end).then_some(span.end)).is_some()
+    pub(super) fn are_ascending(spans: impl Iterator<Item = Span>) -> bool {
+        let mut previous_end = 0;
+        for span in spans {
+            if span.first < previous_end || span.end <= span.first {
+                return false;
+            }
+            previous_end = span.end;
+        }
+        true
     }
 }

@@ -45,12 +45,13 @@ pub(crate) struct Compaction {
 
 /// The topic, the queue id and the directory of each compacted log under a store's root.
 pub(crate) fn log_directories(disk: &dyn Disk, root: &Path) -> io::Result<Vec<(SmolStr, i32, PathBuf)>> {
-    let (mut found, all) = (Vec::new(), root.join(DIRECTORY));
+    let mut found = Vec::new();
+    let all = root.join(DIRECTORY);
     for topic in disk.list(&all)?.into_iter().filter(|entry| entry.is_folder) {
         let of_topic = all.join(&topic.name);
         for queue in disk.list(&of_topic)?.into_iter().filter(|entry| entry.is_folder) {
-            if let Some(queue_id) = queue.name.parse().ok().filter(|id: &i32| *id >= 0 && id.to_string() == queue.name)
-            {
+            let Ok(queue_id) = queue.name.parse::<i32>() else { continue };
+            if queue_id >= 0 && queue_id.to_string() == queue.name {
                 found.push((topic.name.as_str().into(), queue_id, of_topic.join(&queue.name)));
             }
         }
@@ -69,12 +70,18 @@ impl Compaction {
             let invalid = |found: String| LayoutError::wrong(&path, "a valid compacted log".to_owned(), found, REMEDY);
             let files = disk.list(&directory).map_err(LayoutError::io(&directory))?;
             let has_manifest = files.iter().any(|file| file.name == manifest::FILE);
-            let manifest = match has_manifest.then(|| Manifest::read(disk, &path)).transpose() {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(invalid(error.to_string())),
-                manifest => manifest.map_err(LayoutError::io(&path))?,
+            let manifest = if has_manifest {
+                match Manifest::read(disk, &path) {
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(invalid(error.to_string())),
+                    read => Some(read.map_err(LayoutError::io(&path))?),
+                }
+            } else {
+                None
             };
+
             let mut listed: HashSet<u64> = manifest.iter().flat_map(|it| &it.segments).map(|it| it.number).collect();
-            for (number, file) in files.iter().filter_map(|file| Some((number_of(&file.name)?, file))) {
+            for file in &files {
+                let Some(number) = number_of(&file.name) else { continue };
                 loaded.last_number.fetch_max(number, Ordering::Relaxed);
                 if !listed.remove(&number) {
                     loaded.unlisted.push(directory.join(&file.name));
@@ -83,6 +90,7 @@ impl Compaction {
             if let Some(number) = listed.iter().min() {
                 return Err(invalid(format!("that segment {number} is missing")));
             }
+
             if let Some(manifest) = manifest {
                 loaded.mark(&topic, true);
                 loaded.logs.get_mut().insert((topic, queue_id), Arc::new(CompactedLog::new(directory, manifest)));
@@ -109,7 +117,7 @@ impl Compaction {
 
     pub(super) fn get(&self, queue: &Queue) -> Option<Arc<CompactedLog>> {
         let log = self.logs.read().get(&(queue.topic.clone(), queue.queue_id)).cloned();
-        log.filter(|_| !queue.is_deleted())
+        if queue.is_deleted() { None } else { log }
     }
 
     /// A new log has no files until its first change.
@@ -150,6 +158,7 @@ impl Store {
         for (_, _, directory) in log_directories(&*shared.disk, &shared.options.root)? {
             shared.disk.sync_folder(&directory)?;
         }
+
         for path in &shared.compaction.unlisted {
             match shared.disk.remove(path) {
                 // Its whole log may have been deleted since it was loaded.
@@ -157,18 +166,22 @@ impl Store {
                 _ => {}
             }
         }
+
         for ((topic, queue_id), log) in shared.compaction.logs() {
             // Queues that were rebuilt from the commit log lack those that have no message there.
             let queue_type = self.queues_of(&topic).first().map_or(QueueType::Simple, |queue| queue.queue_type);
             self.continue_queue_at(&topic, queue_id, queue_type, log.manifest().end.offset)?;
-            match self.queue(&topic, queue_id).filter(|queue| queue.max_offset() > 0) {
-                Some(queue) => drop(shared.verify_compacted(&queue)?),
+
+            if let Some(queue) = self.queue(&topic, queue_id)
+                && queue.max_offset() > 0
+            {
+                shared.verify_compacted(&queue)?;
+            } else {
                 // RocketMQ may have deleted the topic, or the commit log may have been lost.
-                None => {
-                    shared.set_aside(&topic, queue_id, &log, "its queue is empty and no commit log file has expired")?
-                }
+                shared.set_aside(&topic, queue_id, &log, "its queue is empty and no commit log file has expired")?;
             }
         }
+
         shared.load_awaited()?;
         shared.load_set_aside()
     }
@@ -187,6 +200,7 @@ impl Shared {
             log.attach(queue, restarts);
             return Ok(restarts);
         }
+
         self.set_aside(&queue.topic, queue.queue_id, &log, "its queue has other messages at the same offsets")?;
         Ok(queue.bounds().restarts)
     }
@@ -208,15 +222,18 @@ impl Shared {
         if first >= end.offset {
             return Ok(true);
         }
-        let is_later = self.entry_at(queue, first)?.is_some_and(|entry| entry.log_offset >= end.log_end);
-        let last = self.entry_at(queue, end.offset - 1)?.filter(|_| end.last_log_offset >= 0);
-        Ok(!is_later && last.is_none_or(|entry| entry.log_offset == end.last_log_offset))
+
+        let begins_later = self.entry_at(queue, first)?.is_some_and(|entry| entry.log_offset >= end.log_end);
+        let last = self.entry_at(queue, end.offset - 1)?;
+        let is_last_known = end.last_log_offset >= 0;
+        let has_other_last = is_last_known && last.is_some_and(|entry| entry.log_offset != end.last_log_offset);
+        Ok(!begins_later && !has_other_last)
     }
 
     /// The local entry of the message at an offset.
     pub(crate) fn entry_at(&self, queue: &Queue, offset: i64) -> io::Result<Option<QueueEntry>> {
         let entry = queue.position_of(&self.files, offset).and_then(|position| queue.entry(&self.files, position));
-        // Tested afterwards, because the queue may be trimmed at any moment.
+        // The bounds are tested afterwards, because the queue may be trimmed at any moment.
         if !(queue.local_min_offset()..queue.max_offset()).contains(&offset) {
             return Ok(None);
         }
@@ -253,22 +270,30 @@ impl Shared {
             return Ok(());
         }
         self.delete_set_aside(topic, |_| true)?;
+
         let _creating = self.compaction.creating.lock();
-        let has_log = !self.compaction.logs_of(topic).is_empty();
-        if has_log { Ok(()) } else { self.disk.remove_folder(&self.compaction.directory.join(topic)) }
+        if !self.compaction.logs_of(topic).is_empty() {
+            return Ok(());
+        }
+        self.disk.remove_folder(&self.compaction.directory.join(topic))
     }
 
     /// Durably deletes the compacted logs of one or all queues of a topic.
     pub(crate) fn delete_compacted(&self, topic: &str, queue_id: Option<i32>) -> io::Result<()> {
-        let mut doomed =
-            self.compaction.logs_of(topic).into_iter().filter(|(id, _)| queue_id.is_none_or(|only| only == *id));
-        doomed.try_for_each(|(queue_id, log)| self.delete_log(topic, queue_id, &log))
+        for (id, log) in self.compaction.logs_of(topic) {
+            if queue_id.is_none_or(|only| only == id) {
+                self.delete_log(topic, id, &log)?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn delete_log(&self, topic: &str, queue_id: i32, log: &CompactedLog) -> io::Result<()> {
-        // It stays in the table meanwhile, so that no other log uses its directory.
+        // The log stays in the table meanwhile, so that no other log uses its directory.
         log.delete(self, self.queues.get(topic, queue_id).as_deref())?;
-        let (name, mut logs) = ((SmolStr::from(topic), queue_id), self.compaction.logs.write());
+
+        let name = (SmolStr::from(topic), queue_id);
+        let mut logs = self.compaction.logs.write();
         if logs.get(&name).is_some_and(|known| std::ptr::eq(&**known, log)) {
             logs.remove(&name);
         }
