@@ -10,8 +10,8 @@ use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
 
 use super::eligibility::{
-    Live, are_holders_lost, before_unused_epoch, best, candidates, fullest, has_restarted, holders, is_willing,
-    lacking, ready, space, voters, would_skip,
+    Live, are_holders_lost, before_unused_epoch, best, candidates, fullest, has_restarted, holders, is_candidate,
+    is_willing, lacking, ready, space, voters, would_skip,
 };
 use super::{Context, Decision, list, recovery, registry};
 use crate::liveness::{Heartbeat, Presence, View};
@@ -19,7 +19,7 @@ use crate::state::{BrokerId, Group, Phase};
 
 /// A master that cannot begin its epoch is replaced no sooner, so that a group of such brokers does not spin.
 const RESIGNATION_DELAY: Duration = Duration::from_millis(500);
-/// For this long the controller answers for the set that it chose in an election, and drops members that die.
+/// For this long the controller is responsible for the set that it chose in an election, and drops members that die.
 const FRESH_EPOCH: Duration = Duration::from_secs(3);
 /// After a crash of all eligible replicas, the others get this long to return too: one may have left the set a moment
 /// before, with more on its disk.
@@ -27,15 +27,23 @@ const STRAGGLER_WAIT: Duration = Duration::from_secs(10);
 /// A member that has deleted unexpired records waits for the others, because consumers skip those records for good. For
 /// one that was about to delete them too, it waits only this long: when all disks are full, such deletions are routine.
 const COMPLETE_MEMBER_WAIT: Duration = Duration::from_secs(20);
-/// If a master's successor is cut off too, the fault is probably not the masters'. It is replaced no sooner than this
-/// when it removes its last slave, and than the second value afterwards.
-const CUT_OFF_DELAYS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+/// If a master's successor is cut off too, the masters are probably not the cause. The successor is replaced no sooner
+/// than this when it removes its last slave.
+const CUT_OFF_DELAY: Duration = Duration::from_secs(5);
+/// Like [`CUT_OFF_DELAY`], for a successor that is already alone in its set.
+const CUT_OFF_DELAY_ALONE: Duration = Duration::from_secs(60);
 
 /// What a group needs, if anything. An error tells the operator why it needs them.
 pub(crate) fn review(group: &Group, view: &View<'_>, context: Context) -> Result<Decision, String> {
-    if let Some(group) = registry::adopt_unregistered(group, view).or_else(|| recovery::begin(group, view)) {
+    debug_assert!(view.replicas.keys().eq(group.replicas.keys()), "a view has exactly the replicas of its group");
+
+    if let Some(group) = registry::adopt_unregistered(group, view) {
         return Ok(Decision::Update(group));
     }
+    if let Some(group) = recovery::begin(group, view) {
+        return Ok(Decision::Update(group));
+    }
+
     match (group.phase, group.master) {
         (Phase::Recovering, _) => recovery::review(group, view, context),
         (Phase::Imported, _) => recovery::review_imported(group, view),
@@ -57,25 +65,30 @@ pub(crate) fn elect_first(group: &Group, view: &View<'_>, asker: BrokerId) -> Re
     if own.reports(|report| report.is_learner) {
         return Err("a learner is never elected".to_owned());
     }
+
     // An empty broker is not the master that a slave with a log is waiting for.
     let has_earlier_master = group.has_earlier_log || hears_earlier_log(view) || group.deferring.contains(&asker);
-    if defers(own) || own.max_offset == 0 && has_earlier_master {
+    if defers(own) || (own.max_offset == 0 && has_earlier_master) {
         return Err(format!(
             "the group is waiting for its running master to restart in controller mode; if that is gone for good, start \
              the other brokers, and run: {}",
             command(group, fullest(voters(view)).unwrap_or(asker))
         ));
     }
+
     let fuller = voters(view).filter(|(_, other)| other.position() > own.position());
     let winner = fuller.max_by_key(|(id, other)| (other.position(), Reverse(*id))).map_or(asker, |(id, _)| id);
+
     let majority = voters(view).map(|(_, other)| other.condition.earlier_majority).max().unwrap_or(0);
-    if voters(view).filter(|(_, other)| other.epoch > 0).count() < majority {
+    let with_epoch_count = voters(view).filter(|(_, other)| other.epoch > 0).count();
+    if with_epoch_count < majority {
         return Err(format!(
             "the group comes from DLedger mode, so {majority} of the brokers in dLegerPeers must run; start them, or to \
              accept that messages may be lost, run: {}",
             command(group, winner)
         ));
     }
+
     Ok(elect(group, view, winner, ElectionCause::FirstMaster))
 }
 
@@ -83,7 +96,12 @@ pub(crate) fn elect_first(group: &Group, view: &View<'_>, asker: BrokerId) -> Re
 fn note_deferring(group: &Group, view: &View<'_>) -> Decision {
     let mut noted = group.clone();
     noted.has_earlier_log |= hears_earlier_log(view);
-    noted.deferring.extend(view.all_alive().filter(|(_, it)| defers(it) && it.max_offset == 0).map(|(id, _)| id));
+    for (id, heartbeat) in view.all_alive() {
+        if defers(heartbeat) && heartbeat.max_offset == 0 {
+            noted.deferring.insert(id);
+        }
+    }
+
     if noted == *group { Decision::Keep } else { Decision::Update(noted) }
 }
 
@@ -106,15 +124,24 @@ pub(crate) fn hand_over(
     let is_leaving = |heartbeat: &Heartbeat| heartbeat.reports(|report| report.is_leaving);
     let is_urgent = group.master.and_then(|master| view.alive(master)).is_some_and(is_leaving);
     let keeps_records = is_urgent && group.master.is_some_and(|master| !is_short_of_space(view, master));
-    let candidates = candidates(group, view).filter(|(id, heartbeat)| {
+
+    let may_take_over = |&(id, heartbeat): &Live<'_>| {
+        let is_requested = successor.is_none_or(|successor| successor == id);
+        if Some(id) == group.master || !is_requested {
+            return false;
+        }
+        if cause == ElectionCause::Operator {
+            return true;
+        }
+
         // Two brokers with full disks must not pass the role back and forth.
         let is_last_resort = is_urgent && !is_leaving(heartbeat) && !heartbeat.condition.is_stalled;
-        let would_lose = heartbeat.missing.prevents_election() || keeps_records && would_skip(group, (*id, heartbeat));
-        let is_able = (is_willing(heartbeat) || is_last_resort) && !would_lose;
-        let is_suitable = is_able || cause == ElectionCause::Operator;
-        Some(*id) != group.master && successor.is_none_or(|successor| successor == *id) && is_suitable
-    });
-    let (winner, _) = best(group, candidates).ok_or("no such member of the sync state set can take over")?;
+        let would_lose = heartbeat.missing.prevents_election() || (keeps_records && would_skip(group, (id, heartbeat)));
+        (is_willing(heartbeat) || is_last_resort) && !would_lose
+    };
+
+    let successors = candidates(group, view).filter(may_take_over);
+    let (winner, _) = best(group, successors).ok_or("no such member of the sync state set can take over")?;
     Ok(elect(group, view, winner, cause))
 }
 
@@ -127,6 +154,7 @@ pub(crate) fn designate(group: &Group, view: &View<'_>, context: Context, id: Br
     if view.is_learner(id) {
         return Err(format!("broker {id} is a learner"));
     }
+
     if group.phase == Phase::Recovering {
         return recovery::designate(group, view, context, (id, heartbeat));
     }
@@ -136,39 +164,58 @@ pub(crate) fn designate(group: &Group, view: &View<'_>, context: Context, id: Br
     if heartbeat.missing.includes(Missing::MASTER_STATE) && !context.allows_unclean {
         return Err(missing_master_state(id));
     }
-    if group.master_epoch == 0 && !context.allows_unclean {
+
+    let is_first_election = group.master_epoch == 0;
+    if is_first_election && !context.allows_unclean {
         check_fullest(view, heartbeat, Epoch::MAX)?;
     }
-    if group.master_epoch == 0 || candidates(group, view).any(|(candidate, _)| candidate == id) {
+    if is_first_election || is_candidate(group, view, id) {
         return Ok(elect(group, view, id, ElectionCause::Operator));
     }
-    let is_holder = holders(group).contains(&id);
+
+    if !context.allows_unclean {
+        check_last_resort(group, view, context, (id, heartbeat))?;
+    }
+    Ok(elect_unclean(group, view, id, ElectionCause::Operator))
+}
+
+/// Rejects an operator's choice of a replica that is not eligible, unless the group has no better one to wait for.
+fn check_last_resort(
+    group: &Group,
+    view: &View<'_>,
+    context: Context,
+    (id, heartbeat): Live<'_>,
+) -> Result<(), String> {
     let better = ready(group, view).next().map(|(other, _)| other);
     // After a crash, a replica outside the set may have more than the members.
     let follows_crash = crashed_holders(group, view).any(|(crashed, _)| crashed == id || group.master.is_none());
     let is_forced = context.accepts_loss && group.master.is_none() && heartbeat.max_offset > 0;
-    let is_last_resort = are_holders_lost(group, view) || (follows_crash || is_forced) && better.is_none();
-    if is_last_resort && !context.allows_unclean {
-        check_fullest(view, heartbeat, group.master_epoch)?;
+    let is_last_resort = are_holders_lost(group, view) || ((follows_crash || is_forced) && better.is_none());
+    if is_last_resort {
+        return check_fullest(view, heartbeat, group.master_epoch);
     }
-    if is_last_resort || context.allows_unclean {
-        return Ok(elect_unclean(group, view, id, ElectionCause::Operator));
+
+    if !holders(group).contains(&id) {
+        return Err(format!("broker {id} is not in the sync state set"));
     }
-    match better.filter(|_| heartbeat.condition.has_crashed) {
-        _ if !is_holder => Err(format!("broker {id} is not in the sync state set")),
-        Some(other) => Err(format!("broker {id} has crashed and is catching up with broker {other}; try again")),
-        None if heartbeat.condition.is_copy => Err(format!(
+    if heartbeat.condition.has_crashed
+        && let Some(other) = better
+    {
+        return Err(format!("broker {id} has crashed and is catching up with broker {other}; try again"));
+    }
+    if heartbeat.condition.is_copy {
+        return Err(format!(
             "the store of broker {id} is a copy, and another member of the sync state set may have more; start the \
              others, or remove them with mqadmin cleanBrokerMetadata -b"
-        )),
-        None => Err(format!("broker {id} has lost data, and another member of the sync state set may have it")),
+        ));
     }
+    Err(format!("broker {id} has lost data, and another member of the sync state set may have it"))
 }
 
 /// Rejects an operator's choice if a running replica has records that it lacks. A log beyond `epoch_max` is another
 /// group's.
 pub(super) fn check_fullest(view: &View<'_>, chosen: &Heartbeat, epoch_max: Epoch) -> Result<(), String> {
-    let fuller = view.all_alive().filter(|(_, it)| it.epoch <= epoch_max && it.position() > chosen.position());
+    let fuller = view.all_alive().filter(|(_, other)| other.epoch <= epoch_max && other.position() > chosen.position());
     match fullest(fuller) {
         None => Ok(()),
         Some(id) if view.is_learner(id) => Err(format!(
@@ -181,15 +228,23 @@ pub(super) fn check_fullest(view: &View<'_>, chosen: &Heartbeat, epoch_max: Epoc
 
 /// Replaces a master that is alone in its set, or asks to be, although several slaves are well: none of them hears it.
 pub(super) fn replace_cut_off(group: &Group, view: &View<'_>, context: Context) -> Option<Decision> {
-    let delay = if group.sync_state_set.len() > 1 { CUT_OFF_DELAYS.0 } else { CUT_OFF_DELAYS.1 };
     // RocketMQ's masters are silent for seconds when they are idle.
-    if group.master_boot.is_none() || context.follows_cut_off && context.epoch_age < delay {
+    let is_rocketmq_master = group.master_boot.is_none();
+    let delay = if group.sync_state_set.len() > 1 { CUT_OFF_DELAY } else { CUT_OFF_DELAY_ALONE };
+    let is_too_early = context.follows_cut_off && context.epoch_age < delay;
+    if is_rocketmq_master || is_too_early {
         return None;
     }
-    let is_waiting = |(id, slave): &(BrokerId, &Heartbeat)| {
+
+    let is_waiting = |(id, slave): &Live<'_>| {
         slave.condition.missed_epoch == Some(group.master_epoch) && is_willing(slave) && !view.replicas[id].is_overdue
     };
-    voters(view).filter(is_waiting).nth(1)?;
+    // A single waiting slave may be cut off itself.
+    let waiting_count = voters(view).filter(is_waiting).count();
+    if waiting_count < 2 {
+        return None;
+    }
+
     let (winner, _) = best(group, ready(group, view).filter(is_waiting))?;
     Some(elect(group, view, winner, ElectionCause::MasterCutOff))
 }
@@ -221,26 +276,32 @@ pub(super) fn command(group: &Group, id: BrokerId) -> String {
 }
 
 fn review_master(group: &Group, view: &View<'_>, context: Context, master: BrokerId) -> Result<Decision, String> {
-    let heartbeat = match (view.presence(master), view.alive(master)) {
-        (Presence::Dead(cause), _) => return replace_master(group, view, context, cause),
-        (_, None) => return Ok(Decision::Keep),
-        (_, Some(heartbeat)) => heartbeat,
-    };
+    if let Presence::Dead(cause) = view.presence(master) {
+        return replace_master(group, view, context, cause);
+    }
+    // A master whose presence is unknown is not deposed.
+    let Some(heartbeat) = view.alive(master) else { return Ok(Decision::Keep) };
+
     if has_resigned(group, heartbeat) {
+        if context.epoch_age < RESIGNATION_DELAY {
+            return Ok(Decision::Keep);
+        }
         let restored = before_unused_epoch(group, view);
-        return match context.epoch_age < RESIGNATION_DELAY {
-            true => Ok(Decision::Keep),
-            false => replace_master(restored.as_ref().unwrap_or(group), view, context, ElectionCause::MasterResigned),
-        };
+        return replace_master(restored.as_ref().unwrap_or(group), view, context, ElectionCause::MasterResigned);
     }
     if group.sync_state_set.len() == 1
         && let Some(decision) = replace_cut_off(group, view, context)
     {
         return Ok(decision);
     }
-    if let Some(group) = recovery::newer_set(group, heartbeat).or_else(|| drop_dead_members(group, view, context)) {
+
+    if let Some(group) = recovery::newer_set(group, heartbeat) {
         return Ok(Decision::Update(group));
     }
+    if let Some(group) = drop_dead_members(group, view, context) {
+        return Ok(Decision::Update(group));
+    }
+
     if let Some((id, newer)) = view.all_alive().find(|(_, other)| other.epoch > group.master_epoch) {
         return Err(format!(
             "broker {id} has a log of epoch {}, which is newer than the group's epoch {}, so it cannot follow the \
@@ -253,19 +314,27 @@ fn review_master(group: &Group, view: &View<'_>, context: Context, master: Broke
         let group = next_epoch(group, view, master, group.sync_state_set.clone());
         return Ok(Decision::Elect { group, cause: ElectionCause::Adopted, is_unclean: false });
     }
+
     if let Some(group) = without_learners(group, view) {
         return Ok(Decision::Update(group));
     }
+
     let lacking = lacking(group, view, heartbeat);
-    Ok(if lacking == group.lacking { Decision::Keep } else { Decision::Update(Group { lacking, ..group.clone() }) })
+    if lacking == group.lacking {
+        return Ok(Decision::Keep);
+    }
+    Ok(Decision::Update(Group { lacking, ..group.clone() }))
 }
 
 /// The group without the voters that have left the set and become learners, if it has any.
 fn without_learners(group: &Group, view: &View<'_>) -> Option<Group> {
-    let is_learner = |id: BrokerId| view.alive(id).is_some_and(|it| it.reports(|report| report.is_learner));
+    let is_live_learner = |id: BrokerId| view.alive(id).is_some() && view.is_learner(id);
     let mut voters = group.voters.clone();
-    voters.retain(|id| group.sync_state_set.contains(id) || !is_learner(*id));
-    (voters != group.voters).then(|| Group { voters, ..group.clone() })
+    voters.retain(|id| group.sync_state_set.contains(id) || !is_live_learner(*id));
+    if voters == group.voters {
+        return None;
+    }
+    Some(Group { voters, ..group.clone() })
 }
 
 fn has_resigned(group: &Group, master: &Heartbeat) -> bool {
@@ -277,99 +346,129 @@ fn drop_dead_members(group: &Group, view: &View<'_>, context: Context) -> Option
     if context.epoch_age >= FRESH_EPOCH || !group.sync_state_set.iter().any(|id| view.is_dead(*id)) {
         return None;
     }
+
     let set: BTreeSet<_> = group.sync_state_set.iter().copied().filter(|id| !view.is_dead(*id)).collect_tree();
-    // Only the master knows which of them would stay eligible.
-    (set.len() >= size_min(view, group.master?)).then(|| Group {
-        sync_state_set: set,
-        sync_state_set_epoch: group.sync_state_set_epoch + 1,
-        ..group.clone()
-    })
+    // Below the minimum, only the master knows which of the dropped members would stay eligible.
+    if set.len() < size_min(view, group.master?) {
+        return None;
+    }
+    Some(Group { sync_state_set: set, sync_state_set_epoch: group.sync_state_set_epoch + 1, ..group.clone() })
 }
 
+/// Elects a successor for a master that is gone, or waits for one.
 fn replace_master(group: &Group, view: &View<'_>, context: Context, cause: ElectionCause) -> Result<Decision, String> {
     let corrected = recovery::without_shorter_members(group, view);
     let group = corrected.as_ref().unwrap_or(group);
-    let holders = holders(group);
-    let may_be_running = holders.iter().any(|id| view.presence(*id) == Presence::Unknown);
-    match best(group, ready(group, view)) {
+    let has_unknown_holder = holders(group).iter().any(|id| view.presence(*id) == Presence::Unknown);
+
+    if let Some((id, heartbeat)) = best(group, ready(group, view)) {
         // A store that was opened again may be an older copy, which only another member's log would show.
-        Some((_, it)) if may_be_running && (it.missing.favors_another() || has_restarted(it)) => {
+        if has_unknown_holder && (heartbeat.missing.favors_another() || has_restarted(heartbeat)) {
             return Ok(Decision::Keep);
         }
-        Some((id, it)) if awaits_complete_member(group, view, context, (id, it)) => {
-            return group.master.map(|_| vacate(group, view, cause)).ok_or_else(|| {
-                format!(
-                    "broker {id} lacks unexpired log files, so the group waits for another member of the sync state \
-                     set; to let consumers skip the messages in those files, run: {}",
-                    command(group, id)
-                )
-            });
+        if !awaits_complete_member(group, view, context, (id, heartbeat)) {
+            return Ok(elect(group, view, id, cause));
         }
-        Some((winner, _)) => return Ok(elect(group, view, winner, cause)),
-        None if may_be_running || candidates(group, view).any(|(id, _)| view.replicas[&id].is_overdue) => {
-            return Ok(Decision::Keep);
+        if group.master.is_some() {
+            return Ok(vacate(group, view, cause));
         }
-        None => {}
+        return Err(format!(
+            "broker {id} lacks unexpired log files, so the group waits for another member of the sync state set; to \
+             let consumers skip the messages in those files, run: {}",
+            command(group, id)
+        ));
     }
+
+    // No eligible replica is ready, but the next heartbeat may change that.
+    if has_unknown_holder || candidates(group, view).any(|(id, _)| view.replicas[&id].is_overdue) {
+        return Ok(Decision::Keep);
+    }
+
     if let Some(winner) = last_resort(group, view, context) {
         return Ok(elect_unclean(group, view, winner, cause));
     }
     if group.master.is_some() {
         return Ok(vacate(group, view, cause));
     }
-    let Some(fullest) = fullest(voters(view)) else { return Ok(Decision::Keep) };
-    let crashed = crashed_holders(group, view).next().map(|(id, _)| id);
-    if let Some((id, _)) =
-        voters(view).find(|(id, it)| holders.contains(id) && it.missing.includes(Missing::BUCKET_URL))
-    {
-        Err(format!(
+
+    match explain_vacancy(group, view) {
+        Some(explanation) => Err(explanation),
+        None => Ok(Decision::Keep),
+    }
+}
+
+/// Tells the operator why no master can be elected, and what to do. `None` if no voter runs, or waiting is enough.
+fn explain_vacancy(group: &Group, view: &View<'_>) -> Option<String> {
+    debug_assert!(group.master.is_none(), "a master without a successor is deposed before the operator is called");
+
+    let fullest = fullest(voters(view))?;
+    let holders = holders(group);
+    let holder_without =
+        |part| voters(view).find(|(id, heartbeat)| holders.contains(id) && heartbeat.missing.includes(part));
+
+    if let Some((id, _)) = holder_without(Missing::BUCKET_URL) {
+        return Some(format!(
             "broker {id} is not elected, because it has no tieredStoreUrl, and consumers would skip the messages that \
              are only in the bucket; restart it with the last master's URL, or with tieredStorageLevel=DISABLE to give \
              up those messages"
-        ))
-    } else if let Some((id, _)) =
-        voters(view).find(|(id, it)| holders.contains(id) && it.missing.includes(Missing::MASTER_STATE))
-    {
-        match crashed_holders(group, view).find(|(_, it)| !it.missing.includes(Missing::MASTER_STATE)) {
-            // Its import may have appended records, so the length of its log does not prove that it has lost none.
-            Some((crashed, _)) => Err(format!(
-                "broker {id} lacks what its RocketMQ master kept in RocksDB, and broker {crashed} has crashed or was \
-                 killed; if that has the master's imported store, run: {}",
-                command(group, crashed)
-            )),
-            None => Err(missing_master_state(id)),
-        }
-    } else if let Some((id, _)) = candidates(group, view).next() {
-        Err(format!("no master can be elected while broker {id} is stalled; check its disk"))
-    } else if let Some(id) = crashed {
-        let absent = list(holders.iter().filter(|id| view.alive(**id).is_none()));
-        match absent.is_empty() {
-            true => fuller_learner(group, view).map_or(Ok(Decision::Keep), |learner| {
-                Err(format!(
-                    "no master can be elected, because the sync state set has crashed, and only broker {learner}, a \
-                     learner, has the last messages; stop the other brokers, restart it without asyncLearner, and then \
-                     start them. To give those messages up, stop it instead"
-                ))
-            }),
-            false => Err(format!(
-                "no master can be elected until a member of the sync state set ({absent}) returns, because broker {id} \
-                 has crashed and may lack the last messages; to continue without them, run: {}",
-                command(group, fullest_of_group(group, view).unwrap_or(id))
-            )),
-        }
-    } else if are_holders_lost(group, view) {
-        Err(format!(
+        ));
+    }
+    if let Some((id, _)) = holder_without(Missing::MASTER_STATE) {
+        return Some(explain_missing_master_state(group, view, id));
+    }
+    if let Some((id, _)) = candidates(group, view).next() {
+        return Some(format!("no master can be elected while broker {id} is stalled; check its disk"));
+    }
+    if let Some((id, _)) = crashed_holders(group, view).next() {
+        return explain_crash(group, view, id);
+    }
+    if are_holders_lost(group, view) {
+        return Some(format!(
             "no master can be elected, because every member of the sync state set has lost data or was removed; to \
              continue with the fullest log, and accept that messages may be lost, run: {}",
             command(group, fullest)
-        ))
-    } else {
-        Err(format!(
-            "no master can be elected until a member of the sync state set ({}) returns with its data; if none will, \
-             remove them with mqadmin cleanBrokerMetadata -b, and then run mqadmin electMaster",
-            list(&holders)
-        ))
+        ));
     }
+
+    Some(format!(
+        "no master can be elected until a member of the sync state set ({}) returns with its data; if none will, \
+         remove them with mqadmin cleanBrokerMetadata -b, and then run mqadmin electMaster",
+        list(&holders)
+    ))
+}
+
+/// Explains a vacancy in which the holder `id` lacks the state of its RocketMQ master.
+fn explain_missing_master_state(group: &Group, view: &View<'_>, id: BrokerId) -> String {
+    let has_master_state = |(_, heartbeat): &Live<'_>| !heartbeat.missing.includes(Missing::MASTER_STATE);
+    let Some((crashed, _)) = crashed_holders(group, view).find(has_master_state) else {
+        return missing_master_state(id);
+    };
+
+    // The crashed broker's import may have appended records, so its log's length does not prove that it has lost none.
+    format!(
+        "broker {id} lacks what its RocketMQ master kept in RocksDB, and broker {crashed} has crashed or was killed; \
+         if that has the master's imported store, run: {}",
+        command(group, crashed)
+    )
+}
+
+/// Explains a vacancy in which the holder `id` has crashed. `None` if [`last_resort`] needs no operator.
+fn explain_crash(group: &Group, view: &View<'_>, id: BrokerId) -> Option<String> {
+    let absent = list(holders(group).iter().filter(|id| view.alive(**id).is_none()));
+    if !absent.is_empty() {
+        return Some(format!(
+            "no master can be elected until a member of the sync state set ({absent}) returns, because broker {id} has \
+             crashed and may lack the last messages; to continue without them, run: {}",
+            command(group, fullest_of_group(group, view).unwrap_or(id))
+        ));
+    }
+
+    let learner = fuller_learner(group, view)?;
+    Some(format!(
+        "no master can be elected, because the sync state set has crashed, and only broker {learner}, a learner, has \
+         the last messages; stop the other brokers, restart it without asyncLearner, and then start them. To give \
+         those messages up, stop it instead"
+    ))
 }
 
 /// Whether the best successor would make consumers skip records that an absent member may still bring back.
@@ -379,9 +478,10 @@ fn awaits_complete_member(group: &Group, view: &View<'_>, context: Context, succ
     would_skip(group, successor) && !context.allows_unclean && holders(group).iter().any(is_awaited)
 }
 
-/// According to its last heartbeat, even if it is dead.
+/// Whether the replica's last heartbeat reported too little free space, even if the replica is dead.
 fn is_short_of_space(view: &View<'_>, id: BrokerId) -> bool {
-    view.replicas.get(&id).and_then(|seen| space(seen.heartbeat?)).is_some_and(|it| it != Space::Enough)
+    let last_heartbeat = view.replicas.get(&id).and_then(|seen| seen.heartbeat);
+    last_heartbeat.and_then(space).is_some_and(|space| space != Space::Enough)
 }
 
 fn missing_master_state(id: BrokerId) -> String {
@@ -394,35 +494,44 @@ fn missing_master_state(id: BrokerId) -> String {
 
 /// The replica to elect without an operator although it may lack confirmed records.
 fn last_resort(group: &Group, view: &View<'_>, context: Context) -> Option<BrokerId> {
-    let is_able = |(_, heartbeat): &(BrokerId, &Heartbeat)| !heartbeat.condition.is_stalled;
     // Nobody can have more than a group's only replica, unless that is a copy. One that has crashed is elected below.
     let has_moved = group.replicas.values().any(|replica| replica.has_moved);
-    if context.allows_unclean || group.replicas.len() == 1 && !group.sync_state_set.is_empty() && !has_moved {
-        return fullest(voters(view).filter(is_able));
+    let is_only_replica = group.replicas.len() == 1 && !group.sync_state_set.is_empty() && !has_moved;
+    if context.allows_unclean || is_only_replica {
+        return fullest(voters(view).filter(|(_, heartbeat)| !heartbeat.condition.is_stalled));
     }
-    // A crash leaves a prefix of the log, so the fullest one has everything that any other has.
+
+    // Otherwise, only a crash of the holders justifies an unclean election.
     let waited = crashed_holders(group, view).map(|(id, _)| view.replicas[&id].running_for).max()?;
     let are_all_here = group.replicas.keys().all(|id| view.alive(*id).is_some() || view.is_learner(*id));
-    let winner = fullest_of_group(group, view)?;
     let is_due = are_holders_lost(group, view) && (are_all_here || waited >= STRAGGLER_WAIT);
-    let heartbeat =
-        view.alive(winner).filter(|it| !it.missing.prevents_election() || !holders(group).contains(&winner))?;
-    (is_due && is_able(&(winner, heartbeat)) && fuller_learner(group, view).is_none()).then_some(winner)
+    if !is_due {
+        return None;
+    }
+
+    // A crash leaves a prefix of the log, so the fullest one has everything that any other has.
+    let winner = fullest_of_group(group, view)?;
+    let heartbeat = view.alive(winner)?;
+    let is_incomplete_holder = heartbeat.missing.prevents_election() && holders(group).contains(&winner);
+    if is_incomplete_holder || heartbeat.condition.is_stalled || fuller_learner(group, view).is_some() {
+        return None;
+    }
+    Some(winner)
 }
 
 /// A running learner with confirmed records that every other running replica lacks.
 fn fuller_learner(group: &Group, view: &View<'_>) -> Option<BrokerId> {
     let rival = view.alive(fullest_of_group(group, view)?)?;
-    let has_more = |it: &Heartbeat| it.position() > rival.position() && it.confirm_offset > rival.max_offset;
-    fullest(view.all_alive().filter(|(_, it)| it.epoch <= group.master_epoch && has_more(it)))
+    let has_more = |other: &Heartbeat| other.position() > rival.position() && other.confirm_offset > rival.max_offset;
+    fullest(view.all_alive().filter(|(_, other)| other.epoch <= group.master_epoch && has_more(other)))
 }
 
-/// A log beyond the group's epoch is another group's.
+/// The voter with the fullest log of this group. A log beyond the group's epoch is another group's.
 fn fullest_of_group(group: &Group, view: &View<'_>) -> Option<BrokerId> {
     fullest(voters(view).filter(|(_, heartbeat)| heartbeat.epoch <= group.master_epoch))
 }
 
-fn crashed_holders<'a>(group: &Group, view: &View<'a>) -> impl Iterator<Item = (BrokerId, &'a Heartbeat)> {
+fn crashed_holders<'a>(group: &Group, view: &View<'a>) -> impl Iterator<Item = Live<'a>> {
     let holders = holders(group);
     voters(view).filter(move |(id, heartbeat)| holders.contains(id) && heartbeat.condition.has_crashed)
 }
@@ -432,44 +541,75 @@ fn size_min(view: &View<'_>, id: BrokerId) -> usize {
     view.alive(id).map_or(0, |heartbeat| heartbeat.condition.sync_state_size_min)
 }
 
+/// Begins an epoch whose master has every confirmed record.
 fn elect(group: &Group, view: &View<'_>, winner: BrokerId, cause: ElectionCause) -> Decision {
     assert!(
-        group.master_epoch == 0 || candidates(group, view).any(|(id, _)| id == winner),
+        group.master_epoch == 0 || is_candidate(group, view, winner),
         "broker {winner} of {} would win a clean election although it may lack confirmed records",
         group.name
     );
-    let mut set = BTreeSet::from([winner]);
-    // RaptorMQ's brokers reconnect at once, so they stay in the set, and there is no moment with a single copy.
-    if view.alive(winner).is_some_and(|heartbeat| heartbeat.report.is_some()) {
-        let staying = candidates(group, view).filter(|(_, other)| other.report.is_some() && is_willing(other));
-        let cut_off = group.master.filter(|_| cause == ElectionCause::MasterCutOff);
-        set.extend(staying.map(|(id, _)| id).filter(|id| Some(*id) != cut_off));
-    }
+
+    let set = initial_set(group, view, winner, cause);
     let displaced = &holders(group) - &set;
-    // The winner confirms the log that it has. Only the master from which it has copied that is known to have it too.
-    // With a minimum above one, the winner confirms nothing more until it has changed the set.
-    let predecessor = group.last_master.filter(|(id, epoch)| {
-        let has_followed = view.alive(winner).is_some_and(|heartbeat| heartbeat.epoch == *epoch);
-        has_followed && *id != winner && holders(group).contains(id) && size_min(view, winner) > 1
-    });
-    let eligible = predecessor.map(|(id, _)| id).into_iter().collect_tree();
+    let eligible = eligible_predecessor(group, view, winner).into_iter().collect_tree();
     let group = Group { eligible, displaced, ..next_epoch(group, view, winner, set) };
     Decision::Elect { group, cause, is_unclean: false }
 }
 
+/// The sync state set with which the winner of a clean election begins.
+fn initial_set(group: &Group, view: &View<'_>, winner: BrokerId, cause: ElectionCause) -> BTreeSet<BrokerId> {
+    let mut set = BTreeSet::from([winner]);
+    let is_raptormq = |heartbeat: &Heartbeat| heartbeat.report.is_some();
+    if !view.alive(winner).is_some_and(is_raptormq) {
+        return set;
+    }
+
+    // RaptorMQ's brokers reconnect at once, so they stay in the set, and there is no moment with a single copy.
+    for (id, heartbeat) in candidates(group, view) {
+        let is_cut_off = cause == ElectionCause::MasterCutOff && group.master == Some(id);
+        if is_raptormq(heartbeat) && is_willing(heartbeat) && !is_cut_off {
+            set.insert(id);
+        }
+    }
+    set
+}
+
+/// The last master, if it stays eligible in the winner's epoch.
+fn eligible_predecessor(group: &Group, view: &View<'_>, winner: BrokerId) -> Option<BrokerId> {
+    let (predecessor, epoch) = group.last_master?;
+    if predecessor == winner || !holders(group).contains(&predecessor) {
+        return None;
+    }
+
+    // The winner confirms the log that it has. Only the master from which it has copied that is known to have it too.
+    let has_followed = view.alive(winner).is_some_and(|heartbeat| heartbeat.epoch == epoch);
+    // With a minimum above one, the winner confirms nothing more until it has changed the set.
+    let waits_for_slaves = size_min(view, winner) > 1;
+    if has_followed && waits_for_slaves { Some(predecessor) } else { None }
+}
+
+/// The group in a new epoch, which is higher than any that a replica has reported.
 fn next_epoch(group: &Group, view: &View<'_>, master: BrokerId, sync_state_set: BTreeSet<BrokerId>) -> Group {
     assert!(view.alive(master).is_some(), "broker {master} of {} would be elected without a heartbeat", group.name);
+
     let reported = view.replicas.values().filter_map(|seen| seen.heartbeat).map(Heartbeat::highest_epoch);
     let master_epoch = reported.fold(group.master_epoch, i32::max) + 1;
-    let master_boot = view.alive(master).and_then(|heartbeat| Some(heartbeat.report.as_ref()?.boot));
+    let master_report = view.alive(master).and_then(|heartbeat| heartbeat.report.as_ref());
+    let master_boot = master_report.map(|report| report.boot);
+    let last_master =
+        if master_boot.is_some() && size_min(view, master) > 1 { Some((master, master_epoch)) } else { None };
+
     let mut group = group.with_set(sync_state_set, group.sync_state_set_epoch + 1);
-    group.replicas.entry(master).and_modify(|replica| replica.has_moved = false);
+    if let Some(replica) = group.replicas.get_mut(&master) {
+        replica.has_moved = false;
+    }
+
     Group {
         phase: Phase::Active,
         master: Some(master),
         master_boot,
         master_epoch,
-        last_master: (master_boot.is_some() && size_min(view, master) > 1).then_some((master, master_epoch)),
+        last_master,
         confirmed: view.confirmed,
         is_set_inherited: false,
         deferring: BTreeSet::new(),

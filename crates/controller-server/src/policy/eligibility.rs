@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use raptormq_controller::unstable::Missing;
-use raptormq_controller::{Coverage, Space};
+use raptormq_controller::{Coverage, Epoch, Space};
 use raptormq_protocol::collections::CollectTree;
 
 use crate::liveness::{Heartbeat, View};
@@ -32,10 +32,18 @@ pub(super) fn holders(group: &Group) -> BTreeSet<BrokerId> {
 pub(super) fn candidates<'a>(group: &Group, view: &View<'a>) -> impl Iterator<Item = Live<'a>> {
     let holders = holders(group);
     voters(view).filter(move |(id, heartbeat)| {
-        let may_have_more = |other: &BrokerId| view.alive(*other).is_none_or(|it| it.position() > heartbeat.position());
+        if !holders.contains(id) || view.replicas[id].is_short || may_have_lost_data(heartbeat) {
+            return false;
+        }
+
+        let may_have_more = |id: &BrokerId| view.alive(*id).is_none_or(|other| other.position() > heartbeat.position());
         let may_be_outdated = heartbeat.condition.is_copy && holders.iter().any(may_have_more);
-        holders.contains(id) && !view.replicas[id].is_short && !may_be_outdated && !may_have_lost_data(heartbeat)
+        !may_be_outdated
     })
+}
+
+pub(super) fn is_candidate(group: &Group, view: &View<'_>, id: BrokerId) -> bool {
+    candidates(group, view).any(|(candidate, _)| candidate == id)
 }
 
 /// The candidates that can take over now. One that has failed together with the master would leave a group that waits
@@ -57,21 +65,47 @@ pub(super) fn fullest<'a>(replicas: impl Iterator<Item = Live<'a>>) -> Option<Br
     replicas.max_by_key(rank).map(|(id, _)| id)
 }
 
-/// RocketMQ's order, after five of ours: a replica that can serve, one that has not deleted records that another still
-/// has, one that has its compacted topics, one that is not about to delete records, and one other than the master that
-/// has just failed. A restarted master does not give way to shorter logs that may be older copies.
+/// The candidate with the highest [`Rank`].
 pub(super) fn best<'a>(group: &Group, candidates: impl Iterator<Item = Live<'a>>) -> Option<Live<'a>> {
     let candidates: Vec<_> = candidates.collect();
-    let rank = |&&(id, heartbeat): &&Live<'_>| {
-        let is_complete = !candidates.iter().any(|(_, other)| lacks_records_of(heartbeat, other));
-        let has_space = space(heartbeat) != Some(Space::Exhausted);
+    candidates.iter().copied().max_by_key(|candidate| Rank::of(group, *candidate, &candidates))
+}
+
+/// How good a master a candidate would be. The fields are compared in this order: five of ours, and then RocketMQ's.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    is_willing: bool,
+    /// The candidate has not deleted records that another still has.
+    is_complete: bool,
+    /// The candidate has its compacted topics.
+    has_full_service: bool,
+    /// The candidate is not about to delete records.
+    has_space: bool,
+    /// The candidate is not the master that has just failed, or that master has restarted and must not give way.
+    is_wanted: bool,
+    position: (Epoch, i64),
+    priority: Reverse<i32>,
+    id: Reverse<BrokerId>,
+}
+
+impl Rank {
+    fn of(group: &Group, (id, heartbeat): Live<'_>, candidates: &[Live<'_>]) -> Rank {
+        // A restarted master does not give way to shorter logs that may be older copies.
         let may_be_copy = |other: &Heartbeat| has_restarted(other) && other.position() < heartbeat.position();
-        let is_wanted = Some(id) != group.master
-            || !heartbeat.is_of(group.master_boot) && candidates.iter().all(|(at, it)| *at == id || may_be_copy(it));
-        let ours = (is_willing(heartbeat), is_complete, !heartbeat.missing.limits_service(), has_space, is_wanted);
-        (ours, heartbeat.position(), Reverse((heartbeat.priority, id)))
-    };
-    candidates.iter().max_by_key(rank).copied()
+        let may_others_be_copies = candidates.iter().all(|(other_id, other)| *other_id == id || may_be_copy(other));
+        let is_wanted = Some(id) != group.master || (!heartbeat.is_of(group.master_boot) && may_others_be_copies);
+
+        Rank {
+            is_willing: is_willing(heartbeat),
+            is_complete: !candidates.iter().any(|(_, other)| lacks_records_of(heartbeat, other)),
+            has_full_service: !heartbeat.missing.limits_service(),
+            has_space: space(heartbeat) != Some(Space::Exhausted),
+            is_wanted,
+            position: heartbeat.position(),
+            priority: Reverse(heartbeat.priority),
+            id: Reverse(id),
+        }
+    }
 }
 
 /// Whether waiting cannot help: every holder is here, and none is eligible.
@@ -82,12 +116,18 @@ pub(super) fn are_holders_lost(group: &Group, view: &View<'_>) -> bool {
 /// The group as it was before the election of a master that never began its epoch, and so has confirmed nothing. That
 /// holds for good once the master has resigned.
 pub(super) fn before_unused_epoch(group: &Group, view: &View<'_>) -> Option<Group> {
-    let master = view.alive(group.master?)?;
+    let master_id = group.master?;
+    let master = view.alive(master_id)?;
+
     // Only a restart can lose the entry of an epoch that has begun.
     let is_same_run = group.master_boot.is_some() && master.is_of(group.master_boot);
-    let is_trusted = is_same_run || candidates(group, view).any(|(id, _)| Some(id) == group.master);
+    let is_trusted = is_same_run || is_candidate(group, view, master_id);
     let is_unused = is_trusted && master.report.is_some() && master.epoch < group.master_epoch;
-    is_unused.then(|| Group { eligible: &group.eligible | &group.displaced, ..group.clone() })
+    if !is_unused {
+        return None;
+    }
+
+    Some(Group { eligible: &group.eligible | &group.displaced, ..group.clone() })
 }
 
 /// The next value of [`Group::lacking`].
@@ -106,7 +146,8 @@ pub(super) fn would_skip(group: &Group, (id, heartbeat): Live<'_>) -> bool {
     heartbeat.missing.with(Missing::OLDER_MESSAGES, lacks_older).skips_messages()
 }
 
-/// Whether its log has reached no new epoch since its start, at which a broker resigns the epochs that it knows.
+/// Whether the replica's log has reached no new epoch since the broker started. A starting broker resigns the epochs
+/// that it knows.
 pub(super) fn has_restarted(heartbeat: &Heartbeat) -> bool {
     heartbeat.reports(|report| report.resigned >= heartbeat.epoch.max(1))
 }
@@ -120,7 +161,9 @@ pub(super) fn is_willing(heartbeat: &Heartbeat) -> bool {
 }
 
 pub(super) fn lacks_records_of(one: &Heartbeat, other: &Heartbeat) -> bool {
-    coverage(one).zip(coverage(other)).is_some_and(|(one, other)| one.lacks_records_of(&other))
+    let Some(one) = coverage(one) else { return false };
+    let Some(other) = coverage(other) else { return false };
+    one.lacks_records_of(&other)
 }
 
 pub(super) fn coverage(heartbeat: &Heartbeat) -> Option<Coverage> {
