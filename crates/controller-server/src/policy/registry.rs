@@ -25,10 +25,13 @@ pub(crate) fn apply_id(group: &Group, id: BrokerId, check_code: &str) -> Result<
     let (address, time) = check_code.split_once(';').unwrap_or((check_code, "0"));
     check_text("the address in registerCheckCode", address)?;
     check_text("the time in registerCheckCode", time)?;
-    let name = &group.name;
-    if group.replicas.get(&id).is_some_and(|replica| replica.check_code.as_deref() == Some(check_code)) {
+
+    let is_repeated = group.replicas.get(&id).is_some_and(|replica| replica.check_code.as_deref() == Some(check_code));
+    if is_repeated {
         return Ok(Decision::Keep);
     }
+
+    let name = &group.name;
     if group.replicas.is_empty() && id != 1 {
         let remark =
             format!("Broker-set: {name} hasn't been registered in controller, but broker try to apply brokerId: {id}");
@@ -37,6 +40,7 @@ pub(crate) fn apply_id(group: &Group, id: BrokerId, check_code: &str) -> Result<
     if id < next_id(group) || !is_valid_id(id) {
         return reject(INVALID, format!("Fail to apply brokerId: {id} in broker-set: {name}"));
     }
+
     let mut group = group.clone();
     group.insert(id, address, Some(check_code));
     Ok(Decision::Update(group))
@@ -54,16 +58,26 @@ pub(crate) fn register(
         let remark = format!("BrokerId: {id} hasn't been registered in broker-set: {}", group.name);
         return reject(ResponseCode::CONTROLLER_BROKER_NEED_TO_BE_REGISTERED, remark);
     }
+
     let registered = |mut group: Group| {
-        group.replicas.entry(id).and_modify(|replica| (replica.address, replica.boot) = (address.to_owned(), boot));
+        if let Some(replica) = group.replicas.get_mut(&id) {
+            replica.address = address.to_owned();
+            replica.boot = boot;
+        }
         group
     };
     let Some(known) = group.replicas.get(&id) else {
-        return Ok(Decision::Update(registered(adopt(group.clone(), id, address))));
+        let adopted = adopt(group.clone(), id, address);
+        return Ok(Decision::Update(registered(adopted)));
     };
-    if known.address == address {
-        return Ok(if known.boot == boot { Decision::Keep } else { Decision::Update(registered(group.clone())) });
+    if known.address == address && known.boot == boot {
+        return Ok(Decision::Keep);
     }
+    if known.address == address {
+        return Ok(Decision::Update(registered(group.clone())));
+    }
+
+    // The id has a new address, so the broker has moved or its store was copied.
     let presence = view.presence(id);
     if presence == Presence::Unknown && context.table_age < DISCOVERY {
         return reject(
@@ -79,13 +93,17 @@ pub(crate) fn register(
         );
         return reject(ResponseCode::CONTROLLER_BROKER_ID_INVALID, remark);
     }
+
     let mut moved = registered(group.clone());
-    moved.replicas.entry(id).and_modify(|replica| replica.has_moved = true);
+    if let Some(replica) = moved.replicas.get_mut(&id) {
+        replica.has_moved = true;
+    }
+
     // Two processes must never be master in one epoch.
-    Ok(match group.master == Some(id) {
-        true => election::vacate(&moved, view, ElectionCause::MasterResigned),
-        false => Decision::Update(moved),
-    })
+    if group.master == Some(id) {
+        return Ok(election::vacate(&moved, view, ElectionCause::MasterResigned));
+    }
+    Ok(Decision::Update(moved))
 }
 
 /// Removes replicas, or without `ids` the whole group (1011). `removes_live` is `mqadmin`'s `-l`.
@@ -98,14 +116,15 @@ pub(crate) fn clean(
     const INVALID: ResponseCode = ResponseCode::CONTROLLER_INVALID_CLEAN_BROKER_METADATA;
     let name = &group.name;
     let Some(ids) = ids else {
-        return match group.master.is_some() && !removes_live {
-            true => reject(INVALID, format!("Broker {name} is still alive, clean up failure")),
-            false => Ok(Decision::Remove),
-        };
+        if group.master.is_some() && !removes_live {
+            return reject(INVALID, format!("Broker {name} is still alive, clean up failure"));
+        }
+        return Ok(Decision::Remove);
     };
-    if let Some(id) = ids.iter().find(|id| !view.is_dead(**id) && !removes_live) {
+    if !removes_live && let Some(id) = ids.iter().find(|id| !view.is_dead(**id)) {
         return reject(INVALID, format!("Broker [{name},  {id}] is still alive, clean up failure"));
     }
+
     let mut cleaned = group.clone();
     cleaned.replicas.retain(|id, _| !ids.contains(id));
     if cleaned.replicas.is_empty() {
@@ -116,14 +135,19 @@ pub(crate) fn clean(
     if cleaned == *group {
         return Ok(Decision::Keep);
     }
+
     cleaned.removed.extend(ids.iter().filter(|id| group.replicas.contains_key(id)));
     while cleaned.removed.len() > REPLICAS_MAX {
         cleaned.removed.pop_first();
     }
+
     for holders in [&mut cleaned.sync_state_set, &mut cleaned.eligible, &mut cleaned.displaced] {
         holders.retain(|id| !ids.contains(id));
     }
-    cleaned.sync_state_set_epoch += i32::from(cleaned.sync_state_set != group.sync_state_set);
+    if cleaned.sync_state_set != group.sync_state_set {
+        cleaned.sync_state_set_epoch += 1;
+    }
+
     let Some(master) = group.master.filter(|master| ids.contains(master)) else { return Ok(Decision::Update(cleaned)) };
     if !view.is_dead(master) && eligibility::candidates(&cleaned, view).next().is_none() {
         let remark = format!(
@@ -135,10 +159,15 @@ pub(crate) fn clean(
     Ok(election::vacate(&cleaned, view, ElectionCause::Operator))
 }
 
-/// The group with the running brokers that it lacks. RocketMQ's register again only if their whole group is unknown.
+/// The group with a running broker that it lacks. RocketMQ's brokers register again only if their whole group is
+/// unknown.
 pub(super) fn adopt_unregistered(group: &Group, view: &View<'_>) -> Option<Group> {
+    if group.replicas.len() >= REPLICAS_MAX {
+        return None;
+    }
+
     let sender = view.unregistered.iter().find(|sender| !group.removed.contains(&sender.id))?;
-    (group.replicas.len() < REPLICAS_MAX).then(|| adopt(group.clone(), sender.id, &sender.address))
+    Some(adopt(group.clone(), sender.id, &sender.address))
 }
 
 /// Rejects a broker whose name belongs to another cluster: most requests carry only the name.
@@ -168,6 +197,6 @@ pub(crate) fn is_valid_id(id: BrokerId) -> bool {
 
 fn adopt(mut group: Group, id: BrokerId, address: &str) -> Group {
     group.insert(id, address, None);
-    // A broker with an id may have had a master, so this must not pass for a new group.
+    // A broker with an id may have had a master, so the group must not pass for a new one.
     if group.master_epoch == 0 { recovery::recovering(group) } else { group }
 }

@@ -18,17 +18,40 @@ pub(crate) struct Alteration {
     pub eligible: Option<BTreeSet<BrokerId>>,
 }
 
-/// The decision may also be to replace the master.
+/// Changes the set as the master asks. The decision may also be to replace the master.
 pub(crate) fn alter(
     group: &Group,
     view: &View<'_>,
     context: Context,
     alteration: &Alteration,
 ) -> Result<Decision, Rejection> {
-    let &Alteration { sender, master_epoch: epoch, ref wanted, ref eligible } = alteration;
-    let rejected =
-        |code, reason: String| reject(code, format!("Rejecting alter syncStateSet request because the {reason}"));
-    let (set, set_epoch) = (&wanted.sync_state_set, wanted.sync_state_set_epoch);
+    check(group, view, alteration)?;
+
+    let set = &alteration.wanted.sync_state_set;
+    let removes_last_slave = set.len() == 1 && group.sync_state_set.len() > 1;
+    if removes_last_slave && let Some(decision) = election::replace_cut_off(group, view, context) {
+        return Ok(decision);
+    }
+
+    let eligible = match &alteration.eligible {
+        Some(leaving) => {
+            let leaving_members = leaving & &group.sync_state_set;
+            let all_eligible = &group.eligible | &leaving_members;
+            &all_eligible - set
+        }
+        None => BTreeSet::new(),
+    };
+    let altered = group.with_set(set.clone(), alteration.wanted.sync_state_set_epoch + 1);
+    debug_assert!(altered.sync_state_set_epoch > group.sync_state_set_epoch, "each change of the set raises its epoch");
+    Ok(Decision::Update(Group { eligible, is_set_inherited: false, ..altered }))
+}
+
+fn check(group: &Group, view: &View<'_>, alteration: &Alteration) -> Result<(), Rejection> {
+    let sender = alteration.sender;
+    let epoch = alteration.master_epoch;
+    let set = &alteration.wanted.sync_state_set;
+    let set_epoch = alteration.wanted.sync_state_set_epoch;
+
     // The earlier controllers may have changed the set after it was imported.
     let is_newer = group.is_set_inherited && (group.sync_state_set_epoch + 1..EPOCH_MAX).contains(&set_epoch);
     // Our masters raise the set's epoch to rule out that a request with an unknown result still takes effect.
@@ -38,44 +61,45 @@ pub(crate) fn alter(
         let remark = "The newSyncStateSet is equal with oldSyncStateSet, no needed to update syncStateSet";
         return reject(Code::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED, remark);
     }
+
     let Some(master) = group.master.filter(|master| sender == Some(*master)) else {
-        let [master, sender] = [group.master, sender].map(|id| id.map_or("null".to_owned(), |id| id.to_string()));
-        return rejected(Code::CONTROLLER_INVALID_MASTER, format!("current leader is:{{{master}}}, not {{{sender}}}"));
+        let reason = format!("current leader is:{{{}}}, not {{{}}}", id_or_null(group.master), id_or_null(sender));
+        return rejected(Code::CONTROLLER_INVALID_MASTER, &reason);
     };
     if epoch != group.master_epoch {
         let reason = format!("current master epoch is:{{{}}}, not {{{epoch}}}", group.master_epoch);
-        return rejected(Code::CONTROLLER_FENCED_MASTER_EPOCH, reason);
+        return rejected(Code::CONTROLLER_FENCED_MASTER_EPOCH, &reason);
     }
     if set_epoch != group.sync_state_set_epoch && !is_newer {
         let reason = format!("current syncStateSet epoch is:{{{}}}, not {{{set_epoch}}}", group.sync_state_set_epoch);
-        return rejected(Code::CONTROLLER_FENCED_SYNC_STATE_SET_EPOCH, reason);
+        return rejected(Code::CONTROLLER_FENCED_SYNC_STATE_SET_EPOCH, &reason);
     }
+
     for &id in set {
         if !group.replicas.contains_key(&id) {
-            return rejected(Code::CONTROLLER_INVALID_REPLICAS, format!("replicas {{{id}}} don't exist"));
+            return rejected(Code::CONTROLLER_INVALID_REPLICAS, &format!("replicas {{{id}}} don't exist"));
         }
         // RocketMQ also requires this of members that stay, so that one dead member blocks the removal of another.
         if view.alive(id).is_none() && !group.sync_state_set.contains(&id) {
-            return rejected(Code::CONTROLLER_BROKER_NOT_ALIVE, format!("replicas {{{id}}} don't alive"));
+            return rejected(Code::CONTROLLER_BROKER_NOT_ALIVE, &format!("replicas {{{id}}} don't alive"));
         }
     }
     if !set.contains(&master) {
         let reason = format!("newSyncStateSet don't contains origin leader {{{master}}}");
-        return rejected(Code::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED, reason);
+        return rejected(Code::CONTROLLER_ALTER_SYNC_STATE_SET_FAILED, &reason);
     }
+
     if group.is_set_inherited && recovery::begin(group, view).is_some() {
-        return rejected(
-            Code::CONTROLLER_FENCED_MASTER_EPOCH,
-            "earlier controllers have begun a later epoch".to_owned(),
-        );
+        return rejected(Code::CONTROLLER_FENCED_MASTER_EPOCH, "earlier controllers have begun a later epoch");
     }
-    if set.len() == 1
-        && group.sync_state_set.len() > 1
-        && let Some(decision) = election::replace_cut_off(group, view, context)
-    {
-        return Ok(decision);
-    }
-    let eligible = eligible.as_ref().map(|leaving| &(&group.eligible | &(leaving & &group.sync_state_set)) - set);
-    let group = group.with_set(set.clone(), set_epoch + 1);
-    Ok(Decision::Update(Group { eligible: eligible.unwrap_or_default(), is_set_inherited: false, ..group }))
+    Ok(())
+}
+
+fn rejected(code: Code, reason: &str) -> Result<(), Rejection> {
+    reject(code, format!("Rejecting alter syncStateSet request because the {reason}"))
+}
+
+/// An id as Java prints it.
+fn id_or_null(id: Option<BrokerId>) -> String {
+    id.map_or("null".to_owned(), |id| id.to_string())
 }
