@@ -103,6 +103,7 @@ impl PullFilter {
         if !self.needs_record() {
             return true;
         }
+
         // A record that cannot be read has no properties, as in Java.
         let view = RecordView::parse(record).ok();
         let text = view.as_ref().map(RecordView::properties).unwrap_or_default();
@@ -132,10 +133,12 @@ pub(super) fn own_filter(consumers: &Consumers, header: &PullMessageRequestHeade
 
     let parse_failure =
         || Failure::new(ResponseCode::SUBSCRIPTION_PARSE_FAILED, "parse the consumer's subscription failed");
-    let (text, kind) = (header.subscription.unwrap_or_default(), header.expression_type.unwrap_or_default());
+    let text = header.subscription.unwrap_or_default();
+    let kind = header.expression_type.unwrap_or_default();
     if is_by_tags(kind) {
         return TagFilter::parse(text).map(PullFilter::Own).ok_or_else(parse_failure);
     }
+
     if text.is_empty() {
         return Err(parse_failure());
     }
@@ -143,14 +146,17 @@ pub(super) fn own_filter(consumers: &Consumers, header: &PullMessageRequestHeade
     if kind != EXPRESSION_SQL92 {
         return Err(parse_failure());
     }
+
     // Usually the group has registered the same expression in a heartbeat.
-    if let Some(filter) =
-        consumers.filters.get(header.topic, header.consumer_group).filter(|filter| *filter.text == *text)
+    if let Some(filter) = consumers.filters.get(header.topic, header.consumer_group)
+        && *filter.text == *text
     {
         return Ok(PullFilter::Sql(filter));
     }
+
     // RocketMQ delivers everything if it cannot parse the expression.
-    Expression::parse(text).map(|expression| PullFilter::OwnSql(Box::new(expression))).map_err(|_| parse_failure())
+    let expression = Expression::parse(text).map_err(|_| parse_failure())?;
+    Ok(PullFilter::OwnSql(Box::new(expression)))
 }
 
 /// The filter that the group's members have registered.
@@ -165,6 +171,7 @@ pub(super) fn group_filter(
         let remark = format!("the consumer group[{name}] can not consume by broadcast way");
         return Err(Failure::pull_forbidden(Forbidden::Broadcasting, remark));
     }
+
     Admission::Pull.check_subscription(&consumers.core, name, header.topic)?;
     let subscription = members.subscription(header.topic).ok_or_else(Failure::not_subscribed)?;
     if subscription.data.sub_version < header.sub_version {
@@ -173,6 +180,7 @@ pub(super) fn group_filter(
     if subscription.data.is_tag_type() {
         return Ok(PullFilter::Of(subscription));
     }
+
     let filter = consumers.filters.get(header.topic, name).ok_or_else(|| {
         let remark = "The broker's consumer filter data is not exist!Your expression may be wrong!";
         Failure::new(ResponseCode::FILTER_DATA_NOT_EXIST, remark)
@@ -182,12 +190,13 @@ pub(super) fn group_filter(
         return Err(Failure::new(ResponseCode::FILTER_DATA_NOT_LATEST, remark));
     }
     check_expression_type(&consumers.core, &subscription.data.expression_type)?;
+
     let is_by_origin =
         consumers.core.settings().broker.filter_support_retry && header.topic.starts_with(names::RETRY_PREFIX);
-    Ok(match is_by_origin {
-        true => PullFilter::Retries(name.to_owned()),
-        false => PullFilter::Sql(filter),
-    })
+    if is_by_origin {
+        return Ok(PullFilter::Retries(name.to_owned()));
+    }
+    Ok(PullFilter::Sql(filter))
 }
 
 fn is_by_tags(expression_type: &str) -> bool {
@@ -211,9 +220,13 @@ pub(crate) fn check_subscription(core: &Core, data: &SubscriptionData) -> Result
         return Ok(());
     }
     check_expression_type(core, &data.expression_type)?;
+
     let parse_failure = |remark: String| Err(Failure::new(ResponseCode::SUBSCRIPTION_PARSE_FAILED, remark));
     if data.expression_type != EXPRESSION_SQL92 {
         return parse_failure(format!("unsupported filter type {}; expected TAG or SQL92", data.expression_type));
     }
-    Expression::parse(&data.sub_string).map(drop).or_else(|error| parse_failure(error.to_string()))
+    match Expression::parse(&data.sub_string) {
+        Ok(_) => Ok(()),
+        Err(error) => parse_failure(error.to_string()),
+    }
 }

@@ -42,8 +42,10 @@ impl Position {
             header.offset_delta = Some(0);
             return code;
         };
-        let (items, requested) = (queue.items(), self.physical_offset);
-        let (mut item, successor) = (&items[self.index], items.get(self.index + 1));
+
+        let requested = self.physical_offset;
+        let mut item = &queue.items()[self.index];
+        let successor = queue.items().get(self.index + 1);
         if !keeps_next && is_empty_result(code) {
             if requested < header.min_offset {
                 header.next_begin_offset = header.min_offset;
@@ -52,21 +54,31 @@ impl Position {
                     0 => ResponseCode::PULL_OFFSET_MOVED,
                     _ => ResponseCode::PULL_RETRY_IMMEDIATELY,
                 };
-            } else if let Some(successor) = successor.filter(|_| requested >= header.max_offset) {
+            } else if let Some(successor) = successor
+                && requested >= header.max_offset
+            {
                 if requested < self.appended_end {
-                    (code, header.next_begin_offset) = (ResponseCode::PULL_NOT_FOUND, requested);
+                    // This item still has messages that are not visible yet.
+                    code = ResponseCode::PULL_NOT_FOUND;
+                    header.next_begin_offset = requested;
                 } else if successor.logic_offset < 0 {
-                    (code, header.next_begin_offset) = (ResponseCode::PULL_NOT_FOUND, header.max_offset);
+                    // The next item has no logical offset yet.
+                    code = ResponseCode::PULL_NOT_FOUND;
+                    header.next_begin_offset = header.max_offset;
                 } else {
-                    (code, item) = (ResponseCode::PULL_RETRY_IMMEDIATELY, successor);
-                    let start = item.start_offset;
-                    (header.next_begin_offset, header.min_offset, header.max_offset) = (start, start, start);
+                    code = ResponseCode::PULL_RETRY_IMMEDIATELY;
+                    item = successor;
+                    header.next_begin_offset = item.start_offset;
+                    header.min_offset = item.start_offset;
+                    header.max_offset = item.start_offset;
                 }
             }
         }
-        header.next_begin_offset = match keeps_next {
-            true => header.next_begin_offset.saturating_add(offset_delta(item)),
-            false => queue.offset_in(item, header.next_begin_offset),
+
+        header.next_begin_offset = if keeps_next {
+            header.next_begin_offset.saturating_add(offset_delta(item))
+        } else {
+            queue.offset_in(item, header.next_begin_offset)
         };
         header.min_offset = queue.offset_in(item, header.min_offset);
         header.max_offset = queue.offset_in(item, header.max_offset).max(queue.leader().logic_offset);

@@ -82,6 +82,7 @@ pub(crate) fn read_later(consumers: &Consumers, pull: Pull, responder: Responder
         _ if pull.is_lite => &consumers.read_pools.lite_pulls,
         _ => &consumers.read_pools.pulls,
     };
+
     pool.run(&consumers.this, responder, move |consumers, responder| {
         if responder.connection().is_closed() {
             return;
@@ -90,6 +91,7 @@ pub(crate) fn read_later(consumers: &Consumers, pull: Pull, responder: Responder
         if wait_ms.is_some() && must_repeat(&pull, &responder) {
             return repeat(consumers, &pull, responder);
         }
+
         let response = read(consumers, &pull);
         match wait_ms {
             Some(wait_ms) if response.code == ResponseCode::PULL_NOT_FOUND => {
@@ -114,13 +116,16 @@ fn repeat(consumers: &Consumers, pull: &Pull, responder: Responder) {
     responder.write_response(|to, out| response.write(to, out));
 }
 
-pub(crate) fn suspend(consumers: &Consumers, pull: Pull, mut responder: Responder, asked_ms: i64) {
+/// Makes a pull wait for its queue's next message. A pull that cannot or need not wait is resumed at once.
+pub(crate) fn suspend(consumers: &Consumers, pull: Pull, mut responder: Responder, requested_ms: i64) {
     responder.set_long_polling();
     let config = &consumers.core.settings().broker;
-    let timeout_ms = match config.long_polling_enable {
-        true => u64::try_from(asked_ms).unwrap_or(0),
-        false => config.short_polling_time_mills,
+    let timeout_ms = if config.long_polling_enable {
+        u64::try_from(requested_ms).unwrap_or(0)
+    } else {
+        config.short_polling_time_mills
     };
+
     match consumers.suspended_pulls.add(&consumers.core.store, pull, responder, Duration::from_millis(timeout_ms)) {
         Ok(()) => {}
         Err(NotSuspended::Full(pull, responder) | NotSuspended::Arrived(pull, responder)) => {
@@ -137,30 +142,40 @@ pub(crate) fn resume(consumers: &Consumers, mut pull: Pull, responder: Responder
     if let Err(failure) = pull.reader.recheck(&consumers.core, pull.topic(), &pull.group.group_name) {
         return reject_pending(responder, &failure);
     }
+
     let has_other_rules = pull.rules != rules_version(consumers);
-    let old_tags = if has_other_rules { pull.filter.group_tags().cloned() } else { None };
-    if has_other_rules && let Err(failure) = revalidate(consumers, &mut pull, responder.connection().peer_addr()) {
-        return reject_pending(responder, &failure);
-    }
     if has_other_rules {
+        let old_tags = pull.filter.group_tags().cloned();
+        if let Err(failure) = revalidate(consumers, &mut pull, responder.connection().peer_addr()) {
+            return reject_pending(responder, &failure);
+        }
+
         consumers.reused_offsets.note_resumed(&pull, responder.connection());
-    }
-    if has_other_rules && recreated_topics::has_old_offset(consumers, &pull, responder.connection()) {
-        let response = to_start(consumers, &pull, responder.connection());
-        return responder.write_response(|to, out| response.write(to, out));
-    }
-    // The client filters the response again, by the tags that it had when it sent the pull. Those can be outdated
-    // even if the group's tags are unchanged, because another member may have subscribed to the new tags first.
-    if old_tags.is_some_and(|old| !pull.filter.is_from(&old)) && !pull.progress.is_reset() {
-        return repeat(consumers, &pull, responder);
+        if recreated_topics::has_old_offset(consumers, &pull, responder.connection()) {
+            let response = to_start(consumers, &pull, responder.connection());
+            return responder.write_response(|to, out| response.write(to, out));
+        }
+
+        // The client filters the response again, by the tags that it had when it sent the pull. Those can be outdated
+        // even if the group's tags are unchanged, because another member may have subscribed to the new tags first.
+        let has_other_tags = old_tags.is_some_and(|old| !pull.filter.is_from(&old));
+        if has_other_tags && !pull.progress.is_reset() {
+            return repeat(consumers, &pull, responder);
+        }
     }
     if must_repeat(&pull, &responder) {
         return repeat(consumers, &pull, responder);
     }
-    let arrived = arrival.filter(|arrival| !has_other_rules && pull.begins_at(arrival));
-    let response = match arrived.and_then(|arrival| consumers.core.store.get_arrived(arrival)) {
-        Some(result) => Some(response_for(consumers, &pull, result, Duration::ZERO)),
-        None => read_cached(consumers, &pull),
+
+    // The message that woke the pull has passed its filter, unless the rules have changed since.
+    let response = if !has_other_rules
+        && let Some(arrival) = arrival
+        && pull.begins_at(arrival)
+        && let Some(result) = consumers.core.store.get_arrived(arrival)
+    {
+        Some(response_for(consumers, &pull, result, Duration::ZERO))
+    } else {
+        read_cached(consumers, &pull)
     };
     match response {
         Some(response) => responder.write_response(|to, out| response.write(to, out)),

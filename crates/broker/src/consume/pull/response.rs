@@ -55,13 +55,15 @@ fn read_with(consumers: &Consumers, pull: &Pull, mode: ReadMode) -> Option<PullR
 #[cold]
 #[inline(never)]
 fn read_own_retries(consumers: &Consumers, pull: &Pull, mode: ReadMode) -> Option<GetResult> {
-    let (core, group) = (&*consumers.core, &pull.group.group_name);
+    let core = &*consumers.core;
+    let group = &pull.group.group_name;
     let is_unwanted = |view: RecordView<'_>| {
         shared_retries::is_foreign(core, group, &view) || purged_retries::is_purged(core, group, &view)
     };
     let mut wants = |record: &[u8]| {
         pull.filter.matches_record(consumers, record) && !RecordView::parse(record).is_ok_and(is_unwanted)
     };
+
     let filter =
         Filter { by_tags: &mut |code| pull.filter.matches(code), by_extension: None, by_record: Some(&mut wants) };
     reader::read(&core.store, (&pull.queue, pull.queue_offset), &pull.limits, filter, mode)
@@ -73,10 +75,12 @@ fn with_filter<T>(consumers: &Consumers, filter: &PullFilter, read: impl FnOnce(
     if filter.wants_all() {
         return read(Filter { by_tags: &mut |_| true, by_extension: None, by_record: None });
     }
+
     let mut by_tags = |code| filter.matches(code);
     if !filter.needs_record() {
         return read(Filter { by_tags: &mut by_tags, by_extension: None, by_record: None });
     }
+
     let mut by_extension = |extension: &Extension, log_offset| filter.may_want(extension, log_offset);
     let mut by_record = |record: &[u8]| filter.matches_record(consumers, record);
     read(Filter { by_tags: &mut by_tags, by_extension: Some(&mut by_extension), by_record: Some(&mut by_record) })
@@ -103,18 +107,70 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         result.next_offset = pull.queue_offset;
     }
     pull.progress.note_pulled(result.next_offset);
-    let code = match result.status {
+
+    // Clients back off after an error; after PULL_NOT_FOUND they would retry a failing disk at once.
+    let code = if is_unreadable {
+        ResponseCode::SYSTEM_ERROR
+    } else {
+        code_for(&consumers.core, result.status, pull.queue_offset)
+    };
+
+    if result.status == GetStatus::Found {
+        let Pull { group, queue, progress, queue_offset: from, .. } = pull;
+        let progress = if queue.is_lite() { None } else { Some(progress) };
+        pull.reader.account(consumers, &Delivery { group, queue, progress, from: *from, result: &result, took });
+        if consumers.core.standby.state_at_start == StandbyState::Detached {
+            hide_production(&consumers.core, &mut result);
+        }
+    } else {
+        Counters::add(&consumers.stats.counters.pulls_missed, 1);
+        let is_outside_copy = !is_corrected && code == ResponseCode::PULL_OFFSET_MOVED;
+        if is_outside_copy || (is_unreadable && consumers.core.is_slave()) {
+            return refer(consumers, pull, result);
+        }
+    }
+
+    let config = &consumers.core.settings().broker;
+    if config.disable_consume_if_consumer_read_slowly {
+        match result.status {
+            GetStatus::Found | GetStatus::NoMatchedMessage => pull.progress.set_lag_bytes(result.behind_bytes),
+            GetStatus::OffsetOverflowOne => pull.progress.set_lag_bytes(0),
+            _ => {}
+        }
+    }
+
+    let suggested_id = if !config.slave_read_enable {
+        MASTER_ID
+    } else if result.suggest_slave {
+        pull.group.which_broker_when_consume_slowly
+    } else if code == ResponseCode::PULL_NOT_FOUND && consumers.core.is_slave() {
+        // A slave that is cut off from its master must not keep a group that prefers it.
+        MASTER_ID
+    } else {
+        pull.group.broker_id
+    };
+
+    let mut header = header_for(pull, &result, suggested_id);
+    let code = match &pull.logical {
+        Some(position) => position.translate(code, &mut header, result.status == GetStatus::OffsetReset),
+        None => code,
+    };
+    PullResponse { code, header, result, needed_bytes: None }
+}
+
+/// The response code for a read from `queue_offset` that has not failed.
+#[inline(always)]
+fn code_for(core: &Core, status: GetStatus, queue_offset: i64) -> ResponseCode {
+    match status {
         GetStatus::Found => ResponseCode::SUCCESS,
-        // Clients back off after an error; after PULL_NOT_FOUND they would retry a failing disk at once.
-        GetStatus::OffsetFoundNull if is_unreadable => ResponseCode::SYSTEM_ERROR,
         GetStatus::MessageWasRemoving | GetStatus::NoMatchedMessage => ResponseCode::PULL_RETRY_IMMEDIATELY,
         // A waiting master may still copy this offset, and a client that is moved drops its unfinished messages.
         GetStatus::NoMatchedLogicQueue | GetStatus::NoMessageInQueue | GetStatus::OffsetOverflowBadly
-            if pull.queue_offset != 0 && consumers.core.role.awaits_term() =>
+            if queue_offset != 0 && core.role.awaits_term() =>
         {
             ResponseCode::SYSTEM_ERROR
         }
-        GetStatus::NoMatchedLogicQueue | GetStatus::NoMessageInQueue if pull.queue_offset != 0 => {
+        GetStatus::NoMatchedLogicQueue | GetStatus::NoMessageInQueue if queue_offset != 0 => {
             ResponseCode::PULL_OFFSET_MOVED
         }
         GetStatus::NoMatchedLogicQueue
@@ -124,45 +180,7 @@ pub(crate) fn response_for(consumers: &Consumers, pull: &Pull, mut result: GetRe
         GetStatus::OffsetOverflowBadly | GetStatus::OffsetTooSmall | GetStatus::OffsetReset => {
             ResponseCode::PULL_OFFSET_MOVED
         }
-    };
-    match result.status {
-        GetStatus::Found => {
-            let Pull { group, queue, progress, queue_offset: from, .. } = pull;
-            let progress = (!queue.is_lite()).then_some(progress);
-            pull.reader.account(consumers, &Delivery { group, queue, progress, from: *from, result: &result, took });
-            if consumers.core.standby.state_at_start == StandbyState::Detached {
-                hide_production(&consumers.core, &mut result);
-            }
-        }
-        _ => {
-            Counters::add(&consumers.stats.counters.pulls_missed, 1);
-            let is_outside_copy = !is_corrected && code == ResponseCode::PULL_OFFSET_MOVED;
-            if is_outside_copy || (is_unreadable && consumers.core.is_slave()) {
-                return refer(consumers, pull, result);
-            }
-        }
     }
-    let config = &consumers.core.settings().broker;
-    if config.disable_consume_if_consumer_read_slowly {
-        match result.status {
-            GetStatus::Found | GetStatus::NoMatchedMessage => pull.progress.set_lag_bytes(result.behind_bytes),
-            GetStatus::OffsetOverflowOne => pull.progress.set_lag_bytes(0),
-            _ => {}
-        }
-    }
-    let suggested = match (config.slave_read_enable, result.suggest_slave) {
-        (true, true) => pull.group.which_broker_when_consume_slowly,
-        // A slave that is cut off from its master must not keep a group that prefers it.
-        (true, false) if code == ResponseCode::PULL_NOT_FOUND && consumers.core.is_slave() => MASTER_ID,
-        (true, false) => pull.group.broker_id,
-        (false, _) => MASTER_ID,
-    };
-    let mut header = header_for(pull, &result, suggested);
-    let code = match &pull.logical {
-        Some(position) => position.translate(code, &mut header, result.status == GetStatus::OffsetReset),
-        None => code,
-    };
-    PullResponse { code, header, result, needed_bytes: None }
 }
 
 /// Tells a proxy how much space to reserve before it pulls the same offset again.
@@ -250,6 +268,7 @@ pub(crate) fn to_start(consumers: &Consumers, pull: &Pull, peer: &Connection) ->
     if pull.progress.consumed().is_some() {
         consumers.core.offsets.commit_to(&pull.progress, 0, consumers.core.now_ms());
     }
+
     if forgets_resets(consumers, pull, peer) {
         return redirect(consumers, pull, 0);
     }
@@ -258,12 +277,14 @@ pub(crate) fn to_start(consumers: &Consumers, pull: &Pull, peer: &Connection) ->
 
 /// Whether the client is an older Java broadcaster, which reads its old offset from its file again after a reset.
 fn forgets_resets(consumers: &Consumers, pull: &Pull, peer: &Connection) -> bool {
-    let group = consumers.clients.consumer_group(&pull.group.group_name);
-    let group = group.filter(|group| group.mode().message_model == MessageModel::Broadcasting);
-    group.and_then(|group| group.member_at(peer)).is_some_and(|member| {
-        let is_fixed = member.version == Version::release(4, 9, 8) || member.version >= Version::release(5, 3, 0);
-        member.language == Language::JAVA && !is_fixed
-    })
+    let Some(group) = consumers.clients.consumer_group(&pull.group.group_name) else { return false };
+    if group.mode().message_model != MessageModel::Broadcasting {
+        return false;
+    }
+
+    let Some(member) = group.member_at(peer) else { return false };
+    let is_fixed = member.version == Version::release(4, 9, 8) || member.version >= Version::release(5, 3, 0);
+    member.language == Language::JAVA && !is_fixed
 }
 
 /// Makes the client pull again from `offset`. Unlike after a reset, it keeps the messages that it has not finished.
@@ -293,6 +314,7 @@ impl PullResponse {
             }
             _ => self.result.status.name(),
         };
+
         let bytes = self.result.slices.iter().map(|slice| slice.len()).sum();
         if self.code == ResponseCode::SUCCESS && !to.oneway && out.serialization() == Serialization::Json {
             write_found(out.buffer(), to.opaque, &self.header, bytes);
@@ -303,6 +325,7 @@ impl PullResponse {
             }
             writer.header(&self.header).finish_detached(bytes);
         }
+
         for slice in self.result.slices {
             out.attach(slice);
         }

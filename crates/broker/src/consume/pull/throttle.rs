@@ -40,12 +40,14 @@ async fn wait(consumers: Arc<Consumers>, mut pull: Pull, responder: Responder, w
         Ok(count) => pull.limits.count = count,
         Err(failure) => return reject_pending(responder, &failure),
     }
+
     let left_ms = timeout.saturating_sub(began.elapsed()).as_millis() as i64;
     // An offset reset resumes only suspended pulls, so it has missed this one.
     let has_nothing = pull.queue_offset == pull.queue.max_offset() && !pull.progress.is_reset();
-    match left_ms > 0 && has_nothing && !responder.connection().is_closed() {
-        true => super::suspend(&consumers, pull, responder, left_ms),
-        false => resume(&consumers, pull, responder, None),
+    if left_ms > 0 && has_nothing && !responder.connection().is_closed() {
+        super::suspend(&consumers, pull, responder, left_ms);
+    } else {
+        resume(&consumers, pull, responder, None);
     }
 }
 
@@ -55,11 +57,13 @@ async fn admit(consumers: &Consumers, pull: &Pull, timeout: Duration) -> Result<
     let is_blocked = || quota.is_cold_blocked(&pull.queue, pull.queue_offset);
     let mut count = pull.limits.count;
     let began = Instant::now();
+
     if is_blocked() {
         let group = consumers.clients.consumer_group(&pull.group.group_name);
         if group.is_some_and(|group| group.mode().consume_type == ConsumeType::ConsumePassively) {
             return Err(quota.reject_cold());
         }
+
         let _reservation = consumers.pop_polls.budget.take(WAITER_BYTES).map_err(|_| quota.reject_cold())?;
         quota.count_cold_delay();
         while is_blocked() {
@@ -70,6 +74,7 @@ async fn admit(consumers: &Consumers, pull: &Pull, timeout: Duration) -> Result<
             sleep(Duration::from_millis(RECHECK_MS)).await;
         }
     }
+
     quota.wait(timeout.saturating_sub(began.elapsed())).await?;
     Ok(count)
 }

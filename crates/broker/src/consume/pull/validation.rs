@@ -34,11 +34,10 @@ pub(crate) fn validate(
     // Read first, so that a change during validation is noticed when the pull resumes.
     let rules = rules_version(consumers);
     let Allowed { group, topic, queue } = check(&consumers.core, peer, header, is_lite, last_topic)?;
+
     let has_own_filter = header.sys_flag & pull_flag::SUBSCRIPTION != 0;
-    let filter = match has_own_filter {
-        true => own_filter(consumers, header)?,
-        false => group_filter(consumers, &group, header)?,
-    };
+    let filter = if has_own_filter { own_filter(consumers, header)? } else { group_filter(consumers, &group, header)? };
+
     let bytes = header.max_msg_bytes.and_then(|bytes| usize::try_from(bytes).ok()).filter(|bytes| *bytes > 0);
     Ok(Pull {
         queue,
@@ -72,7 +71,8 @@ pub(super) fn rules_version(consumers: &Consumers) -> u64 {
 /// subscription version was recent enough, and cannot have decreased.
 pub(super) fn revalidate(consumers: &Consumers, pull: &mut Pull, peer: SocketAddr) -> Result<(), Failure> {
     let group = Arc::clone(&pull.group);
-    let (before, topic) = (Arc::clone(&pull.queue), pull.topic().to_owned());
+    let before = Arc::clone(&pull.queue);
+    let topic = pull.topic().to_owned();
     let header = PullMessageRequestHeader {
         consumer_group: &group.group_name,
         topic: &topic,
@@ -80,11 +80,13 @@ pub(super) fn revalidate(consumers: &Consumers, pull: &mut Pull, peer: SocketAdd
         ..PullMessageRequestHeader::default()
     };
     let allowed = check(&consumers.core, peer, &header, pull.is_lite, &LastTopic::default())?;
-    match (pull.has_own_filter, pull.filter.needs_record()) {
-        (true, true) => check_expression_type(&consumers.core, EXPRESSION_SQL92)?,
-        (true, false) => {}
-        (false, _) => pull.filter = group_filter(consumers, &allowed.group, &header)?,
+
+    if !pull.has_own_filter {
+        pull.filter = group_filter(consumers, &allowed.group, &header)?;
+    } else if pull.filter.needs_record() {
+        check_expression_type(&consumers.core, EXPRESSION_SQL92)?;
     }
+
     if !before.is_lite() {
         pull.progress = consumers.core.offsets.progress_or_new(header.consumer_group, header.topic, header.queue_id);
         pull.queue = allowed.queue;
@@ -114,6 +116,7 @@ fn check(
         let remark = format!("the broker[{}] for lite pull consumer is forbidden", core.settings().broker.broker_ip1);
         return Err(Failure::pull_forbidden(Forbidden::Broker, remark));
     }
+
     let group = Admission::Pull.group(core, header.consumer_group)?;
     let topic = core.topics.get_cached(header.topic, last_topic);
     let topic = topic.ok_or_else(|| Failure::no_topic_to_pull(header.topic))?;

@@ -29,6 +29,7 @@ impl Admission {
         if config.broker_permission & PERM_READ as u32 != 0 {
             return Ok(());
         }
+
         let action = match self {
             Admission::Pull => "pulling",
             Admission::Peek => "peeking",
@@ -43,6 +44,7 @@ impl Admission {
         if topic.is_readable() {
             return Ok(());
         }
+
         let name = &topic.config.topic_name;
         let remark = match self {
             Admission::Pull => format!("the topic[{name}] pulling message is forbidden"),
@@ -55,12 +57,12 @@ impl Admission {
     /// Finds or creates a group that may consume. A lite group is never created, because it needs its parent topic.
     #[inline]
     pub(crate) fn group(self, core: &Core, name: &str) -> Result<Arc<SubscriptionGroupConfig>, Failure> {
-        let create = || (self != Admission::LitePop).then(|| core.group_or_create(name)).flatten();
+        let create = || if self == Admission::LitePop { None } else { core.group_or_create(name) };
         let group = core.groups.get(name).or_else(create).ok_or_else(|| Failure::no_group_to_pull(name))?;
-        match group.consume_enable {
-            true => Ok(group),
-            false => Err(self.reject(Forbidden::Group, format!("subscription group no permission, {name}"))),
+        if !group.consume_enable {
+            return Err(self.reject(Forbidden::Group, format!("subscription group no permission, {name}")));
         }
+        Ok(group)
     }
 
     /// Checks that an administrator has not forbidden the topic to the group.
@@ -69,8 +71,9 @@ impl Admission {
         if !core.groups.is_forbidden(group, topic) {
             return Ok(());
         }
-        Err(self
-            .reject(Forbidden::Subscription, format!("the consumer group[{group}] is forbidden for topic[{topic}]")))
+
+        let remark = format!("the consumer group[{group}] is forbidden for topic[{topic}]");
+        Err(self.reject(Forbidden::Subscription, remark))
     }
 
     #[cold]

@@ -97,7 +97,8 @@ impl Reader {
     /// Rejects a request whose sender has lost its permission while it waited.
     #[inline]
     pub(crate) fn recheck(&self, core: &Core, topic: &str, group: &str) -> Result<(), Failure> {
-        self.sender.as_ref().map_or(Ok(()), |sender| sender.may_still_consume(core, topic, group))
+        let Some(sender) = &self.sender else { return Ok(()) };
+        sender.may_still_consume(core, topic, group)
     }
 
     /// The limits that the request may have to wait for.
@@ -127,12 +128,10 @@ impl Reader {
         if let Some(quota) = self.quota() {
             quota.charge(queue, from, result);
         }
-        match progress {
-            Some(progress) if progress.note_read(result.count, result.bytes, took) => {
-                record_activity(&consumers.core, group, queue, progress);
-            }
-            Some(_) => {}
-            None => count_at_parent(&consumers.core, group, queue, result),
+
+        let Some(progress) = progress else { return count_at_parent(&consumers.core, group, queue, result) };
+        if progress.note_read(result.count, result.bytes, took) {
+            record_activity(&consumers.core, group, queue, progress);
         }
     }
 }

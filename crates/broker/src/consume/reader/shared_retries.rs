@@ -10,8 +10,8 @@ use crate::metadata::{names, retry_topics};
 /// Whether `topic` is a retry topic of the group whose name another group may use too.
 #[inline(always)]
 pub(crate) fn may_be_shared(topic: &str, group: &str) -> bool {
-    names::group_of_retry_topic(topic)
-        .is_some_and(|rest| rest.contains('_') && (rest == group || retry_topics::origin(topic, group) != topic))
+    let Some(suffix) = names::group_of_retry_topic(topic) else { return false };
+    suffix.contains('_') && (suffix == group || retry_topics::origin(topic, group) != topic)
 }
 
 /// Whether a record of any topic is another group's retry in a retry topic of `group`.
@@ -21,37 +21,69 @@ pub(crate) fn is_foreign(core: &Core, group: &str, record: &RecordView<'_>) -> b
 
 /// Whether a message in a retry topic of `group` is proven to be another group's retry.
 pub(crate) fn is_of_other_group(core: &Core, group: &str, retry_topic: &str, message: Properties<'_>) -> bool {
-    let (topic, first_topic) = (retry_topics::origin(retry_topic, group), message.get(name::RETRY_TOPIC));
-    let is_pull_retry_topic = topic == retry_topic;
-    let puller = || names::group_of_retry_topic(retry_topic).filter(|puller| core.groups.stored(puller).is_some());
-    // A message that was sent back retains the topic for which it has last waited.
-    let was_sent_back_by = |group| message.get(name::REAL_TOPIC).and_then(names::group_of_retry_topic) == Some(group);
     if let Some(owner) = message.get(name::ORIGIN_GROUP) {
-        let owners_topic = retry_topics::origin(retry_topic, owner);
-        if owners_topic == retry_topic {
-            // No pop of that group has stored it here, so the pulling group has got it after an earlier pop.
-            return !is_pull_retry_topic && first_topic.is_some() && puller().is_some();
-        }
-        // The owner has switched from pull to pop. A later send-back would have set the delay again.
-        if was_sent_back_by(owner) && message.get(name::DELAY).is_none() {
-            return owner != group;
-        }
-        // An application may have forwarded a retry with its properties, which a send-back keeps.
-        let may_be_sent_back = |first| {
-            retry_topics::origin(first, owner) != owners_topic
-                || (first == owners_topic && core.offsets.has_any(group, first))
-        };
-        return owner != group && !(is_pull_retry_topic && first_topic.is_some_and(may_be_sent_back));
+        return is_foreign_by_owner(core, group, retry_topic, message, owner);
     }
+
+    let topic = retry_topics::origin(retry_topic, group);
+    let first_topic = message.get(name::RETRY_TOPIC);
+    let was_popped = || message.get(name::FIRST_POP_TIME).is_some();
+    let is_pull_retry_topic = topic == retry_topic;
     if is_pull_retry_topic {
         // RocketMQ 5.3.3 names no group in the retry of a pop, but a message that was sent back always names its topic.
-        return first_topic.is_none()
-            && message.get(name::FIRST_POP_TIME).is_some()
-            && group.match_indices('_').any(|(end, _)| core.offsets.has_any(&group[..end], retry_topic));
+        return first_topic.is_none() && was_popped() && has_popping_group(core, group, retry_topic);
     }
+
     // Only the retries of a pulling group name their topic and were never popped.
-    let Some(first) = first_topic.filter(|_| message.get(name::FIRST_POP_TIME).is_none()) else { return false };
-    puller().is_some_and(|puller| {
-        was_sent_back_by(puller) || retry_topics::origin(first, group) != topic || core.offsets.has_any(puller, first)
-    })
+    let Some(first_topic) = first_topic else { return false };
+    if was_popped() {
+        return false;
+    }
+
+    let Some(puller) = pulling_group(core, retry_topic) else { return false };
+    was_sent_back_by(message, puller)
+        || retry_topics::origin(first_topic, group) != topic
+        || core.offsets.has_any(puller, first_topic)
+}
+
+/// Like [`is_of_other_group`], for a message that names `owner` as the group that has popped it.
+fn is_foreign_by_owner(core: &Core, group: &str, retry_topic: &str, message: Properties<'_>, owner: &str) -> bool {
+    let is_pull_retry_topic = retry_topics::origin(retry_topic, group) == retry_topic;
+    let first_topic = message.get(name::RETRY_TOPIC);
+    let owners_topic = retry_topics::origin(retry_topic, owner);
+    if owners_topic == retry_topic {
+        // No pop of the owner has stored the message here, so the pulling group has got it after an earlier pop.
+        return !is_pull_retry_topic && first_topic.is_some() && pulling_group(core, retry_topic).is_some();
+    }
+    if owner == group {
+        return false;
+    }
+
+    // The owner has switched from pull to pop. A later send-back would have set the delay again.
+    if was_sent_back_by(message, owner) && message.get(name::DELAY).is_none() {
+        return true;
+    }
+
+    // An application may have forwarded a retry with its properties, which a send-back keeps.
+    let may_be_sent_back = |first_topic| {
+        retry_topics::origin(first_topic, owner) != owners_topic
+            || (first_topic == owners_topic && core.offsets.has_any(group, first_topic))
+    };
+    let may_be_own = is_pull_retry_topic && first_topic.is_some_and(may_be_sent_back);
+    !may_be_own
+}
+
+/// The group whose pull retries belong in this topic, if that group exists.
+fn pulling_group<'a>(core: &Core, retry_topic: &'a str) -> Option<&'a str> {
+    names::group_of_retry_topic(retry_topic).filter(|puller| core.groups.stored(puller).is_some())
+}
+
+/// Whether a group that is named by a prefix of `puller` has offsets in the retry topic of `puller`.
+fn has_popping_group(core: &Core, puller: &str, retry_topic: &str) -> bool {
+    puller.match_indices('_').any(|(end, _)| core.offsets.has_any(&puller[..end], retry_topic))
+}
+
+/// A message that was sent back retains the topic for which it has last waited.
+fn was_sent_back_by(message: Properties<'_>, group: &str) -> bool {
+    message.get(name::REAL_TOPIC).and_then(names::group_of_retry_topic) == Some(group)
 }

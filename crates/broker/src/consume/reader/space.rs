@@ -29,17 +29,19 @@ impl Space {
         Space { left_bytes: reserved_bytes(call), is_used: false, needed_bytes: None }
     }
 
-    /// Whether messages that were read may be claimed. The first ones need space for a full response of their like, so
-    /// that a backlog is not read in small batches.
+    /// Whether messages that were read may be claimed. The first ones need space for a full response of messages of
+    /// their size, so that a backlog is not read in small batches.
     pub(crate) fn admits(&mut self, read: &GetResult, backlog_count: i64, limits: GetLimits) -> bool {
         if self.is_used {
             return read.bytes <= self.left_bytes;
         }
+
         let message_bytes = read.bytes.checked_div(read.count).unwrap_or(0);
         let count = limits.count.min(usize::try_from(backlog_count).unwrap_or(0));
         let expected_bytes = (message_bytes * count).min(limits.bytes).max(read.bytes);
+
         let fits = expected_bytes <= self.left_bytes;
-        self.needed_bytes = (!fits).then_some(expected_bytes);
+        self.needed_bytes = if fits { None } else { Some(expected_bytes) };
         fits
     }
 
