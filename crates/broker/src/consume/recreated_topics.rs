@@ -84,10 +84,13 @@ pub(crate) fn note_at_slave(core: &Core, topic: &str, group: &str, queue_id: i32
     core.persister.changed(Table::DeletedTopics);
 }
 
+/// The client ids of a group's members, if the group broadcasts.
 fn broadcast_members(consumers: &Consumers, group: &str) -> BTreeSet<String> {
-    let group = consumers.clients.consumer_group(group);
-    let group = group.filter(|group| group.mode().message_model == MessageModel::Broadcasting);
-    group.iter().flat_map(|group| group.members()).map(|member| member.client_id.to_string()).collect_tree()
+    let Some(group) = consumers.clients.consumer_group(group) else { return BTreeSet::new() };
+    if group.mode().message_model != MessageModel::Broadcasting {
+        return BTreeSet::new();
+    }
+    group.members().iter().map(|member| member.client_id.to_string()).collect_tree()
 }
 
 /// Whether a pull requests an offset of the deleted queue. After a group's first pull this costs one load.

@@ -76,9 +76,9 @@ enum Key<'a> {
 enum ConsumerKind {
     /// Each member has a position of its own, and requests no retries.
     Broadcasting,
-    /// It requests no retries, and its stored offset may be days old.
+    /// The consumer requests no retries, and its stored offset may be days old.
     LitePull,
-    /// It passes over a failed message once a master has stored the retry.
+    /// The consumer passes over a failed message once a master has stored the retry.
     Retrying,
 }
 
@@ -121,8 +121,11 @@ impl ReusedOffsets {
             ends.entry(key).or_insert_with(|| core.store.max_possible_offset(topic, queue_id));
         };
         for topic in core.topics.list().entries {
-            (0..topic.queue_count()).for_each(|queue_id| note_end(&topic.config.topic_name, queue_id));
+            for queue_id in 0..topic.queue_count() {
+                note_end(&topic.config.topic_name, queue_id);
+            }
         }
+
         let mut stored = HashMap::new();
         core.offsets.for_each_listed_row(&core.groups, &mut |group, topic, row| {
             row.for_each(|queue_id, progress| {
@@ -133,12 +136,14 @@ impl ReusedOffsets {
                 }
             });
         });
+
         let mut state = self.state.lock();
         let late_ms = core.now_ms() + RETURN_MS_MAX;
         let until_ms = if has_failed_over { core.now_ms() + LATE_RETURN_MS_MAX } else { late_ms };
         *state = State { ends, stored, has_failed_over, late_ms, until_ms, ..State::default() };
         self.is_watching.store(true, Ordering::Release);
         drop(state);
+
         // Suspended pulls are only looked at again after a change of the rules.
         core.persister.rules_changed();
     }
@@ -180,7 +185,10 @@ impl ReusedOffsets {
         if state.has_failed_over && core.is_slave() {
             return None;
         }
+
         let end = state.note_pull(pull, &reader)?;
+        debug_assert!(end < *queue_offset, "a consumer is only ever moved back");
+
         let seek = Key::Seek { topic: &queue.topic, connection_id: peer.id() }.hashed();
         // Push consumers cannot seek, but may share a connection with a producer that probes the broker in that way.
         if is_exempt || (!is_committing && state.seen.contains(&seek)) {
@@ -205,6 +213,7 @@ impl ReusedOffsets {
             end,
             "a consumer may have read messages that this master has lost; moving it back"
         );
+
         match progress.consumed() {
             // A client that is reset drops the messages that it has not finished, so it must get those again too.
             Some(consumed) if is_committing => {
@@ -307,7 +316,8 @@ impl State {
             let has_sign_of_loss = sighting.is_ahead || !self.moved_from.is_empty();
             sighting.is_first_of_group || (sighting.is_first_of_member && has_sign_of_loss)
         };
-        (is_returning && pull.queue_offset > end).then_some(end)
+
+        if is_returning && pull.queue_offset > end { Some(end) } else { None }
     }
 
     /// Records a pull. `intact_end` is the offset up to which its consumer has lost nothing.

@@ -97,14 +97,27 @@ impl Pending {
     /// Whether a send at the same log offset would have its response by now: it is durable, cannot become so, or has
     /// exceeded `slaveTimeout`.
     fn is_over(self, core: &Core) -> bool {
-        let is_flushed = |log_end| !core.identity.is_sync_flush || core.store.watermarks().flushed.value() >= log_end;
-        let is_replicated = |log_end| match (core.store.confirmed(), replicas::sync_rule(core)) {
-            (Some(confirmed), _) => confirmed.value() >= log_end || core.slaves.is_below_minimum(),
-            (None, Ok(Some(rule))) => replicas::waits_for_slaves(core, rule, log_end) != Ok(true),
-            (None, _) => true,
-        };
-        self.log_end.is_some_and(|log_end| is_flushed(log_end) && is_replicated(log_end))
-            || Instant::now() >= self.deadline
+        if let Some(log_end) = self.log_end
+            && is_flushed(core, log_end)
+            && !waits_for_slaves(core, log_end)
+        {
+            return true;
+        }
+        Instant::now() >= self.deadline
+    }
+}
+
+/// Whether the log is flushed up to `log_end`, if sends wait for that.
+fn is_flushed(core: &Core, log_end: i64) -> bool {
+    !core.identity.is_sync_flush || core.store.watermarks().flushed.value() >= log_end
+}
+
+/// Whether a send that ends at `log_end` would still wait for slaves.
+fn waits_for_slaves(core: &Core, log_end: i64) -> bool {
+    match (core.store.confirmed(), replicas::sync_rule(core)) {
+        (Some(confirmed), _) => confirmed.value() < log_end && !core.slaves.is_below_minimum(),
+        (None, Ok(Some(rule))) => replicas::waits_for_slaves(core, rule, log_end) == Ok(true),
+        (None, _) => false,
     }
 }
 
@@ -126,19 +139,24 @@ pub(crate) fn note_commit(consumers: &Consumers, group: &str, topic: &str, queue
     }
 }
 
-fn record(consumers: &Consumers, group: &str, topic: &str, offsets: impl FnOnce() -> BTreeMap<i32, i64>) {
+/// Appends the offsets that `set_offsets` returns. It is called even if the log is not writable.
+fn record(consumers: &Consumers, group: &str, topic: &str, set_offsets: impl FnOnce() -> BTreeMap<i32, i64>) {
     let core = &*consumers.core;
     if !core.role.is_writable() {
-        return drop(offsets());
+        set_offsets();
+        return;
     }
+
     // Mark the start as pending first, so that no other request responds from offsets that are only in memory.
     note_pending(consumers, group, topic, None);
-    let start = |part: &[(i32, i64)]| Record {
+    let offsets = Vec::from_iter(set_offsets());
+
+    let records = offsets.chunks(RECORD_QUEUES_MAX).map(|part| Record {
         group: group.into(),
         topic: topic.into(),
         action: Action::Start(part.iter().copied().collect()),
-    };
-    if let Err(error) = append(core, Vec::from_iter(offsets()).chunks(RECORD_QUEUES_MAX).map(start)) {
+    });
+    if let Err(error) = append(core, records) {
         // Consumers must still be able to drain a backlog.
         tracing::warn!(
             group,
@@ -147,22 +165,26 @@ fn record(consumers: &Consumers, group: &str, topic: &str, offsets: impl FnOnce(
             "cannot append a group's start offsets; a crash now could make it skip messages"
         );
     }
+
     note_pending(consumers, group, topic, Some(core.store.log_max_offset()));
 }
 
 fn note_pending(consumers: &Consumers, group: &str, topic: &str, log_end: Option<i64>) {
     let key = (group.to_owned(), topic.to_owned());
     let deadline = Instant::now() + Duration::from_millis(consumers.core.settings().store.slave_timeout);
-    consumers.starts.change(|table| _ = table.insert(key, Pending { log_end, deadline }));
+    consumers.starts.change(|table| {
+        table.insert(key, Pending { log_end, deadline });
+    });
 }
 
 /// Called before a group's offsets are deleted, so that its recent records do not bring them back.
 pub(crate) fn cancel(core: &Core, group: &str) {
+    if !core.role.is_writable() || count(core) <= covered(core) {
+        return;
+    }
+
     let cancellation = Record { group: group.into(), topic: String::new(), action: Action::CancelGroup {} };
-    if core.role.is_writable()
-        && count(core) > covered(core)
-        && let Err(error) = append(core, [cancellation])
-    {
+    if let Err(error) = append(core, [cancellation]) {
         tracing::warn!(group, error, "cannot cancel a group's start offsets; a crash now could restore them");
     }
 }
@@ -182,20 +204,30 @@ pub(crate) fn cancel_in_topic(consumers: &Consumers, group: &str, topic: &str) -
 
 fn append(core: &Core, records: impl IntoIterator<Item = Record>) -> Result<(), String> {
     let queue = core.store.queue_or_create(METADATA_TOPIC, QUEUE_ID).map_err(|error| error.to_string())?;
-    let (mut staging, mut slots) = (core.store.staging(), Vec::new());
+    let mut staging = core.store.staging();
+    let mut slots = Vec::new();
     for record in records {
         let body = serde_json::to_vec(&record).map_err(|error| error.to_string())?;
         slots.push(staging.put(&queue, &core.system_message(&body, &[])).map_err(|error| error.to_string())?);
     }
+
     core.store.append_to_reserve(&mut staging);
-    let rejected = slots.iter().map(|slot| staging.placed(*slot).status).find(|status| *status != PutStatus::PutOk);
-    rejected.map_or(Ok(()), |status| Err(status.name().to_owned()))
+    for slot in slots {
+        let status = staging.placed(slot).status;
+        if status != PutStatus::PutOk {
+            return Err(status.name().to_owned());
+        }
+    }
+    Ok(())
 }
 
 /// The future that a response to the group must await, if its start in the topic is not durable yet.
 #[inline]
 pub(crate) fn pending(consumers: &Consumers, group: &str, topic: &str) -> Option<impl Future<Output = ()> + use<>> {
-    consumers.starts.has_any.load(Ordering::Acquire).then(|| wait(consumers, (group.to_owned(), topic.to_owned())))?
+    if !consumers.starts.has_any.load(Ordering::Acquire) {
+        return None;
+    }
+    wait(consumers, (group.to_owned(), topic.to_owned()))
 }
 
 #[cold]
@@ -204,7 +236,11 @@ fn wait(consumers: &Consumers, key: (String, String)) -> Option<impl Future<Outp
         let pending = consumers.starts.table.lock().get(&key).copied();
         pending.is_some_and(|pending| !pending.is_over(&consumers.core))
     };
-    let consumers = consumers.this.upgrade().filter(|consumers| is_pending(consumers))?;
+    let consumers = consumers.this.upgrade()?;
+    if !is_pending(&consumers) {
+        return None;
+    }
+
     Some(async move {
         while is_pending(&consumers) {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -241,21 +277,35 @@ pub(crate) fn restore(core: &Core) {
 
 fn restore_from(core: &Core, queue: &Arc<Queue>) -> io::Result<()> {
     let mut starts = StartsByGroup::new();
-    let read = (covered(core).max(queue.min_offset())..queue.max_offset()).step_by(READ_COUNT).try_for_each(|from| {
-        core.store.entries(queue, from, READ_COUNT)?.iter().try_for_each(|entry| read_one(core, entry, &mut starts))
-    });
+    let read_result = read_uncovered(core, queue, &mut starts);
+
+    // The starts that were read before an error are restored all the same.
     for (group, starts) in starts {
-        starts.into_iter().try_for_each(|start| restore_one(core, &group, start))?;
+        for start in starts {
+            restore_one(core, &group, start)?;
+        }
     }
-    read
+    read_result
 }
 
 type StartsByGroup = BTreeMap<String, Vec<Start>>;
+
+/// Reads the records that the offset table may not cover.
+fn read_uncovered(core: &Core, queue: &Arc<Queue>, starts: &mut StartsByGroup) -> io::Result<()> {
+    let first = covered(core).max(queue.min_offset());
+    for from in (first..queue.max_offset()).step_by(READ_COUNT) {
+        for entry in core.store.entries(queue, from, READ_COUNT)?.iter() {
+            read_one(core, entry, starts)?;
+        }
+    }
+    Ok(())
+}
 
 fn read_one(core: &Core, entry: &QueueEntry, starts: &mut StartsByGroup) -> io::Result<()> {
     let bytes = records::find(&core.store, entry.log_offset)?.unwrap_or_default();
     let record = RecordView::parse(&bytes).ok().and_then(|view| serde_json::from_slice::<Record>(view.body).ok());
     let Some(Record { group, topic, action }) = record else { return Ok(()) };
+
     let earlier = starts.entry(group).or_default();
     match action {
         Action::Start(offsets) => earlier.push(Start { log_offset: entry.log_offset, topic, offsets }),
@@ -267,7 +317,11 @@ fn read_one(core: &Core, entry: &QueueEntry, starts: &mut StartsByGroup) -> io::
 
 fn restore_one(core: &Core, group: &str, Start { log_offset, topic, offsets }: Start) -> io::Result<()> {
     let topic = topic.as_str();
-    for (queue_id, offset) in offsets.into_iter().filter(|(id, _)| core.offsets.get(group, topic, *id).is_none()) {
+    for (queue_id, offset) in offsets {
+        if core.offsets.get(group, topic, queue_id).is_some() {
+            continue;
+        }
+
         // The message before the offset is older than the record, unless the topic was deleted and created again.
         let is_older = match core.store.queue(topic, queue_id) {
             Some(queue) if offset > queue.local_min_offset() => {
@@ -277,7 +331,9 @@ fn restore_one(core: &Core, group: &str, Start { log_offset, topic, offsets }: S
             Some(_) => true,
             None => false,
         };
-        let offset = if is_older && !core.deletions.is_of_earlier_topic(topic, log_offset) { offset.max(0) } else { 0 };
+        let is_of_this_topic = is_older && !core.deletions.is_of_earlier_topic(topic, log_offset);
+
+        let offset = if is_of_this_topic { offset.max(0) } else { 0 };
         core.offsets.commit(group, topic, QueueOffset::new(queue_id, offset), core.now_ms());
     }
     Ok(())

@@ -22,39 +22,52 @@ use crate::metadata::topics::QUEUES_MAX;
 /// A purge or a deletion may overtake this function while it waits for the disk. It then stores no offset of the deleted
 /// queues, because the group would skip that many messages of the new ones.
 pub(crate) fn begin(consumers: &Consumers, group: &str, queue: &Arc<Queue>, from_start: bool) -> io::Result<i64> {
-    let (topic, queue_id) = (&*queue.topic, queue.queue_id);
-    let known = consumers.core.topics.get(topic);
+    let core = &*consumers.core;
+    let topic = &*queue.topic;
+    let known = core.topics.get(topic);
     let from_start = from_start
         || known.as_ref().is_some_and(|topic| topic.policy.is_compacted)
         || retry_topics::kind_of(topic) != 0
-        || recreated_topics::was_read_by(&consumers.core, topic, group);
-    let moved_in = consumers.core.topics.mappings.get(topic).map(|mapping| mapping.moved_in()).unwrap_or_default();
+        || recreated_topics::was_read_by(core, topic, group);
+    let moved_in = core.topics.mappings.get(topic).map(|mapping| mapping.moved_in()).unwrap_or_default();
     let queue_count = known.map_or(0, |topic| topic.config.read_queue_nums.min(QUEUES_MAX));
-    let first_offset = |id: i32| match consumers.core.store.queue(topic, id) {
-        Some(queue) if from_start || moved_in.contains(&id) => Ok((id, queue.min_offset().max(0))),
-        Some(queue) => latest_start(&consumers.core, &queue).map(|offset| (id, offset)),
-        None => Ok((id, 0)),
-    };
-    if !consumers.core.offsets.has_any(group, topic) {
-        let offsets: Vec<(i32, i64)> = (0..queue_count).map(first_offset).collect::<io::Result<_>>()?;
+
+    let is_new_to_topic = !core.offsets.has_any(group, topic);
+    if is_new_to_topic {
+        let mut offsets = Vec::new();
+        for queue_id in 0..queue_count {
+            let offset = match core.store.queue(topic, queue_id) {
+                Some(queue) if from_start || moved_in.contains(&queue_id) => queue.min_offset().max(0),
+                Some(queue) => latest_start(core, &queue)?,
+                None => 0,
+            };
+            offsets.push((queue_id, offset));
+        }
         if queue.is_deleted() {
             return Ok(0);
         }
 
-        let begin_all = || consumers.core.offsets.begin_all(group, topic, &offsets);
-        let now_ms = consumers.core.now_ms();
-        consumers.core.offsets.histories.change(group, topic, |history| {
-            offsets.iter().for_each(|(id, offset)| history.add(MoveKind::Start, *id, 0..*offset, now_ms));
+        let now_ms = core.now_ms();
+        core.offsets.histories.change(group, topic, |history| {
+            for &(queue_id, offset) in &offsets {
+                history.add(MoveKind::Start, queue_id, 0..offset, now_ms);
+            }
         });
-        // A group that starts at the beginning would do so again after a crash, so its start needs no log record.
-        if from_start { begin_all() } else { start_log::begin(consumers, group, topic, begin_all) }
+
+        let begin_all = || core.offsets.begin_all(group, topic, &offsets);
+        if from_start {
+            // The group would start at the beginning again after a crash, so its start needs no log record.
+            begin_all();
+        } else {
+            start_log::begin(consumers, group, topic, begin_all);
+        }
     }
 
     if queue.is_deleted() {
         return Ok(0);
     }
-    consumers.core.offsets.histories.change(group, topic, |history| history.observe(queue_id, 0));
-    Ok(consumers.core.offsets.begin(group, topic, queue_id, queue.min_offset().max(0)))
+    core.offsets.histories.change(group, topic, |history| history.observe(queue.queue_id, 0));
+    Ok(core.offsets.begin(group, topic, queue.queue_id, queue.min_offset().max(0)))
 }
 
 /// The start offset for a group that starts at the end. It includes the last message, or the whole queue if that is
