@@ -114,6 +114,7 @@ impl SuspendedPulls {
         let Ok(reservation) = self.budget.take(SUSPENDED_PULL_BYTES + pull.filter.own_bytes()) else {
             return Err(NotSuspended::Full(pull, responder));
         };
+
         let mut table = self.table.lock();
         if table.is_stopping {
             drop(table);
@@ -125,22 +126,23 @@ impl SuspendedPulls {
         if table.holds.len() >= SUSPENDED_MAX || of_connection >= SUSPENDED_PER_CONNECTION_MAX {
             return Err(NotSuspended::Full(pull, responder));
         }
+
         let key = (address_of(&queue), table.next_number);
         table.next_number += 1;
         table.connections.entry(connection_id).or_default().insert(key);
         table.deadlines.insert((deadline, key));
-        table.holds.insert(
-            key,
-            SuspendedPull {
-                pull,
-                responder,
-                deadline,
-                flush_offset: None,
-                has_filtered: false,
-                _reservation: reservation,
-            },
-        );
+        let suspended = SuspendedPull {
+            pull,
+            responder,
+            deadline,
+            flush_offset: None,
+            has_filtered: false,
+            _reservation: reservation,
+        };
+        table.holds.insert(key, suspended);
         queue.holds.fetch_add(1, Ordering::SeqCst);
+        debug_assert_eq!(table.deadlines.len(), table.holds.len(), "each suspended pull has exactly one deadline");
+
         let is_earlier = table.armed.is_none_or(|armed| deadline < armed);
         if is_earlier {
             table.armed = Some(deadline);
@@ -149,17 +151,20 @@ impl SuspendedPulls {
         if is_earlier {
             self.earlier.notify_one();
         }
+
         // An append that missed this pull has already advanced the queue's end: either it wakes us or we see it.
         fence(Ordering::SeqCst);
         if queue.max_offset() <= from {
             return Ok(());
         }
+
         let appended = store.watermarks().appended.value();
         // If the message is not readable yet, it will be once everything appended is flushed.
         if !store.visible_end(&queue).is_ok_and(|end| end > from) {
             self.wake_after_flush(&mut self.table.lock(), key, appended);
             return Ok(());
         }
+
         match self.table.lock().remove(key) {
             Some(suspended) => Err(NotSuspended::Arrived(suspended.pull, suspended.responder)),
             None => Ok(()),
@@ -233,9 +238,11 @@ impl SuspendedPulls {
 
     /// Schedules the pull to be woken when the log is flushed up to `log_end`.
     fn wake_after_flush(&self, table: &mut Table, key: PullKey, log_end: i64) {
-        let Some(suspended) = table.holds.get_mut(&key).filter(|suspended| suspended.flush_offset.is_none()) else {
+        let Some(suspended) = table.holds.get_mut(&key) else { return };
+        if suspended.flush_offset.is_some() {
             return;
-        };
+        }
+
         suspended.flush_offset = Some(log_end);
         table.awaiting_flush.insert((log_end, key));
         if table.awaiting_flush.first() == Some(&(log_end, key)) {
@@ -247,8 +254,8 @@ impl SuspendedPulls {
     fn end_soon(&self, table: &mut Table, key: PullKey) {
         let Some(suspended) = table.holds.get_mut(&key) else { return };
         table.deadlines.remove(&(suspended.deadline, key));
-        (suspended.deadline, suspended.has_filtered) =
-            (suspended.deadline.min(Instant::now() + FILTERED_WAIT_MAX), true);
+        suspended.deadline = suspended.deadline.min(Instant::now() + FILTERED_WAIT_MAX);
+        suspended.has_filtered = true;
         table.deadlines.insert((suspended.deadline, key));
         self.earlier.notify_one();
     }
@@ -265,37 +272,44 @@ impl SuspendedPulls {
         // The last queue whose pulls have all matched. Those that wait for a flush stay in the table, and would be
         // examined again for each message of a batch.
         let mut settled = None;
+
         // The appended messages are in their queues, so a pull that is suspended from now on sees them itself.
         fence(Ordering::SeqCst);
         // A `for` loop would re-enter the nested iterators for each message of a batch.
         arrivals.filter(|arrival| arrival.queue.holds.load(Ordering::SeqCst) != 0).for_each(|arrival| {
             consumers.pop_polls.wake(arrival.queue);
+
             let address = address_of(arrival.queue);
             if settled == Some(address) {
                 return;
             }
             settled = Some(address);
+
             let mut table = self.table.lock();
-            let of_queue = table.holds.range((address, 0)..=(address, u64::MAX));
-            let wants = |suspended: &SuspendedPull| {
-                suspended.pull.queue_offset <= arrival.queue_offset
-                    && suspended.pull.filter.is_woken_by(consumers, &arrival)
-            };
-            let (mut keys, mut filtered) = (Vec::new(), Vec::new());
-            for (key, suspended) in of_queue {
-                if wants(suspended) {
-                    keys.push(*key);
+            let mut matching = Vec::new();
+            let mut filtered = Vec::new();
+            for (key, suspended) in table.holds.range((address, 0)..=(address, u64::MAX)) {
+                let is_in_range = suspended.pull.queue_offset <= arrival.queue_offset;
+                if is_in_range && suspended.pull.filter.is_woken_by(consumers, &arrival) {
+                    matching.push(*key);
                     continue;
                 }
+
                 settled = None;
-                if !suspended.has_filtered && suspended.pull.queue_offset <= arrival.queue_offset {
+                if is_in_range && !suspended.has_filtered {
                     filtered.push(*key);
                 }
             }
-            filtered.into_iter().for_each(|key| self.end_soon(&mut table, key));
-            match flushed_to {
-                Some(log_end) => keys.into_iter().for_each(|key| self.wake_after_flush(&mut table, key, log_end)),
-                None => woken.extend(keys.into_iter().filter_map(|key| Some((table.remove(key)?, arrival)))),
+
+            for key in filtered {
+                self.end_soon(&mut table, key);
+            }
+            for key in matching {
+                if let Some(log_end) = flushed_to {
+                    self.wake_after_flush(&mut table, key, log_end);
+                } else if let Some(suspended) = table.remove(key) {
+                    woken.push((suspended, arrival));
+                }
             }
         });
         woken
@@ -313,6 +327,10 @@ impl SuspendedPulls {
         while let Some((log_end, key)) = table.awaiting_flush.first().copied()
             && log_end <= flushed
         {
+            debug_assert!(
+                table.holds.contains_key(&key),
+                "only suspended pulls wait for a flush, or this loop never ends"
+            );
             woken.extend(table.remove(key));
         }
         woken
@@ -325,8 +343,13 @@ impl SuspendedPulls {
         while let Some((deadline, key)) = table.deadlines.first().copied()
             && deadline <= now
         {
+            debug_assert!(
+                table.holds.contains_key(&key),
+                "only suspended pulls have deadlines, or this loop never ends"
+            );
             due.extend(table.remove(key));
         }
+
         table.armed = table.deadlines.first().map(|(deadline, _)| *deadline);
         (due, table.armed)
     }
@@ -345,11 +368,14 @@ impl Table {
 
     fn remove(&mut self, key: PullKey) -> Option<SuspendedPull> {
         let suspended = self.holds.remove(&key)?;
-        suspended.pull.queue.holds.fetch_sub(1, Ordering::SeqCst);
+        let waiter_count = suspended.pull.queue.holds.fetch_sub(1, Ordering::SeqCst);
+        debug_assert!(waiter_count > 0, "a queue counts each of its suspended pulls");
+
         self.deadlines.remove(&(suspended.deadline, key));
         if let Some(log_end) = suspended.flush_offset {
             self.awaiting_flush.remove(&(log_end, key));
         }
+
         let connection_id = suspended.responder.connection().id();
         if let Some(keys) = self.connections.get_mut(&connection_id) {
             keys.remove(&key);
@@ -379,6 +405,7 @@ pub(crate) fn wake_after_turn(consumers: &Consumers, staging: &Staging) {
     if staging.queues().all(|queue| queue.holds.load(Ordering::SeqCst) == 0) {
         return;
     }
+
     let log_end = if consumers.core.identity.reads_flushed { staging.log_end() } else { 0 };
     wake_for(consumers, awaited_arrivals(staging), log_end);
 }
@@ -386,8 +413,9 @@ pub(crate) fn wake_after_turn(consumers: &Consumers, staging: &Staging) {
 /// Resumes the pulls that wait for one of these messages, which end at `log_end`. Called with no lock held.
 pub(crate) fn wake_for<'a>(consumers: &Consumers, arrivals: impl Iterator<Item = Arrival<'a>>, log_end: i64) {
     let flushed = readable(&consumers.core.store);
-    let flushed_to =
-        consumers.core.identity.reads_flushed.then_some(log_end).filter(|log_end| flushed.value() < *log_end);
+    let awaits_flush = consumers.core.identity.reads_flushed && flushed.value() < log_end;
+    let flushed_to = if awaits_flush { Some(log_end) } else { None };
+
     for (suspended, arrival) in consumers.suspended_pulls.take_matching(consumers, arrivals, flushed_to) {
         pull::resume(consumers, suspended.pull, suspended.responder, Some(&arrival));
     }
@@ -401,12 +429,13 @@ pub(crate) fn readable(store: &Store) -> &Watermark {
 /// Resumes pulls as the log is flushed. After a failed sync nothing more becomes readable, and pulls run into their
 /// timeouts.
 pub(crate) async fn run_flushed(consumers: Arc<Consumers>) {
-    let (flushed, mut terms) = (readable(&consumers.core.store), consumers.core.role.master.changes());
+    let flushed = readable(&consumers.core.store);
+    let mut terms = consumers.core.role.master.changes();
     loop {
         let first = consumers.suspended_pulls.first_flush_offset();
         let log_end = tokio::select! {
             biased;
-            // The messages that they wait for may have been truncated.
+            // The messages that the pulls wait for may have been truncated.
             Ok(()) = terms.changed() => i64::MAX,
             reached = flushed.reached(first.unwrap_or_default()), if first.is_some() => match reached {
                 Ok(()) => flushed.value(),
@@ -445,6 +474,7 @@ pub(crate) async fn run(consumers: Arc<Consumers>) {
         for suspended in due {
             pull::resume(&consumers, suspended.pull, suspended.responder, None);
         }
+
         let earlier = consumers.suspended_pulls.earlier.notified();
         match next {
             Some(next) => {

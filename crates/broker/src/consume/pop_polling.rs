@@ -139,11 +139,14 @@ impl Polls {
         if is_full || self.count.load(Ordering::Relaxed) >= config.max_pop_polling_size as usize {
             return None;
         }
+
         self.count.fetch_add(1, Ordering::SeqCst);
         let waiting = table.waiting.entry(target.clone()).or_default();
         *waiting.count(kind) += 1;
-        let (signal, seen) = (Arc::clone(&waiting.signal), waiting.signal.count.load(Ordering::SeqCst));
+        let signal = Arc::clone(&waiting.signal);
+        let seen = signal.count.load(Ordering::SeqCst);
         drop(table);
+
         let deadline = Instant::now() + timeout.min(SUSPEND_MAX);
         Some(Poll { polls: self, target, kind, signal, seen, deadline, held_back_count: 0, _reservation })
     }
@@ -151,6 +154,8 @@ impl Polls {
     fn leave(&self, target: &Target, kind: Kind) {
         let mut table = self.table.lock();
         let Table { waiting, signals } = &mut *table;
+        debug_assert!(waiting.contains_key(target), "a target stays in the table until its last request leaves");
+
         if let Some(own) = waiting.get_mut(target) {
             *own.count(kind) -= 1;
             if own.pops + own.notifications == 0 {
@@ -172,10 +177,15 @@ impl Polls {
     /// Whether any request of the group waits in the topic.
     pub(crate) fn has_any(&self, group: &str, topic: &str, queues: &[Arc<Queue>]) -> bool {
         let mut target = Target { topic: topic.to_owned(), group: group.to_owned(), queue_id: None };
-        queues.iter().map(|queue| Some(queue.queue_id)).chain([None]).any(|queue_id| {
-            target.queue_id = queue_id;
-            self.table.lock().waiting.contains_key(&target)
-        })
+        for queue in queues {
+            target.queue_id = Some(queue.queue_id);
+            if self.table.lock().waiting.contains_key(&target) {
+                return true;
+            }
+        }
+
+        target.queue_id = None;
+        self.table.lock().waiting.contains_key(&target)
     }
 
     /// Wakes the requests on a queue that may have messages to pop.
@@ -183,12 +193,17 @@ impl Polls {
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
         }
-        let (whole, table) = (Scope::of_topic(&queue.topic), self.table.lock());
+
+        let whole = Scope::of_topic(&queue.topic);
+        let table = self.table.lock();
         let scopes = [whole, Scope { queue_id: Some(queue.queue_id), ..whole }];
         let found = scopes.into_iter().flat_map(|scope| table.signals.range((scope, 0)..=(scope, usize::MAX)));
         let signals: SmallVec<[Arc<Signal>; 8]> = found.map(|(_, signal)| signal.clone()).collect();
         drop(table);
-        signals.iter().for_each(|signal| signal.raise());
+
+        for signal in &signals {
+            signal.raise();
+        }
     }
 
     /// Wakes all requests, because the rules that allowed them have changed.
@@ -206,7 +221,9 @@ impl Poll<'_> {
     pub(crate) fn watch(&self, rules: u64, queues: &Arc<[Arc<Queue>]>, retries: &[Arc<Queue>]) {
         let mut table = self.polls.table.lock();
         let Table { waiting, signals } = &mut *table;
-        if let Some(waiting) = waiting.get_mut(&self.target).filter(|waiting| waiting.rules < Some(rules)) {
+        if let Some(waiting) = waiting.get_mut(&self.target)
+            && waiting.rules < Some(rules)
+        {
             waiting.rules = Some(rules);
             waiting.set_queues(signals, &self.target, Watched { queues: Arc::clone(queues), retries: retries.into() });
         }
@@ -220,9 +237,14 @@ impl Poll<'_> {
 
     /// The pause before the next pass, if the last one found messages that are held back.
     pub(crate) fn pause(&mut self, is_held_back: bool) -> Option<Duration> {
-        let pause = is_held_back.then(|| BACKOFF.nth(self.held_back_count));
-        self.held_back_count = if is_held_back { self.held_back_count.saturating_add(1) } else { 0 };
-        pause
+        if !is_held_back {
+            self.held_back_count = 0;
+            return None;
+        }
+
+        let pause = BACKOFF.nth(self.held_back_count);
+        self.held_back_count = self.held_back_count.saturating_add(1);
+        Some(pause)
     }
 
     /// Waits for an append to the watched queues. Of the requests that claim messages, each append wakes one.
@@ -265,8 +287,10 @@ impl Waiting {
         }
         let old = std::mem::replace(&mut self.watched, watched);
         for queue in old.iter() {
-            queue.holds.fetch_sub(1, Ordering::SeqCst);
+            let waiter_count = queue.holds.fetch_sub(1, Ordering::SeqCst);
+            debug_assert!(waiter_count > 0, "a queue counts each target that watches it");
         }
+
         for scope in old.scopes(target) {
             signals.remove(&(scope, own));
         }
@@ -284,7 +308,9 @@ impl Watched {
         let retries = self.retries.chunk_by(|one, next| one.topic == next.topic).map(|queues| &queues[0]);
         self.queues.first().into_iter().chain(retries).map(|queue| {
             let topic = &*queue.topic;
-            Scope { queue_id: target.queue_id.filter(|_| topic == target.topic), ..Scope::of_topic(topic) }
+            // The target's queue id does not apply to its retry topics.
+            let queue_id = if topic == target.topic { target.queue_id } else { None };
+            Scope { queue_id, ..Scope::of_topic(topic) }
         })
     }
 }

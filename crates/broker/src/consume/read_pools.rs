@@ -91,9 +91,15 @@ impl ReadPools {
     pub(crate) fn new(core: &Weak<Core>, config: &BrokerConfig) -> ReadPools {
         let crowded = Arc::<Notify>::default();
         let pool = |name, threads_max: u32, waiting_max: u32, wait_max: Option<WaitMax>| {
-            let (threads_max, waiting_max) = (threads_max.max(1) as usize, waiting_max as usize);
-            let (core, crowded) = (core.clone(), Arc::clone(&crowded));
-            let shared = Shared { name, core, threads_max, waiting_max, wait_max, crowded, ..Shared::default() };
+            let shared = Shared {
+                name,
+                core: core.clone(),
+                threads_max: threads_max.max(1) as usize,
+                waiting_max: waiting_max as usize,
+                wait_max,
+                crowded: Arc::clone(&crowded),
+                ..Shared::default()
+            };
             ReadPool { shared: Arc::new(shared) }
         };
         let admin_pool = |name, threads_max| {
@@ -175,14 +181,21 @@ impl ReadPools {
     /// Stops each thread after its current job. Queued jobs are dropped. Waits for the running changes, so that the
     /// last write of the tables includes them.
     pub(crate) fn stop(&self) {
-        self.all().into_iter().for_each(ReadPool::stop);
+        for pool in self.all() {
+            pool.stop();
+        }
+
         let changes = &self.changes.shared;
         changes.thread_ended.wait_while(&mut changes.state.lock(), |state| state.threads > 0);
     }
 
     /// Rejects overdue requests; returns whether any request is still queued.
     fn reject_overdue(&self, config: &BrokerConfig) -> bool {
-        self.all().map(|pool| pool.shared.reject_overdue(config)).contains(&true)
+        let mut has_queued = false;
+        for pool in self.all() {
+            has_queued |= pool.shared.reject_overdue(config);
+        }
+        has_queued
     }
 }
 
@@ -262,17 +275,21 @@ impl ReadPool {
         let shared = &self.shared;
         let mut state = shared.state.lock();
         let has_capacity = state.waiting.len() < shared.waiting_max.max(1) && !state.is_stopped;
-        if state.idle <= state.waiting.len() && state.threads < shared.threads_max && has_capacity {
-            // A failure to start a thread only matters if there is no other.
-            state.threads += usize::from(start(shared));
+        let needs_thread = state.idle <= state.waiting.len() && state.threads < shared.threads_max;
+        if has_capacity && needs_thread && start(shared) {
+            state.threads += 1;
         }
+
+        // A failure to start a thread only matters if there is no other.
         if !has_capacity || state.threads == 0 {
             drop(state);
             return job.reject(&Failure::overload());
         }
+
         state.waiting.push_back(job);
         let is_crowded = state.waiting.len() > state.idle;
         drop(state);
+
         if is_crowded {
             shared.crowded.notify_one();
         }
@@ -326,19 +343,24 @@ impl Shared {
         while let Some(job) = self.next() {
             // Once the broker is dropped, nobody waits for a response.
             let Some(core) = self.core.upgrade() else { break };
-            match self.wait_max(&core.settings().broker).filter(|wait_max| job.since.elapsed() > *wait_max) {
-                Some(_) => reject(job, self.state.lock().waiting.len()),
-                // A thread that a panic had ended would still be counted. The panic hook has logged it.
-                None => drop(catch_unwind(AssertUnwindSafe(|| (job.work)(job.responder)))),
+            let settings = core.settings();
+            let is_overdue = self.wait_max(&settings.broker).is_some_and(|wait_max| job.since.elapsed() > wait_max);
+            if is_overdue {
+                reject(job, self.state.lock().waiting.len());
+                continue;
             }
+
+            // A thread that a panic had ended would still be counted. The panic hook has logged the panic.
+            drop(catch_unwind(AssertUnwindSafe(|| (job.work)(job.responder))));
         }
     }
 
     /// How long a request may wait, if there is a limit.
     fn wait_max(&self, config: &BrokerConfig) -> Option<Duration> {
-        self.wait_max
-            .filter(|_| config.broker_fast_failure_enable)
-            .map(|wait_max| Duration::from_millis(wait_max(config)))
+        if !config.broker_fast_failure_enable {
+            return None;
+        }
+        self.wait_max.map(|wait_max| Duration::from_millis(wait_max(config)))
     }
 
     /// Rejects overdue requests; returns whether any request is still queued.
@@ -365,13 +387,16 @@ impl Shared {
             if state.is_stopped {
                 break;
             }
+
             state.idle += 1;
+            debug_assert!(state.idle <= state.threads, "a thread is counted before it can lock the state");
             let is_late = self.wake.wait_for(&mut state, IDLE_MAX).timed_out();
             state.idle -= 1;
             if is_late && state.waiting.is_empty() {
                 break;
             }
         }
+
         state.threads -= 1;
         self.thread_ended.notify_all();
         None
