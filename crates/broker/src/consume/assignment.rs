@@ -27,14 +27,15 @@ pub(crate) fn assigned(
     let pop_share = pop_share(&consumers.core, &request.topic, &request.consumer_group);
     let mode = if pop_share.is_some() { MessageRequestMode::Pop } else { MessageRequestMode::Pull };
     let queues = queues.map(|queues| queues_for(mode, queues));
+
     let share = queues.as_deref().and_then(|queues| match request.message_model {
-        MessageModel::Broadcasting => Some(queues.to_vec()),
-        MessageModel::Clustering if !consumers.core.settings().broker.server_load_balancer_enable => {
-            Some(queues.to_vec())
+        MessageModel::Clustering if consumers.core.settings().broker.server_load_balancer_enable => {
+            share(consumers, request, queues, pop_share)
         }
-        MessageModel::Clustering => share(consumers, request, queues, pop_share),
+        MessageModel::Clustering | MessageModel::Broadcasting => Some(queues.to_vec()),
         MessageModel::Unknown => None,
     });
+
     let assignment = |queue| MessageQueueAssignment { attachments: None, message_queue: Some(queue), mode };
     QueryAssignmentResponseBody {
         message_queue_assignments: share.map(|queues| queues.into_iter().map(assignment).collect()),
@@ -47,20 +48,25 @@ fn queues_for(mode: MessageRequestMode, queues: &[MessageQueue]) -> Cow<'_, [Mes
     if !queues.iter().any(is_logical) {
         return Cow::Borrowed(queues);
     }
-    queues.iter().filter(|queue| is_logical(queue) == (mode == MessageRequestMode::Pull)).cloned().collect()
+
+    let wants_logical = mode == MessageRequestMode::Pull;
+    queues.iter().filter(|queue| is_logical(queue) == wants_logical).cloned().collect()
 }
 
 /// If the group pops the topic: the number of other members whose queues each member also pops; 0 for all.
 pub(super) fn pop_share(core: &Core, topic: &str, group: &str) -> Option<usize> {
     let config = &core.settings().broker;
-    let (pops, count) = match core.request_modes.get(topic, group) {
-        Some(set) => (set.mode == MessageRequestMode::Pop, set.pop_share_queue_num),
-        None if topic.starts_with(names::RETRY_PREFIX) => return None,
-        None => {
-            (config.default_message_request_mode.trim().eq_ignore_ascii_case("POP"), config.default_pop_share_queue_num)
-        }
+    let pops_by_default = || {
+        !topic.starts_with(names::RETRY_PREFIX)
+            && config.default_message_request_mode.trim().eq_ignore_ascii_case("POP")
     };
-    pops.then(|| usize::try_from(count).unwrap_or(0))
+
+    let count = match core.request_modes.get(topic, group) {
+        Some(set) if set.mode == MessageRequestMode::Pop => set.pop_share_queue_num,
+        None if pops_by_default() => config.default_pop_share_queue_num,
+        _ => return None,
+    };
+    Some(usize::try_from(count).unwrap_or(0))
 }
 
 fn share(
@@ -72,8 +78,11 @@ fn share(
     let members = consumers.clients.consumer_group(&request.consumer_group)?.clients();
     let mut ids: Vec<&str> = members.iter().map(|member| &*member.client_id).collect();
     ids.sort_unstable();
-    let is_valid = !(queues.is_empty() || request.client_id.is_empty());
-    let strategy = Strategy::from_name(&request.strategy_name).filter(|_| is_valid)?;
+    if queues.is_empty() || request.client_id.is_empty() {
+        return None;
+    }
+
+    let strategy = Strategy::from_name(&request.strategy_name)?;
     Some(match pop_share {
         None => strategy.share(queues, &ids, &request.client_id),
         Some(others) => share_to_pop(strategy, queues, &ids, &request.client_id, others).into_iter().collect(),
@@ -87,9 +96,12 @@ fn share_to_pop(
     me: &str,
     others: usize,
 ) -> BTreeSet<MessageQueue> {
+    debug_assert!(!queues.is_empty(), "a topic without queues has no assignment");
+
     if others == 0 || others + 1 >= ids.len() {
         return queues.iter().map(|queue| MessageQueue { queue_id: ALL_QUEUES, ..queue.clone() }).collect();
     }
+
     let Some(index) = ids.iter().position(|id| *id == me) else { return BTreeSet::new() };
     if ids.len() > queues.len() {
         return [queues[index % queues.len()].clone()].into();

@@ -157,6 +157,7 @@ impl Members {
             *member.restricted.lock() = caller.restricted.cloned().map(Box::new);
             return Ok(false);
         }
+
         let origin_bytes = caller.origin.map_or(0, |origin| {
             size_of::<ClientOrigin>() + origin.proxy_id.len() + origin.sdk_language.len() + origin.sdk_version.len()
         });
@@ -263,9 +264,14 @@ impl ConsumerGroup {
     /// The members' connections, each once however many clients of a proxy it carries.
     pub(crate) fn connections(&self) -> Vec<Connection> {
         let members = self.members.0.read();
-        let next =
-            |last: &&Arc<Member>| Some(members.range(MemberKey::new(last.connection.id() + 1, None)..).next()?.1);
-        std::iter::successors(members.values().next(), next).map(|member| member.connection.clone()).collect()
+        let mut connections = Vec::new();
+        let mut next = members.first_key_value();
+        while let Some((_, member)) = next {
+            connections.push(member.connection.clone());
+            // The keys are sorted by connection, so this skips the other clients of a proxy.
+            next = members.range(MemberKey::new(member.connection.id() + 1, None)..).next();
+        }
+        connections
     }
 
     /// The member on this connection.
@@ -363,9 +369,10 @@ impl ConsumerGroup {
         let mut reservation = self.subscriptions_reservation.lock();
         let known = self.subscriptions.load_full();
         let mut next: HashMap<Box<str>, Arc<Subscription>> = HashMap::with_capacity(data.subscription_data_set.len());
-        let mut is_other = false;
+        let mut has_new_instance = false;
         let mut topics_changed = false;
         let mut filters_changed = false;
+
         for reported in data.subscription_data_set.into_iter().take(SUBSCRIPTIONS_MAX) {
             let topic: Box<str> = reported.topic.as_str().into();
             let is_resubscribed = previous.is_some_and(|previous| previous.profile.has_other_filter(&reported));
@@ -373,14 +380,14 @@ impl ConsumerGroup {
             match known.get(&topic) {
                 Some(existing) if reported.sub_version <= existing.data.sub_version => {
                     if is_resubscribed {
-                        is_other = true;
+                        has_new_instance = true;
                         next.insert(topic, Arc::new(Subscription::new(existing.data.clone())));
                     } else {
                         next.insert(topic, Arc::clone(existing));
                     }
                 }
                 existing => {
-                    is_other = true;
+                    has_new_instance = true;
                     topics_changed |= existing.is_none();
                     filters_changed |= existing.is_some_and(|old| filter_of(&old.data) != filter_of(&reported));
                     next.insert(topic, Arc::new(Subscription::new(reported)));
@@ -388,8 +395,10 @@ impl ConsumerGroup {
             }
         }
         topics_changed |= known.keys().any(|topic| !next.contains_key(topic));
-        if is_other || topics_changed {
-            *reservation = Some(budget.take(next.values().map(|subscription| bytes_of(subscription)).sum())?);
+
+        if has_new_instance || topics_changed {
+            let bytes = next.values().map(|subscription| bytes_of(subscription)).sum();
+            *reservation = Some(budget.take(bytes)?);
             self.subscriptions.store(Arc::new(next));
         }
         if filters_changed {
@@ -442,10 +451,9 @@ fn remove_membership(
     key: &MemberKey,
     leave: impl FnOnce(&mut Memberships) -> bool,
 ) {
-    if all
-        .get_mut(key)
-        .is_some_and(|joined| leave(joined) && joined.producers.is_empty() && joined.consumers.is_empty())
-    {
+    let Some(joined) = all.get_mut(key) else { return };
+    let has_left = leave(joined);
+    if has_left && joined.producers.is_empty() && joined.consumers.is_empty() {
         all.remove(key);
     }
 }
@@ -505,9 +513,11 @@ impl Clients {
 
     /// The origins of the clients behind proxies, by client id.
     pub(crate) fn origins(&self) -> BTreeMap<String, ClientOrigin> {
-        let (consumers, producers) = (self.consumers.pin(), self.producers.pin());
+        let consumers = self.consumers.pin();
+        let producers = self.producers.pin();
         let groups = consumers.values().map(|group| &group.members).chain(producers.values().map(Arc::as_ref));
         let mut members: Vec<_> = groups.flat_map(Members::all).filter(|member| member.origin.is_some()).collect();
+
         // For a client that has moved to another proxy, the last entry wins.
         members.dyn_sort_by_cached_key(|member| member.last_update_ms());
         let origin = |member: &Arc<Member>| Some((member.client_id.to_string(), member.origin.as_deref()?.clone()));
@@ -545,11 +555,14 @@ impl Clients {
         if joined.get(caller.key).is_some_and(|joined| is_at_group_limit(&joined.producers, group)) {
             return Ok(());
         }
+
         let pin = self.producers.pin();
         let known = pin.get(group);
         let members = known.cloned().unwrap_or_default();
         let own_bytes = GROUP_BYTES + 2 * group.len() + caller.client_id.len();
-        if members.touch(caller, own_bytes, &self.budget)? {
+        let is_new_member = members.touch(caller, own_bytes, &self.budget)?;
+
+        if is_new_member {
             self.producer_ids.pin().insert(caller.client_id.into(), caller.connection.clone());
         }
         if known.is_none() {
@@ -567,35 +580,48 @@ impl Clients {
         caller: &Caller<'_>,
     ) -> Result<HeartbeatChange, Exhausted> {
         let mode = ConsumeMode::from(&data);
-        let (group, is_new_member) = {
-            let mut joined = self.joined.lock();
-            let name: &str = &data.group_name;
-            if joined.get(caller.key).is_some_and(|joined| is_at_group_limit(&joined.consumers, name)) {
-                return Ok(HeartbeatChange::default());
-            }
-            let pin = self.consumers.pin();
-            let known = pin.get(name);
-            let group = match known {
-                Some(group) => Arc::clone(group),
-                None => Arc::new(ConsumerGroup::new(mode, self.budget.take(GROUP_BYTES + name.len())?)),
-            };
-            let is_new_member = group.members.touch(caller, name.len(), &self.budget)?;
-            if known.is_none() {
-                pin.insert(name.into(), Arc::clone(&group));
-            }
-            joined.entry(caller.key.clone()).or_default().consumers.insert(name.into());
-            (group, is_new_member)
+        let Some((group, is_new_member)) = self.join_consumers(&data.group_name, mode, caller)? else {
+            return Ok(HeartbeatChange::default());
         };
+
         *group.mode.write() = mode;
         let mut topics_changed = false;
         if with_subscriptions {
             let previous = group.set_profile(&data, caller, &self.budget);
             topics_changed = group.subscribe(data, previous.as_deref(), &self.budget, &self.filter_changes)?;
         }
+
         let before = group.fingerprint.lock().replace(caller.fingerprint);
         let needs_subscriptions = before.is_some_and(|before| before != caller.fingerprint)
             || (!with_subscriptions && group.subscriptions.load().values().any(|known| group.is_abandoned(known)));
         Ok(HeartbeatChange { is_new_member, topics_changed, needs_subscriptions })
+    }
+
+    /// Returns the caller's group, and whether the caller is new in it. `None` if the caller is in too many groups.
+    fn join_consumers(
+        &self,
+        name: &str,
+        mode: ConsumeMode,
+        caller: &Caller<'_>,
+    ) -> Result<Option<(Arc<ConsumerGroup>, bool)>, Exhausted> {
+        let mut joined = self.joined.lock();
+        if joined.get(caller.key).is_some_and(|joined| is_at_group_limit(&joined.consumers, name)) {
+            return Ok(None);
+        }
+
+        let pin = self.consumers.pin();
+        let known = pin.get(name);
+        let group = match known {
+            Some(group) => Arc::clone(group),
+            None => Arc::new(ConsumerGroup::new(mode, self.budget.take(GROUP_BYTES + name.len())?)),
+        };
+        let is_new_member = group.members.touch(caller, name.len(), &self.budget)?;
+
+        if known.is_none() {
+            pin.insert(name.into(), Arc::clone(&group));
+        }
+        joined.entry(caller.key.clone()).or_default().consumers.insert(name.into());
+        Ok(Some((group, is_new_member)))
     }
 
     /// Unregisters a producer from the group.
@@ -613,10 +639,17 @@ impl Clients {
         let mut joined = self.joined.lock();
         let keys = MemberKey::new(connection_id, None)..MemberKey::new(connection_id + 1, None);
         let gone: Vec<_> = joined.extract_if(keys, |_, _| true).collect();
+
         let mut changed = HashSet::new();
         for (key, groups) in gone {
-            groups.producers.iter().for_each(|group| self.drop_producer(&mut joined, group, &key));
-            changed.extend(groups.consumers.into_iter().filter(|group| self.drop_consumer(&mut joined, group, &key)));
+            for group in &groups.producers {
+                self.drop_producer(&mut joined, group, &key);
+            }
+            for group in groups.consumers {
+                if self.drop_consumer(&mut joined, &group, &key) {
+                    changed.insert(group);
+                }
+            }
         }
         changed
     }
@@ -625,7 +658,9 @@ impl Clients {
     /// except a proxy's. A live client reconnects and registers again. Returns the consumer groups that lost a member.
     pub(crate) fn expire(&self, before_ms: i64) -> HashSet<Arc<str>> {
         let mut joined = self.joined.lock();
-        let (mut changed, mut dropped) = (HashSet::new(), Vec::new());
+        let mut changed = HashSet::new();
+        let mut dropped = Vec::new();
+
         for (name, members) in &self.producers.pin() {
             for (key, connection) in members.expired(before_ms) {
                 self.drop_producer(&mut joined, name, &key);
@@ -634,10 +669,13 @@ impl Clients {
         }
         for (name, group) in &self.consumers.pin() {
             for (key, connection) in group.members.expired(before_ms) {
-                changed.extend(self.drop_consumer(&mut joined, name, &key).then(|| Arc::clone(name)));
+                if self.drop_consumer(&mut joined, name, &key) {
+                    changed.insert(Arc::clone(name));
+                }
                 dropped.push((key, connection));
             }
         }
+
         for (key, connection) in dropped {
             if key.proxied_id.is_none() && !joined.contains_key(&key) {
                 connection.close("no heartbeat within channelExpiredTimeout");
@@ -650,12 +688,14 @@ impl Clients {
     fn drop_producer(&self, joined: &mut BTreeMap<MemberKey, Memberships>, group: &str, key: &MemberKey) {
         remove_membership(joined, key, |joined| joined.producers.remove(group));
         let is_last = joined.get(key).is_none_or(|joined| joined.producers.is_empty());
+
         let pin = self.producers.pin();
         let Some(members) = pin.get(group) else { return };
         let Some(member) = members.remove(key) else { return };
         if members.is_empty() {
             pin.remove(group);
         }
+
         let ids = self.producer_ids.pin();
         // The client may have reconnected.
         if is_last && ids.get(&member.client_id).is_some_and(|connection| connection.id() == key.connection_id) {
@@ -666,15 +706,17 @@ impl Clients {
     /// Removes a consumer, and the group if it was the last one.
     fn drop_consumer(&self, joined: &mut BTreeMap<MemberKey, Memberships>, group: &str, key: &MemberKey) -> bool {
         remove_membership(joined, key, |joined| joined.consumers.remove(group));
+
         let pin = self.consumers.pin();
-        let Some(members) = pin.get(group) else { return false };
-        let removed = members.members.remove(key).is_some();
-        if removed {
-            members.revision.fetch_add(1, Ordering::Release);
+        let Some(known) = pin.get(group) else { return false };
+        if known.members.remove(key).is_none() {
+            return false;
         }
-        if removed && members.members.is_empty() {
+
+        known.revision.fetch_add(1, Ordering::Release);
+        if known.members.is_empty() {
             pin.remove(group);
         }
-        removed
+        true
     }
 }

@@ -70,6 +70,7 @@ impl Locks {
         let mut table = self.table.lock();
         let locks = table.entry(group.into()).or_default();
         let until_ms = now_ms.saturating_add(self.live_ms);
+
         let mut locked = BTreeSet::new();
         for queue in wanted {
             match locks.get_mut(&queue) {
@@ -88,6 +89,7 @@ impl Locks {
             }
             locked.insert(queue);
         }
+
         if locks.is_empty() {
             table.remove(group);
         }
@@ -127,7 +129,7 @@ impl Locks {
         let mut all: BTreeMap<String, Vec<Holder>> = BTreeMap::new();
         let groups: Vec<Box<str>> = self.table.lock().keys().cloned().collect();
         for group in groups {
-            // Locked for one group at a time, because I/O threads wait for it.
+            // The table is locked for one group at a time, because I/O threads wait for it.
             let table = self.table.lock();
             let Some(locks) = table.get(&group) else { continue };
             let valid = locks.iter().filter(|(_, lock)| !lock.is_expired(now_ms));
@@ -138,11 +140,13 @@ impl Locks {
             });
             all.insert(group.to_string(), holders.collect());
         }
+
         all.retain(|_, holders| !holders.is_empty());
         for holders in all.values_mut() {
             holders.extend_from_within(..);
             holders.dyn_sort_by(|one, other| one.queue.cmp(&other.queue));
         }
+
         if !all.is_empty() {
             all.entry(format!("@{}", now_ms / self.interval_ms())).or_default();
         }
@@ -156,16 +160,23 @@ impl Locks {
         let mut before = std::mem::take(&mut *table);
         self.note_change();
         let until_ms = now_ms.saturating_add(self.live_ms).saturating_add(self.interval_ms());
-        for (group, mut holders) in all.into_iter().filter(|(_, holders)| !holders.is_empty()) {
+
+        for (group, mut holders) in all {
+            if holders.is_empty() {
+                continue;
+            }
             holders.dedup();
-            let mut before = before.remove(&*group).unwrap_or_default();
-            let locks = holders.into_iter().filter_map(|Holder { queue, client_id, .. }| {
+
+            let mut old_locks = before.remove(&*group).unwrap_or_default();
+            let mut locks = HashMap::new();
+            for Holder { queue, client_id, .. } in holders {
                 // A known lock keeps its reservation, which a full budget might not grant again.
-                let known = before.remove(&queue).filter(|lock| lock.client_id == client_id);
-                let lock = known.or_else(|| self.new_lock(&group, &client_id, &queue, until_ms))?;
-                Some((queue, Lock { until_ms, ..lock }))
-            });
-            table.insert(group.as_str().into(), locks.collect());
+                let known = old_locks.remove(&queue).filter(|lock| lock.client_id == client_id);
+                if let Some(lock) = known.or_else(|| self.new_lock(&group, &client_id, &queue, until_ms)) {
+                    locks.insert(queue, Lock { until_ms, ..lock });
+                }
+            }
+            table.insert(group.as_str().into(), locks);
         }
     }
 
@@ -188,7 +199,9 @@ impl Locks {
 
     /// Whether a member of the group holds the lock on a queue.
     pub(crate) fn is_locked(&self, group: &str, queue: &MessageQueue, now_ms: i64) -> bool {
-        self.table.lock().get(group).and_then(|locks| locks.get(queue)).is_some_and(|lock| !lock.is_expired(now_ms))
+        let table = self.table.lock();
+        let lock = table.get(group).and_then(|locks| locks.get(queue));
+        lock.is_some_and(|lock| !lock.is_expired(now_ms))
     }
 
     /// Removes expired locks.

@@ -69,9 +69,11 @@ impl Profile {
 
         let mut filters = BTreeMap::new();
         for subscription in subscriptions {
-            let kind = subscription.expression_type.clone();
-            filters
-                .insert(subscription.topic.clone(), MemberFilter { kind, expression: subscription.sub_string.clone() });
+            let filter = MemberFilter {
+                kind: subscription.expression_type.clone(),
+                expression: subscription.sub_string.clone(),
+            };
+            filters.insert(subscription.topic.clone(), filter);
         }
         Profile { style, is_broadcasting: data.message_model == MessageModel::Broadcasting, filters }
     }

@@ -23,7 +23,9 @@ pub(crate) fn notify_members(consumers: &Consumers, group: &str) {
 /// Notifies the members of all groups whose notification was postponed.
 pub(crate) fn notify_postponed(consumers: &Consumers) {
     let groups = std::mem::take(&mut *consumers.changed_groups.lock());
-    groups.iter().for_each(|group| send_notification(consumers, group));
+    for group in &groups {
+        send_notification(consumers, group);
+    }
 }
 
 /// Removes the clients and locks that have timed out.
@@ -40,14 +42,16 @@ pub(crate) fn expire_clients(consumers: &Consumers) {
 /// Sends the notification, unless the broker or the group has disabled it.
 fn send_notification(consumers: &Consumers, group: &str) {
     let is_wanted = consumers.core.groups.get(group).is_none_or(|config| config.notify_consumer_ids_changed_enable);
-    if !(consumers.core.settings().broker.notify_consumer_ids_changed_enable && is_wanted) {
+    if !consumers.core.settings().broker.notify_consumer_ids_changed_enable || !is_wanted {
         return;
     }
+
     let Some(members) = consumers.clients.consumer_group(group) else { return };
     if members.mode().message_model == MessageModel::Broadcasting {
         // Each member consumes all queues, regardless of the others.
         return;
     }
+
     let header = NotifyConsumerIdsChangedRequestHeader { consumer_group: group };
     let request = Request::new(RequestCode::NOTIFY_CONSUMER_IDS_CHANGED).header(&header);
     for connection in members.connections() {

@@ -12,6 +12,7 @@ pub(crate) fn disable_slow_groups(core: &Core) {
     if !settings.broker.disable_consume_if_consumer_read_slowly {
         return;
     }
+
     let max = i64::try_from(settings.broker.consumer_fallbehind_threshold).unwrap_or(i64::MAX);
     let mut slow = BTreeMap::new();
     core.offsets.for_each(|group, topic, _, progress| {
@@ -21,6 +22,7 @@ pub(crate) fn disable_slow_groups(core: &Core) {
             progress.set_lag_bytes(0);
         }
     });
+
     for (group, (topic, bytes)) in slow {
         if core.groups.stop(&group, core.now_ms()) {
             tracing::warn!(

@@ -28,7 +28,8 @@ impl Bloom {
 
     fn of_text(self, text: &str) -> BloomFilterData {
         let hash = murmur3_128_low(text.as_bytes());
-        let (low, high) = (hash as i32, (hash >> 32) as i32);
+        let low = hash as i32;
+        let high = (hash >> 32) as i32;
         let position = |number: i32| {
             let combined = low.wrapping_add(number.wrapping_mul(high));
             (if combined < 0 { !combined } else { combined }) % self.bits
@@ -58,7 +59,7 @@ pub(crate) fn set(data: &BloomFilterData, map: &mut [u8]) {
 
 /// Whether a bit map has all bits of a group's filter. A map of another length is inconclusive, and counts as a match.
 pub(crate) fn is_set(data: &BloomFilterData, map: &[u8]) -> bool {
-    let has = |position: &i32| map.get(*position as usize / 8).is_none_or(|byte| byte & 1 << (position % 8) != 0);
+    let has = |position: &i32| map.get(*position as usize / 8).is_none_or(|byte| byte & (1 << (position % 8)) != 0);
     map.len() * 8 != data.bit_num as usize || data.bit_pos.iter().all(has)
 }
 
@@ -78,7 +79,9 @@ fn murmur3_128_low(bytes: &[u8]) -> u64 {
     let mix_1 = |part: u64| part.wrapping_mul(C1).rotate_left(31).wrapping_mul(C2);
     let mix_2 = |part: u64| part.wrapping_mul(C2).rotate_left(33).wrapping_mul(C1);
     let word = |part: &[u8]| part.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
-    let (mut one, mut two) = (0_u64, 0_u64);
+
+    let mut one = 0_u64;
+    let mut two = 0_u64;
     let mut blocks = bytes.chunks_exact(16);
     for block in &mut blocks {
         one ^= mix_1(word(&block[..8]));
@@ -86,9 +89,11 @@ fn murmur3_128_low(bytes: &[u8]) -> u64 {
         two ^= mix_2(word(&block[8..]));
         two = two.rotate_left(31).wrapping_add(one).wrapping_mul(5).wrapping_add(0x3849_5ab5);
     }
+
     let rest = blocks.remainder();
     two ^= mix_2(word(rest.get(8..).unwrap_or_default()));
     one ^= mix_1(word(&rest[..rest.len().min(8)]));
+
     one ^= bytes.len() as u64;
     two ^= bytes.len() as u64;
     one = one.wrapping_add(two);

@@ -109,28 +109,15 @@ impl ConsumerFilters {
     ) -> ConsumerFilters {
         let bloom = Bloom::new(config.max_error_rate_of_bloom_filter, config.expect_consumer_num_use_filter);
         let all = || persisted.filter_data_by_topic.values().flat_map(|topic| topic.group_filter_data.values());
-        let is_other = all().any(|data| !bloom.is_of_this(data.bloom_filter_data.as_ref()));
-        let mut table = Table::new();
-        for data in all().filter(|_| !is_other) {
-            let read = read(data, &budget, now_ms);
-            let Some(filter) = read
-                .map_err(|reason| {
-                    let (topic, group) = (&data.topic, &data.consumer_group);
-                    tracing::error!(topic, group, reason, "discarding a persisted consumer filter");
-                })
-                .ok()
-            else {
-                continue;
-            };
-            let of_topic = table.entry(data.topic.as_str().into()).or_default();
-            of_topic.insert(data.consumer_group.as_str().into(), Arc::new(filter));
-        }
+        let has_other_parameters = all().any(|data| !bloom.is_of_this(data.bloom_filter_data.as_ref()));
+        let table = if has_other_parameters { Table::new() } else { read_all(all(), &budget, now_ms) };
+
         ConsumerFilters {
             table: RwLock::new(table),
             bloom,
             budget,
             fills_bit_maps: AtomicBool::new(config.enable_calc_filter_bit_map),
-            dirty: AtomicBool::new(is_other),
+            dirty: AtomicBool::new(has_other_parameters),
         }
     }
 
@@ -153,12 +140,15 @@ impl ConsumerFilters {
         now_ms: i64,
         log_end: impl Fn() -> i64,
     ) -> Result<(), Exhausted> {
-        let mut own = reported.iter().filter(|data| !data.is_tag_type()).peekable();
-        if own.peek().is_none() && self.table.read().is_empty() {
+        let has_only_tags = reported.iter().all(SubscriptionData::is_tag_type);
+        if has_only_tags && self.table.read().is_empty() {
             return Ok(());
         }
-        for data in own.filter(|data| data.expression_type == EXPRESSION_SQL92 && !data.sub_string.is_empty()) {
-            self.register_one(group, data, now_ms, &log_end)?;
+
+        for data in reported {
+            if data.expression_type == EXPRESSION_SQL92 && !data.sub_string.is_empty() {
+                self.register_one(group, data, now_ms, &log_end)?;
+            }
         }
         self.mark_dead(group, now_ms, |topic| reported.iter().all(|data| data.topic != topic));
         Ok(())
@@ -185,23 +175,24 @@ impl ConsumerFilters {
                 return Ok(());
             }
         }
-        let compiled = Expression::parse(&data.sub_string);
-        let filter = match compiled {
+
+        let filter = match Expression::parse(&data.sub_string) {
             Ok(expression) => Some(Arc::new(self.make(group, data, expression, now_ms)?)),
             Err(reason) => {
                 tracing::warn!(group, topic = data.topic, %reason, "invalid filter expression; the group will receive no messages");
                 None
             }
         };
+
         let mut table = self.table.write();
-        match &filter {
-            Some(filter) => {
-                let of_topic = table.entry(data.topic.as_str().into()).or_default();
-                of_topic.insert(group.into(), Arc::clone(filter));
-            }
-            None => drop(table.get_mut(&*data.topic).and_then(|of_topic| of_topic.remove(group))),
+        if let Some(filter) = &filter {
+            let of_topic = table.entry(data.topic.as_str().into()).or_default();
+            of_topic.insert(group.into(), Arc::clone(filter));
+        } else if let Some(of_topic) = table.get_mut(&*data.topic) {
+            of_topic.remove(group);
         }
         drop(table);
+
         // Messages appended from now on are dispatched after the filter has entered the table.
         if let Some(filter) = filter {
             filter.live_from.store(log_end(), Ordering::Release);
@@ -261,8 +252,11 @@ impl ConsumerFilters {
         if !self.table.read().values().flat_map(HashMap::values).any(|filter| is_expired(filter)) {
             return;
         }
+
         let mut table = self.table.write();
-        table.values_mut().for_each(|of_topic| of_topic.retain(|_, filter| !is_expired(filter)));
+        for of_topic in table.values_mut() {
+            of_topic.retain(|_, filter| !is_expired(filter));
+        }
         table.retain(|_, of_topic| !of_topic.is_empty());
         drop(table);
         self.dirty.store(true, Ordering::Release);
@@ -298,15 +292,33 @@ impl BitMaps for ConsumerFilters {
     }
 }
 
+/// Restores the persisted filters, and logs those that must be discarded.
+fn read_all<'a>(persisted: impl Iterator<Item = &'a ConsumerFilterData>, budget: &Budget, now_ms: i64) -> Table {
+    let mut table = Table::new();
+    for data in persisted {
+        let topic = data.topic.as_str();
+        let group = data.consumer_group.as_str();
+        match read(data, budget, now_ms) {
+            Ok(filter) => {
+                table.entry(topic.into()).or_default().insert(group.into(), Arc::new(filter));
+            }
+            Err(reason) => tracing::error!(topic, group, reason, "discarding a persisted consumer filter"),
+        }
+    }
+    table
+}
+
 /// Restores a persisted filter, or returns why that is impossible.
 fn read(data: &ConsumerFilterData, budget: &Budget, now_ms: i64) -> Result<ConsumerFilter, String> {
     if data.expression_type != EXPRESSION_SQL92 {
         return Err(format!("unsupported expression type {}", data.expression_type));
     }
+
     let expression = Expression::parse(&data.expression).map_err(|error| error.to_string())?;
     let bytes = FILTER_BYTES + data.topic.len() + data.expression.len() + expression.bytes();
     let reservation =
         budget.take(bytes).map_err(|_| "the memory limit for clients is reached; raise clientBytesMax".to_owned())?;
+
     let dead_ms = match data.dead_time {
         0 => (now_ms - DEAD_BEFORE_START_MS).max(data.born_time),
         dead_ms => dead_ms,
