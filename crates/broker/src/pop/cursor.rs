@@ -13,7 +13,7 @@ use super::inspect::{Popped, Unacked};
 use super::order::OrderInfo;
 use super::pull_retries::Search;
 use super::record::{MESSAGES_MAX, PopId, Receipt, Record};
-use super::written_checkpoints::{Round, WrittenCheckpoints};
+use super::written_checkpoints::{KnownFrom, Round, WrittenCheckpoints};
 use super::{PopPosition, PopTerm};
 use crate::metadata::offsets::{GroupQueue, Offsets, Progress};
 
@@ -147,6 +147,14 @@ impl Buffered {
         }
     }
 
+    /// Whether this checkpoint may stay in memory: it is not due, and has held back the stored offset for less than
+    /// `stay_ms`.
+    fn may_stay(&self, now_ms: i64, stay_ms: i64) -> bool {
+        let Some(since_ms) = self.held_since_ms else { return false };
+        let is_young = (0..stay_ms).contains(&(now_ms - since_ms));
+        is_young && now_ms < self.receipt.due_ms()
+    }
+
     fn unacked(&self) -> Unacked {
         Unacked {
             pop_time_ms: self.receipt.pop_time_ms,
@@ -169,7 +177,8 @@ pub(super) struct Settled {
 impl Cursor {
     pub(super) fn new(pops: &PopTerm, queue: GroupQueue<'_>, progress: Arc<Progress>) -> Cursor {
         let (group, topic) = pops.core.offsets.names(queue.group, queue.topic);
-        let written = WrittenCheckpoints::new(progress.closed_from().map(|offset| (pops.since_ms, offset)));
+        let known_from = progress.closed_from().map(|offset| KnownFrom { pop_time_ms: pops.since_ms, offset });
+        let written = WrittenCheckpoints::new(known_from);
         let state = Mutex::new(State { written, ..State::default() });
         Cursor { group, topic, queue_id: queue.queue_id, progress, state, active: pops.active.clone() }
     }
@@ -188,10 +197,12 @@ impl Cursor {
             && state.next >= state.rewound_from
             && state.search.is_none()
             && state.order.as_ref().is_none_or(has_ended);
-        is_idle.then(|| {
-            self.progress.set_closed_from(state.written.complete_from());
-            state.order.is_some()
-        })
+        if !is_idle {
+            return None;
+        }
+
+        self.progress.set_closed_from(state.written.complete_from());
+        Some(state.order.is_some())
     }
 
     /// Runs `work` on the locked state, after adopting any offset that a pulling consumer or a tool has stored.
@@ -201,7 +212,9 @@ impl Cursor {
         if stored != state.stored {
             state.go_to(stored);
         }
+
         let result = work(&mut state);
+
         if !state.is_listed && state.has_work() {
             state.is_listed = true;
             drop(state);
@@ -234,7 +247,9 @@ impl Cursor {
     /// second time. Returns whether it had a FIFO lock.
     pub(super) fn reset(self: &Arc<Self>, offsets: &Offsets, offset: i64, now_ms: i64) -> bool {
         self.with(|state| {
-            state.rewound_from = state.rewound_from.max(state.next).filter(|from| offset < *from);
+            let furthest = state.rewound_from.max(state.next);
+            state.rewound_from = furthest.filter(|furthest| offset < *furthest);
+
             offsets.commit_to(&self.progress, offset, now_ms);
             state.go_to(Some(offset));
             state.in_flight = 0;
@@ -249,22 +264,21 @@ impl Cursor {
         stay_ms: i64,
         records: &mut Vec<Record>,
     ) -> (Option<Settled>, Counts) {
-        let now_ms = round.now_ms;
-        let stays = |checkpoint: &Buffered| {
-            let is_young = checkpoint.held_since_ms.is_some_and(|since_ms| (0..stay_ms).contains(&(now_ms - since_ms)));
-            is_young && now_ms < checkpoint.receipt.due_ms()
-        };
         self.with(|state| {
-            if !state.is_retired {
-                state.written.expire(round.settled_ms);
-                for (_, checkpoint) in state.checkpoints.extract_if(.., |_, checkpoint| !stays(checkpoint)) {
-                    state.written.add(round, checkpoint.receipt, &checkpoint.offsets, checkpoint.unacked());
-                    records.push(self.record(checkpoint));
-                }
-                self.schedule_expiry(state);
-                let acks = std::mem::take(&mut state.acks).into_values();
-                records.extend(acks.map(|acks| Record { is_ack: true, ..self.record(acks) }));
+            if state.is_retired {
+                return state.settle();
             }
+
+            state.written.expire(round.settled_ms);
+            let leaving = state.checkpoints.extract_if(.., |_, checkpoint| !checkpoint.may_stay(round.now_ms, stay_ms));
+            for (_, checkpoint) in leaving {
+                state.written.add(round, checkpoint.receipt, &checkpoint.offsets, checkpoint.unacked());
+                records.push(self.record(checkpoint));
+            }
+            self.schedule_expiry(state);
+
+            let acks = std::mem::take(&mut state.acks).into_values();
+            records.extend(acks.map(|acks| Record { is_ack: true, ..self.record(acks) }));
             state.settle()
         })
     }
@@ -276,6 +290,7 @@ impl Cursor {
         if expiry_ms == state.expiry_ms {
             return;
         }
+
         let address = Arc::as_ptr(self).addr();
         let mut expiring = self.active.0.expiring.lock();
         if let Some(old_ms) = std::mem::replace(&mut state.expiry_ms, expiry_ms) {
@@ -293,8 +308,10 @@ impl Cursor {
 
     fn record(&self, buffered: Buffered) -> Record {
         let Receipt { start_offset, pop_time_ms, revive_queue_id, .. } = buffered.receipt;
-        let (topic, group) = (self.topic.to_string(), self.group.to_string());
+        let topic = self.topic.to_string();
+        let group = self.group.to_string();
         let id = PopId { topic, group, queue_id: self.queue_id, start_offset, pop_time_ms };
+
         let Buffered { receipt, offsets, is_suspended, may_be_packed, .. } = buffered;
         Record { id, is_ack: false, due_ms: receipt.due_ms(), offsets, revive_queue_id, is_suspended, may_be_packed }
     }
@@ -302,32 +319,39 @@ impl Cursor {
     /// Stores the offset, unless another one was set in the meantime.
     pub(super) fn commit(self: &Arc<Self>, offsets: &Offsets, settled: Settled, now_ms: i64) {
         self.with(|state| {
-            if state.generation == settled.generation && !state.is_retired {
-                let limit = state.storable();
-                assert!(
-                    Some(settled.offset) <= limit,
-                    "group {} would skip messages of {} queue {}: offset {} is beyond {limit:?}",
-                    self.group,
-                    self.topic,
-                    self.queue_id,
-                    settled.offset
-                );
-                offsets.commit_to(&self.progress, settled.offset, now_ms);
-                state.stored = Some(settled.offset);
+            if state.generation != settled.generation || state.is_retired {
+                return;
             }
+
+            let limit = state.storable();
+            assert!(
+                Some(settled.offset) <= limit,
+                "group {} would skip messages of {} queue {}: offset {} is beyond {limit:?}",
+                self.group,
+                self.topic,
+                self.queue_id,
+                settled.offset
+            );
+            offsets.commit_to(&self.progress, settled.offset, now_ms);
+            state.stored = Some(settled.offset);
         });
     }
 }
 
 impl State {
+    /// Adopts an offset that was stored by someone else. The checkpoints no longer hold that offset back.
     fn go_to(&mut self, stored: Option<i64>) {
-        (self.stored, self.next) = (stored, stored.filter(|offset| *offset >= 0));
+        self.stored = stored;
+        self.next = stored.filter(|offset| *offset >= 0);
         self.generation += 1;
-        self.checkpoints.values_mut().for_each(|checkpoint| checkpoint.held_since_ms = None);
+        for checkpoint in self.checkpoints.values_mut() {
+            checkpoint.held_since_ms = None;
+        }
     }
 
     fn has_work(&self) -> bool {
-        !(self.checkpoints.is_empty() && self.acks.is_empty())
+        !self.checkpoints.is_empty()
+            || !self.acks.is_empty()
             || self.written.needs_visit
             || (self.next.is_some() && self.next != self.stored)
             || self.uncounted.checkpoints + self.uncounted.acks > 0
@@ -335,23 +359,33 @@ impl State {
 
     /// The greatest offset that may be stored: no message before it has its only checkpoint in memory.
     fn storable(&self) -> Option<i64> {
-        let held = self.checkpoints.values().filter(|checkpoint| checkpoint.held_since_ms.is_some());
-        let next = self.next?;
-        Some(held.filter_map(|checkpoint| checkpoint.offsets.first().copied()).fold(next, i64::min))
+        let mut storable = self.next?;
+        for checkpoint in self.checkpoints.values() {
+            if checkpoint.held_since_ms.is_some()
+                && let Some(&first) = checkpoint.offsets.first()
+            {
+                storable = storable.min(first);
+            }
+        }
+        Some(storable)
     }
 
     /// Ends the worker's visit: takes the cursor off the active list, and returns the offset to store, if it changed,
     /// and the uncounted checkpoints and acks.
     fn settle(&mut self) -> (Option<Settled>, Counts) {
         self.is_listed = self.is_retired;
-        let offset = self.storable().filter(|offset| Some(*offset) != self.stored);
-        (offset.map(|offset| Settled { offset, generation: self.generation }), std::mem::take(&mut self.uncounted))
+
+        let changed_offset = self.storable().filter(|offset| Some(*offset) != self.stored);
+        let settled = changed_offset.map(|offset| Settled { offset, generation: self.generation });
+        (settled, std::mem::take(&mut self.uncounted))
     }
 
     /// Sets the next offset. Moving backwards, for example from beyond the end of the queue, invalidates the offsets
     /// that are waiting to be stored.
     pub(super) fn move_to(&mut self, next: i64) {
-        self.generation += u64::from(Some(next) < self.next);
+        if Some(next) < self.next {
+            self.generation += 1;
+        }
         self.next = Some(next);
     }
 
@@ -368,23 +402,25 @@ impl State {
 
     /// Whether the message of this receipt is known to no longer need an ack.
     pub(super) fn has_ended(&self, receipt: Receipt, offset: i64) -> bool {
-        match self.checkpoints.get(&receipt.key()) {
-            Some(checkpoint) => checkpoint.offsets.binary_search(&offset).is_err(),
-            None => {
-                self.acks.get(&receipt.key()).is_some_and(|acks| acks.offsets.contains(&offset))
-                    || self.written.has_ended(receipt, offset)
-            }
+        if let Some(checkpoint) = self.checkpoints.get(&receipt.key()) {
+            return checkpoint.offsets.binary_search(&offset).is_err();
         }
+
+        let has_buffered_ack = self.acks.get(&receipt.key()).is_some_and(|acks| acks.offsets.contains(&offset));
+        has_buffered_ack || self.written.has_ended(receipt, offset)
     }
 
     /// Whether this receipt may stand for a whole inner batch.
     pub(super) fn may_be_packed(&self, receipt: Receipt) -> bool {
-        let buffered = self.checkpoints.get(&receipt.key()).map(Buffered::unacked);
-        buffered.or_else(|| self.written.pop_of(receipt)).is_none_or(|pop| pop.may_be_packed)
+        if let Some(checkpoint) = self.checkpoints.get(&receipt.key()) {
+            return checkpoint.may_be_packed;
+        }
+        self.written.pop_of(receipt).is_none_or(|pop| pop.may_be_packed)
     }
 
     /// Adds a checkpoint for these offsets, which ascend.
     pub(super) fn open(&mut self, buffer: &Buffer, receipt: Receipt, offsets: Vec<i64>, held_since_ms: Option<i64>) {
+        debug_assert!(!offsets.is_empty(), "a checkpoint must have a message, because only its last ack closes it");
         self.in_flight += offsets.len();
         self.uncounted.checkpoints += 1;
         self.checkpoints.insert(receipt.key(), Buffered::new(buffer, receipt, offsets, held_since_ms));
@@ -395,7 +431,8 @@ impl State {
     pub(super) fn settle_in_memory(&mut self) -> Option<Settled> {
         self.acks.clear();
         self.uncounted = Counts::default();
-        self.settle().0
+        let (settled, _) = self.settle();
+        settled
     }
 
     /// The checkpoint in memory whose invisible time ends first, with its offsets.
@@ -422,21 +459,24 @@ impl State {
 
     /// The first offset from `skipped` on whose message may have an open checkpoint.
     pub(super) fn first_open(&self, skipped: i64) -> Option<i64> {
-        self.position(skipped).oldest_unacked.into_iter().chain(self.written.first_forgotten(skipped)).min()
+        let oldest_unacked = self.position(skipped).oldest_unacked;
+        let first_forgotten = self.written.first_forgotten(skipped);
+        [oldest_unacked, first_forgotten].into_iter().flatten().min()
     }
 
     /// What is known here about the pops of a message.
     pub(super) fn popped(&self, offset: i64) -> Popped {
         let next = self.next.unwrap_or(0);
-        if let Some(popped) = self.order.as_ref().filter(|_| offset >= next).and_then(|info| info.popped(offset)) {
+        if offset >= next
+            && let Some(info) = &self.order
+            && let Some(popped) = info.popped(offset)
+        {
             return popped;
         }
+
         let buffered = self.checkpoints.values().filter(|checkpoint| checkpoint.offsets.contains(&offset));
-        match buffered
-            .map(Buffered::unacked)
-            .chain(self.written.pops_of(offset))
-            .max_by_key(|unacked| unacked.pop_time_ms)
-        {
+        let open_pops = buffered.map(Buffered::unacked).chain(self.written.pops_of(offset));
+        match open_pops.max_by_key(|unacked| unacked.pop_time_ms) {
             Some(unacked) => Popped::Unacked(unacked),
             None => Popped::without_open_pop(offset, self.written.complete_from()),
         }
@@ -463,26 +503,34 @@ impl State {
     pub(super) fn ack(&mut self, buffer: &Buffer, receipt: Receipt, offset: i64) -> Option<i64> {
         self.uncounted.acks += 1;
         self.in_flight = self.in_flight.saturating_sub(1);
+
         let Some(checkpoint) = self.checkpoints.get_mut(&receipt.key()) else {
             self.written.ack(receipt, offset);
-            let new = || Buffered::new(buffer, receipt, Vec::new(), None);
-            let Buffered { offsets: acked, counted, .. } = self.acks.entry(receipt.key()).or_insert_with(new);
-            if let Err(at) = acked.binary_search(&offset)
-                && acked.len() < ACKS_MAX
-            {
-                acked.insert(at, offset);
-                if acked.len() > counted.len() * MESSAGES_MAX {
-                    counted.push(buffer.clone());
-                }
-            }
+            self.buffer_ack(buffer, receipt, offset);
             return None;
         };
-        checkpoint.offsets.remove(checkpoint.offsets.binary_search(&offset).ok()?);
+
+        let index = checkpoint.offsets.binary_search(&offset).ok()?;
+        checkpoint.offsets.remove(index);
         let held_since_ms = checkpoint.held_since_ms;
         if checkpoint.offsets.is_empty() {
             self.checkpoints.remove(&receipt.key());
         }
         held_since_ms
+    }
+
+    /// Keeps an ack whose checkpoint is not in memory, until the worker writes it.
+    fn buffer_ack(&mut self, buffer: &Buffer, receipt: Receipt, offset: i64) {
+        let acks = self.acks.entry(receipt.key()).or_insert_with(|| Buffered::new(buffer, receipt, Vec::new(), None));
+        let Err(index) = acks.offsets.binary_search(&offset) else { return };
+        if acks.offsets.len() >= ACKS_MAX {
+            return;
+        }
+
+        acks.offsets.insert(index, offset);
+        if acks.offsets.len() > acks.counted.len() * MESSAGES_MAX {
+            acks.counted.push(buffer.clone());
+        }
     }
 }
 

@@ -77,8 +77,12 @@ impl Cursors {
     pub(super) fn evict(&self, mut evict: impl FnMut(&mut Cursor) -> bool) {
         for shard in &self.0 {
             let Shard { cursors, ordered } = &mut *shard.lock();
-            cursors.retain(|_, cursor| !Arc::get_mut(cursor).is_some_and(&mut evict));
+            cursors.retain(|_, cursor| match Arc::get_mut(cursor) {
+                Some(unused) => !evict(unused),
+                None => true,
+            });
             cursors.shrink_to(2 * cursors.len());
+
             ordered.retain(|address| cursors.contains_key(address));
             ordered.shrink_to(2 * ordered.len());
         }

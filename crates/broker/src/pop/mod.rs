@@ -141,6 +141,7 @@ impl Pops {
     pub(crate) fn for_each_open(&self, mut visit: impl FnMut(&str, &str, i32, i64)) {
         self.for_each_earlier(&mut visit);
         let Some(pops) = self.current.get() else { return };
+
         // A revival in progress has released its messages, but not stored their retries.
         let _paused = pops.worker.lock();
         for cursor in pops.cursors.all() {
@@ -153,7 +154,10 @@ impl Pops {
     /// Messages that were popped and not acknowledged or revived; `None` if the group does not pop from that queue.
     pub(crate) fn in_flight(&self, progress: &Progress) -> Option<usize> {
         let of_cursor = self.cursor(progress).map(|cursor| cursor.with(|state| state.in_flight));
-        of_cursor.or(progress.is_popped().then_some(0))
+        if progress.is_popped() {
+            return Some(of_cursor.unwrap_or(0));
+        }
+        of_cursor
     }
 
     /// Stores the offset at which the group continues. Does nothing and returns `false` if it does not pop from that
@@ -164,7 +168,9 @@ impl Pops {
         let cursor =
             if progress.is_popped() { Some(pops.cursor_of(queue, progress)) } else { pops.cursors.get(progress) };
         let Some(cursor) = cursor else { return false };
-        if cursor.reset(&self.core.offsets, offset, self.core.now_ms()) {
+
+        let had_order = cursor.reset(&self.core.offsets, offset, self.core.now_ms());
+        if had_order {
             pops.order_changed();
         }
         true
@@ -180,19 +186,30 @@ impl Pops {
         let deleted = offsets.take_removed();
         if let Some(pops) = self.current.get() {
             pops.remove_deleted(&deleted);
-        } else if self.order.lock().retain(|queue| offsets.view(queue.group, queue.topic, queue.queue_id).is_some()) {
+            return;
+        }
+
+        let has_offset = |queue: GroupQueue<'_>| offsets.view(queue.group, queue.topic, queue.queue_id).is_some();
+        let has_removed = self.order.lock().retain(has_offset);
+        if has_removed {
             self.is_order_dirty.store(true, Ordering::Release);
         }
     }
 
     /// Whether [`Pops::order_table`] changed since the last call.
     pub(crate) fn take_order_dirty(&self) -> bool {
-        let take = |is_dirty: &AtomicBool| is_dirty.swap(false, Ordering::AcqRel);
-        take(&self.is_order_dirty) | self.current.get().is_some_and(|pops| take(&pops.is_order_dirty))
+        let mut is_dirty = self.is_order_dirty.swap(false, Ordering::AcqRel);
+        if let Some(pops) = self.current.get() {
+            is_dirty |= pops.is_order_dirty.swap(false, Ordering::AcqRel);
+        }
+        is_dirty
     }
 
     pub(crate) fn order_table(&self) -> OrderTable {
-        self.current.get().map_or_else(|| self.order.lock().clone(), |pops| pops.order_table())
+        match self.current.get() {
+            Some(pops) => pops.order_table(),
+            None => self.order.lock().clone(),
+        }
     }
 }
 
@@ -230,13 +247,18 @@ pub(crate) fn not_master(core: &Core) -> Failure {
 
 /// Rejects a request that needs another checkpoint while the buffer is full, because the log is not keeping up.
 fn require_capacity(pops: &PopTerm) -> Result<(), Failure> {
-    let (count, max) = (pops.buffer.len(), pops.core.settings().broker.pop_ck_max_buffer_size as usize);
-    if count > max / 2 && !pops.is_crowded.swap(true, Ordering::AcqRel) {
-        pops.deferred.alarm.ring(i64::MIN);
+    let count = pops.buffer.len();
+    let max = pops.core.settings().broker.pop_ck_max_buffer_size as usize;
+    if count > max / 2 {
+        let was_crowded = pops.is_crowded.swap(true, Ordering::AcqRel);
+        if !was_crowded {
+            pops.deferred.alarm.ring(i64::MIN);
+        }
     }
     if count < max {
         return Ok(());
     }
+
     let remark = "too many pop checkpoints are waiting to be stored; check the broker's disk and popCkMaxBufferSize";
     Err(Failure::new(ResponseCode::SYSTEM_BUSY, remark))
 }

@@ -78,17 +78,24 @@ impl PopTerm {
             worker: Mutex::default(),
             revive_topics: OnceLock::new(),
         };
-        for (GroupQueue { group, topic, queue_id }, info) in layer.order.lock().iter() {
-            // A power loss has taken its messages. New ones will get their offsets, and a late ack would skip those.
-            if info.reaches(pops.core.store.max_possible_offset(topic, queue_id)) {
-                pops.order_changed();
+        pops.restore_order(&layer.order.lock());
+        pops
+    }
+
+    /// Gives the FIFO locks from before this term to their cursors.
+    fn restore_order(&self, order: &OrderTable) {
+        for (GroupQueue { group, topic, queue_id }, info) in order.iter() {
+            // A power loss has taken the lock's messages. New ones will get their offsets, and a late ack would skip
+            // those.
+            if info.reaches(self.core.store.max_possible_offset(topic, queue_id)) {
+                self.order_changed();
                 continue;
             }
-            let cursor = pops.cursor(&pops.core.offsets, group, topic, queue_id);
-            pops.cursors.note_ordered(&cursor);
+
+            let cursor = self.cursor(&self.core.offsets, group, topic, queue_id);
+            self.cursors.note_ordered(&cursor);
             cursor.with(|state| state.order = Some(info.clone()));
         }
-        pops
     }
 
     /// Rejects a pop if the term is paused or over. Code that changes a cursor checks this under the cursor's lock, so
@@ -126,25 +133,31 @@ impl PopTerm {
         if self.has_deletions.swap(false, Ordering::AcqRel) {
             self.remove_orphans();
         }
+
         let skipped_count = self.skipped_eviction_count.fetch_add(1, Ordering::Relaxed);
         if skipped_count < self.active.expiring_count() / KEPT_CURSORS_PER_EVICTION {
             return;
         }
         self.skipped_eviction_count.store(0, Ordering::Relaxed);
+
         let now_ms = self.core.now_ms();
         self.cursors.evict(|cursor| {
-            let had_order = cursor.evict(now_ms);
-            if had_order == Some(true) {
+            let Some(had_order) = cursor.evict(now_ms) else { return false };
+            if had_order {
                 self.order_changed();
             }
-            had_order.is_some()
+            true
         });
         self.core.offsets.pack();
     }
 
     /// Removes the cursors of these deleted offsets.
     pub(super) fn remove_deleted(&self, deleted: &[Arc<Progress>]) {
-        deleted.iter().filter_map(|progress| self.cursors.get(progress)).for_each(|cursor| self.remove(&cursor));
+        for progress in deleted {
+            if let Some(cursor) = self.cursors.get(progress) {
+                self.remove(&cursor);
+            }
+        }
         self.has_deletions.store(true, Ordering::Release);
     }
 
@@ -152,7 +165,8 @@ impl PopTerm {
     fn remove_orphans(&self) {
         for cursor in self.cursors.all() {
             let current = self.core.offsets.view(&cursor.group, &cursor.topic, cursor.queue_id);
-            if !current.is_some_and(|current| Arc::ptr_eq(&current, &cursor.progress)) {
+            let is_current = current.is_some_and(|current| Arc::ptr_eq(&current, &cursor.progress));
+            if !is_current {
                 self.remove(&cursor);
             }
         }
@@ -161,7 +175,8 @@ impl PopTerm {
     fn remove(&self, cursor: &Arc<Cursor>) {
         self.cursors.remove(cursor);
         // A request may keep the cursor alive, but retiring it releases its buffer capacity now.
-        if cursor.retire() {
+        let had_order = cursor.retire();
+        if had_order {
             self.order_changed();
         }
     }

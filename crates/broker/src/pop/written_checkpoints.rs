@@ -19,8 +19,7 @@ const FORGOTTEN_INTERVAL_MS: i64 = 60_000;
 
 #[derive(Default)]
 pub(super) struct WrittenCheckpoints {
-    /// Every checkpoint from this pop time and this offset on is in memory, or here, or has ended.
-    known_from: Option<(i64, i64)>,
+    known_from: Option<KnownFrom>,
     /// The greatest offset of a checkpoint that was open and is not remembered.
     forgotten_max: Option<i64>,
     /// The smallest offset of those checkpoints, by the end of the interval in which they are due.
@@ -29,6 +28,13 @@ pub(super) struct WrittenCheckpoints {
     open: BTreeMap<(i64, i64), Open>,
     /// The worker must look at [`WrittenCheckpoints::first_expiry_ms`] again.
     pub(super) needs_visit: bool,
+}
+
+/// Every checkpoint from this pop time and this offset on is in memory, or is remembered, or has ended.
+#[derive(Clone, Copy)]
+pub(super) struct KnownFrom {
+    pub(super) pop_time_ms: i64,
+    pub(super) offset: i64,
 }
 
 /// What the cursors share in one round of the worker.
@@ -51,12 +57,12 @@ struct Open {
 
 impl WrittenCheckpoints {
     /// Continues after an evicted cursor, whose pops since that time have ended from that offset on.
-    pub(super) fn new(known_from: Option<(i64, i64)>) -> WrittenCheckpoints {
+    pub(super) fn new(known_from: Option<KnownFrom>) -> WrittenCheckpoints {
         WrittenCheckpoints { known_from, ..WrittenCheckpoints::default() }
     }
 
     pub(super) fn note_pop(&mut self, receipt: Receipt) {
-        self.known_from.get_or_insert((receipt.pop_time_ms, receipt.start_offset));
+        self.known_from.get_or_insert(KnownFrom { pop_time_ms: receipt.pop_time_ms, offset: receipt.start_offset });
     }
 
     /// Remembers a checkpoint that is being written.
@@ -67,9 +73,10 @@ impl WrittenCheckpoints {
             self.open.insert(receipt.key(), open);
             return;
         }
+
         self.forget(offsets, due_ms);
-        if let Some((pop_time_ms, _)) = &mut self.known_from {
-            *pop_time_ms = receipt.pop_time_ms.saturating_add(1).max(*pop_time_ms);
+        if let Some(known_from) = &mut self.known_from {
+            known_from.pop_time_ms = known_from.pop_time_ms.max(receipt.pop_time_ms.saturating_add(1));
         }
     }
 
@@ -77,6 +84,7 @@ impl WrittenCheckpoints {
     pub(super) fn forget(&mut self, offsets: &[i64], due_ms: i64) {
         let Some(first) = offsets.iter().copied().min() else { return };
         self.needs_visit = true;
+
         let end_ms = (due_ms / FORGOTTEN_INTERVAL_MS + 1).saturating_mul(FORGOTTEN_INTERVAL_MS);
         self.forgotten_min.entry(end_ms).and_modify(|min| *min = first.min(*min)).or_insert(first);
         self.forgotten_max = self.forgotten_max.max(offsets.iter().copied().max());
@@ -85,7 +93,8 @@ impl WrittenCheckpoints {
     /// The first offset from `start` on that a forgotten checkpoint may still have open.
     pub(super) fn first_forgotten(&self, start: i64) -> Option<i64> {
         let first = start.max(*self.forgotten_min.values().min()?);
-        (Some(first) <= self.forgotten_max).then_some(first)
+        let last = self.forgotten_max?;
+        (first <= last).then_some(first)
     }
 
     pub(super) fn ack(&mut self, receipt: Receipt, offset: i64) {
@@ -99,10 +108,10 @@ impl WrittenCheckpoints {
 
     /// Whether a message whose checkpoint is not in memory is known to be acknowledged or revived.
     pub(super) fn has_ended(&self, receipt: Receipt, offset: i64) -> bool {
-        match self.open.get(&receipt.key()) {
-            Some(open) => !open.offsets.contains(&offset),
-            None => self.known_from.is_some_and(|(time_ms, first)| receipt.pop_time_ms >= time_ms && offset >= first),
+        if let Some(open) = self.open.get(&receipt.key()) {
+            return !open.offsets.contains(&offset);
         }
+        self.known_from.is_some_and(|from| receipt.pop_time_ms >= from.pop_time_ms && offset >= from.offset)
     }
 
     pub(super) fn unacked(&self) -> impl Iterator<Item = i64> {
@@ -120,8 +129,11 @@ impl WrittenCheckpoints {
 
     /// The offset from which every open checkpoint is known to be in memory.
     pub(super) fn complete_from(&self) -> Option<i64> {
-        let (_, first) = self.known_from?;
-        Some(self.forgotten_max.map_or(first, |forgotten| first.max(forgotten.saturating_add(1))))
+        let first = self.known_from?.offset;
+        match self.forgotten_max {
+            Some(forgotten) => Some(first.max(forgotten.saturating_add(1))),
+            None => Some(first),
+        }
     }
 
     /// Drops what has ended, given that the revive queues are settled up to the due time `settled_ms`.
@@ -135,8 +147,9 @@ impl WrittenCheckpoints {
 
     /// The first `settled_ms` at which [`WrittenCheckpoints::expire`] drops something.
     pub(super) fn first_expiry_ms(&self) -> Option<i64> {
-        let due_times = self.open.values().map(|open| open.due_ms).chain(self.forgotten_min.keys().next().copied());
-        Some(due_times.min()?.saturating_add(LATE_MS))
+        let first_forgotten_ms = self.forgotten_min.keys().next().copied();
+        let first_due_ms = self.open.values().map(|open| open.due_ms).chain(first_forgotten_ms).min()?;
+        Some(first_due_ms.saturating_add(LATE_MS))
     }
 
     pub(super) fn is_empty(&self) -> bool {
