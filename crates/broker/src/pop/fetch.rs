@@ -66,6 +66,12 @@ impl Popped {
     pub(crate) fn awaits_archive(&self) -> bool {
         self.has_archived && self.batches.is_empty()
     }
+
+    /// Whether the pass has left messages that lower priorities must not overtake, because they were too large for this
+    /// response or not in memory.
+    fn has_left_messages(&self) -> bool {
+        self.is_cold_blocked || (self.rest > 0 && (!self.batches.is_empty() || self.has_archived))
+    }
 }
 
 /// The messages of one queue.
@@ -85,6 +91,16 @@ struct Source<'a> {
     cursor: Arc<Cursor>,
 }
 
+/// Where a group is in a queue, as a pass sees it.
+enum Position {
+    /// The queue must not be read now.
+    Blocked,
+    /// The group has no offset yet.
+    Unstarted,
+    /// The next offset to pop.
+    At(i64),
+}
+
 struct Pass<'a> {
     pops: &'a PopTerm,
     pop: &'a Pop,
@@ -96,7 +112,7 @@ struct Pass<'a> {
     is_by_priority: bool,
     /// The pass has come to an archived queue that has a turn.
     has_turn: bool,
-    /// The first archived queue that got none.
+    /// The first archived queue that got no turn.
     passed_over: Option<Reader>,
 }
 
@@ -112,7 +128,8 @@ impl Pop {
 
     /// Pops messages, waiting for the disk if necessary.
     pub(crate) fn take(&self, pops: &PopTerm) -> Result<Popped, Failure> {
-        Pass { mode: ReadMode::Disk, ..Pass::new(pops, self) }.run().map(Option::unwrap_or_default)
+        let pass = Pass { mode: ReadMode::Disk, ..Pass::new(pops, self) };
+        Ok(pass.run()?.unwrap_or_default())
     }
 
     /// Whether the group has begun to consume the topic.
@@ -148,22 +165,16 @@ impl<'a> Pass<'a> {
     }
 
     fn run(mut self) -> Result<Option<Popped>, Failure> {
-        let (pops, Pop { request, .. }) = (self.pops, self.pop);
+        let pops = self.pops;
+        let request = &self.pop.request;
         pops.require_serving()?;
+
         let number = pops.count.fetch_add(1, Ordering::Relaxed);
         if request.kind == Kind::Pop {
             super::require_capacity(pops)?;
-            self.popped.receipt = Receipt {
-                start_offset: 0,
-                pop_time_ms: pops.core.now_ms(),
-                invisible_ms: request.invisible_ms.clamp(0, super::invisible_ms_max(&pops.core)),
-                revive_queue_id: if request.is_order {
-                    ORDER_QUEUE_ID
-                } else {
-                    super::revive_queue_id(&pops.core, number)
-                },
-            };
+            self.popped.receipt = self.new_receipt(number);
         }
+
         let (parts, is_by_priority) = self.pop.allowed.reading_order(number, &pops.core.settings().broker);
         self.is_by_priority = is_by_priority;
         let mut failed = None;
@@ -177,47 +188,71 @@ impl<'a> Pass<'a> {
                 Err(error) => failed = Some(error),
                 Ok(()) => {}
             }
-            // Lower priorities must not overtake messages that were too large for this response, or not in memory.
-            let Popped { rest, batches, has_archived, is_cold_blocked, .. } = &self.popped;
-            if is_by_priority && (*is_cold_blocked || (*rest > 0 && (!batches.is_empty() || *has_archived))) {
+            if is_by_priority && self.popped.has_left_messages() {
                 self.remaining.count = 0;
             }
         }
+
         if request.kind == Kind::Pop && (failed.is_none() || self.pop.has_offsets(pops)) {
             pops.poppers.note(&request.target.group, self.popped.receipt.pop_time_ms);
         }
-        // Other groups, or queues of this one that are blocked, must not keep all turns from it.
-        if let Some(reader) = self.passed_over.filter(|_| !self.has_turn) {
+
+        // Other groups, or blocked queues of this group, must not keep all turns from this request.
+        if let Some(reader) = self.passed_over
+            && !self.has_turn
+        {
             pops.turns.take(reader, Instant::now());
         }
+
         if let Some(shortage) = self.space.shortage() {
             // The pop that comes back should begin at the same queue, or one with large messages could starve.
             pops.count.fetch_sub(1, Ordering::Relaxed);
             return Err(shortage);
         }
-        if let Some(error) = failed.filter(|_| self.popped.batches.is_empty()) {
+        if let Some(error) = failed
+            && self.popped.batches.is_empty()
+        {
             return Err(Failure::system(format!("cannot read from the store: {error}")));
         }
         Ok(Some(self.popped))
     }
 
+    /// The receipt that all batches of the broker's pass with this number share, apart from its start offset.
+    fn new_receipt(&self, number: u32) -> Receipt {
+        let core = &*self.pops.core;
+        let request = &self.pop.request;
+        Receipt {
+            start_offset: 0,
+            pop_time_ms: core.now_ms(),
+            invisible_ms: request.invisible_ms.clamp(0, super::invisible_ms_max(core)),
+            revive_queue_id: if request.is_order { ORDER_QUEUE_ID } else { super::revive_queue_id(core, number) },
+        }
+    }
+
+    /// Finds the group's cursor in a queue, and reads from there.
     fn visit(&mut self, queue: &Arc<Queue>) -> io::Result<()> {
-        let (Pop { request, allowed, .. }, is_pop) = (self.pop, self.pop.request.kind == Kind::Pop);
+        let Pop { request, allowed, .. } = self.pop;
         let end = self.pops.core.store.visible_end(queue)?;
         self.popped.is_held_back |= end < queue.max_offset();
-        let (group, topic, queue_id) = (&*request.target.group, &*queue.topic, queue.queue_id);
-        let of_retries = (topic != request.target.topic).then(|| self.pops.core.offsets.row(group, topic));
-        let offsets = of_retries.as_ref().unwrap_or(&allowed.offsets);
+
+        let group = &*request.target.group;
+        let topic = &*queue.topic;
+        let is_retry_queue = topic != request.target.topic;
+        let retry_offsets = is_retry_queue.then(|| self.pops.core.offsets.row(group, topic));
+        let offsets = retry_offsets.as_ref().unwrap_or(&allowed.offsets);
         if self.rests_at(offsets, queue, end) {
             return Ok(());
         }
+
+        let queue_id = queue.queue_id;
         let cursor = self.pops.cursor_of(GroupQueue { group, topic, queue_id }, &offsets.progress_or_new(queue_id));
         // A purge deletes the queue before the offsets, so the cursor may already be that of the queue's successor.
         if queue.is_deleted() {
             return Ok(());
         }
+
         let source = &Source { queue, cursor };
-        if is_pop {
+        if request.kind == Kind::Pop {
             if source.cursor.progress.note_popped() {
                 self.note_first_pop(queue, source.cursor.with(|state| state.next));
             }
@@ -225,17 +260,28 @@ impl<'a> Pass<'a> {
                 return Ok(());
             }
         }
+        self.read_at_cursor(source, end)
+    }
+
+    /// Adds the queue's next messages to the response, and counts those that are left before `end`. Only a pop claims
+    /// the messages.
+    fn read_at_cursor(&mut self, source: &Source<'_>, end: i64) -> io::Result<()> {
+        let Source { queue, cursor } = source;
+        let is_pop = self.pop.request.kind == Kind::Pop;
+
         // The loop only repeats after setting the first offset, or when another pop has made progress.
         let next = loop {
-            let from = match source.cursor.with(|state| self.is_open(state).then_some(state.next)) {
-                None => return Ok(()),
-                Some(next) if !is_pop => next.unwrap_or(0).max(queue.min_offset()),
-                Some(Some(next)) => next,
-                Some(None) => {
+            let from = match cursor.with(|state| self.position(state)) {
+                Position::Blocked => return Ok(()),
+                Position::Unstarted if is_pop => {
                     self.begin(source)?;
                     continue;
                 }
+                Position::Unstarted => queue.min_offset().max(0),
+                Position::At(next) if is_pop => next,
+                Position::At(next) => next.max(queue.min_offset()),
             };
+
             if self.pop.reader.is_cold_blocked(queue, from) {
                 // The queue is not part of `rest`, or a notification would start a pop that finds nothing.
                 self.popped.is_cold_blocked = true;
@@ -252,21 +298,31 @@ impl<'a> Pass<'a> {
             if (is_archived && !self.may_read_archive(source)) || self.is_full() {
                 break from;
             }
-            let result =
-                self.read(queue, from, self.remaining).inspect_err(|_| self.popped.rest += (end - from).max(0))?;
-            let Some(result) = result else {
-                self.pops.turns.stall(self.pops.turns.reader(&source.cursor), Instant::now());
-                self.await_archive();
-                break from;
+
+            let result = match self.read(queue, from, self.remaining) {
+                Ok(Some(result)) => result,
+                Ok(None) => {
+                    self.pops.turns.stall(self.pops.turns.reader(cursor), Instant::now());
+                    self.await_archive();
+                    break from;
+                }
+                Err(error) => {
+                    self.popped.rest += (end - from).max(0);
+                    return Err(error);
+                }
             };
             if !self.has_space_for(&result, end - from) {
                 break from;
             }
+
             let mut batch = Batch::new(queue, from, &result);
-            if is_pop && !source.cursor.with(|state| self.claim(&source.cursor, state, &mut batch, result.next_offset))
-            {
-                continue;
+            if is_pop {
+                let is_claimed = cursor.with(|state| self.claim(cursor, state, &mut batch, result.next_offset));
+                if !is_claimed {
+                    continue;
+                }
             }
+
             if is_archived {
                 self.advance_turn(source, from, &result);
             }
@@ -274,7 +330,7 @@ impl<'a> Pass<'a> {
                 self.add(source, batch, &result);
             } else if from < result.next_offset && result.next_offset < end {
                 self.poll_again(0);
-                // The read has only skipped expired or filtered messages. Those behind them go before lower priorities.
+                // The read has only skipped expired or filtered messages. Those after them go before lower priorities.
                 if is_pop && self.is_by_priority {
                     self.popped.is_skipping = true;
                     self.remaining.count = 0;
@@ -282,15 +338,26 @@ impl<'a> Pass<'a> {
             }
             break if is_pop { result.next_offset } else { from };
         };
+
         self.popped.rest += (end - next).max(0);
         Ok(())
+    }
+
+    fn position(&mut self, state: &State) -> Position {
+        if !self.is_open(state) {
+            return Position::Blocked;
+        }
+        match state.next {
+            Some(next) => Position::At(next),
+            None => Position::Unstarted,
+        }
     }
 
     fn is_full(&self) -> bool {
         self.remaining.count == 0 || self.remaining.bytes == 0
     }
 
-    /// If not, the response is full.
+    /// Whether the response has space for these messages. If not, the response counts as full from now on.
     fn has_space_for(&mut self, result: &GetResult, backlog_count: i64) -> bool {
         let fits = self.space.admits(result, backlog_count, self.remaining);
         if !fits {
@@ -309,12 +376,15 @@ impl<'a> Pass<'a> {
         if self.is_by_priority {
             return true;
         }
-        let (turns, now) = (&self.pops.turns, Instant::now());
+
+        let turns = &self.pops.turns;
+        let now = Instant::now();
         let reader = turns.reader(cursor);
         if turns.keep(reader, now) || (!self.is_full() && turns.try_take(reader, now)) {
             self.has_turn = true;
             return true;
         }
+
         if !self.is_full() {
             self.passed_over.get_or_insert(reader);
             self.await_archive();
@@ -324,28 +394,31 @@ impl<'a> Pass<'a> {
 
     #[cold]
     fn advance_turn(&self, Source { queue, cursor }: &Source<'_>, from: i64, result: &GetResult) {
-        let (turns, bytes) = (&self.pops.turns, result.bytes as u64);
+        let turns = &self.pops.turns;
         if !self.is_archived(queue, result.next_offset) {
-            return turns.end(turns.reader(cursor));
+            turns.end(turns.reader(cursor));
+            return;
         }
+
+        let bytes = result.bytes as u64;
+        let record_bytes = bytes / result.count.max(1) as u64;
         // The messages that a filter has passed over were downloaded too.
         let passed_bytes = result.next_offset.abs_diff(from).saturating_mul(RECORD_BYTES_MIN as u64).min(1 << 30);
-        turns.advance(
-            turns.reader(cursor),
-            bytes.max(passed_bytes),
-            bytes / result.count.max(1) as u64,
-            Instant::now(),
-        );
+        turns.advance(turns.reader(cursor), bytes.max(passed_bytes), record_bytes, Instant::now());
     }
 
     /// Whether the group has no cursor in the queue and is at its `end`, so that the pass needs no cursor either.
     fn rests_at(&self, offsets: &Row, queue: &Queue, end: i64) -> bool {
-        let Some(packed) = offsets.packed(queue.queue_id).filter(|packed| packed.consumed == end) else { return false };
-        if !packed.is_popped
-            && self.pop.request.kind == Kind::Pop
-            && offsets.update(queue.queue_id, Progress::note_popped)
-        {
-            self.note_first_pop(queue, Some(end));
+        let Some(packed) = offsets.packed(queue.queue_id) else { return false };
+        if packed.consumed != end {
+            return false;
+        }
+
+        if !packed.is_popped && self.pop.request.kind == Kind::Pop {
+            let is_first_pop = offsets.update(queue.queue_id, Progress::note_popped);
+            if is_first_pop {
+                self.note_first_pop(queue, Some(end));
+            }
         }
         true
     }
@@ -354,11 +427,11 @@ impl<'a> Pass<'a> {
     #[cold]
     fn is_filtered_out(&self, queue: &Arc<Queue>, backlog: Range<i64>) -> io::Result<bool> {
         let searched_max = i64::from(self.pops.core.settings().broker.max_message_filter_num_for_notification);
-        if !matches!(self.pop.selector, Selector::Tags(TagFilter::Codes(_)))
-            || !(1..searched_max).contains(&(backlog.end - backlog.start))
-        {
+        let has_tag_filter = matches!(self.pop.selector, Selector::Tags(TagFilter::Codes(_)));
+        if !has_tag_filter || !(1..searched_max).contains(&(backlog.end - backlog.start)) {
             return Ok(false);
         }
+
         let result = self.read(queue, backlog.start, GetLimits { count: 1, bytes: BYTES_MAX })?;
         Ok(result.is_some_and(|result| result.count == 0 && result.next_offset >= backlog.end))
     }
@@ -366,7 +439,8 @@ impl<'a> Pass<'a> {
     /// Records in the group's history how and from where it reads the queue.
     #[cold]
     fn note_first_pop(&self, queue: &Queue, next: Option<i64>) {
-        let (core, request) = (&*self.pops.core, &self.pop.request);
+        let core = &*self.pops.core;
+        let request = &self.pop.request;
         core.offsets.histories.change(&request.target.group, &queue.topic, |history| {
             history.note_pop(request.is_order);
             if let Some(next) = next {
@@ -382,41 +456,50 @@ impl<'a> Pass<'a> {
     fn repeat(&mut self, source: &Source<'_>) -> io::Result<bool> {
         let Some((old, offsets)) = source.cursor.with(|state| state.first_due()) else { return Ok(false) };
         let left_ms = old.due_ms().saturating_sub(self.popped.receipt.pop_time_ms);
-        let Some(&from) =
-            offsets.first().filter(|_| left_ms < 0 && self.remaining.count > 0 && !self.pop.request.is_order)
-        else {
+        let may_repeat = left_ms < 0 && self.remaining.count > 0 && !self.pop.request.is_order;
+        if !may_repeat || offsets.is_empty() {
             self.poll_again(left_ms.max(0) + 1);
             return Ok(false);
-        };
-        // Only consecutive offsets: the messages in the gaps are acknowledged.
+        }
+
+        // Only consecutive offsets are read, because the messages in the gaps are acknowledged.
+        let from = offsets[0];
         let count = offsets.iter().zip(from..).take_while(|(offset, next)| *offset == next).count();
-        let result =
-            self.read(source.queue, from, GetLimits { count: count.min(self.remaining.count), ..self.remaining })?;
-        let Some(result) = result else {
+        let limits = GetLimits { count: count.min(self.remaining.count), ..self.remaining };
+        let Some(result) = self.read(source.queue, from, limits)? else {
             self.await_archive();
             return Ok(false);
         };
         if !self.has_space_for(&result, count as i64) {
             return Ok(false);
         }
+
         let batch = Batch::new(source.queue, from, &result);
-        let (buffer, new) = (&self.pops.buffer, Receipt { start_offset: from, ..self.popped.receipt });
+        let buffer = &self.pops.buffer;
+        let new = Receipt { start_offset: from, ..self.popped.receipt };
         let is_taken = source.cursor.with(|state| {
             if !state.holds(old, from) {
                 return false;
             }
-            // This includes messages that were deleted or no longer match the filter.
-            let taken = offsets.iter().filter(|offset| **offset < result.next_offset);
+
             // The stored offset does not move back for a message that the master delivered.
-            let held_since_ms = taken.fold(None, |held, offset| state.ack(buffer, old, *offset).or(held));
-            if !batch.offsets.is_empty() {
-                state.open(buffer, new, batch.offsets.clone(), held_since_ms);
+            let mut held_since_ms = None;
+            // The read has also passed the messages that were deleted or no longer match the filter.
+            for &offset in offsets.iter().filter(|offset| **offset < result.next_offset) {
+                held_since_ms = state.ack(buffer, old, offset).or(held_since_ms);
             }
-            !batch.offsets.is_empty()
+
+            if batch.offsets.is_empty() {
+                return false;
+            }
+            state.open(buffer, new, batch.offsets.clone(), held_since_ms);
+            true
         });
-        match is_taken {
-            true => self.add(source, batch, &result),
-            false => self.poll_again(1),
+
+        if is_taken {
+            self.add(source, batch, &result);
+        } else {
+            self.poll_again(1);
         }
         Ok(is_taken)
     }
@@ -430,30 +513,43 @@ impl<'a> Pass<'a> {
 
     /// Whether messages may be popped from the queue now.
     fn is_open(&mut self, state: &State) -> bool {
-        let (pops, request) = (self.pops, &self.pop.request);
+        let pops = self.pops;
         if !pops.term.is_serving() {
             return false;
         }
-        if !request.is_order {
-            let config = &pops.core.settings().broker;
-            let is_full =
-                config.enable_pop_message_threshold && state.in_flight as u64 > config.pop_inflight_message_threshold;
-            self.popped.is_held_back |= is_full;
-            return !is_full;
+        if self.pop.request.is_order {
+            return self.is_open_in_order(state);
         }
-        let of_other = state.order.as_ref().filter(|info| !info.is_attempt(request.attempt_id.as_deref()));
-        let Some(visible_ms) = of_other.and_then(|info| info.visible_ms(state.next.unwrap_or(0))) else { return true };
-        let left_ms = visible_ms.saturating_sub(pops.core.now_ms());
-        if left_ms <= 0 || visible_ms > super::latest_visible_ms(&pops.core, &pops.core.settings().store) {
+
+        let config = &pops.core.settings().broker;
+        let is_full =
+            config.enable_pop_message_threshold && state.in_flight as u64 > config.pop_inflight_message_threshold;
+        self.popped.is_held_back |= is_full;
+        !is_full
+    }
+
+    /// Whether no invisible message of another attempt blocks this ordered pop.
+    fn is_open_in_order(&mut self, state: &State) -> bool {
+        let Some(last_pop) = &state.order else { return true };
+        if last_pop.is_attempt(self.pop.request.attempt_id.as_deref()) {
             return true;
         }
+        let Some(visible_ms) = last_pop.visible_ms(state.next.unwrap_or(0)) else { return true };
+
+        let core = &*self.pops.core;
+        let left_ms = visible_ms.saturating_sub(core.now_ms());
+        if left_ms <= 0 || visible_ms > super::latest_visible_ms(core, &core.settings().store) {
+            return true;
+        }
+
         self.poll_again(left_ms);
         false
     }
 
     #[cold]
     fn await_archive(&mut self) {
-        (self.popped.has_archived, self.popped.is_held_back) = (true, true);
+        self.popped.has_archived = true;
+        self.popped.is_held_back = true;
     }
 
     fn poll_again(&mut self, after_ms: i64) {
@@ -466,6 +562,7 @@ impl<'a> Pass<'a> {
         let offset = start_offsets::begin(&pops.consumers, &cursor.group, queue, self.pop.request.from_start)?;
         // The cursor is no longer in the table if the offsets were deleted meanwhile.
         cursor.begin(&pops.core.offsets, offset, pops.core.now_ms());
+
         // After a crash or an election the group must not start again at a later offset than it has popped.
         pops.core.persister.changed(Table::Offsets);
         quorum::on_confirmation(&pops.core, Scope::Metadata, drop);
@@ -489,42 +586,55 @@ impl<'a> Pass<'a> {
                 get(Filter { by_tags: &mut |_| true, by_extension: None, by_record: Some(&mut wants) })
             }
         };
+
         if queue.queue_type == QueueType::Batch
             && let Some(found) = &mut result
         {
             inner_batch::unpack(found, from, remaining.count);
         }
-        match result {
-            Some(ref found) if found.status != GetStatus::OffsetFoundNull || found.next_offset != from => Ok(result),
-            Some(_) if let Some(lack) = queue.lack() => Err(io::Error::other(lack)),
-            _ if self.is_archived(queue, from) => Ok(None),
-            Some(_) => {
-                Err(io::Error::other(format!("offset {from} of queue {}; see the broker's log", queue.queue_id)))
+
+        let Some(found) = &result else {
+            // The messages are not in memory.
+            if self.is_archived(queue, from) {
+                return Ok(None);
             }
-            None => Err(io::ErrorKind::WouldBlock.into()),
+            return Err(io::ErrorKind::WouldBlock.into());
+        };
+        let is_stuck = found.status == GetStatus::OffsetFoundNull && found.next_offset == from;
+        if !is_stuck {
+            return Ok(result);
         }
+
+        if let Some(lack) = queue.lack() {
+            return Err(io::Error::other(lack));
+        }
+        if self.is_archived(queue, from) {
+            return Ok(None);
+        }
+        Err(io::Error::other(format!("offset {from} of queue {}; see the broker's log", queue.queue_id)))
     }
 
     /// Like [`Pass::read`] in a retry topic, where it leaves out the retries of other groups and of a purged topic.
     #[cold]
     fn read_retries(&self, queue: &Arc<Queue>, from: i64, remaining: GetLimits) -> Option<GetResult> {
-        let (core, Pop { request, selector, .. }) = (&*self.pops.core, self.pop);
+        let core = &*self.pops.core;
+        let Pop { request, selector, .. } = self.pop;
         let mut by_tags = |code| match selector {
             Selector::Tags(tags) => tags.matches(code),
             Selector::Sql(_) => true,
         };
         let mut wants = |record: &[u8]| {
-            RecordView::parse(record).is_ok_and(|view| {
-                let text = view.properties();
-                let is_selected = match selector {
-                    Selector::Tags(_) => true,
-                    Selector::Sql(expression) => expression.matches(Properties(&text)),
-                };
-                is_selected
-                    && !is_of_other_group(core, &request.target.group, &queue.topic, Properties(&text))
-                    && !purged_retries::is_purged(core, &request.target.group, &view)
-            })
+            let Ok(view) = RecordView::parse(record) else { return false };
+            let text = view.properties();
+            let is_selected = match selector {
+                Selector::Tags(_) => true,
+                Selector::Sql(expression) => expression.matches(Properties(&text)),
+            };
+            is_selected
+                && !is_of_other_group(core, &request.target.group, &queue.topic, Properties(&text))
+                && !purged_retries::is_purged(core, &request.target.group, &view)
         };
+
         let filter = Filter { by_tags: &mut by_tags, by_extension: None, by_record: Some(&mut wants) };
         reader::read(&core.store, (queue, from), &remaining, filter, self.mode)
     }
@@ -534,56 +644,74 @@ impl<'a> Pass<'a> {
         if state.next != Some(batch.start_offset) || !self.is_open(state) {
             return false;
         }
-        let (pops, request) = (&self.pops, &self.pop.request);
-        let receipt = Receipt { start_offset: batch.start_offset, ..self.popped.receipt };
         if batch.offsets.is_empty() {
             state.move_to(next_offset);
-        } else if request.is_order {
-            // An ack moves the cursor by one offset, which is still within the record if that is an opaque batch.
-            let first = batch.offsets[0];
-            let is_acked = |info: &OrderInfo| matches!(info.popped(first), Some(inspect::Popped::AckedInOrder));
-            if first < batch.start_offset && state.order.as_ref().is_some_and(is_acked) {
-                state.move_to(batch.offsets.get(1).copied().unwrap_or(next_offset));
-                return false;
-            }
-            if state.order.is_none() {
-                pops.cursors.note_ordered(cursor);
-            }
-            let mut info =
-                state.order.take().unwrap_or_default().next(receipt, &batch.offsets, request.attempt_id.as_deref());
-            // In a group without retries, any count makes a message a dead letter.
-            if self.pop.allowed.group.retry_max_times <= 0 {
-                info.counts.retain(|offset, _| *offset == first);
-            }
-            batch.counts = info.counts.clone();
-            state.order = Some(info);
-            state.move_to(first);
-            pops.order_changed();
-        } else {
-            state.pop(&pops.buffer, receipt, batch.offsets.clone(), next_offset);
+            return true;
         }
+
+        if self.pop.request.is_order {
+            return self.claim_in_order(cursor, state, batch, next_offset);
+        }
+
+        let receipt = Receipt { start_offset: batch.start_offset, ..self.popped.receipt };
+        state.pop(&self.pops.buffer, receipt, batch.offsets.clone(), next_offset);
         true
     }
 
+    /// Like [`Pass::claim`] for an ordered pop, which locks the queue and leaves the cursor at its first message.
+    fn claim_in_order(&self, cursor: &Cursor, state: &mut State, batch: &mut Batch, next_offset: i64) -> bool {
+        // An ack moves the cursor by one offset, which is still within the record if that is an opaque batch.
+        let first = batch.offsets[0];
+        let is_acked = |info: &OrderInfo| matches!(info.popped(first), Some(inspect::Popped::AckedInOrder));
+        if first < batch.start_offset && state.order.as_ref().is_some_and(is_acked) {
+            state.move_to(batch.offsets.get(1).copied().unwrap_or(next_offset));
+            return false;
+        }
+
+        if state.order.is_none() {
+            self.pops.cursors.note_ordered(cursor);
+        }
+        let receipt = Receipt { start_offset: batch.start_offset, ..self.popped.receipt };
+        let last_pop = state.order.take().unwrap_or_default();
+        let mut info = last_pop.next(receipt, &batch.offsets, self.pop.request.attempt_id.as_deref());
+        // In a group without retries, any count makes a message a dead letter.
+        if self.pop.allowed.group.retry_max_times <= 0 {
+            info.counts.retain(|offset, _| *offset == first);
+        }
+
+        batch.counts = info.counts.clone();
+        state.order = Some(info);
+        state.move_to(first);
+        self.pops.order_changed();
+        true
+    }
+
+    /// Adds a batch to the response.
     fn add(&mut self, Source { queue, cursor }: &Source<'_>, mut batch: Batch, result: &GetResult) {
-        let (pops, request) = (self.pops, &self.pop.request);
+        let pops = self.pops;
+        let Pop { request, allowed, reader, .. } = self.pop;
         self.remaining.count = self.remaining.count.saturating_sub(result.count);
         self.remaining.bytes = self.remaining.bytes.saturating_sub(result.bytes);
         self.space.take(result);
-        let (group, progress, from) = (&self.pop.allowed.group, Some(&cursor.progress), batch.start_offset);
-        self.pop
-            .reader
-            .account(&pops.consumers, &Delivery { group, queue, progress, from, result, took: Duration::ZERO });
-        let (config, origin) = (&pops.core.settings().broker, request.target.topic.as_str());
+
+        let delivery = Delivery {
+            group: &allowed.group,
+            queue,
+            progress: Some(&cursor.progress),
+            from: batch.start_offset,
+            result,
+            took: Duration::ZERO,
+        };
+        reader.account(&pops.consumers, &delivery);
+
+        let config = &pops.core.settings().broker;
+        let origin = request.target.topic.as_str();
         if request.kind == Kind::Pop && queue.topic != origin && !config.pop_response_return_actual_retry_topic {
             let receipt = Receipt { start_offset: batch.start_offset, ..self.popped.receipt };
             let handle = |view: &RecordView<'_>| receipt.handle(&config.broker_name, queue, view.queue_offset);
-            let rename = |slice, view| retry::under_origin(slice, &view, origin, &handle(&view));
-            let renamed =
-                result.slices.iter().flat_map(|slice| records(slice::from_ref(slice)).map(|view| rename(slice, view)));
             // If renaming fails, send the records as stored, which clients also accept.
-            if let Some(renamed) = renamed.collect::<Option<Vec<_>>>() {
-                batch.slices = renamed.into_flattened();
+            if let Some(renamed) = renamed_retries(&result.slices, origin, handle) {
+                batch.slices = renamed;
             }
         }
         self.popped.batches.push(batch);
@@ -592,14 +720,27 @@ impl<'a> Pass<'a> {
 
 impl Batch {
     pub(crate) fn new(queue: &Arc<Queue>, start_offset: i64, result: &GetResult) -> Batch {
-        let offsets =
-            match result.next_offset - start_offset == result.count as i64 && queue.queue_type == QueueType::Simple {
-                // Nothing was filtered out, so no record needs to be parsed.
-                true => (start_offset..result.next_offset).collect(),
-                false => records(&result.slices).map(|view| offset_in(queue, &view)).collect(),
-            };
+        let is_unfiltered = result.next_offset - start_offset == result.count as i64;
+        let offsets = if is_unfiltered && queue.queue_type == QueueType::Simple {
+            // The offsets are consecutive, so no record needs to be parsed.
+            (start_offset..result.next_offset).collect()
+        } else {
+            records(&result.slices).map(|view| offset_in(queue, &view)).collect()
+        };
         Batch { queue: queue.clone(), start_offset, offsets, counts: BTreeMap::new(), slices: result.slices.to_vec() }
     }
+}
+
+/// Applies [`retry::under_origin`] to each record, with the receipt handle that `handle` returns. `None` if that fails
+/// for one of them.
+fn renamed_retries(slices: &[Bytes], origin: &str, handle: impl Fn(&RecordView<'_>) -> String) -> Option<Vec<Bytes>> {
+    let mut renamed = Vec::new();
+    for stored in slices {
+        for view in records(slice::from_ref(stored)) {
+            renamed.push(retry::under_origin(stored, &view, origin, &handle(&view))?);
+        }
+    }
+    Some(renamed.into_flattened())
 }
 
 fn records(slices: &[Bytes]) -> impl Iterator<Item = RecordView<'_>> {
@@ -618,9 +759,13 @@ fn offset_in(queue: &Queue, view: &RecordView<'_>) -> i64 {
     if queue.topic == view.topic {
         return view.queue_offset;
     }
+
     let text = view.properties();
     let list = |name: &str| Properties(&text).get(name).unwrap_or_default().split(',');
-    let mut places = list(name::INNER_MULTI_DISPATCH).zip(list(name::INNER_MULTI_QUEUE_OFFSET));
-    let found = places.find(|(topic, _)| queue.topic == *topic);
-    found.and_then(|(_, offset)| offset.parse().ok()).unwrap_or(view.queue_offset)
+    for (topic, offset) in list(name::INNER_MULTI_DISPATCH).zip(list(name::INNER_MULTI_QUEUE_OFFSET)) {
+        if queue.topic == topic {
+            return offset.parse().unwrap_or(view.queue_offset);
+        }
+    }
+    view.queue_offset
 }

@@ -18,6 +18,7 @@ pub(super) fn unpack(result: &mut GetResult, from: i64, count_max: usize) {
                 result.next_offset = start;
                 break 'slices;
             }
+
             let wanted = start..start.saturating_add_unsigned(capacity as u64);
             match inner_batch::records(&view, &|offset, _| wanted.contains(&offset)) {
                 Some(records) => {
@@ -32,6 +33,7 @@ pub(super) fn unpack(result: &mut GetResult, from: i64, count_max: usize) {
             rest = rest.slice(view.size..);
         }
     }
+
     result.count = result.slices.len();
     result.bytes = result.slices.iter().map(Bytes::len).sum();
 }
@@ -39,14 +41,15 @@ pub(super) fn unpack(result: &mut GetResult, from: i64, count_max: usize) {
 /// A record for each message that a pop has returned under an offset of this stored record. Only the first offset can
 /// stand for the whole batch.
 pub(super) fn popped_records(queue: &Queue, record: Bytes, offset: i64, may_be_packed: bool) -> Vec<Bytes> {
-    if queue.queue_type == QueueType::Batch
-        && let Ok(view) = RecordView::parse(&record)
-    {
-        let is_whole = may_be_packed && view.queue_offset == offset;
-        let inner = inner_batch::records(&view, &|own, _| is_whole || own == offset).unwrap_or_default();
-        if !inner.is_empty() {
-            return inner.into_iter().map(Bytes::from).collect();
-        }
+    if queue.queue_type != QueueType::Batch {
+        return vec![record];
     }
-    vec![record]
+    let Ok(view) = RecordView::parse(&record) else { return vec![record] };
+
+    let is_whole = may_be_packed && view.queue_offset == offset;
+    let inner = inner_batch::records(&view, &|own, _| is_whole || own == offset).unwrap_or_default();
+    if inner.is_empty() {
+        return vec![record];
+    }
+    inner.into_iter().map(Bytes::from).collect()
 }

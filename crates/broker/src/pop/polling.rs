@@ -18,10 +18,13 @@ use crate::consume::pop_polling::{Kind, Poll, Polls};
 impl Pop {
     /// Suspends the request for at most `timeout`; `None` if too many are suspended.
     pub(crate) fn suspend<'a>(&self, pops: &PopTerm, polls: &'a Polls, timeout: Duration) -> Option<Poll<'a>> {
-        let (target, kind) = (&self.request.target, self.request.kind);
+        let target = &self.request.target;
+        let kind = self.request.kind;
         let poll = polls.enter((target.clone(), kind), self.bytes(), timeout, &pops.core.settings().broker)?;
+
         if kind != Kind::Peek && self.has_offsets(pops) {
-            pops.poppers.note(&target.group, pops.core.now_ms() + timeout.min(SUSPEND_MAX).as_millis() as i64);
+            let until_ms = pops.core.now_ms() + timeout.min(SUSPEND_MAX).as_millis() as i64;
+            pops.poppers.note(&target.group, until_ms);
         }
         Some(poll)
     }
@@ -38,12 +41,23 @@ impl Pop {
         if last.again_ms == Some(0) || self.allowed.rules != pops.core.persister.rules() {
             return tokio::task::yield_now().await;
         }
-        let pause = poll.pause(last.is_held_back);
-        let again = last.again_ms.map(|ms| Duration::from_millis(ms.unsigned_abs())).into_iter().chain(pause);
-        let until = poll.deadline.min(Instant::now() + again.fold(SUSPEND_MAX, Duration::min));
+
+        let until = next_pass_at(poll, last);
         tokio::select! {
             () = poll.woken(self.request.count > 0) => {}
             () = tokio::time::sleep_until(until) => {}
         }
     }
+}
+
+/// When the pass after the `last` one is due, if no message wakes the request earlier.
+fn next_pass_at(poll: &mut Poll<'_>, last: &Popped) -> Instant {
+    let mut wait = SUSPEND_MAX;
+    if let Some(pause) = poll.pause(last.is_held_back) {
+        wait = wait.min(pause);
+    }
+    if let Some(again_ms) = last.again_ms {
+        wait = wait.min(Duration::from_millis(again_ms.unsigned_abs()));
+    }
+    poll.deadline.min(Instant::now() + wait)
 }

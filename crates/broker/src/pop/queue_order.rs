@@ -18,9 +18,10 @@ impl Allowed {
     pub(super) fn prioritize(&mut self, config: &BrokerConfig) {
         self.priority_percent = attributes::priority_factor(&self.group);
         for queues in [Arc::make_mut(&mut self.queues), &mut self.retries] {
-            match config.priority_order_asc {
-                true => queues.sort_by_key(|queue| Reverse(queue.queue_id)),
-                false => queues.sort_by_key(|queue| queue.queue_id),
+            if config.priority_order_asc {
+                queues.sort_by_key(|queue| Reverse(queue.queue_id));
+            } else {
+                queues.sort_by_key(|queue| queue.queue_id);
             }
         }
     }
@@ -30,22 +31,29 @@ impl Allowed {
     pub(super) fn reading_order(&self, number: u32, config: &BrokerConfig) -> ([&[Arc<Queue>]; 4], bool) {
         // Scatter the numbers, or groups that pop alternately would each always start at the same queues.
         let scattered = number.wrapping_mul(0x9E37_79B9) >> 8;
-        let (retry_draw, priority_draw) = (scattered % 100, (number.wrapping_mul(0x6A09_E667) >> 8) % 100);
+        let retry_draw = scattered % 100;
+        let priority_draw = (number.wrapping_mul(0x6A09_E667) >> 8) % 100;
+
         let is_by_priority = priority_draw < self.priority_percent;
-        let (start, retry_percent) = match is_by_priority {
-            true => (0, config.pop_from_retry_probability_for_priority),
-            false => (scattered as usize / 100, config.pop_from_retry_probability),
+        let start = if is_by_priority { 0 } else { scattered as usize / 100 };
+        let retry_percent = if is_by_priority {
+            config.pop_from_retry_probability_for_priority
+        } else {
+            config.pop_from_retry_probability
         };
-        let ([first, second], [first_retries, second_retries]) =
-            (rotated(&self.queues, start), rotated(&self.retries, start));
-        let order = match retry_draw < retry_percent {
-            true => [first_retries, second_retries, first, second],
-            false => [first, second, first_retries, second_retries],
+
+        let [first, second] = rotated(&self.queues, start);
+        let [first_retries, second_retries] = rotated(&self.retries, start);
+        let order = if retry_draw < retry_percent {
+            [first_retries, second_retries, first, second]
+        } else {
+            [first, second, first_retries, second_retries]
         };
         (order, is_by_priority)
     }
 }
 
+/// The queues from the index `start` on, which wraps around, and then those before it.
 fn rotated(queues: &[Arc<Queue>], start: usize) -> [&[Arc<Queue>]; 2] {
     let (before, from) = queues.split_at(start.checked_rem(queues.len()).unwrap_or(0));
     [from, before]

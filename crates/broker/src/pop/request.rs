@@ -77,15 +77,11 @@ impl Pop {
         expression: &str,
     ) -> Result<Pop, Failure> {
         let allowed = allow(pops, &request)?;
-        let selector = match expression_type {
-            _ if expression.is_empty() => Some(Selector::Tags(TagFilter::All)),
-            "" | EXPRESSION_TAG => TagFilter::parse(expression).map(Selector::Tags),
-            EXPRESSION_SQL92 => Expression::parse(expression).ok().map(Box::new).map(Selector::Sql),
-            _ => None,
+        let Some(selector) = Selector::parse(expression_type, expression) else {
+            let remark = "parse the consumer's subscription failed";
+            return Err(Failure::new(ResponseCode::SUBSCRIPTION_PARSE_FAILED, remark));
         };
-        let rejected =
-            || Failure::new(ResponseCode::SUBSCRIPTION_PARSE_FAILED, "parse the consumer's subscription failed");
-        Ok(Pop { request, selector: selector.ok_or_else(rejected)?, allowed, reader: Reader::default() })
+        Ok(Pop { request, selector, allowed, reader: Reader::default() })
     }
 
     /// Whether the group's previous pop of the topic had another filter or order, or there was none.
@@ -116,17 +112,36 @@ impl Pop {
     }
 }
 
+impl Selector {
+    /// Returns `None` if the type is unknown or the expression is invalid.
+    fn parse(expression_type: &str, expression: &str) -> Option<Selector> {
+        if expression.is_empty() {
+            return Some(Selector::Tags(TagFilter::All));
+        }
+        match expression_type {
+            "" | EXPRESSION_TAG => TagFilter::parse(expression).map(Selector::Tags),
+            EXPRESSION_SQL92 => {
+                let parsed = Expression::parse(expression).ok()?;
+                Some(Selector::Sql(Box::new(parsed)))
+            }
+            _ => None,
+        }
+    }
+}
+
 fn allow(pops: &PopTerm, request: &Request) -> Result<Allowed, Failure> {
     let core = &*pops.core;
     let rules = core.persister.rules();
     let Target { topic: name, group: group_name, queue_id } = &request.target;
     let admission = if request.kind == Kind::Pop { Admission::Pop } else { Admission::Peek };
+
     pops.require_serving()?;
     admission.check_broker(core)?;
     if request.kind == Kind::Pop {
         check_count(core, request.count)?;
         check_timer(core)?;
     }
+
     let topic = core.topics.get(name).ok_or_else(|| Failure::no_topic_to_pull(name))?;
     admission.check_topic(&topic)?;
     if request.is_order && topic.mapping.is_some() {
@@ -135,12 +150,16 @@ fn allow(pops: &PopTerm, request: &Request) -> Result<Allowed, Failure> {
              use an orderly consumer that pulls"
         )));
     }
-    if let Some(id) = queue_id.filter(|id| *id >= topic.config.read_queue_nums) {
+    if let Some(id) = *queue_id
+        && id >= topic.config.read_queue_nums
+    {
         return Err(Failure::invalid(no_queue(&topic, id, request.peer)));
     }
+
     let group = admission.group(core, group_name)?;
     admission.check_subscription(core, group_name, name)?;
     check_lengths(request)?;
+
     let queues = match *queue_id {
         Some(id) => topic.queue(&core.store, id).map_or_else(Arc::default, |queue| [Arc::clone(queue)].into()),
         None => topic.readable_queues(&core.store),
@@ -148,6 +167,7 @@ fn allow(pops: &PopTerm, request: &Request) -> Result<Allowed, Failure> {
     // Ordered pops store no retries, but a dead letter that is resent to their group arrives as one.
     let retries = retry::queues(pops, group_name, name);
     let offsets = core.offsets.row(group_name, name);
+
     let mut allowed = Allowed { rules, group, offsets, queues, retries, priority_percent: 0 };
     if attributes::is_priority_topic(&topic.config) && !request.is_order {
         allowed.prioritize(&core.settings().broker);
@@ -181,12 +201,14 @@ fn check_lengths(request: &Request) -> Result<(), Failure> {
             "group and topic have more than {names_max} characters together, too many for their retry topic; use a shorter name"
         )));
     }
+
     // Only the names of LMQ groups may have any character.
     if is_lmq(group) && !request.is_order && group.contains(['/', '\0']) {
         return Err(Failure::invalid(
             "a group with '/' or NUL in its name has no retry topic; use another name to pop",
         ));
     }
+
     if request.attempt_id.as_ref().is_some_and(|id| id.len() > ATTEMPT_ID_BYTES_MAX) {
         return Err(Failure::invalid(format!("attemptId is longer than {ATTEMPT_ID_BYTES_MAX} bytes")));
     }
@@ -195,6 +217,7 @@ fn check_lengths(request: &Request) -> Result<(), Failure> {
 
 /// The remark for a queue that the topic does not have.
 pub(super) fn no_queue(topic: &Topic, queue_id: i32, peer: SocketAddr) -> String {
-    let (name, count) = (&topic.config.topic_name, topic.config.read_queue_nums);
+    let name = &topic.config.topic_name;
+    let count = topic.config.read_queue_nums;
     format!("queueId[{queue_id}] is illegal, topic:[{name}] topicConfig.readQueueNums:[{count}] consumer:[/{peer}]")
 }

@@ -4,6 +4,7 @@
 //! the cache holds, each would be evicted before it is used. So a queue needs a *turn*, of which the cache allows only
 //! so many. Turns are only hints: they change the order of queues, and never which messages are delivered.
 
+use std::collections::hash_map::Entry;
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
@@ -65,7 +66,10 @@ impl Turns {
 
     /// Whether the reader has a turn, which then does not count as idle.
     pub(super) fn keep(&self, reader: Reader, now: Instant) -> bool {
-        self.state.lock().turns.get_mut(&reader).map(|turn| turn.seen_at = now).is_some()
+        let mut state = self.state.lock();
+        let Some(turn) = state.turns.get_mut(&reader) else { return false };
+        turn.seen_at = now;
+        true
     }
 
     /// Gives the reader a turn if one is free.
@@ -88,12 +92,15 @@ impl Turns {
     pub(super) fn advance(&self, reader: Reader, bytes: u64, record_bytes: u64, now: Instant) {
         let state = &mut *self.state.lock();
         let Some(turn) = state.turns.get_mut(&reader) else { return };
+
         let more_bytes = (RECORD_FACTOR * record_bytes).saturating_sub(turn.needed_bytes);
         turn.needed_bytes += more_bytes;
         state.bytes += more_bytes;
+
         turn.read_bytes += bytes;
         turn.stalled_since = None;
-        if now.saturating_duration_since(turn.since) >= ROTATION.0 && turn.read_bytes >= ROTATION.1 {
+        let (duration_min, read_bytes_min) = ROTATION;
+        if now.saturating_duration_since(turn.since) >= duration_min && turn.read_bytes >= read_bytes_min {
             state.end(reader);
         }
     }
@@ -101,8 +108,9 @@ impl Turns {
     /// Records that a reader's next messages are not in memory.
     pub(super) fn stall(&self, reader: Reader, now: Instant) {
         let mut state = self.state.lock();
-        let since = state.turns.get_mut(&reader).map(|turn| *turn.stalled_since.get_or_insert(now));
-        if since.is_some_and(|since| now.saturating_duration_since(since) >= STALL_MAX) {
+        let Some(turn) = state.turns.get_mut(&reader) else { return };
+        let since = *turn.stalled_since.get_or_insert(now);
+        if now.saturating_duration_since(since) >= STALL_MAX {
             state.end(reader);
         }
     }
@@ -115,21 +123,26 @@ impl Turns {
 
 impl State {
     fn begin(&mut self, reader: Reader, now: Instant) {
-        self.turns.entry(reader).or_insert_with(|| {
-            self.bytes += TURN_BYTES;
-            Turn { needed_bytes: TURN_BYTES, read_bytes: 0, since: now, seen_at: now, stalled_since: None }
-        });
+        let Entry::Vacant(entry) = self.turns.entry(reader) else { return };
+        entry.insert(Turn { needed_bytes: TURN_BYTES, read_bytes: 0, since: now, seen_at: now, stalled_since: None });
+        self.bytes += TURN_BYTES;
     }
 
     fn end(&mut self, reader: Reader) {
-        self.bytes -= self.turns.remove(&reader).map_or(0, |turn| turn.needed_bytes);
+        if let Some(turn) = self.turns.remove(&reader) {
+            self.bytes -= turn.needed_bytes;
+        }
     }
 
+    /// Ends the idle turns, at most once in [`SWEEP_INTERVAL`].
     fn sweep(&mut self, now: Instant) {
-        if self.swept_at.is_none_or(|at| now.saturating_duration_since(at) >= SWEEP_INTERVAL) {
-            self.turns.retain(|_, turn| now.saturating_duration_since(turn.seen_at) < IDLE_MAX);
-            (self.bytes, self.swept_at) = (self.turns.values().map(|turn| turn.needed_bytes).sum(), Some(now));
+        if self.swept_at.is_some_and(|at| now.saturating_duration_since(at) < SWEEP_INTERVAL) {
+            return;
         }
+
+        self.turns.retain(|_, turn| now.saturating_duration_since(turn.seen_at) < IDLE_MAX);
+        self.bytes = self.turns.values().map(|turn| turn.needed_bytes).sum();
+        self.swept_at = Some(now);
     }
 }
 
