@@ -46,17 +46,25 @@ impl<'a> Acker<'a> {
     ) -> Result<Acker<'a>, Failure> {
         pops.require_serving_acks()?;
         let topic = pops.core.topics.get(name).ok_or_else(|| Failure::no_topic_to_pull(name))?;
-        let queue = topic.queue(&pops.core.store, queue_id).filter(|_| queue_id < topic.config.read_queue_nums);
+        if let Some(queue) = topic.queue(&pops.core.store, queue_id)
+            && queue_id < topic.config.read_queue_nums
+        {
+            return Ok(Acker { pops, group, queue: Arc::clone(queue), peer });
+        }
+
         // Messages that were popped before their queue was removed can still be acknowledged.
-        let removed =
-            || pops.core.offsets.progress(group, name, queue_id).and_then(|_| pops.core.store.queue(name, queue_id));
-        let illegal = || Failure::new(ResponseCode::MESSAGE_ILLEGAL, request::no_queue(&topic, queue_id, peer));
-        Ok(Acker { pops, group, queue: queue.cloned().or_else(removed).ok_or_else(illegal)?, peer })
+        let has_offset = pops.core.offsets.progress(group, name, queue_id).is_some();
+        if has_offset && let Some(queue) = pops.core.store.queue(name, queue_id) {
+            return Ok(Acker { pops, group, queue, peer });
+        }
+        Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, request::no_queue(&topic, queue_id, peer)))
     }
 
     /// Acknowledges one message.
     pub(crate) fn ack(&self, handle: &str, offset: i64) -> Result<(), Failure> {
-        let (queue, min, max) = (&self.queue, self.queue.min_offset(), self.queue.max_offset());
+        let queue = &self.queue;
+        let min = queue.min_offset();
+        let max = queue.max_offset();
         if !(0..=max).contains(&offset) {
             let remark = format!(
                 "offset is illegal, key:{}@{}, commit:{offset}, store:{min}~{max}",
@@ -64,6 +72,7 @@ impl<'a> Acker<'a> {
             );
             return Err(Failure::new(ResponseCode::NO_MESSAGE, remark));
         }
+
         let (receipt, broker_name) = parse(handle)?;
         self.ack_all(receipt, broker_name, [offset].into_iter())
     }
@@ -78,14 +87,18 @@ impl<'a> Acker<'a> {
         let Some(cursor) = self.cursor(receipt, broker_name) else { return Ok(()) };
         let possible = 0..=self.queue.max_offset();
         let offsets = offsets.take(ACKS_MAX).filter(|offset| possible.contains(offset));
+
         if receipt.revive_queue_id == ORDER_QUEUE_ID {
             let mut outcome = Ok(());
             for offset in offsets {
-                outcome = cursor.with(|state| self.ack_in_order(state, receipt, offset)).and(outcome);
+                if let Err(failure) = cursor.with(|state| self.ack_in_order(state, receipt, offset)) {
+                    outcome = Err(failure);
+                }
             }
             self.order_changed();
             return outcome;
         }
+
         cursor.with(|state| {
             self.pops.require_serving_acks()?;
             if !state.checkpoints.contains_key(&receipt.key()) {
@@ -100,14 +113,18 @@ impl<'a> Acker<'a> {
 
     fn ack_in_order(&self, state: &mut State, receipt: Receipt, offset: i64) -> Result<(), Failure> {
         self.pops.require_serving_acks()?;
+
         let from = state.next.unwrap_or(0);
-        let of_pop = state.order.as_mut().filter(|info| info.pop_time_ms == receipt.pop_time_ms && offset >= from);
-        let Some(info) = of_pop else { return Ok(()) };
-        let next = info.ack(offset, from).ok_or_else(|| {
+        let Some(info) = &mut state.order else { return Ok(()) };
+        if info.pop_time_ms != receipt.pop_time_ms || offset < from {
+            return Ok(());
+        }
+
+        let Some(next) = info.ack(offset, from) else {
             let key = format!("{}@{}@{}", self.queue.topic, self.group, self.queue.queue_id);
             let remark = format!("offset is illegal, key:{key}, old:{from}, commit:{offset}, next:-1, /{}", self.peer);
-            Failure::new(ResponseCode::MESSAGE_ILLEGAL, remark)
-        })?;
+            return Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, remark));
+        };
         state.move_to(next);
         Ok(())
     }
@@ -121,36 +138,44 @@ impl<'a> Acker<'a> {
         invisible_ms: i64,
         change: Change,
     ) -> Result<Receipt, Failure> {
-        let (pops, now_ms) = (self.pops, self.pops.core.now_ms());
+        let pops = self.pops;
+        let now_ms = pops.core.now_ms();
         if !(0..self.queue.max_offset()).contains(&offset) {
             return Err(Failure::new(ResponseCode::NO_MESSAGE, ""));
         }
         let (old, broker_name) = parse(handle)?;
         let invisible_ms = checked_invisible_ms(&pops.core, invisible_ms)?;
+
         let mut new = Receipt { start_offset: offset, pop_time_ms: now_ms, invisible_ms, ..old };
         let Some(cursor) = self.cursor(old, broker_name) else { return Ok(new) };
         if old.revive_queue_id == ORDER_QUEUE_ID {
             return self.change_in_order(&cursor, old, offset, new.due_ms());
         }
+
         super::require_capacity(pops)?;
         new.revive_queue_id = super::revive_queue_id(&pops.core, old.revive_queue_id.unsigned_abs());
         // With the same pop time, the ack of an earlier checkpoint of this message would count for the new one.
         if (now_ms..now_ms + AHEAD_MS_MAX).contains(&old.pop_time_ms) {
             new.pop_time_ms = old.pop_time_ms + 1;
         }
+
         cursor.with(|state| {
             pops.require_serving_acks()?;
             if state.has_ended(old, offset) {
                 return Ok(new);
             }
+
             let may_be_packed = self.queue.queue_type == QueueType::Batch && state.may_be_packed(old);
             let held_since_ms = state.ack(&pops.buffer, old, offset);
+
             while state.checkpoints.contains_key(&new.key()) || state.acks.contains_key(&new.key()) {
                 new.pop_time_ms += 1;
             }
             state.open(&pops.buffer, new, vec![offset], held_since_ms);
             // A skipped message is never revived, so it would count as lag for ever.
-            state.in_flight -= usize::from(offset < cursor.progress.skipped());
+            if offset < cursor.progress.skipped() {
+                state.in_flight -= 1;
+            }
             if let Some(checkpoint) = state.checkpoints.get_mut(&new.key()) {
                 checkpoint.is_postponed = change != Change::Renewal;
                 checkpoint.is_suspended = change == Change::Suspension;
@@ -169,16 +194,19 @@ impl<'a> Acker<'a> {
     ) -> Result<Receipt, Failure> {
         let is_acked = cursor.with(|state| {
             self.pops.require_serving_acks()?;
-            if let Some(info) = state.order.as_mut().filter(|info| info.pop_time_ms == old.pop_time_ms) {
+            if let Some(info) = &mut state.order
+                && info.pop_time_ms == old.pop_time_ms
+            {
                 info.set_visible(offset, visible_ms);
             }
             Ok::<_, Failure>(Some(offset) < state.next)
         })?;
         self.order_changed();
-        Ok(match is_acked {
-            true => Receipt::default(),
-            false => Receipt { start_offset: offset, invisible_ms: visible_ms.saturating_sub(old.pop_time_ms), ..old },
-        })
+
+        if is_acked {
+            return Ok(Receipt::default());
+        }
+        Ok(Receipt { start_offset: offset, invisible_ms: visible_ms.saturating_sub(old.pop_time_ms), ..old })
     }
 
     fn order_changed(&self) {
@@ -188,14 +216,23 @@ impl<'a> Acker<'a> {
 
     /// The group's cursor; `None` if this broker cannot have issued the receipt.
     fn cursor(&self, receipt: Receipt, broker_name: &str) -> Option<Arc<Cursor>> {
-        let (pops, settings) = (self.pops, self.pops.core.settings());
+        let core = &*self.pops.core;
+        let settings = core.settings();
         let is_own = broker_name == settings.broker.broker_name
             && settings.store.timer_wheel_enable
             && (0..=ORDER_QUEUE_ID).contains(&receipt.revive_queue_id)
-            && (1..=super::latest_visible_ms(&pops.core, &settings.store)).contains(&receipt.due_ms())
-            // A group that was deleted without its offsets may be recreated.
-            && (pops.core.groups.get(self.group).is_some() || pops.core.offsets.has_any(self.group, &self.queue.topic));
-        is_own.then(|| pops.cursor(&pops.core.offsets, self.group, &self.queue.topic, self.queue.queue_id))
+            && (1..=super::latest_visible_ms(core, &settings.store)).contains(&receipt.due_ms());
+        if !is_own {
+            return None;
+        }
+
+        // A group that was deleted without its offsets may be recreated.
+        let is_known_group =
+            core.groups.get(self.group).is_some() || core.offsets.has_any(self.group, &self.queue.topic);
+        if !is_known_group {
+            return None;
+        }
+        Some(self.pops.cursor(&core.offsets, self.group, &self.queue.topic, self.queue.queue_id))
     }
 }
 

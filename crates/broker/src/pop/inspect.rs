@@ -67,6 +67,7 @@ impl Pops {
             Some(cursor) => cursor.with(|state| state.popped(offset)),
             None => Popped::without_open_pop(offset, progress.closed_from()),
         };
+
         match popped {
             Popped::Closed if worker.is_failing => Popped::Unknown,
             popped => popped,
@@ -130,26 +131,34 @@ impl PopLog {
         let codes = [CHECKPOINT_TAG, ACK_TAGS[0], ACK_TAGS[1]].map(|tag| i64::from(java_hash(tag)));
         let settled = core.offsets.get(revive::GROUP, &queue.topic, queue.queue_id).unwrap_or(-1);
         let entries = core.store.entries(queue, from, READ_COUNT)?;
+
         for (position, entry) in (from..).zip(&entries) {
             let code = core.store.extension(queue, entry)?.map_or(entry.tags_code, |extension| extension.tags_code);
-            let record = if codes.contains(&code) { revive::read(core, entry)? } else { None };
-            let Some((Record { id, is_ack, offsets, due_ms, is_suspended, .. }, _)) = record else { continue };
-            let is_wanted = |offset: &i64| {
-                messages.contains(&Position { topic: &id.topic, queue_id: id.queue_id, offset: *offset })
-            };
-            for offset in offsets.into_iter().filter(is_wanted) {
-                if is_ack {
-                    self.acks.insert((id.clone(), offset));
-                } else {
-                    let (pop_time_ms, is_settled) = (id.pop_time_ms, position <= settled);
-                    self.checkpoints.insert(
-                        (id.clone(), offset),
-                        Unacked { pop_time_ms, due_ms, is_suspended, is_settled, ..Unacked::default() },
-                    );
-                }
+            if codes.contains(&code)
+                && let Some((record, _)) = revive::read(core, entry)?
+            {
+                let is_settled = position <= settled;
+                self.add(record, is_settled, messages);
             }
         }
         Ok(entries.len() as i64)
+    }
+
+    /// Adds what a checkpoint or an ack says about these messages.
+    fn add(&mut self, record: Record, is_settled: bool, messages: &HashSet<Position<'_>>) {
+        let Record { id, is_ack, offsets, due_ms, is_suspended, .. } = record;
+        let unacked = Unacked { pop_time_ms: id.pop_time_ms, due_ms, is_suspended, is_settled, ..Unacked::default() };
+
+        for offset in offsets {
+            if !messages.contains(&Position { topic: &id.topic, queue_id: id.queue_id, offset }) {
+                continue;
+            }
+            if is_ack {
+                self.acks.insert((id.clone(), offset));
+            } else {
+                self.checkpoints.insert((id.clone(), offset), unacked);
+            }
+        }
     }
 
     /// The group's last written pop of the message, if that has no ack in the log or in memory.
@@ -158,10 +167,15 @@ impl PopLog {
             id.group == group && message == Position { topic: &id.topic, queue_id: id.queue_id, offset: *offset }
         };
         let own = self.checkpoints.iter().filter(|(key, _)| is_own(key));
-        let (key @ (id, offset), unacked) = own.max_by_key(|(_, unacked)| unacked.pop_time_ms)?;
+        let (key, unacked) = own.max_by_key(|(_, unacked)| unacked.pop_time_ms)?;
+        let (id, offset) = key;
+
         let progress = pops.core.offsets.progress(group, message.topic, message.queue_id);
         let cursor = progress.and_then(|progress| pops.cursor(&progress));
         let is_buffered = cursor.is_some_and(|cursor| cursor.with(|state| state.has_buffered_ack(id, *offset)));
-        (!is_buffered && !self.acks.contains(key)).then_some(*unacked)
+        if is_buffered || self.acks.contains(key) {
+            return None;
+        }
+        Some(*unacked)
     }
 }

@@ -28,6 +28,7 @@ impl Pops {
         let stay_ms = super::worker::stay_ms(&core.settings().broker);
         let reserved_ms = i64::from(core.settings().store.file_reserved_time) * HOUR_MS;
         let expired_ms = now_ms - reserved_ms.max(VISIBLE_KEEP_MS_MIN);
+
         let mut blocked = Vec::new();
         self.for_each_order(&mut |queue, info, from| {
             let is_late = !info.counts.is_empty() || now_ms.saturating_sub(info.pop_time_ms) >= stay_ms;
@@ -35,6 +36,7 @@ impl Pops {
                 blocked.push((queue.topic.to_owned(), queue.queue_id, from, Vec::from_iter(info.open(from))));
             }
         });
+
         let mut count = 0;
         for (topic, queue_id, from, offsets) in blocked {
             let Some(queue) = core.store.queue(&topic, queue_id) else { continue };
@@ -53,6 +55,7 @@ impl Pops {
             }
             return;
         };
+
         for cursor in pops.cursors.ordered() {
             let queue = GroupQueue { group: &cursor.group, topic: &cursor.topic, queue_id: cursor.queue_id };
             cursor.with(|state| {
@@ -103,9 +106,9 @@ impl OrderTable {
     pub(crate) fn from_rows(rows: BTreeMap<String, OrderInfo>) -> OrderTable {
         let mut all = OrderTable::default();
         for (row, info) in rows {
-            if let Some((key, Ok(queue_id))) = row.rsplit_once('@').map(|(key, queue_id)| (key, queue_id.parse())) {
-                all.table.entry(key.to_owned()).or_default().insert(queue_id, info);
-            }
+            let Some((key, queue_id)) = row.rsplit_once('@') else { continue };
+            let Ok(queue_id) = queue_id.parse() else { continue };
+            all.table.entry(key.to_owned()).or_default().insert(queue_id, info);
         }
         all
     }
@@ -147,19 +150,26 @@ impl OrderInfo {
     /// A consumer that keeps the order stops at its first failure. So a message uses up its retries only while it is the
     /// first of a pop; until then its count only says that it was delivered before.
     pub(crate) fn next(&self, receipt: Receipt, offsets: &[i64], attempt_id: Option<&str>) -> OrderInfo {
-        let more = i32::from(!self.is_attempt(attempt_id) && !self.is_suspended);
-        let count = |offset: i64| {
-            let count = self.counts.get(&offset).unwrap_or(&0).saturating_add(more);
-            (offset, if self.distances.first() == Some(&offset) { count } else { count.min(1) })
+        debug_assert!(!offsets.is_empty(), "an ordered pop without messages must not lock its queue");
+        let first = offsets[0];
+        let other_distances = offsets[1..].iter().map(|offset| offset - first);
+
+        let is_retry = !self.is_attempt(attempt_id) && !self.is_suspended;
+        let count_of = |offset: i64| {
+            let count = self.counts.get(&offset).unwrap_or(&0).saturating_add(i32::from(is_retry));
+            let was_first = self.distances.first() == Some(&offset);
+            if was_first { count } else { count.min(1) }
         };
-        let again = self.offsets().filter(|offset| offsets.contains(offset));
+        let repeated = self.offsets().filter(|offset| offsets.contains(offset));
+        let counts = repeated.map(|offset| (offset, count_of(offset))).filter(|(_, count)| *count > 0);
+
         OrderInfo {
             attempt_id: attempt_id.map(str::to_owned),
             acked: 0,
             invisible_ms: receipt.invisible_ms,
             used_ms: receipt.pop_time_ms,
-            distances: [offsets[0]].into_iter().chain(offsets[1..].iter().map(|offset| offset - offsets[0])).collect(),
-            counts: again.map(count).filter(|(_, count)| *count > 0).collect(),
+            distances: [first].into_iter().chain(other_distances).collect(),
+            counts: counts.collect(),
             visible_ms: BTreeMap::new(),
             pop_time_ms: receipt.pop_time_ms,
             is_suspended: false,
@@ -175,6 +185,21 @@ impl OrderInfo {
         self.distances.first().copied().into_iter().chain(others).take(MESSAGES_MAX)
     }
 
+    /// The bit of a message in `acked`; `None` if the message does not belong to this pop.
+    fn bit_of(&self, offset: i64) -> Option<usize> {
+        self.offsets().position(|popped| popped == offset)
+    }
+
+    fn is_acked(&self, bit: usize) -> bool {
+        self.acked & (1 << bit) != 0
+    }
+
+    /// When the invisible time of a message ends.
+    fn due_ms(&self, offset: i64) -> i64 {
+        let usual_ms = self.pop_time_ms.saturating_add(self.invisible_ms);
+        self.visible_ms.get(&offset).copied().unwrap_or(usual_ms)
+    }
+
     /// Whether the pop has a message at or after this offset.
     pub(super) fn reaches(&self, offset: i64) -> bool {
         self.offsets().any(|popped| popped >= offset)
@@ -183,43 +208,52 @@ impl OrderInfo {
     /// The unacknowledged offsets, starting at the group's offset `from`. The persisted entry may be older than that
     /// offset.
     pub(crate) fn open(&self, from: i64) -> impl Iterator<Item = i64> {
-        let is_open = move |(bit, offset): &(usize, i64)| self.acked & (1 << bit) == 0 && *offset >= from;
+        let is_open = move |&(bit, offset): &(usize, i64)| !self.is_acked(bit) && offset >= from;
         self.offsets().enumerate().filter(is_open).map(|(_, offset)| offset)
     }
 
     /// When the last unacknowledged message becomes visible again.
     pub(crate) fn visible_ms(&self, from: i64) -> Option<i64> {
-        let usual_ms = self.pop_time_ms.saturating_add(self.invisible_ms);
-        self.open(from).map(|offset| self.visible_ms.get(&offset).copied().unwrap_or(usual_ms)).max()
+        self.open(from).map(|offset| self.due_ms(offset)).max()
     }
 
     /// The state of a message; `None` if it does not belong to this pop.
     pub(crate) fn popped(&self, offset: i64) -> Option<Popped> {
-        if self.acked & (1 << self.offsets().position(|popped| popped == offset)?) != 0 {
+        let bit = self.bit_of(offset)?;
+        if self.is_acked(bit) {
             return Some(Popped::AckedInOrder);
         }
-        let due_ms =
-            self.visible_ms.get(&offset).copied().unwrap_or(self.pop_time_ms.saturating_add(self.invisible_ms));
-        let repeats = self.counts.get(&offset).copied().unwrap_or(0);
-        let (pop_time_ms, is_suspended) = (self.pop_time_ms, self.is_suspended);
-        Some(Popped::Unacked(Unacked { pop_time_ms, due_ms, is_suspended, repeats, ..Unacked::default() }))
+
+        Some(Popped::Unacked(Unacked {
+            pop_time_ms: self.pop_time_ms,
+            due_ms: self.due_ms(offset),
+            is_suspended: self.is_suspended,
+            repeats: self.counts.get(&offset).copied().unwrap_or(0),
+            ..Unacked::default()
+        }))
     }
 
     /// Acknowledges a message and returns the group's new offset; `None` if it does not belong to this pop.
     pub(crate) fn ack(&mut self, offset: i64, from: i64) -> Option<i64> {
-        let bit = self.offsets().position(|popped| popped == offset)?;
+        let bit = self.bit_of(offset)?;
         self.acked |= 1 << bit;
-        self.open(from).next().or_else(|| Some(self.offsets().last()?.saturating_add(1)))
+
+        if let Some(first_open) = self.open(from).next() {
+            return Some(first_open);
+        }
+        let last = self.offsets().last()?;
+        Some(last.saturating_add(1))
     }
 
     /// Hides all messages until `visible_ms`, and exempts their next delivery from the count.
     pub(crate) fn suspend(&mut self, visible_ms: i64) {
         self.visible_ms.clear();
-        (self.invisible_ms, self.is_suspended) = (visible_ms.saturating_sub(self.pop_time_ms), true);
+        self.invisible_ms = visible_ms.saturating_sub(self.pop_time_ms);
+        self.is_suspended = true;
     }
 
     pub(crate) fn set_visible(&mut self, offset: i64, visible_ms: i64) {
-        if self.offsets().any(|popped| popped == offset) {
+        if self.bit_of(offset).is_some() {
             self.visible_ms.insert(offset, visible_ms);
         }
     }

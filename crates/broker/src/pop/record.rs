@@ -47,14 +47,16 @@ impl Receipt {
             invisible_ms: fields.number()?,
             revive_queue_id: fields.number()?,
         };
-        let (_retry, broker_name) = (fields.word()?, fields.word()?);
+        let _retry_kind = fields.word()?;
+        let broker_name = fields.word()?;
         Some((receipt, broker_name))
     }
 
     /// The receipt handle of one of the messages.
     pub(crate) fn handle(self, broker_name: &str, queue: &Queue, offset: i64) -> String {
         let Receipt { start_offset, pop_time_ms, invisible_ms, revive_queue_id } = self;
-        let (kind, queue_id) = (retry_topics::kind_of(&queue.topic), queue.queue_id);
+        let kind = retry_topics::kind_of(&queue.topic);
+        let queue_id = queue.queue_id;
         format!(
             "{start_offset} {pop_time_ms} {invisible_ms} {revive_queue_id} {kind} {broker_name} {queue_id} {offset}"
         )
@@ -136,6 +138,24 @@ struct Body {
     unpacked: bool,
 }
 
+impl Body {
+    /// The offsets of a checkpoint that its bit map does not mark as acknowledged; `None` if it lacks their number.
+    fn unacked_offsets(&self) -> Option<Vec<i64>> {
+        let count = self.n?.min(MESSAGES_MAX);
+        let acked_bits = self.bm.unwrap_or(0);
+
+        let mut offsets = Vec::new();
+        for bit in 0..count {
+            if acked_bits & (1 << bit) == 0 {
+                // A checkpoint without distances has consecutive offsets.
+                let distance = self.d.get(bit).copied().unwrap_or(bit as i64);
+                offsets.push(self.so.saturating_add(distance));
+            }
+        }
+        Some(offsets)
+    }
+}
+
 /// A record, encoded as the parts of a message.
 struct Encoded {
     tags: &'static str,
@@ -149,15 +169,12 @@ impl Record {
     pub(super) fn decode(tags: &str, body: &[u8], deliver_ms: i64, revive_queue_id: i32) -> Option<Record> {
         let body: Body = json::from_slice(body).ok()?;
         let (offsets, due_ms) = match tags {
-            CHECKPOINT_TAG => {
-                let open = (0..body.n?.min(MESSAGES_MAX)).filter(|bit| body.bm.unwrap_or(0) & (1 << bit) == 0);
-                let offset = |bit: usize| body.so.saturating_add(body.d.get(bit).copied().unwrap_or(bit as i64));
-                (open.map(offset).collect(), body.pt.saturating_add(body.it?))
-            }
+            CHECKPOINT_TAG => (body.unacked_offsets()?, body.pt.saturating_add(body.it?)),
             ACK_TAG => (vec![body.ao?], deliver_ms),
             BATCH_ACK_TAG => (body.aol, deliver_ms),
             _ => return None,
         };
+
         let id = PopId { topic: body.t, group: body.c, queue_id: body.q, start_offset: body.so, pop_time_ms: body.pt };
         let is_ack = tags != CHECKPOINT_TAG;
         Some(Record {
@@ -176,6 +193,7 @@ impl Record {
         let key = |offset: i64, kind: &str| format!("{topic}@{q}@{offset}@{group}@{pt}@{broker_name}@{kind}");
         let common =
             Body { bn: broker_name.to_owned(), c: group.clone(), pt, q, so, t: topic.clone(), ..Body::default() };
+
         if self.is_ack {
             let (tags, offset, aol) = match self.offsets[..] {
                 [offset] => (ACK_TAG, offset, Vec::new()),
@@ -184,6 +202,7 @@ impl Record {
             let body = Body { ao: Some(offset), aol, ..common };
             return Encoded { tags, unique_key: key(offset, "ack"), body, deliver_ms: self.due_ms };
         }
+
         let body = Body {
             bm: Some(0),
             d: self.offsets.iter().map(|offset| offset.saturating_sub(so)).collect(),
@@ -201,7 +220,10 @@ impl Record {
     /// has none or the queue cannot be read.
     pub(super) fn first_log_offset(&self, core: &Core) -> Option<i64> {
         let queue = core.store.queue(&self.id.topic, self.id.queue_id)?;
-        let offset = *self.offsets.first().filter(|offset| **offset < queue.max_offset())?;
+        let offset = *self.offsets.first()?;
+        if offset >= queue.max_offset() {
+            return None;
+        }
         core.store.local_log_offset_of(&queue, offset).ok()?
     }
 
@@ -211,25 +233,23 @@ impl Record {
         let config = &pops.core.settings().broker;
         let Encoded { tags, unique_key, mut body, deliver_ms } = self.encode(&config.broker_name);
         let mut text = properties::encode([(name::TAGS, tags), (name::UNIQ_KEY, unique_key.as_str())]);
+
         if !self.is_ack {
             let queue = pops.core.store.queue(&self.id.topic, self.id.queue_id);
             body.unpacked = !self.may_be_packed && queue.is_some_and(|queue| queue.queue_type == QueueType::Batch);
+
             let (name, log_offset) = match self.first_log_offset(&pops.core) {
                 Some(log_offset) => (REFERENCE_PROPERTY, log_offset),
                 None => (LOG_END_PROPERTY, pops.core.store.log_max_offset()),
             };
             properties::append(&mut text, name, &log_offset.to_string());
         }
+
         let body = json::to_vec(&body).map_err(|_| PutError::MessageIllegal)?;
         let pieces = [text.as_str()];
         let message = pops.core.system_message(&body, &pieces);
-        timer::stage(
-            &pops.deferred,
-            staging,
-            timer::TargetQueue { topic: &revive::topic(config), queue_id: self.revive_queue_id },
-            &message,
-            deliver_ms,
-        )
+        let revive_queue = timer::TargetQueue { topic: &revive::topic(config), queue_id: self.revive_queue_id };
+        timer::stage(&pops.deferred, staging, revive_queue, &message, deliver_ms)
     }
 }
 
