@@ -30,8 +30,13 @@ const FAILURE_MAX: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(super) struct EarlierPops {
     found: Option<Found>,
-    /// Since when the term's first search has failed, and whether that was logged.
-    failing: Option<(Instant, bool)>,
+    failing: Option<Failing>,
+}
+
+/// The term's first search has not succeeded yet.
+struct Failing {
+    since: Instant,
+    is_logged: bool,
 }
 
 /// The result of a search.
@@ -83,8 +88,11 @@ impl Pops {
         let EarlierPops { found, failing } = &mut *self.earlier.lock();
         let since_ms = self.current.get().map(|pops| pops.since_ms);
         // The result from a term that has ended lacks that term's own pops.
-        found.take_if(|found| found.since_ms.is_some() && found.since_ms != since_ms);
-        let of_term = found.as_ref().filter(|found| since_ms.is_some() && found.since_ms == since_ms);
+        if found.as_ref().is_some_and(|found| found.since_ms.is_some() && found.since_ms != since_ms) {
+            *found = None;
+        }
+
+        let of_term = if since_ms.is_some() { found.as_ref().filter(|found| found.since_ms == since_ms) } else { None };
         if of_term.is_some_and(|found| found.open.is_empty() || Instant::now() < found.rests_until) {
             return Ok(());
         }
@@ -92,33 +100,33 @@ impl Pops {
         if of_term.is_some_and(|found| found.sources == sources) {
             return Ok(());
         }
+
         let began = Instant::now();
-        match self.search() {
-            Ok(mut open) => {
-                open.retain(|id, _| of_term.is_none_or(|found| found.open.contains(id)));
-                let unacked = unacked_by_queue(&open);
-                let open = open.into_keys().collect();
-                let rests_until = Instant::now() + began.elapsed() * REST_FACTOR;
-                (*found, *failing) = (Some(Found { since_ms, open, unacked, sources, rests_until }), None);
-            }
+        let mut open = match self.search() {
+            Ok(open) => open,
             // The timer is gone when the broker stops. An older result only repeats more messages.
-            Err(_) if found.is_some() => {}
-            Err(error) => {
-                let (since, is_logged) = failing.get_or_insert((began, false));
-                if since.elapsed() < FAILURE_MAX {
-                    return Err(error);
-                } else if !std::mem::replace(is_logged, true) {
-                    tracing::warn!(%error, "cannot find the unacknowledged pops of an earlier run; a restore would skip them");
-                }
-            }
+            Err(_) if found.is_some() => return Ok(()),
+            Err(error) => return failing.get_or_insert(Failing { since: began, is_logged: false }).report(error),
+        };
+
+        // A checkpoint that the term's last search did not find is one of this term, which its cursor knows.
+        if let Some(last) = of_term {
+            open.retain(|id, _| last.open.contains(id));
         }
+        let unacked = unacked_by_queue(&open);
+        let open = open.into_keys().collect();
+        let rests_until = Instant::now() + began.elapsed() * REST_FACTOR;
+        *found = Some(Found { since_ms, open, unacked, sources, rests_until });
+        *failing = None;
         Ok(())
     }
 
     /// Visits the topic, group, queue id and oldest unacknowledged offset of each queue with open pops of an earlier term.
     pub(super) fn for_each_earlier(&self, mut visit: impl FnMut(&str, &str, i32, i64)) {
         let earlier = self.earlier.lock();
-        for ((topic, group, queue_id), unacked) in earlier.found.iter().flat_map(|found| &found.unacked) {
+        let Some(found) = &earlier.found else { return };
+
+        for ((topic, group, queue_id), unacked) in &found.unacked {
             let Some(progress) = self.core.offsets.view(group, topic, *queue_id) else { continue };
             let skipped = progress.skipped();
             let wanted = &unacked[unacked.partition_point(|message| message.offset < skipped)..];
@@ -148,32 +156,19 @@ impl Pops {
 
     /// Returns the open checkpoints. Follows the way of the records, so it misses none that moves on meanwhile.
     fn search(&self) -> io::Result<HashMap<PopId, Checkpoint>> {
-        let (core, mut search, mut has_delivered) = (&*self.core, Search::default(), false);
-        if let Some(timers) = core.store.queue(TIMER_TOPIC, 0).filter(|_| core.settings().store.timer_wheel_enable) {
-            let is_current = !core.store.is_timer_outdated();
-            let wheel = self.deferred.timer.wheel.load_full().filter(|wheel| is_current && !wheel.is_stale());
-            let own = revive::topic(&core.settings().broker);
-            let queues = self.revive_queues();
-            let topics = Vec::from_iter(queues.iter().map(|queue| &*queue.topic).chain([&*own]));
-            let (waiting, next) = wheel.map(|wheel| wheel.waiting_for(&topics)).transpose()?.unwrap_or_default();
-            let next = next.max(timers.min_offset());
-            if timers.max_offset() - next > UNREAD_COUNT_MAX {
-                return Err(io::Error::new(io::ErrorKind::WouldBlock, "the timer has not read its topic"));
-            }
-            waiting.iter().try_for_each(|entry| search.add(core, entry))?;
-            search.add_from(core, &timers, next..timers.max_offset())?;
-            // Without a loaded timer, these include the records that it has delivered.
-            has_delivered = next == timers.min_offset() && !search.checkpoints.is_empty();
-        }
+        let core = &*self.core;
+        let mut search = Search::default();
+        let may_include_delivered = self.search_timer(&mut search)?;
+
         let mut ended = Search::default();
         for queue in self.revive_queues() {
-            let settled = core.offsets.get(revive::GROUP, &queue.topic, queue.queue_id);
-            let next = settled.map_or(0, |last| last.saturating_add(1)).min(queue.max_offset());
+            let next = revive::first_unsettled(core, &queue);
             search.add_from(core, &queue, next..queue.max_offset())?;
-            if has_delivered {
+            if may_include_delivered {
                 ended.add_from(core, &queue, next - UNREAD_COUNT_MAX..next)?;
             }
         }
+
         let Search { mut checkpoints, acks } = search;
         // A revival that was postponed may have the id of the settled checkpoint, but has a later time.
         let is_revived =
@@ -186,12 +181,59 @@ impl Pops {
         });
         Ok(checkpoints)
     }
+
+    /// Adds the records that wait in the timer. Returns whether the search now may include checkpoints that the timer
+    /// has already delivered, as it does without a loaded timer.
+    fn search_timer(&self, search: &mut Search) -> io::Result<bool> {
+        let core = &*self.core;
+        let Some(timers) = core.store.queue(TIMER_TOPIC, 0) else { return Ok(false) };
+        if !core.settings().store.timer_wheel_enable {
+            return Ok(false);
+        }
+
+        let is_current = !core.store.is_timer_outdated();
+        let wheel = self.deferred.timer.wheel.load_full().filter(|wheel| is_current && !wheel.is_stale());
+        let own = revive::topic(&core.settings().broker);
+        let queues = self.revive_queues();
+        let topics = Vec::from_iter(queues.iter().map(|queue| &*queue.topic).chain([&*own]));
+        let (waiting, next) = match wheel {
+            Some(wheel) => wheel.waiting_for(&topics)?,
+            None => (Vec::new(), 0),
+        };
+
+        let next = next.max(timers.min_offset());
+        if timers.max_offset() - next > UNREAD_COUNT_MAX {
+            return Err(io::Error::new(io::ErrorKind::WouldBlock, "the timer has not read its topic"));
+        }
+
+        for entry in &waiting {
+            search.add(core, entry)?;
+        }
+        search.add_from(core, &timers, next..timers.max_offset())?;
+        Ok(next == timers.min_offset() && !search.checkpoints.is_empty())
+    }
+}
+
+impl Failing {
+    /// Returns the error until [`FAILURE_MAX`] has passed. After that the error is logged once, and ignored.
+    fn report(&mut self, error: io::Error) -> io::Result<()> {
+        if self.since.elapsed() < FAILURE_MAX {
+            return Err(error);
+        }
+
+        if !self.is_logged {
+            self.is_logged = true;
+            tracing::warn!(%error, "cannot find the unacknowledged pops of an earlier run; a restore would skip them");
+        }
+        Ok(())
+    }
 }
 
 impl Search {
     fn add_from(&mut self, core: &Core, queue: &Arc<Queue>, offsets: Range<i64>) -> io::Result<()> {
         let codes = [CHECKPOINT_TAG, ACK_TAGS[0], ACK_TAGS[1]].map(|tag| i64::from(java_hash(tag)));
-        let (mut next, end) = (offsets.start.max(queue.min_offset()), offsets.end);
+        let end = offsets.end;
+        let mut next = offsets.start.max(queue.min_offset());
         while next < end {
             let entries = core.store.entries(queue, next, READ_COUNT.min((end - next) as usize))?;
             for entry in &entries {
@@ -206,16 +248,16 @@ impl Search {
     }
 
     fn add(&mut self, core: &Core, entry: &QueueEntry) -> io::Result<()> {
-        match revive::read(core, entry)? {
-            Some((ack, _)) if ack.is_ack => self.acks.entry(ack.id).or_default().extend(ack.offsets),
-            Some((record, log_offset_max)) => {
-                let checkpoint = self.checkpoints.entry(record.id).or_default();
-                checkpoint.offsets.extend(record.offsets);
-                checkpoint.due_ms = checkpoint.due_ms.max(record.due_ms);
-                checkpoint.log_offset_max = checkpoint.log_offset_max.max(log_offset_max);
-            }
-            None => {}
+        let Some((record, log_offset_max)) = revive::read(core, entry)? else { return Ok(()) };
+        if record.is_ack {
+            self.acks.entry(record.id).or_default().extend(record.offsets);
+            return Ok(());
         }
+
+        let checkpoint = self.checkpoints.entry(record.id).or_default();
+        checkpoint.offsets.extend(record.offsets);
+        checkpoint.due_ms = checkpoint.due_ms.max(record.due_ms);
+        checkpoint.log_offset_max = checkpoint.log_offset_max.max(log_offset_max);
         Ok(())
     }
 }
@@ -227,6 +269,9 @@ fn unacked_by_queue(open: &HashMap<PopId, Checkpoint>) -> HashMap<(String, Strin
         let log_offset_max = checkpoint.log_offset_max;
         unacked.extend(checkpoint.offsets.iter().map(|&offset| Unacked { offset, log_offset_max }));
     }
-    queues.values_mut().for_each(|unacked| unacked.sort_unstable_by_key(|message| message.offset));
+
+    for unacked in queues.values_mut() {
+        unacked.sort_unstable_by_key(|message| message.offset);
+    }
     queues
 }

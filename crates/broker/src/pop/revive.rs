@@ -58,7 +58,11 @@ fn is_topic(name: &str) -> bool {
 /// The names of the store's revive topics. Visits every queue.
 pub(super) fn stored_topics(store: &Store) -> BTreeSet<String> {
     let mut topics = BTreeSet::new();
-    topics.extend(store.queues().iter().filter(|queue| is_topic(&queue.topic)).map(|queue| queue.topic.to_string()));
+    for queue in store.queues().iter() {
+        if is_topic(&queue.topic) {
+            topics.insert(queue.topic.to_string());
+        }
+    }
     topics
 }
 
@@ -67,6 +71,13 @@ pub(super) fn queues(core: &Core, stored_topics: &BTreeSet<String>) -> Vec<Arc<Q
     let own = topic(&core.settings().broker);
     let others = stored_topics.iter().filter(|name| **name != own);
     others.chain([&own]).flat_map(|name| core.store.queues_of(name)).collect()
+}
+
+/// The first offset of a revive queue that the stored progress does not cover.
+pub(super) fn first_unsettled(core: &Core, queue: &Queue) -> i64 {
+    let last_settled = core.offsets.get(GROUP, &queue.topic, queue.queue_id);
+    let next = last_settled.map_or(0, |last| last.saturating_add(1));
+    next.min(queue.max_offset())
 }
 
 /// Clamps offsets that refer to records which this store lacks, before new records reuse those offsets.
@@ -91,9 +102,15 @@ pub(super) struct Reviver {
     /// See [`Reviver::mark_end`].
     mark: i64,
     acked: Acked,
-    /// After the clock was set back: an offset, and the time by which the records before it are due.
-    due_limit: (i64, i64),
+    due_limit: DueLimit,
     archive_wait: ArchiveWait,
+}
+
+/// After the clock was set back, the records before the offset `end` count as due by `due_ms` at the latest.
+#[derive(Default)]
+struct DueLimit {
+    end: i64,
+    due_ms: i64,
 }
 
 /// A record of the revive queue.
@@ -105,12 +122,25 @@ struct Entry {
     log_offset_max: Option<i64>,
 }
 
+impl Entry {
+    fn checkpoint(&self) -> Option<&Record> {
+        self.record.as_ref().filter(|record| !record.is_ack)
+    }
+}
+
 impl Reviver {
     pub(super) fn new(core: &Core, queue: Arc<Queue>) -> Reviver {
-        let next = core.offsets.get(GROUP, &queue.topic, queue.queue_id).map_or(0, |last| last.saturating_add(1));
-        let next = next.min(queue.max_offset());
-        let (loaded, acked, archive_wait) = Default::default();
-        Reviver { queue, next, loaded, scanned: next, mark: next, acked, due_limit: (0, 0), archive_wait }
+        let next = first_unsettled(core, &queue);
+        Reviver {
+            queue,
+            next,
+            loaded: VecDeque::new(),
+            scanned: next,
+            mark: next,
+            acked: Acked::default(),
+            due_limit: DueLimit::default(),
+            archive_wait: ArchiveWait::default(),
+        }
     }
 
     /// The offset up to which everything is settled.
@@ -131,43 +161,57 @@ impl Reviver {
     /// Settles a batch of the records that were due by `until_ms`, whose acks are all in the queue. If there is more to
     /// do, returns the pause before the next step in milliseconds.
     pub(super) fn step(&mut self, pops: &PopTerm, until_ms: i64) -> Result<Option<u64>, String> {
-        if self.acked.len() < ACKED_MAX && self.scan(&pops.core).map_err(|error| error.to_string())? == STEP_COUNT_MAX {
-            return Ok(Some(0));
+        if self.acked.len() < ACKED_MAX {
+            let scanned_count = self.scan(&pops.core).map_err(|error| error.to_string())?;
+            if scanned_count == STEP_COUNT_MAX {
+                return Ok(Some(0));
+            }
         }
+
         if self.loaded.is_empty() {
             self.load(pops).map_err(|error| error.to_string())?;
         }
-        let Some(first_ms) = self.loaded.front().map(|entry| self.due_ms(entry)) else { return Ok(None) };
-        // A record in this queue was due, though the clock may have been set back since. It must not block later
-        // records.
+        let Some(first) = self.loaded.front() else { return Ok(None) };
+        let first_ms = self.due_ms(first);
+
+        // A record in this queue was due, though the clock may have been set back since. That record must not block
+        // later ones.
         let latest_ms = pops.core.now_ms() + CHECKPOINT_LEAD_MS;
         if first_ms > latest_ms {
-            self.due_limit = (self.scanned, latest_ms);
+            self.due_limit = DueLimit { end: self.scanned, due_ms: latest_ms };
         }
         if first_ms > until_ms {
             return Ok(None);
         }
-        let count = self.settle(pops, until_ms).inspect_err(|_| {
-            let records = self.loaded.iter().filter_map(|entry| entry.record.as_ref());
-            records.filter(|record| !record.is_ack).for_each(|checkpoint| keep_open(pops, checkpoint));
-        })?;
-        Ok(Some(if count == 0 { ARCHIVE_POLL_MS } else { 0 }))
+
+        match self.settle(pops, until_ms) {
+            // The first checkpoint waits for a download.
+            Ok(0) => Ok(Some(ARCHIVE_POLL_MS)),
+            Ok(_) => Ok(Some(0)),
+            Err(reason) => {
+                for checkpoint in self.loaded.iter().filter_map(Entry::checkpoint) {
+                    keep_open(pops, checkpoint);
+                }
+                Err(reason)
+            }
+        }
     }
 
     fn due_ms(&self, entry: &Entry) -> i64 {
-        let (end, limit_ms) = self.due_limit;
-        let due_ms = entry.record.as_ref().map_or(i64::MIN, |record| record.due_ms);
-        if entry.offset < end { due_ms.min(limit_ms) } else { due_ms }
+        let Some(record) = &entry.record else { return i64::MIN };
+        if entry.offset < self.due_limit.end { record.due_ms.min(self.due_limit.due_ms) } else { record.due_ms }
     }
 
     /// Scans for more acks; returns the number of records scanned.
     fn scan(&mut self, core: &Core) -> io::Result<usize> {
         self.scanned = self.scanned.max(self.queue.min_offset());
         let entries = core.store.entries(&self.queue, self.scanned, STEP_COUNT_MAX)?;
+
         let checkpoint_code = i64::from(java_hash(CHECKPOINT_TAG));
         for entry in &entries {
             if entry.tags_code != checkpoint_code
-                && let Some((ack, _)) = read(core, entry)?.filter(|(record, _)| record.is_ack)
+                && let Some((ack, _)) = read(core, entry)?
+                && ack.is_ack
             {
                 self.acked.add(self.scanned, ack.id, ack.offsets);
             }
@@ -178,13 +222,22 @@ impl Reviver {
 
     /// Reads the next records to settle, as far as the queue is scanned.
     fn load(&mut self, pops: &PopTerm) -> io::Result<()> {
-        let (from, min_offset) = (self.next, self.queue.min_offset());
+        debug_assert!(self.loaded.is_empty(), "a loaded record must be settled before more are loaded");
+        debug_assert!(self.next <= self.scanned, "the revive cursor must not pass the scan for acks");
+
+        let from = self.next;
+        let min_offset = self.queue.min_offset();
         if from < min_offset {
             tracing::warn!(queue = ?self.queue, from, min_offset, "revive queue records were deleted before they were read");
-            (self.next, self.scanned, self.acked) = (min_offset, min_offset, Acked::default());
-            return self.scan(&pops.core).map(drop);
+            self.next = min_offset;
+            self.scanned = min_offset;
+            self.acked = Acked::default();
+            self.scan(&pops.core)?;
+            return Ok(());
         }
-        let entries = pops.core.store.entries(&self.queue, from, STEP_COUNT_MAX.min((self.scanned - from) as usize))?;
+
+        let count = STEP_COUNT_MAX.min((self.scanned - from) as usize);
+        let entries = pops.core.store.entries(&self.queue, from, count)?;
         for (offset, entry) in (from..).zip(&entries) {
             let (record, log_offset_max) = read(&pops.core, entry)?.unzip();
             match &record {
@@ -200,17 +253,22 @@ impl Reviver {
         Ok(())
     }
 
-    /// Returns the number of records settled.
+    /// Revives the unacknowledged messages of the loaded checkpoints that were due by `until_ms`. Returns the number of
+    /// records settled.
     fn settle(&mut self, pops: &PopTerm, until_ms: i64) -> Result<usize, String> {
-        let (mut staging, mut slots, mut count) = (pops.core.store.staging().for_stored(), Vec::new(), 0);
+        let mut staging = pops.core.store.staging().for_stored();
+        let mut slots = Vec::new();
+        let mut count = 0;
         for entry in &self.loaded {
             if self.due_ms(entry) > until_ms || staging.bytes() >= STEP_BYTES_MAX {
                 break;
             }
-            if let Some(checkpoint) = entry.record.as_ref().filter(|record| !record.is_ack) {
+
+            if let Some(checkpoint) = entry.checkpoint() {
                 let acked = self.acked.match_checkpoint(&checkpoint.id);
                 let open = || checkpoint.offsets.iter().copied().filter(|offset| acked.binary_search(offset).is_err());
-                if open().next().is_some() && !is_of_deleted_topic(&pops.core, checkpoint, entry.log_offset_max) {
+                let has_open = open().next().is_some();
+                if has_open && !is_of_deleted_topic(&pops.core, checkpoint, entry.log_offset_max) {
                     if self.archive_wait.waits_for(&pops.core.store, &checkpoint.id, open()) {
                         break;
                     }
@@ -221,51 +279,66 @@ impl Reviver {
             }
             count += 1;
         }
+
         worker::append(pops, &mut staging, &slots)?;
+        self.advance(count);
+        Ok(count)
+    }
+
+    /// Moves past the first `count` loaded records, whose retries are in the log.
+    fn advance(&mut self, count: usize) {
         let end = self.loaded.range(..count).next_back().map_or(self.next, |entry| entry.offset + 1);
         assert_eq!(end, self.next + count as i64, "the revive cursor must not skip a record");
         assert!(end <= self.scanned, "the revive cursor must not pass the scan for acks");
+
         for Entry { offset, record, .. } in self.loaded.drain(..count) {
-            if let Some(ack) = record.filter(|record| record.is_ack) {
-                self.acked.settle(offset, &ack.id, self.scanned);
+            if let Some(record) = record
+                && record.is_ack
+            {
+                self.acked.settle(offset, &record.id, self.scanned);
             }
         }
         self.next = end;
         self.acked.release(end);
-        Ok(count)
     }
 }
 
 /// Whether the checkpoint's topic was deleted. If that was not recorded, its first offset may hold a later message now.
 fn is_of_deleted_topic(core: &Core, checkpoint: &Record, log_offset_max: Option<i64>) -> bool {
-    log_offset_max.is_some_and(|max| {
-        core.deletions.is_of_earlier_topic(&checkpoint.id.topic, max)
-            || checkpoint.first_log_offset(core).is_some_and(|now| now > max)
-    })
+    let Some(log_offset_max) = log_offset_max else { return false };
+    if core.deletions.is_of_earlier_topic(&checkpoint.id.topic, log_offset_max) {
+        return true;
+    }
+    checkpoint.first_log_offset(core).is_some_and(|log_offset| log_offset > log_offset_max)
 }
 
 /// Stages a checkpoint's message for its retry topic. If that fails, stages a new checkpoint so that it is attempted
 /// again later.
 fn revive(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i64) -> Result<Vec<Slot>, String> {
+    let reason = match stage_retry(pops, staging, checkpoint, offset) {
+        Ok(slots) => return Ok(slots),
+        Err(reason) => reason,
+    };
+
     let id = &checkpoint.id;
-    stage_retry(pops, staging, checkpoint, offset).or_else(|reason| {
-        // The archive reports its own failures.
-        if !is_archive_error(&reason) {
-            tracing::error!(?id, offset, %reason, "cannot revive an unacknowledged message; will retry in a minute");
-        }
-        let id = PopId { start_offset: offset, ..id.clone() };
-        let later = Record { id, offsets: vec![offset], due_ms: pops.core.now_ms() + POSTPONE_MS, ..*checkpoint };
-        keep_open(pops, &later);
-        later.stage(pops, staging).map(|slot| vec![slot]).map_err(|error| error.to_string())
-    })
+    // The archive reports its own failures.
+    if !is_archive_error(&reason) {
+        tracing::error!(?id, offset, %reason, "cannot revive an unacknowledged message; will retry in a minute");
+    }
+
+    let id = PopId { start_offset: offset, ..id.clone() };
+    let later = Record { id, offsets: vec![offset], due_ms: pops.core.now_ms() + POSTPONE_MS, ..*checkpoint };
+    keep_open(pops, &later);
+    let slot = later.stage(pops, staging).map_err(|error| error.to_string())?;
+    Ok(vec![slot])
 }
 
 /// Tells the cursor that a checkpoint is still open, after a failed revival has released its messages.
 fn keep_open(pops: &PopTerm, checkpoint: &Record) {
-    let progress = pops.core.offsets.progress(&checkpoint.id.group, &checkpoint.id.topic, checkpoint.id.queue_id);
-    if let Some(cursor) = progress.and_then(|progress| pops.cursors.get(&progress)) {
-        cursor.with(|state| state.written.forget(&checkpoint.offsets, checkpoint.due_ms.max(pops.core.now_ms())));
-    }
+    let id = &checkpoint.id;
+    let Some(progress) = pops.core.offsets.progress(&id.group, &id.topic, id.queue_id) else { return };
+    let Some(cursor) = pops.cursors.get(&progress) else { return };
+    cursor.with(|state| state.written.forget(&checkpoint.offsets, checkpoint.due_ms.max(pops.core.now_ms())));
 }
 
 /// Stages the message at `offset` for its retry topic. Stages nothing if the message has expired, it, its group or its
@@ -273,30 +346,39 @@ fn keep_open(pops: &PopTerm, checkpoint: &Record) {
 ///
 /// A group that was reset to before the message gets it twice: the reset may be undone before it pops that far.
 fn stage_retry(pops: &PopTerm, staging: &mut Staging, checkpoint: &Record, offset: i64) -> io::Result<Vec<Slot>> {
-    let (core, id) = (&*pops.core, &checkpoint.id);
-    let queue = core.store.queue(&id.topic, id.queue_id).filter(|_| is_wanted(core, id) && id.topic != METADATA_TOPIC);
-    let Some(queue) = queue else { return Ok(Vec::new()) };
+    let core = &*pops.core;
+    let id = &checkpoint.id;
+    let Some(queue) = core.store.queue(&id.topic, id.queue_id) else { return Ok(Vec::new()) };
+    if !is_wanted(core, id) || id.topic == METADATA_TOPIC {
+        return Ok(Vec::new());
+    }
     if offset >= queue.max_offset() {
         // The topic was deleted and created again.
         return Ok(Vec::new());
     }
+
     let cursor = pops.cursor(&core.offsets, &id.group, &id.topic, id.queue_id);
     if offset < cursor.progress.skipped() {
         return Ok(Vec::new());
     }
     cursor.with(|state| state.revive(id, offset));
+
     let Some(bytes) = core.store.record_of(&queue, offset, Wait::No)? else {
         tracing::warn!(?id, offset, "an unacknowledged message has expired or was deleted");
         return Ok(Vec::new());
     };
+
     let mut slots = Vec::new();
     for record in super::inner_batch::popped_records(&queue, bytes, offset, checkpoint.may_be_packed) {
         let view = RecordView::parse(&record).map_err(io::Error::other)?;
         // A client can change the invisible time of any offset, and the copy would count as its group's.
-        if !shared_retries::is_foreign(core, &id.group, &view) && !purged_retries::is_purged(core, &id.group, &view) {
-            slots.push(retry::stage(pops, staging, id, &view, !checkpoint.is_suspended).map_err(io::Error::other)?);
-            pops.stats.events.revived(&id.group, &id.topic);
+        if shared_retries::is_foreign(core, &id.group, &view) || purged_retries::is_purged(core, &id.group, &view) {
+            continue;
         }
+
+        let is_failure = !checkpoint.is_suspended;
+        slots.push(retry::stage(pops, staging, id, &view, is_failure).map_err(io::Error::other)?);
+        pops.stats.events.revived(&id.group, &id.topic);
     }
     Ok(slots)
 }
@@ -307,6 +389,7 @@ fn is_wanted(core: &Core, id: &PopId) -> bool {
     if core.offsets.get(&id.group, &id.topic, id.queue_id).is_some() {
         return true;
     }
+
     // A missing offset proves nothing, because a crash may have lost it.
     let origin = retry_topics::origin(&id.topic, &id.group);
     core.groups.get(&id.group).is_some() && !core.offsets.histories.is_deleted(&id.group, origin)
@@ -323,16 +406,19 @@ pub(super) fn read(core: &Core, entry: &QueueEntry) -> io::Result<Option<(Record
 }
 
 fn decode(bytes: &[u8]) -> Option<(Record, Option<i64>)> {
-    // Ignore records with the property CLUSTER. They were sent to this broker, so they come from a producer or refer to
-    // another broker's queues.
     let view = RecordView::parse(bytes).ok()?;
     let text = view.properties();
-    let message_properties =
-        Some(Properties(&text)).filter(|message_properties| message_properties.get(name::CLUSTER).is_none())?;
+    let message_properties = Properties(&text);
+    // A record with the property CLUSTER was sent to this broker, so it comes from a producer or refers to another
+    // broker's queues.
+    if message_properties.get(name::CLUSTER).is_some() {
+        return None;
+    }
+
     let number = |name: &str| message_properties.get(name).and_then(|text| text.parse().ok());
     let deliver_ms = number(name::TIMER_DELIVER_MS).unwrap_or(0);
-    Some((
-        Record::decode(message_properties.get(name::TAGS)?, view.body, deliver_ms, view.queue_id)?,
-        number(REFERENCE_PROPERTY).or_else(|| number(LOG_END_PROPERTY)),
-    ))
+    let tags = message_properties.get(name::TAGS)?;
+    let record = Record::decode(tags, view.body, deliver_ms, view.queue_id)?;
+    let log_offset_max = number(REFERENCE_PROPERTY).or_else(|| number(LOG_END_PROPERTY));
+    Some((record, log_offset_max))
 }

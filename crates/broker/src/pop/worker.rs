@@ -80,32 +80,40 @@ pub(crate) fn step(pops: &PopTerm) -> i64 {
     let core = &*pops.core;
     let mut worker = pops.worker.lock();
     let interval = Duration::from_millis(core.settings().broker.revive_interval);
-    let rest =
-        |worker: &Worker| worker.rested_since.map_or(Duration::ZERO, |since| interval.saturating_sub(since.elapsed()));
+
     // While the log rejects writes, an early round would not help.
     let is_crowded = worker.unwritten.is_empty() && pops.is_crowded.swap(false, Ordering::AcqRel);
-    if is_crowded || rest(&worker).is_zero() {
-        start_log::note_covered(&pops.consumers, std::mem::replace(&mut worker.start_count, start_log::count(core)));
+    if is_crowded || worker.rest_left(interval).is_zero() {
+        let last_start_count = std::mem::replace(&mut worker.start_count, start_log::count(core));
+        start_log::note_covered(&pops.consumers, last_start_count);
         let begun = worker.begin_round(pops);
         worker.rested_since = Some(Instant::now());
         worker.report(core, begun);
     }
+
     let mut pause_ms = u64::MAX;
     if let Some(until_ms) = worker.revives_until_ms.take() {
         let revived = worker.revive(pops, until_ms, &mut pause_ms);
-        worker.is_failing &= revived.is_err();
+        if revived.is_ok() {
+            worker.is_failing = false;
+        }
         worker.report(core, revived);
     }
+
     worker.commit(core, safe_end(core));
+
     if core.now_ms().abs_diff(worker.evicted_ms) >= EVICTION_INTERVAL_MS {
         worker.evicted_ms = core.now_ms();
         pops.evict();
     }
+
     let rules = core.persister.rules();
-    if std::mem::replace(&mut worker.rules, rules) != rules {
+    if worker.rules != rules {
+        worker.rules = rules;
         pops.consumers.pop_polls.wake_all();
     }
-    let wait_ms = (rest(&worker).as_millis() + 1).min(pause_ms.into());
+
+    let wait_ms = (worker.rest_left(interval).as_millis() + 1).min(pause_ms.into());
     core.now_ms().saturating_add(i64::try_from(wait_ms).unwrap_or(i64::MAX))
 }
 
@@ -147,57 +155,89 @@ pub(super) fn stay_ms(config: &BrokerConfig) -> i64 {
 }
 
 impl Worker {
+    /// The time until the next round is due.
+    fn rest_left(&self, interval: Duration) -> Duration {
+        self.rested_since.map_or(Duration::ZERO, |since| interval.saturating_sub(since.elapsed()))
+    }
+
+    /// Writes checkpoints and acks, decides how far the round revives, and moves the retries that nobody would read.
     fn begin_round(&mut self, pops: &PopTerm) -> Result<(), String> {
         let config = &pops.core.settings().broker;
         self.revives_until_ms = None;
         if self.commits.len() >= COMMITS_MAX {
             return Ok(());
         }
-        // Read the timer's progress before writing acks, because it does not cover them yet.
-        let until_ms =
-            pops.deferred.timer.delivered_until_ms().saturating_sub(GRACE_MS / 2).min(pops.core.now_ms() - GRACE_MS);
+
+        // Read the timer's progress before writing acks, because that progress does not cover them yet.
+        let delivered_until_ms = pops.deferred.timer.delivered_until_ms();
+        let until_ms = delivered_until_ms.saturating_sub(GRACE_MS / 2).min(pops.core.now_ms() - GRACE_MS);
+
         let is_crowded = pops.buffer.len() > config.pop_ck_max_buffer_size as usize / 2;
         self.write(pops, if is_crowded { 0 } else { stay_ms(config) })?;
+        self.begin_revival(pops, until_ms);
+
+        let poppers = pops.poppers.take(pops.core.now_ms());
+        let pull_outcome = pull_retries::move_all(pops, &poppers, &mut self.log_end);
+        let stranded_outcome = self.stranded_retries.move_all(pops, &poppers, &mut self.log_end);
+        stranded_outcome.and(pull_outcome)
+    }
+
+    /// Gives each revive queue a reviver, and lets this round revive what was due by `until_ms`.
+    fn begin_revival(&mut self, pops: &PopTerm, until_ms: i64) {
         self.revivers.retain(|_, reviver| !reviver.queue.is_deleted());
         for queue in pops.revive_queues() {
             let key = (queue.topic.to_string(), queue.queue_id);
             self.revivers.entry(key).or_insert_with(|| Reviver::new(&pops.core, queue));
         }
+
         if self.revivers.values().all(Reviver::has_reached_mark) {
-            self.settled_ms = std::mem::replace(&mut self.marked_ms, until_ms);
-            self.revivers.values_mut().for_each(Reviver::mark_end);
+            self.settled_ms = self.marked_ms;
+            self.marked_ms = until_ms;
+            for reviver in self.revivers.values_mut() {
+                reviver.mark_end();
+            }
         }
         self.revives_until_ms = Some(until_ms);
-        let poppers = pops.poppers.take(pops.core.now_ms());
-        let moved = pull_retries::move_all(pops, &poppers, &mut self.log_end);
-        self.stranded_retries.move_all(pops, &poppers, &mut self.log_end).and(moved)
     }
 
     /// Writes all acks, and the checkpoints that were in memory for `stay_ms`. A checkpoint that the log rejects holds
     /// back the offset of its own queue only.
     fn write(&mut self, pops: &PopTerm, stay_ms: i64) -> Result<(), String> {
         let earlier = self.write_drained(pops);
-        let (mut records, mut free, begun, now_ms) = (Vec::new(), Vec::new(), Instant::now(), pops.core.now_ms());
+
+        let begun = Instant::now();
+        let now_ms = pops.core.now_ms();
         // The clock may have been set back.
         let round = Round { now_ms, settled_ms: self.settled_ms.min(now_ms), remembered: &self.remembered };
         pops.active.list_expired(round.settled_ms);
+
+        let mut records = Vec::new();
+        // These offsets depend on no checkpoint that is still to be written.
+        let mut independent = Vec::new();
         for cursor in pops.active.take() {
-            let (address, drained) = (Arc::as_ptr(&cursor).addr(), records.len());
+            let first_drained = records.len();
             let (settled, counts) = match earlier {
                 Ok(()) => cursor.drain(round, stay_ms, &mut records),
                 Err(_) => cursor.settle(),
             };
             pops.stats.note(Event::Checkpoint, &cursor.topic, &cursor.group, counts.checkpoints);
             pops.stats.note(Event::Ack, &cursor.topic, &cursor.group, counts.acks);
-            if records[drained..].iter().any(|record| !record.is_ack) {
+
+            let address = Arc::as_ptr(&cursor).addr();
+            let has_drained_checkpoint = records[first_drained..].iter().any(|record| !record.is_ack);
+            if has_drained_checkpoint {
                 self.waiting.insert(address, (cursor, settled));
-            } else if !self.waiting.contains_key(&address) {
-                free.extend(settled.map(|settled| (cursor, settled)));
+            } else if !self.waiting.contains_key(&address)
+                && let Some(settled) = settled
+            {
+                independent.push((cursor, settled));
             }
         }
         pops.stats.events.pops_scanned(begun.elapsed());
-        self.commit_later(free);
+        self.commit_later(independent);
         earlier?;
+
+        assert!(self.unwritten.is_empty(), "new records must not replace those that are not in the log yet");
         records.sort_by_key(|record| record.is_ack);
         self.unwritten = records.into();
         self.write_drained(pops)
@@ -216,27 +256,36 @@ impl Worker {
         while let Some(is_ack) = self.unwritten.front().map(|record| record.is_ack) {
             let mut staging = pops.core.store.staging();
             let alike = self.unwritten.iter().take(APPEND_COUNT_MAX).take_while(|record| record.is_ack == is_ack);
-            let slots: Result<Vec<Slot>, _> = alike.map(|record| record.stage(pops, &mut staging)).collect();
-            let slots = slots.map_err(|error| error.to_string())?;
+            let mut slots = Vec::new();
+            for record in alike {
+                slots.push(record.stage(pops, &mut staging).map_err(|error| error.to_string())?);
+            }
             append(pops, &mut staging, &slots)?;
+
             for Record { id, .. } in self.unwritten.drain(..slots.len()) {
                 pops.stats.events.pop_record_written(&id.group, &id.topic, is_ack);
             }
             self.log_end = pops.core.store.log_max_offset();
         }
+
         let waiting = std::mem::take(&mut self.waiting).into_values();
-        self.commit_later(waiting.filter_map(|(cursor, settled)| Some((cursor, settled?))).collect());
+        let of_groups = waiting.filter_map(|(cursor, settled)| Some((cursor, settled?))).collect();
+        self.commit_later(of_groups);
         Ok(())
     }
 
     /// Runs one step for each revive queue, and lowers `pause_ms` if one has more to do. A queue that fails does not
     /// hold up the others.
     fn revive(&mut self, pops: &PopTerm, until_ms: i64, pause_ms: &mut u64) -> Result<(), String> {
-        let (mut revived, mut outcome) = (Vec::new(), Ok(()));
+        let mut revived = Vec::new();
+        let mut outcome = Ok(());
         for ((topic, queue_id), reviver) in &mut self.revivers {
             let before = reviver.settled();
             match reviver.step(pops, until_ms) {
-                Ok(Some(after_ms)) => (self.revives_until_ms, *pause_ms) = (Some(until_ms), after_ms.min(*pause_ms)),
+                Ok(Some(after_ms)) => {
+                    self.revives_until_ms = Some(until_ms);
+                    *pause_ms = after_ms.min(*pause_ms);
+                }
                 Ok(None) => {}
                 Err(reason) => outcome = Err(reason),
             }
@@ -244,6 +293,7 @@ impl Worker {
                 revived.push((topic.clone(), QueueOffset::new(*queue_id, reviver.settled())));
             }
         }
+
         if !revived.is_empty() {
             self.log_end = pops.core.store.log_max_offset();
             self.commits.push_back(Commit { log_end: self.log_end, revived, ..Commit::default() });
@@ -254,25 +304,35 @@ impl Worker {
     fn commit(&mut self, core: &Core, safe_end: i64) {
         while let Some(commit) = self.commits.pop_front_if(|commit| commit.log_end <= safe_end) {
             let now_ms = core.now_ms();
-            commit.of_groups.iter().for_each(|(cursor, settled)| cursor.commit(&core.offsets, *settled, now_ms));
-            commit.revived.iter().for_each(|(topic, place)| core.offsets.commit(revive::GROUP, topic, *place, now_ms));
+            for (cursor, settled) in &commit.of_groups {
+                cursor.commit(&core.offsets, *settled, now_ms);
+            }
+            for (topic, offset) in &commit.revived {
+                core.offsets.commit(revive::GROUP, topic, *offset, now_ms);
+            }
         }
     }
 
     /// Logs the first of a run of failures.
     fn report(&mut self, core: &Core, outcome: Result<(), String>) {
-        if let Err(reason) = outcome
-            && !core.is_fenced()
-            && !std::mem::replace(&mut self.is_failing, true)
-        {
-            tracing::error!(reason, "cannot store pop checkpoints, acks or retries; will retry");
+        let Err(reason) = outcome else { return };
+        if core.is_fenced() || self.is_failing {
+            return;
         }
+
+        self.is_failing = true;
+        tracing::error!(reason, "cannot store pop checkpoints, acks or retries; will retry");
     }
 }
 
 /// Appends what is staged. After an error some of it may be stored.
 pub(super) fn append(pops: &PopTerm, staging: &mut Staging, slots: &[Slot]) -> Result<(), String> {
     redelivery::append(&pops.deferred, staging);
-    let rejected = slots.iter().map(|slot| staging.placed(*slot).status).find(|status| *status != PutStatus::PutOk);
-    rejected.map_or(Ok(()), |status| Err(status.name().to_owned()))
+    for slot in slots {
+        let status = staging.placed(*slot).status;
+        if status != PutStatus::PutOk {
+            return Err(status.name().to_owned());
+        }
+    }
+    Ok(())
 }

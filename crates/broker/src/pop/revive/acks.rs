@@ -46,6 +46,7 @@ impl Acked {
         let PopId { topic, group, queue_id, start_offset, pop_time_ms } = id;
         let next = self.names.len() as u32;
         let names = *self.names.entry((topic, group)).or_insert(next);
+
         let acks = self.pops.entry(Key { names, queue_id, start_offset, pop_time_ms }).or_default();
         acks.position = position;
         acks.offsets.extend(offsets);
@@ -55,19 +56,27 @@ impl Acked {
 
     /// Returns the acknowledged offsets of a checkpoint, sorted.
     pub(super) fn match_checkpoint(&mut self, id: &PopId) -> &[i64] {
-        let Some(acks) = self.key(id).and_then(|key| self.pops.get_mut(&key)) else { return &[] };
+        let Some(key) = self.key(id) else { return &[] };
+        let Some(acks) = self.pops.get_mut(&key) else { return &[] };
         acks.is_matched = true;
         &acks.offsets
     }
 
     /// Notes that the ack at a position is settled. All acks before `scanned` have been added.
     pub(super) fn settle(&mut self, position: i64, id: &PopId, scanned: i64) {
+        debug_assert!(position < scanned, "an ack must be scanned before it is settled");
         let Some(key) = self.key(id) else { return };
-        match self.pops.get(&key).filter(|acks| acks.position == position) {
-            Some(acks) if acks.is_matched => drop(self.pops.remove(&key)),
+        let Some(acks) = self.pops.get(&key) else { return };
+        // The acks of a pop are needed until the last one is settled.
+        if acks.position != position {
+            return;
+        }
+
+        if acks.is_matched {
+            self.pops.remove(&key);
+        } else {
             // An ack that is written late goes straight to the revive queue, and can overtake a timer that lags.
-            Some(_) => self.unmatched.push_back((scanned, key)),
-            None => {}
+            self.unmatched.push_back((scanned, key));
         }
     }
 
@@ -78,6 +87,7 @@ impl Acked {
                 self.pops.remove(&key);
             }
         }
+
         if self.pops.is_empty() {
             *self = Acked::default();
         }

@@ -26,11 +26,16 @@ impl ArchiveWait {
         if archived.peek().is_none() {
             return false;
         }
+
         if archived.all(|offset| store.record_of(&queue, offset, Wait::No).is_ok()) {
             self.since = None;
             return false;
         }
-        self.since.take_if(|since| since.elapsed() >= OUTAGE_INTERVAL);
-        self.since.get_or_insert_with(Instant::now).elapsed() < TIMEOUT
+
+        if self.since.is_some_and(|since| since.elapsed() >= OUTAGE_INTERVAL) {
+            self.since = None;
+        }
+        let since = self.since.get_or_insert_with(Instant::now);
+        since.elapsed() < TIMEOUT
     }
 }
