@@ -49,6 +49,7 @@ impl Poppers {
     pub(super) fn take(&self, now_ms: i64) -> Vec<Box<str>> {
         let groups = self.0.pin();
         let all = groups.keys().cloned().collect();
+
         // The upper limit is for a clock that was set back.
         let waiting = now_ms + 1..=now_ms + SUSPEND_MAX.as_millis() as i64;
         groups.retain(|_, until_ms| waiting.contains(&until_ms.load(Ordering::Relaxed)));
@@ -63,14 +64,21 @@ pub(super) fn move_all(pops: &PopTerm, poppers: &[Box<str>], log_end: &mut i64) 
     for group in poppers {
         let name = names::retry_topic(group);
         let Some(topic) = pops.core.topics.get(&name).filter(|topic| topic.is_readable()) else { continue };
-        if pops.consumers.clients.consumer_group(group).is_some_and(|members| members.subscription(&name).is_some()) {
+        let is_pulled =
+            pops.consumers.clients.consumer_group(group).is_some_and(|members| members.subscription(&name).is_some());
+        if is_pulled {
             continue;
         }
-        for queue in (0..topic.queue_count()).filter_map(|queue_id| pops.core.store.queue(&name, queue_id)) {
+
+        for queue_id in 0..topic.queue_count() {
+            let Some(queue) = pops.core.store.queue(&name, queue_id) else { continue };
             // A group's subscriptions are those of its last heartbeat. A long poll shows an older member that still
             // pulls.
-            if queue.holds.load(Ordering::Relaxed) == 0 {
-                outcome = move_queue(pops, group, &queue, log_end).and(outcome);
+            if queue.holds.load(Ordering::Relaxed) != 0 {
+                continue;
+            }
+            if let Err(reason) = move_queue(pops, group, &queue, log_end) {
+                outcome = Err(reason);
             }
         }
     }
@@ -83,6 +91,7 @@ fn move_queue(pops: &PopTerm, group: &str, queue: &Arc<Queue>, log_end: &mut i64
     if stored.max(queue.min_offset()) >= queue.max_offset() {
         return Ok(());
     }
+
     let cursor = pops.cursor(&core.offsets, group, &queue.topic, queue.queue_id);
     // A purge deletes the queue before the offsets, so the cursor may already be that of the queue's successor.
     if queue.is_deleted() {
@@ -92,11 +101,14 @@ fn move_queue(pops: &PopTerm, group: &str, queue: &Arc<Queue>, log_end: &mut i64
     cursor.begin(&core.offsets, 0, core.now_ms());
     let Some(from) = cursor.with(|state| state.next) else { return Ok(()) };
     let first = from.max(queue.min_offset());
+
     let mut search = cursor.with(|state| state.search.take()).unwrap_or_default();
     let end = search.advance(pops, group, queue, first)?;
     cursor.with(|state| state.search = Some(search));
+
     let passed = read(core, queue, first..end)?;
-    let (mut staging, mut slots) = (core.store.staging().for_stored(), Vec::new());
+    let mut staging = core.store.staging().for_stored();
+    let mut slots = Vec::new();
     for record in passed.iter().filter_map(|step| step.record.as_ref()) {
         slots.extend(stage(pops, &mut staging, group, queue, record)?);
     }
@@ -104,7 +116,9 @@ fn move_queue(pops: &PopTerm, group: &str, queue: &Arc<Queue>, log_end: &mut i64
         worker::append(pops, &mut staging, &slots)?;
         *log_end = core.store.log_max_offset();
     }
+
     cursor.with(|state| {
+        // A reset or a consumer may have moved the cursor in the meantime.
         if state.next == Some(from) {
             state.move_to(passed.last().map_or(first, |step| step.next_offset));
         }
@@ -126,22 +140,21 @@ pub(super) struct Search {
 impl Search {
     /// Continues the search for one round, and returns the offset up to which retries must be moved.
     fn advance(&mut self, pops: &PopTerm, group: &str, queue: &Arc<Queue>, first: i64) -> Result<i64, String> {
-        if self
-            .pulled_topics
-            .iter()
-            .any(|topic| Destination::of_topic(&pops.core, group, topic) != Destination::SameQueue)
-        {
+        let still_stays = |topic: &String| Destination::of_topic(&pops.core, group, topic) == Destination::SameQueue;
+        if !self.pulled_topics.iter().all(still_stays) {
             *self = Search::default();
         }
         self.end = self.end.max(first);
+
         let visible_end = pops.core.store.visible_end(queue).map_err(|error| error.to_string())?;
         for Step { record, next_offset } in read(&pops.core, queue, self.end..visible_end)? {
             self.end = next_offset;
             let view = record.as_deref().and_then(|record| RecordView::parse(record).ok());
             let text = view.as_ref().map(RecordView::properties).unwrap_or_default();
-            match Destination::of(pops, group, &text) {
-                Some((topic, Destination::SameQueue)) => _ = self.pulled_topics.insert(topic.to_owned()),
-                _ => self.move_end = self.end,
+            if let Some((topic, Destination::SameQueue)) = Destination::of(pops, group, &text) {
+                self.pulled_topics.insert(topic.to_owned());
+            } else {
+                self.move_end = self.end;
             }
         }
         Ok(self.move_end)
@@ -161,13 +174,13 @@ impl Destination {
     /// The original topic of a message with these properties, and where it goes. `None` if it is not the group's.
     fn of<'a>(pops: &PopTerm, group: &str, text: &'a str) -> Option<(&'a str, Destination)> {
         let topic = Properties(text).get(name::RETRY_TOPIC);
-        if (topic.is_none() && Properties(text).get(name::FIRST_POP_TIME).is_some())
-            || is_of_other_group(&pops.core, group, &names::retry_topic(group), Properties(text))
-        {
-            // This is another group's message: the pull retry topic of group `a_b` is also the pop retry topic of group
-            // `a` for topic `b`.
+        // The message may be another group's: the pull retry topic of group `a_b` is also the pop retry topic of group
+        // `a` for topic `b`.
+        let is_pop_retry = topic.is_none() && Properties(text).get(name::FIRST_POP_TIME).is_some();
+        if is_pop_retry || is_of_other_group(&pops.core, group, &names::retry_topic(group), Properties(text)) {
             return None;
         }
+
         // A resent dead letter of a pop names the pop retry topic instead of the original topic.
         let topic = retry_topics::origin(topic.unwrap_or_default(), group);
         Some((topic, Destination::of_topic(&pops.core, group, topic)))
@@ -176,6 +189,7 @@ impl Destination {
     fn of_topic(core: &Core, group: &str, topic: &str) -> Destination {
         let mut is_popped = false;
         core.offsets.for_each_of(group, topic, |_, progress| is_popped |= progress.is_popped());
+
         if retry_topics::kind_of(topic) != 0 || !core.offsets.has_any(group, topic) {
             Destination::DeadLetters
         } else if !is_popped {
@@ -206,10 +220,12 @@ pub(super) fn read(core: &Core, queue: &Arc<Queue>, range: Range<i64>) -> Result
             Err(error) if is_archive_error(&error) => break,
             Err(error) => return Err(error.to_string()),
         };
+
         let next_offset = if record.is_some() { offset + 1 } else { after_missing(&core.store, queue, offset) };
         if record.is_none() && next_offset == offset + 1 && offset >= queue.min_offset() {
             tracing::warn!(?queue, offset, "skipping a retry that cannot be read");
         }
+
         bytes += record.as_ref().map_or(0, Bytes::len);
         steps.push(Step { record, next_offset });
         offset = next_offset;
@@ -235,7 +251,8 @@ fn stage(
     let queue = match Destination::of(pops, group, &text) {
         None => return Ok(None),
         Some((topic, Destination::PopRetries)) => {
-            let (topic, group) = (topic.to_owned(), group.to_owned());
+            let topic = topic.to_owned();
+            let group = group.to_owned();
             let id = PopId { topic, group, queue_id: 0, start_offset: 0, pop_time_ms: core.now_ms() };
             // The failed attempt was counted when the message was sent back.
             return retry::stage(pops, staging, &id, &view, false).map(Some);
@@ -254,6 +271,8 @@ fn stage(
             queue
         }
     };
+
     let text = properties::changed(&text, &[(name::DELAY, None)]);
-    staging.put(&queue, &NewMessage::again(&view, &[&text])).map(Some).map_err(|error| error.to_string())
+    let slot = staging.put(&queue, &NewMessage::again(&view, &[&text])).map_err(|error| error.to_string())?;
+    Ok(Some(slot))
 }

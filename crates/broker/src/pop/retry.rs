@@ -29,17 +29,21 @@ pub(super) fn reads_v1(config: &BrokerConfig) -> bool {
 pub(super) fn queues(pops: &PopTerm, group: &str, origin: &str) -> Vec<Arc<Queue>> {
     let core = &*pops.core;
     let config = &core.settings().broker;
-    let reads_v1 = reads_v1(config);
-    let names = [V1, V2].into_iter().filter(|kind| *kind == V2 || reads_v1).map(|kind| topic(kind, group, origin));
-    // A crash may have left the messages without their topic.
-    let there = names.filter(|name| core.store.queue(name, 0).is_some() || core.topics.get(name).is_some());
+    let kinds: &[_] = if reads_v1(config) { &[V1, V2] } else { &[V2] };
+
     let mut queues = Vec::new();
-    for name in there {
-        // It may also have left them in queues that the topic does not have yet.
-        let last = config.use_separate_retry_queue.then(|| core.store.queues_of(&name).pop()).flatten();
-        let Some(topic) = topic_with_queue(pops, group, &name, last.map_or(0, |queue| queue.queue_id)) else {
+    for &kind in kinds {
+        let name = topic(kind, group, origin);
+        // A crash may have left the messages without their topic.
+        let exists = core.store.queue(&name, 0).is_some() || core.topics.get(&name).is_some();
+        if !exists {
             continue;
-        };
+        }
+
+        // A crash may also have left them in queues that the topic does not have yet.
+        let last_queue = if config.use_separate_retry_queue { core.store.queues_of(&name).pop() } else { None };
+        let last_id = last_queue.map_or(0, |queue| queue.queue_id);
+        let Some(topic) = topic_with_queue(pops, group, &name, last_id) else { continue };
         let ids = 0..topic.readable_count() as i32;
         queues.extend(ids.filter_map(|id| topic.queue(&core.store, id).cloned()));
     }
@@ -54,10 +58,13 @@ fn topic_with_queue(pops: &PopTerm, group: &str, name: &str, queue_id: i32) -> O
     if queue_id < known_count {
         return known;
     }
+
     let count = queue_id.saturating_add(1).min(QUEUES_MAX);
     // Start the group at offset 0, so that it finds these retries if it switches to pull.
-    (known_count..count)
-        .for_each(|id| pops.cursor(&core.offsets, group, name, id).begin(&core.offsets, 0, core.now_ms()));
+    for id in known_count..count {
+        pops.cursor(&core.offsets, group, name, id).begin(&core.offsets, 0, core.now_ms());
+    }
+
     core.topics.create_for_group(name, count, 0, core.now_ms())?;
     let topic = core.topics.grow(name, count, core.now_ms());
     core.topics_changed();
@@ -77,6 +84,7 @@ pub(super) fn stage(
     let kind = match kind_of(&id.topic) {
         0 if config.enable_retry_topic_v2 => V2,
         0 => V1,
+        // A retry stays in its retry topic.
         _ => 0,
     };
     let queue_id = if config.use_separate_retry_queue { id.queue_id.min(QUEUES_MAX - 1) } else { 0 };
@@ -84,11 +92,13 @@ pub(super) fn stage(
     let queue = topic_with_queue(pops, &id.group, &name, queue_id)
         .and_then(|_| pops.core.queue_for_redelivery(&name, queue_id))
         .ok_or("cannot create the retry topic")?;
+
     let retained = properties::changed(&view.properties(), &SPENT.map(|name| (name, None)));
     let mut added = properties::encode([(name::ORIGIN_GROUP, &*id.group)]);
     if Properties(&retained).get(name::FIRST_POP_TIME).is_none() {
         properties::append(&mut added, name::FIRST_POP_TIME, &id.pop_time_ms.to_string());
     }
+
     let mut put = |pieces: &[&str]| {
         let message = NewMessage {
             sys_flag: view.sys_flag & !sys_flag::INNER_BATCH,
@@ -121,6 +131,7 @@ pub(super) fn under_origin(stored: &Bytes, view: &RecordView<'_>, origin: &str, 
         body: &[],
         properties: &[&text],
     };
+
     let mut bytes = Vec::new();
     record::encode(&parts, &mut bytes).ok()?;
     let RecordView { queue_offset, log_offset, store_timestamp_ms, .. } = *view;

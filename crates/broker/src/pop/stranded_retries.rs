@@ -48,11 +48,13 @@ impl StrandedRetries {
             self.searched_ms = core.now_ms();
             self.search(pops);
         }
+
+        // A topic that has nothing left to move is dropped until the next search.
         let mut outcome = Ok(());
         self.found.retain(|(group, name), to| {
             let mut has_moved = false;
             for queue in core.store.queues_of(name) {
-                match move_queue(pops, (group, &queue), *to, log_end) {
+                match move_queue(pops, group, &queue, *to, log_end) {
                     Ok(count) => has_moved |= count > 0,
                     Err(reason) => outcome = Err(reason),
                 }
@@ -63,19 +65,30 @@ impl StrandedRetries {
     }
 
     fn search(&mut self, pops: &PopTerm) {
-        let core = &*pops.core;
         self.found.clear();
+        self.search_v1_topics(&pops.core);
+        self.search_pulling_groups(pops);
+    }
+
+    /// Finds the V1 retry topics of the groups that have popped without reading them.
+    fn search_v1_topics(&mut self, core: &Core) {
         for group in std::mem::take(&mut self.poppers) {
             let is_v1 = |name: &String| retry_topics::kind_of(name) == V1 && retry_topics::origin(name, &group) != name;
             for name in core.offsets.topics_of(&group).into_iter().filter(is_v1) {
                 self.found.insert((group.to_string(), name), Destination::PopRetriesV2);
             }
         }
+    }
+
+    /// Finds the pop retry topics of the groups that pull their topic again.
+    fn search_pulling_groups(&mut self, pops: &PopTerm) {
+        let core = &*pops.core;
         for (group, members) in pops.consumers.clients.all_consumers() {
             let pull_retries = names::retry_topic(&group);
             if members.subscription(&pull_retries).is_none() || core.topics.get(&pull_retries).is_none() {
                 continue;
             }
+
             for subscription in members.subscriptions() {
                 let topic = subscription.data.topic.as_str();
                 for name in [V1, V2].map(|kind| retry_topics::topic(kind, &group, topic)) {
@@ -93,10 +106,13 @@ impl StrandedRetries {
 /// Whether the group has pulled the topic at this broker, and has popped none of its queues since.
 fn only_pulls(core: &Core, group: &str, topic: &str) -> bool {
     let count = core.topics.get(topic).map_or(0, |topic| topic.config.read_queue_nums);
-    let (mut is_pulled, mut is_popped) = (false, false);
+    let mut is_pulled = false;
+    let mut is_popped = false;
     core.offsets.for_each_of(group, topic, |queue_id, progress| {
-        is_pulled |= queue_id < count && progress.pulled_max().is_some();
-        is_popped |= queue_id < count && progress.is_popped();
+        if queue_id < count {
+            is_pulled |= progress.pulled_max().is_some();
+            is_popped |= progress.is_popped();
+        }
     });
     is_pulled && !is_popped
 }
@@ -104,16 +120,22 @@ fn only_pulls(core: &Core, group: &str, topic: &str) -> bool {
 /// Moves some of the group's unread messages, and returns how many it has passed.
 fn move_queue(
     pops: &PopTerm,
-    (group, queue): (&str, &Arc<Queue>),
+    group: &str,
+    queue: &Arc<Queue>,
     to: Destination,
     log_end: &mut i64,
 ) -> Result<usize, String> {
     let core = &*pops.core;
     // Without an offset, the queue may be that of another group whose names yield the same retry topic.
     let has_unread = core.offsets.get(group, &queue.topic, queue.queue_id).is_some_and(|at| at < queue.max_offset());
-    if !has_unread || to == Destination::PopRetriesV2 && retry::reads_v1(&core.settings().broker) {
+    if !has_unread {
         return Ok(0);
     }
+    // The setting may have changed since the search.
+    if to == Destination::PopRetriesV2 && retry::reads_v1(&core.settings().broker) {
+        return Ok(0);
+    }
+
     let cursor = pops.cursor(&core.offsets, group, &queue.topic, queue.queue_id);
     // A purge deletes the queue before the offsets, so the cursor may already be that of the queue's successor.
     if queue.is_deleted() {
@@ -123,8 +145,10 @@ fn move_queue(
     let Some(from) = cursor.with(|state| state.next) else { return Ok(0) };
     let first = from.max(queue.min_offset());
     let end = core.store.visible_end(queue).map_err(|error| error.to_string())?;
+
     let passed = pull_retries::read(core, queue, first..end)?;
-    let (mut staging, mut slots) = (core.store.staging().for_stored(), Vec::new());
+    let mut staging = core.store.staging().for_stored();
+    let mut slots = Vec::new();
     for record in passed.iter().filter_map(|step| step.record.as_ref()) {
         slots.extend(stage(pops, &mut staging, (group, queue), record, to)?);
     }
@@ -132,7 +156,9 @@ fn move_queue(
         worker::append(pops, &mut staging, &slots)?;
         *log_end = core.store.log_max_offset();
     }
+
     cursor.with(|state| {
+        // A reset or a consumer may have moved the cursor in the meantime.
         if state.next == Some(from) {
             state.move_to(passed.last().map_or(first, |step| step.next_offset));
         }
@@ -155,24 +181,38 @@ fn stage(
     }
 
     let text = view.properties();
-    let is_own = match [name::ORIGIN_GROUP, name::FIRST_POP_TIME, name::RETRY_TOPIC].map(|it| Properties(&text).get(it))
-    {
-        [Some(owner), ..] => owner == group,
-        // Only the retries of a pulling group name their topic and were never popped.
-        [None, first_pop, first_topic] => first_pop.is_some() || first_topic.is_none(),
-    };
-    if !is_own {
+    if !may_be_of_group(group, Properties(&text)) {
         return Ok(None);
     }
+
     let topic = retry_topics::origin(&source.topic, group);
     if to == Destination::PopRetriesV2 {
-        let (topic, group, queue_id) = (topic.to_owned(), group.to_owned(), source.queue_id);
-        let id = PopId { topic, group, queue_id, start_offset: 0, pop_time_ms: core.now_ms() };
+        let id = PopId {
+            topic: topic.to_owned(),
+            group: group.to_owned(),
+            queue_id: source.queue_id,
+            start_offset: 0,
+            pop_time_ms: core.now_ms(),
+        };
         return retry::stage(pops, staging, &id, &view, false).map(Some);
     }
+
     let queue = redelivery::destination(core, &names::retry_topic(group), 0).ok_or("the retry topic was deleted")?;
     let named = properties::changed(&text, &[(name::RETRY_TOPIC, Some(topic))]);
     let mut put = |text: &str| staging.put(&queue, &NewMessage::again(&view, &[text]));
     // If the properties become too long, the consumer gets the message under the name of the retry topic.
-    put(&named).or_else(|_| put(&text)).map(Some).map_err(|error| error.to_string())
+    let slot = put(&named).or_else(|_| put(&text)).map_err(|error| error.to_string())?;
+    Ok(Some(slot))
+}
+
+/// Whether a message with these properties may be a pop retry of the group.
+fn may_be_of_group(group: &str, message_properties: Properties<'_>) -> bool {
+    if let Some(owner) = message_properties.get(name::ORIGIN_GROUP) {
+        return owner == group;
+    }
+
+    // Only the retries of a pulling group name their topic and were never popped.
+    let was_popped = message_properties.get(name::FIRST_POP_TIME).is_some();
+    let names_topic = message_properties.get(name::RETRY_TOPIC).is_some();
+    was_popped || !names_topic
 }
