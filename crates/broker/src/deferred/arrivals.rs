@@ -9,30 +9,40 @@ use std::collections::VecDeque;
 const STEPS: i64 = 1024;
 const STEP_MS_MIN: i64 = 100;
 
-/// Pairs of a queue end and the time by which it was reached. Both ascend, with at most one pair for each step of the
-/// delay.
+/// Both the ends and the times ascend, with at most one arrival for each step of the delay.
 #[derive(Debug, Default)]
-pub(super) struct Arrivals(VecDeque<(i64, i64)>);
+pub(super) struct Arrivals(VecDeque<Arrival>);
+
+/// A queue end, and the time by which the queue had reached it.
+#[derive(Debug)]
+struct Arrival {
+    end: i64,
+    by_ms: i64,
+}
 
 impl Arrivals {
     /// Records that the messages before offset `end` have arrived.
     pub(super) fn note(&mut self, end: i64, now_ms: i64, delay_ms: i64) {
         let step_ms = (delay_ms / STEPS).max(STEP_MS_MIN);
         let by_ms = (now_ms / step_ms + 1).saturating_mul(step_ms);
-        // Entries with later times were recorded before the clock was set back.
-        self.0.truncate(self.0.partition_point(|(_, noted_ms)| *noted_ms < by_ms));
-        if self.0.back().is_none_or(|(last, _)| *last < end) {
-            self.0.push_back((end, by_ms));
+
+        // Arrivals with later times were recorded before the clock was set back.
+        let earlier_count = self.0.partition_point(|arrival| arrival.by_ms < by_ms);
+        self.0.truncate(earlier_count);
+        if self.0.back().is_none_or(|last| last.end < end) {
+            self.0.push_back(Arrival { end, by_ms });
         }
-        // Of the entries that are due, the last covers all.
-        while self.0.get(1).is_some_and(|(_, noted_ms)| noted_ms.saturating_add(delay_ms) <= now_ms) {
+
+        // Of the arrivals that are due, the last covers all.
+        while self.0.get(1).is_some_and(|second| second.by_ms.saturating_add(delay_ms) <= now_ms) {
             self.0.pop_front();
         }
     }
 
     /// The time by which the message at `offset` had arrived; `None` if it is not recorded yet.
     pub(super) fn by_ms(&self, offset: i64) -> Option<i64> {
-        self.0.get(self.0.partition_point(|(end, _)| *end <= offset)).map(|(_, by_ms)| *by_ms)
+        let index = self.0.partition_point(|arrival| arrival.end <= offset);
+        self.0.get(index).map(|arrival| arrival.by_ms)
     }
 }
 

@@ -21,12 +21,15 @@ pub(crate) fn destination(core: &Core, topic: &str, queue_id: i32) -> Option<Arc
     let Some(known) = core.topics.get(topic) else {
         return if is_deleted(core, topic) { None } else { core.queue_for_redelivery(topic, queue_id) };
     };
+
     // A queue that is written but not read yet keeps its messages, as it does those of producers.
     if queue_id < known.config.write_queue_nums && !is_group_topic(topic) {
         return core.queue_for_redelivery(topic, queue_id);
     }
+
     let counts = [known.config.read_queue_nums, known.config.write_queue_nums];
-    let queue_id = match counts.into_iter().filter(|count| *count > 0).min() {
+    let usable_count = counts.into_iter().filter(|count| *count > 0).min();
+    let queue_id = match usable_count {
         // The broker reads every queue of its own topics, and a pop checkpoint must stay in the same queue as its acks.
         Some(count) if queue_id >= count && !core.topics.system.contains(topic) => queue_id % count,
         _ => queue_id,

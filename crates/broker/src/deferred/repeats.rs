@@ -71,14 +71,19 @@ impl EarlierDeliveries {
         if !self.may_contain(core, waiting) {
             return Ok(false);
         }
+
         let text = waiting.properties();
-        let topic = topic.or_else(|| Properties(&text).get(name::REAL_TOPIC));
-        let (Some(topic), Some(key)) = (topic, Properties(&text).get(name::UNIQ_KEY)) else { return Ok(false) };
-        let range = if is_copy(waiting) { 0 } else { waiting.log_offset }..self.log_end;
-        let found = match core.settings().store.message_index_enable {
-            true => core.store.indexed_offsets(topic, key, RECORDS_MAX, 0..=i64::MAX)?,
-            false => self.scanned_offsets(core, topic, key, range.start)?,
+        let Some(topic) = topic.or_else(|| Properties(&text).get(name::REAL_TOPIC)) else { return Ok(false) };
+        let Some(key) = Properties(&text).get(name::UNIQ_KEY) else { return Ok(false) };
+
+        let log_start = if is_copy(waiting) { 0 } else { waiting.log_offset };
+        let found = if core.settings().store.message_index_enable {
+            core.store.indexed_offsets(topic, key, RECORDS_MAX, 0..=i64::MAX)?
+        } else {
+            self.scanned_offsets(core, topic, key, log_start)?
         };
+
+        let range = log_start..self.log_end;
         for log_offset in found.into_iter().filter(|log_offset| range.contains(log_offset)) {
             let Some(record) = read(core, log_offset)? else { continue };
             if RecordView::parse(&record).is_ok_and(|stored| stored.topic == topic && is_same(&stored, waiting)) {
@@ -101,6 +106,7 @@ impl EarlierDeliveries {
             }
             scan.log_start = log_start;
         }
+
         let hash = java_hash(key);
         let matching = scan.deliveries.range((hash, 0)..=(hash, i64::MAX));
         Ok(matching.rev().take(RECORDS_MAX).map(|(_, log_offset)| *log_offset).collect())
@@ -111,15 +117,18 @@ impl Scan {
     /// Adds the messages at these offsets of a queue that have waited in a system topic.
     fn read(&mut self, core: &Core, queue: &Arc<Queue>, offsets: Range<i64>) -> io::Result<()> {
         for from in offsets.clone().step_by(CHUNK_ENTRIES as usize) {
-            for entry in core.store.local_entries(queue, from, CHUNK_ENTRIES.min(offsets.end - from) as usize)? {
+            let count = CHUNK_ENTRIES.min(offsets.end - from) as usize;
+            for entry in core.store.local_entries(queue, from, count)? {
                 let Some(record) = read(core, entry.log_offset)? else { continue };
                 let Ok(view) = RecordView::parse(&record) else { continue };
                 let text = view.properties();
+
                 // RocketMQ removes the real topic from a timer message.
                 let has_waited =
-                    Properties(&text).iter().any(|it| matches!(it.0, name::REAL_TOPIC | name::TIMER_OUT_MS));
-                let key = Properties(&text).get(name::UNIQ_KEY).filter(|_| has_waited);
-                self.deliveries.extend(key.map(|key| (java_hash(key), entry.log_offset)));
+                    Properties(&text).iter().any(|(name, _)| matches!(name, name::REAL_TOPIC | name::TIMER_OUT_MS));
+                if has_waited && let Some(key) = Properties(&text).get(name::UNIQ_KEY) {
+                    self.deliveries.insert((java_hash(key), entry.log_offset));
+                }
             }
         }
         Ok(())
@@ -129,8 +138,9 @@ impl Scan {
 /// The record at a log offset, unless it has expired.
 fn read(core: &Core, log_offset: i64) -> io::Result<Option<Bytes>> {
     match core.store.local_record(log_offset) {
+        Ok(record) => Ok(Some(record)),
         Err(ReadError::Io(error)) => Err(error),
-        record => Ok(record.ok()),
+        Err(_) => Ok(None),
     }
 }
 
@@ -153,7 +163,8 @@ fn is_copy(waiting: &RecordView<'_>) -> bool {
 
 fn is_same(one: &RecordView<'_>, other: &RecordView<'_>) -> bool {
     let origin = |view: &RecordView<'_>| (view.born_timestamp_ms, view.born_host, view.flag);
-    let texts = [one.properties(), other.properties()];
-    let is_equal = |name| Properties(&texts[0]).get(name) == Properties(&texts[1]).get(name);
+    let one_text = one.properties();
+    let other_text = other.properties();
+    let is_equal = |name| Properties(&one_text).get(name) == Properties(&other_text).get(name);
     origin(one) == origin(other) && one.body == other.body && IDENTIFYING.into_iter().all(is_equal)
 }

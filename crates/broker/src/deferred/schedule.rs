@@ -18,9 +18,7 @@ use raptormq_protocol::body::{DataVersion, DelayOffsetSerializeWrapper};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_store::{
-    NewMessage, PutStatus, Queue, QueueEntry, QueueNameError, ReadError, Slot, Staging, Store, parse_delay_levels,
-};
+use raptormq_store::{NewMessage, PutStatus, Queue, QueueEntry, ReadError, Slot, Staging, Store, parse_delay_levels};
 
 use super::arrivals::Arrivals;
 use super::repeats::{self, EarlierDeliveries};
@@ -81,7 +79,7 @@ impl Level {
             delay_ms,
             queue,
             offset: offset.into(),
-            durable: Mutex::new(DurableOffset { offset, next: None, last: None }),
+            durable: Mutex::new(DurableOffset::new(offset)),
             arrivals: Mutex::default(),
             is_persisted: persisted.is_some().into(),
             next: OnceLock::new(),
@@ -99,8 +97,10 @@ impl Level {
         if queued_ms <= now_ms {
             return None;
         }
-        let came_ms = self.arrivals.lock().by_ms(offset).unwrap_or(now_ms);
-        Some(queued_ms.min(came_ms.saturating_add(self.delay_ms))).filter(|due_ms| *due_ms > now_ms)
+
+        let arrived_ms = self.arrivals.lock().by_ms(offset).unwrap_or(now_ms);
+        let due_ms = queued_ms.min(arrived_ms.saturating_add(self.delay_ms));
+        (due_ms > now_ms).then_some(due_ms)
     }
 }
 
@@ -116,23 +116,44 @@ pub(crate) struct Due {
 #[derive(Clone, Copy, Debug)]
 struct DurableOffset {
     offset: i64,
-    /// Pairs of an offset and the log offset at which it becomes durable: the next pair, and the newest.
-    next: Option<(i64, i64)>,
-    last: Option<(i64, i64)>,
+    /// The offset that becomes durable next. It is kept while newer ones arrive, so that a busy level makes progress.
+    next: Option<UnflushedOffset>,
+    /// The newest offset.
+    last: Option<UnflushedOffset>,
+}
+
+/// An offset of a level that becomes durable when the log is flushed up to `log_end`.
+#[derive(Clone, Copy, Debug)]
+struct UnflushedOffset {
+    offset: i64,
+    log_end: i64,
 }
 
 impl DurableOffset {
+    fn new(offset: i64) -> DurableOffset {
+        DurableOffset { offset, next: None, last: None }
+    }
+
     fn advance(&mut self, flushed: i64) {
-        let is_safe = |waiting: Option<(i64, i64)>| waiting.filter(|(_, log_end)| *log_end <= flushed);
-        if let Some((offset, _)) = is_safe(self.last) {
-            *self = DurableOffset { offset, next: None, last: None };
-        } else if let Some((offset, _)) = is_safe(self.next) {
-            *self = DurableOffset { offset, next: self.last, last: self.last };
+        debug_assert_eq!(
+            self.next.is_some(),
+            self.last.is_some(),
+            "a level with unflushed offsets has a next and a last"
+        );
+        if let Some(last) = self.last
+            && last.log_end <= flushed
+        {
+            *self = DurableOffset::new(last.offset);
+        } else if let Some(next) = self.next
+            && next.log_end <= flushed
+        {
+            self.offset = next.offset;
+            self.next = self.last;
         }
     }
 
     fn note(&mut self, offset: i64, log_end: i64) {
-        self.last = Some((offset, log_end));
+        self.last = Some(UnflushedOffset { offset, log_end });
         self.next = self.next.or(self.last);
     }
 }
@@ -170,12 +191,16 @@ impl Schedule {
     ) -> Result<Schedule, StartError> {
         let delays = parse_delay_levels(&settings.store.message_delay_level)?;
         let mut was_corrected = false;
-        let level = |(number, delay_ms): (i32, i64)| -> Result<Level, QueueNameError> {
+        let mut levels = Vec::new();
+        for (number, delay_ms) in (1..).zip(delays) {
             let queue = store.queue_or_create(names::SCHEDULE_TOPIC, number - 1)?;
             let offset = persisted.offset_table.get(&number).copied();
             let level = Level::new(queue, delay_ms, offset);
+
             let corrected = level.offset.load(Ordering::Relaxed);
-            if let Some(offset) = offset.filter(|offset| *offset != corrected) {
+            if let Some(offset) = offset
+                && offset != corrected
+            {
                 tracing::error!(
                     level = number,
                     offset,
@@ -184,15 +209,16 @@ impl Schedule {
                 );
                 was_corrected = true;
             }
-            Ok(level)
-        };
-        let levels: Vec<Level> = (1..).zip(delays).map(level).collect::<Result<_, _>>()?;
-        let count = levels.len();
-        let is_other = |number: i32| usize::try_from(number).is_ok_and(|number| number > count);
+            levels.push(level);
+        }
+
         let mut version = persisted.data_version.unwrap_or_default();
         if version.timestamp == 0 {
             version.timestamp = now_ms;
         }
+
+        let count = levels.len();
+        let is_other = |number: i32| usize::try_from(number).is_ok_and(|number| number > count);
         let schedule = Schedule {
             levels,
             unconfigured: OnceLock::new(),
@@ -218,6 +244,8 @@ impl Schedule {
                 let persisted = self.others.iter().find(|(number, _)| number - 1 == queue.queue_id);
                 Box::new(Level::new(Arc::clone(&queue), UNKNOWN_DELAY_MS, persisted.map(|(_, offset)| *offset)))
             };
+
+            // The walk along the list appends the level if the list lacks it.
             let mut level = self.unconfigured.get_or_init(new);
             while level.queue.queue_id != queue.queue_id {
                 level = level.next.get_or_init(new);
@@ -233,8 +261,8 @@ impl Schedule {
 
     /// The level with that number, capped at the highest one; `None` for no delay.
     pub(crate) fn delay(&self, wanted: i32) -> Option<Delay<'_>> {
-        let position = usize::try_from(wanted).ok()?.min(self.levels.len()).checked_sub(1)?;
-        let level = &self.levels[position];
+        let number = usize::try_from(wanted).ok()?.min(self.levels.len());
+        let level = &self.levels[number.checked_sub(1)?];
         let is_other = level.number != wanted;
         Some(Delay { delay_ms: level.delay_ms, queue: &level.queue, level: level.number, is_other })
     }
@@ -246,7 +274,8 @@ impl Schedule {
 
     /// For each level that has had messages: its number, its first undelivered offset, and the end of its queue.
     pub(crate) fn status(&self) -> impl Iterator<Item = (i32, i64, i64)> {
-        let used = self.all().filter(|it| it.is_persisted.load(Ordering::Relaxed) || it.queue.max_offset() > 0);
+        let used =
+            self.all().filter(|level| level.is_persisted.load(Ordering::Relaxed) || level.queue.max_offset() > 0);
         used.map(|level| (level.number, level.offset.load(Ordering::Relaxed), level.queue.max_offset()))
     }
 
@@ -289,6 +318,7 @@ impl Schedule {
             reached.map(|(offsets, _)| offsets)
         };
         drop(pending);
+
         if let Some(offsets) = reached {
             self.copy_from_master(&offsets);
         }
@@ -298,11 +328,13 @@ impl Schedule {
         for level in self.all() {
             let Some(offset) = master.offset_table.get(&level.number) else { continue };
             let is_moved = level.offset.swap(*offset, Ordering::AcqRel) != *offset;
-            *level.durable.lock() = DurableOffset { offset: *offset, next: None, last: None };
-            if !level.is_persisted.swap(true, Ordering::Relaxed) || is_moved {
+            *level.durable.lock() = DurableOffset::new(*offset);
+            let was_persisted = level.is_persisted.swap(true, Ordering::Relaxed);
+            if is_moved || !was_persisted {
                 self.dirty.store(true, Ordering::Release);
             }
         }
+
         if let Some(version) = master.data_version {
             *self.version.lock() = version;
         }
@@ -315,7 +347,7 @@ impl Schedule {
             let offset = known.unwrap_or_default();
             level.offset.store(offset, Ordering::Release);
             level.is_persisted.store(known.is_some(), Ordering::Relaxed);
-            *level.durable.lock() = DurableOffset { offset, next: None, last: None };
+            *level.durable.lock() = DurableOffset::new(offset);
         }
         self.dirty.store(true, Ordering::Release);
     }
@@ -324,8 +356,9 @@ impl Schedule {
     pub(crate) fn clamp_to_queues(&self) {
         for level in self.all() {
             let offset = level.queue.max_offset();
-            if level.offset.fetch_min(offset, Ordering::AcqRel) > offset {
-                *level.durable.lock() = DurableOffset { offset, next: None, last: None };
+            let old_offset = level.offset.fetch_min(offset, Ordering::AcqRel);
+            if old_offset > offset {
+                *level.durable.lock() = DurableOffset::new(offset);
                 self.dirty.store(true, Ordering::Release);
             }
             *level.arrivals.lock() = Arrivals::default();
@@ -337,8 +370,9 @@ impl Schedule {
         for level in self.all() {
             let Some(offset) = slave.offset_table.get(&level.number).copied() else { continue };
             let offset = offset.min(level.queue.max_offset());
-            if level.offset.fetch_max(offset, Ordering::AcqRel) < offset {
-                *level.durable.lock() = DurableOffset { offset, next: None, last: None };
+            let old_offset = level.offset.fetch_max(offset, Ordering::AcqRel);
+            if old_offset < offset {
+                *level.durable.lock() = DurableOffset::new(offset);
                 level.is_persisted.store(true, Ordering::Relaxed);
                 self.dirty.store(true, Ordering::Release);
             }
@@ -348,9 +382,12 @@ impl Schedule {
     /// Returns a batch of due messages from each level, for other brokers. A level stops at a message for a compacted
     /// topic, whose key must stay in its queue. Waits for the disk.
     pub(crate) fn due(&self, core: &Core) -> Vec<Due> {
-        let (store, now_ms, mut due) = (&core.store, core.now_ms(), Vec::new());
+        let store = &core.store;
+        let now_ms = core.now_ms();
         let must_stay =
             |record: &[u8]| RecordView::parse(record).is_ok_and(|view| repeats::is_for_compacted_topic(core, &view));
+
+        let mut due = Vec::new();
         for level in self.all() {
             let from = level.offset.load(Ordering::Acquire).max(level.queue.min_offset());
             level.arrivals.lock().note(level.queue.max_offset(), now_ms, level.delay_ms);
@@ -361,6 +398,7 @@ impl Schedule {
                     continue;
                 }
             };
+
             for (offset, entry) in (from..).zip(entries) {
                 if level.waits_until(store, offset, &entry, now_ms).is_some() {
                     break;
@@ -370,7 +408,7 @@ impl Schedule {
                     Ok(record) if must_stay(&record) => break,
                     Ok(record) => Some(record),
                     Err(ReadError::Io(_)) => break,
-                    // It is no longer in the commit log.
+                    // The record is no longer in the commit log.
                     Err(_) => None,
                 };
                 due.push(Due { level: level.number, offset, record });
@@ -389,9 +427,11 @@ impl Schedule {
     /// Records that a level has delivered everything before `offset`, with the log ending at `log_end`.
     fn move_to(&self, level: &Level, offset: i64, log_end: i64, now_ms: i64) {
         let is_moved = level.offset.swap(offset, Ordering::AcqRel) != offset;
-        if level.is_persisted.swap(true, Ordering::Relaxed) && !is_moved {
+        let was_persisted = level.is_persisted.swap(true, Ordering::Relaxed);
+        if was_persisted && !is_moved {
             return;
         }
+
         level.durable.lock().note(offset, log_end);
         let moves = self.moves.fetch_add(1, Ordering::Relaxed) + 1;
         if moves.is_multiple_of(self.version_step) {
@@ -425,8 +465,11 @@ impl Deliverer {
 
     /// Delivers a batch of due messages from each level. Returns when to call again, which is `now_ms` if more are due.
     pub(crate) fn step(&mut self, deferred: &Deferred, now_ms: i64) -> i64 {
-        let levels = deferred.schedule.all();
-        levels.map(|level| self.step_level(deferred, level, now_ms)).min().unwrap_or(i64::MAX)
+        let mut next_ms = i64::MAX;
+        for level in deferred.schedule.all() {
+            next_ms = next_ms.min(self.step_level(deferred, level, now_ms));
+        }
+        next_ms
     }
 
     fn step_level(&mut self, deferred: &Deferred, level: &Level, now_ms: i64) -> i64 {
@@ -435,6 +478,7 @@ impl Deliverer {
         if from >= level.queue.max_offset() {
             return i64::MAX;
         }
+
         // Read the clock after the queue's end offset, so that no message counts as older than it is.
         level.arrivals.lock().note(level.queue.max_offset(), core.now_ms(), level.delay_ms);
         let entries = match core.store.entries(&level.queue, from, STEP_COUNT_MAX) {
@@ -444,18 +488,24 @@ impl Deliverer {
                 return now_ms + RETRY_MS;
             }
         };
+
         self.staging.clear();
         self.last = None;
         let mut staged: Vec<(i64, Slot)> = Vec::with_capacity(entries.len());
-        let (mut end, mut next_ms) = (from, now_ms);
+        let mut end = from;
+        let mut next_ms = now_ms;
         let carries_before = core.store.carries_before();
         let is_carried = |entry: &QueueEntry| entry.log_offset < carries_before;
         for entry in &entries {
             let due_ms = level.waits_until(&core.store, end, entry, now_ms);
-            if let Some(due_ms) = due_ms.filter(|_| !(is_carried(entry) && timer::is_running(core))) {
-                next_ms = due_ms;
-                break;
+            if let Some(due_ms) = due_ms {
+                let moves_to_timer = is_carried(entry) && timer::is_running(core);
+                if !moves_to_timer {
+                    next_ms = due_ms;
+                    break;
+                }
             }
+
             match self.stage(deferred, entry, due_ms) {
                 Step::Staged(slot) => staged.push((end, slot)),
                 Step::Skipped => {}
@@ -469,25 +519,38 @@ impl Deliverer {
                 break;
             }
         }
+
         if !staged.is_empty() {
-            match entries.first().is_some_and(is_carried) {
-                true => redelivery::append_carried(deferred, &mut self.staging),
-                false => redelivery::append(deferred, &mut self.staging),
-            }
-            // Messages for a topic that is being deleted are dropped with it.
-            let is_done = |slot| matches!(self.staging.placed(slot).status, PutStatus::PutOk | PutStatus::QueueDeleted);
-            let rejected = staged.iter().find(|(_, slot)| !is_done(*slot));
-            if let Some((offset, _)) = rejected {
-                if !core.is_fenced() {
-                    tracing::error!(level = level.number, offset, "cannot store a due delayed message; will retry");
-                }
-                (end, next_ms) = (*offset, now_ms + RETRY_MS);
+            if entries.first().is_some_and(is_carried) {
+                redelivery::append_carried(deferred, &mut self.staging);
+            } else {
+                redelivery::append(deferred, &mut self.staging);
             }
         }
+        if let Some(offset) = self.first_rejected(&staged) {
+            if !core.is_fenced() {
+                tracing::error!(level = level.number, offset, "cannot store a due delayed message; will retry");
+            }
+            end = offset;
+            next_ms = now_ms + RETRY_MS;
+        }
+
         let watermarks = core.store.watermarks();
         deferred.schedule.move_to(level, end, watermarks.appended.value(), now_ms);
         level.durable.lock().advance(watermarks.flushed.value());
         next_ms
+    }
+
+    /// The offset in its level of the first staged message that the store has rejected.
+    fn first_rejected(&self, staged: &[(i64, Slot)]) -> Option<i64> {
+        for &(offset, slot) in staged {
+            // Messages for a topic that is being deleted are dropped with it.
+            let is_done = matches!(self.staging.placed(slot).status, PutStatus::PutOk | PutStatus::QueueDeleted);
+            if !is_done {
+                return Some(offset);
+            }
+        }
+        None
     }
 
     /// Stages the message of an entry for its destination queue, or for the timer if it waits until `due_ms`.
@@ -496,6 +559,7 @@ impl Deliverer {
         if entry.is_blank() {
             return Step::Skipped;
         }
+
         let log_offset = entry.log_offset;
         let record = match core.store.local_record(log_offset) {
             Ok(record) => record,
@@ -508,36 +572,53 @@ impl Deliverer {
                 return Step::Skipped;
             }
         };
-        let staged = RecordView::parse(&record).map_err(|error| error.to_string()).and_then(|view| {
-            if redelivery::is_of_earlier_topic(core, &view) {
-                return Ok(Step::Skipped);
-            }
-            match self.earlier.contains(core, &view, None) {
-                Ok(false) => {}
-                Ok(true) => return Ok(Step::Skipped),
-                Err(error) => {
-                    tracing::error!(log_offset, %error, "cannot search for a delayed message's delivery; will retry");
-                    return Ok(Step::Failed);
-                }
-            }
-            if let Some(due_ms) = due_ms {
-                // One that is too long for that keeps its file until it is due.
-                return Ok(
-                    timer::stage_delayed(deferred, &mut self.staging, &view, due_ms).map_or(Step::Failed, Step::Staged)
-                );
-            }
-            let text = view.properties();
-            let Some(queue) = self.queue(core, Properties(&text))? else { return Ok(Step::Skipped) };
-            let slot = self.staging.put(&queue, &NewMessage::again(&view, &[&text]));
-            slot.map(Step::Staged).map_err(|error| error.to_string())
-        });
-        match staged {
+
+        match self.stage_record(deferred, &record, log_offset, due_ms) {
             Ok(step) => step,
             Err(reason) => {
                 tracing::error!(log_offset, reason, "cannot deliver a delayed message; skipping it");
                 Step::Skipped
             }
         }
+    }
+
+    /// Like [`Deliverer::stage`], once the record is read. An error gives the reason why the message is skipped.
+    fn stage_record(
+        &mut self,
+        deferred: &Deferred,
+        record: &[u8],
+        log_offset: i64,
+        due_ms: Option<i64>,
+    ) -> Result<Step, String> {
+        let core = &*deferred.core;
+        let view = RecordView::parse(record).map_err(|error| error.to_string())?;
+        if redelivery::is_of_earlier_topic(core, &view) {
+            return Ok(Step::Skipped);
+        }
+
+        let is_delivered = match self.earlier.contains(core, &view, None) {
+            Ok(is_delivered) => is_delivered,
+            Err(error) => {
+                tracing::error!(log_offset, %error, "cannot search for a delayed message's delivery; will retry");
+                return Ok(Step::Failed);
+            }
+        };
+        if is_delivered {
+            return Ok(Step::Skipped);
+        }
+
+        if let Some(due_ms) = due_ms {
+            return match timer::stage_delayed(deferred, &mut self.staging, &view, due_ms) {
+                Ok(slot) => Ok(Step::Staged(slot)),
+                // A message that is too long for the timer keeps its file until it is due.
+                Err(_) => Ok(Step::Failed),
+            };
+        }
+
+        let text = view.properties();
+        let Some(queue) = self.queue(core, Properties(&text))? else { return Ok(Step::Skipped) };
+        let slot = self.staging.put(&queue, &NewMessage::again(&view, &[&text])).map_err(|error| error.to_string())?;
+        Ok(Step::Staged(slot))
     }
 
     /// The message's destination queue; `None` if its topic was deleted.
@@ -548,9 +629,14 @@ impl Deliverer {
         if matches!(topic, names::TRANS_HALF_TOPIC | names::SCHEDULE_TOPIC) {
             return Err(format!("sending to its destination {topic} is forbidden"));
         }
-        if let Some((_, queue)) = self.last.as_ref().filter(|(id, queue)| *id == queue_id && *queue.topic == *topic) {
+
+        if let Some((last_id, queue)) = &self.last
+            && *last_id == queue_id
+            && *queue.topic == *topic
+        {
             return Ok(Some(Arc::clone(queue)));
         }
+
         let queue = redelivery::destination(core, topic, queue_id);
         if queue.is_none() && !redelivery::is_deleted(core, topic) {
             return Err("cannot create its destination queue".to_owned());
