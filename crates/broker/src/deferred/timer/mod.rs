@@ -96,8 +96,11 @@ impl Timer {
         if let Some(wheel) = self.wheel.load_full() {
             return wheel.statistics();
         }
-        let queue = core.store.queue(TIMER_TOPIC, 0).filter(|_| core.settings().store.timer_wheel_enable);
-        let behind_count = queue.map_or(0, |queue| (queue.max_offset() - queue.min_offset()).max(0));
+
+        let behind_count = match core.store.queue(TIMER_TOPIC, 0) {
+            Some(queue) if core.settings().store.timer_wheel_enable => (queue.max_offset() - queue.min_offset()).max(0),
+            _ => 0,
+        };
         TimerStatistics { behind_count, ..TimerStatistics::default() }
     }
 
@@ -130,11 +133,14 @@ pub(crate) fn queue_end(core: &Core) -> i64 {
 /// The timer queue, and the properties that route a message from there to its destination after the slot `slot_ms`.
 pub(crate) fn routing(deferred: &Deferred, topic: &str, queue_id: i32, slot_ms: i64) -> Option<(Arc<Queue>, String)> {
     deferred.stats.events.timed(&deferred.core, &deferred.timer.options, topic, slot_ms);
+
     let mut text = String::with_capacity(64 + topic.len());
     properties::append(&mut text, name::TIMER_OUT_MS, &slot_ms.to_string());
     properties::append(&mut text, name::REAL_TOPIC, topic);
     properties::append(&mut text, name::REAL_QID, &queue_id.to_string());
-    Some((deferred.core.queue_for_redelivery(TIMER_TOPIC, 0)?, text))
+
+    let queue = deferred.core.queue_for_redelivery(TIMER_TOPIC, 0)?;
+    Some((queue, text))
 }
 
 /// The queue that a timer message is delivered to.
@@ -153,13 +159,16 @@ pub(crate) fn stage(
     message: &NewMessage<'_>,
     deliver_ms: i64,
 ) -> Result<Slot, PutError> {
-    let way = match deliver_ms > deferred.core.now_ms() {
-        true => routing(deferred, to.topic, to.queue_id, deferred.timer.options.slot_ms(deliver_ms)),
-        false => deferred.core.queue_for_redelivery(to.topic, to.queue_id).map(|queue| (queue, String::new())),
+    let route = if deliver_ms > deferred.core.now_ms() {
+        routing(deferred, to.topic, to.queue_id, deferred.timer.options.slot_ms(deliver_ms))
+    } else {
+        deferred.core.queue_for_redelivery(to.topic, to.queue_id).map(|queue| (queue, String::new()))
     };
-    let (queue, mut text) = way.ok_or(PutError::MessageIllegal)?;
+    let (queue, mut text) = route.ok_or(PutError::MessageIllegal)?;
+
     properties::append(&mut text, name::TIMER_DELIVER_MS, &deliver_ms.to_string());
-    staging.put(&queue, &NewMessage { properties: &[message.properties, &[text.as_str()]].concat(), ..*message })
+    let pieces = [message.properties, &[text.as_str()]].concat();
+    staging.put(&queue, &NewMessage { properties: &pieces, ..*message })
 }
 
 /// Whether the timer delivers what is staged for it now.
@@ -179,14 +188,16 @@ pub(crate) fn stage_delayed(
 ) -> Result<Slot, PutError> {
     let queue = deferred.core.queue_for_redelivery(TIMER_TOPIC, 0).ok_or(PutError::MessageIllegal)?;
     let slot_ms = deferred.timer.options.slot_ms(due_ms).to_string();
-    // The others would instruct the timer. They come from the producer, or from an earlier wait.
+
+    // The removed properties would instruct the timer. They come from the producer, or from an earlier wait.
     let changes = [
         (name::TIMER_OUT_MS, Some(slot_ms.as_str())),
         (name::TIMER_DEL_UNIQKEY, None),
         (name::TIMER_ROLL_TIMES, None),
         (REFERENCE_PROPERTY, None),
     ];
-    staging.put(&queue, &NewMessage::again(delayed, &[&properties::changed(&delayed.properties(), &changes)]))
+    let text = properties::changed(&delayed.properties(), &changes);
+    staging.put(&queue, &NewMessage::again(delayed, &[&text]))
 }
 
 /// A master's progress for its slaves: an offset of the timer topic and the read time. Every delivery that it covers is
@@ -206,13 +217,19 @@ pub(crate) fn take_progress(deferred: &Deferred, queue_offset: i64, read_ms: i64
 /// Brings a wheel that no thread serves or flushes up to its master's progress, as far as its buffer allows. The other
 /// records still count as waiting.
 pub(crate) fn catch_up_idle(deferred: &Deferred, wheel: &Wheel) -> std::io::Result<()> {
-    let (of_master, now_ms) = (*deferred.timer.of_master.lock(), deferred.core.now_ms());
+    let of_master = *deferred.timer.of_master.lock();
+    let now_ms = deferred.core.now_ms();
     wheel.follow(of_master, now_ms);
+
     loop {
-        match wheel.catch_up(&deferred.core.store, now_ms) {
-            Ok(true) => {}
-            Err(error) if error.kind() != std::io::ErrorKind::WouldBlock => return Err(error),
-            Ok(false) | Err(_) => return Ok(()),
+        let has_more = match wheel.catch_up(&deferred.core.store, now_ms) {
+            Ok(has_more) => has_more,
+            // The wheel's buffer is full.
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => false,
+            Err(error) => return Err(error),
+        };
+        if !has_more {
+            return Ok(());
         }
     }
 }

@@ -58,8 +58,9 @@ fn wait(deferred: &Deferred, time_ms: i64, timeout: Duration) {
 fn serve(deferred: &Deferred, wheel: Arc<Wheel>) -> io::Result<()> {
     deferred.timer.wheel.store(Some(Arc::clone(&wheel)));
     let shared =
-        Shared { deferred, wheel: &wheel, term: OnceLock::new(), earlier: OnceLock::new(), flusher: Arc::default() };
+        Shared { deferred, wheel: &wheel, terms: OnceLock::new(), earlier: OnceLock::new(), flusher: Arc::default() };
     *deferred.timer.flusher.lock() = Some(Arc::clone(&shared.flusher));
+
     std::thread::scope(|scope| {
         let _guard = StopGuard(&shared);
         std::thread::Builder::new().name("broker-wheel".to_owned()).spawn_scoped(scope, || shared.flush())?;
@@ -71,11 +72,18 @@ fn serve(deferred: &Deferred, wheel: Arc<Wheel>) -> io::Result<()> {
 struct Shared<'a> {
     deferred: &'a Deferred,
     wheel: &'a Arc<Wheel>,
-    /// Set before the first step as master: the broker's term and, with elections, the store's.
-    term: OnceLock<(Arc<TimerTerm>, Option<Arc<Term>>)>,
+    /// Set before the first step as master.
+    terms: OnceLock<Terms>,
     /// Set before the first delivery. An earlier wheel of the same term counts as an earlier run.
     earlier: OnceLock<EarlierDeliveries>,
     flusher: Arc<Alarm>,
+}
+
+/// The terms in which a wheel delivers.
+struct Terms {
+    of_broker: Arc<TimerTerm>,
+    /// The store has a term only with elections.
+    of_store: Option<Arc<Term>>,
 }
 
 /// Withdraws the wheel and ends the flushing, also after a panic.
@@ -83,9 +91,10 @@ struct StopGuard<'a>(&'a Shared<'a>);
 
 impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
-        if let Some((master, _)) = self.0.term.get() {
-            master.withdraw(self.0.wheel);
+        if let Some(terms) = self.0.terms.get() {
+            terms.of_broker.withdraw(self.0.wheel);
         }
+
         let timer = &self.0.deferred.timer;
         timer.wheel.store(None);
         timer.has_delivered.store(false, Ordering::Release);
@@ -101,20 +110,32 @@ impl Shared<'_> {
         let mut sample = (Instant::now(), wheel.statistics());
         let mut error_log = ErrorLog::default();
         let mut timeout = WAIT_IDLE;
-        // A shutdown waits for the current slot to finish.
-        while (deferred.timer.alarm.begin() || dequeue.is_within_slot() && error_log.0.is_none())
-            && !wheel.is_stale()
-            && !deferred.core.store.is_timer_outdated()
-        {
+        loop {
+            let is_stopped = !deferred.timer.alarm.begin();
+            // A shutdown waits for the current slot to finish, unless the steps are failing.
+            if is_stopped && (!dequeue.is_within_slot() || error_log.is_failing()) {
+                break;
+            }
+            if wheel.is_stale() || deferred.core.store.is_timer_outdated() {
+                break;
+            }
+
             let now_ms = deferred.core.now_ms();
             let Some(stepped) = self.step(&mut dequeue, now_ms) else { break };
             self.measure(&mut sample);
             if wheel.wants_flush() {
                 self.flusher.ring(i64::MIN);
             }
+
             match stepped {
-                Ok(true) => (timeout, error_log) = (WAIT_BUSY, ErrorLog::default()),
-                Ok(false) => wait(deferred, now_ms, std::mem::replace(&mut timeout, WAIT_IDLE)),
+                Ok(true) => {
+                    timeout = WAIT_BUSY;
+                    error_log = ErrorLog::default();
+                }
+                Ok(false) => {
+                    wait(deferred, now_ms, timeout);
+                    timeout = WAIT_IDLE;
+                }
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(error),
                 Err(error) => {
                     error_log.note(Err(error));
@@ -127,71 +148,98 @@ impl Shared<'_> {
 
     /// Runs one step in the broker's current role. Returns whether there is more to do; `None` if its term has ended.
     fn step(&self, dequeue: &mut Dequeue<'_>, now_ms: i64) -> Option<io::Result<bool>> {
-        let Shared { deferred, wheel, .. } = *self;
-        let follow = || {
-            let of_master = *deferred.timer.of_master.lock();
-            wheel.follow(of_master, now_ms);
+        let master = match self.terms.get() {
+            Some(terms) => Some(Arc::clone(&terms.of_broker)),
+            None => self.deferred.timer.current.get(),
         };
-        let mut deliver = |master: &Arc<TimerTerm>| {
-            // While the store is paused for a hand-over it has no term.
-            let store_term = deferred.core.store.term();
-            if !deferred.core.members.is_online() || store_term.is_none() && deferred.core.store.confirmed().is_some() {
-                // The slot cannot be finished now, so a shutdown must not wait for it.
-                return deferred.timer.alarm.begin().then_some(Ok(false));
-            }
-            self.term.get_or_init(|| {
-                follow();
-                deferred.timer.has_delivered.store(true, Ordering::Release);
-                master.wheel.store(Some(Arc::clone(wheel)));
-                (Arc::clone(master), store_term)
-            });
-            let config = &deferred.core.settings().store;
-            // RocketMQ stops its wheel in favor of its RocksDB engine, but here the wheel is the only one.
-            dequeue.stops_enqueue = config.timer_stop_enqueue && !config.timer_rocksdb_enable;
-            dequeue.stops_dequeue = config.timer_stop_dequeue;
-            let stepped = dequeue.step(self, now_ms);
-            deferred.timer.delivered_until_ms.store(dequeue.delivered_until_ms(), Ordering::Release);
-            Some(stepped)
-        };
-        let master = self.term.get().map(|(master, _)| Arc::clone(master)).or_else(|| deferred.timer.current.get());
-        master.and_then(|master| master.term.step(|| deliver(&master))).unwrap_or_else(|| {
-            self.term.get().is_none().then(|| {
-                follow();
-                wheel.catch_up(&deferred.core.store, now_ms)
-            })
-        })
+        if let Some(master) = master
+            && let Some(stepped) = master.term.step(|| self.deliver(&master, dequeue, now_ms))
+        {
+            return stepped;
+        }
+
+        // A wheel that has delivered must be loaded again, because its deliveries may be truncated.
+        if self.terms.get().is_some() {
+            return None;
+        }
+        self.follow_master(now_ms);
+        Some(self.wheel.catch_up(&self.deferred.core.store, now_ms))
     }
 
+    /// Like [`Shared::step`], while the broker's term is serving.
+    fn deliver(&self, master: &Arc<TimerTerm>, dequeue: &mut Dequeue<'_>, now_ms: i64) -> Option<io::Result<bool>> {
+        let core = &*self.deferred.core;
+        let timer = &self.deferred.timer;
+
+        // While the store is paused for a hand-over it has no term.
+        let store_term = core.store.term();
+        if !core.members.is_online() || (store_term.is_none() && core.store.confirmed().is_some()) {
+            // The slot cannot be finished now, so a shutdown must not wait for it.
+            let is_stopped = !timer.alarm.begin();
+            return if is_stopped { None } else { Some(Ok(false)) };
+        }
+
+        self.terms.get_or_init(|| {
+            self.follow_master(now_ms);
+            timer.has_delivered.store(true, Ordering::Release);
+            master.wheel.store(Some(Arc::clone(self.wheel)));
+            Terms { of_broker: Arc::clone(master), of_store: store_term }
+        });
+
+        let config = &core.settings().store;
+        // RocketMQ stops its wheel in favor of its RocksDB engine, but here the wheel is the only one.
+        dequeue.stops_enqueue = config.timer_stop_enqueue && !config.timer_rocksdb_enable;
+        dequeue.stops_dequeue = config.timer_stop_dequeue;
+
+        let stepped = dequeue.step(self, now_ms);
+        timer.delivered_until_ms.store(dequeue.delivered_until_ms(), Ordering::Release);
+        Some(stepped)
+    }
+
+    /// Gives the wheel the progress that a master last reported.
+    fn follow_master(&self, now_ms: i64) {
+        let of_master = *self.deferred.timer.of_master.lock();
+        self.wheel.follow(of_master, now_ms);
+    }
+
+    /// Updates the rates, if the last sample is [`RATE_SPAN`] old.
     fn measure(&self, (since, before): &mut (Instant, TimerStatistics)) {
         let span = since.elapsed();
-        if span >= RATE_SPAN {
-            let now = self.wheel.statistics();
-            let counts = [now.enqueued_count - before.enqueued_count, now.dequeued_count - before.dequeued_count];
-            *self.deferred.timer.rates.lock() = counts.map(|count| count as f32 / span.as_secs_f32());
-            (*since, *before) = (*since + span, now);
+        if span < RATE_SPAN {
+            return;
         }
+
+        let now = self.wheel.statistics();
+        let counts = [now.enqueued_count - before.enqueued_count, now.dequeued_count - before.dequeued_count];
+        *self.deferred.timer.rates.lock() = counts.map(|count| count as f32 / span.as_secs_f32());
+        *since += span;
+        *before = now;
     }
 
     /// The thread `broker-wheel`: flushes at once, then every `timerFlushIntervalMs`, and once more when it is stopped.
     fn flush(&self) {
         let Shared { deferred, wheel, .. } = *self;
         let mut error_log = ErrorLog::default();
-        let (mut metrics_at, mut metrics_version) = (Instant::now(), None);
+        let mut metrics_at = Instant::now();
+        let mut metrics_version = None;
         loop {
             let is_last = !self.flusher.begin();
             if is_last && deferred.timer.alarm.is_killed() {
                 return;
             }
+
             let mut flushed = wheel.flush(&deferred.core.store, |log_end| self.is_final(log_end));
             let version = Some(wheel.checkpoint().version);
-            if is_last || version != metrics_version && metrics_at.elapsed() >= METRICS_INTERVAL {
+            if is_last || (version != metrics_version && metrics_at.elapsed() >= METRICS_INTERVAL) {
                 flushed = flushed.and_then(|()| wheel.write_metrics(&deferred.core.store));
-                (metrics_at, metrics_version) = (Instant::now(), version);
+                metrics_at = Instant::now();
+                metrics_version = version;
             }
             error_log.note(flushed);
             if is_last {
                 return;
             }
+
             let interval = Duration::from_millis(deferred.core.settings().store.timer_flush_interval_ms);
             self.flusher.wait(0, interval);
         }
@@ -199,11 +247,13 @@ impl Shared<'_> {
 
     /// Whether the deliveries before `log_end` would survive a failover. Waits briefly for the quorum.
     fn is_final(&self, log_end: i64) -> bool {
-        let Some((_, Some(term))) = self.term.get() else { return true };
+        let Some(terms) = self.terms.get() else { return true };
+        let Some(term) = &terms.of_store else { return true };
         // The log may have been truncated before its end was read.
         if term.is_over() {
             return false;
         }
+
         let deadline = Instant::now() + WAIT_MAX;
         while term.confirmed().value() < log_end && Instant::now() < deadline {
             std::thread::sleep(WAIT_BUSY);
@@ -232,7 +282,7 @@ impl Destination for Shared<'_> {
 
     fn is_repeat(&self, record: &RecordView<'_>) -> io::Result<bool> {
         let core = &*self.deferred.core;
-        // This is also asked before a roll, whose record would no longer show which topic it belongs to.
+        // The timer also calls this before a roll, whose record would no longer show which topic it belongs to.
         if redelivery::is_of_earlier_topic(core, record) {
             return Ok(true);
         }
@@ -253,6 +303,10 @@ impl Destination for Shared<'_> {
 struct ErrorLog(Option<String>);
 
 impl ErrorLog {
+    fn is_failing(&self) -> bool {
+        self.0.is_some()
+    }
+
     fn note(&mut self, outcome: io::Result<()>) {
         let reason = outcome.err().map(|error| error.to_string());
         if reason.is_some() && reason != self.0 {
