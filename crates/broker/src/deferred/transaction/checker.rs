@@ -74,7 +74,7 @@ struct Round {
     /// clock.
     end: i64,
     position: i64,
-    /// It only carries the half messages before `end` forward.
+    /// The round only carries the half messages before `end` forward.
     is_carrying: bool,
     /// With tiered storage, the log offset at which it ends.
     log_limit: Option<i64>,
@@ -94,11 +94,16 @@ impl Round {
         }
     }
 
-    /// How much it may still append. Checks leave half of the disk's space to the commits that they cause.
+    /// How much the round may still append. Checks leave half of the disk's space to the commits that they cause.
     fn bytes_left(&mut self, store: &Store) -> i64 {
-        let Some(left) = store.due_bytes_left().filter(|_| !self.is_carrying) else { return i64::MAX };
+        let Some(left) = store.due_bytes_left() else { return i64::MAX };
+        if self.is_carrying {
+            return i64::MAX;
+        }
+
         let log_end = store.log_max_offset();
-        *self.log_limit.get_or_insert(log_end + left / 2) - log_end
+        let log_limit = *self.log_limit.get_or_insert(log_end + left / 2);
+        log_limit - log_end
     }
 }
 
@@ -113,7 +118,7 @@ struct PendingOffsets {
 /// What to do with a half message.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// It is too young; the round ends here.
+    /// The half message is too young; the round ends here.
     Young,
     /// Discard it.
     Discard,
@@ -129,7 +134,7 @@ struct Staged {
     slot: Slot,
     /// The record and its new properties, if a check is to be sent.
     check: Option<(bytes::Bytes, String)>,
-    /// It is appended to the half queue again, rather than discarded.
+    /// The message is appended to the half queue again, rather than discarded.
     is_copy: bool,
 }
 
@@ -168,16 +173,21 @@ impl Checker {
             return self.read_ops(deferred, from, now_ms);
         }
         if let Some(search) = &mut self.search {
-            match search.step(deferred, &self.transactions) {
-                Ok(true) => return now_ms,
-                Ok(false) => self.search = None,
+            let has_more = match search.step(deferred, &self.transactions) {
+                Ok(has_more) => has_more,
                 Err(error) => {
                     tracing::error!(%error, "cannot read a half message; will retry");
                     return now_ms + RETRY_MS;
                 }
+            };
+            if has_more {
+                return now_ms;
             }
+            self.search = None;
         }
+
         self.commit_offsets(deferred, deferred.core.store.watermarks().flushed.value());
+
         if self.round.is_none() {
             self.round = self.carrying_round(deferred, now_ms);
         }
@@ -185,14 +195,17 @@ impl Checker {
             // The clock may have been set back.
             self.next_round_ms = self.next_round_ms.min(now_ms + interval_ms(&deferred.core.settings()));
             if now_ms < self.next_round_ms {
-                let soon = self.pending_offsets.map_or(i64::MAX, |_| now_ms + RETRY_MS);
-                return self.next_round_ms.min(soon);
+                let commit_ms = if self.pending_offsets.is_some() { now_ms + RETRY_MS } else { i64::MAX };
+                return self.next_round_ms.min(commit_ms);
             }
+
             let end = deferred.transactions.half.max_offset();
             self.round = Some(Round::new(now_ms, self.half_done..end, false));
             self.dispatcher.begin_round(&deferred.core.store);
         }
-        if self.step_round(deferred, now_ms) {
+
+        let continues = self.step_round(deferred, now_ms);
+        if continues {
             return now_ms;
         }
         self.end_round(deferred, now_ms);
@@ -204,11 +217,15 @@ impl Checker {
         if self.carry_failed_at.is_some_and(|at| at.elapsed() < Duration::from_millis(RETRY_MS as u64)) {
             return None;
         }
+
         let store = &deferred.core.store;
         // `broker-pending` reads the same entries, and reports an error.
         let offsets =
             store.offsets_in_log(&deferred.transactions.half, self.half_done, 0..store.carries_before()).ok()?;
-        (!offsets.is_empty()).then(|| Round::new(now_ms, self.half_done..offsets.end, true))
+        if offsets.is_empty() {
+            return None;
+        }
+        Some(Round::new(now_ms, self.half_done..offsets.end, true))
     }
 
     fn is_carrying(&self) -> bool {
@@ -222,15 +239,17 @@ impl Checker {
     }
 
     fn commit_offsets(&mut self, deferred: &Deferred, flushed: i64) {
-        let Some(pending_offsets) = self.pending_offsets.filter(|pending_offsets| pending_offsets.log_end <= flushed)
-        else {
+        let Some(pending) = self.pending_offsets else { return };
+        if pending.log_end > flushed {
             return;
-        };
+        }
         self.pending_offsets = None;
-        let (half, op) = (&deferred.transactions.half, &deferred.transactions.op);
+
+        let half = &deferred.transactions.half;
+        let op = &deferred.transactions.op;
         let now_ms = deferred.core.now_ms();
-        deferred.core.offsets.commit(GROUP, &half.topic, QueueOffset::new(half.queue_id, pending_offsets.half), now_ms);
-        deferred.core.offsets.commit(GROUP, &op.topic, QueueOffset::new(op.queue_id, pending_offsets.op), now_ms);
+        deferred.core.offsets.commit(GROUP, &half.topic, QueueOffset::new(half.queue_id, pending.half), now_ms);
+        deferred.core.offsets.commit(GROUP, &op.topic, QueueOffset::new(op.queue_id, pending.op), now_ms);
     }
 
     /// Reads op messages of earlier runs.
@@ -243,6 +262,7 @@ impl Checker {
                 return now_ms + RETRY_MS;
             }
         };
+
         for (offset, entry) in (from..).zip(&entries) {
             let offsets = match deferred.core.store.local_record(entry.log_offset) {
                 Ok(record) => RecordView::parse(&record).map(|view| parse_op_body(view.body)).unwrap_or_default(),
@@ -258,9 +278,12 @@ impl Checker {
             };
             self.transactions.note(offset, &offsets);
         }
-        self.ops_from = (!entries.is_empty()).then_some(from + entries.len() as i64);
-        if self.ops_from.is_none() {
+
+        if entries.is_empty() {
+            self.ops_from = None;
             self.transactions.note_known();
+        } else {
+            self.ops_from = Some(from + entries.len() as i64);
         }
         now_ms
     }
@@ -272,11 +295,13 @@ impl Checker {
         if now_ms - round.started_ms > ROUND_MAX.as_millis() as i64 {
             return false;
         }
+
         round.position = skip_ended(&self.transactions, round.position);
         let mut position = round.position;
         let round_end = round.end;
         let carries_until = if round.is_carrying { round.end } else { i64::MAX };
         let bytes_left = round.bytes_left(&deferred.core.store);
+
         self.staging.clear();
         let mut staged: Vec<Staged> = Vec::new();
         let mut continues = true;
@@ -289,8 +314,9 @@ impl Checker {
             if self.staging.bytes() >= STEP_BYTES_MAX {
                 break;
             }
+
             // A half message that an earlier run appended again is inspected at its copy instead.
-            if !(self.transactions.is_ended(position) || self.transactions.is_copied(position)) {
+            if !self.transactions.is_ended(position) && !self.transactions.is_copied(position) {
                 match self.inspect(deferred, position, round_end) {
                     Inspection::Skipped => {}
                     Inspection::Staged(one) => staged.push(*one),
@@ -302,6 +328,7 @@ impl Checker {
             }
             position += 1;
         }
+
         let (reached, continues) = match self.store(deferred, &staged) {
             Ok(()) => (position, continues),
             Err(AppendError::Ended(first)) => (first, true),
@@ -317,33 +344,15 @@ impl Checker {
     /// Appends the staged messages and queues their checks.
     fn store(&mut self, deferred: &Deferred, staged: &[Staged]) -> Result<(), AppendError> {
         let Some(first) = staged.first() else { return Ok(()) };
-        let is_carrying = self.is_carrying();
-        {
-            // No half message may be ended while its copy is being appended, or the copy would be checked.
-            let mut state = self.transactions.state.lock();
-            let is_taken = |one: &Staged| state.ended.contains(one.position) || state.pending.contains(&one.position);
-            if staged.iter().any(is_taken) {
-                return Err(AppendError::Ended(first.position));
-            }
-            match is_carrying {
-                true => deferred.core.store.append_carried(&mut self.staging),
-                false => deferred.core.store.append_due(&mut self.staging),
-            }
-            for one in staged {
-                let placed = self.staging.placed(one.slot);
-                match placed.status {
-                    PutStatus::PutOk if one.is_copy => {
-                        state.copies.add(one.position, placed.queue_offset, one.check.is_some())
-                    }
-                    PutStatus::PutOk => state.copies.note_discarded(one.position),
-                    _ => {}
-                }
-            }
+        if !self.append_unless_ended(&deferred.core.store, staged) {
+            return Err(AppendError::Ended(first.position));
         }
+
         long_polling::wake(&deferred.consumers, &self.staging);
         if staged.iter().any(|one| one.check.is_some()) {
             self.dispatcher.await_quorum(&deferred.core);
         }
+
         for one in staged {
             let placed = *self.staging.placed(one.slot);
             if placed.status != PutStatus::PutOk {
@@ -364,6 +373,36 @@ impl Checker {
         Ok(())
     }
 
+    /// Appends the staged messages and records their copies. Does nothing and returns `false` if one of them was ended
+    /// or claimed in the meantime.
+    fn append_unless_ended(&mut self, store: &Store, staged: &[Staged]) -> bool {
+        // No half message may be ended while its copy is being appended, or the copy would be checked.
+        let mut state = self.transactions.state.lock();
+        if staged.iter().any(|one| state.is_taken(one.position)) {
+            return false;
+        }
+
+        if self.is_carrying() {
+            store.append_carried(&mut self.staging);
+        } else {
+            store.append_due(&mut self.staging);
+        }
+
+        for one in staged {
+            let placed = self.staging.placed(one.slot);
+            if placed.status != PutStatus::PutOk {
+                continue;
+            }
+            if one.is_copy {
+                state.copies.add(one.position, placed.queue_offset, one.check.is_some());
+            } else {
+                state.copies.note_discarded(one.position);
+            }
+        }
+        true
+    }
+
+    /// Decides what becomes of the open half message at `position`, and stages it accordingly.
     fn inspect(&mut self, deferred: &Deferred, position: i64, round_end: i64) -> Inspection {
         let record = match read(&deferred.core, &deferred.transactions.half, position) {
             Ok(record) => record,
@@ -377,19 +416,23 @@ impl Checker {
             }
         };
         let Ok(view) = RecordView::parse(&record) else { return Inspection::Skipped };
+
         let mut text = view.properties();
         if let Some(count) = self.dispatcher.corrected_count(position, Properties(&text)) {
             text = properties::changed(&text, &[(name::TRANSACTION_CHECK_TIMES, Some(&count.to_string()))]).into();
         }
+
         // A copy from an earlier run may have been ended under its first offset.
         let first = Properties(&text).get(name::TRAN_PREPARED_QUEUE_OFFSET).and_then(|text| text.parse().ok());
         let is_ended = first.is_some_and(|first| self.transactions.is_ended(first));
         if is_ended || redelivery::is_of_earlier_topic(&deferred.core, &view) {
             return Inspection::Skipped;
         }
-        let verdict = match self.is_carrying() {
-            true => Verdict::Postpone(postponed(&view, Properties(&text))),
-            false => decide(&deferred.core, &view, Properties(&text), round_end),
+
+        let verdict = if self.is_carrying() {
+            Verdict::Postpone(postponed(&view, Properties(&text)))
+        } else {
+            decide(&deferred.core, &view, Properties(&text), round_end)
         };
         let (text, is_checked) = match verdict {
             Verdict::Young => return Inspection::Stop,
@@ -406,12 +449,13 @@ impl Checker {
             }
             Verdict::Postpone(text) => (text, false),
         };
+
         match self.staging.put(&deferred.transactions.half, &NewMessage::again(&view, &[&text])) {
             Ok(slot) => {
                 let check = is_checked.then(|| (record.clone(), text));
                 Inspection::Staged(Box::new(Staged { position, slot, check, is_copy: true }))
             }
-            // It keeps its file until the next round of checks.
+            // The half message keeps its file until the next round of checks.
             Err(_) if self.is_carrying() => Inspection::Stop,
             Err(error) => {
                 tracing::error!(offset = position, %error, "cannot re-append a half message; discarding it");
@@ -443,11 +487,13 @@ impl Checker {
             moved_to = topic,
             "discarding an open transaction: it exceeded transactionCheckMax or fileReservedTime"
         );
+
         if let Err(failure) = core.group_topic(topic, 1, 0) {
             tracing::error!(topic, reason = %failure.remark, "cannot create the topic; dropping a discarded half message");
             return Inspection::Skipped;
         }
         let Some(queue) = core.queue_for_redelivery(topic, 0) else { return Inspection::Skipped };
+
         match self.staging.put(&queue, &NewMessage::again(view, &[text])) {
             Ok(slot) => Inspection::Staged(Box::new(Staged { position, slot, check: None, is_copy: false })),
             Err(error) => {
@@ -459,24 +505,30 @@ impl Checker {
 
     fn end_round(&mut self, deferred: &Deferred, now_ms: i64) {
         let Some(round) = self.round.take() else { return };
-        match round.is_carrying {
-            true => self.carry_failed_at = (round.position < round.end).then(Instant::now),
-            false => self.next_round_ms = now_ms + interval_ms(&deferred.core.settings()),
-        }
-        if !round.is_carrying {
+        assert!(round.position >= self.half_done, "a round must not reopen the half messages that are done");
+
+        if round.is_carrying {
+            let has_stopped_short = round.position < round.end;
+            self.carry_failed_at = has_stopped_short.then(Instant::now);
+        } else {
+            self.next_round_ms = now_ms + interval_ms(&deferred.core.settings());
             self.transactions.state.lock().forget_retries_before(round.position);
         }
-        // In steps, because commits need the lock.
+
+        // The copies are forgotten in steps, because commits need the lock.
         while self.transactions.state.lock().copies.forget_before(round.position) {}
-        let op = self.op_done;
-        self.op_done = self.transactions.state.lock().advance(round.position, op);
-        // A slave keeps its files until the stored offset has passed their half messages.
-        let is_other = (self.half_done, self.op_done) != (round.position, op)
-            || deferred.transactions.first_not_done(&deferred.core.offsets) < round.position;
+
+        let old_half_done = self.half_done;
+        let old_op_done = self.op_done;
         self.half_done = round.position;
-        if is_other && self.pending_offsets.is_none() {
+        self.op_done = self.transactions.state.lock().advance(round.position, old_op_done);
+
+        let has_moved = self.half_done != old_half_done || self.op_done != old_op_done;
+        // A slave keeps its files until the stored offset has passed their half messages.
+        let needs_commit = has_moved || deferred.transactions.first_not_done(&deferred.core.offsets) < self.half_done;
+        if needs_commit && self.pending_offsets.is_none() {
             let log_end = deferred.core.store.watermarks().appended.value();
-            self.pending_offsets = Some(PendingOffsets { half: round.position, op, log_end });
+            self.pending_offsets = Some(PendingOffsets { half: self.half_done, op: old_op_done, log_end });
         }
     }
 }
@@ -499,6 +551,7 @@ impl CopySearch {
             if self.position >= self.end {
                 return Ok(false);
             }
+
             let offset = self.position;
             match read(&deferred.core, &deferred.transactions.half, offset) {
                 Ok(record) => self.note(transactions, offset, &record),
@@ -514,12 +567,15 @@ impl CopySearch {
         let Ok(view) = RecordView::parse(record) else { return };
         let text = view.properties();
         let properties = Properties(&text);
-        let Some(key) = properties.get(name::UNIQ_KEY).filter(|_| self.last.len() < TRANSACTIONS_MAX) else { return };
+        let Some(key) = properties.get(name::UNIQ_KEY) else { return };
+        if self.last.len() >= TRANSACTIONS_MAX {
+            return;
+        }
+
         let is_copy = properties.get(name::TRANSACTION_CHECK_TIMES).is_some();
-        if let Some(first) =
-            self.last.insert((key.into(), view.born_timestamp_ms, view.born_host), offset).filter(|_| is_copy)
-        {
-            transactions.state.lock().copies.add(first, offset, true);
+        let previous = self.last.insert((key.into(), view.born_timestamp_ms, view.born_host), offset);
+        if is_copy && let Some(previous) = previous {
+            transactions.state.lock().copies.add(previous, offset, true);
         }
     }
 }
@@ -559,8 +615,10 @@ fn read(core: &Core, queue: &Arc<Queue>, offset: i64) -> Result<bytes::Bytes, Re
 
 /// Decides what to do with an open half message. `round_end` is the end of the queue when the round began.
 fn decide(core: &Core, half: &RecordView<'_>, message_properties: Properties<'_>, round_end: i64) -> Verdict {
-    let (settings, now_ms) = (core.settings(), core.now_ms());
+    let settings = core.settings();
     let broker = &settings.broker;
+    let now_ms = core.now_ms();
+
     let times = match message_properties.get(name::TRANSACTION_CHECK_TIMES) {
         Some(text) => {
             let times: i64 = text.parse().unwrap_or(-1);
@@ -571,6 +629,7 @@ fn decide(core: &Core, half: &RecordView<'_>, message_properties: Properties<'_>
         }
         None => 1,
     };
+
     let age_ms = now_ms.saturating_sub(half.born_timestamp_ms);
     let is_overage = is_overage(core, half);
     if is_overage && times > OVERAGE_CHECK_COUNT {
@@ -579,23 +638,28 @@ fn decide(core: &Core, half: &RecordView<'_>, message_properties: Properties<'_>
     if half.queue_offset >= round_end {
         return Verdict::Young;
     }
-    let timeout_ms = i64::try_from(broker.transaction_time_out).unwrap_or(i64::MAX);
+
     let times = times.to_string();
-    let checked = [(name::TRANSACTION_CHECK_TIMES, Some(times.as_str())), (name::WAIT, None)];
-    let changed = properties::changed(message_properties.0, &checked);
-    match message_properties.get(name::CHECK_IMMUNITY_TIME_IN_SECONDS) {
-        Some(text) if !is_overage && age_ms < requested_immunity_ms(text).unwrap_or(timeout_ms) => {
-            let first = message_properties.get(name::TRAN_PREPARED_QUEUE_OFFSET);
-            if first.is_some_and(|first| first.parse::<i64>().is_err()) {
-                return Verdict::Check(changed);
-            }
-            // This does not count as a check. In RocketMQ it does, so a half message can be discarded without ever
-            // being checked.
-            Verdict::Postpone(postponed(half, message_properties))
-        }
-        None if (0..timeout_ms).contains(&age_ms) => Verdict::Young,
-        _ => Verdict::Check(changed),
+    let changes = [(name::TRANSACTION_CHECK_TIMES, Some(times.as_str())), (name::WAIT, None)];
+    let counted = properties::changed(message_properties.0, &changes);
+
+    let timeout_ms = i64::try_from(broker.transaction_time_out).unwrap_or(i64::MAX);
+    let Some(immunity) = message_properties.get(name::CHECK_IMMUNITY_TIME_IN_SECONDS) else {
+        return if (0..timeout_ms).contains(&age_ms) { Verdict::Young } else { Verdict::Check(counted) };
+    };
+    let is_immune = !is_overage && age_ms < requested_immunity_ms(immunity).unwrap_or(timeout_ms);
+    if !is_immune {
+        return Verdict::Check(counted);
     }
+
+    let first = message_properties.get(name::TRAN_PREPARED_QUEUE_OFFSET);
+    if first.is_some_and(|first| first.parse::<i64>().is_err()) {
+        return Verdict::Check(counted);
+    }
+
+    // A postponement does not count as a check. In RocketMQ it does, so a half message can be discarded without ever
+    // being checked.
+    Verdict::Postpone(postponed(half, message_properties))
 }
 
 /// Whether a half message is older than the log's retention, by its producer's clock.

@@ -47,17 +47,21 @@ impl Copies {
         if self.chains.len() >= TRANSACTIONS_MAX && !self.chains.contains_key(&first) {
             return;
         }
+
         let chain = self.chains.entry(first).or_default();
         chain.push(copy);
         self.firsts.insert(copy, first);
-        let kept_count = match is_checked {
-            _ if self.firsts.len() > self.enough => CHAIN_COPIES_MIN,
-            false => UNCHECKED_COPIES_MAX,
-            true => return,
-        };
+
+        let is_crowded = self.firsts.len() > self.enough;
+        if is_checked && !is_crowded {
+            return;
+        }
+
+        let kept_count = if is_crowded { CHAIN_COPIES_MIN } else { UNCHECKED_COPIES_MAX };
+        let excess_count = chain.len().saturating_sub(kept_count);
         // A copy that the checks have not passed would look like a transaction of its own.
         let passed_count = chain.partition_point(|offset| *offset < self.done);
-        for offset in chain.drain(..chain.len().saturating_sub(kept_count).min(passed_count)) {
+        for offset in chain.drain(..excess_count.min(passed_count)) {
             self.firsts.remove(&offset);
         }
     }
@@ -65,8 +69,11 @@ impl Copies {
     /// Keeps the copies of a discarded transaction. A slow producer may still commit it in response to each check.
     pub(super) fn note_discarded(&mut self, offset: i64) {
         self.discarded.insert(self.first(offset));
-        if self.discarded.len() > DISCARDED_MAX
-            && let Some(oldest) = self.discarded.pop_first()
+        if self.discarded.len() <= DISCARDED_MAX {
+            return;
+        }
+
+        if let Some(oldest) = self.discarded.pop_first()
             && self.newest(oldest) < self.done
         {
             self.forget(oldest);
@@ -92,12 +99,15 @@ impl Copies {
     /// Forgets some of the transactions whose newest copy is before `done`. Returns whether to call it again.
     pub(super) fn forget_before(&mut self, done: i64) -> bool {
         for _ in 0..FORGET_STEP {
-            let Some((&copy, &first)) = self.firsts.range(self.done..).next().filter(|(copy, _)| **copy < done) else {
+            let next = self.firsts.range(self.done..).next();
+            let Some((&copy, &first)) = next.filter(|(copy, _)| **copy < done) else {
                 self.done = done;
                 return false;
             };
             self.done = copy + 1;
-            if self.chain(first).last() == Some(&copy) && !self.discarded.contains(&first) {
+
+            let is_newest = self.chain(first).last() == Some(&copy);
+            if is_newest && !self.discarded.contains(&first) {
                 self.forget(first);
             }
         }

@@ -19,9 +19,16 @@ impl Ended {
         Ended { from, base: from - from.rem_euclid(WORD_BITS), words: VecDeque::new() }
     }
 
+    /// The index of an offset's word, and the mask of its bit; `None` if the offset is forgotten.
     fn place(&self, offset: i64) -> Option<(usize, u64)> {
-        let distance = offset.checked_sub(self.base).filter(|_| offset >= self.from)?;
-        Some((usize::try_from(distance / WORD_BITS).ok()?, 1 << (distance % WORD_BITS)))
+        debug_assert!(self.base <= self.from, "every remembered offset must have a bit");
+        if offset < self.from {
+            return None;
+        }
+
+        let distance = offset.checked_sub(self.base)?;
+        let word = usize::try_from(distance / WORD_BITS).ok()?;
+        Some((word, 1 << (distance % WORD_BITS)))
     }
 
     /// Adds an offset, unless it is in the forgotten range.
@@ -34,7 +41,8 @@ impl Ended {
     }
 
     pub(super) fn contains(&self, offset: i64) -> bool {
-        self.place(offset).is_some_and(|(word, bit)| self.words.get(word).is_some_and(|bits| bits & bit != 0))
+        let Some((word, bit)) = self.place(offset) else { return false };
+        self.words.get(word).is_some_and(|bits| bits & bit != 0)
     }
 
     /// Forgets everything before `from`.

@@ -165,16 +165,24 @@ impl TransactionTerm {
     pub(crate) fn claim(&self, half_offset: i64, is_commit: bool) -> Option<Vec<i64>> {
         let mut state = self.state.lock();
         let claimed = state.claim(half_offset);
-        if state.revocable.remove(&half_offset) && is_commit {
-            return claimed.or_else(|| Some(vec![half_offset]));
+        let was_revocable = state.revocable.remove(&half_offset);
+        if is_commit {
+            if was_revocable && claimed.is_none() {
+                return Some(vec![half_offset]);
+            }
+            return claimed;
         }
-        if !is_commit && let Some(&first) = claimed.as_ref()?.first().filter(|first| **first != half_offset) {
+
+        let claimed = claimed?;
+        if let Some(&first) = claimed.first()
+            && first != half_offset
+        {
             state.revocable.insert(first);
             if state.revocable.len() > TRANSACTIONS_MAX {
                 state.revocable.pop_first();
             }
         }
-        claimed
+        Some(claimed)
     }
 
     /// Adds the other open attempts of its send to a claimed half message that is being committed.
@@ -184,7 +192,12 @@ impl TransactionTerm {
             Vec::from_iter(successors(half_offsets.first().copied(), |offset| links.get(offset).copied()).skip(1))
         };
         let attempts = [linked(&state.retried), linked(&state.retries)].concat();
-        half_offsets.extend(attempts.into_iter().filter_map(|offset| state.claim(offset)).flatten());
+
+        for attempt in attempts {
+            if let Some(copies) = state.claim(attempt) {
+                half_offsets.extend(copies);
+            }
+        }
     }
 
     /// The offsets of the open half messages; empty until recovery is complete.
@@ -207,9 +220,14 @@ impl TransactionTerm {
 
     /// Whether the transaction of a half message is open; `None` until recovery is complete.
     pub(crate) fn is_open(&self, offsets: &Offsets, half_offset: i64) -> Option<bool> {
-        let (done, state) = (done(offsets, &self.half), self.state.lock());
+        let done = done(offsets, &self.half);
+        let state = self.state.lock();
+        if !state.is_known {
+            return None;
+        }
+
         let newest = state.copies.newest(half_offset);
-        state.is_known.then(|| newest >= done && !state.ended.contains(newest) && !state.ended.contains(half_offset))
+        Some(newest >= done && !state.ended.contains(newest) && !state.ended.contains(half_offset))
     }
 
     fn is_ended(&self, half_offset: i64) -> bool {
@@ -231,8 +249,11 @@ impl TransactionTerm {
         for offset in half_offsets {
             state.pending.remove(offset);
         }
+
         // Only a commit that revokes a rollback claims an ended half message. The producer may repeat it.
-        if let Some(&first) = half_offsets.first().filter(|first| state.ended.contains(**first)) {
+        if let Some(&first) = half_offsets.first()
+            && state.ended.contains(first)
+        {
             state.revocable.insert(first);
         }
     }
@@ -240,45 +261,17 @@ impl TransactionTerm {
     /// Appends op messages for the ended half messages.
     fn write_ops(&self, deferred: &Deferred, ops: &mut Staging, ends: &[End]) {
         ops.clear();
-        let max_bytes = deferred.core.settings().broker.transaction_op_msg_max_size as usize;
-        let mut written: Vec<(Slot, Vec<i64>)> = Vec::new();
-        let mut stage =
-            |text: String, offsets: Vec<i64>| match ops.put(&self.op, &op_message(&deferred.core, text.as_bytes())) {
-                Ok(slot) => written.push((slot, offsets)),
-                Err(error) => {
-                    tracing::error!(%error, "cannot stage an op message; its transactions will be checked again");
-                    self.release(&offsets);
-                }
-            };
-        let mut offsets = Vec::new();
-        let mut text = String::new();
-        for end in ends {
-            for (index, offset) in end.half_offsets.iter().enumerate() {
-                offsets.push(*offset);
-                if index == 0 && end.is_revocable {
-                    continue;
-                }
-                if !text.is_empty() {
-                    text.push(OP_SEPARATOR);
-                }
-                text.push_str(&offset.to_string());
-                // The copies of a half message end together, unless the limit leaves no space for a second offset.
-                let may_split = index + 1 == end.half_offsets.len() || max_bytes <= 1;
-                if text.len() >= max_bytes && may_split {
-                    stage(std::mem::take(&mut text), std::mem::take(&mut offsets));
-                }
-            }
-        }
-        if !offsets.is_empty() {
-            stage(text, offsets);
-        }
+        let staged = self.stage_ops(&deferred.core, ops, ends);
+
         let store = &deferred.core.store;
-        match store.keeps_pending() && !store.is_writeable() {
+        if store.keeps_pending() && !store.is_writeable() {
             // A commit may have taken the last space for deliveries, and would be repeated without its op message.
-            true => store.append_to_reserve(ops),
-            false => redelivery::append(deferred, ops),
+            store.append_to_reserve(ops);
+        } else {
+            redelivery::append(deferred, ops);
         }
-        for (slot, offsets) in written {
+
+        for (slot, offsets) in staged {
             let placed = ops.placed(slot);
             if placed.status == PutStatus::PutOk {
                 self.note(placed.queue_offset, &offsets);
@@ -291,6 +284,45 @@ impl TransactionTerm {
         }
     }
 
+    /// Stages the op messages, and returns each with the half messages that it ends.
+    fn stage_ops(&self, core: &Core, ops: &mut Staging, ends: &[End]) -> Vec<(Slot, Vec<i64>)> {
+        let max_bytes = core.settings().broker.transaction_op_msg_max_size as usize;
+        let mut staged = Vec::new();
+        let mut stage = |text: String, offsets: Vec<i64>| match ops.put(&self.op, &op_message(core, text.as_bytes())) {
+            Ok(slot) => staged.push((slot, offsets)),
+            Err(error) => {
+                tracing::error!(%error, "cannot stage an op message; its transactions will be checked again");
+                self.release(&offsets);
+            }
+        };
+
+        let mut offsets = Vec::new();
+        let mut text = String::new();
+        for end in ends {
+            for (index, offset) in end.half_offsets.iter().enumerate() {
+                offsets.push(*offset);
+                if index == 0 && end.is_revocable {
+                    continue;
+                }
+
+                if !text.is_empty() {
+                    text.push(OP_SEPARATOR);
+                }
+                text.push_str(&offset.to_string());
+
+                // The copies of a half message end together, unless the limit leaves no space for a second offset.
+                let may_split = index + 1 == end.half_offsets.len() || max_bytes <= 1;
+                if text.len() >= max_bytes && may_split {
+                    stage(std::mem::take(&mut text), std::mem::take(&mut offsets));
+                }
+            }
+        }
+        if !offsets.is_empty() {
+            stage(text, offsets);
+        }
+        staged
+    }
+
     /// Applies an op message to the state.
     fn note(&self, op_offset: i64, half_offsets: &[i64]) {
         let half_end = self.half.max_offset();
@@ -298,6 +330,7 @@ impl TransactionTerm {
         // An op message that lists nothing is done when its predecessors are.
         let highest = half_offsets.iter().copied().filter(|offset| *offset < half_end).max().unwrap_or(-1);
         state.ops.insert(op_offset, highest);
+
         for offset in half_offsets {
             state.pending.remove(offset);
             // An offset beyond the queue could grow the bit set without bound.
@@ -315,10 +348,12 @@ pub(crate) fn record_ends(deferred: &Deferred, mut ends: Vec<End>, staging: &Sta
         let is_stored = end.slot.is_none_or(|slot| staging.placed(slot).status == PutStatus::PutOk);
         if !is_stored {
             end.transactions.release(&end.half_offsets);
+            return false;
         }
         // After its term, the offset may be that of another half message.
-        is_stored && !end.transactions.term.is_over()
+        !end.transactions.term.is_over()
     });
+
     if let Some(first) = ends.first() {
         first.transactions.write_ops(deferred, ops, &ends);
     }
@@ -339,12 +374,17 @@ impl State {
         }
     }
 
+    /// Whether the half message is ended, or claimed by a turn that is ending it.
+    fn is_taken(&self, half_offset: i64) -> bool {
+        self.ended.contains(half_offset) || self.pending.contains(&half_offset)
+    }
+
     fn claim(&mut self, half_offset: i64) -> Option<Vec<i64>> {
         let newest = self.copies.newest(half_offset);
-        let is_taken = |offset: i64| self.ended.contains(offset) || self.pending.contains(&offset);
-        if is_taken(half_offset) || is_taken(newest) {
+        if self.is_taken(half_offset) || self.is_taken(newest) {
             return None;
         }
+
         // Include the earlier copies: after a restart the checks may begin there.
         let offsets = self.copies.all(half_offset);
         self.pending.extend(&offsets);
@@ -361,6 +401,7 @@ impl State {
     /// not done.
     fn advance(&mut self, half_offset: i64, op_offset: i64) -> i64 {
         self.ended.advance(half_offset - DONE_RETAINED_COUNT);
+
         let mut first = op_offset;
         while let Some((offset, highest)) = self.ops.first_key_value()
             && *offset <= first
