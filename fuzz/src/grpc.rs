@@ -9,7 +9,7 @@ mod decode;
 mod frames;
 
 use bytes::Bytes;
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 
 use self::authority::AuthorityRewriter;
 

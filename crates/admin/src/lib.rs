@@ -30,14 +30,8 @@ mod static_topic;
 mod every_command;
 
 pub use self::cli::completions::{Shell, completions};
-pub use self::cli::credentials::signing;
+pub use self::cli::credentials::{Account, signing};
 pub use self::cli::manual::manual;
 pub use self::cli::reference::{absent_commands, reference, working_commands};
 pub use self::cli::start::{Invocation, run, run_on};
-
-/// For the `raptormq` binary. Any release may change this module.
-pub mod unstable {
-    pub use crate::cli::credentials::Account;
-    pub use crate::cli::start::run_as;
-    pub use crate::dropped::dropped_word_warnings;
-}
+pub use self::dropped::dropped_word_warnings;

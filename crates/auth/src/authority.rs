@@ -185,6 +185,20 @@ impl Authority {
             }
         }))
     }
+
+    /// Describes which checks an authority makes, without its users. Proxies of different releases compare this text, so the
+    /// format must not change.
+    pub fn describe_checks(&self) -> String {
+        match self {
+            Authority::Open => "none".to_owned(),
+            Authority::Accounts(_) => "1.0".to_owned(),
+            Authority::Users(_, checking) => {
+                let without_signature = checking.without_signature.join(",");
+                let without_authorization = checking.without_authorization.join(",");
+                format!("2.0;{};{without_signature};{without_authorization}", checking.has_rights)
+            }
+        }
+    }
 }
 
 impl Origin {
@@ -216,20 +230,6 @@ impl Origin {
         let (first, second) = text.split_once(',')?;
         let peer = first.parse().ok()?;
         Some(Origin { peer, client: if second == first { peer } else { second.parse().ok()? } })
-    }
-}
-
-/// Describes which checks an authority makes, without its users. Proxies of different releases compare this text, so the
-/// format must not change.
-pub fn describe_checks(authority: &Authority) -> String {
-    match authority {
-        Authority::Open => "none".to_owned(),
-        Authority::Accounts(_) => "1.0".to_owned(),
-        Authority::Users(_, checking) => {
-            let without_signature = checking.without_signature.join(",");
-            let without_authorization = checking.without_authorization.join(",");
-            format!("2.0;{};{without_signature};{without_authorization}", checking.has_rights)
-        }
     }
 }
 

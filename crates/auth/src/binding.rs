@@ -24,7 +24,6 @@ const MARKER: &str = "RaptorMQ-bound-1";
 
 /// The server that a request is meant for. It is never an address, so forwarding and port mapping still work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Receiver<'a> {
     /// Any name server or controller, or a proxy that serves routes.
     NameServer,

@@ -32,7 +32,6 @@ mod sample;
 mod seal;
 mod signature;
 mod spelling;
-pub mod unstable;
 mod users;
 mod want;
 mod yaml;
@@ -40,6 +39,7 @@ mod yaml;
 pub use self::account::Account;
 pub use self::address::AddressRule;
 pub use self::authority::{Authority, Checking, is_for_anonymous_client, is_identity_field, is_signature_field};
+pub use self::binding::BOUND;
 pub use self::binding::Receiver;
 pub use self::broker_names::BrokerNames;
 pub use self::control::AccessControl;
@@ -48,12 +48,17 @@ pub use self::file::{AccountConfig, Version};
 pub use self::permission::Permissions;
 pub use self::plain::PlainAcl;
 pub use self::principal::{Origin, Principal};
+pub use self::registration::{GroupKey, SENDER_FIELD};
 pub use self::rules::Rules;
+pub use self::sample::check_sample_login;
 pub use self::seal::Seal;
 pub use self::signature::Credentials;
+pub use self::users::latest::LatestUsers;
+pub use self::users::sealed::SealedUsers;
+pub use self::users::table::{Revisions, UserTable};
 pub use self::users::{
     AclInfo, ClientRole, PolicyEntryInfo, PolicyInfo, RoleChange, RolePlan, UserError, UserInfo, Users,
 };
-#[doc(hidden)]
 pub use self::users::{UserCopy, UserSource};
 pub use self::want::Want;
+pub use self::want::pop_retry_owners;

@@ -50,7 +50,6 @@ impl<'n> Want<'n> {
     }
 
     /// To change the offsets in a topic.
-    #[doc(hidden)]
     pub fn update(topic: &'n str) -> Want<'n> {
         Want::new(Kind::Topic, topic, &[Action::Update])
     }

@@ -13,7 +13,6 @@
 //!
 //! | Module | Job |
 //! |---|---|
-//! | [`unstable`] * | hooks with which tests kill a broker, or wait for its background work |
 //! | `switchover` | the procedures of `raptormq standby`, which run in the operator's process |
 //! | `backup` | copies and verifies a stopped store |
 //! | `startup` * | builds the layers, starts and stops the threads |
@@ -79,11 +78,12 @@ mod request;
 mod rocketmq_store;
 mod startup;
 mod stats;
-mod switchover;
+pub mod switchover;
 mod tables;
 mod tiering;
-pub mod unstable;
 
+pub use backup::copier::Copier;
+pub use backup::{Backup, back_up};
 pub use broker::Broker;
 pub use consume::filter::sql;
 pub use error::StartError;
@@ -93,5 +93,7 @@ pub use preflight::dry_run::{DryRun, PortCheck, dry_run};
 pub use raptormq_metrics::Health;
 pub use rocketmq_store::bucket::restore_store;
 pub use rocketmq_store::compaction::export_compacted_topics;
+pub use rocketmq_store::dledger::convert_dledger_log;
 pub use rocketmq_store::import::{ImportError, ImportOptions, ImportReport, import_store};
+pub use rocketmq_store::root::check_finished;
 pub use startup::{RunningBroker, check, start, start_with};

@@ -5,7 +5,6 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use raptormq_config::unstable::in_memory_ratio;
 use raptormq_config::{BrokerConfig, BrokerSettings, FlushDiskType, Origin, SerializeType, StoreConfig, host_port};
 use raptormq_metrics::Options;
 use raptormq_protocol::frame::Serialization;
@@ -144,7 +143,7 @@ pub(crate) fn store_options(settings: &BrokerSettings) -> Result<StoreOptions, O
             config.max_transfer_count_on_message_in_memory,
         ),
         on_disk: limits(config.max_transfer_bytes_on_message_in_disk, config.max_transfer_count_on_message_in_disk),
-        in_memory_bytes: in_memory_bytes(in_memory_ratio(config).into()),
+        in_memory_bytes: in_memory_bytes(config.in_memory_ratio().into()),
         query_count_max: config.max_msgs_num_batch as usize,
         delay_levels_ms: parse_delay_levels(&config.message_delay_level)?,
         clean: clean_options(settings)?,

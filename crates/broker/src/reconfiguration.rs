@@ -7,8 +7,7 @@
 use std::sync::Arc;
 
 use raptormq_config::file::persist_changes;
-use raptormq_config::unstable::{adjustment_notices, override_notice};
-use raptormq_config::{BrokerSettings, Properties};
+use raptormq_config::{BrokerSettings, Properties, adjustment_notices};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_store::StoreOptions;
 
@@ -64,7 +63,7 @@ fn update(broker: &Broker, changes: &Properties) -> Result<Option<String>, Failu
     let mut remarks =
         Vec::from_iter(persist_changes(settings.changes_path(), changes, &changed).map_err(Failure::system)?);
     remarks.extend(adjustment_notices(&broker.core.settings(), &settings, changes));
-    remarks.extend(override_notice(&settings, changes));
+    remarks.extend(settings.override_notice(changes));
     if is_changed("listenPort") {
         remarks.push("listenPort is registered now; the broker opens that port at the next start".to_owned());
     }

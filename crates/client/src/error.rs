@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::unstable::remarks;
+use raptormq_protocol::remarks;
 use raptormq_remoting::CallError;
 
 use crate::producer::SendReceipt;

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use raptormq_protocol::body::PERM_WRITE;
+use raptormq_protocol::key_placement::{Outage, OutagePhase};
 use raptormq_protocol::route::TopicRouteData;
-use raptormq_protocol::unstable::key_placement::{Outage, OutagePhase};
 use tokio::time::Instant;
 
 use crate::route::{MASTER_ID, QUEUES_MAX, Route};

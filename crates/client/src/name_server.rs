@@ -7,8 +7,8 @@ use arc_swap::ArcSwap;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
+use raptormq_protocol::key_placement::{OUTAGES_FIELD, Outage};
 use raptormq_protocol::route::{BrokerData, ClusterInfo, KEY_OUTAGE_ADVICE, KEY_QUEUES_FIELD, TopicRouteData};
-use raptormq_protocol::unstable::key_placement::{OUTAGES_FIELD, Outage};
 use raptormq_remoting::{NameServerFailover, Request, Response, parse_addresses, query_address_server};
 
 use crate::client::Signing;

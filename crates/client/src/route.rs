@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use raptormq_config::host_port;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::{CollectTree, DynSort};
+use raptormq_protocol::key_placement::{Outage, OutagePhase};
+pub(crate) use raptormq_protocol::route::MASTER_ID;
 use raptormq_protocol::route::{KEY_OUTAGE_ADVICE, TopicRouteData, queue_counts_text};
-pub(crate) use raptormq_protocol::unstable::MASTER_ID;
-use raptormq_protocol::unstable::key_placement::{Outage, OutagePhase};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::key_shares::{self, KeyShares, Share};

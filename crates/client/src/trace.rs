@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use raptormq_protocol::message::properties::{Properties, name};
-use raptormq_protocol::unstable::trace::{Batch, Event, MessageType, Record, Subject};
+use raptormq_protocol::trace::{Batch, Event, MessageType, Record, Subject};
 use raptormq_remoting::task;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;

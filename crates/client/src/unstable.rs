@@ -18,9 +18,9 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::{KVTable, MessageQueue};
+use raptormq_protocol::group_names::is_legal_for_group;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::names::GROUP_BYTES_MAX;
-use raptormq_protocol::unstable::group_names::is_legal_for_group;
 use raptormq_remoting::{Request, Response};
 
 use crate::{Admin, Error, Message, ReaderBuilder, Result, names};

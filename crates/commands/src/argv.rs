@@ -86,7 +86,7 @@ pub(crate) fn normalise(command: &clap::Command, words: &[String]) -> Result<Vec
 pub(crate) fn warn_of_dropped_words(command: &clap::Command, words: &[String]) {
     // The start scripts put RocketMQ's names after `--`, only for the process list.
     let words = words.split(|word| word == "--").next().unwrap_or_default();
-    for warning in raptormq_admin::unstable::dropped_word_warnings(&known(command), words) {
+    for warning in raptormq_admin::dropped_word_warnings(&known(command), words) {
         // A server must start even if standard error cannot be written.
         let _ = writeln!(std::io::stderr(), "warning: {warning}");
     }

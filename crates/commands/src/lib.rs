@@ -18,7 +18,6 @@ mod stdout;
 mod stop;
 mod time_zone;
 mod tool;
-pub mod unstable;
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -234,6 +233,12 @@ const SECTIONS: &[Section] = &[
     },
 ];
 
+/// Runs the command that this process's arguments name. `commit` is what the binary was built from.
+pub fn run(commit: &'static str) -> ExitCode {
+    release::set_commit(commit);
+    stdout::exit_status(run_command_line())
+}
+
 fn commands() -> impl Iterator<Item = &'static Command> {
     SECTIONS.iter().flat_map(|section| section.commands)
 }
@@ -244,7 +249,7 @@ fn run_command_line() -> ExitCode {
     let called = std::path::Path::new(&called).file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let words: Vec<String> = words.collect();
     if let Some(command) = commands().find(|command| !command.script.is_empty() && command.script == called) {
-        return run(command, Invocation::new(command.script, words));
+        return run_command(command, Invocation::new(command.script, words));
     }
     dispatch(words)
 }
@@ -270,7 +275,7 @@ fn dispatch(words: Vec<String>) -> ExitCode {
             // Roles always report the script's name; tools report the name that the user typed.
             let is_tool = command.script.is_empty() || command.name == ADMIN && name == ADMIN;
             let shown = if is_tool { format!("raptormq {name}") } else { command.script.into() };
-            run(command, Invocation::new(&shown, rest))
+            run_command(command, Invocation::new(&shown, rest))
         }
         None => {
             let status = handle_other_argument(&name);
@@ -302,7 +307,7 @@ fn help_request(words: &[String]) -> Option<Vec<String>> {
 }
 
 /// Prepares the process as a JVM would, and runs a command.
-fn run(command: &Command, mut invocation: Invocation) -> ExitCode {
+fn run_command(command: &Command, mut invocation: Invocation) -> ExitCode {
     let program = match command.name {
         "broker" | "store" => Some(Program::Broker),
         "namesrv" => Some(Program::Namesrv),

@@ -6,8 +6,7 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use crate::replacement::Replacement;
-use crate::unstable::NO_EFFECT;
-use crate::{Key, Properties, may_reveal_secret};
+use crate::{Key, NO_EFFECT, Properties, may_reveal_secret};
 
 /// The size limit for a configuration file. A file with every key is 20 KiB.
 const FILE_BYTES_MAX: u64 = 16 << 20;

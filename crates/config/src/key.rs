@@ -121,7 +121,6 @@ pub trait Family: Clone {
     const KEYS: &'static [Key];
 
     /// The keys that were declared with a limit.
-    #[doc(hidden)]
     const LIMITS: &'static [(&'static str, Limit)] = &[];
 
     /// The defaults on this machine.
@@ -137,13 +136,11 @@ pub trait Family: Clone {
     fn get(&self, key: &str) -> Option<String>;
 
     /// The range that a key was declared with, if any.
-    #[doc(hidden)]
     fn range(_key: &str) -> Option<RangeInclusive<i64>> {
         None
     }
 
     /// The unit of a key that is a duration or a size.
-    #[doc(hidden)]
     fn unit(_key: &str) -> Option<Unit> {
         None
     }

@@ -14,9 +14,9 @@
 #![forbid(unsafe_code)]
 
 mod auth;
-#[doc(hidden)]
 pub mod backoff;
 mod broker;
+mod changes;
 mod client_net;
 mod controller;
 mod deletion;
@@ -24,7 +24,6 @@ mod environment;
 mod error;
 pub mod file;
 mod file_sizes;
-#[doc(hidden)]
 pub mod host_port;
 mod key;
 mod lenient;
@@ -40,7 +39,6 @@ pub mod private;
 mod properties;
 mod proxy;
 mod rate_limits;
-#[doc(hidden)]
 pub mod replacement;
 mod secret;
 mod server;
@@ -52,17 +50,19 @@ mod tier;
 mod tls;
 mod unit;
 mod unset;
-#[doc(hidden)]
-pub mod unstable;
 mod value;
 
+pub use auth::AUTHORIZATION_WITH_EXEMPTIONS;
 pub use auth::AuthConfig;
 pub use broker::BrokerConfig;
+pub use changes::{LOCAL_REFRESH_SECONDS_MAX, NO_EFFECT, adjustment_notices, broker_key, is_same_value, plain_value};
 pub use client_net::ClientNetConfig;
 pub use controller::ControllerConfig;
 pub use environment::Environment;
 pub use error::{BadValue, ConfigError};
 pub use key::{Family, Flags, Key};
+pub use limits::Limit;
+pub use limits::dependent::{DLEDGER_HEARTBEAT_MS, DLEDGER_HOUSEKEEPING_MS};
 pub use memory::MemoryLimit;
 pub use namesrv::NamesrvConfig;
 pub use networks::{Networks, is_private};
@@ -71,7 +71,6 @@ pub use proxy::{MetricCollectorMode, ProxyConfig, ProxyMode, ProxySettings};
 pub use rate_limits::{GroupThresholds, RateLimits};
 pub use secret::{is_declared, is_secret, may_be_secret, may_reveal_secret, reveals_secret, secret_keys};
 pub use server::ServerConfig;
-#[doc(hidden)]
 pub use settings::address_server_url;
 pub use settings::{BrokerSettings, ControllerSettings, LoadWarnings, NamesrvSettings, Origin};
 pub use store::{BrokerRole, FlushDiskType, StoreConfig};

@@ -14,7 +14,6 @@ crate::value::words! {
 
 config! {
     /// Broker settings that can be given as system properties as well as in the file.
-    #[non_exhaustive]
     pub struct SystemConfig {
         /// Milliseconds for which an orderly consumer keeps a queue without renewing its lock.
         pub lock_max_live_time_ms: i64 = "rocketmq.broker.rebalance.lockMaxLiveTime" in Milliseconds [1..=2147483647] => 60_000, fixed, hidden;

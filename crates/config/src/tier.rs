@@ -26,7 +26,6 @@ crate::value::words! {
 
 crate::value::words! {
     /// Where a request to an S3 server names the bucket.
-    #[non_exhaustive]
     pub enum AddressingStyle {
         /// In the host name for services that are known to need it, otherwise in the path.
         Auto = "AUTO",
@@ -39,7 +38,6 @@ crate::value::words! {
 
 config! {
     /// Tiered storage settings.
-    #[non_exhaustive]
     pub struct TierConfig {
         /// Turns tiered storage on: `s3://bucket/prefix` or `file:///directory`. A master and its slaves share one URL,
         /// and each broker name needs its own. Credentials and the region come from the AWS environment variables.

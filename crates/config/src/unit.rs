@@ -27,7 +27,6 @@ const SIZES: &[(&[&str], i64)] = &[
 
 /// What a plain number counts in a key or an attribute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Unit {
     /// A duration in milliseconds.
     Milliseconds,

@@ -14,7 +14,6 @@ mod bodies;
 mod cluster;
 mod console;
 mod dead_letters;
-#[doc(hidden)]
 pub mod definitions;
 mod failure;
 mod files;
@@ -23,12 +22,9 @@ mod lag;
 mod legacy;
 mod login;
 mod messages;
-#[doc(hidden)]
 pub mod observer;
 mod options;
 mod tool;
-#[doc(hidden)]
-pub mod unstable;
 mod worker;
 
 use std::net::SocketAddr;
@@ -37,9 +33,11 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 
 use self::console::Console;
+pub use self::files::audit;
 pub use self::files::users::{Role, add_user, permissions_of};
 use self::http::listener::Listener;
 pub use self::options::{AuthMode, Options};
+pub use self::tool::{Api, LagCause, NotFound, TopicStep};
 
 /// A running console. Dropping it stops the console.
 pub struct RunningConsole {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raptormq_client::Admin;
-use raptormq_protocol::unstable::disagreement::DisagreementKind;
+use raptormq_protocol::disagreement::DisagreementKind;
 use serde_json::Value;
 
 use crate::cluster::Cluster;

@@ -24,7 +24,6 @@ pub enum AuthMode {
 
 /// Start-up options. `docs/operating/console-setup.md` lists the flag and the key of each.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct Options {
     /// The name servers of each cluster, as `host:port;host:port`.
     pub name_servers: Vec<String>,
@@ -67,7 +66,6 @@ pub struct Options {
     /// The timeout of requests to brokers.
     pub timeout: Duration,
     /// How long an offset must stand still before its queue counts as stuck. Tests shorten it.
-    #[doc(hidden)]
     pub standstill: Duration,
     /// The default topic for message traces.
     pub trace_topic: String,

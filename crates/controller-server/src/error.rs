@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 /// Why a controller failed to start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StartError {
     /// A configuration key has an invalid value.
     #[error("{key}={value}: {reason}")]

@@ -24,7 +24,6 @@ pub use error::StartError;
 pub use system::{RunningController, check_settings, start};
 
 /// Runs a controller on a simulated network, disk and clock.
-#[doc(hidden)]
 pub mod simulation {
     pub use crate::machine::{Machine, Network};
     pub use crate::node::Node;

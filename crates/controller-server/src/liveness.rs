@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raptormq_controller::unstable::Missing;
-use raptormq_controller::{Condition, Epoch, Mastership, ReplicaReport};
+use raptormq_controller::{Condition, Epoch, Mastership, Missing, ReplicaReport};
 use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
 use tokio::time::Instant;

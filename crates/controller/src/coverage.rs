@@ -3,7 +3,7 @@
 //! A log can lack its end: the member is [filling](crate::Replica::is_filling), and `election` does not rely on that
 //! log. A log can also lack older records, which this module describes. Such a member still counts in elections, but it
 //! does not serve as master while another member has those records. The same holds for a member that [lacks what
-//! outlasts the log](crate::unstable::Missing::limits_service).
+//! outlasts the log](crate::Missing::limits_service).
 
 use std::time::Duration;
 
@@ -45,17 +45,14 @@ pub enum Space {
 impl Coverage {
     /// How long a master must lack records before it hands over to a member that is short of space itself. When all
     /// disks fill together, the members delete the same files within `cleanResourceInterval`, and the role should stay.
-    #[doc(hidden)]
     pub const LOW_SPACE_DELAY: Duration = Duration::from_secs(30);
 
     /// Whether the log can be copied from its start, which a damaged range prevents.
-    #[doc(hidden)]
     pub fn is_intact(&self) -> bool {
         self.intact_from <= self.start
     }
 
     /// Whether the other log has unexpired records that this one lacks. Never true in both directions.
-    #[doc(hidden)]
     pub fn lacks_records_of(&self, other: &Coverage) -> bool {
         let Some(unexpired_from) = other.unexpired_from else { return false };
         // A member that is short of space may not report its oldest files, but they can still replace a damaged range.

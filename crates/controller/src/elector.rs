@@ -66,7 +66,6 @@ pub trait Controllers: Elector {
 
     /// Like [`Self::alter_sync_state`], for a set under which the master will confirm no new records. So the replicas
     /// that are eligible outside the set stay so, and those of `leaving` join them. Any other change ends that.
-    #[doc(hidden)]
     fn shrink_below_minimum(
         &self,
         current: SyncState,
@@ -78,7 +77,6 @@ pub trait Controllers: Elector {
 
     /// Under a smaller set than this, the controllers may regard replicas outside it as eligible. The master must then
     /// confirm nothing after the start of its epoch. Read this value after [`Self::sync_state`].
-    #[doc(hidden)]
     fn promised_size_min(&self) -> usize {
         0
     }
@@ -101,7 +99,6 @@ pub struct SyncState {
 
 /// Why the sync state set has not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum AlterError {
     /// This request will never take effect.
     #[error("{0}")]

@@ -40,14 +40,12 @@ pub trait Host: Send + Sync + 'static {
     fn fence(&self, epoch: Epoch) -> BoxFuture<'_, io::Result<()>>;
 
     /// Durably marks the broker's log as [filling](Replica::is_filling).
-    #[doc(hidden)]
     fn mark_filling(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async { Ok(()) })
     }
 
     /// While the broker is catching up: a position such that a log which reaches it has every confirmed record that the
     /// broker has ever acknowledged. `None` if no such position is known.
-    #[doc(hidden)]
     fn acknowledged_max(&self) -> Option<Position> {
         None
     }
@@ -72,7 +70,6 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// Records that the master's log has expired before this offset, so that those files do not count as missing here.
-    #[doc(hidden)]
     fn note_expired_at_master(&self, _log_offset: i64) {}
 
     /// Whether the broker lacks messages that are older than its log: compacted ones that it has yet to copy, or tiered
@@ -82,7 +79,6 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// What the controllers need to know about the broker. The agent adds the fields about refills.
-    #[doc(hidden)]
     fn condition(&self) -> Condition {
         Condition::default()
     }

@@ -13,7 +13,6 @@
 #![forbid(unsafe_code)]
 
 pub mod agent;
-#[doc(hidden)]
 pub mod checksummed;
 mod coverage;
 mod dledger;
@@ -26,18 +25,21 @@ mod observed;
 mod raft_wire;
 mod refill;
 mod running;
-pub mod unstable;
 pub mod voters;
 
 pub use futures_util::future::BoxFuture;
 
 pub use agent::report::{Condition, Guidance, Mastership, ReplicaReport};
 pub use coverage::{Coverage, Space};
+pub use coverage::{ONLY_EXPIRED_ABSENT, SETTLING_DELAY};
+pub use dledger::member::departures::Admission;
 pub use dledger::{Bound, Disk, Group, Machine, Member, Options, Peer, PeerPort, Resolve};
 pub use elector::{AlterError, Controllers, Elector, Role, SyncState};
 pub use error::Error;
 pub use host::{Host, Position, Replica};
+pub use missing::Missing;
 pub use network::{Connection, Listener, Network, Passwords, Tls};
+pub use raft_wire::{AppendResponse, VoteCall};
 pub use running::Running;
 
 /// A broker's number in its group. In controller mode it is the id that the controllers have assigned. In DLedger mode

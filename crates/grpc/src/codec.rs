@@ -12,8 +12,6 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-use crate::unstable;
-
 const INITIAL_BYTES: usize = 256;
 /// Messages of a stream that are ready at the same time are written together, up to this size.
 const CHUNK_BYTES: usize = 32 * 1024;
@@ -65,7 +63,7 @@ pub fn decode<U: prost::Message + Default + 'static>(encoded: Bytes) -> Result<U
     check_size::<U>(&encoded)?;
     let mut message = U::default();
     // Most sends have one message, and the list would start with room for four.
-    if let Some(send) = (&mut message as &mut dyn Any).downcast_mut::<unstable::SendMessageRequest>() {
+    if let Some(send) = (&mut message as &mut dyn Any).downcast_mut::<crate::SendMessageRequest>() {
         send.messages = Vec::with_capacity(1);
     }
     message.merge(encoded).map_err(|error| Status::internal(error.to_string()))?;
@@ -86,7 +84,7 @@ fn check_size<U: 'static>(encoded: &[u8]) -> Result<(), Status> {
 fn path_to_body<U: 'static>() -> &'static [u32] {
     macro_rules! is {
         ($message:ident) => {
-            TypeId::of::<U>() == TypeId::of::<unstable::$message>()
+            TypeId::of::<U>() == TypeId::of::<crate::$message>()
         };
     }
     if is!(SendMessageRequest) {

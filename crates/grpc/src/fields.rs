@@ -1,4 +1,4 @@
-//! Shorthands for statuses and names. Compiled once for each version of the generated types.
+//! Shorthands for statuses and names.
 
 use super::{Code, Resource, Status};
 

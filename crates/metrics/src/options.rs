@@ -41,7 +41,6 @@ pub struct Options {
 
 /// Why an exporter did not start.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum StartError {
     /// A configuration key has an invalid value.
     #[error("{key}: {reason}")]

@@ -7,7 +7,8 @@ use raptormq_config::{BadValue, ConfigError, NamesrvSettings, TERMINAL};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::route::AUTHENTICATING_BROKERS;
-use raptormq_remoting::unstable::audit::{Recording, audited_rejections};
+use raptormq_remoting::audit::Recording;
+use raptormq_remoting::audited_rejections;
 use raptormq_remoting::{Connection, Gate, Output, Passwords, Perimeter, RejectionLog};
 
 /// The name server in the audit log.

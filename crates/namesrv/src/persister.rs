@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use raptormq_config::Properties;
 use raptormq_config::file::persist_changes;
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::unstable::retirement::RETIRED_BROKERS;
+use raptormq_protocol::retirement::RETIRED_BROKERS;
 use raptormq_remoting::{Responder, Response};
 
 use crate::handlers::Failure;

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use raptormq_protocol::body::{TopicConfig, TopicConfigAndMappingSerializeWrapper};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::RegisterBrokerRequestHeader;
+use raptormq_protocol::retirement::{RETIRED_BROKERS, STATIC_TOPICS};
 use raptormq_protocol::route::{AUTHENTICATING_BROKERS, COMPACTED_TOPICS, parse_queue_counts, queue_counts_text};
-use raptormq_protocol::unstable::retirement::{RETIRED_BROKERS, STATIC_TOPICS};
 
 use crate::key_queues;
 use crate::kv_config::KvConfig;

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::RwLock;
 use raptormq_config::NamesrvSettings;
 use raptormq_config::file::rewrite_secret;
-use raptormq_protocol::unstable::retirement::RETIRED_BROKERS;
-use raptormq_protocol::unstable::roster::Roster;
+use raptormq_protocol::retirement::RETIRED_BROKERS;
+use raptormq_protocol::roster::Roster;
 
 use crate::file;
 use crate::kv_config::KvConfig;

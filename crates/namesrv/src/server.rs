@@ -12,19 +12,16 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raptormq_auth::Origin;
-use raptormq_auth::unstable::SENDER_FIELD;
+use raptormq_auth::{Origin, SENDER_FIELD};
 use raptormq_config::NamesrvSettings;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::NotifyMinBrokerIdChangeRequestHeader;
 use raptormq_protocol::route::CHECKS_ACCOUNTS_FIELD;
-use raptormq_protocol::unstable::tables::returns_table;
-use raptormq_remoting::task;
-use raptormq_remoting::unstable::{StoredRequest, table_responder};
+use raptormq_protocol::tables::returns_table;
 use raptormq_remoting::{
     Client, ClientOptions, ClientTls, Connection, Listen, Outcome, Output, Request, Responder, Server, ServerOptions,
-    Service,
+    Service, StoredRequest, task,
 };
 use thiserror::Error;
 use tokio::runtime::Handle;
@@ -218,7 +215,7 @@ impl Requests {
         }
         match dispatch(&self.namesrv, peer, request, None) {
             Reply::Now(response) if returns_table(RequestCode(request.code)) => {
-                table_responder(peer, request).respond_with(&response);
+                peer.table_responder(request).respond_with(&response);
             }
             Reply::Now(response) => out.respond_with(request, &response),
             reply => self.complete(reply, StoredRequest::new(peer, request), peer.responder(request)),

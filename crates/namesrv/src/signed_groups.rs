@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use raptormq_auth::unstable::GroupKey;
+use raptormq_auth::GroupKey;
 use raptormq_config::file::rewrite_secret;
 use raptormq_config::{NamesrvSettings, TERMINAL};
 use raptormq_protocol::code::RequestCode;

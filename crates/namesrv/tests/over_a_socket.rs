@@ -18,12 +18,11 @@ use raptormq_protocol::header::{
     NotifyMinBrokerIdChangeRequestHeader, RegisterBrokerRequestHeader, RegisterBrokerResponseHeader,
 };
 use raptormq_protocol::json;
+use raptormq_protocol::roster::{Roster, Topics};
 use raptormq_protocol::route::TopicRouteData;
-use raptormq_protocol::unstable::roster::{Roster, Topics};
-use raptormq_remoting::unstable::read_roster;
 use raptormq_remoting::{
     Client, ClientOptions, Connection, Inbound, Listen, Outcome, Output, Request, Response, Server, ServerOptions,
-    Service,
+    Service, read_roster,
 };
 use raptormq_wait::{TIMEOUT, until};
 use tokio::sync::mpsc;

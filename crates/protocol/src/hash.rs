@@ -28,7 +28,6 @@ pub fn extend(mut hash: i32, text: &str) -> i32 {
 }
 
 /// Like [`extend`], for a text that is known to be ASCII.
-#[doc(hidden)]
 #[inline]
 pub fn extend_ascii(hash: i32, text: &[u8]) -> i32 {
     let (chunks, rest) = text.as_chunks();
@@ -77,7 +76,6 @@ const JAVA_TABLE_SIZE: usize = 16;
 
 /// Jump consistent hash (Lamping and Veach). RocketMQ's proxy uses it too, so a message group or a lite topic keeps its
 /// queue while both kinds of proxy run side by side.
-#[doc(hidden)]
 pub fn jump_hash(key: i32, count: usize) -> usize {
     let (mut state, mut bucket) = (i64::from(key).cast_unsigned(), 0);
     loop {

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::hash::java_hash;
-use crate::unstable::subscribed_tags;
 
 /// A client's producer and consumer groups, sent to every broker it knows each 30 s and at every change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,6 +225,16 @@ impl SubscriptionData {
     pub fn is_all(&self) -> bool {
         self.is_tag_type() && (self.sub_string.is_empty() || self.sub_string == SUBSCRIBE_ALL)
     }
+}
+
+/// The tags that an expression such as `a || b` selects.
+///
+/// Java trims only ASCII, so a no-break or ideographic space belongs to its tag. Earlier releases of RaptorMQ trimmed
+/// those too, and subscriptions may rely on either, so such a tag is returned in both forms.
+pub fn subscribed_tags(expression: &str) -> impl Iterator<Item = &str> {
+    let tags = expression.split("||").map(|tag| tag.trim_matches(|character: char| character <= ' '));
+    tags.flat_map(|tag| std::iter::once(tag).chain(Some(tag.trim()).filter(|bare| bare.len() < tag.len())))
+        .filter(|tag| !tag.is_empty())
 }
 
 #[cfg(test)]

@@ -7,18 +7,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+/// The broker id with which the master of a group registers.
+pub const MASTER_ID: i64 = 0;
+
+/// The name servers' KV namespace that lists how many queues of a globally ordered topic each broker has.
+/// Java: `NamesrvUtil.NAMESPACE_ORDER_TOPIC_CONFIG`.
+pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
+
 /// The KV namespace in which RaptorMQ's name servers remember the [queue counts](queue_counts_text) of each compacted
 /// topic.
-#[doc(hidden)]
 pub const COMPACTED_TOPICS: &str = "COMPACTED_TOPICS";
 
 /// The KV namespace in which they remember the cluster of each broker name whose last master had
 /// `authenticationEnabled`.
-#[doc(hidden)]
 pub const AUTHENTICATING_BROKERS: &str = "AUTHENTICATING_BROKERS";
 
 /// The field of a registration that is `true` if the broker has `authenticationEnabled`.
-#[doc(hidden)]
 pub const AUTHENTICATES_FIELD: &str = "authenticates";
 
 /// The field of a registration with the broker's `aclEnable`. A broker that signs always sends it.
@@ -26,17 +30,14 @@ pub const CHECKS_ACCOUNTS_FIELD: &str = "checksAccounts";
 
 /// The field with which a registration asks for the compacted and static topics that it lacks, and in which the response
 /// lists them, separated by commas. A broker that has started without its store must not create those as ordinary topics.
-#[doc(hidden)]
 pub const LOST_TOPICS_FIELD: &str = "lostTopics";
 
 /// The field of a route request that asks for all queues of a compacted topic, as its order configuration, while one of
 /// its brokers is unavailable. RocketMQ's proxy fails on a route whose order configuration names a missing broker.
-#[doc(hidden)]
 pub const KEY_QUEUES_FIELD: &str = "keyQueues";
 
 /// Follows the name of a running broker that must get no messages, in the order configuration of a compacted topic.
 /// RocketMQ's clients ignore permissions in such a route. They count the queues of this name, but find no address for it.
-#[doc(hidden)]
 pub const NOT_WRITABLE: &str = "(not-writable)";
 
 /// The route of a topic: the response to GET_ROUTEINFO_BY_TOPIC (105).
@@ -67,14 +68,12 @@ impl TopicRouteData {
 
     /// The broker names and queue counts of [`order_topic_conf`](Self::order_topic_conf), in its order. `None` if it
     /// has no valid entry.
-    #[doc(hidden)]
     pub fn ordered_queue_counts(&self) -> Option<Vec<(&str, i32)>> {
         let counts: Vec<_> = parse_queue_counts(self.order_topic_conf.as_deref()?).collect();
         Some(counts).filter(|counts| !counts.is_empty())
     }
 
     /// Whether the order configuration marks this broker as [`NOT_WRITABLE`].
-    #[doc(hidden)]
     pub fn is_marked_not_writable(&self, broker: &str) -> bool {
         let mut entries = self.order_topic_conf.iter().flat_map(|text| text.split(';'));
         entries.any(|entry| entry.strip_prefix(broker).is_some_and(|rest| rest.starts_with(NOT_WRITABLE)))
@@ -82,7 +81,6 @@ impl TopicRouteData {
 
     /// The number of queues on each broker over which the proxy hashes the keys of a compacted topic. The order
     /// configuration only adds the brokers that are down: it outlives a change of the counts, and even its topic.
-    #[doc(hidden)]
     pub fn key_queue_counts(&self) -> BTreeMap<&str, i32> {
         let registered = self.queue_datas.iter().map(|queues| (queues.broker_name.as_str(), queues.write_queue_nums));
         self.ordered_queue_counts().into_iter().flatten().chain(registered).collect()
@@ -90,20 +88,17 @@ impl TopicRouteData {
 }
 
 /// The queue counts of brokers in the form of an order configuration: `broker-a:4;broker-b:4`.
-#[doc(hidden)]
 pub fn queue_counts_text<'a>(counts: impl IntoIterator<Item = (&'a str, i32)>) -> String {
     counts.into_iter().map(|(name, count)| format!("{name}:{count}")).collect::<Vec<_>>().join(";")
 }
 
 /// The valid entries of a [`queue_counts_text`], without the mark [`NOT_WRITABLE`].
-#[doc(hidden)]
 pub fn parse_queue_counts(text: &str) -> impl Iterator<Item = (&str, i32)> {
     let entries = text.split(';').filter_map(|entry| entry.split_once(':'));
     entries.filter_map(|(name, count)| Some((name.trim_end_matches(NOT_WRITABLE), count.parse().ok()?)))
 }
 
 /// What to do about a send that fails because the broker of its key is unavailable.
-#[doc(hidden)]
 pub const KEY_OUTAGE_ADVICE: &str = "send it again when that broker is back. If the topic has left it for good, run mqadmin \
      deleteKvConfig -s COMPACTED_TOPICS -k TOPIC, correct any order configuration with mqadmin updateOrderConf, and \
      restart the proxies and Rust producers";

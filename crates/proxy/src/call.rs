@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue};
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::command::{Language, Version};
 use raptormq_remoting::Request;
 use tokio::time::Instant;

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use raptormq_config::host_port;
-use raptormq_grpc::unstable::{self as pb, Code, MessageType, Permission};
+use raptormq_grpc::{self as pb, Code, MessageType, Permission};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
 use raptormq_protocol::collections::DynSort;

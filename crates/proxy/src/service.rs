@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 
 use crate::call::Call;
 use crate::consume::Delivery;

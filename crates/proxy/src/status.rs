@@ -1,6 +1,6 @@
 //! The errors of gRPC calls, and the status code for each cause. Clients decide by the code whether to retry.
 
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_remoting::CallError;
 

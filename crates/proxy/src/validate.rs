@@ -1,7 +1,7 @@
 //! Validates the names and filters in requests, with RocketMQ's codes and error texts.
 
 use raptormq_filter::Expression;
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SubscriptionData};
 use raptormq_protocol::{lite, names};
 

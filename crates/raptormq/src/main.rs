@@ -10,5 +10,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    raptormq::unstable::run(env!("BUILD_COMMIT"))
+    raptormq::run(env!("BUILD_COMMIT"))
 }

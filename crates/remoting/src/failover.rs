@@ -41,7 +41,6 @@ impl NameServerFailover {
     }
 
     /// Makes `address` the current one.
-    #[doc(hidden)]
     pub fn prefer(&self, address: &str) {
         address.clone_into(&mut self.last.lock());
     }

@@ -14,7 +14,7 @@
 
 mod acceptor;
 mod addresses;
-mod audit;
+pub mod audit;
 mod calls;
 mod client;
 mod connection;
@@ -35,31 +35,33 @@ mod roster;
 mod server;
 mod socket;
 mod stored_request;
-#[doc(hidden)]
 pub mod task;
 mod timing;
 mod tls;
 mod unsent;
-#[doc(hidden)]
-pub mod unstable;
 mod warnings;
 
 pub use self::acceptor::{Accepted, Acceptor};
 pub use self::addresses::{AddressError, AddressServerError, parse_addresses, query_address_server};
 pub use self::calls::{Begun, CallbackRequest, NoResponse, Outgoing, ResponseFuture};
+pub use self::client::read_budget::ReadBudget;
 pub use self::client::{Client, ClientOptions, Inbound, PendingCall, Signer};
+pub use self::connection::parts::accepts_parts;
 pub use self::connection::{Connection, Responder};
 pub use self::error::{CallError, StartError};
-#[doc(hidden)]
 pub use self::failover::NameServerFailover;
 pub use self::fields::OwnedFields;
 pub use self::gate::{Gate, Passwords, Perimeter, RejectedConnections, Rejection, reject_requests};
 pub use self::message::{Exchange, Request, Response};
 pub use self::output::Output;
-pub use self::rejections::RejectionLog;
+pub use self::rejections::{RejectionLog, audited_rejections};
 pub use self::resolve::{connect, look_up, pending_lookup, resolve, resolve_host};
+pub use self::roster::{decode_roster, read_roster};
+pub use self::server::Watch as CertificateWatch;
 pub use self::server::{ConnectionUsage, ServerProbe};
 pub use self::server::{InProcess, IoThread, Listen, Outcome, Server, ServerOptions, Service, limit_buffers, listen};
+pub use self::stored_request::StoredRequest;
 pub use self::timing::{Served, Timed};
+pub use self::tls::Trust;
 pub use self::tls::{ClientTls, Expiries, Expiry, PeerStream, PeerTls, TlsError, presented_until};
 pub use self::warnings::Warnings;

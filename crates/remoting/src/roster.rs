@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
-use raptormq_protocol::unstable::roster::{ALL_TOPICS_FIELD, ROSTER_FIELD, Roster, TOPIC_FIELD, Topics};
+use raptormq_protocol::roster::{ALL_TOPICS_FIELD, ROSTER_FIELD, Roster, TOPIC_FIELD, Topics};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 

@@ -14,7 +14,6 @@ use crate::{Connection, Outcome, Output, Service};
 
 /// A request that has been served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Served {
     /// The code as the peer sent it, which may be any number.
     pub request: RequestCode,

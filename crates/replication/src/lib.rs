@@ -25,6 +25,7 @@ mod epoch;
 mod fetcher;
 mod frames;
 mod hello;
+pub mod log_signature;
 mod master;
 mod missing;
 mod options;
@@ -37,7 +38,6 @@ mod slave;
 mod slaves;
 mod standby;
 mod transport;
-pub mod unstable;
 mod wire;
 
 use std::future::Future;
@@ -50,12 +50,15 @@ use raptormq_store::{Arrival, Store};
 pub use controlled::{
     ControlledHost, ControlledOptions, MasterEndpoint, replicate_controlled, replicate_controlled_over,
 };
+pub use epoch::role_watch::while_in_role;
 pub use epoch::{Master, MemberHost, StreamEnd, follow_epoch, replicate};
 pub use master::serve;
+pub use missing::missing_in;
 pub use options::Options;
 pub use port::listen;
 pub use slave::{Following, FollowingStatus, follow};
 pub use slaves::{SlaveStatus, Slaves};
+pub use standby::{SourceKind, StandbyLink};
 pub use wire::{FrameReader, Piece};
 
 /// The broker, as replication sees it.
@@ -84,7 +87,6 @@ pub trait Host: Send + Sync + 'static {
     fn resolve(&self, ha_address: &str) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + Send;
 
     /// `haAlternateSharedSecret`: a second secret that a slave accepts from its master.
-    #[doc(hidden)]
     fn alternate_secret(&self) -> String {
         String::new()
     }
@@ -106,42 +108,35 @@ pub trait Host: Send + Sync + 'static {
 
     /// Whether this broker cannot read its group's messages in tiered storage, its encrypted users, or its tables. Must
     /// not block.
-    #[doc(hidden)]
     fn lacks_archive(&self) -> bool {
         false
     }
 
     /// With elections: whether a record has arrived since the last call that must be on disk before it is acknowledged.
-    #[doc(hidden)]
     fn take_sync_request(&self) -> bool {
         false
     }
 
     /// With elections: called after each handshake which shows that only an empty store can follow the master.
-    #[doc(hidden)]
     fn note_divergence(&self, _reason: &str) {}
 
     /// Whether an empty slave of [`serve`] starts at the first file instead of the last.
-    #[doc(hidden)]
     fn sends_whole_log(&self) -> bool {
         false
     }
 
     /// Checks that this broker may connect to its master now. Called before [`Host::same_past`].
-    #[doc(hidden)]
     fn prepare_connection(&self) -> impl Future<Output = io::Result<()>> + Send {
         async { Ok(()) }
     }
 
     /// `Some` if this broker is a standby, and its master is the source in another cluster. Must not block.
-    #[doc(hidden)]
-    fn standby(&self) -> Option<unstable::StandbyLink> {
+    fn standby(&self) -> Option<StandbyLink> {
         None
     }
 
     /// Whether the group has changed sides without this broker. Its log may then diverge, and none of it may be dropped
     /// before the host has saved it. Must not block.
-    #[doc(hidden)]
     fn is_rejoining(&self) -> bool {
         false
     }

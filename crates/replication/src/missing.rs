@@ -1,6 +1,6 @@
 //! Builds [`Missing`] from what the store and the broker know. Nothing here blocks.
 
-use raptormq_controller::unstable::Missing;
+use raptormq_controller::Missing;
 use raptormq_store::Store;
 
 use crate::{ControlledHost, ControlledOptions, Host};

@@ -133,7 +133,6 @@ impl Following {
     }
 
     /// With elections: whether the broker is stalled or was recently, which makes it a last resort as a master.
-    #[doc(hidden)]
     pub fn is_unsteady(&self) -> bool {
         self.is_unsteady.load(Ordering::Relaxed)
     }

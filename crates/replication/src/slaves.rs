@@ -152,7 +152,6 @@ impl Slaves {
     }
 
     /// In controller mode: whether the set is too small for the master to confirm new records, in its latest term.
-    #[doc(hidden)]
     pub fn is_below_minimum(&self) -> bool {
         self.is_below_minimum.load(Ordering::Acquire)
     }
@@ -250,7 +249,8 @@ impl Slaves {
         }
     }
 
-    pub(crate) fn without_batch_queues(&self) -> Option<SocketAddr> {
+    /// In controller mode: the remote address of a connected slave that does not support batch queues.
+    pub fn without_batch_queues(&self) -> Option<SocketAddr> {
         let connected = self.connected.lock();
         let slave = connected.iter().find(|slave| slave.lacks_batch_queues.load(Ordering::Acquire))?;
         Some(slave.address)
@@ -302,7 +302,7 @@ impl Slaves {
     }
 
     /// Forgets the slaves of an earlier term, whose records may have been truncated since.
-    pub(crate) fn reset(&self) {
+    pub fn reset(&self) {
         self.change_connected(Vec::clear);
         for watermark in &self.replicated {
             watermark.reset(0);

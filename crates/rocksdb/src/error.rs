@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 /// Why a database cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "the messages explain the fields")]
 pub enum Error {
     /// A file is missing, or the operating system cannot read it.

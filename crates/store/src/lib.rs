@@ -49,7 +49,6 @@ mod staging;
 mod startup;
 mod store;
 pub mod timer;
-pub mod unstable;
 mod watermark;
 mod write;
 
@@ -72,8 +71,10 @@ pub use epoch::{Comparison, EmptyQueue, EpochEntry, EpochError, LogCoverage, Log
 pub use maintenance::checkpoint::Checkpoint;
 pub use maintenance::retention::DoomedQueues;
 pub use maintenance::retention::pending::{Inquiry, PendingCounts, PendingKind, PendingStatistics};
+pub use maintenance::snapshot::Snapshot;
 pub use offline::Offline;
 pub use offline::check::{Finding, Summary};
+pub use offline::dledger::SourceQueue;
 pub use offline::dledger::{DledgerLog, DledgerSummary};
 pub use options::bit_maps::BitMaps;
 pub use options::clean::{CleanOptions, Hours, HoursError};
@@ -91,3 +92,4 @@ pub use startup::recovery::Recovered;
 pub use store::{Store, Watermarks};
 pub use watermark::{Reached, Stopped, Watermark};
 pub use write::replication::{CopyError, LogCopy};
+pub use write::saved_tail::read_saved_tail;

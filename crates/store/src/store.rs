@@ -225,6 +225,21 @@ impl Store {
     pub fn is_writing(&self) -> bool {
         self.shared.log.is_writing()
     }
+
+    /// Stops the background flushes, so that dropping the store flushes nothing.
+    pub fn stop_flushing(&self) {
+        self.shared.signals.is_flusher_stopped.store(true, Ordering::Release);
+    }
+
+    /// Like [`Store::queues`], for the topics that `is_chosen` selects. The other topics' queues are not visited.
+    pub fn queues_of_topics(&self, is_chosen: &dyn Fn(&str) -> bool) -> Vec<Arc<Queue>> {
+        self.shared.queues.of_topics(is_chosen)
+    }
+
+    /// How often replication has restarted the log since the store was opened, in order to skip a part or to refill it.
+    pub fn log_restart_count(&self) -> u64 {
+        self.shared.compaction.log_restart_count.load(Ordering::Acquire)
+    }
 }
 
 impl Drop for Store {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use raptormq_broker::{RunningBroker, unstable};
+use raptormq_broker::RunningBroker;
 use raptormq_config::{BrokerSettings, Environment, LoadWarnings, NamesrvSettings, Properties};
 use raptormq_namesrv::RunningNamesrv;
 use raptormq_remoting::StartError as ListenError;
@@ -163,15 +163,15 @@ impl Cluster {
         self.directory.path()
     }
 
-    /// Waits for a round of all background work of the running broker; see [`unstable::settle`].
+    /// Waits for a round of all background work of the running broker; see [`raptormq_broker::settle`].
     pub async fn settle(&self) {
-        unstable::settle(self.broker().expect("the broker is running")).await;
+        self.broker().expect("the broker is running").settle().await;
     }
 
     /// Shuts the broker down cleanly, if it is running.
     pub async fn stop_broker(&mut self) {
         if let Some(broker) = self.broker.take() {
-            unstable::shutdown(broker).await;
+            broker.shutdown_and_release().await;
         }
     }
 
@@ -192,7 +192,6 @@ impl Cluster {
     ///
     /// # Errors
     /// The start fails, which leaves the cluster without a broker.
-    #[doc(hidden)]
     pub async fn restart_broker_in_the_past(&mut self, lag_ms: i64) -> anyhow::Result<()> {
         struct LateClock(i64);
         impl Clock for LateClock {
@@ -286,6 +285,20 @@ impl Cluster {
         self.stop_broker().await;
         self.stop_name_server().await;
     }
+
+    /// Stops the broker, and restarts it on a store that is restored from its bucket.
+    ///
+    /// # Errors
+    /// The restore or the start fails, which leaves the cluster without a broker.
+    pub async fn restore_broker(&mut self) -> anyhow::Result<()> {
+        self.stop_broker().await;
+        std::fs::remove_dir_all(self.store_directory())?;
+        let settings = self.settings.clone();
+        let disk = Arc::clone(&self.disk);
+        let restoring = std::thread::spawn(move || raptormq_broker::restore_store(&settings, disk));
+        restoring.join().expect("the restore does not panic")?;
+        self.restart_broker().await
+    }
 }
 
 /// A slave of a cluster's broker, in this process and with its own directory. Dropping it stops it abruptly.
@@ -316,7 +329,7 @@ impl Slave {
     /// Shuts it down cleanly, if it is running.
     pub async fn stop(&mut self) {
         if let Some(broker) = self.broker.take() {
-            unstable::shutdown(broker).await;
+            broker.shutdown_and_release().await;
         }
     }
 
@@ -339,20 +352,6 @@ pub(crate) fn environment(home: &Path, namesrv_addr: &str) -> Environment {
         namesrv_addr: namesrv_addr.to_owned(),
         ..Environment::default()
     }
-}
-
-/// Stops the broker, and restarts it on a store that is restored from its bucket.
-///
-/// # Errors
-/// The restore or the start fails, which leaves the cluster without a broker.
-pub async fn restore_broker(cluster: &mut Cluster) -> anyhow::Result<()> {
-    cluster.stop_broker().await;
-    std::fs::remove_dir_all(cluster.store_directory())?;
-    let settings = cluster.settings.clone();
-    let disk = Arc::clone(&cluster.disk);
-    let restoring = std::thread::spawn(move || raptormq_broker::restore_store(&settings, disk));
-    restoring.join().expect("the restore does not panic")?;
-    cluster.restart_broker().await
 }
 
 pub(crate) fn properties<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> Properties {

@@ -24,11 +24,6 @@ mod rejections;
 pub mod request_table;
 pub mod requests;
 
-/// For RaptorMQ's own tests. Any release may change this module.
-pub mod unstable {
-    pub use crate::cluster::restore_broker;
-}
-
 pub use raptormq_wait::{Readiness, TIMEOUT, repeat_until, try_until_blocking, until, until_blocking, usual_or_full};
 
 pub use self::cluster::{Cluster, ClusterBuilder, Slave};

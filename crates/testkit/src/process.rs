@@ -83,7 +83,6 @@ impl Launcher {
 
 /// The output and exit code of a process that has exited.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Exit {
     /// Its standard output.
     pub stdout: String,
@@ -176,7 +175,6 @@ pub struct Server {
 
 /// Why a server did not become ready.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum StartError {
     /// It exited first.
     Exited(ExitStatus),

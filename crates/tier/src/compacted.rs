@@ -5,8 +5,8 @@
 //! neither reads nor deletes them.
 
 use bytes::{BufMut, Bytes};
+use raptormq_protocol::RESTORE_GAP;
 use raptormq_protocol::collections::DynSort;
-use raptormq_protocol::unstable::RESTORE_GAP;
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::Bucket;

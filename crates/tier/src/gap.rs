@@ -1,8 +1,8 @@
 //! The offsets that a restore leaves out of each queue. Consumers may have seen messages that were never uploaded, and
 //! would skip new ones with the same offsets.
 
+use raptormq_protocol::RESTORE_GAP;
 use raptormq_protocol::message::record::RECORD_BYTES_MIN;
-use raptormq_protocol::unstable::RESTORE_GAP;
 
 use crate::catalog::QueueState;
 

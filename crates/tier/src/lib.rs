@@ -13,7 +13,6 @@
 //! * `write` uploads new segments, and reclaims the space of expired messages.
 //! * `service` runs all that for a broker, as its master or as a slave: see [`Tier`].
 //! * [`offline`] checks a bucket, restores a store from it, and imports RocketMQ's tiered files.
-//! * [`unstable`] is for RaptorMQ's own crates and tests.
 
 pub mod bucket;
 pub mod catalog;
@@ -26,11 +25,11 @@ mod read;
 pub mod segment;
 mod service;
 pub mod state;
-pub mod unstable;
 mod write;
 
 pub use error::{Error, ErrorKind, Result};
 pub use read::ReadCounters;
+pub use service::Wait;
 pub use service::{
     Election, Host, Location, MissedQueue, ReserveTime, Shortening, Standing, Status, Tier, TierOptions, segment_bytes,
 };

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
+use raptormq_protocol::standby::{StandbyState, StandbyStatus};
 use raptormq_remoting::Request;
 use serde_json::Value;
 

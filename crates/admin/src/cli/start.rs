@@ -69,12 +69,7 @@ const SIGINT: u8 = 2;
 const SIGTERM: u8 = 15;
 
 /// Runs a command line on standard output and standard error. Ctrl-C stops it and flushes the output so far.
-pub fn run(invocation: Invocation) -> ExitCode {
-    run_as(Account::Installed, invocation)
-}
-
-/// Like [`run`], but signs the requests with the given account.
-pub fn run_as(account: Account<'_>, invocation: Invocation) -> ExitCode {
+pub fn run(account: Account<'_>, invocation: Invocation) -> ExitCode {
     let is_stdout_terminal = io::stdout().is_terminal();
     let is_stderr_terminal = io::stderr().is_terminal();
     let mut out = BufWriter::with_capacity(OUT_BYTES, io::stdout().lock());
@@ -88,7 +83,7 @@ pub fn run_as(account: Account<'_>, invocation: Invocation) -> ExitCode {
     ExitCode::from(run_in(account, invocation, streams, true))
 }
 
-/// Like [`run`], but writes to the given streams, ignores signals and returns the exit status. It starts its own
+/// Like [`run`] with the installed account, but writes to the given streams, ignores signals and returns the exit status. It starts its own
 /// runtime, so it must not be called from an async context.
 pub fn run_on(invocation: Invocation, out: &mut dyn Write, errors: &mut dyn Write) -> u8 {
     let streams = Streams { out, errors, is_terminal: false, has_colors: false, shows_progress: false };

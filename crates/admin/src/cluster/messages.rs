@@ -4,9 +4,9 @@ use std::time::Duration;
 
 pub(crate) use raptormq_client::KeyQuery as Query;
 use raptormq_client::{IndexType, ResponseCode};
+use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::names::is_lmq;
-use raptormq_protocol::unstable::inner_batch;
 
 use crate::failure::{Failure, Result};
 use crate::output::text;

@@ -5,9 +5,8 @@
 use std::collections::BTreeMap;
 
 use raptormq_client::{Admin, ErrorKind, ResponseCode};
-use raptormq_config::is_secret;
-use raptormq_config::unstable::{NO_EFFECT, broker_key, is_same_value, plain_value};
-use raptormq_protocol::unstable::BrokerStatus;
+use raptormq_config::{NO_EFFECT, broker_key, is_same_value, is_secret, plain_value};
+use raptormq_protocol::broker_status::BrokerStatus;
 
 use super::settings::masked;
 use crate::failure::{Failure, Result};

@@ -6,8 +6,8 @@ use raptormq_client::unstable::roster::{self, Topics, age_text};
 use raptormq_client::{ErrorKind, KeyQueue, Message, SendReceipt, SendStatus};
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::CollectTree;
+pub(crate) use raptormq_protocol::route::MASTER_ID;
 use raptormq_protocol::route::{BrokerData, TopicRouteData};
-pub(crate) use raptormq_protocol::unstable::MASTER_ID;
 
 use crate::failure::{Failure, Result};
 use crate::output::text;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use raptormq_client::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
+use raptormq_protocol::broker_status::BrokerMode;
 use raptormq_protocol::collections::CollectTree;
-use raptormq_protocol::unstable::BrokerMode;
 
 use crate::cluster::permissions::warn_if_unenforced;
 use crate::cluster::targets::{self, MASTER_ID};

@@ -8,10 +8,10 @@ use raptormq_client::unstable::retry_sharing::{self, Sharing};
 use raptormq_protocol::body::{
     GroupRetryPolicy, MessageRequestMode, SetMessageRequestModeRequestBody, SubscriptionGroupConfig,
 };
+use raptormq_protocol::group_names::is_legal_for_group;
 use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
 use raptormq_protocol::names::{dead_letter_topic, has_legal_characters, is_lmq, retry_topic};
-use raptormq_protocol::unstable::group_names::is_legal_for_group;
 
 use crate::cluster::plans;
 use crate::cluster::settings;

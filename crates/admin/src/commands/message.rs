@@ -7,10 +7,9 @@ use raptormq_protocol::body::{
 };
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::header::ConsumeMessageDirectlyResultRequestHeader;
-use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::names::TOOLS_GROUP;
-use raptormq_protocol::unstable::HOUR_MS;
+use raptormq_protocol::{HOUR_MS, json};
 
 use crate::cluster::consumers;
 use crate::cluster::messages::{self, Query, UNIQUE_MESSAGES_MAX};

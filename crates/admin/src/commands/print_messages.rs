@@ -6,9 +6,9 @@ use encoding_rs::{Encoding, UTF_8};
 use raptormq_client::{PullFrom, PullResult, PullStatus};
 use raptormq_protocol::body::{MessageQueue, PERM_READ};
 use raptormq_protocol::collections::DynSort;
+use raptormq_protocol::heartbeat::subscribed_tags;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::names::TOOLS_GROUP;
-use raptormq_protocol::unstable::subscribed_tags;
 
 use crate::cluster::targets;
 use crate::command::{Arguments, Command, Kind, Opt, Run};

@@ -9,8 +9,9 @@ use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::hash::sort_as_java_map;
 use raptormq_protocol::json;
 use raptormq_protocol::names::{is_group_topic, is_lmq};
-use raptormq_protocol::route::{ClusterInfo, TopicRouteData, parse_queue_counts, queue_counts_text};
-use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
+use raptormq_protocol::route::{
+    ClusterInfo, ORDER_TOPIC_CONFIG, TopicRouteData, parse_queue_counts, queue_counts_text,
+};
 
 use crate::cluster::plans;
 use crate::cluster::queue_counts::{ExistingTopic, GivenOptions, sets_type};

@@ -15,7 +15,6 @@ use crate::want::{Action, Kind};
 
 impl Users {
     /// How many users a broker's settings can create.
-    #[doc(hidden)]
     pub const INITIAL_COUNT_MAX: usize = 2;
 
     /// The Super users of `initAuthenticationUser` and `innerClientAuthenticationCredentials`.

@@ -1,7 +1,7 @@
 //! Producer and consumer roles: the ordinary policy entries that each needs, and how to grant or revoke them.
 
+use raptormq_protocol::group_names::is_legal_for_group;
 use raptormq_protocol::names::{REPLY_TOPIC_SUFFIX, RETRY_PREFIX, TRACE_TOPIC, has_legal_characters};
-use raptormq_protocol::unstable::group_names::is_legal_for_group;
 
 use super::policy::{self, Decision, Entry, PolicyType, Resource, Source};
 use super::{AclInfo, PolicyInfo, Result, UserError, UserInfo};

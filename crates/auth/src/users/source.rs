@@ -10,8 +10,8 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::collections::DynSort;
-use raptormq_protocol::unstable::BrokerStatus;
 
 use super::Users;
 

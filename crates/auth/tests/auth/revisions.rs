@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use raptormq_auth::unstable::{LatestUsers, UserTable};
-use raptormq_auth::{UserInfo, Users};
+use raptormq_auth::{LatestUsers, UserInfo, UserTable, Users};
 
 use crate::users::acl;
 

@@ -3,8 +3,7 @@
 //! The name `%RETRY%a_b_c` may belong to the group `a` of the topic `b_c`, to `a_b` of `c`, or to the pulling group
 //! `a_b_c`. Only the broker knows which of them use it: those that have offsets there.
 
-use raptormq_auth::unstable::pop_retry_owners;
-use raptormq_auth::{AccessError, Principal, Want};
+use raptormq_auth::{AccessError, Principal, Want, pop_retry_owners};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::names;

@@ -17,7 +17,7 @@ use raptormq_config::BrokerSettings;
 use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::read_only::ReadOnlyDisk;
 use raptormq_store::disk::real::RealDisk;
-use raptormq_store::{Finding, Offline, StoreOptions, Summary, unstable};
+use raptormq_store::{Finding, Offline, StoreOptions, Summary};
 
 use self::copier::{Copier, failed_to};
 use self::source::Source;
@@ -70,7 +70,7 @@ fn write(source: &Source<'_>, destination: &Destination, report: &mut dyn FnMut(
     let store = Offline::open(options, Arc::new(ReadOnlyDisk(RealDisk))).map_err(io::Error::other)?;
     let mut warnings = warnings(&store, copy);
     // A gap in the index is only a warning, because a store does not record when its index was turned off.
-    let (summary, has_index_gap) = unstable::check_allowing_index_gaps(&store, report)?;
+    let (summary, has_index_gap) = store.check_allowing_index_gaps(report)?;
     warnings.extend(has_index_gap.then_some(UNINDEXED));
     // Some network file systems cannot rename a directory with open files.
     drop(store);
@@ -83,12 +83,12 @@ fn write(source: &Source<'_>, destination: &Destination, report: &mut dyn FnMut(
 fn warnings(store: &Offline, root: &Path) -> Vec<&'static str> {
     let marked = WARNINGS.into_iter().filter(|(name, _)| root.join(name).exists());
     let mut warnings: Vec<&str> = marked.map(|(_, text)| text).collect();
-    match unstable::is_filling(store) {
+    match store.is_filling() {
         Ok(true) if !warnings.contains(&INCOMPLETE) => warnings.push(INCOMPLETE),
         Ok(_) => {}
         Err(_) => warnings.push("raptormq.fence is damaged, so no broker starts on this copy; back up another replica"),
     }
-    if unstable::lacks_log_start(store) {
+    if store.lacks_log_start() {
         warnings.push(
             "the oldest commit log files are missing; give -c the broker's file, and mount all directories of \
              storePathCommitLog and readOnlyCommitLogStorePaths",

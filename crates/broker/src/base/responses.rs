@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{FieldSink, FieldValue, Header};
-use raptormq_protocol::unstable::pop_space;
+use raptormq_protocol::pop_space;
 use raptormq_remoting::{Exchange, Output, Responder};
 
 use super::failure::Failure;

@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raptormq_auth::unstable::SENDER_FIELD;
-use raptormq_auth::{AccessControl, Origin, Receiver};
+use raptormq_auth::{AccessControl, Origin, Receiver, SENDER_FIELD};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_remoting::{Client, Connection, Inbound, Output, Request, Response};

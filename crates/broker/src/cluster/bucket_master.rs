@@ -113,7 +113,7 @@ async fn look_for_original(replica: &Replica) {
     let Ok(status) = peer::status(&client, &uploader).await else { return };
 
     if status.tier.is_uploader == Some(true) && status.tier.catalog_id == catalog_id {
-        raptormq_tier::unstable::note_running_original(tier);
+        tier.note_running_original();
         leave_listing_to_original(cluster, tier);
     }
 }
@@ -209,7 +209,7 @@ async fn until_permitted(cluster: &Cluster) {
 
 /// A copy must not replace its running original at the name servers either, not even while the original restarts.
 fn leave_listing_to_original(cluster: &Cluster, tier: &Tier) {
-    let is_copy = cluster.elected.is_none() && raptormq_tier::unstable::has_running_original(tier);
+    let is_copy = cluster.elected.is_none() && tier.has_running_original();
     if cluster.registrar.is_replaced.swap(is_copy, Ordering::AcqRel) != is_copy {
         cluster.registrar.topics_changed();
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_config::TERMINAL;
-use raptormq_protocol::unstable::BrokerStatus;
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_remoting::Client;
 use raptormq_store::{Inquiry, PendingCounts};
 use raptormq_tier::Tier;

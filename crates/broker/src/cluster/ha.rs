@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raptormq_config::unstable::{DLEDGER_HEARTBEAT_MS, DLEDGER_HOUSEKEEPING_MS};
-use raptormq_config::{BrokerRole, BrokerSettings, FlushDiskType, host_port};
+use raptormq_config::{
+    BrokerRole, BrokerSettings, DLEDGER_HEARTBEAT_MS, DLEDGER_HOUSEKEEPING_MS, FlushDiskType, host_port,
+};
 use raptormq_remoting::task;
 use raptormq_remoting::{Client, Gate};
 use raptormq_replication::{self as replication, Options};

@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::ViewMessageRequestHeader;
-use raptormq_protocol::unstable::BrokerStatus;
 use raptormq_remoting::{CallError, Client, Request, Response};
 use raptormq_store::ReadError;
 

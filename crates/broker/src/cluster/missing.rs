@@ -2,7 +2,8 @@
 
 use std::io;
 
-use raptormq_replication::unstable::{Missing, missing_in};
+use raptormq_controller::Missing;
+use raptormq_replication::missing_in;
 
 use super::Cluster;
 use crate::core::obstacle::MissingPart;

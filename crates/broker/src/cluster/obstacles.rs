@@ -1,8 +1,5 @@
 //! Lists and ranks the [obstacles](Obstacle) that the broker has now, for `/readyz`, `doctor` and `replicas resume`.
 
-use raptormq_controller::unstable as dledger;
-use raptormq_tier::unstable as tier;
-
 use super::elected::consumed;
 use super::{Cluster, missing, standby};
 use crate::core::obstacle::{MissingPart, Obstacle};
@@ -47,7 +44,7 @@ pub(crate) fn ranked(cluster: &Cluster) -> Vec<(Obstacle, Impact)> {
         return obstacles;
     }
 
-    let bucket_wait = cluster.tiering.tier().and_then(tier::wait);
+    let bucket_wait = cluster.tiering.tier().and_then(raptormq_tier::Tier::wait);
     let mut of_bucket = bucket_wait.map(|wait| Obstacle::Bucket { reason: wait.reason, loss: Some(wait.loss) });
     match core.role.admission() {
         // Only the tier knows whether an operator can end this wait.
@@ -117,12 +114,12 @@ fn of_elections(cluster: &Cluster, elected: &Elected, is_cut_off: bool) -> Vec<(
 
 fn of_dledger_member(elected: &Elected) -> Option<Obstacle> {
     let member = elected.member.as_ref()?;
-    let problem = dledger::problem(member)?;
+    let problem = member.problem()?;
 
-    if dledger::is_foreign_to_master(member) {
+    if member.is_foreign_to_master() {
         return Some(Obstacle::ForeignLog { problem });
     }
-    if dledger::awaits_absent_member(member) {
+    if member.awaits_absent_member() {
         return Some(Obstacle::AbsentMember { problem });
     }
     Some(Obstacle::NoElection { problem })

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use raptormq_controller::{Passwords, Tls};
 use raptormq_remoting::{Client, Gate};
-use raptormq_replication::unstable::StandbyLink;
-use raptormq_replication::{Following, Host, Slaves};
+use raptormq_replication::{Following, Host, Slaves, StandbyLink};
 use raptormq_store::{Arrival, Store};
 
 use super::configured::{follow, saved};

@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raptormq_controller::{Role, unstable as dledger};
+use raptormq_controller::Role;
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use raptormq_remoting::{Client, Request};
 
 use super::elected::last_consumers;
@@ -175,7 +175,8 @@ fn was_last_master(core: &Core) -> bool {
 /// Whether this broker's log contradicts the elected master's, so that the broker can follow only with an empty store.
 fn contradicts_elected_master(cluster: &Cluster) -> bool {
     let Some(elected) = &cluster.elected else { return false };
-    cluster.configured.wait().is_some() || elected.member.as_ref().is_some_and(dledger::is_foreign_to_master)
+    cluster.configured.wait().is_some()
+        || elected.member.as_ref().is_some_and(raptormq_controller::Member::is_foreign_to_master)
 }
 
 /// The file `raptormq.diverged`, which records a divergence across restarts. A slave that restarts while its master is

@@ -16,7 +16,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_remoting::Responder;
-use raptormq_store::unstable::awaited_arrivals;
 use raptormq_store::{Arrival, Queue, Staging, Store, Watermark};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -407,7 +406,7 @@ pub(crate) fn wake_after_turn(consumers: &Consumers, staging: &Staging) {
     }
 
     let log_end = if consumers.core.identity.reads_flushed { staging.log_end() } else { 0 };
-    wake_for(consumers, awaited_arrivals(staging), log_end);
+    wake_for(consumers, staging.awaited_arrivals(), log_end);
 }
 
 /// Resumes the pulls that wait for one of these messages, which end at `log_end`. Called with no lock held.

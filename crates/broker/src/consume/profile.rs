@@ -6,9 +6,8 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use raptormq_protocol::heartbeat::{
-    ConsumeType, ConsumerData, EXPRESSION_TAG, MessageModel, SUBSCRIBE_ALL, SubscriptionData,
+    ConsumeType, ConsumerData, EXPRESSION_TAG, MessageModel, SUBSCRIBE_ALL, SubscriptionData, subscribed_tags,
 };
-use raptormq_protocol::unstable::subscribed_tags;
 
 use crate::base::budget::{Budget, Reservation};
 

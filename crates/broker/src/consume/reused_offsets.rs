@@ -16,8 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::heartbeat::MessageModel;
-use raptormq_protocol::unstable::HOUR_MS;
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::{HOUR_MS, pull_flag};
 use raptormq_remoting::Connection;
 
 use super::Consumers;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Once};
 use raptormq_auth::{AccessControl, AccessError, Credentials, PlainAcl};
 use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_remoting::RejectionLog;
-use raptormq_remoting::unstable::audit::audited_rejections;
+use raptormq_remoting::audited_rejections;
 use raptormq_store::disk::Disk;
 
 use super::Core;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::body::BrokerMemberGroup;
-pub(crate) use raptormq_protocol::unstable::MASTER_ID;
+pub(crate) use raptormq_protocol::route::MASTER_ID;
 use tokio::sync::watch;
 
 use super::copy_requests::CopyRequests;

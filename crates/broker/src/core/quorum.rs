@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::unstable::remarks::DLEDGER_GROUP;
+use raptormq_protocol::remarks::DLEDGER_GROUP;
 use raptormq_remoting::{Exchange, Output, Responder};
 use raptormq_store::{PutStatus, Term, Watermark};
 use tokio::runtime::Handle;

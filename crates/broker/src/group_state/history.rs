@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use raptormq_protocol::header::{PullMessageRequestHeader, UpdateConsumerOffsetRequestHeader};
 use raptormq_protocol::heartbeat::{ConsumeType, ConsumerData, MessageModel};
+use raptormq_protocol::pull_flag;
 use raptormq_protocol::state::ConsumeMode;
-use raptormq_protocol::unstable::pull_flag;
 use raptormq_remoting::Connection;
 
 use crate::consume::clients::{Caller, ConsumerGroup};

@@ -1,8 +1,7 @@
 //! Evaluates the recorded filters of a group as its consumers would: tags are compared as text, not by their hash.
 
-use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SUBSCRIBE_ALL};
+use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, SUBSCRIBE_ALL, subscribed_tags};
 use raptormq_protocol::message::properties::{Properties, name};
-use raptormq_protocol::unstable::subscribed_tags;
 
 use crate::consume::filter::sql::Expression;
 use crate::metadata::history::Filter;

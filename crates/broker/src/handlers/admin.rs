@@ -2,8 +2,8 @@
 //! `processor/AdminBrokerProcessor.java`.
 
 use raptormq_protocol::body::{KVTable, ProxyTable};
+use raptormq_protocol::disagreement;
 use raptormq_protocol::header::ViewBrokerStatsDataRequestHeader;
-use raptormq_protocol::unstable::disagreement;
 use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};

@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, DataVersion};
 use raptormq_protocol::json;
-use raptormq_remoting::Response;
-use raptormq_remoting::unstable::accepts_parts;
-use raptormq_remoting::{Output, task};
+use raptormq_remoting::{Output, Response, accepts_parts, task};
 use serde::Serialize;
 
 use super::call::{Call, Reply};

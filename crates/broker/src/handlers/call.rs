@@ -8,7 +8,6 @@ use raptormq_protocol::command::Command;
 use raptormq_protocol::header::{FieldSink, FieldValue, Header};
 use raptormq_protocol::json;
 use raptormq_remoting::task;
-use raptormq_remoting::unstable::table_responder;
 use raptormq_remoting::{Connection, Exchange, Output, Responder, Response};
 use serde::Serialize;
 use tokio::sync::oneshot;
@@ -76,7 +75,7 @@ impl<'c, 'r> Call<'c, 'r> {
 
     /// Like [`Call::responder`], for a response that may exceed a frame.
     pub(crate) fn table_responder(&self) -> Responder {
-        self.turn.responder.take().map_or_else(|| table_responder(self.peer, self.request), |responder| *responder)
+        self.turn.responder.take().map_or_else(|| self.peer.table_responder(self.request), |responder| *responder)
     }
 
     /// Responds with SUCCESS.

@@ -19,8 +19,7 @@ use std::sync::{Arc, OnceLock};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::frame::{self, Serialization};
-use raptormq_remoting::unstable::StoredRequest;
-use raptormq_remoting::{Connection, Output, Responder, Response, task};
+use raptormq_remoting::{Connection, Output, Responder, Response, StoredRequest, task};
 use tokio::sync::oneshot;
 
 use super::call::{Call, Reply};

@@ -36,7 +36,7 @@ pub(crate) fn get(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fai
     let control = &core.access.control;
     if settings.auth.authorization_enabled && control.users().is_some_and(|users| users.exempt_names().next().is_some())
     {
-        pairs.insert("authorizationEnabled", raptormq_config::unstable::AUTHORIZATION_WITH_EXEMPTIONS.to_owned());
+        pairs.insert("authorizationEnabled", raptormq_config::AUTHORIZATION_WITH_EXEMPTIONS.to_owned());
     }
     if control.plain.is_none() || settings.auth.keeps_users() || !Sender::of(&broker.core, call.incoming())?.is_admin()
     {

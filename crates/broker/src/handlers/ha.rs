@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use raptormq_auth::unstable::BOUND;
+use raptormq_auth::BOUND;
 use raptormq_protocol::body::{
     EpochEntryCache, EpochRange, HAClientRuntimeInfo, HAConnectionRuntimeInfo, HARuntimeInfo,
 };

@@ -1,7 +1,7 @@
 //! A pull from a physical queue, for ordinary and static topics.
 
 use raptormq_protocol::header::PullMessageRequestHeader;
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::pull_flag;
 use raptormq_store::Queue;
 
 use super::call::{Call, Reply};

@@ -3,8 +3,7 @@
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::json;
-use raptormq_remoting::unstable::StoredRequest;
-use raptormq_remoting::{Connection, Responder, Response};
+use raptormq_remoting::{Connection, Responder, Response, StoredRequest};
 use serde::Serialize;
 
 use super::call::{Call, Reply};

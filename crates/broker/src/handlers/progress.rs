@@ -16,8 +16,8 @@ use raptormq_protocol::header::{
     QueryConsumeTimeSpanRequestHeader, QueryCorrectionOffsetHeader, QuerySubscriptionByConsumerRequestHeader,
     QueryTopicConsumeByWhoRequestHeader, QueryTopicsByConsumerRequestHeader,
 };
+use raptormq_protocol::retirement::REMAINING_FIELD;
 use raptormq_protocol::state::ConsumeMode;
-use raptormq_protocol::unstable::retirement::REMAINING_FIELD;
 use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{PullMessageRequestHeader, PullMessageResponseHeader};
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::pull_flag;
 use raptormq_remoting::Response;
 
 use super::call::{Call, Reply};

@@ -2,7 +2,7 @@
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::PullMessageRequestHeader;
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::pull_flag;
 
 use super::call::{Call, Reply};
 use crate::base::failure::Failure;

@@ -3,11 +3,11 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use raptormq_protocol::HOUR_MS;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::heartbeat::MessageModel;
-use raptormq_protocol::unstable::HOUR_MS;
-use raptormq_protocol::unstable::purge::{GROUP_COUNT_FIELD, ID_FIELD, Purge, REPEAT_FIELD};
+use raptormq_protocol::purge::{GROUP_COUNT_FIELD, ID_FIELD, Purge, REPEAT_FIELD};
 use raptormq_remoting::{Response, task};
 
 use super::change::{Applied, ChangeCall, lasting_success};

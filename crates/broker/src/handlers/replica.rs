@@ -3,9 +3,7 @@
 use std::io;
 
 use raptormq_config::TERMINAL;
-use raptormq_controller::unstable as dledger;
 use raptormq_remoting::Response;
-use raptormq_tier::unstable as tier;
 
 use super::call::{Call, Reply};
 use super::pooled::{PoolCall, success};
@@ -80,12 +78,12 @@ fn apply(cluster: &Cluster, remedy: &Remedy) -> io::Result<()> {
         Remedy::GiveUpMissing => missing::give_up(cluster)?,
         Remedy::OverrideBucket { loss } => {
             if let Some(tier) = cluster.tiering.tier() {
-                tier::end_wait(tier, loss);
+                tier.end_wait(loss);
             }
         }
         Remedy::ForceElection => {
             if let Some(member) = cluster.elected.as_ref().and_then(|elected| elected.member.as_ref()) {
-                dledger::force_election(member);
+                member.force_election();
             }
         }
         // The tool applies these two.
@@ -102,6 +100,8 @@ pub(crate) fn designate(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Repl
         elected.ok_or_else(|| Failure::invalid("this broker has a configured role; change brokerRole instead"))?;
     tracing::info!(by = %call.peer.peer_addr(), "an operator has chosen this broker as the next master");
     *broker.tiering.failure_as_master.lock() = None;
-    elected.member.iter().for_each(dledger::designate);
+    if let Some(member) = &elected.member {
+        member.designate();
+    }
     Ok(call.success())
 }

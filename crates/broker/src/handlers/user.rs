@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use raptormq_auth::unstable::UserTable;
-use raptormq_auth::{AclInfo, UserError, UserInfo, Users};
+use raptormq_auth::{AclInfo, UserError, UserInfo, UserTable, Users};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
 use serde::Serialize;

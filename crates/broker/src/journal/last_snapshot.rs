@@ -7,7 +7,6 @@
 use std::io;
 
 use raptormq_store::Store;
-use raptormq_store::unstable::{is_retention_blocked_by_tables, keep_tables_from, tables_from};
 
 use super::entry::{self, Extent, Kind, PART_BYTES_MAX};
 use super::floor::Floor;
@@ -77,7 +76,7 @@ impl LastSnapshot {
         is_large(&core.store, extent)
             && grown_bytes < extent.bytes * SPACING_FACTOR
             && core.now_ms().abs_diff(self.found_ms) < AGE_MS_MAX
-            && !is_retention_blocked_by_tables(&core.store)
+            && !core.store.is_retention_blocked_by_tables()
     }
 }
 
@@ -98,7 +97,7 @@ pub(super) fn release_unneeded(store: &Store, floor: &Floor) {
 
 /// Keeps the snapshot that is appended next, also if no earlier snapshot holds retention back.
 pub(super) fn keep_next(store: &Store) {
-    keep_tables_from(store, tables_from(store).min(store.log_max_offset()));
+    store.keep_tables_from(store.tables_from().min(store.log_max_offset()));
 }
 
 fn keep(store: &Store, floor: &Floor, applied_end: i64) -> Kept {
@@ -107,7 +106,7 @@ fn keep(store: &Store, floor: &Floor, applied_end: i64) -> Kept {
             match kept.last {
                 // The first parts of the next snapshot must outlast the arrival of its end.
                 Found::CutOff => keep_next(store),
-                Found::Nothing | Found::Whole(_) => keep_tables_from(store, kept.from.unwrap_or(i64::MAX)),
+                Found::Nothing | Found::Whole(_) => store.keep_tables_from(kept.from.unwrap_or(i64::MAX)),
             }
             kept
         }

@@ -67,7 +67,7 @@ fn merge(core: &Core, queue: &Arc<Queue>, end: i64) -> io::Result<()> {
     let Core { store, lite_offsets, .. } = core;
     let mut next = lite_offsets.journal_position().next;
     // The offsets were dropped with their lite topics, which a refill brings back. One may have begun before the start.
-    let restart_count = Some(raptormq_store::unstable::log_restart_count(store));
+    let restart_count = Some(store.log_restart_count());
     let known_count = std::mem::replace(&mut *lite_offsets.log_restart_count.lock(), restart_count);
     let is_refilled = known_count.or((!store.position().is_filling).then_some(0)) != restart_count;
     if is_refilled || !(queue.min_offset()..=queue.max_offset()).contains(&next) {

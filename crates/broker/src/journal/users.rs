@@ -5,8 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use raptormq_auth::Credentials;
-use raptormq_auth::unstable::{SealedUsers, UserTable};
+use raptormq_auth::{Credentials, SealedUsers, UserTable};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Result;

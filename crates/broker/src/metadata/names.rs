@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use parking_lot::RwLock;
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::group_names::is_legal_for_group;
 pub(crate) use raptormq_protocol::names::*;
-use raptormq_protocol::unstable::group_names::is_legal_for_group;
 
 use crate::base::failure::Failure;
 

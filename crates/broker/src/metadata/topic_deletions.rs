@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::unstable::purge::Purge;
+use raptormq_protocol::purge::Purge;
 use raptormq_store::Store;
 use serde::{Deserialize, Serialize};
 

@@ -22,7 +22,6 @@ use raptormq_protocol::body::{
 };
 use raptormq_protocol::change_log::Delta;
 use raptormq_protocol::route::TopicQueueMappingDetail;
-use raptormq_store::unstable::retype_unused_queues;
 use raptormq_store::{Queue, QueueType, Store};
 use smallvec::SmallVec;
 use smol_str::SmolStr;
@@ -156,7 +155,7 @@ impl Topic {
         let is_current = self.is_current.load(Ordering::Acquire);
         store.set_queue_type(name, self.queue_type());
         // A topic whose creation was truncated from the log may have left empty queues.
-        if is_current && let Err(error) = retype_unused_queues(store, name, self.queue_type()) {
+        if is_current && let Err(error) = store.retype_unused_queues(name, self.queue_type()) {
             tracing::error!(topic = name, %error, "cannot replace the empty queues that have the wrong queue.type");
             return None;
         }

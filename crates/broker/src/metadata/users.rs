@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raptormq_auth::unstable::{Revisions, UserTable};
-use raptormq_auth::{AccessControl, AclError, PlainAcl, Users};
+use raptormq_auth::{AccessControl, AclError, PlainAcl, Revisions, UserTable, Users};
 use raptormq_config::{BrokerSettings, TERMINAL};
 use raptormq_store::disk::Disk;
 

@@ -8,8 +8,8 @@ use std::io;
 use std::sync::Arc;
 
 use raptormq_protocol::attributes::LiteGroup;
+use raptormq_protocol::retirement::{Findings, Remaining};
 use raptormq_protocol::state::ConsumeMode;
-use raptormq_protocol::unstable::retirement::{Findings, Remaining};
 use raptormq_store::Queue;
 
 use super::deferred::first_unsettled;

@@ -1,7 +1,7 @@
 //! What `raptormq standby status` shows of this broker, as metrics and as runtime statistics.
 
 use raptormq_metrics::{Metric, Snapshot};
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 
 use crate::broker::Broker;
 use crate::cluster::standby::report;

@@ -1,7 +1,6 @@
 //! Signs the broker's own requests, each for one request code at one receiver.
 
-use raptormq_auth::unstable::GroupKey;
-use raptormq_auth::{Credentials, Receiver};
+use raptormq_auth::{Credentials, GroupKey, Receiver};
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Request, Signer};

@@ -1,8 +1,8 @@
 //! Pops the messages of an inner batch one by one. A consumer cannot unpack it, because each message needs its own receipt.
 
 use bytes::Bytes;
+use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::unstable::inner_batch;
 use raptormq_store::{GetResult, Queue, QueueType};
 
 /// Replaces the inner batches that were read from a batch queue with their messages: those from the offset `from` on, and

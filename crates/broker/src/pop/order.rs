@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
-use raptormq_protocol::unstable::HOUR_MS;
+use raptormq_protocol::HOUR_MS;
 use serde::{Deserialize, Serialize};
 
 use super::Pops;

@@ -30,7 +30,6 @@ const EXPORT_INTERVAL_MS: u64 = 3_600_000;
 
 /// The result of a dry run. The broker would start if neither this nor any of its ports has an `error`.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct DryRun {
     /// Why the settings or the store are rejected.
     pub error: Option<StartError>,
@@ -42,7 +41,6 @@ pub struct DryRun {
 
 /// Whether the broker can listen on an address.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PortCheck {
     /// The configuration key that sets the port.
     pub key: &'static str,

@@ -2,7 +2,7 @@
 
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
-use raptormq_remoting::unstable::audit::Recording;
+use raptormq_remoting::audit::Recording;
 
 use crate::access::sender::Sender;
 use crate::base::failure::Failure;

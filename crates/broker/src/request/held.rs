@@ -13,8 +13,7 @@ use std::sync::Arc;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
-use raptormq_remoting::Connection;
-use raptormq_remoting::unstable::StoredRequest;
+use raptormq_remoting::{Connection, StoredRequest};
 
 use super::service::BrokerService;
 use crate::base::failure::{Failure, TOPIC_BEING_DELETED};

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use raptormq_protocol::command::Command;
 use raptormq_protocol::frame::Serialization;
-use raptormq_remoting::unstable::StoredRequest;
-use raptormq_remoting::{Connection, IoThread, Outcome, Output, Service};
+use raptormq_remoting::{Connection, IoThread, Outcome, Output, Service, StoredRequest};
 use raptormq_store::Staging;
 
 use super::dispatch;

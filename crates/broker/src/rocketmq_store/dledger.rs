@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use raptormq_protocol::lite::split_queue_name;
 use raptormq_store::disk::real::RealDisk;
-use raptormq_store::unstable::{SourceQueue, convert_with_queues, earlier_log_directories};
-use raptormq_store::{DledgerLog, DledgerSummary};
+use raptormq_store::{DledgerLog, DledgerSummary, SourceQueue};
 
 use super::rocksdb::database::Database;
 use super::rocksdb::messages::HALF_TOPIC;
@@ -16,7 +15,7 @@ use super::rocksdb::queues::{DIRECTORIES, QueueEnds};
 /// [Converts](DledgerLog::convert) the log of the store in `root` into a store in `to`.
 pub fn convert_dledger_log(log: &DledgerLog<'_>, root: &Path, to: &Path) -> io::Result<DledgerSummary> {
     // Its messages would pass for expired ones.
-    if let Some(missing) = earlier_log_directories(log)?.iter().find(|directory| !directory.exists()) {
+    if let Some(missing) = log.earlier_log_directories()?.iter().find(|directory| !directory.exists()) {
         return Err(io::Error::other(format!(
             "this broker had a commit log before DLedger mode, but {} does not exist; specify its storePathCommitLog with \
              --commitlog. If that log is lost, create the empty directory",
@@ -33,7 +32,7 @@ pub fn convert_dledger_log(log: &DledgerLog<'_>, root: &Path, to: &Path) -> io::
              cleanly",
         ));
     }
-    convert_with_queues(log, Arc::new(RealDisk), to, queues)
+    log.convert(Arc::new(RealDisk), to, queues)
 }
 
 /// Leaves out lite topics, which end with their last message.

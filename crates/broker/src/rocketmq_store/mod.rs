@@ -104,7 +104,7 @@ fn admit(
     let root = Path::new(&settings.store.store_path_root_dir);
     store.set_index_tags(settings.store.index_tags_enable);
     if settings.elects_master() {
-        raptormq_store::unstable::keep_tables(store);
+        store.keep_tables();
     }
     if settings.tier_url().is_some() {
         store.keep_until_archived();

@@ -8,7 +8,9 @@ mod compactor;
 pub(crate) mod delivery;
 pub(crate) mod housekeeping;
 pub(crate) mod persistence;
+mod release;
 pub(crate) mod saved_store;
+mod settle;
 pub(crate) mod thread;
 
 use std::net::{IpAddr, SocketAddr};
@@ -16,7 +18,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raptormq_config::BrokerSettings;
-use raptormq_config::unstable::apply_limits;
 use raptormq_metrics::{Exporter, Health};
 use raptormq_remoting::{InProcess, Perimeter, Server, ServerOptions, Timed};
 use raptormq_store::disk::Disk;
@@ -83,7 +84,7 @@ pub fn start_with(
     clock: Arc<dyn Clock>,
 ) -> Result<RunningBroker, StartError> {
     // A program that embeds the broker may have assigned fields without settling the settings.
-    apply_limits(&mut settings);
+    settings.apply_limits();
     crate::rocketmq_store::rehearsal::isolate(&mut settings);
     saved_store::finish(&settings)?;
     let standby = assembly::open_standby_file(&mut settings, &disk)?;
@@ -210,7 +211,7 @@ pub fn check(settings: &BrokerSettings) -> Result<StoreOptions, StartError> {
         )?;
     }
     let mut settings = settings.clone();
-    apply_limits(&mut settings);
+    settings.apply_limits();
     Ok(store_options(&settings)?)
 }
 

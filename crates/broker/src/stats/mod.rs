@@ -26,7 +26,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_config::BrokerConfig;
 use raptormq_protocol::body::BrokerStatsData;
-use raptormq_store::unstable::queues_of_topics;
 use raptormq_store::{Puts, Queue};
 
 use self::events::Events;
@@ -159,7 +158,7 @@ impl Stats {
 
     /// How many messages the broker itself has put since the last sample.
     fn unsampled_system_puts(&self, core: &Core) -> u64 {
-        let mut queues = queues_of_topics(&core.store, &|topic| is_put_by_broker(core, topic));
+        let mut queues = core.store.queues_of_topics(&|topic| is_put_by_broker(core, topic));
         queues.retain(|queue| count_of_puts(&queue.puts).times > 0);
         let samples = self.samples.lock();
         let unsampled = queues.iter().map(|queue| {

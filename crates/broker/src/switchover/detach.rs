@@ -1,8 +1,8 @@
 //! Makes standbys an independent copy. Production does not step aside for it, and leaves its name servers first.
 
 use futures_util::future::try_join_all;
-use raptormq_protocol::unstable::MASTER_ID;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::route::MASTER_ID;
+use raptormq_protocol::standby::StandbyState;
 
 use super::group::{Check, Group, RESTART_TIMEOUT, until};
 use super::survey::{self, Reporter, Survey};

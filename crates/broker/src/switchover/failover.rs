@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 
 use super::group::{Check, Group};
 use super::survey::{self, Contact, Reporter, Survey};

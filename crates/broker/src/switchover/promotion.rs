@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raptormq_protocol::unstable::MASTER_ID;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::route::MASTER_ID;
+use raptormq_protocol::standby::StandbyState;
 use raptormq_store::{Clock as _, SystemClock};
 
 use super::group::{Check, Group, RESTART_TIMEOUT, STEP_TIMEOUT, until};

@@ -1,7 +1,7 @@
 //! Makes a side that has served without its source a standby again. Each broker first saves what only it has.
 
 use futures_util::future::try_join_all;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 
 use super::Stopped;
 use super::group::{Check, Group, RESTART_TIMEOUT, STEP_TIMEOUT};

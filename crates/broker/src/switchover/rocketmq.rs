@@ -6,12 +6,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use raptormq_config::{Properties, host_port};
 use raptormq_protocol::body::{HARuntimeInfo, KVTable, PERM_WRITE};
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::route::TopicRouteData;
-use raptormq_protocol::unstable::BrokerStatus;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use raptormq_remoting::Request;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
+use raptormq_protocol::standby::{StandbyState, StandbyStatus};
 use serde::Serialize;
 
 use super::group::{Check, Group};

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use tokio::time::sleep;
 
 use super::group::{Check, Group, RESTART_TIMEOUT, until};

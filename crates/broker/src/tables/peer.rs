@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use raptormq_controller::BoxFuture;
 use raptormq_protocol::body::{DataVersion, EpochEntryCache, HARuntimeInfo, KVTable};
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{GetMaxOffsetRequestHeader, HeaderError, OffsetResponseHeader};
 use raptormq_protocol::json::{self, JsonError};
 use raptormq_protocol::message::record::RecordError;
-use raptormq_protocol::unstable::BrokerStatus;
 use raptormq_remoting::{CallError, Client, Request, Response};
 use serde::de::DeserializeOwned;
 

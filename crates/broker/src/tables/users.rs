@@ -3,8 +3,7 @@
 
 use std::io;
 
-use raptormq_auth::unstable::{SealedUsers, UserTable};
-use raptormq_auth::{UserError, Users};
+use raptormq_auth::{SealedUsers, UserError, UserTable, Users};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{CallError, Client, Request, Response};
 use serde::de::Error as _;

@@ -133,7 +133,7 @@ impl Tiering {
     /// would pass the role around. It forgets it after [`FAILURE_MEMORY`] if another master has uploaded since.
     pub(crate) fn cannot_use_bucket(&self) -> bool {
         let Some(tier) = self.tier() else { return self.lacks_bucket() };
-        let (is_unusable, role) = (raptormq_tier::unstable::is_unusable(tier), &self.host.core.role);
+        let (is_unusable, role) = (tier.is_unusable(), &self.host.core.role);
         let mut failure = self.failure_as_master.lock();
         if !role.is_slave() || role.awaits_term() {
             *failure = is_unusable.then(|| (Instant::now(), tier.status().uploaded_to));

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use raptormq_config::{BrokerSettings, Origin, TierConfig};
-use raptormq_protocol::unstable::HOUR_MS;
+use raptormq_protocol::HOUR_MS;
 use raptormq_store::disk::Disk;
 use raptormq_store::{LayoutError, OpenError};
 use raptormq_tier::bucket::Bucket;

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raptormq_protocol::HOUR_MS;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::collections::CollectTree;
-use raptormq_protocol::unstable::HOUR_MS;
 use raptormq_tier::Tier;
 
 use crate::core::Core;

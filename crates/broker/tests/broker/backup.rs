@@ -17,7 +17,7 @@ use crate::tiered::agreement::uploaded;
 
 /// Returns the warnings.
 fn back_up(settings: &BrokerSettings, to: &Path) -> String {
-    raptormq_broker::unstable::back_up(settings, to, &mut |finding| panic!("{finding}")).unwrap().warnings.concat()
+    raptormq_broker::back_up(settings, to, &mut |finding| panic!("{finding}")).unwrap().warnings.concat()
 }
 
 struct Backup(TempDir);

@@ -442,8 +442,7 @@ async fn a_member_that_was_imported_as_a_slave_waits_for_the_master() {
     for member in [1 - master, master] {
         let rig = &mut group.rigs[member];
         rig.kill();
-        let mut options = ImportOptions::default();
-        options.is_master = Some(member == master);
+        let options = ImportOptions { is_master: Some(member == master), ..ImportOptions::default() };
         import_store(&rig.settings, options, Arc::new(RealDisk), group.clock.clone()).unwrap();
     }
     group.controllers.as_mut().unwrap().restart(0).await.unwrap();

@@ -50,7 +50,6 @@ const BROKER: Layers = Layers {
         "startup",
         "backup",
         "switchover",
-        "unstable",
     ],
     top: &[],
 };
@@ -58,19 +57,7 @@ const BROKER: Layers = Layers {
 const STORE: Layers = Layers {
     directory: "../../crates/store/src/",
     ordered: &["clock", "disk", "watermark", "base", "options", "consume_queue", "index", "staging", "commit_log"],
-    top: &[
-        "archive",
-        "compaction",
-        "epoch",
-        "maintenance",
-        "offline",
-        "read",
-        "startup",
-        "store",
-        "timer",
-        "unstable",
-        "write",
-    ],
+    top: &["archive", "compaction", "epoch", "maintenance", "offline", "read", "startup", "store", "timer", "write"],
 };
 
 impl Layers {
@@ -83,7 +70,7 @@ impl Layers {
 }
 
 /// The modules that may use the whole `Broker`.
-const BROKER_USERS: &[&str] = &["metrics", "reconfiguration", "handlers", "request", "startup", "unstable"];
+const BROKER_USERS: &[&str] = &["metrics", "reconfiguration", "handlers", "request", "startup"];
 
 /// File contents by path, relative to `src`.
 type Sources = BTreeMap<String, String>;

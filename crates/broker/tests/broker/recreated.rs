@@ -4,7 +4,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Version;
 use raptormq_protocol::header::*;
 use raptormq_protocol::heartbeat::{ConsumerData, HeartbeatData, MessageModel};
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::pull_flag;
 use raptormq_remoting::Response;
 
 use crate::support::*;

@@ -3,7 +3,7 @@
 use raptormq_config::BrokerRole;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Request, Response};
-use raptormq_replication::unstable::sign;
+use raptormq_replication::log_signature::sign;
 use raptormq_testkit::Cluster;
 use raptormq_testkit::Impostor;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use raptormq_broker::{RunningBroker, unstable};
+use raptormq_broker::RunningBroker;
 use raptormq_config::{BrokerSettings, Environment};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::OffsetResponseHeader;
@@ -85,19 +85,19 @@ impl Rig {
     }
 
     pub async fn stop(&mut self) {
-        unstable::shutdown(self.broker.take().unwrap()).await;
+        self.broker.take().unwrap().shutdown_and_release().await;
     }
 
     /// Stops the broker, if it is running, without a final flush, and waits for its threads.
     pub fn kill(&mut self) {
         if let Some(broker) = self.broker.take() {
-            unstable::kill(broker);
+            broker.kill();
         }
     }
 
-    /// Waits for a round of all background work; see [`unstable::settle`].
+    /// Waits for a round of all background work; see [`raptormq_broker::settle`].
     pub async fn settle(&self) {
-        unstable::settle(self.broker()).await;
+        self.broker().settle().await;
     }
 
     pub fn store_path(&self, name: &str) -> std::path::PathBuf {
@@ -115,19 +115,19 @@ impl Rig {
 
     /// Does what the binary does once an operator has told a slave to save its store.
     pub async fn start_over(&mut self) {
-        tokio::time::timeout(LONG, unstable::until_told_to_start_over(self.broker())).await.unwrap();
+        tokio::time::timeout(LONG, self.broker().until_told_to_start_over()).await.unwrap();
         self.restart_as_told().await;
     }
 
     /// Like [`Rig::start_over`], but returns at once if the broker has not asked for that.
     pub async fn start_over_if_told(&mut self) {
-        if self.broker.as_ref().and_then(|broker| unstable::until_told_to_start_over(broker).now_or_never()).is_some() {
+        if self.broker.as_ref().and_then(|broker| broker.until_told_to_start_over().now_or_never()).is_some() {
             self.restart_as_told().await;
         }
     }
 
     async fn restart_as_told(&mut self) {
-        self.settings = unstable::stop_to_start_over(self.broker.take().unwrap()).await;
+        self.settings = self.broker.take().unwrap().stop_to_start_over().await;
         self.start();
     }
 

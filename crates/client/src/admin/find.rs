@@ -2,10 +2,10 @@
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::QueryMessageRequestHeader;
+use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::route::BrokerData;
-use raptormq_protocol::unstable::inner_batch;
 
 use super::{Admin, IndexType, any_member};
 use crate::error::{Error, Result};

@@ -9,13 +9,13 @@ use raptormq_protocol::body::{
     SubscriptionGroupList, SubscriptionGroupWrapper,
 };
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::features::{Feature, ServerKind};
 use raptormq_protocol::header::{
     ConsumeMessageDirectlyResultRequestHeader, DeleteSubscriptionGroupRequestHeader, GetConsumeStatsRequestHeader,
     GetConsumerConnectionListRequestHeader, GetConsumerRunningInfoRequestHeader, GetConsumerStatusRequestHeader,
     GetProducerConnectionListRequestHeader, ResetOffsetRequestHeader,
 };
 use raptormq_protocol::json;
-use raptormq_protocol::unstable::releases::{Feature, ServerKind};
 use raptormq_remoting::Request;
 
 use super::Admin;
@@ -153,9 +153,7 @@ impl Admin {
         header: &ResetOffsetRequestHeader<'_>,
     ) -> Result<BTreeMap<MessageQueue, i64>> {
         // This also selects a language that the broker knows.
-        let version =
-            raptormq_remoting::unstable::version(self.client.remoting(), address, ServerKind::Broker, self.timeout)
-                .await?;
+        let version = self.client.remoting().server_version(address, ServerKind::Broker, self.timeout).await?;
         if header.queue_id >= 0 && !Feature::QueueReset.is_in(version) {
             // Like the reset itself, this fails with CONSUMER_NOT_ONLINE for a group without members.
             self.consumer_connections(address, header.group).await?;

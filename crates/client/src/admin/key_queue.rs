@@ -9,10 +9,10 @@ use raptormq_protocol::attributes::is_compacted;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::hash::{java_hash, jump_hash};
 use raptormq_protocol::header::QueryMessageRequestHeader;
+use raptormq_protocol::key_placement::{KEY_WAIT, OutagePhase};
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::route::TopicRouteData;
-use raptormq_protocol::unstable::key_placement::{KEY_WAIT, OutagePhase};
 use tokio::time::Instant;
 
 use super::{Admin, PullFrom, PullResult, PullStatus, any_member};

@@ -10,8 +10,7 @@ use raptormq_protocol::header::{
 use raptormq_protocol::heartbeat::EXPRESSION_TAG;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
-use raptormq_protocol::unstable::inner_batch;
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::{inner_batch, pull_flag};
 use raptormq_remoting::Request;
 
 use super::{Admin, about_queue, read_header};

@@ -6,12 +6,12 @@ use raptormq_protocol::body::{
     TopicConfigAndMappingSerializeWrapper, TopicConfigSerializeWrapper, TopicList, TopicStatsTable,
 };
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::features::Feature;
 use raptormq_protocol::header::{
     CreateTopicRequestHeader, DeleteTopicRequestHeader, GetTopicConfigRequestHeader, GetTopicStatsInfoRequestHeader,
     QueryTopicConsumeByWhoRequestHeader,
 };
 use raptormq_protocol::json;
-use raptormq_protocol::unstable::releases::Feature;
 use raptormq_remoting::Request;
 
 use super::{Admin, warning};

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use raptormq_protocol::message::MessageExt;
-use raptormq_protocol::unstable::trace::{FIELD_END, RECORD_END};
+use raptormq_protocol::trace::{FIELD_END, RECORD_END};
 
 /// The event that a trace record describes. The names are those of Java's `TraceType`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

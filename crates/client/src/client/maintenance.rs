@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::backoff::Backoff;
-use raptormq_protocol::unstable::key_placement::KEY_WAIT;
+use raptormq_protocol::key_placement::KEY_WAIT;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 

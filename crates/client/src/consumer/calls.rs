@@ -4,19 +4,16 @@ use std::time::Duration;
 
 use raptormq_protocol::body::{CheckClientRequestBody, GetConsumerListByGroupResponseBody, MessageQueue};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::features::Feature;
 use raptormq_protocol::header::{
     ConsumerSendMsgBackRequestHeader, GetConsumerListByGroupRequestHeader, GetMaxOffsetRequestHeader,
     GetMinOffsetRequestHeader, OffsetResponseHeader, PullMessageRequestHeader, PullMessageResponseHeader,
     QueryConsumerOffsetRequestHeader, SearchOffsetRequestHeader, UpdateConsumerOffsetRequestHeader,
 };
 use raptormq_protocol::heartbeat::SubscriptionData;
-use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::name;
-use raptormq_protocol::unstable::inner_batch;
-use raptormq_protocol::unstable::pull_flag;
-use raptormq_protocol::unstable::releases::Feature;
-use raptormq_remoting::unstable::known_version;
+use raptormq_protocol::{inner_batch, json, pull_flag};
 use raptormq_remoting::{Request, Response};
 
 use super::decode;
@@ -120,7 +117,7 @@ pub(crate) async fn pull(client: &Client, address: &str, pull: &Pull<'_>) -> Res
         max_msg_bytes: Some(pull.bytes_max),
         ..PullMessageRequestHeader::default()
     };
-    let has_lite_pull = || known_version(client.remoting(), address).is_some_and(|it| Feature::LitePull.is_in(it));
+    let has_lite_pull = || client.remoting().known_version(address).is_some_and(|it| Feature::LitePull.is_in(it));
     let code = if pull.is_lite && has_lite_pull() { RequestCode::LITE_PULL_MESSAGE } else { RequestCode::PULL_MESSAGE };
     let request = for_broker(Request::new(code).header(&header), &pull.queue.broker_name);
     let response = client.remoting().call(address, request, PULL_TIMEOUT).await?;

@@ -18,9 +18,8 @@ use raptormq_protocol::header::{
     ConsumeMessageDirectlyResultRequestHeader, GetConsumerRunningInfoRequestHeader, GetConsumerStatusRequestHeader,
     ResetOffsetRequestHeader,
 };
-use raptormq_protocol::json;
 use raptormq_protocol::message::MessageExt;
-use raptormq_protocol::unstable::inner_batch;
+use raptormq_protocol::{inner_batch, json};
 use raptormq_remoting::task;
 use raptormq_remoting::{Connection, Exchange, Output, Responder, Response};
 use serde::Serialize;

@@ -6,10 +6,10 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use raptormq_protocol::header::PullMessageResponseHeader;
+use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::batch::InnerMessage;
 use raptormq_protocol::message::record::{RecordError, RecordView, body_crc};
 use raptormq_protocol::message::{MessageExt, sys_flag};
-use raptormq_protocol::unstable::inner_batch;
 
 use super::calls::{self, BODY_BYTES_MAX, Corrupt, Pull};
 use crate::names;

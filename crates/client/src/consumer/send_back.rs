@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{ConsumerSendMsgBackRequestHeader, SendMessageRequestHeaderV2};
+use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::{self, name};
-use raptormq_protocol::unstable::inner_batch;
 use raptormq_remoting::Request;
 
 use super::process_queue::ProcessQueue;

@@ -11,7 +11,7 @@ use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::Header;
-use raptormq_protocol::unstable::key_placement::KeyHash;
+use raptormq_protocol::key_placement::KeyHash;
 use raptormq_remoting::{CallError, CallbackRequest, NoResponse};
 use smallvec::SmallVec;
 use tokio::sync::oneshot;

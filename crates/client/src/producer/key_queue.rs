@@ -1,7 +1,7 @@
 //! Keeps a key in its queue while some queues of its topic are unavailable.
 //!
 //! Hashing over the remaining queues would move most keys, and break their order. So keys first wait for a new master, by
-//! the [rules](raptormq_protocol::unstable::key_placement) that the proxy follows too. The keys of a topic with an order
+//! the [rules](raptormq_protocol::key_placement) that the proxy follows too. The keys of a topic with an order
 //! configuration never move. Neither do those of a compacted topic, where a value in another queue would outlive every
 //! later value and tombstone.
 
@@ -12,7 +12,7 @@ use raptormq_protocol::attributes::is_compacted;
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::hash::java_hash;
-use raptormq_protocol::unstable::key_placement::{KEY_WAIT, KeyHash, OutagePhase};
+use raptormq_protocol::key_placement::{KEY_WAIT, KeyHash, OutagePhase};
 use tokio::time::Instant;
 
 use super::dispatch::ROUTE_POLL_INTERVAL;

@@ -7,7 +7,7 @@ use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::header::{HeaderError, SendMessageResponseHeader};
-use raptormq_protocol::unstable::remarks;
+use raptormq_protocol::remarks;
 use raptormq_remoting::Response;
 
 use crate::error::{Error, ErrorKind, Result};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use raptormq_config::unstable::AUTHORIZATION_WITH_EXEMPTIONS;
+use raptormq_config::AUTHORIZATION_WITH_EXEMPTIONS;
 
 use crate::Admin;
 

@@ -5,8 +5,8 @@
 use raptormq_config::{RateLimits, Value as _};
 use raptormq_protocol::attributes::MESSAGE_TYPE;
 use raptormq_protocol::hash::java_hash;
+pub use raptormq_protocol::key_placement::KeyHash;
 use raptormq_protocol::message::properties::name;
-pub use raptormq_protocol::unstable::key_placement::KeyHash;
 
 use crate::route::{MASTER_ID, Route};
 use crate::{Ack, Client, KeyQueue, Message, MessageQueue, Producer, Result};

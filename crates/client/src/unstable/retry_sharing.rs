@@ -2,7 +2,7 @@
 //!
 //! The retry topic of group `a_b` is also the pop retry topic of group `a` for topic `b`.
 
-use raptormq_auth::unstable::pop_retry_owners;
+use raptormq_auth::pop_retry_owners;
 
 use crate::{Admin, ErrorKind, Result, names};
 

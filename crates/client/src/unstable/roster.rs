@@ -2,10 +2,9 @@
 
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::DeleteKVConfigRequestHeader;
-pub use raptormq_protocol::unstable::roster::{ALARM_MS, Group, GroupState, Member, Roster, Topics, age_text};
-use raptormq_protocol::unstable::roster::{FORGET_NAMESPACE, MEMBER_FIELD};
-use raptormq_remoting::Request;
-use raptormq_remoting::unstable::read_roster;
+pub use raptormq_protocol::roster::{ALARM_MS, Group, GroupState, Member, Roster, Topics, age_text};
+use raptormq_protocol::roster::{FORGET_NAMESPACE, MEMBER_FIELD};
+use raptormq_remoting::{Request, read_roster};
 
 use crate::join::join_all;
 use crate::{Admin, Client, Result};

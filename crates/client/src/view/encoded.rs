@@ -8,10 +8,10 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use raptormq_protocol::body::MessageQueue;
+use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::unstable::inner_batch;
 
 /// The maximum size of a chunk that several messages share.
 pub(crate) const CHUNK_BYTES_MAX: usize = 8 << 10;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raptormq_client::{Client, ErrorKind, Message, Producer};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::unstable::key_placement::KEY_WAIT;
+use raptormq_protocol::key_placement::KEY_WAIT;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

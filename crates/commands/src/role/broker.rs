@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use raptormq_broker::{RunningBroker, unstable};
-use raptormq_config::unstable::{adjustment_warnings, mark_overridden};
+use raptormq_broker::RunningBroker;
 use raptormq_config::{BrokerConfig, BrokerSettings, ConfigError, SerializeType, Value as _};
 use raptormq_proxy::RunningProxy;
 
@@ -87,10 +86,10 @@ pub(crate) fn load(
     }
     if let Some(namesrv_addr) = namesrv_addr {
         namesrv_addr.clone_into(&mut settings.broker.namesrv_addr);
-        mark_overridden(settings, "namesrvAddr", "-n");
+        settings.mark_overridden("namesrvAddr", "-n");
     }
     settings.settle()?;
-    warnings.extend(adjustment_warnings(settings));
+    warnings.extend(settings.adjustment_warnings());
     Ok(warnings)
 }
 
@@ -122,7 +121,7 @@ pub(super) fn obstacle_with_proxy(running: &RunningBroker, proxy: &RunningProxy)
 /// Restarts a broker that must save its store, or has changed sides. It keeps its current settings, whatever its file says by now.
 pub(super) fn start_over(running: RunningBroker, settings: &mut BrokerSettings) -> anyhow::Result<RunningBroker> {
     tracing::info!("restarting within the process");
-    finish(async { *settings = unstable::stop_to_start_over(running).await });
+    finish(async { *settings = running.stop_to_start_over().await });
     start::broker(settings)
 }
 
@@ -131,7 +130,7 @@ fn serve(mut settings: BrokerSettings) -> anyhow::Result<()> {
     let mut running = stop.starting(|| start::broker(&settings))?;
     announce(&settings, &running);
     let signal = loop {
-        if let Some(signal) = stop.serve_until(|| obstacle(&running), unstable::until_told_to_start_over(&running)) {
+        if let Some(signal) = stop.serve_until(|| obstacle(&running), running.until_told_to_start_over()) {
             break signal;
         }
         running = stop.starting(|| start_over(running, &mut settings))?;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use raptormq_config::unstable::mark_overridden;
 use raptormq_config::{
     BrokerSettings, ClientNetConfig, ConfigError, ControllerSettings, Environment, Family as _, Key, NamesrvSettings,
     Properties, ProxySettings, SerializeType, ServerConfig, SystemConfig, TlsConfig, TlsMode, Value as _, host_port,
@@ -310,7 +309,7 @@ fn take_overrides(
         };
         if let Some(percent) = percent {
             settings.load(&Properties::from_pairs("-D", [(key, percent)]))?;
-            mark_overridden(settings, key, &format!("-D{property}"));
+            settings.mark_overridden(key, &format!("-D{property}"));
         }
         let describe = |outcome| format!("-D{property}={text} {outcome}; expected a number from 0 to 1, such as 0.85");
         warnings.extend(outcome.map(describe));

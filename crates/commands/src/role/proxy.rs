@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
-use raptormq_broker::{RunningBroker, unstable};
-use raptormq_config::unstable::{LOCAL_REFRESH_SECONDS_MAX, mark_overridden};
+use raptormq_broker::RunningBroker;
 use raptormq_config::{
-    BrokerSettings, ConfigError, Environment, Properties, ProxyMode, ProxySettings, TlsClientAuth, Value as _,
+    BrokerSettings, ConfigError, Environment, LOCAL_REFRESH_SECONDS_MAX, Properties, ProxyMode, ProxySettings,
+    TlsClientAuth, Value as _,
 };
 use raptormq_proxy::{Local, LocalBroker, RunningProxy};
 
@@ -139,7 +139,7 @@ fn settings(
             let mut broker = BrokerSettings::beside_proxy(environment);
             warnings.extend(broker::load(&mut broker, properties, path, namesrv_addr)?);
             if namesrv_addr.is_some() && options.namesrv_addr.is_none() {
-                mark_overridden(&mut broker, "namesrvAddr", "the proxy's file");
+                broker.mark_overridden("namesrvAddr", "the proxy's file");
             }
             warnings.extend(home::STORE.misplaced_warning(
                 invocation,
@@ -253,7 +253,7 @@ fn serve(Settings { proxy, broker }: Settings) -> anyhow::Result<()> {
         broker::announce(&settings, &broker);
         announce(&proxy);
         let obstacle = || broker::obstacle_with_proxy(&broker, &proxy);
-        if let Some(signal) = stop.serve_until(obstacle, unstable::until_told_to_start_over(&broker)) {
+        if let Some(signal) = stop.serve_until(obstacle, broker.until_told_to_start_over()) {
             stop.stopping();
             tracing::info!(signal, "stopping");
             proxy.stop();

@@ -52,10 +52,10 @@ fn execute_in_context(mut invocation: Invocation) -> anyhow::Result<ExitCode> {
     let Invocation { words, mut system_properties, .. } = invocation;
     rocketmq_tools::replace_properties(&context, &mut system_properties);
     let account = rocketmq_tools::account(&context);
-    Ok(raptormq_admin::unstable::run_as(account, raptormq_admin::Invocation { words, system_properties }))
+    Ok(raptormq_admin::run(account, raptormq_admin::Invocation { words, system_properties }))
 }
 
 fn execute(invocation: Invocation) -> ExitCode {
     let Invocation { words, system_properties, .. } = invocation;
-    raptormq_admin::run(raptormq_admin::Invocation { words, system_properties })
+    raptormq_admin::run(raptormq_admin::Account::Installed, raptormq_admin::Invocation { words, system_properties })
 }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use indicatif::HumanBytes;
-use raptormq_broker::unstable::{Backup, back_up};
+use raptormq_broker::{Backup, back_up};
 use raptormq_config::BrokerSettings;
 
 use super::store::{FindingPrinter, print_totals};

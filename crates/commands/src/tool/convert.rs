@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use raptormq_broker::unstable::{Copier, convert_dledger_log};
+use raptormq_broker::{Copier, convert_dledger_log};
 use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{DledgerLog, DledgerSummary, Offline};

@@ -8,8 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::{anyhow, bail};
 use raptormq_client::unstable::coverage::Coverage;
-use raptormq_console::definitions::unstable::{self, Report};
-use raptormq_console::definitions::{Consent, FILE_BYTES_MAX, Tool};
+use raptormq_console::definitions::{Consent, FILE_BYTES_MAX, Report, Tool, listed_brokers};
 use serde_json::json;
 
 use super::account::{self, AccountOption};
@@ -96,7 +95,7 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
         Options::Export { connection, cluster, output } => {
             let replaced = output.as_deref().filter(|path| path.is_file()).map_or(Ok(Vec::new()), read)?;
             let brokers = connection.open(invocation, cluster.as_deref(), None).await?;
-            let (text, warnings) = unstable::export(&brokers.tool, cluster.as_deref(), &replaced).await?;
+            let (text, warnings) = brokers.tool.export(cluster.as_deref(), &replaced).await?;
             warn(&warnings);
             match output {
                 Some(path) => std::fs::write(&path, text).map_err(|error| cannot("write", &path, &error))?,
@@ -107,8 +106,8 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
         }
         Options::Diff { input: Input { file, connection, delete }, json } => {
             let (file, consent) = (read(&file)?, Consent { delete, ..Consent::default() });
-            let brokers = connection.open(invocation, None, unstable::listed_brokers(&file)).await?;
-            let report = unstable::diff(&brokers.tool, &file, &consent).await?;
+            let brokers = connection.open(invocation, None, listed_brokers(&file)).await?;
+            let report = brokers.tool.diff(&file, &consent).await?;
             if json {
                 print_json(&report);
             } else {
@@ -119,8 +118,8 @@ async fn execute(options: Options, invocation: &Invocation) -> anyhow::Result<Ex
         }
         Options::Apply { input: Input { file, connection, delete }, allow_data_loss, plan } => {
             let (file, consent) = (read(&file)?, Consent { delete, allow_data_loss, plan });
-            let brokers = connection.open(invocation, None, unstable::listed_brokers(&file)).await?;
-            let result = unstable::apply(&brokers.tool, &file, &consent).await;
+            let brokers = connection.open(invocation, None, listed_brokers(&file)).await?;
+            let result = brokers.tool.apply(&file, &consent).await;
             let report = result.map_err(|error| anyhow!("{}\nNothing was changed.", account::explain(error)))?;
             print(&report);
             if let Some(error) = report.error {

@@ -70,9 +70,8 @@ impl Import {
             "{} is not a store: it has no commitlog, checkpoint or config; specify the storePathRootDir directory",
             root.display()
         );
-        let mut options = ImportOptions::default();
-        options.is_dry_run = self.dry_run;
-        options.is_master = self.role.map(|role| role == Role::Master);
+        let is_master = self.role.map(|role| role == Role::Master);
+        let options = ImportOptions { is_dry_run: self.dry_run, is_master };
         Ok(raptormq_broker::import_store(&settings, options, Arc::new(RealDisk), Arc::new(SystemClock))?)
     }
 }

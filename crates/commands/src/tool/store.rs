@@ -187,7 +187,7 @@ impl StoreLocation {
         if !is_directory.map_err(io_error)? {
             return Err(io_error(std::io::ErrorKind::NotADirectory.into()).into());
         }
-        raptormq_broker::unstable::check_finished(&RealDisk, &self.path)?;
+        raptormq_broker::check_finished(&RealDisk, &self.path)?;
         let has = |name: &str| self.path.join(name).exists();
         if self.commitlog.is_empty() && !["commitlog", "consumequeue", "checkpoint"].into_iter().any(has) {
             let advice =

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use super::Limit;
 use crate::key::AnyFamily;
 use crate::lenient::repair;
-use crate::unstable::{adjustment_notices, adjustment_warnings, apply_limits};
-use crate::{BrokerSettings, ControllerSettings, Environment, Key, NamesrvSettings, Properties, ProxySettings};
+use crate::{
+    BrokerSettings, ControllerSettings, Environment, Key, NamesrvSettings, Properties, ProxySettings,
+    adjustment_notices,
+};
 
 #[derive(Clone)]
 enum Server {
@@ -38,8 +40,8 @@ impl Server {
         };
         warnings.extend(loaded.unwrap().lines().map(str::to_owned));
         if let Server::Broker(settings) = &mut self {
-            apply_limits(settings);
-            warnings.extend(adjustment_warnings(settings));
+            settings.apply_limits();
+            warnings.extend(settings.adjustment_warnings());
         }
 
         let effective = self.families().iter().find_map(|family| family.text_of(key)).unwrap();
@@ -153,7 +155,7 @@ fn the_effective_value_is_listed() {
     ] {
         let settings = broker(&format!("{others} {key}={written}"));
         assert!(settings.pairs().contains(&(key, effective.to_owned())), "{key}={written}");
-        assert_eq!(adjustment_warnings(&settings).len(), usize::from(written != effective), "{key}={written}");
+        assert_eq!(settings.adjustment_warnings().len(), usize::from(written != effective), "{key}={written}");
     }
 }
 
@@ -165,7 +167,7 @@ fn no_disk_limits_delete_earlier_than_those_of_rocketmq_5() {
             let mut settings = defaults.clone();
             settings.store.disk_space_warning_level_ratio = rejection;
             settings.store.disk_space_clean_forcibly_ratio = deletion;
-            apply_limits(&mut settings);
+            settings.apply_limits();
 
             let earliest = deletion.clamp(30, 85).min(rejection.clamp(35, 90));
             let allowed = earliest..=settings.store.disk_space_warning_level_ratio;
@@ -182,7 +184,7 @@ fn an_unset_limit_of_forced_deletion_follows_the_limit_for_sends() {
         settings.settle().unwrap();
 
         assert_eq!(settings.store.disk_space_clean_forcibly_ratio, deletion, "{rejection}");
-        assert_eq!(adjustment_warnings(&settings).len(), warning_count, "{rejection}");
+        assert_eq!(settings.adjustment_warnings().len(), warning_count, "{rejection}");
     }
 }
 

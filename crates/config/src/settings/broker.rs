@@ -21,7 +21,6 @@ const SYSTEM_PROPERTIES: &str = "-D";
 
 /// Where the value of a key comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Origin {
     /// Nobody has set the key.
     Default,
@@ -365,8 +364,8 @@ impl BrokerSettings {
         Ok(())
     }
 
-    /// Replaces each value that is beyond its limit.
-    pub(crate) fn apply_limits(&mut self) {
+    /// Replaces each value that is beyond its limit. [`BrokerSettings::settle`] includes this step.
+    pub fn apply_limits(&mut self) {
         std::mem::take(&mut self.adjustments).undo(&mut self.families_mut());
 
         let mut adjustments = Adjustments::apply_declared(&mut self.families_mut());

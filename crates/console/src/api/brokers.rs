@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_config::unstable::{is_same_value, plain_value};
-use raptormq_config::{BrokerSettings, ConfigError, Environment, Properties, may_reveal_secret};
+use raptormq_config::{
+    BrokerSettings, ConfigError, Environment, Properties, is_same_value, may_reveal_secret, plain_value,
+};
 use raptormq_protocol::collections::CollectTree;
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
-use raptormq_protocol::unstable::BrokerMode;
+use raptormq_protocol::broker_status::BrokerMode;
 
 use super::node::Node;
 use super::{Cluster, concurrently};

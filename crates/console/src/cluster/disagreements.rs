@@ -2,7 +2,7 @@
 
 use raptormq_protocol::body::{Connection, ConsumerConnection};
 use raptormq_protocol::collections::DynSort;
-use raptormq_protocol::unstable::disagreement::{Disagreement, DisagreementKind};
+use raptormq_protocol::disagreement::{Disagreement, DisagreementKind};
 
 use super::snapshot::Snapshot;
 

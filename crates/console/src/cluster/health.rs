@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
 use raptormq_protocol::collections::{CollectTree, DynSort};
-use raptormq_protocol::unstable::disagreement::{Disagreement, DisagreementKind};
+use raptormq_protocol::disagreement::{Disagreement, DisagreementKind};
 use serde::Serialize;
 use serde_json::Value;
 

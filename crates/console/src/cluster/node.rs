@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::release;
-use raptormq_protocol::unstable::BrokerStatus;
-use raptormq_protocol::unstable::standby::STANDBY_ID_MIN;
+use raptormq_protocol::standby::STANDBY_ID_MIN;
 use serde::Serialize;
 
 use super::Server;

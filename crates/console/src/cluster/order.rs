@@ -4,8 +4,7 @@
 
 use raptormq_client::{Admin, ResponseCode};
 use raptormq_protocol::body::TopicConfig;
-use raptormq_protocol::route::{parse_queue_counts, queue_counts_text};
-use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
+use raptormq_protocol::route::{ORDER_TOPIC_CONFIG, parse_queue_counts, queue_counts_text};
 
 use crate::failure::{Code, Result};
 

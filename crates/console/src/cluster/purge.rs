@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use raptormq_client::unstable::call;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::purge::{GROUP_COUNT_FIELD, ID_FIELD, Purge, REPEAT_FIELD};
+use raptormq_protocol::purge::{GROUP_COUNT_FIELD, ID_FIELD, Purge, REPEAT_FIELD};
 use raptormq_remoting::{Request, Response};
 
 use super::{Cluster, Server, Targets, concurrently, topics};

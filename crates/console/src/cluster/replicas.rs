@@ -5,7 +5,7 @@
 
 use raptormq_config::host_port;
 use raptormq_protocol::body::HARuntimeInfo;
-use raptormq_protocol::unstable::releases::{self, Feature};
+use raptormq_protocol::features::{self, Feature};
 use serde::Serialize;
 
 use super::configs::Configs;
@@ -129,7 +129,7 @@ fn reports_slaves(node: &Node, configs: &Configs) -> bool {
     let is_dledger = configs.of(node).is_some_and(|config| config.peer.is_some());
     let is_supported = node
         .text("brokerVersionDesc")
-        .is_some_and(|name| releases::parse(name).is_none_or(|version| Feature::HaStatus.is_in(version)));
+        .is_some_and(|name| features::parse(name).is_none_or(|version| Feature::HaStatus.is_in(version)));
     node.server.id == 0 && is_supported && (!is_dledger || node.is_raptormq())
 }
 

@@ -8,7 +8,6 @@ use std::time::Instant;
 use raptormq_client::MessageQueue;
 use raptormq_client::names::is_system_group;
 use raptormq_client::unstable::roster;
-use raptormq_protocol::attributes;
 use raptormq_protocol::body::{ConsumerConnection, SubscriptionGroupConfig};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
@@ -16,7 +15,7 @@ use raptormq_protocol::heartbeat::{ConsumeType, MessageModel};
 use raptormq_protocol::names::{
     DEAD_LETTER_PREFIX, REPLY_TOPIC_SUFFIX, RETRY_PREFIX, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPICS, dead_letter_topic,
 };
-use raptormq_protocol::unstable::RESTORE_GAP;
+use raptormq_protocol::{RESTORE_GAP, attributes};
 use serde::Serialize;
 
 use super::controllers::ControllerGroup;

@@ -1,6 +1,6 @@
 //! The state of a standby or of a detached copy, from its runtime statistics.
 
-use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
+use raptormq_protocol::standby::{StandbyState, StandbyStatus};
 use serde::Serialize;
 
 use super::node::Node;

@@ -243,7 +243,7 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
-    use raptormq_protocol::unstable::roster::{Forgotten, Group};
+    use raptormq_protocol::roster::{Forgotten, Group};
 
     use super::*;
 

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use raptormq_client::Error;
 use raptormq_client::unstable::roster::{self, Roster, Topics};
 use raptormq_protocol::collections::{CollectTree, DynSort};
-use raptormq_protocol::unstable::retirement::RETIRED_BROKERS;
-use raptormq_protocol::unstable::roster::{ALARM_MS, Forgotten};
+use raptormq_protocol::retirement::RETIRED_BROKERS;
+use raptormq_protocol::roster::{ALARM_MS, Forgotten};
 use raptormq_remoting::task;
 
 use super::configs::Configs;

@@ -7,7 +7,7 @@ use raptormq_client::unstable::configure_cold_reads;
 use raptormq_client::unstable::plan::Loss;
 use raptormq_client::{AclInfo, PolicyInfo};
 use raptormq_protocol::body::{MessageRequestMode, SetMessageRequestModeRequestBody};
-use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
+use raptormq_protocol::route::ORDER_TOPIC_CONFIG;
 
 use super::fields::{self, COLD_BYTES, QUEUES};
 use super::item::Kind;

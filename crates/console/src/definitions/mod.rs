@@ -12,22 +12,21 @@ mod parse;
 pub(crate) mod plan;
 mod print;
 mod state;
-pub mod unstable;
+mod tool;
 mod validate;
 mod yaml;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use raptormq_client::{Admin, ErrorKind};
+use raptormq_client::ErrorKind;
 
 pub(crate) use self::apply::apply;
 use self::item::Kind;
 pub(crate) use self::parse::{Definitions, parse};
 pub use self::plan::Consent;
+pub use self::tool::{Report, Tool, listed_brokers};
 use crate::cluster::{Cluster, Targets};
 use crate::failure::{Code, Failure, Result};
-use crate::options::Options;
 
 /// The largest file that is accepted.
 pub const FILE_BYTES_MAX: usize = 8 << 20;
@@ -35,40 +34,6 @@ pub const FILE_BYTES_MAX: usize = 8 << 20;
 const VERSION: i64 = 1;
 /// The number of problems that one error lists.
 const PROBLEMS_MAX: usize = 20;
-
-/// The operations of `raptormq definitions`.
-pub struct Tool(Cluster);
-
-impl Tool {
-    /// Works on the brokers of this client's name servers.
-    pub fn new(admin: &Admin) -> Tool {
-        Tool(Cluster::new(admin, &Options::default(), "", Arc::default()))
-    }
-
-    /// Returns the file for the brokers of one cluster, or for all. `replaced` is what it will overwrite.
-    ///
-    /// # Errors
-    /// A broker has no master, its master cannot be read, or `replaced` lists a broker that the file would lack.
-    pub async fn export(&self, cluster: Option<&str>, replaced: &[u8]) -> anyhow::Result<String> {
-        unstable::export(self, cluster, replaced).await.map(|(text, _)| text)
-    }
-
-    /// Returns a description of what [`Tool::apply`] would change, and whether that is anything.
-    ///
-    /// # Errors
-    /// The file is invalid, or a broker cannot be read.
-    pub async fn diff(&self, file: &[u8], consent: &Consent) -> anyhow::Result<(String, bool)> {
-        unstable::diff(self, file, consent).await.map(|report| (report.text, report.differs))
-    }
-
-    /// Makes the brokers match the file. Returns a description of the changes, and the error that stopped them, if any.
-    ///
-    /// # Errors
-    /// Nothing was changed, because [`Tool::diff`] would fail or the changes exceed the consent.
-    pub async fn apply(&self, file: &[u8], consent: &Consent) -> anyhow::Result<(String, Option<String>)> {
-        unstable::apply(self, file, consent).await.map(|report| (report.text, report.error))
-    }
-}
 
 /// An exported file.
 pub(crate) struct Export {

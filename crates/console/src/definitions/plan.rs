@@ -7,8 +7,7 @@ use std::fmt;
 use raptormq_client::ResponseCode;
 use raptormq_client::unstable::plan::{Difference, Loss};
 use raptormq_protocol::collections::DynSort;
-use raptormq_protocol::route::{parse_queue_counts, queue_counts_text};
-use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
+use raptormq_protocol::route::{ORDER_TOPIC_CONFIG, parse_queue_counts, queue_counts_text};
 use serde::Serialize;
 
 use super::effects::{self, Warning};

@@ -7,9 +7,9 @@ use raptormq_client::unstable::plan::Broker;
 use raptormq_client::{Admin, Error, ResponseCode};
 use raptormq_protocol::body::{MessageRequestMode, SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::features::Feature;
 use raptormq_protocol::names;
-use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
-use raptormq_protocol::unstable::releases::Feature;
+use raptormq_protocol::route::ORDER_TOPIC_CONFIG;
 
 use super::fields::{self, COLD_BYTES};
 use super::item::{Key, Kind, Settings};

@@ -1,6 +1,6 @@
 //! The files in the console's data directory. These functions block, so they run on the `console-files` thread.
 
-pub(crate) mod audit;
+pub mod audit;
 pub(crate) mod history;
 pub(crate) mod settings;
 pub(crate) mod state;

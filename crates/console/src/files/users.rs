@@ -140,7 +140,6 @@ pub(crate) fn load(directory: &Path, is_optional: bool) -> (Vec<Arc<User>>, Vec<
 ///
 /// # Errors
 /// The file cannot be read, or the user's line is invalid.
-#[doc(hidden)]
 pub fn permissions_of(directory: &Path, name: &str) -> anyhow::Result<Option<(Role, Vec<String>)>> {
     let file = match Properties::load(&directory.join(FILE)) {
         Err(ConfigError::Read { reason, .. }) if reason.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -11,10 +11,7 @@ use axum::http::HeaderMap;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use raptormq_auth::Origin;
-use raptormq_auth::unstable::check_sample_login;
-use raptormq_auth::unstable::{LatestUsers, UserTable};
-use raptormq_auth::{UserCopy, UserInfo, UserSource, Users};
+use raptormq_auth::{LatestUsers, Origin, UserCopy, UserInfo, UserSource, UserTable, Users, check_sample_login};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Request, task};
 

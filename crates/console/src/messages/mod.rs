@@ -18,7 +18,7 @@ pub(crate) mod view;
 use raptormq_client::state::Location;
 use raptormq_client::{IndexType, KeyQuery, KeyQueryResult, MessageExt, MessageQueue};
 use raptormq_protocol::collections::DynSort;
-use raptormq_protocol::unstable::inner_batch;
+use raptormq_protocol::inner_batch;
 use serde::{Deserialize, Serialize};
 
 use self::ranges::Range;

@@ -2,9 +2,9 @@
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use raptormq_client::{Admin, Compression, MessageExt, MessageQueue, PullFrom};
+use raptormq_protocol::RESTORE_GAP;
 use raptormq_protocol::message::compress::{compress, decompress};
 use raptormq_protocol::names::TOOLS_GROUP;
-use raptormq_protocol::unstable::RESTORE_GAP;
 
 use crate::cluster::{Cluster, Server, concurrently, topics};
 use crate::failure::{Code, Errors, Result};

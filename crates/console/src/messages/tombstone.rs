@@ -2,9 +2,9 @@
 
 use raptormq_client::{Message, MessageExt, MessageQueue, SendReceipt};
 use raptormq_protocol::attributes;
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::message::PropertyList;
 use raptormq_protocol::message::properties::{self, name};
-use raptormq_protocol::unstable::BrokerStatus;
 
 use super::MessageLocation;
 use super::send::PRODUCER_GROUP;

@@ -2,7 +2,6 @@
 
 use raptormq_client::{Admin, Client, Message, MessageQueue};
 use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
-use raptormq_testkit::unstable::restore_broker;
 use raptormq_testkit::{Cluster, Peer};
 use serde_json::{Value, json};
 
@@ -181,7 +180,7 @@ async fn lists_previews_and_resends_leave_out_the_gap_of_a_restore() {
         status.get("tieredStoreUploadedOffset") == status.get("commitLogMaxOffset")
     })
     .await;
-    restore_broker(&mut cluster).await.unwrap();
+    cluster.restore_broker().await.unwrap();
     let after = admin(&cluster).await;
     raptormq_testkit::until("the restored broker accepts a send", async || {
         after.send_to(cluster.broker_addr(), &queue(DLQ, 0), "p", &Message::new(DLQ, "new")).await.is_ok()

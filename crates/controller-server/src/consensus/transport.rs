@@ -8,7 +8,7 @@ use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::type_config::alias::VoteOf;
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
-use raptormq_controller::unstable::{AppendResponse, VoteCall};
+use raptormq_controller::{AppendResponse, VoteCall};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use serde::de::DeserializeOwned;

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use raptormq_config::TERMINAL;
-use raptormq_controller::unstable::Missing;
-use raptormq_controller::{Condition, Guidance, ReplicaReport, voters};
+use raptormq_controller::{Condition, Guidance, Missing, ReplicaReport, voters};
 use raptormq_protocol::body::EpochEntryCache;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{

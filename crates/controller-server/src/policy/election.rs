@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raptormq_controller::unstable::Missing;
-use raptormq_controller::{Epoch, Space};
+use raptormq_controller::{Epoch, Missing, Space};
 use raptormq_protocol::body::ElectionCause;
 use raptormq_protocol::collections::CollectTree;
 

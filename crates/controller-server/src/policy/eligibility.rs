@@ -13,8 +13,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use raptormq_controller::unstable::Missing;
-use raptormq_controller::{Coverage, Epoch, Space};
+use raptormq_controller::{Coverage, Epoch, Missing, Space};
 use raptormq_protocol::collections::CollectTree;
 
 use crate::liveness::{Heartbeat, View};

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use raptormq_controller::unstable::SETTLING_DELAY;
-use raptormq_controller::{Coverage, Guidance, Space};
+use raptormq_controller::{Coverage, Guidance, SETTLING_DELAY, Space};
 
 use super::eligibility::{
     Live, best, coverage, is_willing, lacks_records_of, may_have_lost_data, ready, space, voters, would_skip,

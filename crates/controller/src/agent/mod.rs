@@ -41,7 +41,6 @@ use tokio::time::{sleep, timeout};
 
 pub use self::addresses::check_addresses;
 use self::identity::Identity;
-#[doc(hidden)]
 pub use self::identity::{IdentityFile, IdentityFiles};
 use self::leader::Links;
 use self::problem::{Problem, Warned};
@@ -83,7 +82,6 @@ pub struct AgentOptions {
 }
 
 /// An agent's access to the network, the disk and the wall clock. [`BoundAgent`] supplies the real implementation.
-#[doc(hidden)]
 pub trait Platform: Send + Sync + 'static {
     /// The addresses of the controllers, or why there are none.
     fn controllers(&self) -> BoxFuture<'_, Result<Vec<String>, String>>;
@@ -109,7 +107,6 @@ pub struct Agent(Arc<Shared>);
 impl Agent {
     /// Creates an agent. `boot` is a number that differs at each start. Fails if the identity is corrupt or belongs to
     /// another broker.
-    #[doc(hidden)]
     pub fn new(options: AgentOptions, files: &IdentityFiles, boot: u64) -> Result<Agent, Error> {
         let identity = Identity::parse(files, &options.identity_path, &options.cluster_name, &options.broker_name)?;
         let (alterations, inbox) = mpsc::channel(1);
@@ -129,7 +126,6 @@ impl Agent {
     ///
     /// # Panics
     /// If it is called twice.
-    #[doc(hidden)]
     pub fn run(
         &self,
         platform: Arc<dyn Platform>,
@@ -178,13 +174,11 @@ impl Agent {
     }
 
     /// Whether the broker lacks unexpired records that its master has.
-    #[doc(hidden)]
     pub fn is_incomplete(&self) -> bool {
         self.0.view.read(|view| view.missing().favors_another())
     }
 
     /// Whether the agent's last round of requests to the controllers has failed.
-    #[doc(hidden)]
     pub fn is_out_of_contact(&self) -> bool {
         self.0.view.read(|view| view.problem.is_some())
     }

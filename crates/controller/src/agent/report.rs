@@ -9,7 +9,6 @@ use crate::{Coverage, Epoch, MemberId};
 /// The JSON body of a heartbeat and of a registration. RocketMQ's brokers send no body, and its controllers ignore it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[doc(hidden)]
 pub struct ReplicaReport {
     /// A number that differs at each start of the broker.
     pub boot: u64,
@@ -44,8 +43,6 @@ impl ReplicaReport {
 /// What decides whether a broker is eligible, beyond its [`ReplicaReport`]. Its fields are in the same JSON object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct Condition {
     /// The broker's machine has crashed, so its log may lack the last records that it acknowledged.
     pub has_crashed: bool,
@@ -81,8 +78,6 @@ impl Condition {
 /// What a controller tells the slaves of a group along with its state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[doc(hidden)]
-#[non_exhaustive]
 pub struct Guidance {
     /// The master's log, if it can be copied from its start.
     pub source: Option<Coverage>,
@@ -98,7 +93,6 @@ impl Guidance {
 /// What a running master knows of its group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[doc(hidden)]
 pub struct Mastership {
     /// The master's epoch.
     pub epoch: Epoch,

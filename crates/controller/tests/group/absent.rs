@@ -1,6 +1,5 @@
 //! When a majority resumes without an absent member, and when it must wait for it.
 
-use raptormq_controller::unstable::{awaits_absent_member, force_election};
 use raptormq_store::disk::memory::Fate;
 use tokio::time::{Instant, sleep};
 
@@ -144,8 +143,8 @@ fn a_moved_store_joins_without_the_absent_member_only_at_an_operators_request() 
             sleep(ms(15_000)).await;
 
             let member = world.broker(moved).member.clone().unwrap();
-            assert!(awaits_absent_member(&member));
-            force_election(&member);
+            assert!(member.awaits_absent_member());
+            member.force_election();
             world.verify().await;
 
             world.start_all();
@@ -170,7 +169,7 @@ fn an_outdated_copy_that_is_forced_to_join_reuses_no_epoch() {
 
         world.start(restored);
         world.start(behind);
-        force_election(world.broker(restored).member.as_ref().unwrap());
+        world.broker(restored).member.as_ref().unwrap().force_election();
         world.verify().await;
         assert!(world.broker(behind).store.position().epoch > used);
     });

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use raptormq_store::CleanOptions;
 use raptormq_store::disk::{Disk as _, Usage};
-use raptormq_store::unstable::{expired_before, log_restart_count};
 use tokio::time::sleep;
 
 use crate::simulation::{Quality, Vendor, World, check, ms};
@@ -79,7 +78,7 @@ async fn run_deletion(world: &World, machine: usize) {
 
 /// Checks that the master keeps its role, and that no member drops its log or says that it lacks files.
 async fn assert_stays_quiet(world: &World) {
-    let restart_counts = || world.brokers().map(|(_, broker)| log_restart_count(&broker.store)).collect::<Vec<_>>();
+    let restart_counts = || world.brokers().map(|(_, broker)| broker.store.log_restart_count()).collect::<Vec<_>>();
     let restarts_before = restart_counts();
     let epochs_before = epoch_count(world);
 
@@ -119,7 +118,7 @@ fn a_member_that_was_filled_after_files_had_expired_does_not_miss_them() {
         world.wipe(new).await;
         world.start(new);
         world.verify().await;
-        world.until("the new member adopts the expiry", |world| expired_before(&world.broker(new).store) > 0).await;
+        world.until("the new member adopts the expiry", |world| world.broker(new).store.expired_before() > 0).await;
 
         world.kill(master).await;
         world.served().await;

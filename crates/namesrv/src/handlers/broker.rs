@@ -13,11 +13,10 @@ use raptormq_protocol::header::{
 };
 use raptormq_protocol::json;
 use raptormq_protocol::message::record::body_crc;
-use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD};
-use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
-use raptormq_protocol::unstable::retirement::RETIRING_BROKERS;
-use raptormq_protocol::unstable::roster::IDENTITY_FIELD;
-use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
+use raptormq_protocol::retirement::RETIRING_BROKERS;
+use raptormq_protocol::roster::IDENTITY_FIELD;
+use raptormq_protocol::route::{AUTHENTICATES_FIELD, LOST_TOPICS_FIELD, ORDER_TOPIC_CONFIG};
+use raptormq_protocol::tables::FRAME_LIMIT_FIELD;
 use raptormq_remoting::Response;
 
 use super::addresses::Adapter;

@@ -5,8 +5,8 @@ use raptormq_protocol::header::{
     DeleteKVConfigRequestHeader, GetKVConfigRequestHeader, GetKVConfigResponseHeader,
     GetKVListByNamespaceRequestHeader, PutKVConfigRequestHeader,
 };
+use raptormq_protocol::roster::FORGET_NAMESPACE;
 use raptormq_protocol::route::AUTHENTICATING_BROKERS;
-use raptormq_protocol::unstable::roster::FORGET_NAMESPACE;
 use raptormq_remoting::Response;
 
 use super::{Call, Failure, Reply, roster, success_with};

@@ -1,7 +1,7 @@
 //! Requests that read the roster and forget its entries.
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::unstable::roster::{ALL_TOPICS_FIELD, MEMBER_FIELD, ROSTER_FIELD, TOPIC_FIELD};
+use raptormq_protocol::roster::{ALL_TOPICS_FIELD, MEMBER_FIELD, ROSTER_FIELD, TOPIC_FIELD};
 use raptormq_remoting::Response;
 
 use super::addresses::Adapter;

@@ -5,9 +5,8 @@ use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{Language, Version};
 use raptormq_protocol::header::GetRouteInfoRequestHeader;
 use raptormq_protocol::json;
-use raptormq_protocol::route::{KEY_QUEUES_FIELD, TopicRouteData};
-use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
-use raptormq_protocol::unstable::key_placement::{OUTAGES_FIELD, Outage, OutagePhase};
+use raptormq_protocol::key_placement::{OUTAGES_FIELD, Outage, OutagePhase};
+use raptormq_protocol::route::{KEY_QUEUES_FIELD, ORDER_TOPIC_CONFIG, TopicRouteData};
 use raptormq_remoting::Response;
 
 use super::addresses::Adapter;

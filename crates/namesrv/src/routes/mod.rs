@@ -19,8 +19,8 @@ mod roster;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use raptormq_protocol::body::DataVersion;
+pub(crate) use raptormq_protocol::route::MASTER_ID;
 use raptormq_protocol::route::{BrokerData, QueueData, TopicQueueMappingInfo};
-pub(crate) use raptormq_protocol::unstable::MASTER_ID;
 
 use self::by_topic::ByTopic;
 pub(crate) use self::drains::Drains;

@@ -3,8 +3,8 @@
 use raptormq_config::NamesrvConfig;
 use raptormq_protocol::body::{PERM_WRITE, TopicConfig, TopicConfigAndMappingSerializeWrapper};
 use raptormq_protocol::header::RegisterBrokerRequestHeader;
+use raptormq_protocol::roster::IDENTITY_FIELD;
 use raptormq_protocol::route::{BrokerData, QueueData};
-use raptormq_protocol::unstable::roster::IDENTITY_FIELD;
 use thiserror::Error;
 
 use super::by_topic::ByTopic;

@@ -25,15 +25,11 @@ mod topic;
 
 pub use client::*;
 pub use cluster::*;
-#[doc(hidden)]
 pub use controller::*;
-#[doc(hidden)]
 pub use controller_status::*;
-#[doc(hidden)]
 pub use deletion::*;
 pub use filter::*;
 pub use group::*;
-#[doc(hidden)]
 pub use lite::*;
 pub use offset::*;
 pub use proxy::*;

@@ -51,7 +51,6 @@ pub struct ClientOrigin {
     /// The version in a gRPC client's settings; may be empty.
     pub sdk_version: String,
     /// Whether the proxy responds to a transaction check that is not one-way. Only for RaptorMQ's own crates.
-    #[doc(hidden)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub confirms_checks: bool,
 }

@@ -4,7 +4,6 @@ use super::headers;
 
 headers! {
     /// SWITCH_TIMER_ENGINE (5001).
-    #[doc(hidden)]
     struct SwitchTimerEngineRequestHeader<'a> {
         /// `F` for files, `R` for RocksDB.
         engine: &'a str = "E_T",

@@ -5,7 +5,6 @@ use super::headers;
 
 headers! {
     /// The field that RocketMQ 5.4 added to QUERY_MESSAGE (12).
-    #[doc(hidden)]
     struct IndexTypeHeader<'a> {
         /// What the key is: `K` for a key, `U` for a unique key, `T` for a tag.
         index_type: Option<&'a str> = "indexType",

@@ -17,15 +17,12 @@ use thiserror::Error;
 
 pub use self::admin::*;
 pub use self::client::*;
-#[doc(hidden)]
 pub use self::controller::*;
-#[doc(hidden)]
 pub use self::lite::*;
 pub use self::message::*;
 pub use self::namesrv::*;
 pub use self::offset::*;
 pub use self::pop::*;
-#[doc(hidden)]
 pub use self::state::*;
 use crate::digits;
 

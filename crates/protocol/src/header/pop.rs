@@ -67,7 +67,6 @@ headers! {
     }
 
     /// The field that RocketMQ 5.5 added to 200053.
-    #[doc(hidden)]
     struct SuspendHeader {
         /// The next delivery does not count as a retry.
         suspend: bool = "suspend",

@@ -46,7 +46,6 @@ impl OffsetMessageId {
 
 /// Replaces `text` by the ids of records at one broker, separated by commas. `prefix` is the text of any of its ids,
 /// without the 16 digits of the log offset.
-#[doc(hidden)]
 pub fn write_offset_ids(prefix: &str, log_offsets: impl Iterator<Item = i64>, text: &mut String) {
     // Validating all digits at once is several times cheaper than validating each id's.
     let mut bytes = std::mem::take(text).into_bytes();

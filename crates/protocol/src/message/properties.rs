@@ -146,14 +146,12 @@ impl<'a> Iterator for Iter<'a> {
 
 /// Calls `each` with every entry of a text, including those that [`Properties::iter`] skips. An entry has no final 0x02.
 /// Returns `false`, possibly after some calls, if the text is not ASCII.
-#[doc(hidden)]
 #[inline(always)]
 pub fn split_ascii<'a>(text: &'a [u8], each: impl FnMut(&'a [u8])) -> bool {
     marks::split_ascii::<{ PROPERTY_SEPARATOR as u8 }>(text, each)
 }
 
 /// Whether `bytes` are ASCII and contain no 0x02.
-#[doc(hidden)]
 #[inline(always)]
 pub fn is_ascii_value(bytes: &[u8]) -> bool {
     marks::is_ascii_without::<{ PROPERTY_SEPARATOR as u8 }>(bytes)

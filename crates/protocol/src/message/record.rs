@@ -157,7 +157,6 @@ pub fn detach_body(record: &mut [u8], source: &RecordView<'_>) -> usize {
 }
 
 /// The encoded parts that the records of a batch share. They differ in flag, body and their own properties.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Template {
     /// Everything before the body.

@@ -7,17 +7,14 @@ mod copy;
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use self::copy::*;
 
 /// The header field by which a proxy marks a change of the invisible time as its own renewal, not a consumer's request
 /// for a retry.
-#[doc(hidden)]
 pub const RENEWAL_FIELD: &str = "renewal";
 
 /// The header field in which a consumer or a proxy that dead-letters a popped message says how often the application
 /// received it. The reconsume times cannot tell: they include the pop that found the limit exceeded, and no ordered pop.
-#[doc(hidden)]
 pub const ATTEMPTS_FIELD: &str = "attempts";
 
 /// The state of a message in a consumer group.

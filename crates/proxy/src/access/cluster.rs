@@ -12,10 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use parking_lot::RwLock;
-use raptormq_auth::unstable::{LatestUsers, UserTable};
-use raptormq_auth::{AccessError, Authority, Checking, Credentials, Rules, UserCopy, UserSource, Users};
-use raptormq_config::AuthConfig;
-use raptormq_config::unstable::AUTHORIZATION_WITH_EXEMPTIONS;
+use raptormq_auth::{
+    AccessError, Authority, Checking, Credentials, LatestUsers, Rules, UserCopy, UserSource, UserTable, Users,
+};
+use raptormq_config::{AUTHORIZATION_WITH_EXEMPTIONS, AuthConfig};
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;

@@ -10,14 +10,13 @@ use std::fmt::{self, Display};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use raptormq_auth::unstable::describe_checks;
 use raptormq_auth::{AccessControl, Authority, Checking, PlainAcl, Principal, Receiver};
 pub use raptormq_auth::{AccessError, Origin, Want};
 use raptormq_config::AuthConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Command;
+use raptormq_remoting::audited_rejections;
 use raptormq_remoting::task;
-use raptormq_remoting::unstable::audit::audited_rejections;
 use raptormq_remoting::{Gate, RejectionLog};
 use tokio::time::sleep;
 
@@ -182,9 +181,9 @@ impl Access {
 
     /// Describes which checks the proxy makes, for a comparison with other proxies.
     pub(crate) fn describe_checks(&self) -> String {
-        let Some(checker) = &self.0 else { return describe_checks(&Authority::Open) };
+        let Some(checker) = &self.0 else { return Authority::Open.describe_checks() };
         match checker.authority() {
-            Ok((authority, _)) => describe_checks(&authority),
+            Ok((authority, _)) => authority.describe_checks(),
             Err(_) => "unavailable".to_owned(),
         }
     }

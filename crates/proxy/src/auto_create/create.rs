@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicFilterType};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::CreateTopicRequestHeader;

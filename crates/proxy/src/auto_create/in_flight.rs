@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_remoting::task;
 
 use crate::status::{RpcError, require};

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::names;
 use raptormq_protocol::route::{BrokerData, ClusterInfo};
 use tokio::sync::Mutex;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::unstable::remarks;
+use raptormq_protocol::remarks;
 use raptormq_remoting::{Begun, CallError, NoResponse, Outgoing, Request, Response};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{FieldSink as _, FieldValue};
-use raptormq_protocol::unstable::pop_space;
+use raptormq_protocol::pop_space;
 use raptormq_remoting::{OwnedFields, Response};
 
 use super::Attributed;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_protocol::collections::CollectTree;
+use raptormq_protocol::key_placement::KEY_WAIT;
 use raptormq_protocol::route::{BrokerData, ClusterInfo};
-use raptormq_protocol::unstable::key_placement::KEY_WAIT;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

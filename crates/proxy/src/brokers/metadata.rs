@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use raptormq_config::unstable::LOCAL_REFRESH_SECONDS_MAX;
+use raptormq_config::LOCAL_REFRESH_SECONDS_MAX;
 use raptormq_protocol::attributes::{LiteGroup, MESSAGE_TYPE, dedup_window_seconds, is_compacted};
 use raptormq_protocol::body::{
     PERM_READ, PERM_WRITE, SubscriptionGroupConfig, TopicConfig, TopicConfigAndQueueMapping, TopicList,
@@ -17,8 +17,8 @@ use raptormq_protocol::header::{
     GetRouteInfoRequestHeader, GetSubscriptionGroupConfigRequestHeader, GetTopicConfigRequestHeader,
 };
 use raptormq_protocol::json;
+use raptormq_protocol::key_placement::{OUTAGES_FIELD, Outage, RESERVED_MAX};
 use raptormq_protocol::route::{BrokerData, ClusterInfo, KEY_QUEUES_FIELD, QueueData, TopicRouteData};
-use raptormq_protocol::unstable::key_placement::{OUTAGES_FIELD, Outage, RESERVED_MAX};
 use raptormq_remoting::task;
 use raptormq_remoting::{Request, Response};
 use serde::de::DeserializeOwned;

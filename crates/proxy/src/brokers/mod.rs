@@ -26,8 +26,9 @@ use parking_lot::Mutex;
 use raptormq_auth::Credentials;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{HEADER_BYTES_MAX, Language};
-use raptormq_remoting::unstable::{ReadBudget, share_read_budget};
-use raptormq_remoting::{Client, ClientOptions, Connection, InProcess, Inbound, NameServerFailover, Request, Response};
+use raptormq_remoting::{
+    Client, ClientOptions, Connection, InProcess, Inbound, NameServerFailover, ReadBudget, Request, Response,
+};
 use tokio::sync::{Notify, Semaphore, watch};
 
 pub(crate) use self::attributed::Attributed;
@@ -157,7 +158,7 @@ impl Brokers {
         let brokers = Brokers::of(self.shared.clone(), language, inbound);
         // The number of these connections grows with the clients, and RocketMQ's broker responds with any size.
         for client in brokers.clients() {
-            share_read_budget(client, &self.shared.read_budget);
+            client.share_read_budget(&self.shared.read_budget);
         }
         brokers
     }

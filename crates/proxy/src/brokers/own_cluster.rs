@@ -5,7 +5,7 @@ use std::sync::{Once, OnceLock};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use raptormq_auth::unstable::UserTable;
+use raptormq_auth::UserTable;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::route::{BrokerData, ClusterInfo};
 use raptormq_remoting::Request;

@@ -16,8 +16,8 @@ use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::header::{
     DeleteKVConfigRequestHeader, GetKVListByNamespaceRequestHeader, PutKVConfigRequestHeader,
 };
+use raptormq_protocol::retirement::ROSTER_NAMESPACE;
 use raptormq_protocol::route::ClusterInfo;
-use raptormq_protocol::unstable::retirement::ROSTER_NAMESPACE;
 use raptormq_remoting::Request;
 use tokio::sync::OnceCell;
 

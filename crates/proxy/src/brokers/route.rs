@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicUsize;
 
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE};
 use raptormq_protocol::collections::{CollectTree, DynSort};
+use raptormq_protocol::key_placement::{Outage, OutagePhase};
 use raptormq_protocol::route::{BrokerData, TopicRouteData};
-use raptormq_protocol::unstable::key_placement::{Outage, OutagePhase};
 use tokio::time::Instant;
 
 use super::masters::{Masters, master_of};
@@ -279,8 +279,8 @@ fn has_broker(data: &TopicRouteData, name: &str) -> bool {
 mod tests {
     use std::time::Duration;
 
+    use raptormq_protocol::key_placement::{KEY_WAIT, RESERVED_MAX};
     use raptormq_protocol::route::{ClusterInfo, QueueData};
-    use raptormq_protocol::unstable::key_placement::{KEY_WAIT, RESERVED_MAX};
     use tokio::time::sleep;
 
     use super::*;

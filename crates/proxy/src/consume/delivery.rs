@@ -4,8 +4,8 @@ use std::array;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::receive_message_response::Content;
+use raptormq_grpc as pb;
+use raptormq_grpc::receive_message_response::Content;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
 

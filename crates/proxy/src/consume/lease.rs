@@ -6,15 +6,15 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
     AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader, ConsumerSendMsgBackRequestHeader,
     GetMinOffsetRequestHeader, LiteTopicHeader, OffsetResponseHeader, SuspendHeader, ViewMessageRequestHeader,
 };
+use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::state::{ATTEMPTS_FIELD, RENEWAL_FIELD};
-use raptormq_protocol::unstable::inner_batch;
 use raptormq_remoting::{Request, Response};
 use tokio::sync::Mutex;
 

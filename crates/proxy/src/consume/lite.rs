@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{PopLiteMessageRequestHeader, PopMessageRequestHeader, SendMessageRequestHeaderV2};

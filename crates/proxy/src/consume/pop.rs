@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_all};
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PopMessageResponseHeader;
 use raptormq_protocol::message::properties::{Properties, name};

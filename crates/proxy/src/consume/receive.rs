@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{FieldValue, PopMessageRequestHeader};
-use raptormq_protocol::unstable::pop_space;
+use raptormq_protocol::pop_space;
 use raptormq_remoting::Request;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt as _, StreamExt, stream};
 use parking_lot::Mutex;
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lease::Lease;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::{self as pb, Code};
 
 use super::completion::run_to_completion;
 use super::lease::{self, Actor, Holder, Lease, invalid};

@@ -6,11 +6,11 @@
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::message::properties::{Properties, name};
-use raptormq_protocol::unstable::trace::{CONSUME_FAILED, CONSUME_SUCCESS, Event, Subject};
+use raptormq_protocol::trace::{CONSUME_FAILED, CONSUME_SUCCESS, Event, Subject};
 
 use super::delivery::Popped;
 use super::lease::Lease;

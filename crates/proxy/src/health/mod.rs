@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::{ProxyConfig, ProxySettings, Value as _};
-use raptormq_grpc::unstable::messaging_service_server::SERVICE_NAME;
+use raptormq_grpc::messaging_service_server::SERVICE_NAME;
 use raptormq_metrics::{Connections, Health, Metric, Node, Options, Snapshot, Source, Status};
 use raptormq_remoting::Expiries;
 use tonic_health::ServingStatus;

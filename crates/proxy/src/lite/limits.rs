@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use tokio::time::Instant;
 
 use crate::session;

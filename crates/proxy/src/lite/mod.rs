@@ -11,7 +11,7 @@ mod sync;
 
 use std::sync::Arc;
 
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::SubscriptionGroupConfig;
 use raptormq_protocol::code::ResponseCode;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use raptormq_grpc::unstable::offset_option::{OffsetType, Policy};
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::offset_option::{OffsetType, Policy};
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{LiteSubscriptionAction as Action, OffsetOption, OffsetOptionType};
 use raptormq_protocol::command::Version;

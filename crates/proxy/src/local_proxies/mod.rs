@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_config::TlsConfig;
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::route::BrokerData;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};

@@ -9,7 +9,7 @@ use std::io::Read as _;
 use bytes::Bytes;
 use flate2::bufread::MultiGzDecoder;
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::message::compress::{self, Compression};
 
 use crate::status::{RpcError, require};

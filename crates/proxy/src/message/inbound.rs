@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::message::properties::{self, name};
 use raptormq_protocol::message::sys_flag;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use bytes::Bytes;
 use prost_types::Timestamp;
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable::{self as pb, Encoding, MessageType};
+use raptormq_grpc::{self as pb, Encoding, MessageType};
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;

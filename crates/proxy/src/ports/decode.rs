@@ -4,7 +4,7 @@ use std::io::Read as _;
 
 use bytes::Bytes;
 use flate2::bufread::MultiGzDecoder;
-use raptormq_grpc::unstable::{self as pb, CountError};
+use raptormq_grpc::{self as pb, CountError};
 use tonic::Status;
 
 /// A message of up to this size cannot have enough entries to matter, so they are not counted.

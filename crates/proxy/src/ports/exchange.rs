@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use raptormq_grpc::unstable::TelemetryCommand;
+use raptormq_grpc::TelemetryCommand;
 use tokio::task::JoinHandle;
 use tonic::Status;
 

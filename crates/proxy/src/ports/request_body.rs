@@ -16,7 +16,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use h2::RecvStream;
 use raptormq_config::ProxySettings;
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
 

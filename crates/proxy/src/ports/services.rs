@@ -8,7 +8,7 @@ use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{HeaderValue, StatusCode};
 use raptormq_config::ProxySettings;
-use raptormq_grpc::unstable::messaging_service_server::SERVICE_NAME;
+use raptormq_grpc::messaging_service_server::SERVICE_NAME;
 use raptormq_remoting::{Rejection, Warnings};
 use tonic::Status;
 use tonic::metadata::MetadataValue;

@@ -41,7 +41,7 @@ impl TonicServices {
     pub(super) fn new(health: HealthReporter) -> TonicServices {
         let reflection = || {
             tonic_reflection::server::Builder::configure()
-                .register_encoded_file_descriptor_set(raptormq_grpc::unstable::FILE_DESCRIPTOR_SET)
+                .register_encoded_file_descriptor_set(raptormq_grpc::FILE_DESCRIPTOR_SET)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         };
         let handlers = [

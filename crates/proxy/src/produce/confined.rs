@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::hash::jump_hash;
 
 use crate::brokers::{Queue, Route};

@@ -11,7 +11,7 @@ mod transaction;
 
 use std::time::Duration;
 
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::names;
 
 pub(crate) use self::recall::recall;

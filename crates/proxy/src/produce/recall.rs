@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{RecallMessageRequestHeader, RecallMessageResponseHeader};
 use raptormq_remoting::Request;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::hash::java_hash;
 use raptormq_protocol::header::{SendMessageRequestHeaderV2, SendMessageResponseHeader};

@@ -1,10 +1,10 @@
 //! The trace records of producers.
 
-use raptormq_grpc::unstable::{self as pb, TransactionResolution};
+use raptormq_grpc::{self as pb, TransactionResolution};
 use raptormq_protocol::header::SendMessageResponseHeader;
 use raptormq_protocol::message::id::OffsetMessageId;
 use raptormq_protocol::message::properties::{Properties, name};
-use raptormq_protocol::unstable::trace::{Event, MessageType, Subject};
+use raptormq_protocol::trace::{Event, MessageType, Subject};
 use raptormq_remoting::Response;
 
 use crate::Proxy;

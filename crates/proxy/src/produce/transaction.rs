@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use raptormq_grpc::unstable::{self as pb, Code, TransactionResolution};
+use raptormq_grpc::{self as pb, Code, TransactionResolution};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::EndTransactionRequestHeader;
 use raptormq_protocol::message::sys_flag;

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use raptormq_auth::Want;
-use raptormq_auth::unstable::pop_retry_owners;
+use raptormq_auth::{Want, pop_retry_owners};
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_remoting::Response;
@@ -128,8 +127,8 @@ fn message_type(properties: Properties<'_>) -> Option<TopicType> {
 async fn check_type(proxy: &Proxy, topic: &str, actual: TopicType) -> Result<(), Failure> {
     let Err(error) = crate::produce::check_type(proxy, topic, actual).await else { return Ok(()) };
     match error.code {
-        raptormq_grpc::unstable::Code::TopicNotFound => Ok(()),
-        raptormq_grpc::unstable::Code::MessagePropertyConflictWithType => {
+        raptormq_grpc::Code::TopicNotFound => Ok(()),
+        raptormq_grpc::Code::MessagePropertyConflictWithType => {
             Err(Failure::new(ResponseCode::MESSAGE_ILLEGAL, error.text))
         }
         _ => Err(Failure::system(error.text)),

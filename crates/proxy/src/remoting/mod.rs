@@ -33,7 +33,7 @@ use std::time::Duration;
 use raptormq_config::ServerConfig;
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::command::{Command, Version};
-use raptormq_protocol::unstable::remarks::NO_RESPONSE;
+use raptormq_protocol::remarks::NO_RESPONSE;
 use raptormq_protocol::{body_limit, send_back};
 use raptormq_remoting::task;
 use raptormq_remoting::{
@@ -162,7 +162,7 @@ impl Thread {
         let requester = Requester::of(command);
         let responder = match kind {
             // A list of connections may exceed a frame.
-            RequestKind::AllBrokers => raptormq_remoting::unstable::table_responder(peer, command),
+            RequestKind::AllBrokers => peer.table_responder(command),
             _ => peer.responder(command),
         };
         let (limits, warnings) = (self.limits.clone(), self.warnings.clone());

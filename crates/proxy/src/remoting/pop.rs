@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::PopMessageResponseHeader;
-use raptormq_protocol::unstable::pop_space;
+use raptormq_protocol::pop_space;
 use raptormq_remoting::Response;
 use tokio::time::{Instant, timeout_at};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::{FieldSink as _, FieldValue};
-use raptormq_protocol::unstable::{pop_space, pull_flag};
+use raptormq_protocol::{pop_space, pull_flag};
 use raptormq_remoting::Response;
 use tokio::time::{Instant, timeout, timeout_at};
 

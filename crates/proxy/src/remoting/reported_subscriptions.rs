@@ -11,8 +11,7 @@ use raptormq_protocol::body::ConsumerRunningInfo;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{GetConsumerRunningInfoRequestHeader, Header as _, PullMessageRequestHeader};
 use raptormq_protocol::heartbeat::SubscriptionData;
-use raptormq_protocol::json;
-use raptormq_protocol::unstable::attached_subscription;
+use raptormq_protocol::{attached_subscription, json};
 use raptormq_remoting::{Connection, Request};
 use tokio::sync::Mutex;
 

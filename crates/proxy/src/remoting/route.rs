@@ -8,9 +8,9 @@ use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::header::{GetRouteInfoRequestHeader, Header as _};
 use raptormq_protocol::json;
+use raptormq_protocol::key_placement::{OUTAGES_FIELD, Outage};
 use raptormq_protocol::names::group_of_retry_topic;
 use raptormq_protocol::route::{KEY_QUEUES_FIELD, TopicRouteData};
-use raptormq_protocol::unstable::key_placement::{OUTAGES_FIELD, Outage};
 use raptormq_remoting::{Request, Response};
 
 use super::{Client, Failure, target};

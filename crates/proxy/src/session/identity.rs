@@ -1,7 +1,7 @@
 //! How this proxy describes itself and its clients to brokers, which pass that on to the console.
 
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::body::{ClientOrigin, ProxyInfo};
 use raptormq_protocol::release;
 

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_config::ProxyConfig;
-use raptormq_grpc::unstable::{self as pb, ClientType};
+use raptormq_grpc::{self as pb, ClientType};
 use raptormq_remoting::task;
 
 pub(crate) use self::register::lists_clients;

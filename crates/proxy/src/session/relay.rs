@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raptormq_grpc::unstable::telemetry_command::Command;
-use raptormq_grpc::unstable::{self as pb, Code};
+use raptormq_grpc::telemetry_command::Command;
+use raptormq_grpc::{self as pb, Code};
 use raptormq_protocol::body::{CMResult, ConsumeMessageDirectlyResult, ConsumerRunningInfo};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::collections::DynSort;

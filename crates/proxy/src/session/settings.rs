@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use raptormq_config::{MetricCollectorMode, ProxyConfig};
-use raptormq_grpc::unstable::retry_policy::Strategy;
-use raptormq_grpc::unstable::settings::PubSub;
-use raptormq_grpc::unstable::{self as pb, ClientType, Code};
+use raptormq_grpc::retry_policy::Strategy;
+use raptormq_grpc::settings::PubSub;
+use raptormq_grpc::{self as pb, ClientType, Code};
 use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
 use raptormq_protocol::collections::DynSort;

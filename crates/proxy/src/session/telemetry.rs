@@ -4,8 +4,8 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use prost::Message as _;
-use raptormq_grpc::unstable::telemetry_command::Command;
-use raptormq_grpc::unstable::{self as pb, Code, TelemetryCommand};
+use raptormq_grpc::telemetry_command::Command;
+use raptormq_grpc::{self as pb, Code, TelemetryCommand};
 use tokio::sync::{mpsc, oneshot};
 
 use super::settings;

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 use raptormq_metrics::{Metric, Snapshot};
-use raptormq_protocol::unstable::trace::{Batch, Event, Record, Subject};
+use raptormq_protocol::trace::{Batch, Event, Record, Subject};
 
 pub(crate) use self::writer::{finish, run};
 use crate::Proxy;

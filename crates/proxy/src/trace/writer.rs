@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use raptormq_grpc::unstable::Code;
+use raptormq_grpc::Code;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::Language;
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_protocol::message::properties::{self, name};
 use raptormq_protocol::names::{AUTO_CREATE_TOPIC, TRACE_TOPIC};
-use raptormq_protocol::unstable::trace::Batch;
+use raptormq_protocol::trace::Batch;
 use raptormq_remoting::Request;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -1,7 +1,7 @@
 //! What brokers report about proxies and the clients behind them.
 
 use raptormq_auth::Credentials;
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::body::{ProxyInfo, ProxyTable};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::heartbeat::{HeartbeatData, ProducerData};

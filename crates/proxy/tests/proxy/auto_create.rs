@@ -1,7 +1,7 @@
 //! Topics that their first send creates.
 
 use futures_util::future::join_all;
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::body::{KVTable, TopicConfig};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;

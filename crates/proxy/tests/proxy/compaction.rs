@@ -1,6 +1,6 @@
 //! gRPC clients of a compacted topic.
 
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::hash::{java_hash, jump_hash};

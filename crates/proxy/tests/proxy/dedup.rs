@@ -1,6 +1,6 @@
 //! Retries of gRPC clients to a topic with a deduplication window on two brokers.
 
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_testkit::{Peer, Slave, peer};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::hash::{java_hash, jump_hash};

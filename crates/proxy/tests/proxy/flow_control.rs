@@ -1,7 +1,7 @@
 //! Flow control delays a message, and uses none of its delivery attempts.
 
 use futures_util::future::join_all;
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::RegisterBrokerRequestHeader;
 use raptormq_remoting::Request;

@@ -4,11 +4,11 @@ mod added_broker;
 mod failover;
 mod sessions;
 
-use raptormq_grpc::unstable::LiteSubscriptionAction::{self as Action, CompleteAdd, PartialAdd, PartialRemove};
-use raptormq_grpc::unstable::offset_option::OffsetType;
-use raptormq_grpc::unstable::settings::PubSub;
-use raptormq_grpc::unstable::telemetry_command::Command;
-use raptormq_grpc::unstable::{self as pb, ClientType};
+use raptormq_grpc::LiteSubscriptionAction::{self as Action, CompleteAdd, PartialAdd, PartialRemove};
+use raptormq_grpc::offset_option::OffsetType;
+use raptormq_grpc::settings::PubSub;
+use raptormq_grpc::telemetry_command::Command;
+use raptormq_grpc::{self as pb, ClientType};
 use raptormq_protocol::body::{LiteClientInfo, SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::hash::{java_hash, jump_hash};

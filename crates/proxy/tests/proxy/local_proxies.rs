@@ -5,7 +5,7 @@ mod routes;
 
 use std::collections::BTreeMap;
 
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_proxy::{Local, LocalBroker, RunningProxy};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use h2::Reason;
 use prost::Message as _;
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_testkit::TIMEOUT;
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use raptormq_config::{Environment, Properties, ProxySettings};
-use raptormq_grpc::unstable::messaging_service_server::SERVICE_NAME;
+use raptormq_grpc::messaging_service_server::SERVICE_NAME;
 use raptormq_proxy::RunningProxy;
 use raptormq_testkit::{Cluster, TIMEOUT, free_broker_port};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -1,6 +1,6 @@
 //! Priority messages, and changes of the invisible time that cost no delivery attempt.
 
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_remoting::Request;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::receive_message_response::Content;
+use raptormq_grpc as pb;
+use raptormq_grpc::receive_message_response::Content;
 use raptormq_protocol::body::SubscriptionGroupConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;

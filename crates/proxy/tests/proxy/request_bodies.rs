@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame};
-use raptormq_grpc::unstable::messaging_service_server::SERVICE_NAME;
+use raptormq_grpc::messaging_service_server::SERVICE_NAME;
 use raptormq_testkit::TIMEOUT;
 use tokio::time::timeout;
 use tonic::codegen::Service as _;
@@ -59,12 +59,10 @@ async fn a_compressed_request_is_accepted_within_the_limit_of_its_call() {
     let fixture = Fixture::start().await;
     let client = fixture.client("c");
     let mut stub = client.stub().send_compressed(tonic::codec::CompressionEncoding::Gzip);
-    let request = raptormq_grpc::unstable::SendMessageRequest { messages: vec![plain("T", "packed")] };
+    let request = raptormq_grpc::SendMessageRequest { messages: vec![plain("T", "packed")] };
     assert_eq!(code(stub.send_message(client.request(request)).await.unwrap().into_inner().status), 20000);
     assert_eq!(fixture.broker.pull("T", 0, 0).await.texts(), ["packed"]);
-    let request = raptormq_grpc::unstable::HeartbeatRequest {
-        group: raptormq_grpc::unstable::resource("G".repeat(5 << 20)),
-        client_type: 0,
-    };
+    let request =
+        raptormq_grpc::HeartbeatRequest { group: raptormq_grpc::resource("G".repeat(5 << 20)), client_type: 0 };
     assert_eq!(stub.heartbeat(client.request(request)).await.unwrap_err().code(), Code::ResourceExhausted);
 }

@@ -1,7 +1,7 @@
 //! What a client has started ends with its permissions or its secret.
 
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_grpc as pb;
+use raptormq_grpc::telemetry_command::Command;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 use tempfile::TempDir;

@@ -1,7 +1,7 @@
 //! QueryRoute and QueryAssignment.
 
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::Permission::{self, Read, ReadWrite, Write};
+use raptormq_grpc as pb;
+use raptormq_grpc::Permission::{self, Read, ReadWrite, Write};
 
 use crate::sessions::create_ordered_group;
 use crate::support::{Client, Fixture, Mode, Queues, call, code, proxy};

@@ -3,7 +3,7 @@
 use std::io::Read as _;
 
 use md5::{Digest as _, Md5};
-use raptormq_grpc::unstable::{self as pb, Encoding, MessageType};
+use raptormq_grpc::{self as pb, Encoding, MessageType};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_protocol::message::compress::{Compression, compress};

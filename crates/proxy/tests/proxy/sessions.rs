@@ -1,9 +1,9 @@
 //! Settings, heartbeats, and what brokers and tools learn of gRPC clients.
 
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::retry_policy::Strategy;
-use raptormq_grpc::unstable::settings::PubSub;
-use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_grpc as pb;
+use raptormq_grpc::retry_policy::Strategy;
+use raptormq_grpc::settings::PubSub;
+use raptormq_grpc::telemetry_command::Command;
 use raptormq_protocol::body::{CMResult, ConsumeMessageDirectlyResult, ConsumerConnection, ConsumerRunningInfo};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;

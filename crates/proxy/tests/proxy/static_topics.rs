@@ -1,6 +1,6 @@
 //! Clients of the proxy and a static topic with one logical queue, which moves from broker-a to broker-b.
 
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;

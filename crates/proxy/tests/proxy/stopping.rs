@@ -4,9 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::receive_message_response::Content;
-use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_grpc as pb;
+use raptormq_grpc::receive_message_response::Content;
+use raptormq_grpc::telemetry_command::Command;
 use raptormq_protocol::code::RequestCode;
 use raptormq_proxy::RunningProxy;
 use raptormq_testkit::Impostor;

@@ -5,11 +5,11 @@ use std::time::SystemTime;
 
 use raptormq_auth::Credentials;
 use raptormq_config::{Environment, Properties, ProxySettings};
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::messaging_service_client::MessagingServiceClient;
-use raptormq_grpc::unstable::receive_message_response::Content;
-use raptormq_grpc::unstable::settings::PubSub;
-use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_grpc as pb;
+use raptormq_grpc::messaging_service_client::MessagingServiceClient;
+use raptormq_grpc::receive_message_response::Content;
+use raptormq_grpc::settings::PubSub;
+use raptormq_grpc::telemetry_command::Command;
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::code::RequestCode;
 use raptormq_proxy::{Local, LocalBroker, RunningProxy};

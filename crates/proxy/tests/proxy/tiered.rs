@@ -1,6 +1,6 @@
 //! gRPC consumers of messages that are only in a bucket.
 
-use raptormq_grpc::unstable as pb;
+use raptormq_grpc as pb;
 use raptormq_protocol::body::KVTable;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;

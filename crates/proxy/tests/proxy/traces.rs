@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raptormq_client::TraceKind::{EndTransaction, Pub, SubAfter, SubBefore};
 use raptormq_client::{TraceKind, TraceRecord};
-use raptormq_grpc::unstable::{self as pb, MessageType, TransactionResolution};
+use raptormq_grpc::{self as pb, MessageType, TransactionResolution};
 use raptormq_metrics::{Exporter, Options};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::message::MessageExt;

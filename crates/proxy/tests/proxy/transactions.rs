@@ -2,9 +2,9 @@
 
 use std::collections::HashSet;
 
-use raptormq_grpc::unstable::TransactionResolution::{self, Commit, Rollback, Unspecified};
-use raptormq_grpc::unstable::telemetry_command::Command;
-use raptormq_grpc::unstable::{self as pb, MessageType};
+use raptormq_grpc::TransactionResolution::{self, Commit, Rollback, Unspecified};
+use raptormq_grpc::telemetry_command::Command;
+use raptormq_grpc::{self as pb, MessageType};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 

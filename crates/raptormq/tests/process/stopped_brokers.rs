@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use raptormq_client::{Client, KeyQuery};
 use raptormq_console::{Options, RunningConsole};
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::roster::TOPIC_FIELD;
+use raptormq_protocol::roster::TOPIC_FIELD;
 use raptormq_remoting::Request;
 use raptormq_testkit::process::{Exit, Server};
 use raptormq_testkit::{Cluster, ClusterBuilder, Peer, TIMEOUT, free_broker_port, until, until_blocking};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{Command, FLAG_RESPONSE};
-use raptormq_protocol::unstable::tables::FLAG_PART;
+use raptormq_protocol::tables::FLAG_PART;
 use tokio::time::{Instant, Sleep};
 
 use super::pool::Pool;

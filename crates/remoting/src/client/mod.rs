@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::{Command, Language};
+use raptormq_protocol::features::SilentServers;
 use raptormq_protocol::frame::{FRAME_BYTES_MAX, Serialization};
-use raptormq_protocol::unstable::releases::SilentServers;
 use tokio::time::Instant;
 
 use self::pool::Pool;
@@ -159,12 +159,6 @@ struct Shared {
     pool: Arc<Pool>,
 }
 
-/// For a process with many clients. The client's future connections read large responses within `budget`, and free the
-/// memory of each with that response. Otherwise every idle connection would keep megabytes for the next one.
-pub fn share_read_budget(client: &Client, budget: &ReadBudget) {
-    client.shared.pool.read_budget.get_or_init(|| budget.clone());
-}
-
 impl Client {
     /// Creates a client that passes server requests to `inbound`. Connections are opened on demand.
     pub fn new(options: ClientOptions, inbound: Arc<dyn Inbound>) -> Client {
@@ -184,7 +178,6 @@ impl Client {
     }
 
     /// Accepts frames of up to this size from servers, even if [`ClientOptions::frame_bytes_max`] is lower.
-    #[doc(hidden)]
     pub fn receiving_up_to(self, frame_bytes: usize) -> Client {
         self.shared.pool.received_bytes_max.store(frame_bytes, Ordering::Relaxed);
         self
@@ -365,6 +358,12 @@ impl Client {
     /// Closes all connections after their queued requests are sent. Later calls fail.
     pub fn close(&self) {
         self.shared.pool.close();
+    }
+
+    /// For a process with many clients. The client's future connections read large responses within `budget`, and free the
+    /// memory of each with that response. Otherwise every idle connection would keep megabytes for the next one.
+    pub fn share_read_budget(&self, budget: &ReadBudget) {
+        self.shared.pool.read_budget.get_or_init(|| budget.clone());
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Version;
-use raptormq_protocol::unstable::releases::{self, ServerKind, SilentServers};
+use raptormq_protocol::features::{self, ServerKind, SilentServers};
 
 use super::Client;
 use crate::calls::Timing;
@@ -17,21 +17,23 @@ use crate::{CallError, Connection, Request, Response};
 /// which the account may have no permission for.
 const PROBE_DELAY: Duration = Duration::from_millis(300);
 
-/// The version of the server at `address`, if it has responded to a call on the open connection.
-pub fn known_version(client: &Client, address: &str) -> Option<Version> {
-    client.connection(address)?.server_version()
-}
+impl Client {
+    /// The version of the server at `address`, if it has responded to a call on the open connection.
+    pub fn known_version(&self, address: &str) -> Option<Version> {
+        self.connection(address)?.server_version()
+    }
 
-/// The version of the server at `address`, which is probed if necessary.
-pub async fn version(
-    client: &Client,
-    address: &str,
-    kind: ServerKind,
-    timeout: Duration,
-) -> Result<Version, CallError> {
-    match known_version(client, address) {
-        Some(version) => Ok(version),
-        None => Ok(client.call(address, probe(kind), timeout).await?.version),
+    /// The version of the server at `address`, which is probed if necessary.
+    pub async fn server_version(
+        &self,
+        address: &str,
+        kind: ServerKind,
+        timeout: Duration,
+    ) -> Result<Version, CallError> {
+        match self.known_version(address) {
+            Some(version) => Ok(version),
+            None => Ok(self.call(address, probe(kind), timeout).await?.version),
+        }
     }
 }
 
@@ -58,7 +60,7 @@ impl Client {
         }
         let silent_version = async {
             tokio::time::sleep(PROBE_DELAY).await;
-            if attempt.link.server_version().is_none() && !releases::is_long_poll(request.code) {
+            if attempt.link.server_version().is_none() && !features::is_long_poll(request.code) {
                 probed.await.ok()?;
             }
             attempt.link.server_version().filter(|version| silent.include(*version))

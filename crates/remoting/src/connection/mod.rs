@@ -18,9 +18,9 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::command::{Command, Head, Language, Version};
+use raptormq_protocol::features::Feature;
 use raptormq_protocol::frame::Serialization;
-use raptormq_protocol::unstable::releases::Feature;
-use raptormq_protocol::unstable::tables::returns_table;
+use raptormq_protocol::tables::returns_table;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -320,7 +320,6 @@ impl Connection {
     }
 
     /// Closes the connection without sending its queued output.
-    #[doc(hidden)]
     pub fn abort(&self, reason: &str) {
         self.bar_direct_calls();
         self.peer.outbox.lock().close = Some(Close { reason: reason.to_owned(), immediate: true });
@@ -588,12 +587,12 @@ impl Connection {
             waiter.complete(Err(NoResponse::Lost(reason.to_owned())));
         }
     }
-}
 
-/// Sends a server's request to a client, without a runtime. The response has no timeout; drop it to give up.
-pub fn begin_call(connection: &Connection, request: &Request) -> Result<ResponseFuture, CallError> {
-    let timing = Timing::new(Instant::now(), Duration::MAX);
-    connection.begin(request, timing).map_err(|error| connection.call_error(error, request))
+    /// Sends a server's request to a client, without a runtime. The response has no timeout; drop it to give up.
+    pub fn begin_call(&self, request: &Request) -> Result<ResponseFuture, CallError> {
+        let timing = Timing::new(Instant::now(), Duration::MAX);
+        self.begin(request, timing).map_err(|error| self.call_error(error, request))
+    }
 }
 
 impl fmt::Debug for Connection {

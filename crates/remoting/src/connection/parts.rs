@@ -1,4 +1,4 @@
-//! Sends and receives a [table](raptormq_protocol::unstable::tables) that is larger than a frame.
+//! Sends and receives a [table](raptormq_protocol::tables) that is larger than a frame.
 //!
 //! The server encodes one response, so the table is consistent, and is authorized and sealed once. Its body goes out
 //! in parts, followed by its header. The parts count against the limit of the outbox.
@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::{Command, FLAG_RESPONSE, Head};
 use raptormq_protocol::frame::FRAME_BYTES_MAX;
-use raptormq_protocol::unstable::tables::{FLAG_ACCEPTS_PARTS, FLAG_PART, TABLE_BYTES_MAX};
+use raptormq_protocol::tables::{FLAG_ACCEPTS_PARTS, FLAG_PART, TABLE_BYTES_MAX};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use parking_lot::MutexGuard;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
-use raptormq_protocol::unstable::tables::returns_table;
+use raptormq_protocol::tables::returns_table;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::parts::{self, Framing};
@@ -24,12 +24,14 @@ pub struct Responder {
     timing: Option<Box<Deferred>>,
 }
 
-/// Like [`Connection::responder`], but a large table may be sent in parts, and is rejected if the outbox cannot hold it.
-pub fn table_responder(peer: &Connection, request: &Command<'_>) -> Responder {
-    let framing = if parts::accepts_parts(request) { Framing::Parts } else { Framing::OneFrame };
-    let mut responder = peer.responder(request);
-    responder.framing = returns_table(RequestCode(request.code)).then_some(framing);
-    responder
+impl Connection {
+    /// Like [`Connection::responder`], but a large table may be sent in parts, and is rejected if the outbox cannot hold it.
+    pub fn table_responder(&self, request: &Command<'_>) -> Responder {
+        let framing = if parts::accepts_parts(request) { Framing::Parts } else { Framing::OneFrame };
+        let mut responder = self.responder(request);
+        responder.framing = returns_table(RequestCode(request.code)).then_some(framing);
+        responder
+    }
 }
 
 impl Responder {

@@ -52,7 +52,6 @@ impl Drop for Counted<'_> {
 impl Connection {
     /// Whether a large deferred response should [wait](Connection::wait_until_uncongested) for the peer to read. Otherwise
     /// a burst of them can overflow the outbox, which closes the connection.
-    #[doc(hidden)]
     pub fn is_congested(&self) -> bool {
         let queued_bytes = self.peer.outbox.lock().output.len();
         let usual_bytes = self.peer.settings.outbox_bytes_max / CONGESTION_DIVISOR;
@@ -77,7 +76,6 @@ impl Connection {
     }
 
     /// Waits until the peer has read enough, or the connection has closed. Waiters proceed one at a time.
-    #[doc(hidden)]
     pub async fn wait_until_uncongested(&self) {
         let waiting = &self.peer.waiting;
         let counted = Counted(waiting, 1);

@@ -33,7 +33,7 @@ use self::accept::{Distributor, ThreadHandle};
 use self::blocking::BlockedSince;
 pub use self::blocking::IoThread;
 pub use self::listen::{limit_buffers, listen};
-pub use self::probe::{ConnectionUsage, ServerProbe, end_turns};
+pub use self::probe::{ConnectionUsage, ServerProbe};
 use self::thread::Control;
 pub use self::watch::Watch;
 use crate::connection::Settings;
@@ -56,7 +56,6 @@ pub trait Service: 'static {
 
     /// Whether the turn holds so much memory that it must end before the next request. Called only while a response
     /// is pending. For RaptorMQ's own crates.
-    #[doc(hidden)]
     fn is_turn_full(&self) -> bool {
         false
     }

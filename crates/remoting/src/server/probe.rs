@@ -12,7 +12,6 @@ pub struct ServerProbe(pub(super) Distributor);
 
 /// A server's connection count and limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ConnectionUsage {
     /// Connections that are open now.
     pub open: usize,
@@ -38,15 +37,15 @@ impl ServerProbe {
             rejected: common.connections_rejected.load(Ordering::Relaxed),
         }
     }
-}
 
-/// Blocks until each I/O thread has ended the turn that it has open now. Returns `false` after the timeout.
-pub fn end_turns(server: &ServerProbe, timeout: Duration) -> bool {
-    let (until_ended, ended) = mpsc::channel();
-    for thread in server.0.threads.iter() {
-        thread.end_turn(until_ended.clone());
+    /// Blocks until each I/O thread has ended the turn that it has open now. Returns `false` after the timeout.
+    pub fn end_turns(&self, timeout: Duration) -> bool {
+        let (until_ended, ended) = mpsc::channel();
+        for thread in self.0.threads.iter() {
+            thread.end_turn(until_ended.clone());
+        }
+        drop(until_ended);
+
+        ended.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected)
     }
-    drop(until_ended);
-
-    ended.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected)
 }

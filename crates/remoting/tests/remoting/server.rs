@@ -76,10 +76,10 @@ async fn another_thread_can_wait_for_the_open_turns() {
     let mut raw = Raw::served(&server).await;
     raw.send(&[empty_request(TURN, 1), empty_request(BLOCK, 2)].concat()).await;
     seen.gate.wait();
-    assert!(!raptormq_remoting::unstable::end_turns(&server.probe(), Duration::from_millis(20)));
+    assert!(!server.probe().end_turns(Duration::from_millis(20)));
 
     seen.gate.open();
-    assert!(raptormq_remoting::unstable::end_turns(&server.probe(), LONG));
+    assert!(server.probe().end_turns(LONG));
     assert_eq!(*seen.pending_counts.lock(), [1]);
     server.shutdown().await;
 }

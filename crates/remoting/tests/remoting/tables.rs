@@ -6,7 +6,7 @@ use std::time::Duration;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::{FLAG_RESPONSE, Head};
 use raptormq_protocol::frame::{FRAME_BYTES_MAX, Serialization};
-use raptormq_protocol::unstable::tables::{FLAG_ACCEPTS_PARTS, FLAG_PART};
+use raptormq_protocol::tables::{FLAG_ACCEPTS_PARTS, FLAG_PART};
 use raptormq_remoting::{CallError, Client, ClientOptions, Request, Responder, Response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

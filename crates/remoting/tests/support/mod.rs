@@ -127,7 +127,7 @@ impl Service for Counting {
                 return Outcome::Turn((request.into(), *put));
             }
             LATER => self.seen.deferred.lock().push(peer.responder(request)),
-            TABLE => self.seen.deferred.lock().push(raptormq_remoting::unstable::table_responder(peer, request)),
+            TABLE => self.seen.deferred.lock().push(peer.table_responder(request)),
             BIG => {
                 let bytes = request.fields.get("bytes").and_then(|text| text.parse().ok()).unwrap_or(0);
                 out.respond_with(request, &Response::new(ResponseCode::SUCCESS).body(vec![7; bytes]));

@@ -49,31 +49,26 @@ pub trait ControlledHost: MemberHost {
     ) -> impl Future<Output = io::Result<MasterEndpoint>> + Send;
 
     /// The current `minInSyncReplicas`, or the group's default.
-    #[doc(hidden)]
     fn sync_state_size_min(&self) -> usize {
         1
     }
 
     /// See [`Condition::earlier_majority`].
-    #[doc(hidden)]
     fn earlier_majority(&self) -> usize {
         0
     }
 
     /// See [`Condition::lacks_master_state`].
-    #[doc(hidden)]
     fn lacks_master_state(&self) -> bool {
         false
     }
 
     /// Whether every message from before this broker's log is known to have been consumed. Must not block.
-    #[doc(hidden)]
     fn has_deleted_only_consumed(&self) -> bool {
         false
     }
 
     /// See [`Condition::lacks_bucket_url`].
-    #[doc(hidden)]
     fn lacks_bucket_url(&self) -> bool {
         false
     }
@@ -223,11 +218,13 @@ impl<H: ControlledHost> Mode<H> for Controlled<H> {
     }
 
     fn condition(&self) -> Condition {
-        let mut condition = Condition::default();
-        condition.sync_state_size_min = self.host.sync_state_size_min();
-        condition.earlier_majority = self.host.earlier_majority();
-        condition.missed_epoch = *self.missed_epoch.lock();
-        condition.is_copy = self.host.store().is_copy();
+        let mut condition = Condition {
+            sync_state_size_min: self.host.sync_state_size_min(),
+            earlier_majority: self.host.earlier_majority(),
+            missed_epoch: *self.missed_epoch.lock(),
+            is_copy: self.host.store().is_copy(),
+            ..Condition::default()
+        };
         missing_for_controllers(&*self.host, &self.options).write_condition(&mut condition);
         condition
     }

@@ -195,7 +195,7 @@ async fn serve<H: ControlledHost>(
     let mut log = MasterLog { entries: store.epochs(), min: store.log_min_offset(), end: store.log_max_offset() };
     if applicant.starts_at_last_file {
         // Large tables may begin in an earlier file.
-        let needed_from = log.end.min(raptormq_store::unstable::tables_from(store));
+        let needed_from = log.end.min(store.tables_from());
         log.min = log.min.max(needed_from - needed_from % store.log_file_bytes() as i64);
     }
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use raptormq_controller::unstable::admit;
 use raptormq_controller::{Connection, Elector, Member, MemberId, Peer};
 use raptormq_store::Term;
 use tokio::sync::{Mutex, mpsc};
@@ -98,7 +97,7 @@ async fn serve<H: Host>(member: &Member, master: &Master<H>, slaves: &mut mpsc::
 }
 
 async fn serve_one<H: Host>(member: &Member, master: &Master<H>, id: MemberId, connection: Box<dyn Connection>) {
-    let _admission = admit(member, master.term().epoch, id).await;
+    let _admission = member.admit(master.term().epoch, id).await;
     let Ok(address) = connection.address() else { return };
     let Ok(connection) = connection.adopt() else { return };
 

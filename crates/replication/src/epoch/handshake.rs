@@ -15,7 +15,6 @@
 use std::io;
 
 use bytes::BufMut as _;
-use raptormq_store::unstable::{continue_empty_queues, empty_queues};
 use raptormq_store::{EmptyQueue, EpochEntry, MasterLog, QueueType, ReadError, Resumption, Store};
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -127,10 +126,10 @@ impl Response {
 
         let mut response = Response { is_same_record, empty_queues: Vec::new(), empty_batch_queues: None };
         if request.is_refill {
-            response.empty_queues = empty_queues(store, log.min, QueueType::Simple)?;
+            response.empty_queues = store.empty_queues(log.min, QueueType::Simple)?;
         }
         if request.wants_batch_queues {
-            response.empty_batch_queues = Some(empty_queues(store, log.min, QueueType::Batch)?);
+            response.empty_batch_queues = Some(store.empty_queues(log.min, QueueType::Batch)?);
         }
         Ok(response)
     }
@@ -154,7 +153,7 @@ impl Response {
     /// At a slave that has begun its refill. This precedes the copy, after which the slave could be elected.
     pub(crate) fn continue_batch_queues(&self, store: &Store, log: &MasterLog) -> io::Result<()> {
         let Some(queues) = &self.empty_batch_queues else { return Ok(()) };
-        continue_empty_queues(store, log.min, QueueType::Batch, queues)
+        store.continue_empty_queues(log.min, QueueType::Batch, queues)
     }
 }
 

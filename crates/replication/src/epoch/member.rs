@@ -9,11 +9,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raptormq_config::TERMINAL;
 use raptormq_config::backoff::Backoff;
-use raptormq_controller::unstable::ONLY_EXPIRED_ABSENT;
 use raptormq_controller::{
-    BoxFuture, Condition, Connection, Coverage, Elector, Epoch, MemberId, Position, Replica, Role, Space,
+    BoxFuture, Condition, Connection, Coverage, Elector, Epoch, MemberId, ONLY_EXPIRED_ABSENT, Position, Replica, Role,
+    Space,
 };
-use raptormq_store::unstable::{acknowledged_max, expired_before, note_expired_at_master};
 use raptormq_store::{EpochError, Term};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep};
@@ -48,13 +47,11 @@ pub trait MemberHost: Host {
     }
 
     /// For how long a write, a sync or a thread of the broker has made no progress. Must not block.
-    #[doc(hidden)]
     fn stalled_for(&self) -> Duration {
         self.store().long_sync().map_or(Duration::ZERO, |(_, lasts)| lasts)
     }
 
     /// Calls [`Store::probe_disk`](raptormq_store::Store::probe_disk) on another thread.
-    #[doc(hidden)]
     fn probe_disk(&self, _syncs: bool) -> impl Future<Output = ()> + Send {
         async {}
     }
@@ -246,7 +243,7 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
     }
 
     fn acknowledged_max(&self) -> Option<Position> {
-        let (epoch, end) = acknowledged_max(self.host.store())?;
+        let (epoch, end) = self.host.store().acknowledged_max()?;
         Some(Position { epoch, end })
     }
 
@@ -282,7 +279,7 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
 
         // The bucket serves the deleted files, so a member that still has them is no better.
         let is_archived = self.copies_whole_log() && (own.start..i64::MAX).contains(&self.host.store().archived_to());
-        let has_expired = own.start > 0 && own.start <= expired_before(self.host.store());
+        let has_expired = own.start > 0 && own.start <= self.host.store().expired_before();
         let is_undamaged = own.intact_from == own.start;
         let intact_from = if is_undamaged && is_archived {
             0
@@ -296,7 +293,7 @@ impl<H: MemberHost, M: Mode<H>> raptormq_controller::Host for Log<H, M> {
     }
 
     fn note_expired_at_master(&self, log_offset: i64) {
-        note_expired_at_master(self.host.store(), log_offset);
+        self.host.store().note_expired_at_master(log_offset);
     }
 
     fn lacks_compacted(&self) -> bool {

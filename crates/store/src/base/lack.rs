@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 /// What a replica has yet to get of a compacted queue or topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Lack {
     /// The offset of the next message, and any messages before it.
     #[error(

@@ -43,7 +43,6 @@ impl Term {
 
     /// The highest offset given to [`Store::confirm`](crate::Store::confirm), initially -1. The master's own disk may
     /// lack some of the records before this offset, so nothing may be acknowledged or read on this evidence.
-    #[doc(hidden)]
     pub fn replicated(&self) -> &Watermark {
         &self.replicated
     }

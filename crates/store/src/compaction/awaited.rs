@@ -34,7 +34,6 @@ impl Store {
     }
 
     /// See [`AwaitedTopics::lacks_lite_backlog`]. Does not block.
-    #[doc(hidden)]
     pub fn lacks_lite_backlog(&self) -> bool {
         self.shared.queues.policy.awaited.read().lacks_lite_backlog
     }

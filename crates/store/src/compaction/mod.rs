@@ -83,7 +83,6 @@ impl CompactionOptions {
 
 /// The state of a queue's compacted log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CompactionStatus {
     /// Offsets before this one are read from the compacted log.
     pub end_offset: i64,

@@ -39,7 +39,7 @@ pub(crate) struct Compaction {
     /// Held while the [awaited](super::awaited) topics are saved or the log skips. Taken before `maintenance`.
     pub(super) awaiting: Mutex<()>,
     pub(super) awaits_after_skips: AtomicBool,
-    /// See [`log_restart_count`](crate::unstable::log_restart_count).
+    /// See [`log_restart_count`](crate::log_restart_count).
     pub(crate) log_restart_count: AtomicU64,
 }
 

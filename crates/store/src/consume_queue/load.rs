@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use raptormq_protocol::unstable::RESTORE_GAP;
+use raptormq_protocol::RESTORE_GAP;
 
 use super::files::QueueFiles;
 use super::lite::{self, names::is_lite};

@@ -478,6 +478,11 @@ impl Queue {
         }
         Ok(low)
     }
+
+    /// Whether a batch queue has no message, but has passed over the offsets of records that are not batches.
+    pub fn has_only_passed_over(&self) -> bool {
+        self.max_offset() == 0 && !self.is_unused()
+    }
 }
 
 impl std::fmt::Debug for Queue {

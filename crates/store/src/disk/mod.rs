@@ -55,7 +55,6 @@ pub trait Disk: Send + Sync + 'static {
 
     /// As [`Disk::replace`], on a full disk: the content goes into the file `reserve`, which has
     /// [space](Disk::hold_space) for it. The replaced file becomes the next reserve.
-    #[doc(hidden)]
     fn replace_from_reserve(&self, path: &Path, _reserve: &Path, content: &[u8]) -> io::Result<()> {
         self.replace(path, content)
     }
@@ -113,7 +112,6 @@ pub trait Disk: Send + Sync + 'static {
 
     /// A number that tells a file from its copies, and survives writes in place, a rename and a remount. `None` if that
     /// is unknown.
-    #[doc(hidden)]
     fn file_id(&self, _path: &Path) -> Option<u64> {
         None
     }
@@ -190,7 +188,6 @@ pub trait LogFile: Send + Sync {
 
     /// Sets whether new views are copies. Returns whether all existing views are, so that a range which was viewed may
     /// be written again.
-    #[doc(hidden)]
     fn set_copies_views(&self, _copies_views: bool) -> bool {
         true
     }

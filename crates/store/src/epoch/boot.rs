@@ -199,7 +199,6 @@ impl Store {
 
     /// With epochs: whether the files were copied, and the log has not caught up with a master since. The original may
     /// have acknowledged more.
-    #[doc(hidden)]
     pub fn is_copy(&self) -> bool {
         self.shared.epochs.get().is_some_and(|epochs| epochs.boot.is_copy.load(Ordering::Acquire))
     }

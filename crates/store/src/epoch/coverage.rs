@@ -26,7 +26,6 @@ const SPACE_MARGIN_FILES_MIN: i64 = 2;
 
 /// The beginning of a log, and the state of its disk. Updated about once a second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogCoverage {
     /// Log offset of the first file.
     pub start: i64,
@@ -72,7 +71,7 @@ impl Store {
         // A file that was deleted since counts at once: an election may come before the next measurement.
         let start = measured.start.max(self.log_min_offset());
         let intact_from = measured.intact_from.max(start);
-        let has_expired = intact_from > 0 && intact_from <= expired_before(self);
+        let has_expired = intact_from > 0 && intact_from <= self.expired_before();
 
         Some(LogCoverage {
             start,
@@ -82,17 +81,17 @@ impl Store {
             ..measured
         })
     }
-}
 
-/// The log offset before which the log has expired, under the retention that applied at the time. 0 without epochs.
-pub fn expired_before(store: &Store) -> i64 {
-    store.shared.epochs.get().map_or(0, |epochs| epochs.expiry.lock().before)
-}
+    /// The log offset before which the log has expired, under the retention that applied at the time. 0 without epochs.
+    pub fn expired_before(&self) -> i64 {
+        self.shared.epochs.get().map_or(0, |epochs| epochs.expiry.lock().before)
+    }
 
-/// Records that the master's log has expired before this offset. A slave that was filled afterwards has never had those
-/// files, and must not miss them either. Does not wait for the disk.
-pub fn note_expired_at_master(store: &Store, log_offset: i64) {
-    store.shared.note_expired(log_offset.min(store.shared.intact_from()));
+    /// Records that the master's log has expired before this offset. A slave that was filled afterwards has never had those
+    /// files, and must not miss them either. Does not wait for the disk.
+    pub fn note_expired_at_master(&self, log_offset: i64) {
+        self.shared.note_expired(log_offset.min(self.shared.intact_from()));
+    }
 }
 
 fn with_expiry_margin(options: &CleanOptions, now_ms: i64) -> i64 {

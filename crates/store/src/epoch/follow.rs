@@ -9,7 +9,6 @@ use crate::base::entry::QueueType;
 use crate::base::term::Term;
 use crate::maintenance::snapshot::Snapshot;
 use crate::store::Store;
-use crate::write::queue_type::retype_unused_queues;
 
 /// A master's description of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,16 +85,16 @@ impl MasterLog {
     }
 }
 
-/// For a store that is catching up: an epoch and a log offset such that a log which reaches them has every confirmed
-/// record that this store has ever acknowledged. `None` if the store has caught up, or has not met a master yet.
-pub fn acknowledged_max(store: &Store) -> Option<(i32, i64)> {
-    // The position is read first, because a refill raises the limit before it drops the log.
-    let own = store.position();
-    let lost_until = (*store.shared.epochs.get()?.lost_until.lock())?;
-    Some(lost_until.max((own.epoch, own.end)))
-}
-
 impl Store {
+    /// For a store that is catching up: an epoch and a log offset such that a log which reaches them has every confirmed
+    /// record that this store has ever acknowledged. `None` if the store has caught up, or has not met a master yet.
+    pub fn acknowledged_max(&self) -> Option<(i32, i64)> {
+        // The position is read first, because a refill raises the limit before it drops the log.
+        let own = self.position();
+        let lost_until = (*self.shared.epochs.get()?.lost_until.lock())?;
+        Some(lost_until.max((own.epoch, own.end)))
+    }
+
     /// Fences the store at the master's epoch, and returns what [`Store::follow`] would do.
     pub fn resumption(&self, master: &MasterLog) -> Result<Resumption, EpochError> {
         let epochs = self.shared.epochs()?;
@@ -156,13 +155,13 @@ impl Store {
         epochs.set_filling(files, true)?;
         self.shared.skip_log_to(master.min, || self.shared.start_again_at(Some(epochs), master.min))?;
 
-        continue_empty_queues(self, master.min, QueueType::Simple, empty_queues)?;
+        self.continue_empty_queues(master.min, QueueType::Simple, empty_queues)?;
         files.remove_damage()
     }
 
     /// Records how much this store can have acknowledged, if its log does not show that, or is about to be dropped.
     fn limit_loss(&self, epochs: &Epochs, resumption: Resumption, master: &MasterLog) -> io::Result<()> {
-        let limit = if let Some(known) = acknowledged_max(self) {
+        let limit = if let Some(known) = self.acknowledged_max() {
             known
         } else if self.may_lack_acknowledged() {
             // A master has every record that was confirmed so far.
@@ -194,17 +193,12 @@ impl Store {
             return Ok(());
         }
 
-        let was_catching_up = self.may_lack_acknowledged() || acknowledged_max(self).is_some();
+        let was_catching_up = self.may_lack_acknowledged() || self.acknowledged_max().is_some();
         if was_catching_up {
             self.shared.note_flushed(self.shared.log.flush()?);
             epochs.note_complete(&files)?;
         }
         Ok(())
-    }
-
-    /// The simple queues that once had messages, but have no confirmed message at or after `log_min`.
-    pub fn empty_queues(&self, log_min: i64) -> io::Result<Vec<EmptyQueue>> {
-        empty_queues(self, log_min, QueueType::Simple)
     }
 
     /// Fences the store at the master's epoch, and ends its term as a slave.
@@ -247,40 +241,35 @@ impl Store {
         let last_record = self.shared.record_before(common)?.ok_or_else(|| diverged(min))?;
         Ok(Resumption::At { log_offset: common, last_record })
     }
-}
 
-/// The queues of a type that once had messages, but have no confirmed message at or after `log_min`.
-pub fn empty_queues(store: &Store, log_min: i64, queue_type: QueueType) -> io::Result<Vec<EmptyQueue>> {
-    let mut empty = Vec::new();
-    for queue in store.shared.queues.of_type(queue_type) {
-        let next_offset = store.visible_end(&queue)?;
-        let is_empty = next_offset <= queue.local_min_offset()
-            || store.shared.entry_at(&queue, next_offset - 1)?.is_some_and(|last| last.log_offset < log_min);
-        if is_empty && next_offset > 0 {
-            empty.push(EmptyQueue { topic: queue.topic.to_string(), queue_id: queue.queue_id, next_offset });
+    /// The queues of a type that once had messages, but have no confirmed message at or after `log_min`.
+    pub fn empty_queues(&self, log_min: i64, queue_type: QueueType) -> io::Result<Vec<EmptyQueue>> {
+        let mut empty = Vec::new();
+        for queue in self.shared.queues.of_type(queue_type) {
+            let next_offset = self.visible_end(&queue)?;
+            let is_empty = next_offset <= queue.local_min_offset()
+                || self.shared.entry_at(&queue, next_offset - 1)?.is_some_and(|last| last.log_offset < log_min);
+            if is_empty && next_offset > 0 {
+                empty.push(EmptyQueue { topic: queue.topic.to_string(), queue_id: queue.queue_id, next_offset });
+            }
         }
-    }
-    Ok(empty)
-}
-
-/// In a store that was just emptied for a refill from `log_min` on: durably continues the master's [`empty_queues`].
-pub fn continue_empty_queues(
-    store: &Store,
-    log_min: i64,
-    queue_type: QueueType,
-    queues: &[EmptyQueue],
-) -> io::Result<()> {
-    let mut snapshot = Snapshot::at(log_min);
-    for queue in queues {
-        // The emptied queues may belong to an earlier topic with this name.
-        retype_unused_queues(store, &queue.topic, queue_type)?;
-        snapshot.add_queue(&queue.topic, queue.queue_id, queue_type, queue.next_offset);
+        Ok(empty)
     }
 
-    match snapshot.install(store) {
-        // The other queues are continued. The broker copies all queue ends again later.
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-        installed => installed,
+    /// In a store that was just emptied for a refill from `log_min` on: durably continues the master's [`Store::empty_queues`].
+    pub fn continue_empty_queues(&self, log_min: i64, queue_type: QueueType, queues: &[EmptyQueue]) -> io::Result<()> {
+        let mut snapshot = Snapshot::at(log_min);
+        for queue in queues {
+            // The emptied queues may belong to an earlier topic with this name.
+            self.retype_unused_queues(&queue.topic, queue_type)?;
+            snapshot.add_queue(&queue.topic, queue.queue_id, queue_type, queue.next_offset);
+        }
+
+        match snapshot.install(self) {
+            // The other queues are continued. The broker copies all queue ends again later.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
+            installed => installed,
+        }
     }
 }
 

@@ -31,9 +31,9 @@ use boot::Boot;
 pub use comparison::Comparison;
 pub(crate) use coverage::DiskSpace;
 use coverage::Expiry;
-pub use coverage::{LogCoverage, expired_before, note_expired_at_master};
+pub use coverage::LogCoverage;
 use files::{EpochFiles, Fence, Gap, are_in_order};
-pub use follow::{EmptyQueue, MasterLog, Resumption, acknowledged_max, continue_empty_queues, empty_queues};
+pub use follow::{EmptyQueue, MasterLog, Resumption};
 
 /// How much of the log a slave copies while a full disk keeps the queue entries for that part in memory.
 const FULL_CATCH_UP_BYTES_MAX: i64 = 64 << 20;
@@ -61,7 +61,6 @@ pub struct LogPosition {
 
 /// Why a store cannot take a role.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum EpochError {
     /// [`Store::enable_epochs`] was not called.
     #[error("epochs are not enabled for this store")]
@@ -125,10 +124,12 @@ struct State {
     entries: Vec<EpochEntry>,
 }
 
-/// Whether a stopped store is marked as [filling](LogPosition::is_filling).
-pub fn is_filling(store: &Offline) -> Result<bool, LayoutError> {
-    let fence = files::read(&*store.disk, &store.options.root.join(files::FENCE_FILE), Fence::decode)?;
-    Ok(fence.is_some_and(|fence| fence.is_filling))
+impl Offline {
+    /// Whether a stopped store is marked as [filling](LogPosition::is_filling).
+    pub fn is_filling(&self) -> Result<bool, LayoutError> {
+        let fence = files::read(&*self.disk, &self.options.root.join(files::FENCE_FILE), Fence::decode)?;
+        Ok(fence.is_some_and(|fence| fence.is_filling))
+    }
 }
 
 /// Prevents role changes while it is held.
@@ -227,7 +228,6 @@ impl Store {
 
     /// Durably marks the store as [filling](LogPosition::is_filling), until the store has caught up with a master or
     /// has become a master.
-    #[doc(hidden)]
     pub fn mark_filling(&self) -> Result<(), EpochError> {
         let epochs = self.shared.epochs()?;
         let files = epochs.files.lock();

@@ -89,7 +89,7 @@ pub(crate) struct Signals {
     pub(crate) flusher: Signal,
     pub(crate) maintainer: Signal,
     watcher: Signal,
-    /// See [`crate::unstable::stop_flushing`].
+    /// See [`crate::stop_flushing`].
     pub(crate) is_flusher_stopped: AtomicBool,
 }
 

@@ -68,7 +68,6 @@ impl Store {
     /// Gives a lite topic the entries that another replica of this log has before `log_start`, each with its offset.
     /// Their messages are read from the archive. `generation` and `last_stored_ms` are those of the lite topic there.
     /// Does nothing unless the log begins at `log_start`, and the lite topic's later entries continue these.
-    #[doc(hidden)]
     pub fn copy_lite_beginning(
         &self,
         name: &str,

@@ -134,13 +134,6 @@ impl<'a> DledgerLog<'a> {
         self.walk(|_, _| Ok(()))
     }
 
-    /// Writes the records as the commit log of a new store, durably, except those that are known to belong to deleted
-    /// topics. Log offsets change and queue offsets do not. The first start builds queues and index, with the broker's
-    /// settings.
-    pub fn convert(&self, disk: Arc<dyn Disk>, root: &Path) -> io::Result<DledgerSummary> {
-        convert_with_queues(self, disk, root, Vec::new())
-    }
-
     fn walk(&self, mut visit: impl FnMut(&RecordView<'_>, &[u8]) -> io::Result<()>) -> io::Result<DledgerSummary> {
         let mut summary = DledgerSummary { record_count: self.walk_commit_log(&mut visit)?, ..Default::default() };
         let mut end: Option<(&Path, i64)> = None;
@@ -194,45 +187,44 @@ impl<'a> DledgerLog<'a> {
         }
         Ok(count)
     }
+
+    /// The directories of the commit log that the broker had before DLedger mode, if it may still have messages. RocketMQ
+    /// keeps DLedger's first entry until that log has expired.
+    pub fn earlier_log_directories(&self) -> io::Result<&'a [PathBuf]> {
+        let store = self.store;
+        let (start, path) = &self.files[0];
+        let bytes = store.disk.open_to_read(path)?.view_unwritten(0, self.file_bytes as usize)?;
+        let has_first_entry = matches!(entry(&bytes[..], *start, None), Some(((_, 0), _)));
+        Ok(if has_first_entry && *start > 0 { store.options.commit_log_folders.as_slice() } else { &[] })
+    }
 }
 
-/// The directories of the commit log that the broker had before DLedger mode, if it may still have messages. RocketMQ
-/// keeps DLedger's first entry until that log has expired.
-pub fn earlier_log_directories<'a>(log: &DledgerLog<'a>) -> io::Result<&'a [PathBuf]> {
-    let store = log.store;
-    let (start, path) = &log.files[0];
-    let bytes = store.disk.open_to_read(path)?.view_unwritten(0, log.file_bytes as usize)?;
-    let has_first_entry = matches!(entry(&bytes[..], *start, None), Some(((_, 0), _)));
-    Ok(if has_first_entry && *start > 0 { store.options.commit_log_folders.as_slice() } else { &[] })
-}
-
-/// Like [`DledgerLog::convert`], for a store that has these queues besides those in files.
-pub fn convert_with_queues(
-    log: &DledgerLog<'_>,
-    disk: Arc<dyn Disk>,
-    root: &Path,
-    queues: Vec<SourceQueue>,
-) -> io::Result<DledgerSummary> {
-    let old = log.store;
-    let log_min = old.log.segment_starts_from_last().pop().unwrap_or(i64::MAX).min(log.files[0].0);
-    let (directory, file_bytes) = (root.join("commitlog"), log.file_bytes as i64);
-    disk.create_folder(&directory)?;
-    // Clients still have offsets of the old log. A retry or a lookup by one must not find another message.
-    let written = log.files[log.files.len() - 1].0 + file_bytes;
-    let mut writer = Writer { disk: &*disk, directory, file_bytes, file: None, written, pending: Vec::new() };
-    let deleted = DeletedRecords::of(old)?;
-    let mut expired = ExpiredQueues::of(old, queues, log_min)?;
-    let summary = log.walk(|view, bytes| {
-        if deleted.contains(view) {
-            return Ok(());
-        }
-        expired.exclude(view);
-        writer.push(view, bytes)
-    })?;
-    writer.end_file()?;
-    // Queue files would need `mappedFileSizeConsumeQueue`, which a store with its queues in RocksDB does not show.
-    EndsFile::create(&*disk, root, &expired.ends(written))?;
-    Ok(summary)
+impl DledgerLog<'_> {
+    /// Writes the records as the commit log of a new store, durably, except those that are known to belong to deleted
+    /// topics. Log offsets change and queue offsets do not. The first start builds queues and index, with the broker's
+    /// settings. `queues` are those that the source has besides the ones in files.
+    pub fn convert(&self, disk: Arc<dyn Disk>, root: &Path, queues: Vec<SourceQueue>) -> io::Result<DledgerSummary> {
+        let old = self.store;
+        let log_min = old.log.segment_starts_from_last().pop().unwrap_or(i64::MAX).min(self.files[0].0);
+        let (directory, file_bytes) = (root.join("commitlog"), self.file_bytes as i64);
+        disk.create_folder(&directory)?;
+        // Clients still have offsets of the old log. A retry or a lookup by one must not find another message.
+        let written = self.files[self.files.len() - 1].0 + file_bytes;
+        let mut writer = Writer { disk: &*disk, directory, file_bytes, file: None, written, pending: Vec::new() };
+        let deleted = DeletedRecords::of(old)?;
+        let mut expired = ExpiredQueues::of(old, queues, log_min)?;
+        let summary = self.walk(|view, bytes| {
+            if deleted.contains(view) {
+                return Ok(());
+            }
+            expired.exclude(view);
+            writer.push(view, bytes)
+        })?;
+        writer.end_file()?;
+        // Queue files would need `mappedFileSizeConsumeQueue`, which a store with its queues in RocksDB does not show.
+        EndsFile::create(&*disk, root, &expired.ends(written))?;
+        Ok(summary)
+    }
 }
 
 /// Term, index and body of the entry at the start of `bytes`, if it has the expected position and follows `before`.

@@ -19,6 +19,7 @@ use crate::consume_queue::Queue;
 use crate::consume_queue::files::QueueFiles;
 use crate::consume_queue::load;
 use crate::consume_queue::table::QueueTable;
+use crate::consume_queue::tails::TailsFile;
 use crate::disk::{Disk, Entry};
 use crate::options::StoreOptions;
 use crate::startup::open::OpenError;
@@ -105,6 +106,12 @@ impl Offline {
         self.log.probe(entry.log_offset)?;
         let segment = self.log.segment(entry.log_offset)?;
         segment.file.view_unwritten((entry.log_offset - segment.start) as u64, entry.size.max(0) as usize).ok()
+    }
+
+    /// Whether the log had older files when the store was stopped. After a crash, that is unknown.
+    pub fn lacks_log_start(&self) -> bool {
+        let tails = TailsFile::new(self.disk.clone(), self.options.clone());
+        !self.has_abort && tails.log_min().is_some_and(|min| min < self.log_min_offset())
     }
 }
 

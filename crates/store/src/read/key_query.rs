@@ -28,7 +28,6 @@ pub struct QueryResult {
 
 /// What a query looks for in a topic.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum IndexKey<'a> {
     /// A key or a unique key.
     Key(&'a str),

@@ -640,6 +640,19 @@ impl Staging {
         self.records.truncate(mark.records);
         self.keys.truncate(mark.keys);
     }
+
+    /// The [arrivals](Staging::arrivals) that a request may be waiting for. The iterator is lazy: it skips the rest of a
+    /// batch as soon as the last request of its queue has been woken.
+    pub fn awaited_arrivals(&self) -> impl Iterator<Item = Arrival<'_>> {
+        // A record with an offset property may also be in LMQs, which have requests of their own.
+        self.arrivals_while(move |queue| self.has_offset_property || queue.holds.load(Ordering::SeqCst) != 0)
+    }
+
+    /// Allocates the memory for a large batch at once.
+    pub fn reserve(&mut self, record_count: usize, bytes: usize) {
+        self.records.reserve(record_count);
+        self.buffer.reserve(bytes);
+    }
 }
 
 /// The properties of a message in a batch: the producer's for the batch, the message's own, then the broker's. Readers

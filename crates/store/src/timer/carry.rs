@@ -113,7 +113,6 @@ impl Timer {
 
     /// Lists the records that wait for a topic, without their tags codes, and returns the queue offset from which
     /// records are not listed. Some may be for another topic. Otherwise it is like [`Timer::waiting_before`].
-    #[doc(hidden)]
     pub fn waiting_for(&self, topics: &[&str]) -> io::Result<(Vec<QueueEntry>, i64)> {
         let hashes: Vec<_> = topics.iter().map(|topic| java_hash(topic)).collect();
         let wants_only_pops = topics.iter().all(|topic| topic.starts_with(REVIVE_TOPIC_PREFIX));

@@ -92,7 +92,6 @@ impl TimerOptions {
     }
 
     /// For tests on the memory disk, which has no sparse files: a short wheel, which RocketMQ would reject.
-    #[doc(hidden)]
     pub fn with_wheel_slots(self, wheel_slots: i64) -> TimerOptions {
         TimerOptions { wheel_slots, ..self }
     }

@@ -28,7 +28,6 @@ const DELIVERY_BYTES: usize = 256;
 
 impl Store {
     /// Whether a message that has this list of LMQs among its properties can be added to them later.
-    #[doc(hidden)]
     pub fn accepts_lmqs(&self, list: &str, properties_bytes: usize) -> bool {
         let count = lmq::split(list).count();
         count <= lmq::NAMES_MAX
@@ -37,7 +36,6 @@ impl Store {
     }
 
     /// Whether LMQs are disabled, although the store has LMQs or has copied messages of LMQs. Does not block.
-    #[doc(hidden)]
     pub fn has_disabled_lmqs(&self) -> bool {
         self.shared.skips_lmqs() || (!self.shared.options.light_enabled && self.lmq_count() > 0)
     }

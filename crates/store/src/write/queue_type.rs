@@ -13,22 +13,24 @@ use crate::base::entry::QueueType;
 use crate::consume_queue::Queue;
 use crate::store::{Shared, Store};
 
-/// Replaces a topic's queues of the other type, unless one of them has had a message. Returns whether the topic is now
-/// without such queues. Waits for the disk only if it had some.
-pub fn retype_unused_queues(store: &Store, topic: &str, queue_type: QueueType) -> io::Result<bool> {
-    let shared = &*store.shared;
-    if shared.queues.stored_type(topic).is_none_or(|stored| stored == queue_type) {
-        return Ok(true);
-    }
-    if !are_replaceable(&shared.queues.of_topic(topic)) {
-        return Ok(false);
-    }
+impl Store {
+    /// Replaces a topic's queues of the other type, unless one of them has had a message. Returns whether the topic is now
+    /// without such queues. Waits for the disk only if it had some.
+    pub fn retype_unused_queues(&self, topic: &str, queue_type: QueueType) -> io::Result<bool> {
+        let shared = &*self.shared;
+        if shared.queues.stored_type(topic).is_none_or(|stored| stored == queue_type) {
+            return Ok(true);
+        }
+        if !are_replaceable(&shared.queues.of_topic(topic)) {
+            return Ok(false);
+        }
 
-    let _copying = shared.copying.lock();
-    shared.log.between_appends(|_| {
-        let _dispatch = shared.dispatch.lock();
-        shared.retype_unused_queues(topic, queue_type)
-    })
+        let _copying = shared.copying.lock();
+        shared.log.between_appends(|_| {
+            let _dispatch = shared.dispatch.lock();
+            shared.retype_unused_queues(topic, queue_type)
+        })
+    }
 }
 
 impl Shared {

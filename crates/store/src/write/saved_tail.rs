@@ -17,35 +17,37 @@ const FILE_BYTES: usize = 8 << 20;
 const FILE_BYTES_MAX: u64 = 256 << 20;
 const EXTENSION: &str = ".records";
 
-/// The offset of the record that ends at `log_offset`, or -1 at the start of the log.
-///
-/// # Errors
-/// No record ends there, or the log cannot be read.
-pub fn record_before(store: &Store, log_offset: i64) -> io::Result<i64> {
-    let is_in_log = (store.log_min_offset()..=store.log_max_offset()).contains(&log_offset);
-    let found = if is_in_log { store.shared.record_before(log_offset)? } else { None };
-    found.ok_or_else(|| io::Error::other(format!("no record ends at commit log offset {log_offset}")))
-}
+impl Store {
+    /// The offset of the record that ends at `log_offset`, or -1 at the start of the log.
+    ///
+    /// # Errors
+    /// No record ends there, or the log cannot be read.
+    pub fn record_before(&self, log_offset: i64) -> io::Result<i64> {
+        let is_in_log = (self.log_min_offset()..=self.log_max_offset()).contains(&log_offset);
+        let found = if is_in_log { self.shared.record_before(log_offset)? } else { None };
+        found.ok_or_else(|| io::Error::other(format!("no record ends at commit log offset {log_offset}")))
+    }
 
-/// At a slave without epochs: durably saves the records from `log_offset` on, and then truncates the log there.
-/// Nothing may be appended meanwhile.
-///
-/// # Errors
-/// A client is still reading from the log, the tail is damaged, or the disk fails. No record is lost.
-pub fn save_tail(store: &Store, log_offset: i64, directory: &Path) -> io::Result<()> {
-    let shared = &*store.shared;
-    assert!(shared.epochs.get().is_none(), "a store with epochs is truncated by following a master");
-    let last_record = record_before(store, log_offset)?;
-    let Some(segment) = shared.log.segment(log_offset) else { return Ok(()) };
+    /// At a slave without epochs: durably saves the records from `log_offset` on, and then truncates the log there.
+    /// Nothing may be appended meanwhile.
+    ///
+    /// # Errors
+    /// A client is still reading from the log, the tail is damaged, or the disk fails. No record is lost.
+    pub fn save_tail(&self, log_offset: i64, directory: &Path) -> io::Result<()> {
+        let shared = &*self.shared;
+        assert!(shared.epochs.get().is_none(), "a store with epochs is truncated by following a master");
+        let last_record = self.record_before(log_offset)?;
+        let Some(segment) = shared.log.segment(log_offset) else { return Ok(()) };
 
-    // Later files are only unlinked, which leaves their mappings intact.
-    let result = if segment.file.set_copies_views(true) {
-        save_and_truncate(shared, log_offset, last_record, directory)
-    } else {
-        Err(io::Error::new(io::ErrorKind::WouldBlock, "a client is still receiving messages from that file"))
-    };
-    segment.file.set_copies_views(false);
-    result
+        // Later files are only unlinked, which leaves their mappings intact.
+        let result = if segment.file.set_copies_views(true) {
+            save_and_truncate(shared, log_offset, last_record, directory)
+        } else {
+            Err(io::Error::new(io::ErrorKind::WouldBlock, "a client is still receiving messages from that file"))
+        };
+        segment.file.set_copies_views(false);
+        result
+    }
 }
 
 fn save_and_truncate(shared: &Shared, log_offset: i64, last_record: i64, directory: &Path) -> io::Result<()> {

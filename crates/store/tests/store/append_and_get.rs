@@ -55,7 +55,7 @@ fn arrivals_are_skipped_once_no_request_waits_for_their_queue() {
     store.append(&mut staging);
     staging.queues().last().unwrap().holds.store(2, Ordering::SeqCst);
     let mut seen = Vec::new();
-    for arrival in raptormq_store::unstable::awaited_arrivals(&staging) {
+    for arrival in staging.awaited_arrivals() {
         arrival.queue.holds.fetch_sub(1, Ordering::SeqCst);
         seen.push((arrival.queue.queue_id, arrival.queue_offset));
     }

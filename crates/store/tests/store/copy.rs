@@ -4,8 +4,7 @@ use proptest::prelude::*;
 use raptormq_store::disk::Usage;
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use raptormq_store::disk::real::RealDisk;
-use raptormq_store::unstable::{read_saved_tail, save_tail};
-use raptormq_store::{CopyError, LogCopy, Store, StoreOptions};
+use raptormq_store::{CopyError, LogCopy, Store, StoreOptions, read_saved_tail};
 
 use crate::common::*;
 
@@ -190,8 +189,8 @@ fn a_saved_tail_survives_a_power_loss_and_the_copy_continues_before_it() {
     copy_all(&master, &slave, &mut slave.log_copy(), 0, &[700]).unwrap();
     let start = slave.log_max_offset();
     fill(&slave, 100, 60);
-    assert!(save_tail(&slave, start + 1, &directory).is_err());
-    save_tail(&slave, start, &directory).unwrap();
+    assert!(slave.save_tail(start + 1, &directory).is_err());
+    slave.save_tail(start, &directory).unwrap();
     let (crashed, mut numbers) = (disk.after_crash(|_, _| Fate::Lost), Vec::new());
     let read = read_saved_tail(&crashed, &directory, &mut |record| {
         numbers.push(record.body[3]);
@@ -218,8 +217,8 @@ fn a_tail_is_not_erased_under_a_reader() {
     let (start, directory) = (store.log_max_offset(), root.path().join("tail"));
     fill(&store, 1, 1);
     let view = store.log_part(start, 100).unwrap();
-    assert_eq!(save_tail(&store, start, &directory).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    assert_eq!(store.save_tail(start, &directory).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
     drop(view);
-    save_tail(&store, start, &directory).unwrap();
+    store.save_tail(start, &directory).unwrap();
     assert_eq!(store.log_max_offset(), start);
 }

@@ -25,7 +25,8 @@ fn vector() -> serde_json::Value {
 fn convert(old: &MemoryDisk) -> io::Result<(MemoryDisk, DledgerSummary)> {
     let store = Offline::open(options(), Arc::new(ReadOnlyDisk(old.clone()))).unwrap();
     let new = MemoryDisk::default();
-    let summary = DledgerLog::open(&store, &[]).unwrap().convert(Arc::new(new.clone()), Path::new("/store"))?;
+    let summary =
+        DledgerLog::open(&store, &[]).unwrap().convert(Arc::new(new.clone()), Path::new("/store"), Vec::new())?;
     Ok((new.after_crash(|_, _| Fate::Lost), summary))
 }
 

@@ -9,7 +9,6 @@ use raptormq_store::disk::faulty::{FaultKind, FaultPlan, FaultyDisk};
 use raptormq_store::disk::memory::{Fate, MemoryDisk, Plan};
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::disk::{Disk, Usage};
-use raptormq_store::unstable::{acknowledged_max, expired_before};
 use raptormq_store::{Clock as _, EpochError, MasterLog, PutStatus, Store, StoreOptions};
 use raptormq_wait::usual_or_full;
 
@@ -66,7 +65,7 @@ impl Member {
             // Under SYNC_FLUSH, the master's own flush confirms the rest.
             master.store.sync_log()?;
         }
-        let term = self.store.follow(&log, &master.store.empty_queues(log.min)?)?;
+        let term = self.store.follow(&log, &master.store.empty_queues(log.min, raptormq_store::QueueType::Simple)?)?;
         let mut copy = self.store.log_copy_in(term.clone());
         while let (at, Some(bytes)) = (copy.next(), master.store.log_part(copy.next(), 3000)?) {
             self.store.append_copy(&mut copy, at, &bytes, &mut |_| ())?;
@@ -306,7 +305,7 @@ fn only_expired_files_are_recorded_as_such_and_the_record_outlasts_a_crash_and_a
         let store = Member::new(&options, &disk.after_crash(|_, _| Fate::Lost), member.clock.now_ms()).store;
         let has_expired = matches!(deletion, Deletion::Expired | Deletion::ForSpaceLongAgo);
         assert!(store.log_min_offset() > 0, "{deletion:?}");
-        assert_eq!(expired_before(&store) == store.log_min_offset(), has_expired, "{deletion:?}");
+        assert_eq!(store.expired_before() == store.log_min_offset(), has_expired, "{deletion:?}");
         assert_eq!(store.coverage().unwrap().lacks_only_expired, has_expired, "{deletion:?}");
 
         member.store.close().unwrap();
@@ -399,7 +398,7 @@ fn a_former_master_truncates_on_a_full_disk() {
 fn a_refilled_store_remembers_what_it_can_have_acknowledged_until_it_has_caught_up() {
     let (master, disk) = master_and_copy(&mut Rng::with_seed(1));
     let after_crash =
-        || acknowledged_max(&Member::new(&mixed_options(), &disk.after_crash(|_, _| Fate::Lost), LATER_MS).store);
+        || Member::new(&mixed_options(), &disk.after_crash(|_, _| Fate::Lost), LATER_MS).store.acknowledged_max();
     let slave = Member::new(&mixed_options(), &disk, LATER_MS);
 
     slave.store.refill(&master.log(), &[]).unwrap();

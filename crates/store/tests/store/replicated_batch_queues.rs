@@ -4,8 +4,7 @@ use std::path::Path;
 
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::memory::{MemoryDisk, Plan};
-use raptormq_store::unstable::{Snapshot, empty_queues, retype_unused_queues};
-use raptormq_store::{QueueType, StoreOptions};
+use raptormq_store::{QueueType, Snapshot, StoreOptions};
 
 use crate::batch_queue::put_batch;
 use crate::common::*;
@@ -174,7 +173,7 @@ fn a_batch_queue_is_empty_for_a_refill_that_begins_after_its_last_batch() {
     master.step();
 
     let ends_before = |log_min| {
-        let queues = empty_queues(&master.store, log_min, QueueType::Batch).unwrap();
+        let queues = master.store.empty_queues(log_min, QueueType::Batch).unwrap();
         Vec::from_iter(queues.into_iter().map(|queue| queue.next_offset))
     };
     assert!(ends_before(last_batch).is_empty());
@@ -213,11 +212,11 @@ fn only_queues_without_messages_are_retyped_for_a_new_topic() {
         master.store.set_queue_type("B", old_type);
         let unused = master.store.queue_or_create("B", 0).unwrap();
 
-        assert!(retype_unused_queues(&master.store, "B", new_type).unwrap());
+        assert!(master.store.retype_unused_queues("B", new_type).unwrap());
         assert!(unused.is_deleted());
 
         send(&master, new_type, 1);
-        assert!(!retype_unused_queues(&master.store, "B", old_type).unwrap());
+        assert!(!master.store.retype_unused_queues("B", old_type).unwrap());
         assert_eq!(type_and_end(&master).0, new_type);
     }
 }

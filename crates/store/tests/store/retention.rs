@@ -8,7 +8,6 @@ use raptormq_store::clock::ManualClock;
 use raptormq_store::disk::faulty::FaultyDisk;
 use raptormq_store::disk::memory::{Fate, Fault, MemoryDisk, Plan};
 use raptormq_store::disk::{Disk, Usage};
-use raptormq_store::unstable::{is_retention_blocked_by_tables, keep_tables_from};
 use raptormq_store::{CleanOptions, GetStatus, Hours, PutStatus, Store, StoreOptions};
 
 use crate::common::*;
@@ -193,7 +192,7 @@ fn a_full_disk_deletes_expired_files_of_the_tables_without_forced_deletion() {
     let clock = clock();
     let store = open_with(options(CleanOptions { is_forcible: false, ..no_hour() }), &disk, &clock);
     fill(&store, "T", 1, 36);
-    keep_tables_from(&store, 0);
+    store.keep_tables_from(0);
 
     disk.set_usage(Path::new("/store"), percent(95));
     settle(&store, &clock);
@@ -211,14 +210,14 @@ fn the_files_of_the_tables_are_kept_until_the_disk_is_full() {
     let store = open_with(options(no_hour()), &disk, &clock);
     fill(&store, "T", 1, 36);
 
-    keep_tables_from(&store, 2 * SEGMENT + 1);
+    store.keep_tables_from(2 * SEGMENT + 1);
     disk.set_usage(Path::new("/store"), percent(88));
     settle(&store, &clock);
     assert_eq!(store.log_min_offset(), 2 * SEGMENT);
-    assert!(is_retention_blocked_by_tables(&store));
+    assert!(store.is_retention_blocked_by_tables());
 
-    keep_tables_from(&store, 4 * SEGMENT);
-    assert!(!is_retention_blocked_by_tables(&store));
+    store.keep_tables_from(4 * SEGMENT);
+    assert!(!store.is_retention_blocked_by_tables());
     settle(&store, &clock);
     assert_eq!(store.log_min_offset(), 4 * SEGMENT);
 
@@ -562,7 +561,7 @@ fn queues_are_counted_and_chosen_by_their_topics() {
         visited_count.fetch_add(1, Ordering::Relaxed);
         topic == "Few"
     };
-    assert_eq!(raptormq_store::unstable::queues_of_topics(&store, &is_chosen).len(), 3);
+    assert_eq!(store.queues_of_topics(&is_chosen).len(), 3);
     assert_eq!(visited_count.into_inner(), 2);
 
     store.close().unwrap();

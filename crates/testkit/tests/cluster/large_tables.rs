@@ -14,7 +14,7 @@ use raptormq_protocol::command::Command;
 use raptormq_protocol::frame::FRAME_BYTES_MAX;
 use raptormq_protocol::header::QueryDataVersionResponseHeader;
 use raptormq_protocol::json;
-use raptormq_protocol::unstable::tables::FLAG_ACCEPTS_PARTS;
+use raptormq_protocol::tables::FLAG_ACCEPTS_PARTS;
 use raptormq_remoting::{Connection, Listen, Outcome, Output, Request, Response, Server, ServerOptions, Service};
 use raptormq_testkit::raw::{self, Raw};
 use raptormq_testkit::{Cluster, Impostor, Peer, TIMEOUT};

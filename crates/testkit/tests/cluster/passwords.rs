@@ -3,8 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use raptormq_auth::Credentials;
-use raptormq_auth::unstable::GroupKey;
+use raptormq_auth::{Credentials, GroupKey};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::send_header;

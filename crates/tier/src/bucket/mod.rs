@@ -186,8 +186,12 @@ impl Bucket {
         self.is_closed.send_replace(true);
     }
 
-    pub(crate) fn join_threads(&self) {
-        self.backend.runtime.join();
+    /// Ends the threads of a closed bucket, and waits for the file operations that they have begun.
+    pub fn join_threads(&self) {
+        // The caller may be a task, which must not drop a runtime.
+        std::thread::scope(|scope| {
+            scope.spawn(|| self.backend.runtime.join());
+        });
     }
 
     /// Reads a whole object of at most `bytes_max`.

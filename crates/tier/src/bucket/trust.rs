@@ -1,6 +1,6 @@
 //! The certificates that the bucket's server is verified against.
 
-use raptormq_remoting::unstable::Trust;
+use raptormq_remoting::Trust;
 use rustls::ClientConfig;
 
 /// Trusts the certificates in the file that `AWS_CA_BUNDLE` names, or else the system's.

@@ -6,10 +6,10 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use raptormq_protocol::RESTORE_GAP;
 use raptormq_protocol::message::record::{self, Placement, RECORD_BYTES_MIN, RecordParts, RecordView};
 use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::SELF_TEST_TOPIC;
-use raptormq_protocol::unstable::RESTORE_GAP;
 use raptormq_store::{LogCopy, QueueType, Store};
 
 use super::local::Term;

@@ -306,7 +306,6 @@ impl Tier {
     }
 
     /// The average size of a topic's messages in the bucket; too high while expired ones await a rewrite.
-    #[doc(hidden)]
     pub fn mean_message_bytes(&self, topic: &str) -> Option<f64> {
         let catalog = self.shared.catalog.read();
         let count: i64 = catalog.queues_of(topic).map(|(_, queue)| queue.offsets.end - queue.offsets.start).sum();
@@ -328,8 +327,9 @@ impl Tier {
         &self.shared.bucket
     }
 
-    /// See [`crate::unstable::request_round`].
-    pub(crate) fn request_round(&self) -> impl Fn() -> bool {
+    /// Makes the tier read its catalog and, at a master, upload without waiting for the upload interval. The result tells
+    /// whether that has ended, successfully or not.
+    pub fn request_round(&self) -> impl Fn() -> bool {
         let round = self.shared.request_round();
         move || self.shared.has_finished(round) || self.thread.lock().is_none()
     }

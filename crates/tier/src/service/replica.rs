@@ -17,7 +17,6 @@ const SILENCE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A queue with uploaded messages that a new master lacks.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct MissedQueue {
     /// The topic.
     pub topic: SmolStr,
@@ -78,7 +77,6 @@ impl Tier {
     }
 
     /// Whether this replica has yet to read its group's catalog, without which it could not serve as master. Does not block.
-    #[doc(hidden)]
     pub fn lacks_catalog(&self) -> bool {
         self.shared.lacks_catalog.load(Ordering::Relaxed)
     }

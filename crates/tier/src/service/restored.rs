@@ -4,10 +4,10 @@
 //! The catalog moves the end of a queue only with a run. So the last offset of each gap is added as the run of a segment
 //! without an object, and that segment is then given up. Version 0.3.0 reads both changes.
 
+use raptormq_protocol::RESTORE_GAP;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::message::sys_flag;
 use raptormq_protocol::names::SELF_TEST_TOPIC;
-use raptormq_protocol::unstable::RESTORE_GAP;
 use raptormq_store::Store;
 
 use super::worker::Session;

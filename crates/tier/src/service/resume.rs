@@ -15,12 +15,14 @@ pub struct Wait {
 }
 
 impl Tier {
-    pub(crate) fn wait(&self) -> Option<Wait> {
+    /// At a master: the wait that [`Tier::end_wait`] would end, if there is one. Sends no request.
+    pub fn wait(&self) -> Option<Wait> {
         let (reason, loss) = self.obstacle()?;
         Some(Wait { reason, loss: self.describe(loss) })
     }
 
-    pub(crate) fn end_wait(&self, shown: &str) {
+    /// Accepts the loss of the present [`Tier::wait`], for one takeover in this term, if it is still the one that was shown.
+    pub fn end_wait(&self, shown: &str) {
         if let Some((_, loss)) = self.obstacle()
             && self.describe(loss) == shown
         {
@@ -29,11 +31,13 @@ impl Tier {
         }
     }
 
-    pub(crate) fn has_running_original(&self) -> bool {
+    /// Whether this master's store was restored from the bucket of one that has turned out to be running.
+    pub fn has_running_original(&self) -> bool {
         self.shared.has_running_original.load(Ordering::Acquire)
     }
 
-    pub(crate) fn note_running_original(&self) {
+    /// Before [`Tier::start`] on a restored store: reports that its original has been found running by other means.
+    pub fn note_running_original(&self) {
         self.shared.has_running_original.store(true, Ordering::Release);
     }
 

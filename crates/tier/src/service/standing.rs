@@ -10,7 +10,6 @@ use crate::error::Loss;
 
 /// How a master's log relates to the catalog. A reason names the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Standing {
     /// The first check of this term is running. Nothing may be appended.
     Checking,

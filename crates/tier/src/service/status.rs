@@ -95,8 +95,9 @@ impl Status {
 }
 
 impl super::Tier {
-    /// Being fenced does not count: it happens to each deposed master.
-    pub(crate) fn is_unusable(&self) -> bool {
+    /// Whether this broker cannot use its bucket until an operator acts. Does not block. Being fenced does not count,
+    /// because it happens to each deposed master.
+    pub fn is_unusable(&self) -> bool {
         let report = self.shared.report.lock();
         report.error.as_ref().is_some_and(|error| error.needs_operator() && error.kind != crate::ErrorKind::Fenced)
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use raptormq_store::disk::memory::MemoryDisk;
 use raptormq_tier::bucket::{Fault, Operation};
 use raptormq_tier::catalog::{Change, Deletion, Log, Owner};
-use raptormq_tier::{Election, ErrorKind, Standing, unstable};
+use raptormq_tier::{Election, ErrorKind, Standing};
 
 use crate::node::{Group, HOUR_MS, Node, Role};
 
@@ -57,8 +57,8 @@ fn await_agreement(node: &Node) {
 /// Waits until an operator is offered this loss, and accepts it.
 fn resume(node: &Node, loss: &str) {
     node.until("it names the loss", || {
-        let wait = unstable::wait(&node.tier).filter(|wait| wait.loss.contains(loss));
-        wait.inspect(|wait| unstable::end_wait(&node.tier, &wait.loss)).is_some()
+        let wait = node.tier.wait().filter(|wait| wait.loss.contains(loss));
+        wait.inspect(|wait| node.tier.end_wait(&wait.loss)).is_some()
     });
 }
 
@@ -458,7 +458,7 @@ fn an_operator_has_another_masters_segments_set_aside_once() {
     other.send("T", "JK");
     other.send("Theirs", "x");
     other.await_upload();
-    master.until("it has read the catalog", unstable::request_round(&master.tier));
+    master.until("it has read the catalog", master.tier.request_round());
     resume(&master, "set aside");
     master.send("T", "klmnop");
     master.await_upload();
@@ -473,7 +473,7 @@ fn an_operator_has_another_masters_segments_set_aside_once() {
 
     take_over(&group);
     master.await_error(ErrorKind::Fenced);
-    master.until("it has tried again", unstable::request_round(&master.tier));
+    master.until("it has tried again", master.tier.request_round());
     assert_eq!(group.catalog().writer(), Some((0, "other")));
 }
 
@@ -491,7 +491,7 @@ fn a_kill_at_any_request_of_a_master_that_sets_segments_aside_loses_nothing() {
         let was_killed = !new.tier.status().is_uploader;
         let new = group.open(new.kill(), Role::Master).started();
         new.until("it uploads", || {
-            unstable::wait(&new.tier).inspect(|wait| unstable::end_wait(&new.tier, &wait.loss));
+            new.tier.wait().inspect(|wait| new.tier.end_wait(&wait.loss));
             new.tier.status().is_uploader
         });
         new.send("T", "LMNO");
@@ -523,7 +523,7 @@ fn an_operator_accepts_each_loss_of_a_master_that_began_without_its_bucket() {
     let new = late_slave(&group).1.offline().started();
     new.tier.promote(None);
     resume(&new, "the comparison");
-    new.until("it has failed again", unstable::request_round(&new.tier));
+    new.until("it has failed again", new.tier.request_round());
     assert_eq!(new.tier.standing(), Some(Standing::Agreed));
     new.send("Old", "w");
     new.faults.clear();

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::messaging_service_client::MessagingServiceClient;
-use raptormq_grpc::unstable::receive_message_response::Content;
-use raptormq_grpc::unstable::settings::PubSub;
-use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_grpc as pb;
+use raptormq_grpc::messaging_service_client::MessagingServiceClient;
+use raptormq_grpc::receive_message_response::Content;
+use raptormq_grpc::settings::PubSub;
+use raptormq_grpc::telemetry_command::Command;
 use raptormq_protocol::body::LiteSubscriptionAction;
 use raptormq_testkit::grpc_signature;
 use tokio::time::{sleep, timeout};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::messaging_service_client::MessagingServiceClient;
-use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_grpc as pb;
+use raptormq_grpc::messaging_service_client::MessagingServiceClient;
+use raptormq_grpc::telemetry_command::Command;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 

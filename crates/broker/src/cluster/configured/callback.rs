@@ -13,7 +13,7 @@ use raptormq_config::TERMINAL;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Command;
 use raptormq_remoting::{Client, Connection, Inbound, Output, Request, Response};
-use raptormq_replication::unstable::SIGNATURE_BYTES;
+use raptormq_replication::log_signature::SIGNATURE_BYTES;
 use tokio::time::{Instant, sleep};
 
 use super::query::{self, Query};

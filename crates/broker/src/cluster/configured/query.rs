@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{Connection, Request};
-use raptormq_replication::unstable::{sign, verify};
+use raptormq_replication::log_signature::{sign, verify};
 use raptormq_store::ReadError;
 use serde::{Deserialize, Serialize};
 

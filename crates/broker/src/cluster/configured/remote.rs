@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::ViewMessageRequestHeader;
 use raptormq_remoting::{Client, Connection, Request};
-use raptormq_replication::unstable::SIGNATURE_BYTES;
+use raptormq_replication::log_signature::SIGNATURE_BYTES;
 use serde::de::DeserializeOwned;
 
 use super::error::CatchUpError;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
@@ -65,7 +65,7 @@ impl Claim {
             is_listed: registered_count > 0,
             is_listed_everywhere: registered_count == name_servers.len(),
             is_rejected: cluster.configured.other_masters.is_rejected_by_any(&name_servers),
-            has_lost_bucket: cluster.tiering.tier().and_then(raptormq_tier::unstable::wait).is_some(),
+            has_lost_bucket: cluster.tiering.tier().and_then(raptormq_tier::Tier::wait).is_some(),
             rejects_sends: matches!(cluster.core.role.admission(), Admission::Closed(_)),
             was_promoted: cluster.configured.was_promoted.load(Ordering::Relaxed),
             replaced_by: cluster.core.role.successor(),

@@ -51,7 +51,7 @@ pub(super) fn save_tail(cluster: &Cluster, &Tail { start, term_id, .. }: &Tail) 
     let path = directory(core).join(format!("tail-{start}-{term_id:x}"));
     let end = core.store.log_max_offset();
 
-    if let Err(error) = raptormq_store::unstable::save_tail(&core.store, start, &path) {
+    if let Err(error) = core.store.save_tail(start, &path) {
         return Err(SaveError::Tail { start, path, error });
     }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use raptormq_protocol::names;
 use raptormq_store::Queue;
-use raptormq_store::unstable::record_before;
 use raptormq_tier::Tier;
 
 use super::error::FollowError;
@@ -96,7 +95,7 @@ pub(super) fn await_empty_store(
 /// Moves all positions back into the truncated log.
 fn fit_tables_to_log(cluster: &Cluster) {
     let core = &*cluster.core;
-    raptormq_replication::unstable::forget_acknowledgements(&core.slaves);
+    core.slaves.reset();
     catch_up::apply_deletions(cluster);
     timer::take_progress(&cluster.deferred, 0, 0);
     core.lite_offsets.clamp_to_log(&core.store);
@@ -181,7 +180,7 @@ async fn find_mismatch(remote: Remote<'_>, master: &Report, tail: &Tail) -> Resu
 
 /// Whether the records show the logs to part where the histories do, and the master has what was uploaded of the tail.
 async fn is_confirmed(remote: Remote<'_>, master: &Report, tail: &Tail) -> Result<bool, PeerError> {
-    let Ok(last_common) = record_before(&remote.cluster.core.store, tail.start) else { return Ok(false) };
+    let Ok(last_common) = remote.cluster.core.store.record_before(tail.start) else { return Ok(false) };
     if last_common >= master.log_start && !remote.has_same_record(last_common).await? {
         return Ok(false);
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use raptormq_config::{BrokerSettings, Properties};
 use raptormq_controller::{Bound, Error, Group, Member, Options, PeerPort, Running};
+use raptormq_protocol::broker_status::BrokerMode;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::BrokerMode;
 use raptormq_remoting::{Client, Request};
 use raptormq_replication::replicate;
 use raptormq_store::OpenError;

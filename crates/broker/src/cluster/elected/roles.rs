@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use raptormq_controller::{Epoch, Role};
 use raptormq_remoting::Client;
-use raptormq_replication::unstable::while_in_role;
+use raptormq_replication::while_in_role;
 use raptormq_store::{Store, Term};
 use tokio::time::sleep;
 

@@ -12,17 +12,16 @@ use raptormq_protocol::body::{
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::command::Version;
+use raptormq_protocol::features::{Feature, ServerKind};
 use raptormq_protocol::header::{
     QueryDataVersionRequestHeader, QueryDataVersionResponseHeader, RegisterBrokerRequestHeader,
     RegisterBrokerResponseHeader, UnRegisterBrokerRequestHeader,
 };
 use raptormq_protocol::json::{self, JsonError};
+use raptormq_protocol::roster::{IDENTITY_FIELD, PEER_IDENTITY};
 use raptormq_protocol::route::{AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD, LOST_TOPICS_FIELD};
-use raptormq_protocol::unstable::releases::{Feature, ServerKind};
-use raptormq_protocol::unstable::roster::{IDENTITY_FIELD, PEER_IDENTITY};
-use raptormq_protocol::unstable::tables::FRAME_LIMIT_FIELD;
-use raptormq_remoting::{CallError, Client, Connection, Request, Response};
-use raptormq_remoting::{task, unstable};
+use raptormq_protocol::tables::FRAME_LIMIT_FIELD;
+use raptormq_remoting::{CallError, Client, Connection, Request, Response, task};
 
 use crate::cluster::Cluster;
 use crate::core::Core;
@@ -152,7 +151,7 @@ impl NameServer<'_> {
     }
 
     pub(super) async fn has(self, feature: Feature) -> Result<bool, NotRegistered> {
-        let version = unstable::version(self.client, self.address, ServerKind::NameServer, timeout(&self.cluster.core));
+        let version = self.client.server_version(self.address, ServerKind::NameServer, timeout(&self.cluster.core));
         Ok(feature.is_in(version.await?))
     }
 

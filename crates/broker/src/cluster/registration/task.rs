@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raptormq_protocol::unstable::releases::Feature;
+use raptormq_protocol::features::Feature;
 use raptormq_remoting::{Client, Connection};
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -17,7 +17,7 @@ use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::pull_flag;
 use raptormq_remoting::{Request, Response};
 use raptormq_store::{Lack, Queue, Store};
 

@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use raptormq_protocol::collections::CollectTree;
 use raptormq_remoting::Client;
-use raptormq_store::unstable::{Snapshot, log_restart_count};
-use raptormq_store::{AwaitedTopics, Lack, QueueType};
+use raptormq_store::{AwaitedTopics, Lack, QueueType, Snapshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -134,7 +133,7 @@ impl Attempt<'_> {
         Attempt {
             group,
             awaited: store.awaited_topics(),
-            restart_count: log_restart_count(store),
+            restart_count: store.log_restart_count(),
             log_start: store.log_min_offset(),
         }
     }
@@ -252,7 +251,7 @@ fn record(
 
 /// Whether all ends were copied since the start, and since the log last skipped.
 fn is_installed(cluster: &Cluster) -> bool {
-    cluster.queue_ends.lock().is_installed(log_restart_count(&cluster.core.store))
+    cluster.queue_ends.lock().is_installed(cluster.core.store.log_restart_count())
 }
 
 fn lacks_ends(awaited: &AwaitedTopics) -> bool {

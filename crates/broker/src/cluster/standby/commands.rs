@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use raptormq_config::TERMINAL;
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::pause::Pause;

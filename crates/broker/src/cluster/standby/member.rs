@@ -1,7 +1,7 @@
 //! When a broker is a member of its side, and when a master registers on the other side too.
 
 use raptormq_config::TERMINAL;
-use raptormq_protocol::unstable::standby::{STANDBY_ID_MIN, StandbyState};
+use raptormq_protocol::standby::{STANDBY_ID_MIN, StandbyState};
 use raptormq_remoting::Client;
 
 use super::has_peer;

@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_config::TERMINAL;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 

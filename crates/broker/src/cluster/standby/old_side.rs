@@ -13,7 +13,7 @@ use std::convert::Infallible;
 use futures_util::future::join_all;
 use raptormq_config::TERMINAL;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use raptormq_remoting::Request;
 use tokio::sync::Notify;
 use tokio::time::sleep;

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_replication::unstable::{SourceKind, StandbyLink};
+use raptormq_replication::{SourceKind, StandbyLink};
 use tokio::task::JoinSet;
 
 use super::rocketmq;

@@ -1,6 +1,6 @@
 //! Builds this broker's own [`Report`]. Nothing here waits for a peer.
 
-use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
+use raptormq_protocol::standby::{StandbyState, StandbyStatus};
 
 use super::peer_name_servers;
 use super::source::last_stored_ms;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use raptormq_config::host_port;
 use raptormq_protocol::body::KVTable;
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::ViewMessageRequestHeader;
-use raptormq_protocol::unstable::BrokerStatus;
 use raptormq_remoting::{Client, Request};
 use raptormq_replication::Host as _;
 use tokio::time::{Instant, sleep};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use raptormq_config::unstable::is_same_value;
-use raptormq_config::{BrokerSettings, Properties};
+use raptormq_config::{BrokerSettings, Properties, is_same_value};
+use raptormq_protocol::HOUR_MS;
+use raptormq_protocol::broker_status::BrokerMode;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::standby::SettingDifference;
-use raptormq_protocol::unstable::{BrokerMode, HOUR_MS};
+use raptormq_protocol::standby::SettingDifference;
 use raptormq_remoting::{Client, Request};
 
 use crate::tables::peer::{self, Malformed, PeerError};

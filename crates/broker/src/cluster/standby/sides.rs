@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use raptormq_remoting::{Client, Connection, Request};
 use tokio::task::JoinSet;
 

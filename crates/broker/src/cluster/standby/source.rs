@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use raptormq_config::TERMINAL;
+use raptormq_protocol::broker_status::BrokerMode;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::unstable::BrokerMode;
-use raptormq_protocol::unstable::standby::{STANDBY_ID_MIN, StandbyState};
+use raptormq_protocol::standby::{STANDBY_ID_MIN, StandbyState};
 use tokio::time::Instant;
 
 use super::settings::{self, RemoteSettings};

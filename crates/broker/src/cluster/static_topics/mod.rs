@@ -9,8 +9,7 @@ use raptormq_protocol::header::{
     GetMinOffsetRequestHeader, Header, HeaderError, OffsetResponseHeader, QueryConsumerOffsetRequestHeader,
     UpdateConsumerOffsetRequestHeader,
 };
-use raptormq_protocol::route::LogicQueueMappingItem as Item;
-use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::route::{LogicQueueMappingItem as Item, MASTER_ID};
 use raptormq_remoting::{CallError, Request, Response};
 
 use super::{Cluster, routes};

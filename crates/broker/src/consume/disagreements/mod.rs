@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raptormq_protocol::unstable::disagreement::{Disagreement, DisagreementKind};
+use raptormq_protocol::disagreement::{Disagreement, DisagreementKind};
 
 use self::rules::{Conflict, Participant, TopicMode};
 use super::clients::ConsumerGroup;
@@ -186,7 +186,7 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use raptormq_protocol::unstable::disagreement::DisagreeingMember;
+    use raptormq_protocol::disagreement::DisagreeingMember;
 
     use super::*;
 

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 
+use raptormq_protocol::disagreement::{DisagreeingMember, DisagreementKind as Kind};
 use raptormq_protocol::names::RETRY_PREFIX;
-use raptormq_protocol::unstable::disagreement::{DisagreeingMember, DisagreementKind as Kind};
 
 use crate::consume::profile::{Profile, Style};
 

@@ -8,8 +8,7 @@ pub(crate) mod registry;
 
 pub use raptormq_filter as sql;
 use raptormq_protocol::hash::java_hash;
-use raptormq_protocol::heartbeat::{SUBSCRIBE_ALL, SubscriptionData};
-use raptormq_protocol::unstable::subscribed_tags;
+use raptormq_protocol::heartbeat::{SUBSCRIBE_ALL, SubscriptionData, subscribed_tags};
 use smallvec::SmallVec;
 
 /// Separates the tags of an expression.

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use raptormq_protocol::attached_subscription;
 use raptormq_protocol::body::SubscriptionGroupConfig;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::heartbeat::{EXPRESSION_SQL92, EXPRESSION_TAG, MessageModel, SubscriptionData};
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::unstable::attached_subscription;
 use raptormq_store::{Arrival, Extension};
 
 use crate::base::failure::{Failure, Forbidden};

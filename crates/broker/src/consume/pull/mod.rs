@@ -43,7 +43,7 @@ pub(crate) struct Pull {
     /// The [space](super::reader::space) that a proxy has for the response.
     pub(crate) reserved_bytes: usize,
     is_lite: bool,
-    /// The client has set [`LITE_PULL`](raptormq_protocol::unstable::pull_flag::LITE_PULL), whatever its request code.
+    /// The client has set [`LITE_PULL`](raptormq_protocol::pull_flag::LITE_PULL), whatever its request code.
     pub(super) is_from_lite_consumer: bool,
     /// The filter came with the request.
     pub(super) has_own_filter: bool,

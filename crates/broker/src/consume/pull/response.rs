@@ -9,8 +9,8 @@ use raptormq_protocol::frame::Serialization;
 use raptormq_protocol::header::{FieldSink as _, FieldValue, PullMessageResponseHeader};
 use raptormq_protocol::heartbeat::MessageModel;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::unstable::standby::StandbyState;
-use raptormq_protocol::unstable::{pop_space, store_host};
+use raptormq_protocol::standby::StandbyState;
+use raptormq_protocol::{pop_space, store_host};
 use raptormq_remoting::{Connection, Exchange, Output};
 use raptormq_store::{Extension, Filter, GetResult, GetStatus, Queue};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raptormq_protocol::body::SubscriptionGroupConfig;
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::heartbeat::EXPRESSION_SQL92;
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::pull_flag;
 use raptormq_store::{GetLimits, Queue};
 
 use super::Pull;

@@ -3,7 +3,7 @@
 use std::num::NonZeroU8;
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::unstable::pop_space;
+use raptormq_protocol::pop_space;
 use raptormq_store::{GetLimits, GetResult};
 
 use crate::access::Incoming;

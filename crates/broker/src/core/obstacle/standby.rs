@@ -1,6 +1,6 @@
 //! Why a standby does not follow a source.
 
-use raptormq_protocol::unstable::standby::SettingDifference;
+use raptormq_protocol::standby::SettingDifference;
 
 use super::Remedy;
 

@@ -1,6 +1,6 @@
 //! Compares the reason, the remedy and the loss of every obstacle with `tests/golden/obstacles.txt`.
 
-use raptormq_protocol::unstable::standby::SettingDifference;
+use raptormq_protocol::standby::SettingDifference;
 
 use super::*;
 

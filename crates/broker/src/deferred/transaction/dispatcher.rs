@@ -15,7 +15,6 @@ use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_remoting::unstable::begin_call;
 use raptormq_remoting::{CallError, ResponseFuture};
 use raptormq_store::{PutResult, Store};
 
@@ -259,7 +258,7 @@ impl Dispatcher {
         };
         let bytes = request.body.len();
         let begun = match producer.confirms_checks() {
-            true => begin_call(&producer.connection, &request.field("clientId", &producer.client_id)).map(Some),
+            true => producer.connection.begin_call(&request.field("clientId", &producer.client_id)).map(Some),
             false => producer.connection.oneway(&request).map(|()| None),
         };
         match begun {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raptormq_protocol::header::PullMessageRequestHeader;
 use raptormq_protocol::lite::{queue_name, split_queue_name};
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::pull_flag;
 
 use crate::base::failure::Failure;
 use crate::broker::Broker;

@@ -70,7 +70,7 @@ fn check_large(broker: &Broker, turn: &Turn, topic: &str, common: &NewMessage<'_
     within(common.body, stored_bytes, STORED_BYTES_MAX, "bytes when it is stored")?;
     // Growing step by step would take twice the memory. The margin is for IPv6 addresses and what the store adds.
     turn.begin();
-    raptormq_store::unstable::reserve(&mut turn.staging.borrow_mut(), count, stored_bytes + stored_bytes / 2);
+    turn.staging.borrow_mut().reserve(count, stored_bytes + stored_bytes / 2);
     Ok(())
 }
 

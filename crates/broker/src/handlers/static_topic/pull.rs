@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{PullMessageRequestHeader, PullMessageResponseHeader};
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::pull_flag;
 use raptormq_remoting::{Request, Response};
 
 use super::{Task, consumer_offsets, is_physical, mapping_of};

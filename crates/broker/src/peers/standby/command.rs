@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use raptormq_remoting::Request;
 use serde::{Deserialize, Serialize};
 

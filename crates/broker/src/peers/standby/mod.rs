@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raptormq_controller::Epoch;
-use raptormq_protocol::unstable::standby::SettingDifference;
+use raptormq_protocol::standby::SettingDifference;
 use raptormq_remoting::resolve;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;

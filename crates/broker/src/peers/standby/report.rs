@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
+use raptormq_protocol::standby::{StandbyState, StandbyStatus};
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::standby::{Handover, MemberRole, Promotion};

@@ -49,7 +49,6 @@ use crate::options;
 
 /// How to import.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct ImportOptions {
     /// Verify and count, but change nothing.
     pub is_dry_run: bool,

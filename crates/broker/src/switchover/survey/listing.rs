@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;
+use raptormq_protocol::roster::{ALARM_MS, Member, PEER_IDENTITY, ROSTER_FIELD, Roster};
 use raptormq_protocol::route::ClusterInfo;
-use raptormq_protocol::unstable::roster::{ALARM_MS, Member, PEER_IDENTITY, ROSTER_FIELD, Roster};
-use raptormq_remoting::unstable::decode_roster;
-use raptormq_remoting::{Request, Response};
+use raptormq_remoting::{Request, Response, decode_roster};
 use raptormq_store::{Clock as _, SystemClock};
 
 use crate::switchover::group::QUERY_TIMEOUT;

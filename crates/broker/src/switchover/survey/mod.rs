@@ -6,8 +6,8 @@ mod queries;
 
 use std::collections::BTreeSet;
 
-use raptormq_protocol::unstable::MASTER_ID;
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::route::MASTER_ID;
+use raptormq_protocol::standby::StandbyState;
 
 pub(super) use self::listing::{list, list_groups};
 pub(super) use self::queries::take;

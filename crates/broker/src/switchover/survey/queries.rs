@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::unstable::standby::StandbyState;
+use raptormq_protocol::standby::StandbyState;
 use raptormq_remoting::Request;
 
 use super::{Broker, Contact, Survey, list};

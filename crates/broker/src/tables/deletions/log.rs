@@ -13,7 +13,7 @@ use std::io;
 
 use raptormq_protocol::body::ConsumerOffsetSerializeWrapper;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::unstable::purge::Purge;
+use raptormq_protocol::purge::Purge;
 use raptormq_store::PutStatus;
 
 use crate::base::records;

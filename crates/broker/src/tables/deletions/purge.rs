@@ -10,8 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_protocol::unstable::purge::Purge;
-use raptormq_remoting::unstable::end_turns;
+use raptormq_protocol::purge::Purge;
 use raptormq_store::Queue;
 
 use super::apply::{ATTEMPTS_MAX, clear_tables, delete_messages, is_reflected, note_applied};
@@ -89,7 +88,7 @@ fn purge_with_retries(state: State<'_>, topic: &str, purge: Purge) -> io::Result
 /// A turn that began before the purge may have staged messages or retries of the topic.
 fn wait_for_open_turns(core: &Core, topic: &str) {
     let Some(server) = core.server.get() else { return };
-    if !end_turns(server, TURN_TIMEOUT) {
+    if !server.end_turns(TURN_TIMEOUT) {
         tracing::warn!(topic, "an I/O thread has not ended its turn within {TURN_TIMEOUT:?}; purging without it");
     }
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use raptormq_protocol::message::properties::name;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_store::unstable::{has_only_passed_over, retype_unused_queues};
 use raptormq_store::{Queue, QueueEntry, QueueType};
 
 use super::log;
@@ -44,7 +43,7 @@ pub(crate) fn correct(core: &Core, topic: &str, authority: Authority) -> io::Res
         return Ok(());
     }
 
-    if retype_unused_queues(&core.store, topic, settings.queue_type())? {
+    if core.store.retype_unused_queues(topic, settings.queue_type())? {
         core.topics.reopen_queues(topic);
         return Ok(());
     }
@@ -115,7 +114,7 @@ pub(super) fn rebuild(core: &Core, topic: &str, queue_type: QueueType, from: i64
 
 /// Whether a topic has an empty batch queue whose first message would not get the offset 0.
 pub(super) fn has_skipped_offsets(core: &Core, topic: &str) -> bool {
-    has_batch_queues(core, topic) && core.store.queues_of(topic).iter().any(|queue| has_only_passed_over(queue))
+    has_batch_queues(core, topic) && core.store.queues_of(topic).iter().any(|queue| queue.has_only_passed_over())
 }
 
 pub(super) fn has_batch_queues(core: &Core, topic: &str) -> bool {

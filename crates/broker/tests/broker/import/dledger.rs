@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use raptormq_broker::unstable::convert_dledger_log;
+use raptormq_broker::convert_dledger_log;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_store::{DledgerLog, Offline, Store, StoreOptions, SystemClock};
 use tempfile::TempDir;

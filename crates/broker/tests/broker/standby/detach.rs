@@ -1,6 +1,6 @@
 //! An independent copy, with the peer keys set on both sides.
 
-use raptormq_broker::unstable::switchover::Procedure;
+use raptormq_broker::switchover::Procedure;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 

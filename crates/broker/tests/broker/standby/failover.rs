@@ -1,6 +1,6 @@
 //! A failover, and the return of the side that was lost.
 
-use raptormq_broker::unstable::switchover::Procedure;
+use raptormq_broker::switchover::Procedure;
 use tokio::net::TcpListener;
 
 use super::operator::{self, SWITCH};

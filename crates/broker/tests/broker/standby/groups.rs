@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raptormq_broker::unstable::switchover::Procedure;
+use raptormq_broker::switchover::Procedure;
 use raptormq_config::BrokerSettings;
 use raptormq_store::disk::real::RealDisk;
 use raptormq_testkit::Cluster;

@@ -1,6 +1,6 @@
 //! An operator's mistakes, and a second failure during a procedure.
 
-use raptormq_broker::unstable::switchover::Procedure;
+use raptormq_broker::switchover::Procedure;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_remoting::Request;

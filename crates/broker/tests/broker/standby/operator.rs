@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
-use raptormq_broker::unstable::switchover::{
-    self, CallFailure, FailureKind, Operator, Procedure, Selection, SwitchOptions,
-};
+use raptormq_broker::switchover::{self, CallFailure, FailureKind, Operator, Procedure, Selection, SwitchOptions};
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::{CallError, Request, Response};
 use tokio::sync::Notify;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raptormq_broker::unstable::switchover::Procedure;
+use raptormq_broker::switchover::Procedure;
 use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::json;

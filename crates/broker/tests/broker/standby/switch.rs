@@ -1,6 +1,6 @@
 //! A planned switch, and its interruptions.
 
-use raptormq_broker::unstable::switchover::Procedure;
+use raptormq_broker::switchover::Procedure;
 use raptormq_protocol::code::RequestCode;
 use raptormq_remoting::Request;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raptormq_broker::unstable::switchover::Procedure;
+use raptormq_broker::switchover::Procedure;
 use raptormq_remoting::Response;
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::ops::Range;
 use std::sync::Arc;
 
-use raptormq_broker::unstable::switchover::Procedure;
+use raptormq_broker::switchover::Procedure;
 use raptormq_config::{BrokerRole, BrokerSettings};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_remoting::{Request, Response};

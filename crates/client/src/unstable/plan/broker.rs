@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use raptormq_protocol::attributes::{DEDUP_WINDOW, LITE, MESSAGE_TYPE, PRIORITY, PRIORITY_FACTOR};
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::command::Version;
+use raptormq_protocol::features::Feature;
 use raptormq_protocol::names;
-use raptormq_protocol::unstable::BrokerStatus;
-use raptormq_protocol::unstable::releases::Feature;
 
 use super::{Cause, Difference, Ignored};
 use crate::{Admin, Result};

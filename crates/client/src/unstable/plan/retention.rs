@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use raptormq_protocol::HOUR_MS;
 use raptormq_protocol::attributes::{self, RESERVE_TIME};
 use raptormq_protocol::body::TopicConfig;
 use raptormq_protocol::names::TRACE_TOPIC;
-use raptormq_protocol::unstable::HOUR_MS;
 use serde::Serialize;
 
 use super::Broker;

@@ -6,10 +6,10 @@
 use std::path::Path;
 
 use raptormq_config::{Properties, is_declared, may_be_secret, may_reveal_secret};
-use raptormq_console::unstable::audit::{is_within_limit, redacted};
+use raptormq_console::audit::{is_within_limit, redacted};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json::parse_value;
-use raptormq_remoting::unstable::audit::{Action, Change, Event};
+use raptormq_remoting::audit::{Action, Change, Event};
 use serde_json::{Map, Value, json};
 
 const MASK: &str = "***";

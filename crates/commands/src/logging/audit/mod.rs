@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-use raptormq_console::unstable::audit::append_line;
-use raptormq_remoting::unstable::audit::{self, Action, Event};
+use raptormq_console::audit::append_line;
+use raptormq_remoting::audit::{self, Action, Event};
 
 use super::Destination;
 

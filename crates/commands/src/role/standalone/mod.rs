@@ -128,7 +128,7 @@ impl Standalone {
         let mut warnings = super::load::broker(&mut self.broker, properties, &config_files(&saved, given))?;
         self.broker.broker.broker_config_path = given.unwrap_or(&saved).to_string_lossy().into_owned();
         self.broker.settle()?;
-        warnings.extend(raptormq_config::unstable::adjustment_warnings(&self.broker));
+        warnings.extend(self.broker.adjustment_warnings());
         self.trust_own_servers();
         self.namesrv.server.allowed_networks = self.broker.server.allowed_networks.clone();
         self.namesrv.tls = self.broker.tls.clone();

@@ -4,7 +4,6 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use raptormq_config::Environment;
-use raptormq_config::unstable::mark_overridden;
 
 use super::{LOOPBACK, Options, Standalone};
 use crate::container;
@@ -15,10 +14,10 @@ use crate::role::home::image;
 pub(super) fn configure(settings: &mut Standalone, options: &Options, machine: &Environment) -> IpAddr {
     let Standalone { namesrv, broker } = settings;
     if options.bind.is_some() {
-        mark_overridden(broker, "bindAddress", "--bind");
+        broker.mark_overridden("bindAddress", "--bind");
     }
     if options.advertise.is_some() {
-        mark_overridden(broker, "brokerIP1", "--advertise");
+        broker.mark_overridden("brokerIP1", "--advertise");
     }
     let in_container_default = options.in_container && broker.origin("bindAddress").is_none();
     if let Some(bind) = options.bind.or(in_container_default.then_some(Ipv4Addr::UNSPECIFIED.into())) {

@@ -65,7 +65,7 @@ pub(super) fn read(invocation: &Invocation, program: &str, own: &[Known]) -> Res
     });
     match parsed {
         Ok((false, parsed)) => {
-            for warning in raptormq_admin::unstable::dropped_word_warnings(&known, &invocation.words) {
+            for warning in raptormq_admin::dropped_word_warnings(&known, &invocation.words) {
                 eprintln!("warning: {warning}");
             }
             Ok(Args(parsed))

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use raptormq_admin::unstable::Account;
+use raptormq_admin::Account;
 
 use super::choice::{self, CommandLine};
 use super::settings::{self, Context};

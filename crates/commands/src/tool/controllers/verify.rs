@@ -7,8 +7,7 @@
 use futures_util::{StreamExt as _, stream};
 use raptormq_client::{Admin, ErrorKind};
 use raptormq_protocol::body::{BrokerGroupStatus, EpochEntryCache, ReplicaStatus};
-use raptormq_protocol::route::BrokerData;
-use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::route::{BrokerData, MASTER_ID};
 
 const BROKERS_AT_ONCE: usize = 32;
 

@@ -11,8 +11,7 @@ use raptormq_protocol::header::{PullMessageRequestHeader, PullMessageResponseHea
 use raptormq_protocol::heartbeat::EXPRESSION_TAG;
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::names::{TOOLS_GROUP, is_logical_broker};
-use raptormq_protocol::unstable::inner_batch;
-use raptormq_protocol::unstable::pull_flag;
+use raptormq_protocol::{inner_batch, pull_flag};
 use raptormq_remoting::Request;
 
 use crate::tool::resend::queue::RemoteQueue;

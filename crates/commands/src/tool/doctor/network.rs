@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use raptormq_client::{Admin, Client, ClientBuilder, ClientTls};
 use raptormq_config::{BrokerRole, BrokerSettings, host_port};
+use raptormq_protocol::broker_status::BrokerStatus;
 use raptormq_protocol::command::Version;
 use raptormq_protocol::route::ClusterInfo;
-use raptormq_protocol::unstable::BrokerStatus;
-use raptormq_protocol::unstable::standby::STANDBY_ID_MIN;
+use raptormq_protocol::standby::STANDBY_ID_MIN;
 
 use super::host::{CLOCK_SKEW_MAX, SET_CLOCK};
 use super::report::{Finding, Report};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use raptormq_client::{Admin, HealthCheck};
 use raptormq_config::{BrokerSettings, Properties};
-use raptormq_protocol::unstable::BrokerStatus;
+use raptormq_protocol::broker_status::BrokerStatus;
 
 use super::network::{self, bound_ip};
 use super::report::{Finding, Report};

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use raptormq_client::{Admin, unstable};
 use raptormq_config::host_port;
+use raptormq_protocol::broker_status::BrokerMode;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::standby::{StandbyState, StandbyStatus};
-use raptormq_protocol::unstable::{BrokerMode, MASTER_ID};
+use raptormq_protocol::route::MASTER_ID;
+use raptormq_protocol::standby::{StandbyState, StandbyStatus};
 use raptormq_remoting::{Request, Response};
 
 use super::until;

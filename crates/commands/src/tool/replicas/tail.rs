@@ -15,7 +15,7 @@ use raptormq_protocol::message::{MessageExt, sys_flag};
 use raptormq_protocol::names::{self, SCHEDULE_TOPIC, TIMER_TOPIC};
 use raptormq_remoting::Request;
 use raptormq_store::disk::real::RealDisk;
-use raptormq_store::unstable::read_saved_tail;
+use raptormq_store::read_saved_tail;
 
 use crate::tool::resend::CONTENT_FLAGS;
 use crate::tool::resend::properties::is_of_storage;

@@ -1,7 +1,7 @@
 //! The parts of the console's responses that several commands read. `docs/reference/console-api.md` describes them.
 
 use anyhow::bail;
-use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::route::MASTER_ID;
 use serde::Deserialize;
 
 #[derive(Deserialize)]

@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use indicatif::ProgressBar;
 use raptormq_client::Client;
 use raptormq_client::unstable::roster::{self, GroupState, Roster, Topics};
-use raptormq_console::unstable::Api;
-use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_console::Api;
+use raptormq_protocol::route::MASTER_ID;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

@@ -9,8 +9,8 @@ use raptormq_client::unstable::roster;
 use raptormq_client::{Admin, unstable};
 use raptormq_protocol::body::TopicConfigAndMappingSerializeWrapper as Topics;
 use raptormq_protocol::code::RequestCode;
-use raptormq_protocol::unstable::MASTER_ID;
-use raptormq_protocol::unstable::retirement::{Findings, REMAINING_FIELD, Remaining};
+use raptormq_protocol::retirement::{Findings, REMAINING_FIELD, Remaining};
+use raptormq_protocol::route::MASTER_ID;
 use raptormq_remoting::Request;
 
 use super::name_servers::{Groups, Record};

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use raptormq_client::Admin;
-use raptormq_protocol::unstable::BrokerMode;
-use raptormq_protocol::unstable::retirement::Findings;
+use raptormq_protocol::broker_status::BrokerMode;
+use raptormq_protocol::retirement::Findings;
 
 use self::name_servers::Record;
 use self::output::{State, Step, report};

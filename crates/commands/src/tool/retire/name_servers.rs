@@ -7,12 +7,11 @@ use raptormq_client::unstable::roster::{self, Topics};
 use raptormq_client::{Admin, unstable};
 use raptormq_protocol::body::PERM_WRITE;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::retirement::{RETIRED_BROKERS, RETIRING_BROKERS, ROSTER_NAMESPACE, STATIC_TOPICS};
 use raptormq_protocol::route::{
-    AUTHENTICATING_BROKERS, BrokerData, COMPACTED_TOPICS, QueueData, TopicRouteData, parse_queue_counts,
-    queue_counts_text,
+    AUTHENTICATING_BROKERS, BrokerData, COMPACTED_TOPICS, ORDER_TOPIC_CONFIG, QueueData, TopicRouteData,
+    parse_queue_counts, queue_counts_text,
 };
-use raptormq_protocol::unstable::ORDER_TOPIC_CONFIG;
-use raptormq_protocol::unstable::retirement::{RETIRED_BROKERS, RETIRING_BROKERS, ROSTER_NAMESPACE, STATIC_TOPICS};
 use raptormq_protocol::{json, names};
 use raptormq_remoting::Request;
 use raptormq_store::{Clock as _, SystemClock};

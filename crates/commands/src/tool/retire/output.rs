@@ -1,6 +1,6 @@
 //! Prints the steps of a retirement, as sentences or as lines of JSON.
 
-use raptormq_protocol::unstable::retirement::Findings;
+use raptormq_protocol::retirement::Findings;
 use serde::Serialize;
 
 use super::Options;

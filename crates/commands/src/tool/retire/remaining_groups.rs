@@ -9,8 +9,8 @@ use raptormq_client::Admin;
 use raptormq_protocol::attributes::MESSAGE_TYPE;
 use raptormq_protocol::body::{PERM_WRITE, TopicConfig, TopicConfigAndMappingSerializeWrapper as Topics};
 use raptormq_protocol::names;
-use raptormq_protocol::unstable::MASTER_ID;
-use raptormq_protocol::unstable::retirement::Findings;
+use raptormq_protocol::retirement::Findings;
+use raptormq_protocol::route::MASTER_ID;
 
 use super::brokers::{add_segments, master, topics_of};
 use super::name_servers::{self, Groups};

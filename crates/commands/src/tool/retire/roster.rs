@@ -3,7 +3,7 @@
 use anyhow::{bail, ensure};
 use raptormq_client::Admin;
 use raptormq_client::unstable::roster::{self, Group, GroupState, Member, Roster, Topics, age_text};
-use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::route::MASTER_ID;
 use serde_json::{Value, json};
 
 use super::Options;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use raptormq_admin::connect::is_rejected_account;
 use raptormq_client::Admin;
-use raptormq_protocol::unstable::retirement::{Findings, Remaining};
+use raptormq_protocol::retirement::{Findings, Remaining};
 
 use super::name_servers::{self, Groups, Record, Routing};
 use super::output::{State, Step, report};

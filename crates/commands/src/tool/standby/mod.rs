@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
-use raptormq_broker::unstable::switchover::{self, Procedure, Selection, SwitchOptions};
+use raptormq_broker::switchover::{self, Procedure, Selection, SwitchOptions};
 
 use self::operator::Terminal;
 use super::connection::ConnectionOptions;

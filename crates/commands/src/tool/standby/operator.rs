@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
-use raptormq_broker::unstable::switchover::{CallFailure, FailureKind, Operator};
+use raptormq_broker::switchover::{CallFailure, FailureKind, Operator};
 use raptormq_client::{Admin, Error, ErrorKind, unstable};
 use raptormq_remoting::{Request, Response};
 

@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use raptormq_broker::unstable::switchover::BrokerStatus;
-use raptormq_protocol::unstable::standby::StandbyStatus;
+use raptormq_broker::switchover::BrokerStatus;
+use raptormq_protocol::standby::StandbyStatus;
 
 use crate::tool::page::Column::{Left, Right};
 use crate::tool::page::Page;

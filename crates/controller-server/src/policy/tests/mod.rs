@@ -5,8 +5,7 @@ mod eligible;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use raptormq_controller::unstable::Missing;
-use raptormq_controller::{Coverage, Mastership, ReplicaReport, Space};
+use raptormq_controller::{Coverage, Mastership, Missing, ReplicaReport, Space};
 use raptormq_protocol::body::{BrokerGroupStatus, ReplicaStatus, SyncStateSet};
 use tokio::time::Instant;
 

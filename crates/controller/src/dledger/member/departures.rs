@@ -26,12 +26,14 @@ pub(crate) struct Admissions {
     barred: BTreeSet<(Epoch, MemberId)>,
 }
 
-/// Waits until the master of `epoch` may send its log to a slave.
-pub async fn admit(master: &Member, epoch: Epoch, slave: MemberId) -> Admission {
-    master.0.view.change(|view| *view.admissions.counts.entry(slave).or_default() += 1);
-    let admission = Admission { master: master.clone(), slave };
-    master.0.view.until(|view| !view.admissions.barred.contains(&(epoch, slave))).await;
-    admission
+impl Member {
+    /// Waits until the master of `epoch` may send its log to a slave.
+    pub async fn admit(&self, epoch: Epoch, slave: MemberId) -> Admission {
+        self.0.view.change(|view| *view.admissions.counts.entry(slave).or_default() += 1);
+        let admission = Admission { master: self.clone(), slave };
+        self.0.view.until(|view| !view.admissions.barred.contains(&(epoch, slave))).await;
+        admission
+    }
 }
 
 impl Drop for Admission {

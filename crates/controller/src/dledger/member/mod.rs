@@ -157,7 +157,6 @@ impl Member {
     }
 
     /// Reports whether the last registration has failed at every name server, so that clients cannot find this broker.
-    #[doc(hidden)]
     pub fn set_unlisted(&self, is_unlisted: bool) {
         self.0.change(|view| view.me.is_unlisted = is_unlisted);
     }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raptormq_config::NamesrvConfig;
 use raptormq_protocol::body::PERM_WRITE;
+use raptormq_protocol::roster::{Forgotten, Group, Member, PEER_IDENTITY, Roster};
 use raptormq_protocol::route::QueueData;
-use raptormq_protocol::unstable::roster::{Forgotten, Group, Member, PEER_IDENTITY, Roster};
 
 use super::by_topic::ByTopic;
 use super::{Departure, MASTER_ID, Registration, Routes};

@@ -1,4 +1,4 @@
-use raptormq_protocol::unstable::roster::{ALARM_MS, GroupState, REGISTRATION_GRACE_MS};
+use raptormq_protocol::roster::{ALARM_MS, GroupState, REGISTRATION_GRACE_MS};
 
 use super::*;
 use crate::routes::BrokerKey;

@@ -1,8 +1,8 @@
 //! A gRPC simple consumer. Its group is ordered on a FIFO topic, and it is a lite consumer on a lite topic.
 
-use raptormq_grpc::unstable as pb;
-use raptormq_grpc::unstable::offset_option::{OffsetType, Policy};
-use raptormq_grpc::unstable::receive_message_response::Content;
+use raptormq_grpc as pb;
+use raptormq_grpc::offset_option::{OffsetType, Policy};
+use raptormq_grpc::receive_message_response::Content;
 
 use super::consumer::{Delivery, INVISIBLE_MS, RETRY_DELAY_MS};
 use super::topic::{LETTERS, lite_topic};

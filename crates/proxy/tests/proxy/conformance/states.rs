@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use raptormq_client::state::{GroupDelivery, MessageSearch};
 use raptormq_client::{Admin, Client, MessageExt, MessageQueue};
-use raptormq_grpc::unstable::{ClientType, Settings};
+use raptormq_grpc::{ClientType, Settings};
 use raptormq_protocol::body::LockBatchRequestBody;
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::heartbeat::{ConsumerData, HeartbeatData, MessageModel};

@@ -1,7 +1,7 @@
 //! The calls of a client that uses both proxies, with and without inner credentials.
 
-use raptormq_grpc::unstable::LiteSubscriptionAction::{CompleteAdd, PartialAdd};
-use raptormq_grpc::unstable::telemetry_command::Command;
+use raptormq_grpc::LiteSubscriptionAction::{CompleteAdd, PartialAdd};
+use raptormq_grpc::telemetry_command::Command;
 use raptormq_protocol::body::ConsumerConnection;
 use raptormq_protocol::hash::{java_hash, jump_hash};
 use raptormq_protocol::json;

@@ -1,7 +1,7 @@
 //! Large messages and the budgets of a small memory limit.
 
 use futures_util::future::join_all;
-use raptormq_protocol::unstable::pop_space;
+use raptormq_protocol::pop_space;
 use raptormq_testkit::raw::Outcome;
 use raptormq_testkit::{Raw, until};
 

@@ -3,7 +3,7 @@
 use raptormq_protocol::body::ConsumerConnection;
 use raptormq_protocol::code::{RequestCode as Code, ResponseCode};
 use raptormq_protocol::json;
-use raptormq_protocol::unstable::tables::FLAG_ACCEPTS_PARTS;
+use raptormq_protocol::tables::FLAG_ACCEPTS_PARTS;
 use raptormq_remoting::{Request, Response};
 use raptormq_testkit::raw::{self, Outcome, Raw};
 use raptormq_testkit::{Cluster, Peer};

@@ -77,7 +77,6 @@ impl Store {
     }
 
     /// Like [`Store::continue_lmqs`], with one end for every LMQ, including those that do not exist yet.
-    #[doc(hidden)]
     pub fn continue_all_lmqs(&self, end: i64) -> io::Result<()> {
         self.continue_lmqs(vec![(ALL, end)])
     }

@@ -174,7 +174,6 @@ impl Clean {
 
 impl Store {
     /// The log offset from which waiting timer messages need the log; `i64::MAX` without any.
-    #[doc(hidden)]
     pub fn retained_from(&self) -> i64 {
         self.shared.clean.retained_from.load(Ordering::Acquire)
     }

@@ -31,7 +31,6 @@ const GROWTH_BYTES: f64 = 160.0;
 
 /// What a pending message waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PendingKind {
     /// Its delay level. The retries of consumers that pull are among these.
     Delayed,
@@ -54,7 +53,6 @@ pub struct PendingCounts([u64; KIND_NAMES.len()]);
 
 /// Retention's question: which messages are pending in the oldest log file?
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Inquiry {
     /// The log offset at which the file ends.
     pub file_end: i64,
@@ -64,7 +62,6 @@ pub struct Inquiry {
 
 /// What pending messages have cost since the store was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PendingStatistics {
     /// Those that were deleted with their file.
     pub deleted: PendingCounts,

@@ -7,27 +7,31 @@ use super::Clean;
 use crate::startup::preflight::Preflight;
 use crate::store::Store;
 
-/// Makes retention delete nothing until [`keep_tables_from`] allows it.
-pub fn keep_tables(store: &Preflight<'_>) {
-    store.shared.clean.tables_from.store(0, Ordering::Release);
-}
-
-/// Makes retention keep the log from this offset on. With `i64::MAX`, it keeps only the last file.
-pub fn keep_tables_from(store: &Store, log_offset: i64) {
-    let clean = &store.shared.clean;
-    if clean.tables_from.swap(log_offset, Ordering::AcqRel) != log_offset {
-        clean.is_blocked_by_tables.store(false, Ordering::Release);
+impl Preflight<'_> {
+    /// Makes retention delete nothing until [`keep_tables_from`] allows it.
+    pub fn keep_tables(&self) {
+        self.shared.clean.tables_from.store(0, Ordering::Release);
     }
 }
 
-/// Whether the disk is short of space, and retention keeps the oldest file only for the tables.
-pub fn is_retention_blocked_by_tables(store: &Store) -> bool {
-    store.shared.clean.is_blocked_by_tables.load(Ordering::Acquire)
-}
+impl Store {
+    /// Makes retention keep the log from this offset on. With `i64::MAX`, it keeps only the last file.
+    pub fn keep_tables_from(&self, log_offset: i64) {
+        let clean = &self.shared.clean;
+        if clean.tables_from.swap(log_offset, Ordering::AcqRel) != log_offset {
+            clean.is_blocked_by_tables.store(false, Ordering::Release);
+        }
+    }
 
-/// The offset that [`keep_tables_from`] has set.
-pub fn tables_from(store: &Store) -> i64 {
-    store.shared.clean.tables_from.load(Ordering::Acquire)
+    /// Whether the disk is short of space, and retention keeps the oldest file only for the tables.
+    pub fn is_retention_blocked_by_tables(&self) -> bool {
+        self.shared.clean.is_blocked_by_tables.load(Ordering::Acquire)
+    }
+
+    /// The offset that [`keep_tables_from`] has set.
+    pub fn tables_from(&self) -> i64 {
+        self.shared.clean.tables_from.load(Ordering::Acquire)
+    }
 }
 
 impl Clean {

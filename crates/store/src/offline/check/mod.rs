@@ -111,13 +111,13 @@ impl Offline {
         check.config();
         Ok(check.summary)
     }
-}
 
-/// Like [`Offline::check`], but records without index entries are no violation. Also returns whether there are any.
-pub fn check_allowing_index_gaps(store: &Offline, report: &mut dyn FnMut(&Finding)) -> io::Result<(Summary, bool)> {
-    let mut has_gap = false;
-    let summary = store.check_with(report, Some(&mut has_gap))?;
-    Ok((summary, has_gap))
+    /// Like [`Offline::check`], but records without index entries are no violation. Also returns whether there are any.
+    pub fn check_allowing_index_gaps(&self, report: &mut dyn FnMut(&Finding)) -> io::Result<(Summary, bool)> {
+        let mut has_gap = false;
+        let summary = self.check_with(report, Some(&mut has_gap))?;
+        Ok((summary, has_gap))
+    }
 }
 
 /// The records of one queue seen in the log.

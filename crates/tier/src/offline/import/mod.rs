@@ -56,7 +56,6 @@ pub struct Import<'a> {
 
 /// The size of an import.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Totals {
     /// The number of records.
     pub record_count: u64,

@@ -16,8 +16,7 @@ use std::sync::Arc;
 
 use raptormq_protocol::names::SELF_TEST_TOPIC;
 use raptormq_store::clock::ManualClock;
-use raptormq_store::unstable::Snapshot;
-use raptormq_store::{NewMessage, PutStatus, Store, StoreOptions};
+use raptormq_store::{NewMessage, PutStatus, Snapshot, Store, StoreOptions};
 
 pub use self::directory::UNFINISHED_FILE;
 use self::tables::{Queues, Tables};
@@ -32,7 +31,6 @@ const NAMES_MAX: usize = 20;
 
 /// What a restored store has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Restored {
     /// Every message that was confirmed before this time is there, unless it has expired; 0 if that is unknown.
     pub complete_ms: i64,

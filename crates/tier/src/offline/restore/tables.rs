@@ -10,9 +10,7 @@ use raptormq_protocol::attributes::{
 use raptormq_protocol::body::{
     ConsumerOffsetSerializeWrapper, SubscriptionGroupWrapper, TopicConfig, TopicConfigSerializeWrapper,
 };
-use raptormq_protocol::unstable::HOUR_MS;
-use raptormq_protocol::unstable::RESTORE_GAP;
-use raptormq_protocol::{json, names};
+use raptormq_protocol::{HOUR_MS, RESTORE_GAP, json, names};
 use raptormq_store::QueueType;
 use raptormq_store::disk::Disk;
 use serde::de::DeserializeOwned;

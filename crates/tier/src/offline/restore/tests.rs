@@ -2,8 +2,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use raptormq_protocol::body::{ConsumerOffsetSerializeWrapper, TopicConfigSerializeWrapper};
-use raptormq_protocol::json;
-use raptormq_protocol::unstable::RESTORE_GAP as GAP;
+use raptormq_protocol::{RESTORE_GAP as GAP, json};
 use raptormq_store::QueueType;
 use raptormq_store::disk::Disk;
 use raptormq_store::disk::memory::{MemoryDisk, Plan};

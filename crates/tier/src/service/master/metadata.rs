@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raptormq_protocol::names;
 use raptormq_store::Store;
-use raptormq_store::unstable::queues_of_topics;
 
 use super::request::Request;
 use super::task::Outcome;
@@ -171,7 +170,7 @@ impl MetadataUpload {
 /// The offset of the last retry or dead letter in the local log.
 fn last_retry(store: &Store) -> Result<Option<i64>> {
     let mut last = None;
-    for queue in &queues_of_topics(store, &names::is_group_topic) {
+    for queue in &store.queues_of_topics(&names::is_group_topic) {
         let unreadable = |error| Error::new(ErrorKind::Local, format!("cannot read queue {queue:?}: {error}"));
         last = last.max(store.last_log_offset_of(queue).map_err(unreadable)?);
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use raptormq_protocol::unstable::HOUR_MS;
+use raptormq_protocol::HOUR_MS;
 use smol_str::SmolStr;
 
 use crate::catalog::{Catalog, DEFAULT_SCOPE, FOREVER_MS, QueueState};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use raptormq_client::Admin;
 use raptormq_config::host_port;
-use raptormq_protocol::unstable::BrokerStatus;
+use raptormq_protocol::broker_status::BrokerStatus;
 
 use crate::argv::Invocation;
 use crate::tool::doctor::report::{Finding, Report};

@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use raptormq_client::unstable::plan;
-use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::route::MASTER_ID;
 use serde_json::json;
 
 use super::GroupName;

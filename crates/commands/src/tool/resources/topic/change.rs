@@ -7,10 +7,10 @@ use anyhow::{bail, ensure};
 use raptormq_client::unstable::coverage::Coverage;
 use raptormq_client::unstable::plan::{Cause, Loss};
 use raptormq_client::{Admin, ErrorKind};
-use raptormq_console::unstable::TopicStep;
+use raptormq_console::TopicStep;
 use raptormq_protocol::attributes::{CLEANUP_POLICY, COMPACTION, RESERVE_TIME};
 use raptormq_protocol::body::TopicConfig;
-use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_protocol::route::MASTER_ID;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

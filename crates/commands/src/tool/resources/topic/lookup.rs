@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_console::unstable::NotFound;
-use raptormq_protocol::unstable::MASTER_ID;
+use raptormq_console::NotFound;
+use raptormq_protocol::route::MASTER_ID;
 use serde::Deserialize;
 use serde_json::json;
 

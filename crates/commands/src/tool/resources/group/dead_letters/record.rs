@@ -4,7 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail};
-use raptormq_console::unstable::Api;
+use raptormq_console::Api;
 
 use crate::tool::resources::session::Session;
 

@@ -1,20 +1,13 @@
-//! For RaptorMQ's own crates. Any release may change this module.
+//! Signs the parts of the log that are sent outside a replication stream.
 
-use std::net::SocketAddr;
-
-pub use raptormq_controller::unstable::Missing;
 use ring::hmac;
 
-use crate::Slaves;
-pub use crate::epoch::role_watch::while_in_role;
-pub use crate::missing::missing_in;
 use crate::secret::Secret;
-pub use crate::standby::{SourceKind, StandbyLink};
 
 /// The length of the signature that [`sign`] returns.
 pub const SIGNATURE_BYTES: usize = 32;
 
-/// Signs a part of the log that is sent outside a replication stream. Without a secret, the signature is all zeros.
+/// Signs a part of the log. Without a secret, the signature is all zeros.
 pub fn sign(secret: &str, broker_name: &str, bytes: &[u8]) -> Vec<u8> {
     let Some(Secret(key)) = Secret::new(secret) else { return vec![0; SIGNATURE_BYTES] };
     hmac::sign(&key, &signed_content(broker_name, bytes)).as_ref().to_vec()
@@ -29,14 +22,4 @@ pub fn verify(secret: &str, broker_name: &str, bytes: &[u8], signature: &[u8]) -
 /// The prefix differs from the handshake's prefixes, so that these signatures are not valid in a handshake.
 fn signed_content(broker_name: &str, bytes: &[u8]) -> Vec<u8> {
     [b"log ", broker_name.as_bytes(), b"\0", bytes].concat()
-}
-
-/// In controller mode: the remote address of a connected slave that does not support batch queues.
-pub fn slave_without_batch_queues(slaves: &Slaves) -> Option<SocketAddr> {
-    slaves.without_batch_queues()
-}
-
-/// Forgets what slaves have acknowledged, after the log was truncated.
-pub fn forget_acknowledgements(slaves: &Slaves) {
-    slaves.reset();
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-use super::releases;
 use crate::command::Version;
+use crate::features;
 use crate::release;
 
 /// The fields of the response to GET_BROKER_RUNTIME_INFO on which brokers and tools base decisions.
@@ -69,7 +69,7 @@ impl BrokerStatus {
 
         BrokerStatus {
             raptormq_version: field(table, release::VERSION_KEY),
-            rocketmq_version: table.get("brokerVersionDesc").and_then(|name| releases::parse(name)),
+            rocketmq_version: table.get("brokerVersionDesc").and_then(|name| features::parse(name)),
             boot_time_ms: field(table, "bootTimestamp"),
             uptime_ms: table.get("runtime").and_then(|text| parse_uptime_ms(text)),
             log_start: field(table, "commitLogMinOffset"),

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{HOUR_MS, MASTER_ID};
+use crate::HOUR_MS;
+use crate::route::MASTER_ID;
 
 /// The field of GET_BROKER_CLUSTER_INFO that asks for a [`Roster`]. A response that contains one has the field too.
 pub const ROSTER_FIELD: &str = "roster";

@@ -3,8 +3,8 @@
 //! A push consumer reports its subscriptions in heartbeats, every 30 s. A broker that has had no heartbeat yet rejects
 //! the consumer's pulls, unless each pull carries its subscription.
 
-use super::pull_flag;
 use crate::heartbeat::SubscriptionData;
+use crate::pull_flag;
 
 /// The bit of a pull's `sysFlag` which says that a proxy has attached the subscription. The broker then rejects the
 /// pull if the topic is forbidden to the group, as it would without the subscription. RocketMQ, and RaptorMQ up to

@@ -1,11 +1,8 @@
-//! What RaptorMQ's servers and tools share to report a change of settings. Any release may change this module.
+//! Compares settings and reports their changes, for servers and tools.
 
-pub use crate::auth::AUTHORIZATION_WITH_EXEMPTIONS;
 use crate::file::join_notices;
 use crate::key::AnyFamily;
-pub use crate::limits::Limit;
 use crate::limits::dependent::FORCED_DELETION;
-pub use crate::limits::dependent::{DLEDGER_HEARTBEAT_MS, DLEDGER_HOUSEKEEPING_MS};
 use crate::{
     BrokerRole, BrokerSettings, ControllerConfig, Entry, Environment, Key, NamesrvConfig, Properties, StoreConfig,
     unset,
@@ -21,50 +18,53 @@ const SLAVE_RATIO_LESS: u32 = 10;
 /// The longest time for which a proxy in local mode caches topics and groups. Querying its own broker costs almost nothing.
 pub const LOCAL_REFRESH_SECONDS_MAX: u64 = 1;
 
-/// Records that `option` takes precedence over the file's value of `key`.
-pub fn mark_overridden(settings: &mut BrokerSettings, key: &str, option: &str) {
-    settings.overrides.insert(key.to_owned(), option.to_owned());
+impl BrokerSettings {
+    /// Records that `option` takes precedence over the file's value of `key`.
+    pub fn mark_overridden(&mut self, key: &str, option: &str) {
+        self.overrides.insert(key.to_owned(), option.to_owned());
+    }
+
+    /// A notice about the `changes` that an option will undo at the next start.
+    pub fn override_notice(&self, changes: &Properties) -> Option<String> {
+        let undone = self.overrides.iter().filter(|(key, _)| changes.get(key).is_some());
+        join_notices(
+            undone.map(|(key, option)| format!("{option} overrides {key} at the next start, so change it too")),
+        )
+    }
 }
 
-/// A notice about the `changes` that an option will undo at the next start.
-pub fn override_notice(settings: &BrokerSettings, changes: &Properties) -> Option<String> {
-    let undone = settings.overrides.iter().filter(|(key, _)| changes.get(key).is_some());
-    join_notices(undone.map(|(key, option)| format!("{option} overrides {key} at the next start, so change it too")))
-}
-
-/// Replaces each value that is beyond its limit. [`BrokerSettings::settle`] includes this step.
-pub fn apply_limits(settings: &mut BrokerSettings) {
-    settings.apply_limits();
-}
-
-/// A warning for each configured value that [`BrokerSettings::settle`] has replaced.
-pub fn adjustment_warnings(settings: &BrokerSettings) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for adjustment in &settings.adjustments.0 {
-        if let Some(origin) = settings.origin(adjustment.key) {
-            warnings.push(format!("{origin}: {adjustment}"));
-        } else if adjustment.key == FORCED_DELETION {
-            warnings.push(format!("the default {adjustment}"));
+impl BrokerSettings {
+    /// A warning for each configured value that [`BrokerSettings::settle`] has replaced.
+    pub fn adjustment_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for adjustment in &self.adjustments.0 {
+            if let Some(origin) = self.origin(adjustment.key) {
+                warnings.push(format!("{origin}: {adjustment}"));
+            } else if adjustment.key == FORCED_DELETION {
+                warnings.push(format!("the default {adjustment}"));
+            }
         }
-    }
 
-    // The settings keep the written value of this key, because the broker's role can change.
-    let key = "accessMessageInMemoryMaxRatio";
-    let written = settings.store.access_message_in_memory_max_ratio;
-    let effective = in_memory_ratio(&settings.store);
-    if effective != written
-        && let Some(origin) = settings.origin(key)
-    {
-        warnings.push(format!("{origin}: {key}={written} is read as {effective} at a slave, as in RocketMQ"));
+        // The settings keep the written value of this key, because the broker's role can change.
+        let key = "accessMessageInMemoryMaxRatio";
+        let written = self.store.access_message_in_memory_max_ratio;
+        let effective = self.store.in_memory_ratio();
+        if effective != written
+            && let Some(origin) = self.origin(key)
+        {
+            warnings.push(format!("{origin}: {key}={written} is read as {effective} at a slave, as in RocketMQ"));
+        }
+        warnings
     }
-    warnings
 }
 
-/// The percentage of the machine's memory that is assumed to cache the newest messages.
-pub fn in_memory_ratio(store: &StoreConfig) -> u32 {
-    match store.broker_role {
-        BrokerRole::Slave => store.access_message_in_memory_max_ratio.saturating_sub(SLAVE_RATIO_LESS),
-        BrokerRole::AsyncMaster | BrokerRole::SyncMaster => store.access_message_in_memory_max_ratio,
+impl StoreConfig {
+    /// The percentage of the machine's memory that is assumed to cache the newest messages.
+    pub fn in_memory_ratio(&self) -> u32 {
+        match self.broker_role {
+            BrokerRole::Slave => self.access_message_in_memory_max_ratio.saturating_sub(SLAVE_RATIO_LESS),
+            BrokerRole::AsyncMaster | BrokerRole::SyncMaster => self.access_message_in_memory_max_ratio,
+        }
     }
 }
 
