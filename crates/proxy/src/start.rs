@@ -337,7 +337,7 @@ fn brokers_options(settings: &ProxySettings) -> Result<BrokersOptions, StartErro
             outbox_bytes_max: Memory::total_bytes(settings),
             ..ClientOptions::from(&settings.client)
         },
-        read_bytes_max: settings.server.unfinished_bytes_max,
+        read_bytes_max: settings.server.unfinished_bytes_max / 4,
         credentials: Credentials::inner(&settings.auth)
             .map_err(|reason| StartError::setting("innerClientAuthenticationCredentials", reason))?,
         routes: cache(

@@ -81,7 +81,7 @@ pub(crate) struct BrokersOptions {
     /// For connections over sockets.
     pub(crate) client: ClientOptions,
     /// The memory for the large responses that the [clients' own connections](Brokers::with_own_connections) are
-    /// reading.
+    /// reading from one broker.
     pub(crate) read_bytes_max: u64,
     /// Used to sign requests that are sent over sockets.
     pub(crate) credentials: Option<Credentials>,

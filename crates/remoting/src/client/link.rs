@@ -23,14 +23,14 @@ use crate::{Connection, Output};
 
 /// Maximum number of reads before yielding to other tasks.
 const READS_MAX: usize = 16;
-/// [One of many clients](super::share_read_budget) yields after a longer read, because all of them may read before
+/// [One of many clients](super::Client::share_read_budget) yields after a longer read, because all of them may read before
 /// any response is handled.
 const FRUGAL_READ_BYTES: usize = 16 << 10;
 
 /// Drives one connection until it closes.
 pub(super) async fn drive(connection: Connection, socket: Socket, address: Box<str>, pool: Arc<Pool>) {
     let idle = pool.options.idle_timeout.min(TIMEOUT_MAX);
-    let reservation = pool.read_budget.get().cloned().map(Reservation::new);
+    let reservation = pool.read_budget.get().map(|budget| budget.reservation(&address));
     // `Link::drop` cleans up in every case, including runtime shutdown.
     let mut link = Link {
         output: connection.new_output(),
@@ -58,7 +58,7 @@ struct Link {
     connection: Connection,
     socket: Socket,
     input: ReadBuffer,
-    /// Only for [one of many clients](super::share_read_budget).
+    /// Only for [one of many clients](super::Client::share_read_budget).
     reservation: Option<Reservation>,
     output: Output,
     address: Box<str>,

@@ -32,7 +32,7 @@ pub(super) struct Pool {
     pub(super) server: Option<InProcess>,
     /// See [`Client::coalescing_writes`](super::Client::coalescing_writes).
     pub(super) coalesces_writes: AtomicBool,
-    /// See [`share_read_budget`](super::share_read_budget).
+    /// See [`Client::share_read_budget`](super::Client::share_read_budget).
     pub(super) read_budget: OnceLock<ReadBudget>,
     /// See [`Client::receiving_up_to`](super::Client::receiving_up_to). Zero unless that was called.
     pub(super) received_bytes_max: AtomicUsize,
