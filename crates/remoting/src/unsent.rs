@@ -37,7 +37,7 @@ pub(crate) struct Unsent {
 
 /// A body that counts by itself. No slice of it is unique, so an output does not count it again.
 struct Charged {
-    body: Vec<u8>,
+    body: Arc<Vec<u8>>,
     _unsent: Unsent,
 }
 
@@ -60,6 +60,10 @@ impl UnsentBudget {
         self.bytes.load(Relaxed) > self.bytes_max
     }
 
+    pub(crate) fn has_space_for(&self, bytes: usize) -> bool {
+        self.bytes.load(Relaxed).saturating_add(bytes) <= self.bytes_max
+    }
+
     /// Lowers a limit on the output of one connection while memory is scarce.
     #[inline]
     pub(crate) fn limit(&self, usual_bytes: usize) -> usize {
@@ -73,7 +77,7 @@ impl Unsent {
     }
 
     /// Charges `body` for as long as any slice of the result is alive.
-    pub(crate) fn charge(budget: Arc<UnsentBudget>, body: Vec<u8>) -> Bytes {
+    pub(crate) fn charge(budget: Arc<UnsentBudget>, body: Arc<Vec<u8>>) -> Bytes {
         let mut unsent = Unsent::new(budget);
         unsent.set(body.len());
         Bytes::from_owner(Charged { body, _unsent: unsent })

@@ -1,5 +1,6 @@
 //! Calls and large responses that wait in FIFO order for capacity on a connection.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -66,12 +67,20 @@ impl Connection {
         matches!(&self.peer.notifier, Notifier::Mailbox(mailbox) if mailbox.unsent.is_scarce())
     }
 
+    /// Whether this many more unsent bytes stay within the limit above which the server closes connections.
+    pub fn has_memory_for(&self, bytes: usize) -> bool {
+        match &self.peer.notifier {
+            Notifier::Mailbox(mailbox) => mailbox.unsent.has_space_for(bytes),
+            Notifier::Task(_) => true,
+        }
+    }
+
     /// Makes the body of a server's request count as unsent from now until it is dropped. The owner of the connection
     /// would count it only later, when the caller may have built many more.
-    pub fn charged_body(&self, body: Vec<u8>) -> Bytes {
+    pub fn charged_body(&self, body: Arc<Vec<u8>>) -> Bytes {
         match &self.peer.notifier {
             Notifier::Mailbox(mailbox) => Unsent::charge(mailbox.unsent.clone(), body),
-            Notifier::Task(_) => body.into(),
+            Notifier::Task(_) => Arc::unwrap_or_clone(body).into(),
         }
     }
 

@@ -120,7 +120,8 @@ async fn the_body_of_a_request_to_a_peer_counts_from_its_creation_until_it_is_re
     let (server, seen) = small_server();
     let mut peer = Raw::served(&server).await;
     let connection = seen.connections.lock()[0].clone();
-    let bodies = [(); 2].map(|()| connection.charged_body(vec![7; LARGE_BYTES]));
+    let bodies = [(); 2].map(|()| connection.charged_body(Arc::new(vec![7; LARGE_BYTES])));
+    assert!(connection.has_memory_for(2 * LARGE_BYTES) && !connection.has_memory_for(3 * LARGE_BYTES));
     assert!(connection.is_memory_scarce());
 
     for body in bodies {

@@ -4,18 +4,13 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::CheckTransactionStateRequestHeader;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::{self, Placement, RecordParts, RecordView};
-use raptormq_remoting::{Connection, Request};
+use raptormq_remoting::Request;
 
 use crate::core::Core;
 use crate::metadata::names;
 
-/// The check for the newest copy of a half message; `None` if that has no valid destination.
-pub(super) fn check_request(
-    core: &Core,
-    producer: &Connection,
-    record: &[u8],
-    store_timestamp_ms: i64,
-) -> Option<Request> {
+/// The check for the newest copy of a half message, and its body; `None` if that has no valid destination.
+pub(super) fn check_request(core: &Core, record: &[u8], store_timestamp_ms: i64) -> Option<(Request, Vec<u8>)> {
     let half = RecordView::parse(record).ok()?;
     let text = half.properties();
     let body = check_body(&half, Properties(&text), store_timestamp_ms)?;
@@ -29,7 +24,7 @@ pub(super) fn check_request(
         offset_msg_id: Some(&core.message_id(half.log_offset)),
         broker_name: Some(&core.settings().broker.broker_name),
     };
-    Some(Request::new(RequestCode::CHECK_TRANSACTION_STATE).header(&header).body(producer.charged_body(body)))
+    Some((Request::new(RequestCode::CHECK_TRANSACTION_STATE).header(&header), body))
 }
 
 /// The body of a check: the message as its producer sent it, with the offsets of its newest copy.

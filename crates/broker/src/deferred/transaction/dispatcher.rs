@@ -15,7 +15,7 @@ use raptormq_config::backoff::Backoff;
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_remoting::{CallError, ResponseFuture};
+use raptormq_remoting::{CallError, Connection, ResponseFuture};
 use raptormq_store::{PutResult, Store};
 
 use super::TransactionTerm;
@@ -33,7 +33,7 @@ const POLL_MS: i64 = 20;
 /// The unconfirmed checks on one connection. Responses to sends wait behind them, and tools need calls too.
 const WINDOW_COUNT: usize = 32;
 const WINDOW_BYTES: usize = 1 << 20;
-/// A check is a copy of its message. A larger one waits while the peers have too much to read.
+/// A check is a copy of its message. A larger one [may have to wait](Backlog::has_memory_for).
 const SMALL_BYTES_MAX: usize = 16 << 10;
 /// A check that a proxy has not confirmed within this time is sent again.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -100,6 +100,8 @@ struct Backlog {
     /// The pauses since a check was last sent.
     pause_count: u32,
     paused_until: Instant,
+    /// The body of the last large check, until its producer has read it.
+    last_large_body: Weak<Vec<u8>>,
 }
 
 struct InFlight {
@@ -242,7 +244,7 @@ impl Dispatcher {
         }
         let backlog = self.backlogs.get_mut(&check.audience)?;
         let producer = backlog.next_producer(deferred, &self.windows)?;
-        if check.record_bytes > SMALL_BYTES_MAX && producer.connection.is_memory_scarce() {
+        if !backlog.has_memory_for(check.record_bytes, &producer.connection) {
             return None;
         }
 
@@ -250,13 +252,19 @@ impl Dispatcher {
         let record = deferred.core.store.local_record(check.log_offset).inspect_err(|error| {
             tracing::error!(offset, %error, "cannot read a half message; the next round will retry");
         });
-        let request = check_request(&deferred.core, &producer.connection, &record.ok()?, check.store_timestamp_ms);
-        let Some(request) = request else {
+        let Some((request, body)) = check_request(&deferred.core, &record.ok()?, check.store_timestamp_ms) else {
             tracing::error!(offset, "half message has no valid destination; skipping the transaction check");
             self.remove(offset);
             return Some(());
         };
-        let bytes = request.body.len();
+
+        let bytes = body.len();
+        let body = Arc::new(body);
+        if check.record_bytes > SMALL_BYTES_MAX {
+            backlog.last_large_body = Arc::downgrade(&body);
+        }
+        let request = request.body(producer.connection.charged_body(body));
+
         let begun = match producer.confirms_checks() {
             true => producer.connection.begin_call(&request.field("clientId", &producer.client_id)).map(Some),
             false => producer.connection.oneway(&request).map(|()| None),
@@ -369,7 +377,18 @@ impl Backlog {
             counts_unsent: false,
             pause_count: 0,
             paused_until: now,
+            last_large_body: Weak::new(),
         }
+    }
+
+    /// While memory is scarce, an audience gets its large checks one at a time. So hung producers delay only their own.
+    fn has_memory_for(&self, record_bytes: usize, connection: &Connection) -> bool {
+        if record_bytes <= SMALL_BYTES_MAX || !connection.is_memory_scarce() {
+            return true;
+        }
+
+        let has_unread = self.last_large_body.strong_count() > 0;
+        !has_unread && connection.has_memory_for(record_bytes)
     }
 
     /// The next producer, round-robin, whose connection has capacity for a check.

@@ -6,6 +6,7 @@ use raptormq_protocol::heartbeat::{HeartbeatData, ProducerData};
 use raptormq_remoting::{Client, ClientOptions, Connection, Inbound, Output};
 use raptormq_store::disk::Usage;
 use raptormq_testkit::peer::heartbeat_request;
+use raptormq_testkit::raw::{Outcome, Raw, frame};
 
 use super::*;
 
@@ -107,4 +108,35 @@ async fn unsent_checks_count_only_when_their_copies_take_a_tenth_of_the_free_spa
     checks.disk.set_usage("/".as_ref(), Usage { total_bytes: FREE_BYTES, used_bytes: 0, free_bytes: FREE_BYTES });
     assert_eq!(checks.run(3).await, 0);
     assert_eq!(checks.run(2).await, 1);
+}
+
+#[tokio::test]
+async fn unread_large_checks_do_not_delay_those_of_another_group() {
+    const HUNG_COUNT: i64 = 4;
+    let rig = Rig::with(|settings| {
+        settings.broker.transaction_check_interval = 50;
+        settings.broker.transaction_time_out = 3_600_000;
+        // Two unread checks make memory scarce.
+        settings.server.outbox_bytes_max = 1 << 20;
+    });
+    let peer = rig.peer();
+    let mut hung = Vec::new();
+    for number in 0..HUNG_COUNT {
+        let heartbeat = format!(r#"{{"clientID":"{number}","producerDataSet":[{{"groupName":"hung"}}]}}"#);
+        let mut producer = Raw::connect(&rig.addr()).await.unwrap();
+        producer.say(&frame(br#"{"code":34,"flag":0,"opaque":1}"#, heartbeat.as_bytes())).await;
+        assert!(matches!(producer.outcome().await, Outcome::Answered(ResponseCode::SUCCESS, _)));
+        hung.push(producer);
+
+        let mut message = half(&number.to_string());
+        message.properties.retain(|(name, _)| *name != "PGROUP");
+        peer.ok(message.property("PGROUP", "hung").request(&"x".repeat(3 << 20))).await;
+    }
+    peer.ok(Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("transactionTimeOut=0")).await;
+    until("the sockets are full", async || peer.max_offset(HALF, 0).await > 4 * HUNG_COUNT).await;
+
+    let body = "y".repeat(200_000);
+    peer.heartbeat("healthy", &[]).await;
+    peer.ok(half("healthy").request(&body)).await;
+    assert_eq!(bodies(&peer.next_request().await), [body]);
 }
