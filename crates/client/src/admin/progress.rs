@@ -42,10 +42,12 @@ impl Admin {
     #[doc(alias = "examineConsumeStats")]
     pub async fn group_progress(&self, group: &str) -> Result<ConsumeStats> {
         let all: Vec<_> = self.cluster_info().await?.broker_addr_table.into_values().collect();
-        let own = match self.topic_route(&names::retry_topic(group)).await {
-            Err(error) if error.kind() == ErrorKind::TopicNotExist => all.clone(),
-            route => route?.broker_datas,
+        let routed = match self.topic_route(&names::retry_topic(group)).await {
+            Err(error) if error.kind() == ErrorKind::TopicNotExist => None,
+            route => Some(route?.broker_datas),
         };
+        let own = routed.as_ref().unwrap_or(&all);
+
         let mut targets = Vec::new();
         for broker in &all {
             if own.iter().any(|own| own.cluster == broker.cluster) {
@@ -57,7 +59,8 @@ impl Admin {
 
         let coverage = Coverage {
             needs_all_brokers: true,
-            clusters: own.iter().map(|broker| broker.cluster.clone()).collect(),
+            // Without a retry topic, the group may also consume in a cluster that is down.
+            clusters: routed.iter().flatten().map(|broker| broker.cluster.clone()).collect(),
             listed: Some(all.iter().map(|broker| broker.broker_name.clone()).collect()),
             ..Coverage::default()
         };

@@ -97,9 +97,12 @@ async fn a_stopped_group_of_another_cluster_fails_only_the_commands_about_all_cl
     near.ok(Request::new(RequestCode::UPDATE_AND_CREATE_SUBSCRIPTIONGROUP).body(r#"{"groupName":"Own"}"#)).await;
     let commit = Request::new(RequestCode::UPDATE_CONSUMER_OFFSET).field("consumerGroup", "Own");
     near.ok(commit.field("topic", "Near").field("queueId", "0").field("commitOffset", "0")).await;
+    groups.stop_far().await;
+    // Only its retry topic says in which clusters a group consumes.
+    assert_eq!(groups.run("admin consumerProgress -g Own").status, Some(1));
+
     near.create_topic("%RETRY%Own", 1).await;
     groups.wait_for_brokers_of("%RETRY%Own", 1).await;
-    groups.stop_far().await;
     assert_eq!(groups.run("definitions export --cluster DefaultCluster -o own.yaml").status, Some(0));
 
     for (line, status) in [
