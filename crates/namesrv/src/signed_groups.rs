@@ -7,7 +7,7 @@
 //! - a broker whose ordinary signature a running member has verified;
 //! - a member that comes from the same machine as before. It may be RocketMQ or an earlier release, or its password may
 //!   have been changed or removed. Nobody can pose as a member that has signed and is still registered. The address of
-//!   a slave that had passwords may have passed to somebody else, so it counts only while no member can be asked.
+//!   a slave that could sign may have passed to somebody else, so it counts only while no member can be asked.
 //!
 //! A master without inner credentials has no key, and could not prove itself at a new address. Its group is protected
 //! only while a member with passwords is registered.
@@ -260,7 +260,9 @@ fn is_returning_member(routes: &Routes, group: &Group, claim: &Claim<'_>, can_ve
     if routes.connection_of(&member.cluster, claim.address).is_some() {
         return !member.has_key;
     }
-    !member.has_passwords || !can_verify || claim.address == group.master
+    // Without inner credentials, the members have nothing to sign with.
+    let can_sign = member.has_passwords && group.key.is_some();
+    !can_sign || !can_verify || claim.address == group.master
 }
 
 fn with_master(mut group: Group, master: &Claim<'_>) -> Group {

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use raptormq_auth::{Credentials, GroupKey};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
+use raptormq_protocol::route::CHECKS_ACCOUNTS_FIELD;
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::send_header;
 use raptormq_testkit::{Cluster, Peer, free_broker_port};
@@ -191,6 +192,27 @@ async fn the_address_of_a_stopped_slave_admits_nobody_without_a_password() {
     let release = Request::new(RequestCode::DELETE_KV_CONFIG).field("namespace", "AUTHENTICATING_BROKERS");
     let (_, remark) = peer.rejected(release.field("key", cluster.broker_name())).await;
     assert!(remark.contains("stays protected"), "{remark}");
+}
+
+#[tokio::test]
+async fn a_slave_of_a_group_without_inner_credentials_may_return_to_its_address() {
+    let mut cluster = Cluster::builder().start().await.unwrap();
+    cluster.stop_broker().await;
+    let slave_address = format!("127.0.0.1:{}", free_broker_port());
+    let request = |code, address: &str, id| {
+        registration(code, cluster.broker_name(), address, id).field(CHECKS_ACCOUNTS_FIELD, "true")
+    };
+    let join = || request(RequestCode::REGISTER_BROKER, &slave_address, "1");
+
+    let slave = Peer::new(cluster.namesrv_addr());
+    let master = Peer::new(cluster.namesrv_addr());
+    slave.ok(join()).await;
+    master.ok(request(RequestCode::REGISTER_BROKER, cluster.broker_addr(), "0")).await;
+    slave.ok(join()).await;
+
+    slave.ok(request(RequestCode::UNREGISTER_BROKER, &slave_address, "1")).await;
+    slave.ok(join()).await;
+    assert!(master.unread_notices().await.is_empty(), "a real master would have rejected the unsigned request");
 }
 
 #[tokio::test]
