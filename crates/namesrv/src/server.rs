@@ -34,7 +34,7 @@ use crate::name_server::{Clock, NameServer};
 use crate::networks::Endpoints;
 use crate::persister::{self, Persister};
 use crate::routes::{BrokerKey, ConnectionId, MinBrokerIdChanged};
-use crate::signed_groups::announces_passwords;
+use crate::signed_groups::{Testimony, announces_passwords};
 use crate::writer::Writer;
 
 /// The largest body of a change that an I/O thread parses. A compressed one of this size has up to 3,000 topics.
@@ -256,32 +256,32 @@ impl Requests {
                 };
                 let requests = self.clone();
                 task::spawn(async move {
-                    let is_vouched = vouches(requests.brokers.get(member), &stored).await;
+                    let testimony = ask_member(requests.brokers.get(member), &stored).await;
                     drop(permit);
-                    requests.resume(stored, responder, is_vouched);
+                    requests.resume(stored, responder, testimony);
                 });
             }
         }
     }
 
     /// Dispatches a request again, after a member has been asked.
-    fn resume(&self, stored: StoredRequest, responder: Responder, is_vouched: bool) {
+    fn resume(&self, stored: StoredRequest, responder: Responder, testimony: Testimony) {
         let requests = self.clone();
         self.writer.put(Box::new(move || {
             // Nothing would remove a broker whose connection has closed meanwhile.
             let is_gone = stored.command().code == RequestCode::REGISTER_BROKER.0
                 && requests.brokers.get(stored.peer.id()).is_none();
             if !is_gone {
-                let reply = dispatch(&requests.namesrv, &stored.peer, &stored.command(), Some(is_vouched));
+                let reply = dispatch(&requests.namesrv, &stored.peer, &stored.command(), Some(testimony));
                 requests.complete(reply, stored, responder);
             }
         }));
     }
 }
 
-/// Whether a member of the group accepts the signature of this request.
-async fn vouches(member: Option<Connection>, stored: &StoredRequest) -> bool {
-    let Some(member) = member else { return false };
+/// Asks whether a member of the group accepts the signature of this request.
+async fn ask_member(member: Option<Connection>, stored: &StoredRequest) -> Testimony {
+    let Some(member) = member else { return Testimony::Invalid };
     let request = {
         let command = stored.command();
         let sender = Origin { peer: stored.peer.peer_addr().ip(), client: stored.peer.client_addr().ip() };
@@ -289,14 +289,19 @@ async fn vouches(member: Option<Connection>, stored: &StoredRequest) -> bool {
         let fields = command.fields.iter().filter(|(key, _)| *key != SENDER_FIELD);
         fields.fold(request, |request, (key, value)| request.field(key, value)).field(SENDER_FIELD, &sender.text())
     };
-    member.call(request, VOUCH_TIMEOUT).await.is_ok_and(|response| response.is_success())
+
+    match member.call(request, VOUCH_TIMEOUT).await.map(|response| response.code) {
+        Ok(ResponseCode::SUCCESS) => Testimony::Valid,
+        Ok(ResponseCode::REQUEST_CODE_NOT_SUPPORTED) => Testimony::Unsupported,
+        _ => Testimony::Invalid,
+    }
 }
 
-fn dispatch(namesrv: &NameServer, peer: &Connection, request: &Command<'_>, is_vouched: Option<bool>) -> Reply {
+fn dispatch(namesrv: &NameServer, peer: &Connection, request: &Command<'_>, testimony: Option<Testimony>) -> Reply {
     let from = (peer.peer_addr().ip(), peer.client_addr().ip());
     let is_balanced = peer.client_addr() != peer.peer_addr();
     let endpoints = (!is_balanced).then(|| Endpoints { peer: from.0, local: peer.local_addr().ip() });
-    handlers::dispatch(namesrv, &Call { request, connection: peer.id(), from, endpoints, is_vouched })
+    handlers::dispatch(namesrv, &Call { request, connection: peer.id(), from, endpoints, testimony })
 }
 
 impl Service for Requests {

@@ -84,6 +84,16 @@ pub(crate) enum Verdict {
     Rejected,
 }
 
+/// What a member says about the signature of a claim.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Testimony {
+    Valid,
+    /// Also if the member has not responded.
+    Invalid,
+    /// The member does not verify signatures for a name server, as during a rolling upgrade.
+    Unsupported,
+}
+
 impl<'r> Claim<'r> {
     /// `None` for other requests, and for a header that the handler will reject.
     pub(crate) fn of(call: &Call<'_, 'r>) -> Option<Claim<'r>> {
@@ -128,8 +138,8 @@ impl SignedGroups {
         }
     }
 
-    /// Decides on a claim. `is_vouched` is whether a member has verified its signature.
-    pub(crate) fn check(&self, routes: &Routes, claim: &Claim<'_>, is_vouched: bool) -> Verdict {
+    /// Decides on a claim. There is a `testimony` once a member has been asked.
+    pub(crate) fn check(&self, routes: &Routes, claim: &Claim<'_>, testimony: Option<Testimony>) -> Verdict {
         let groups = self.groups.lock();
         // Routes know a broker by its address, so a request under another name would remove it too.
         if let Some(owner) = routes.name_at(claim.cluster, claim.address)
@@ -141,14 +151,14 @@ impl SignedGroups {
         }
 
         let Some(group) = groups.get(claim.name) else { return Verdict::Accepted };
-        if is_vouched || claim.has_key_of(group) {
+        if testimony == Some(Testimony::Valid) || claim.has_key_of(group) {
             return Verdict::Accepted;
         }
 
-        let verifier = group.members.iter().find_map(|(address, member)| {
-            let connection = routes.connection_of(&member.cluster, address)?;
-            member.has_passwords.then_some(connection)
-        });
+        let verifier = match testimony {
+            Some(Testimony::Unsupported) => None,
+            _ => verifier_of(routes, group),
+        };
         if is_returning_member(routes, group, claim, verifier.is_some()) {
             return Verdict::Accepted;
         }
@@ -248,6 +258,15 @@ fn read(path: &Path) -> io::Result<BTreeMap<String, Group>> {
 /// Whether a registration says that its broker has access control.
 pub(crate) fn announces_passwords(registration: &Command<'_>) -> bool {
     [AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD].iter().any(|field| registration.fields.get(field) == Some("true"))
+}
+
+/// The connection of a registered member with passwords. One that has the key is sure to verify signatures.
+fn verifier_of(routes: &Routes, group: &Group) -> Option<ConnectionId> {
+    let candidates = group.members.iter().filter(|(_, member)| member.has_passwords).filter_map(|(address, member)| {
+        let preference = (member.has_key, *address == group.master);
+        Some((preference, routes.connection_of(&member.cluster, address)?))
+    });
+    candidates.max().map(|(_, connection)| connection)
 }
 
 /// Whether the claim's address and machine are proof enough.

@@ -27,7 +27,7 @@ use crate::name_server::NameServer;
 use crate::networks::Endpoints;
 use crate::persister::Change;
 use crate::routes::ConnectionId;
-use crate::signed_groups::{Claim, Verdict};
+use crate::signed_groups::{Claim, Testimony, Verdict};
 
 /// A request and where it came from.
 pub(crate) struct Call<'c, 'a> {
@@ -38,7 +38,7 @@ pub(crate) struct Call<'c, 'a> {
     /// `None` if a PROXY header shows that the peer is a load balancer.
     pub(crate) endpoints: Option<Endpoints>,
     /// What a member has said about the signature, after [`Reply::AskMember`].
-    pub(crate) is_vouched: Option<bool>,
+    pub(crate) testimony: Option<Testimony>,
 }
 
 /// The result of a handler.
@@ -134,10 +134,10 @@ fn as_member(namesrv: &NameServer, call: &Call<'_, '_>, handler: Handler) -> Res
     }
     let Some(claim) = Claim::of(call) else { return handler(namesrv, call) };
 
-    let verdict = namesrv.signed_groups.check(&namesrv.routes.read(), &claim, call.is_vouched == Some(true));
+    let verdict = namesrv.signed_groups.check(&namesrv.routes.read(), &claim, call.testimony);
     match verdict {
         Verdict::Accepted => {}
-        Verdict::Unknown(member) if call.is_vouched.is_none() => return Ok(Reply::AskMember(member)),
+        Verdict::Unknown(member) if call.testimony.is_none() => return Ok(Reply::AskMember(member)),
         Verdict::Unknown(_) | Verdict::Rejected => {
             let remark = namesrv.write_access.reject_outsider(call.request, call.from, claim.name);
             return Err(Failure { code: ResponseCode::NO_PERMISSION, remark });
@@ -231,7 +231,13 @@ mod testing {
         let request = Command::decode(&bytes, &frame, &mut scratch).unwrap();
         match dispatch(
             namesrv,
-            &Call { request: &request, connection: 1, from: (LOOPBACK, LOOPBACK), endpoints, is_vouched: Some(false) },
+            &Call {
+                request: &request,
+                connection: 1,
+                from: (LOOPBACK, LOOPBACK),
+                endpoints,
+                testimony: Some(Testimony::Invalid),
+            },
         ) {
             Reply::AskMember(_) => unreachable!("a member has been asked"),
             Reply::Now(response) => response,

@@ -2,13 +2,14 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use raptormq_auth::{Credentials, GroupKey};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
-use raptormq_protocol::route::CHECKS_ACCOUNTS_FIELD;
-use raptormq_remoting::Request;
+use raptormq_protocol::route::{AUTHENTICATES_FIELD, CHECKS_ACCOUNTS_FIELD};
+use raptormq_remoting::{Client, ClientOptions, Request};
 use raptormq_testkit::peer::send_header;
-use raptormq_testkit::{Cluster, Peer, free_broker_port};
+use raptormq_testkit::{Cluster, Peer, TIMEOUT, free_broker_port};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -213,6 +214,24 @@ async fn a_slave_of_a_group_without_inner_credentials_may_return_to_its_address(
     slave.ok(request(RequestCode::UNREGISTER_BROKER, &slave_address, "1")).await;
     slave.ok(join()).await;
     assert!(master.unread_notices().await.is_empty(), "a real master would have rejected the unsigned request");
+}
+
+#[tokio::test]
+async fn a_slave_joins_a_master_that_cannot_verify_it_as_during_a_rolling_upgrade() {
+    let mut cluster = Cluster::builder().start().await.unwrap();
+    cluster.stop_broker().await;
+    let join = |address: &str, id| {
+        let request = registration(RequestCode::REGISTER_BROKER, cluster.broker_name(), address, id);
+        signed("brokers", request.field(AUTHENTICATES_FIELD, "true"))
+    };
+
+    // Like a broker of the last release, this client supports no request of a name server.
+    let master = Client::new(ClientOptions::default(), Arc::new(()));
+    let registered = master.call(cluster.namesrv_addr(), join(cluster.broker_addr(), "0"), TIMEOUT).await;
+    assert!(registered.unwrap().is_success());
+
+    let slave_address = format!("127.0.0.1:{}", free_broker_port());
+    Peer::new(cluster.namesrv_addr()).ok(join(&slave_address, "1")).await;
 }
 
 #[tokio::test]
