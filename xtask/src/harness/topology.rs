@@ -251,8 +251,13 @@ impl Topology {
     }
 
     fn write_credentials(&self, key: &str) -> String {
+        // Brokers create an archive ten days in the past, and their signatures last one day.
+        if !self.has_access_control || self.archive.is_some() {
+            return String::new();
+        }
+
         let operator = serde_json::json!({ "accessKey": OPERATOR.0, "secretKey": OPERATOR.1 });
-        if self.has_access_control { format!("{key}=[{SERVERS},{operator}]\n") } else { String::new() }
+        format!("{key}=[{SERVERS},{operator}]\n")
     }
 
     pub(super) fn proxy_keys(&self, name_servers: &str) -> String {
