@@ -38,7 +38,7 @@ pub struct PopConsumerBuilder {
 
 impl PopConsumerBuilder {
     pub(crate) fn new(client: Client, group: String) -> PopConsumerBuilder {
-        let receiver = SimpleConsumerBuilder::new(client.clone(), &group);
+        let receiver = SimpleConsumerBuilder::new(client.clone(), &group).with_handler();
         let settings =
             Settings { group, consume_timeout: Duration::from_mins(15), suspend_time: Duration::from_secs(1) };
         // One full pop is handled while the next is in flight.

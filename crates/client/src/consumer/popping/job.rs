@@ -4,7 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, timeout};
 
 use super::{Phase, Shared};
 use crate::consumer::handler::{Failure, Retry};
@@ -16,13 +17,15 @@ use crate::view::MessageView;
 pub(super) struct Job {
     shared: Arc<Shared>,
     delivery: Delivery,
+    /// Whether a handler has finished with the message, which then counts for the consumer's pace.
+    is_handled: bool,
 }
 
 enum Outcome {
     Handled,
     Failed(Failure),
-    /// The consumer is shutting down.
-    Interrupted,
+    /// The consumer is shutting down, or holds more messages than its handlers get to.
+    Returned,
     /// The invisible time has ended, because no renewal succeeded.
     Lost(Error),
 }
@@ -30,37 +33,37 @@ enum Outcome {
 impl Job {
     /// The message must have been added to the window.
     pub(super) fn new(shared: Arc<Shared>, delivery: Delivery) -> Job {
-        Job { shared, delivery }
+        Job { shared, delivery, is_handled: false }
     }
 
-    pub(super) async fn run(self) {
-        let result = match self.handle().await {
-            Outcome::Handled => self.delivery.ack().await,
+    pub(super) async fn run(mut self) {
+        let outcome = self.handle().await;
+        self.is_handled = matches!(outcome, Outcome::Handled | Outcome::Failed(_));
+
+        let result = match outcome {
+            Outcome::Handled => self.ack().await,
             // Boxed, so that the task of an ordinary message stays small.
             Outcome::Failed(failure) => Box::pin(self.retry(failure)).await,
-            Outcome::Interrupted => Box::pin(self.delivery.suspend(Duration::ZERO)).await,
+            Outcome::Returned => Box::pin(self.delivery.suspend(Duration::ZERO)).await,
             Outcome::Lost(error) => Err(error),
         };
-
         if let Err(error) = result {
-            let group = &self.shared.settings.group;
-            let id = self.delivery.message_id();
-            tracing::warn!(group, id, %error, "cannot report a message's result; it is redelivered after its invisible time");
+            warn_unreported(&self.shared.settings.group, self.delivery.message_id(), &error);
         }
     }
 
     /// Waits for a free handler and runs it, while the message is kept invisible.
     async fn handle(&self) -> Outcome {
-        let Job { shared, delivery } = self;
+        let Job { shared, delivery, .. } = self;
         // Allocated only if the job has to wait.
         let mut lost = pin!(async { Box::pin(delivery.keep_invisible()).await });
 
         let permit = tokio::select! {
             biased;
-            permit = shared.permits.acquire() => permit,
+            permit = self.free_handler() => permit,
             error = &mut lost => return Outcome::Lost(error),
         };
-        let Ok(_permit) = permit else { return Outcome::Interrupted };
+        let Some(_permit) = permit else { return Outcome::Returned };
         // Another handler may have blocked the thread, and with it the renewal.
         if let Err(error) = delivery.check_invisible() {
             return Outcome::Lost(error);
@@ -82,14 +85,52 @@ impl Job {
                 Err(failure) if failure.done() > 0 => Outcome::Handled,
                 Err(failure) => Outcome::Failed(failure),
             },
-            () = shared.reached(Phase::Cancelling) => Outcome::Interrupted,
+            () = shared.reached(Phase::Cancelling) => Outcome::Returned,
             error = key_lost => Outcome::Lost(error),
         }
     }
 
+    /// Waits for a handler. Returns `None` at shutdown, and if the handlers have become so slow since the pop that
+    /// another member should get the message.
+    async fn free_handler(&self) -> Option<SemaphorePermit<'_>> {
+        let permits = &self.shared.permits;
+        if let Ok(permit) = permits.try_acquire() {
+            return Some(permit);
+        }
+
+        // One wait for all periods keeps the message's place in line.
+        let mut acquiring = pin!(permits.acquire());
+        loop {
+            if let Ok(acquired) = Box::pin(timeout(self.delivery.invisible_time(), &mut acquiring)).await {
+                return acquired.ok();
+            }
+            if self.shared.window.lock().has_surplus() {
+                return None;
+            }
+        }
+    }
+
+    /// While the broker is unavailable, the ack continues outside the window, which the other brokers need.
+    async fn ack(&self) -> Result<()> {
+        match self.delivery.ack().await {
+            Err(error) if error.is_retryable() => {}
+            result => return result,
+        }
+
+        let acking = self.delivery.ack_patiently();
+        let group = self.shared.settings.group.clone();
+        let id = self.delivery.message_id().to_owned();
+        tokio::spawn(async move {
+            if let Err(error) = acking.await {
+                warn_unreported(&group, &id, &error);
+            }
+        });
+        Ok(())
+    }
+
     /// Has the message delivered again after a delay, or makes it a dead letter.
     async fn retry(&self, failure: Failure) -> Result<()> {
-        let Job { shared, delivery } = self;
+        let Job { shared, delivery, .. } = self;
         let group = &shared.settings.group;
         let id = delivery.message_id();
         if matches!(failure, Failure::Returned(Retry::DeadLetter)) || delivery.is_last_attempt() {
@@ -111,7 +152,12 @@ impl Drop for Job {
     fn drop(&mut self) {
         let now = Instant::now();
         let mut window = self.shared.window.lock();
-        window.finish(self.delivery.body().len(), now);
+        let bytes = self.delivery.body().len();
+        if self.is_handled {
+            window.finish(bytes, now);
+        } else {
+            window.remove(bytes);
+        }
         let is_open = window.demand(now) > 0;
         drop(window);
 
@@ -119,4 +165,8 @@ impl Drop for Job {
             self.shared.window_opened.notify_one();
         }
     }
+}
+
+fn warn_unreported(group: &str, id: &str, error: &Error) {
+    tracing::warn!(group, id, %error, "cannot report a message's result; it is redelivered after its invisible time");
 }

@@ -56,11 +56,22 @@ impl Window {
         self.usual_bytes = bytes.checked_div(count).unwrap_or(self.usual_bytes);
     }
 
+    /// Removes a message that was handled.
     pub(super) fn finish(&mut self, bytes: usize, now: Instant) {
         self.begin_period(now);
+        self.remove(bytes);
+        self.finished_count += 1;
+    }
+
+    /// Removes a message that does not count for the pace.
+    pub(super) fn remove(&mut self, bytes: usize) {
         self.held_count -= 1;
         self.held_bytes -= bytes;
-        self.finished_count += 1;
+    }
+
+    /// Whether it holds more than slow handlers would have popped: a running and a waiting message for each.
+    pub(super) fn has_surplus(&self) -> bool {
+        self.held_count > self.limits.concurrency.saturating_mul(2)
     }
 
     /// How many messages to pop now. Unless a handler is free, that is none until half of the window is.

@@ -30,6 +30,8 @@ pub(super) struct Settings {
     pub(super) is_ordered: bool,
     /// Overrides the group's `retryMaxTimes`.
     pub(super) redeliveries_max: Option<u16>,
+    /// Whether the receiver is a [`PopConsumer`](crate::PopConsumer), which learns of each failed attempt.
+    pub(super) has_handler: bool,
 }
 
 /// Configures a [`SimpleConsumer`]. Created by [`Client::simple_consumer`].
@@ -48,8 +50,14 @@ impl SimpleConsumerBuilder {
             invisible_time: INVISIBLE_TIME,
             is_ordered: false,
             redeliveries_max: None,
+            has_handler: false,
         };
         SimpleConsumerBuilder { client, settings, subscriptions: Subscriptions::default() }
+    }
+
+    pub(in crate::consumer) fn with_handler(mut self) -> SimpleConsumerBuilder {
+        self.settings.has_handler = true;
+        self
     }
 
     /// Subscribes to a topic with a tag filter, such as `"TagA || TagB"`, or `"*"` for all messages. All members of a

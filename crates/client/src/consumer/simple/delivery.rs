@@ -88,6 +88,25 @@ impl Delivery {
         self.lease.dead_letter(self.attempt().into()).await
     }
 
+    /// Repeats an ack that has failed, for as long as the broker is unavailable and the invisible time lasts. The future
+    /// does not keep the message's body.
+    pub(in crate::consumer) fn ack_patiently(&self) -> impl Future<Output = Result<()>> + use<> {
+        let lease = Arc::clone(&self.lease);
+        async move {
+            loop {
+                match lease.ack().await {
+                    Err(error) if error.is_retryable() => {}
+                    result => return result,
+                }
+            }
+        }
+    }
+
+    /// How long the message stays invisible after a pop or a renewal.
+    pub(in crate::consumer) fn invisible_time(&self) -> Duration {
+        self.lease.shared.settings.invisible_time
+    }
+
     /// Whether the message blocks the later ones of its key.
     pub(in crate::consumer) fn is_ordered(&self) -> bool {
         self.lease.is_ordered

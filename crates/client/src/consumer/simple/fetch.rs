@@ -19,6 +19,7 @@ use super::delivery::{Delivery, Lease};
 use super::sources::{self, Outcome, Source};
 use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::{CALL_TIMEOUT, read_body};
+use crate::names::DEAD_LETTER_PREFIX;
 use crate::view::MessageView;
 
 /// How long a group's settings are used before they are read again.
@@ -207,8 +208,10 @@ fn admit(shared: &Arc<Shared>, source: &Arc<Source>, group: Group, popped: Poppe
         dispose(shared, async move { lease.ack().await });
         return None;
     }
-    // A dead letter keeps the count of the group that gave up on it. Its reader must still get it once.
-    if message.reconsume_times > group.redeliveries_max && !is_first_delivery {
+    // A dead letter keeps the count of the group that gave up on it. Its reader must still get it once. A pop consumer
+    // may have returned it unseen, so there only the handler's failure counts.
+    let awaits_handler = shared.settings.has_handler && source.topic.starts_with(DEAD_LETTER_PREFIX);
+    if message.reconsume_times > group.redeliveries_max && !is_first_delivery && !awaits_handler {
         let attempts = message.reconsume_times.into();
         dispose(shared, async move { lease.dead_letter(attempts).await });
         return None;

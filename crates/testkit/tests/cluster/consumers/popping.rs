@@ -14,7 +14,7 @@ use raptormq_testkit::peer::send_header;
 use raptormq_testkit::{Cluster, Impostor, Peer, until};
 use tokio::sync::Semaphore;
 
-use super::simple::{admin, create, until_all_acked};
+use super::simple::{admin, create, next, until_all_acked};
 use super::{GROUP, TOPIC, client, cluster, text};
 
 /// `body#attempt` of each handler call.
@@ -244,4 +244,64 @@ async fn a_consumer_continues_after_a_restart_of_its_broker() {
     assert_eq!(until_called(&calls, 2).await, ["before#1", "after#1"]);
     consumer.shutdown().await;
     until_all_acked(&admin(&cluster).await, cluster.broker_addr(), GROUP).await;
+}
+
+#[tokio::test]
+async fn a_handled_message_is_acknowledged_after_a_long_outage() {
+    /// More than one call of `ack` makes.
+    const REJECTED_COUNT: usize = 6;
+    static ACK_COUNT: AtomicUsize = AtomicUsize::new(0);
+    let (cluster, peer) = cluster(1).await;
+    let (names, _relay) = relayed(&cluster, |request| {
+        let is_rejected = request.code == RequestCode::ACK_MESSAGE && ACK_COUNT.fetch_add(1, SeqCst) < REJECTED_COUNT;
+        is_rejected.then(|| Response::new(ResponseCode::SERVICE_NOT_AVAILABLE))
+    })
+    .await;
+    peer.send("T", 0, "a").await;
+
+    let (consumer, calls, _) = gated(builder(&names, "T").await, 1).await;
+    until_called(&calls, 1).await;
+    until_all_acked(&admin(&cluster).await, cluster.broker_addr(), GROUP).await;
+    consumer.shutdown().await;
+    assert_eq!(*calls.lock(), ["a#1"]);
+}
+
+#[tokio::test]
+async fn a_fast_consumer_whose_handlers_hang_returns_its_waiting_messages() {
+    const QUICK_COUNT: usize = 200;
+    const COUNT: usize = 300;
+    let (cluster, peer) = cluster(1).await;
+    peer.send_together(TOPIC, COUNT).await;
+    let hanging = builder(&cluster, TOPIC).await.concurrency(1).invisible_time(Duration::from_secs(4));
+    let (consumer, calls, gate) = gated(hanging, QUICK_COUNT).await;
+    until_called(&calls, QUICK_COUNT + 1).await;
+
+    // The first consumer may keep a running and a waiting message.
+    let (other, other_calls, _) = gated(builder(&cluster, TOPIC).await, COUNT).await;
+    until_called(&other_calls, COUNT - QUICK_COUNT - 2).await;
+
+    gate.add_permits(COUNT);
+    until_all_acked(&admin(&cluster).await, cluster.broker_addr(), GROUP).await;
+    consumer.shutdown().await;
+    other.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_dead_letter_that_was_returned_unseen_reaches_a_handler() {
+    let (cluster, peer) = cluster(1).await;
+    peer.send(TOPIC, 0, "bad").await;
+    let failing = builder(&cluster, TOPIC).await.max_redeliveries(1);
+    let (consumer, _) = recording(failing, async |_| Err(Retry::After(Duration::ZERO))).await;
+
+    let client = client(&cluster).await;
+    let dead_letters = format!("%DLQ%{GROUP}");
+    let receiver = client.simple_consumer("undertakers").subscribe(&dead_letters, "*").start().await.unwrap();
+    next(&receiver).await.suspend(Duration::ZERO).await.unwrap();
+    receiver.shutdown().await;
+    consumer.shutdown().await;
+
+    let reader = client.pop_consumer("undertakers").subscribe(&dead_letters, "*").max_redeliveries(0);
+    let (reader, calls, _) = gated(reader, 1).await;
+    assert!(until_called(&calls, 1).await[0].starts_with("bad#"));
+    reader.shutdown().await;
 }

@@ -52,7 +52,7 @@ async fn take(consumer: &SimpleConsumer, count: usize) -> Vec<Delivery> {
     deliveries
 }
 
-async fn next(consumer: &SimpleConsumer) -> Delivery {
+pub(super) async fn next(consumer: &SimpleConsumer) -> Delivery {
     take(consumer, 1).await.remove(0)
 }
 
