@@ -65,7 +65,8 @@ enum RequestKind {
     AllBrokers,
 }
 
-/// Administration requests are not served, as in RocketMQ. The Rust client reads its group's settings before it pops.
+/// Administration requests are not served, as in RocketMQ. The Rust client reads its group's and its topic's
+/// settings before it pops.
 #[rustfmt::skip]
 fn classify(code: Code) -> Option<RequestKind> {
     Some(match code {
@@ -78,7 +79,8 @@ fn classify(code: Code) -> Option<RequestKind> {
         | Code::ACK_MESSAGE | Code::BATCH_ACK_MESSAGE | Code::CHANGE_MESSAGE_INVISIBLETIME
         | Code::QUERY_CONSUMER_OFFSET | Code::UPDATE_CONSUMER_OFFSET | Code::LOCK_BATCH_MQ | Code::UNLOCK_BATCH_MQ
         | Code::SEARCH_OFFSET_BY_TIMESTAMP | Code::GET_MAX_OFFSET | Code::GET_MIN_OFFSET
-        | Code::GET_EARLIEST_MSG_STORETIME | Code::GET_SUBSCRIPTIONGROUP_CONFIG => RequestKind::Broker,
+        | Code::GET_EARLIEST_MSG_STORETIME | Code::GET_SUBSCRIPTIONGROUP_CONFIG
+        | Code::GET_TOPIC_CONFIG => RequestKind::Broker,
         Code::HEART_BEAT | Code::UNREGISTER_CLIENT | Code::CHECK_CLIENT_CONFIG | Code::QUERY_ASSIGNMENT
         | Code::GET_CONSUMER_LIST_BY_GROUP | Code::GET_CONSUMER_CONNECTION_LIST => RequestKind::AllBrokers,
         _ => return None,

@@ -156,6 +156,20 @@ async fn a_batch_passes_a_proxy_and_frees_exactly_its_keys() {
     assert_eq!(Vec::from_iter(second.iter().map(|delivery| delivery.queue_offset())), Vec::from_iter(11..20));
 }
 
+/// RocketMQ and release 1.0.0 keep the order only for a pop that asks for it.
+#[tokio::test]
+async fn the_rust_client_learns_through_a_proxy_that_a_topic_is_ordered() {
+    let observed = Observed::start(|_| None).await;
+    observed.fixture.topic("U", "FIFO", Queues { read: 1, write: 1, perm: 6 }).await;
+    let header = SendMessageRequestHeaderV2 { properties: Some("__SHARDINGKEY\u{1}a\u{2}"), ..send_header("P", "U") };
+    observed.fixture.broker.ok(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body("step")).await;
+    let proxy = proxy_with(&observed.names, None, &[]);
+
+    deliveries(&proxy.remoting_address().unwrap().to_string(), "U", 1).await;
+    let pop = observed.relay.received(RequestCode::POP_MESSAGE, 1).await;
+    assert_eq!(pop.fields.get("order"), Some("true"));
+}
+
 #[tokio::test]
 async fn a_thousand_messages_take_one_pop_and_three_requests_for_their_acks() {
     let observed = Observed::start(|_| None).await;
