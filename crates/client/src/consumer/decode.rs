@@ -1,10 +1,8 @@
 //! Splits a pull response into messages.
 
-use std::ops::Range;
 use std::ptr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use bytes::Bytes;
 use raptormq_protocol::header::PullMessageResponseHeader;
 use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::batch::InnerMessage;
@@ -14,7 +12,8 @@ use raptormq_protocol::message::{MessageExt, sys_flag};
 use super::calls::{self, BODY_BYTES_MAX, Corrupt, Pull};
 use crate::names;
 use crate::view::MessageView;
-use crate::view::encoded::{CHUNK_BYTES_MAX, Chunk, Encoded, Origin};
+use crate::view::chunker::Chunker;
+use crate::view::encoded::Origin;
 
 /// The messages of a response. Skips one whose body is corrupt or cannot be decompressed, because it would block the
 /// queue and pulling it again would not help. Such a message is added to `corrupt`.
@@ -63,22 +62,13 @@ impl Decoder<'_> {
     /// Adds the message that extends from the start of `from` to the end of its properties.
     #[inline(always)]
     fn add_encoded(&mut self, chunker: &mut Chunker<'_>, from: &[u8], record: &RecordView<'_>) {
-        let chunk = chunker.cover(from, record.properties_bytes);
-        let properties = chunker.locate(record.properties_bytes);
+        let mut message = chunker.encode(from, record);
+        message.queue_offset = self.logical(record.queue_offset);
         let is_static = self.header.offset_delta.is_some();
-        self.messages.push(MessageView::encoded(Encoded {
-            // A record's size has 32 bits.
-            start: chunker.locate(from).start as u32,
-            properties: properties.start as u32..properties.end as u32,
-            body: chunk.bytes.slice(chunker.locate(record.body)),
-            chunk,
-            flag: record.flag,
-            queue_id: if is_static { self.pull.queue.queue_id } else { record.queue_id },
-            queue_offset: self.logical(record.queue_offset),
-            reconsume_times: record.reconsume_times,
-            consume_start_ms: None,
-            decoded: OnceLock::new(),
-        }));
+        if is_static {
+            message.queue_id = self.pull.queue.queue_id;
+        }
+        self.messages.push(MessageView::encoded(message));
     }
 
     #[inline(never)]
@@ -126,50 +116,11 @@ impl Decoder<'_> {
     }
 }
 
-/// Copies a sequence of messages into chunks, from front to back. Its methods take slices of that sequence.
-struct Chunker<'a> {
-    /// The sequence, from the start of the current chunk.
-    rest: &'a [u8],
-    current: Option<Arc<Chunk>>,
-    origin: &'a Arc<Origin>,
-    batch: Option<Arc<MessageExt>>,
-}
-
-impl<'a> Chunker<'a> {
-    fn new(messages: &'a [u8], origin: &'a Arc<Origin>, batch: Option<Arc<MessageExt>>) -> Chunker<'a> {
-        Chunker { rest: messages, current: None, origin, batch }
-    }
-
-    /// Returns a chunk with everything from the start of `first` to the end of `last`, and makes it the current one.
-    #[inline(always)]
-    fn cover(&mut self, first: &[u8], last: &[u8]) -> Arc<Chunk> {
-        let end = self.locate(last).end;
-        match &self.current {
-            Some(chunk) if end <= chunk.bytes.len() => chunk.clone(),
-            _ => self.start_chunk(self.locate(first).start..end),
-        }
-    }
-
-    #[cold]
-    fn start_chunk(&mut self, message: Range<usize>) -> Arc<Chunk> {
-        self.rest = &self.rest[message.start..];
-        // A message that is cut off is copied again. Neighbors tend to have the same size, so a multiple avoids that.
-        let size = message.len() * (CHUNK_BYTES_MAX / message.len()).max(1);
-        let bytes = Bytes::copy_from_slice(&self.rest[..size.min(self.rest.len())]);
-        self.current.insert(Arc::new(Chunk { bytes, origin: self.origin.clone(), batch: self.batch.clone() })).clone()
-    }
-
-    /// The position of `part`, relative to the current chunk.
-    fn locate(&self, part: &[u8]) -> Range<usize> {
-        let start = part.as_ptr().addr() - self.rest.as_ptr().addr();
-        start..start + part.len()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
+    use bytes::Bytes;
     use raptormq_protocol::body::MessageQueue;
     use raptormq_protocol::message::batch;
     use raptormq_protocol::message::compress::{self, Compression};
@@ -177,6 +128,7 @@ mod tests {
     use raptormq_protocol::message::record::{self, Placement, RecordParts};
 
     use super::*;
+    use crate::view::encoded::CHUNK_BYTES_MAX;
 
     const BATCH: i32 = sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH;
 

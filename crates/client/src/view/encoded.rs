@@ -1,4 +1,4 @@
-//! Messages that are still in the form in which they were pulled.
+//! Messages that are still in the form in which they were pulled or popped.
 //!
 //! A response can have megabytes, and an application may keep any message or body for as long as it likes. So messages
 //! do not refer to the response itself, but to small chunks that are copied from it.

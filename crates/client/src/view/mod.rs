@@ -1,5 +1,6 @@
 //! Received messages.
 
+pub(crate) mod chunker;
 pub(crate) mod encoded;
 
 use std::fmt;
@@ -13,7 +14,7 @@ use self::encoded::Encoded;
 
 /// A received message. Cheap to clone.
 ///
-/// Small messages of one pull share chunks of memory. A message or body that is kept holds up to 8 KiB, or its own size
+/// Small messages of one pull or pop share chunks of memory. A message or body that is kept holds up to 8 KiB, or its own size
 /// if that is more. To keep many small bodies for long, copy them.
 ///
 /// `Display` uses the format of Java's `MessageExt`.

@@ -151,7 +151,8 @@ async fn receive(shared: &Arc<Shared>) {
             Ok(deliveries) => {
                 shared.window.lock().add(deliveries.iter().map(|delivery| delivery.body().len()));
                 for delivery in deliveries {
-                    tokio::spawn(Job::new(Arc::clone(shared), delivery).run());
+                    // Boxed, because a spawn copies its future ten times.
+                    tokio::spawn(Box::pin(Job::new(Arc::clone(shared), delivery).run()));
                 }
             }
             Err(error) => {

@@ -3,15 +3,21 @@
 //! The header lists the messages in the order of the body. Their `POP_CK` property is not used, because a producer can
 //! set it.
 
+use std::sync::Arc;
+
 use raptormq_protocol::header::PopMessageResponseHeader;
+use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::properties::{Properties, name};
-use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::message::{DecodeError, MessageExt};
+use raptormq_protocol::message::record::{RecordView, body_crc};
+use raptormq_protocol::message::{DecodeError, MessageExt, sys_flag};
 use raptormq_protocol::pop_entries::{self, PopEntry};
 use raptormq_remoting::Response;
 
 use crate::consumer::calls::BODY_BYTES_MAX;
 use crate::error::{Error, Result};
+use crate::view::MessageView;
+use crate::view::chunker::Chunker;
+use crate::view::encoded::Origin;
 
 /// The revive queue of pops that block whole queues. Pops that block keys have the next.
 const ORDERED_REVIVE_QUEUE: i32 = 999;
@@ -22,7 +28,13 @@ pub(super) struct Popped {
     pub(super) receipt: Receipt,
     /// How often ordered pops have returned it before.
     pub(super) repeats: i32,
-    pub(super) message: Result<MessageExt, DecodeError>,
+    pub(super) message: Result<MessageView, Box<Corrupt>>,
+}
+
+/// A message that cannot be decoded.
+pub(super) struct Corrupt {
+    pub(super) error: DecodeError,
+    pub(super) message_id: Option<String>,
 }
 
 /// Where a message is stored.
@@ -32,7 +44,6 @@ pub(super) struct Place {
     pub(super) queue_id: i32,
     pub(super) queue_offset: i64,
     pub(super) log_offset: i64,
-    pub(super) message_id: Option<String>,
 }
 
 /// Identifies the period for which a message is invisible. The times are the broker's.
@@ -51,17 +62,30 @@ impl Receipt {
     }
 }
 
-pub(super) fn decode(response: &Response) -> Result<Vec<Popped>> {
+/// `origin` has the topic and the broker's name that the application sees.
+pub(super) fn decode(response: &Response, origin: Origin) -> Result<Vec<Popped>> {
     let invalid = || Error::protocol("invalid response to a pop");
     let header: PopMessageResponseHeader<'_> = response.header().map_err(|error| invalid().with_source(error))?;
-    let (mut messages, mut rest) = (Vec::new(), &response.body[..]);
     let entries = pop_entries::parse(&header).ok_or_else(invalid)?;
+
+    let origin = Arc::new(origin);
+    let mut rest = &response.body[..];
+    let mut chunker = Chunker::new(rest, &origin, None);
+    let mut messages = Vec::with_capacity(entries.len());
     for PopEntry { retry_kind, queue_id, start_offset, queue_offset, repeats } in entries {
-        let record = RecordView::parse(rest).map_err(|error| invalid().with_source(error))?;
-        rest = &rest[record.size..];
-        let message_id = Properties(&record.properties()).get(name::UNIQ_KEY).map(str::to_owned);
+        let mut record = RecordView::parse(rest).map_err(|error| invalid().with_source(error))?;
+        if repeats > 0 {
+            record.reconsume_times = repeats;
+        }
+
+        let is_plain = record.sys_flag & sys_flag::COMPRESSED == 0 && !inner_batch::is_flagged(record.sys_flag);
+        let message = if is_plain && body_crc(record.body) == record.body_crc {
+            Ok(MessageView::encoded(chunker.encode(rest, &record)))
+        } else {
+            decode_whole(&record, &origin)
+        };
         messages.push(Popped {
-            place: Place { retry_kind, queue_id, queue_offset, log_offset: record.log_offset, message_id },
+            place: Place { retry_kind, queue_id, queue_offset, log_offset: record.log_offset },
             receipt: Receipt {
                 start_offset,
                 pop_time_ms: header.pop_time,
@@ -69,8 +93,19 @@ pub(super) fn decode(response: &Response) -> Result<Vec<Popped>> {
                 revive_queue_id: header.revive_qid,
             },
             repeats,
-            message: MessageExt::from_record(&record, BODY_BYTES_MAX),
+            message,
         });
+        rest = &rest[record.size..];
     }
     if messages.is_empty() || !rest.is_empty() { Err(invalid()) } else { Ok(messages) }
+}
+
+fn decode_whole(record: &RecordView<'_>, origin: &Origin) -> Result<MessageView, Box<Corrupt>> {
+    let mut message = MessageExt::from_record(record, BODY_BYTES_MAX).map_err(|error| {
+        let message_id = Properties(&record.properties()).get(name::UNIQ_KEY).map(str::to_owned);
+        Box::new(Corrupt { error, message_id })
+    })?;
+    message.topic.clone_from(&origin.queue.topic);
+    origin.annotate(&mut message);
+    Ok(MessageView::new(message))
 }

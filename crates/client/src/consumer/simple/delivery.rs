@@ -9,6 +9,7 @@ use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::header::{
     AckMessageRequestHeader, ChangeInvisibleTimeResponseHeader, ConsumerSendMsgBackRequestHeader,
 };
+use raptormq_protocol::message::properties::name;
 use raptormq_protocol::state::{ATTEMPTS_FIELD, RENEWAL_FIELD};
 use raptormq_remoting::{PopAck, Request, Response};
 use tokio::sync::Mutex;
@@ -44,12 +45,12 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    pub(super) fn new(message: MessageView, lease: Arc<Lease>) -> Delivery {
-        Delivery { message, lease, popped_at: Instant::now() }
+    pub(super) fn new(message: MessageView, lease: Arc<Lease>, popped_at: Instant) -> Delivery {
+        Delivery { message, lease, popped_at }
     }
 
-    pub(super) fn age(&self) -> Duration {
-        self.popped_at.elapsed()
+    pub(super) fn age(&self, now: Instant) -> Duration {
+        now - self.popped_at
     }
 
     /// The number of this delivery to the group, starting at 1.
@@ -85,7 +86,7 @@ impl Delivery {
     /// Moves the message to the group's dead-letter topic without further attempts. Calling this again after an error
     /// or a cancellation can store a second copy there.
     pub async fn dead_letter(&self) -> Result<()> {
-        self.lease.dead_letter(self.attempt().into()).await
+        self.lease.dead_letter(self.message.property(name::UNIQ_KEY), self.attempt().into()).await
     }
 
     /// Repeats an ack that has failed, for as long as the broker is unavailable and the invisible time lasts. The future
@@ -189,9 +190,9 @@ enum Change {
 }
 
 impl Lease {
-    pub(super) fn new(shared: Arc<Shared>, source: Arc<Source>, place: Place, receipt: Receipt) -> Lease {
+    pub(super) fn new(shared: Arc<Shared>, source: Arc<Source>, place: Place, receipt: Receipt, now: Instant) -> Lease {
         let time = Duration::from_millis(receipt.invisible_ms.try_into().unwrap_or(0)).min(TIMEOUT_MAX);
-        let term = Term { receipt, ends: Instant::now() + time };
+        let term = Term { receipt, ends: now + time };
         Lease { shared, source, place, is_ordered: receipt.is_ordered(), term: Arc::new(Mutex::new(Some(term))) }
     }
 
@@ -200,14 +201,14 @@ impl Lease {
     }
 
     /// The application has received the message `attempts` times.
-    pub(super) async fn dead_letter(&self, attempts: i64) -> Result<()> {
+    pub(super) async fn dead_letter(&self, message_id: Option<&str>, attempts: i64) -> Result<()> {
         let mut held = self.term.lock().await;
         let term = held.ok_or_else(already_acknowledged)?;
         let header = ConsumerSendMsgBackRequestHeader {
             offset: self.place.log_offset,
             group: &self.shared.settings.group,
             delay_level: DEAD_LETTER_LEVEL,
-            origin_msg_id: self.place.message_id.as_deref(),
+            origin_msg_id: message_id,
             origin_topic: Some(&self.stored_topic()),
             unit_mode: false,
             max_reconsume_times: Some(0),
@@ -331,14 +332,16 @@ impl Lease {
     {
         let mut pauses = RETRY_PAUSES_MS.into_iter().map(Duration::from_millis);
         let began = Instant::now();
+        let mut now = began;
         loop {
-            if Instant::now() >= term.ends {
+            if now >= term.ends {
                 return Err(self.expired());
             }
             let response = attempt().await;
             match pauses.next() {
                 Some(pause) if response.as_ref().is_err_and(may_retry) && began.elapsed() < 2 * CALL_TIMEOUT => {
                     sleep(pause).await;
+                    now = Instant::now();
                 }
                 _ => return response,
             }
@@ -346,8 +349,9 @@ impl Lease {
     }
 
     fn expired(&self) -> Error {
-        let id = self.place.message_id.as_deref().unwrap_or("without an id");
-        let text = format!("the invisible time of message {id} has ended, so it is delivered again");
+        let Place { queue_id, queue_offset, .. } = self.place;
+        let message = format!("the message at offset {queue_offset} in queue {queue_id} of {}", self.stored_topic());
+        let text = format!("the invisible time of {message} has ended, so it is delivered again");
         let advice = "set a longer invisible_time, or call change_invisible_time before it ends";
         Error::new(ErrorKind::Expired, text).with_advice(advice)
     }

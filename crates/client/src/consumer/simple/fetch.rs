@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_protocol::attributes::is_consumed_in_order;
-use raptormq_protocol::body::{SubscriptionGroupConfig, TopicConfig};
+use raptormq_protocol::body::{MessageQueue, SubscriptionGroupConfig, TopicConfig};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::{
     GetSubscriptionGroupConfigRequestHeader, GetTopicConfigRequestHeader, PopMessageRequestHeader,
 };
+use raptormq_protocol::message::properties::name;
 use raptormq_protocol::state::{LARGE_COUNT_FIELD, ORDERED_COUNT_FIELD};
 use raptormq_remoting::{Request, Response};
 use tokio::time::Instant;
@@ -20,12 +21,14 @@ use super::sources::{self, Outcome, Source};
 use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::{CALL_TIMEOUT, read_body};
 use crate::names::DEAD_LETTER_PREFIX;
-use crate::view::MessageView;
+use crate::view::encoded::Origin;
 
 /// How long a group's settings are used before they are read again.
 const GROUP_REFRESH: Duration = Duration::from_secs(30);
 /// The maximum number of messages that RocketMQ returns for one pop, and any broker for an ordered pop.
 const BATCH_MAX: usize = 32;
+/// The queue id of a pop from a whole topic.
+const ALL_QUEUES: i32 = -1;
 /// The values of `initMode`: where a new group begins in a queue.
 const FROM_FIRST: i32 = 0;
 const FROM_LAST: i32 = 1;
@@ -65,8 +68,11 @@ pub(super) async fn pop(shared: Arc<Shared>, source: Arc<Source>, count: usize) 
             let unread = response.fields.get("restNum").and_then(|count| count.parse().ok());
             return Ok(Outcome::Empty { unread: unread.unwrap_or(0) });
         }
-        let messages = batch::decode(&response)?;
-        let deliveries: Vec<_> = messages.into_iter().filter_map(|one| admit(&shared, &source, group, one)).collect();
+
+        let now = Instant::now();
+        let messages = batch::decode(&response, origin(&shared, &source))?;
+        let mut deliveries = Vec::with_capacity(messages.len());
+        deliveries.extend(messages.into_iter().filter_map(|one| admit(&shared, &source, group, one, now)));
         shared.popped.lock().extend(deliveries);
         Ok(Outcome::Served)
     };
@@ -96,7 +102,7 @@ async fn request(shared: &Shared, source: &Source, count: usize) -> Result<(Grou
     let header = PopMessageRequestHeader {
         consumer_group: &shared.settings.group,
         topic: &source.topic,
-        queue_id: -1,
+        queue_id: ALL_QUEUES,
         max_msg_nums: if group.is_ordered { count.min(1) } else { count.min(BATCH_MAX) } as i32,
         invisible_time: shared.settings.invisible_time.as_millis() as i64,
         poll_time: 0,
@@ -186,40 +192,45 @@ fn is_not_created_yet(error: &Error) -> bool {
     error.code() == Some(ResponseCode::SYSTEM_ERROR) && error.remark() == Some("No group in this broker")
 }
 
+/// What the messages of a source have in common. Those of a retry topic appear under their original topic.
+fn origin(shared: &Shared, source: &Source) -> Origin {
+    let mut topic = source.topic.clone();
+    shared.client.strip_namespace(&mut topic);
+    let queue = MessageQueue { topic, broker_name: source.broker_name.clone(), queue_id: ALL_QUEUES };
+    Origin { queue, offset_range: None }
+}
+
 /// Returns the message as a delivery, or disposes of it if the application must not get it.
-fn admit(shared: &Arc<Shared>, source: &Arc<Source>, group: Group, popped: Popped) -> Option<Delivery> {
+fn admit(shared: &Arc<Shared>, source: &Arc<Source>, group: Group, popped: Popped, now: Instant) -> Option<Delivery> {
     let Popped { place, receipt, repeats, message } = popped;
     let is_first_delivery = place.retry_kind == 0 && repeats == 0;
-    let lease = Arc::new(Lease::new(shared.clone(), source.clone(), place, receipt));
-    let mut message = match message {
+    let lease = Arc::new(Lease::new(shared.clone(), source.clone(), place, receipt, now));
+    let message = match message {
         Ok(message) => message,
-        Err(error) => {
+        Err(corrupt) => {
+            let error = &corrupt.error;
             tracing::error!(topic = source.topic, %error, "moving a corrupt message to the dead-letter topic");
-            dispose(shared, async move { lease.dead_letter(0).await });
+            dispose(shared, async move { lease.dead_letter(corrupt.message_id.as_deref(), 0).await });
             return None;
         }
     };
-    if repeats > 0 {
-        message.reconsume_times = repeats;
-    }
+
     // Brokers compare only the hash codes of tags.
     let tags = &shared.subscriptions[&source.topic].tags_set;
-    if !tags.is_empty() && !message.tags().is_some_and(|tag| tags.contains(tag)) {
+    if !tags.is_empty() && !message.tag().is_some_and(|tag| tags.contains(tag)) {
         dispose(shared, async move { lease.ack().await });
         return None;
     }
+
     // A dead letter keeps the count of the group that gave up on it. Its reader must still get it once. A pop consumer
     // may have returned it unseen, so there only the handler's failure counts.
     let awaits_handler = shared.settings.has_handler && source.topic.starts_with(DEAD_LETTER_PREFIX);
-    if message.reconsume_times > group.redeliveries_max && !is_first_delivery && !awaits_handler {
-        let attempts = message.reconsume_times.into();
-        dispose(shared, async move { lease.dead_letter(attempts).await });
+    if message.reconsume_times() > group.redeliveries_max && !is_first_delivery && !awaits_handler {
+        let attempts = message.reconsume_times().into();
+        dispose(shared, async move { lease.dead_letter(message.property(name::UNIQ_KEY), attempts).await });
         return None;
     }
-    message.broker_name.clone_from(&source.broker_name);
-    message.topic.clone_from(&source.topic);
-    shared.client.strip_namespace(&mut message.topic);
-    Some(Delivery::new(MessageView::new(message), lease))
+    Some(Delivery::new(message, lease, now))
 }
 
 fn dispose(shared: &Shared, work: impl Future<Output = Result<()>> + Send + 'static) {

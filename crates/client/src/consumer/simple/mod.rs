@@ -152,7 +152,8 @@ impl Drop for SimpleConsumer {
 impl Shared {
     fn take_popped(&self, count: usize) -> Vec<Delivery> {
         let mut popped = self.popped.lock();
-        popped.retain(|delivery| delivery.age() < self.settings.invisible_time);
+        let now = Instant::now();
+        popped.retain(|delivery| delivery.age(now) < self.settings.invisible_time);
         let count = count.min(popped.len());
         popped.drain(..count).collect()
     }

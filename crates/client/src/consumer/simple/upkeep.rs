@@ -8,6 +8,7 @@ use raptormq_protocol::body::{ConsumerRunningInfo, GetConsumerStatusBody};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Version;
 use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 
 use super::Shared;
 use crate::consumer::commands::{GroupCall, respond};
@@ -66,7 +67,8 @@ async fn follow_routes(shared: &Shared, route_changed: &Notify) {
 
 /// Makes popped messages of at least this age visible to the group again.
 async fn return_unclaimed(shared: &Shared, age: Duration) {
-    let unclaimed: Vec<_> = shared.popped.lock().extract_if(.., |delivery| delivery.age() >= age).collect();
+    let now = Instant::now();
+    let unclaimed: Vec<_> = shared.popped.lock().extract_if(.., |delivery| delivery.age(now) >= age).collect();
     let returned = join_all(unclaimed.iter().map(|delivery| delivery.suspend(Duration::ZERO))).await;
     if let Some(error) = returned.into_iter().find_map(Result::err) {
         tracing::debug!(%error, "cannot return a message; it is redelivered after its invisible time");
