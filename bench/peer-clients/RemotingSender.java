@@ -9,6 +9,12 @@ import org.apache.rocketmq.remoting.RPCHook;
 
 /** RocketMQ's remoting producer, for bench/production. */
 public final class RemotingSender implements Senders.Sender {
+    /**
+     * A producer has two threads for automatic batches, even if it makes none, and they wake up twice in this time. With the
+     * default of 10 ms, the idle producers of the other systems would take much of a core, and interrupt every send.
+     */
+    private static final int BATCH_DELAY_MILLIS = 2000;
+
     private final String topic;
     private final DefaultMQProducer producer;
 
@@ -25,6 +31,7 @@ public final class RemotingSender implements Senders.Sender {
         producer.setMqClientApiTimeout(Senders.TIMEOUT_MILLIS);
         producer.setSendMsgTimeout(Senders.TIMEOUT_MILLIS);
         producer.setRetryTimesWhenSendFailed(0);
+        producer.batchMaxDelayMs(BATCH_DELAY_MILLIS);
         producer.start();
     }
 

@@ -88,10 +88,19 @@ final class Senders {
     }
 
     private String disconnect() throws Exception {
+        // A producer may wait a second for its threads.
+        List<Future<?>> closings = new ArrayList<>();
         for (List<Sender> senders : connected.values()) {
             for (Sender sender : senders) {
-                sender.close();
+                closings.add(threads.submit(() -> {
+                    sender.close();
+                    return null;
+                }));
             }
+        }
+
+        for (Future<?> closing : closings) {
+            closing.get();
         }
         connected.clear();
         return "closed";
