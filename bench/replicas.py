@@ -30,6 +30,7 @@ DEBUGGING_REPLICA, LATEST = -2, -1
 COMPILING_MAX = 0.05
 # RocketMQ's broker deletes no file until this long after its start.
 FIRST_CLEANING_S = 60
+DELETION_WAIT_S = 3
 TOPICS = (f"{TOPIC}{number}" for number in count())
 
 
@@ -123,15 +124,24 @@ class Brokers:
         wait_until("the topic has a route", lambda: self.group.call(self.group.namesrv, GET_ROUTE, topic=topic)[0]["code"] == 0)
 
     def delete_logs(self) -> None:
-        """If one replica kept an older file than the others, it would become the master, and they would copy its log."""
+        """If one replica kept an older file than the others, it would become the master, and they would copy its log.
+
+        A pop that has stayed open becomes a timer message, and all replicas then keep its files for ten minutes.
+        """
+        deadline = time.monotonic() + DELETION_WAIT_S
+
+        def is_done() -> bool:
+            counts = set(map(self.count_older_files, self.group.brokers))
+            return counts == {0} or (len(counts) == 1 and time.monotonic() > deadline)
+
         self.retain(hours=0)
-        wait_until("all older log files are deleted", lambda: not any(map(self.has_older_file, self.group.brokers)))
+        wait_until("the older log files are deleted", is_done)
         self.retain(hours=72)
 
-    def has_older_file(self, port: int) -> bool:
+    def count_older_files(self, port: int) -> int:
         end = log_bytes(port)
         files = Path(self.group.bench.work, f"store-{port}", "commitlog").iterdir()
-        return sum(file.name.isdigit() and int(file.name) < end for file in files) > 1
+        return max(sum(file.name.isdigit() and int(file.name) < end for file in files) - 1, 0)
 
     def retain(self, hours: int) -> None:
         for port in self.group.brokers:
