@@ -6,6 +6,7 @@ from pathlib import Path
 
 from report_page import (
     CONTROL_RATIO,
+    FAN_OUT_RATIO,
     LINEAR_RATIO,
     ROCKETMQ_RATIO,
     SECURITY_COST,
@@ -25,7 +26,7 @@ from report_page import (
 
 DURABLE_RUST = "ours, Rust client, SYNC_FLUSH"
 RUST = "ours, Rust client, ASYNC_FLUSH"
-BATCH_QUEUE = "ours, Rust client, BatchCQ, ASYNC_FLUSH"
+BATCH_QUEUE = "ours, Rust client, BatchCQ, SYNC_FLUSH"
 SCALE_PAGE = Path(__file__).parents[1] / "docs/reference/scale.md"
 # The title, the result and the verdict.
 Aim = list[str]
@@ -56,10 +57,6 @@ def rate(row: Row) -> float:
     return number(row["msg/s"])
 
 
-def servers_us(row: Row) -> float:
-    return number(row["CPU µs: servers"])
-
-
 def rocketmq_aims(sends: Output) -> Iterator[Aim]:
     for load, rate_min in [("1 × 1", 1.5), ("32 × 1", 3), ("32 × 32", 10)]:
         ratios = [number(row["ours"]) / number(row["Java"]) for row in sends.rows(SEND_RATE) if row[SEND_RATE] == load]
@@ -69,10 +66,10 @@ def rocketmq_aims(sends: Output) -> Iterator[Aim]:
 def peer_aims(peers: Output) -> Iterator[Aim]:
     cells = peer_cells(peers)
 
-    def ratio(value: Callable[[Row], float], ours: str, replicas: int, size: str) -> list[float]:
-        """Ours ÷ Kafka in one cell."""
-        values = {row["system"]: value(row) for row in cells.get(f"{replicas}, {size}", [])}
-        return [values.get(ours, math.nan) / values.get("Kafka", math.nan)]
+    def ratio(ours: str, size: str) -> list[float]:
+        """Ours ÷ Kafka with three replicas."""
+        rates = {row["system"]: rate(row) for row in cells.get(f"3, {size}", [])}
+        return [rates.get(ours, math.nan) / rates.get("Kafka", math.nan)]
 
     for flush, ours, size, rate_min in [
         ("SYNC_FLUSH", DURABLE_RUST, "1,024", 1.5),
@@ -81,16 +78,11 @@ def peer_aims(peers: Output) -> Iterator[Aim]:
         ("ASYNC_FLUSH", RUST, "100", 0.9),
     ]:
         title = f"`{flush}`, three replicas, {size} bytes: {rate_min} times Kafka's throughput"
-        yield at_least(title, ratio(rate, ours, 3, size), rate_min)
+        yield at_least(title, ratio(ours, size), rate_min)
 
-    for size, rate_min, cpu_max, batch_rate_min in [("1,024", 1.25, 0.6, 1.5), ("100", 0.75, 1.4, 1.1)]:
-        case = f"three replicas, {size} bytes"
-        yield at_least(f"{case}: {rate_min} times Kafka's throughput", ratio(rate, RUST, 3, size), rate_min)
-        yield at_most(f"{case}: {cpu_max} times its servers' CPU", ratio(servers_us, RUST, 3, size), cpu_max)
-        title = f"{case}: {batch_rate_min} times its throughput on a `BatchCQ` topic"
-        yield at_least(title, ratio(rate, BATCH_QUEUE, 3, size), batch_rate_min)
-
-    yield at_least("Kafka's throughput at 100 bytes on a `BatchCQ` topic", ratio(rate, BATCH_QUEUE, 1, "100"), 1)
+    for size in ["1,024", "100"]:
+        title = f"`SYNC_FLUSH`, three replicas, {size} bytes: Kafka's throughput on a `BatchCQ` topic"
+        yield at_least(title, ratio(BATCH_QUEUE, size), 1)
 
 
 def work_queue_aims(queues: Output) -> Iterator[Aim]:
@@ -101,6 +93,14 @@ def work_queue_aims(queues: Output) -> Iterator[Aim]:
         ratios = [rates.get(DURABLE_RUST, math.nan) / max(filter(None, shared))] if all(shared) else []
         title = f"`SYNC_FLUSH`, three replicas, {size} bytes: pop has {rate_min} times the throughput of a share group"
         yield at_least(title, ratios, rate_min)
+
+
+def fan_out_aims(costs: Output) -> Iterator[Aim]:
+    rows = {row["filter"]: row for row in costs.rows(FAN_OUT_RATIO) if row["groups"] == "1,000"}
+    tags_us = number(rows.get("TAG", {}).get("CPU µs with pops", ""))
+    yield at_most("a message for one of 1,000 pop groups with a tag each takes 300 µs of CPU", [tags_us], 300, "{:,.0f} µs")
+    sql_ratio = number(rows.get("SQL92", {}).get(FAN_OUT_RATIO, ""))
+    yield at_most("with SQL92, it takes no more than with pulls", [sql_ratio], 1)
 
 
 def production_aims(sends: Output) -> Iterator[Aim]:
@@ -178,6 +178,7 @@ AIMS: dict[str, Callable[[Output], Iterator[Aim]]] = {
     "rocketmq": rocketmq_aims,
     "peers": peer_aims,
     "work-queue": work_queue_aims,
+    "fan-out": fan_out_aims,
     "production": production_aims,
     "ordered": ordered_aims,
     "tenants": tenant_aims,

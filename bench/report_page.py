@@ -22,6 +22,7 @@ LINEAR_RATIO = "÷ linear"
 THROUGHPUT_RATIO = "RaptorMQ ÷ RocketMQ"
 UNORDERED_RATIO = "ordered ÷ unordered"
 STUCK_RATIO = "with ÷ without"
+FAN_OUT_RATIO = "pops ÷ pulls"
 SEND_RATE = "messages a second"
 # The cells of a row, by the headings of their columns.
 Row = dict[str, str]
@@ -227,6 +228,11 @@ def ordered(consumption: Output) -> Iterator[str]:
     yield source(consumption)
 
 
+def fan_out(costs: Output) -> Iterator[str]:
+    yield select(costs.rows(FAN_OUT_RATIO), ["groups", "filter", "CPU µs with pops", "with pulls", FAN_OUT_RATIO], 2)
+    yield source(costs)
+
+
 def standby(link: Output) -> Iterator[str]:
     for heading, labels in [("follower", 1), ("round trip, ms", 0), ("mode", 1)]:
         if rows := link.rows(heading):
@@ -246,6 +252,7 @@ BLOCKS: dict[str, tuple[Callable[..., Iterator[str]], list[str]]] = {
     "three_replicas": (three_replicas, ["quorum"]),
     "replica_ratios": (replica_ratios, ["quorum"]),
     "ordered": (ordered, ["ordered"]),
+    "fan_out": (fan_out, ["fan-out"]),
     "rate_limits": (rate_limits, ["tenants"]),
     "tiered_storage": (tiered_storage, ["tiered"]),
     "instructions": (instructions, ["instructions"]),
