@@ -161,6 +161,7 @@ impl PopConsumerBuilder {
             settings,
             handler,
             permits: Semaphore::new(limits.concurrency),
+            late_acks: Arc::new(Semaphore::new(limits.messages_max.min(Semaphore::MAX_PERMITS))),
             window: Mutex::new(Window::new(limits, Instant::now())),
             window_opened: Notify::new(),
             phase: watch::Sender::new(Phase::Running),

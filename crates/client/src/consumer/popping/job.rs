@@ -13,6 +13,9 @@ use crate::consumer::simple::Delivery;
 use crate::error::{Error, Result};
 use crate::view::MessageView;
 
+/// A message waits at least this long for a handler, because a healthy consumer holds the work of a second.
+const WAIT_MIN: Duration = Duration::from_secs(3);
+
 /// A message in the window, which it leaves when this is dropped.
 pub(super) struct Job {
     shared: Arc<Shared>,
@@ -98,13 +101,15 @@ impl Job {
             return Some(permit);
         }
 
+        let period = self.delivery.invisible_time().max(WAIT_MIN);
         // One wait for all periods keeps the message's place in line.
         let mut acquiring = pin!(permits.acquire());
         loop {
-            if let Ok(acquired) = Box::pin(timeout(self.delivery.invisible_time(), &mut acquiring)).await {
+            if let Ok(acquired) = Box::pin(timeout(period, &mut acquiring)).await {
                 return acquired.ok();
             }
-            if self.shared.window.lock().has_surplus() {
+            // Older RocketMQ counts the return as an attempt, which would make a dead letter of the last one.
+            if !self.delivery.is_last_attempt() && self.shared.window.lock().has_surplus() {
                 return None;
             }
         }
@@ -112,18 +117,20 @@ impl Job {
 
     /// While the broker is unavailable, the ack continues outside the window, which the other brokers need.
     async fn ack(&self) -> Result<()> {
-        match self.delivery.ack().await {
-            Err(error) if error.is_retryable() => {}
-            result => return result,
+        let result = self.delivery.ack().await;
+        if !result.as_ref().is_err_and(Error::is_retryable) {
+            return result;
         }
 
-        let acking = self.delivery.ack_patiently();
+        let Ok(permit) = Arc::clone(&self.shared.late_acks).try_acquire_owned() else { return result };
+        let acking = self.delivery.ack_until_expired();
         let group = self.shared.settings.group.clone();
         let id = self.delivery.message_id().to_owned();
         tokio::spawn(async move {
             if let Err(error) = acking.await {
                 warn_unreported(&group, &id, &error);
             }
+            drop(permit);
         });
         Ok(())
     }

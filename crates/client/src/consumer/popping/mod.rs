@@ -65,6 +65,8 @@ struct Shared {
     handler: Handler,
     /// One for each handler call. Closed at shutdown, which ends the jobs that wait for one.
     permits: Semaphore,
+    /// One for each ack that continues outside the window.
+    late_acks: Arc<Semaphore>,
     window: Mutex<Window>,
     /// Wakes the receiving task when the window admits messages, and when it is empty.
     window_opened: Notify,

@@ -91,7 +91,7 @@ impl Delivery {
 
     /// Repeats an ack that has failed, for as long as the broker is unavailable and the invisible time lasts. The future
     /// does not keep the message's body.
-    pub(in crate::consumer) fn ack_patiently(&self) -> impl Future<Output = Result<()>> + use<> {
+    pub(in crate::consumer) fn ack_until_expired(&self) -> impl Future<Output = Result<()>> + use<> {
         let lease = Arc::clone(&self.lease);
         async move {
             loop {

@@ -163,9 +163,8 @@ async fn group(shared: &Shared, source: &Source) -> Result<Group> {
         Err(error) if is_not_created_yet(&error) => SubscriptionGroupConfig::default(),
         Err(error) => return Err(explain(error)),
     };
-    let is_ordered = settings.is_ordered
-        || config.consume_message_orderly
-        || is_consumed_in_order(&topic_config(source).await?, &config);
+    let is_ordered =
+        settings.is_ordered || config.consume_message_orderly || is_topic_ordered(source, &config, known).await?;
     let group = Group {
         is_ordered,
         redeliveries_max: settings.redeliveries_max.map_or(config.retry_max_times, i32::from),
@@ -175,14 +174,22 @@ async fn group(shared: &Shared, source: &Source) -> Result<Group> {
     Ok(group)
 }
 
-/// The topic's settings, or the defaults if the broker does not report them. A current broker imposes the order of a
-/// FIFO topic by itself, but RocketMQ and release 1.0.0 must be asked for it.
-async fn topic_config(source: &Source) -> Result<TopicConfig> {
+/// Whether the topic's settings ask for order. If the broker does not report them, the `known` answer stays. A current
+/// broker imposes the order of a FIFO topic by itself, but RocketMQ and release 1.0.0 must be asked for it.
+async fn is_topic_ordered(source: &Source, group: &SubscriptionGroupConfig, known: Option<Group>) -> Result<bool> {
     let header = GetTopicConfigRequestHeader { topic: &source.topic };
     let request = Request::new(RequestCode::GET_TOPIC_CONFIG).header(&header);
     match source.master.call(request, CALL_TIMEOUT).await {
-        Ok(response) => read_body(&response, &source.broker_name, "a topic"),
-        Err(error) if error.code().is_some() && !error.is_retryable() => Ok(TopicConfig::default()),
+        Ok(response) => {
+            let topic: TopicConfig = read_body(&response, &source.broker_name, "a topic")?;
+            Ok(is_consumed_in_order(&topic, group))
+        }
+        Err(error) if error.code().is_some() && !error.is_retryable() => {
+            if known.is_none() && error.kind() == ErrorKind::NotPermitted {
+                tracing::warn!(%error, "cannot read the topic's settings; at RocketMQ, a FIFO topic then needs orderly()");
+            }
+            Ok(known.is_some_and(|known| known.is_ordered))
+        }
         Err(error) => Err(error),
     }
 }
