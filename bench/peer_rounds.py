@@ -5,20 +5,22 @@ import os
 import re
 import statistics
 import sys
+import time
 import traceback
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import asdict, astuple, dataclass, replace
-from itertools import groupby, product
+from itertools import batched
 from pathlib import Path
 from typing import NamedTuple
 
-from common import Bench, cpu_seconds, machine_cpu_seconds, wait_for_quiet
+from common import Bench, busy_cores, cpu_seconds, machine_cpu_seconds, wait_for_quiet
 from guarantees import Guarantee, guarantee_table
 from peer_clients import BROKER_KEYS, Load, Program
-from replicas import Cluster, compiling_seconds, prepare_round, remove_servers, wait_for_copies, warm_up
+from replicas import Cluster, compiling_seconds, remove_servers, wait_for_copies, warm_up
 from slow_disk import add_disk_option, describe_disk
-from steal import StealMeter, least_disturbed
+from steal import ATTEMPTS, StealMeter, least_disturbed
 
 # A run ends early when all replicas together may have written this much, so that it stays in warm memory.
 RUN_BYTES_MAX = 4 << 30
@@ -27,6 +29,10 @@ OVERHEAD_BYTES = 300
 # Pauses that hardly lower a rate already decide a p99.
 FULL_SPEED_STEAL_MAX = 0.1
 FIXED_RATE_STEAL_MAX = 0.02
+# A cluster rests when it writes less than this in a step.
+SETTLED_BYTES = 1 << 20
+SETTLE_STEP_S = 0.15
+SETTLE_S_MAX = 10
 # Starts a cluster, given its name, the number of replicas, and the keys of RocketMQ's brokers and ours.
 Starter = Callable[[Bench, str, int, str], Cluster]
 
@@ -35,7 +41,7 @@ Starter = Callable[[Bench, str, int, str], Cluster]
 class System:
     title: str
     start: Starter
-    # Consecutive systems with the same client share its process, which is then warmed up only once.
+    # Systems with the same client share its process, which is then warmed up only once.
     client: Callable[[Bench], Program]
     guarantee: Guarantee
     keys: str = ""
@@ -96,13 +102,31 @@ def is_jvm(pid: int) -> bool:
     return Path(f"/proc/{pid}/comm").read_text() == "java\n"
 
 
+def written_bytes(pid: int) -> int:
+    fields = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return int(fields["write_bytes"])
+
+
 class Rounds:
     """Measures one cluster with one client."""
 
-    def __init__(self, bench: Bench, name: str, cluster: Cluster, client: Program) -> None:
+    def __init__(self, bench: Bench, name: str, cluster: Cluster, client: Program, attempts: int) -> None:
         self.bench, self.name, self.cluster, self.client = bench, name, cluster, client
+        self.attempts = attempts
         self.server_pids = [server.process.pid for server in cluster.servers]
         self.jvms = list(filter(is_jvm, [client.process.pid, *self.server_pids]))
+        self.renew()
+
+    def renew(self) -> None:
+        """Empties the cluster, and waits until it has prepared its files, so that it rests while the others run."""
+        self.cluster.renew()
+
+        deadline = time.monotonic() + SETTLE_S_MAX
+        while time.monotonic() < deadline:
+            before = sum(map(written_bytes, self.server_pids))
+            time.sleep(SETTLE_STEP_S)
+            if sum(map(written_bytes, self.server_pids)) - before < SETTLED_BYTES:
+                return
 
     def cpu_seconds(self) -> tuple[float, float, float]:
         """The CPU time of the servers and of the client without their JIT compilers, and that of the compilers."""
@@ -112,10 +136,11 @@ class Rounds:
 
     def measure(self, load: Load) -> Result:
         steal_max = FIXED_RATE_STEAL_MAX if load.rate else FULL_SPEED_STEAL_MAX
-        return least_disturbed(lambda: self.run(load), lambda result: result.steal, steal_max)
+        return least_disturbed(lambda: self.run(load), lambda result: result.steal, steal_max, self.attempts)
 
     def run(self, load: Load) -> Result:
-        prepare_round(self.bench, self.cluster)
+        self.bench.refill_page_cache()
+        os.sync()
         with self.client.connected(self.cluster, load):
             before, machine_before = self.cpu_seconds(), machine_cpu_seconds()
             meter = StealMeter()
@@ -125,6 +150,8 @@ class Rounds:
             servers, client, compilers = (now - then for now, then in zip(self.cpu_seconds(), before, strict=True))
             os.sync()
             other = machine_cpu_seconds() - machine_before - (sum(self.cpu_seconds()) - sum(before))
+        self.renew()
+
         compiling = compilers / (servers + client + compilers)
         servers_us, client_us, other_us = (seconds * 1e6 / outcome.messages for seconds in (servers, client, max(other, 0)))
         per_second = outcome.messages / outcome.seconds
@@ -137,11 +164,11 @@ class Rounds:
         return result
 
     def rehearse(self, loads: Iterable[Load]) -> None:
-        """Runs rounds without measuring them, and so without waiting for the disk."""
+        """Runs rounds without measuring them."""
         for load in loads:
-            self.cluster.renew()
             with self.client.connected(self.cluster, load):
                 wait_for_copies(self.cluster, self.client.run().messages)
+            self.renew()
 
     def warm(self, loads: list[Load], options: argparse.Namespace, warm_jvms: set[int]) -> None:
         if warm_jvms.issuperset(self.jvms):
@@ -151,16 +178,6 @@ class Rounds:
         small = replace(loads[0], batch_bytes=8 * loads[0].body_bytes, in_flight=1024, seconds=len(self.jvms) * options.seconds)
         self.rehearse([small, replace(loads[0], rate=options.rate)])
         warm_up(self.jvms, lambda: self.rehearse(loads), options.jvm_warmup)
-
-    def measure_round(self, loads: list[Load], runs: int) -> list[Result]:
-        # The sizes alternate, so that a slow period of the machine does not take all runs of one.
-        results = [[self.measure(load) for load in loads] for _ in range(runs)]
-        return [combine(of_load, statistics.mean) for of_load in zip(*results, strict=True)]
-
-    def measure_sizes(self, loads: list[Load], options: argparse.Namespace) -> dict[int, Results]:
-        rounds = [self.measure_round(loads, options.runs) for _ in range(options.rounds)]
-        paced = [self.measure(replace(load, rate=options.rate, warmup_s=1, seconds=options.rate_seconds)) for load in loads]
-        return {size: Results([one[at] for one in rounds], paced[at]) for at, size in enumerate(options.sizes)}
 
 
 def print_results(cells: dict[Cell, dict[System, Results]], rate: int) -> None:
@@ -192,13 +209,14 @@ def print_ratios(cells: dict[Cell, dict[System, Results]]) -> None:
             print(f"| {cell} | {system.title} |", *(f"{ratio:.2f} ({name}) |" for ratio, name in ratios))
 
 
-def option_parser(description: str, systems: Mapping[str, System]) -> argparse.ArgumentParser:
+def option_parser(description: str, systems: Mapping[str, System], usual: list[str]) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--systems", nargs="+", choices=systems, default=list(systems))
+    parser.add_argument("--systems", nargs="+", choices=systems, default=usual, help="default: %(default)s")
     parser.add_argument("--replicas", nargs="+", type=int, choices=[1, 3], default=[1, 3])
     parser.add_argument("--sizes", nargs="+", type=int, choices=[100, 1024], default=[100, 1024], help="of the bodies, in bytes")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--runs", type=int, default=2, help="of each round at full speed")
+    parser.add_argument("--attempts", type=int, default=ATTEMPTS, help="of a run that the host disturbs; default: %(default)s")
     parser.add_argument("--seconds", type=int, default=5, help="of a run at full speed, which ends early at 4 GiB")
     parser.add_argument("--rate", type=int, default=20_000, help="messages per second, for the latencies; default: %(default)s")
     parser.add_argument("--rate-seconds", type=int, default=10, help="of the round at that rate; 10 include an index flush")
@@ -214,22 +232,50 @@ def option_parser(description: str, systems: Mapping[str, System]) -> argparse.A
     return parser
 
 
-def measure_systems(
-    bench: Bench, client: Program, systems: Iterable[System], options: argparse.Namespace
-) -> Iterator[tuple[Cell, System, Results]]:
-    """Measures the systems that have this client."""
-    warm_jvms: set[int] = set()
-    for system, replicas in product(systems, options.replicas):
+@contextmanager
+def unless_failing(contest: dict[System, Rounds], system: System) -> Iterator[None]:
+    """A system that fails leaves the contest, and the others are still measured."""
+    try:
+        yield
+    except Exception:
+        traceback.print_exc()
+        contest.pop(system, None)
+
+
+def start_systems(
+    bench: Bench, clients: Mapping[System, Program], replicas: int, options: argparse.Namespace, warm_jvms: set[int]
+) -> dict[System, Rounds]:
+    contest: dict[System, Rounds] = {}
+    for system, client in clients.items():
         name = "-".join([*re.findall(r"\w+", system.title), str(replicas)])
         keys = BROKER_KEYS + system.keys + "".join(f"{key}\n" for key in options.set)
-        loads = [full_speed(Cell(replicas, size), options) for size in options.sizes]
-        try:
-            rounds = Rounds(bench, f"{system.title} × {replicas}", system.start(bench, name, replicas, keys), client)
-            rounds.warm(loads, options, warm_jvms)
-            for size, results in rounds.measure_sizes(loads, options).items():
-                yield Cell(replicas, size), system, results
-        finally:
-            remove_servers(bench)
+        with unless_failing(contest, system):
+            cluster = system.start(bench, name, replicas, keys)
+            contest[system] = Rounds(bench, f"{system.title} × {replicas}", cluster, client, options.attempts)
+            contest[system].warm([full_speed(Cell(replicas, size), options) for size in options.sizes], options, warm_jvms)
+    return contest
+
+
+def take_turns(contest: dict[System, Rounds], load: Load, count: int) -> dict[System, list[Result]]:
+    """Measures each system `count` times. They alternate, so that a slow period of the machine slows all of them."""
+    results: dict[System, list[Result]] = defaultdict(list)
+    for _ in range(count):
+        for system, rounds in list(contest.items()):
+            with unless_failing(contest, system):
+                results[system].append(rounds.measure(load))
+    return results
+
+
+def measure_cell(contest: dict[System, Rounds], cell: Cell, options: argparse.Namespace) -> dict[System, Results]:
+    load = full_speed(cell, options)
+    runs = take_turns(contest, load, options.rounds * options.runs)
+    paced = take_turns(contest, replace(load, rate=options.rate, warmup_s=1, seconds=options.rate_seconds), 1)
+
+    results = {}
+    for system in contest:
+        rounds = [combine(of_round, statistics.mean) for of_round in batched(runs[system], options.runs, strict=True)]
+        results[system] = Results(rounds, paced[system][0])
+    return results
 
 
 def compare(parser: argparse.ArgumentParser, known: Mapping[str, System]) -> None:
@@ -240,23 +286,24 @@ def compare(parser: argparse.ArgumentParser, known: Mapping[str, System]) -> Non
 
     chosen = [known[name] for name in options.systems]
     cells: dict[Cell, dict[System, Results]] = {}
-    has_failed = False
-    with Bench(out=options.out, with_tools=False, sync_ms=options.sync_ms) as bench, ExitStack() as report:
+    with Bench(out=options.out, with_tools=False, sync_ms=options.sync_ms) as bench, ExitStack() as stack:
         print(guarantee_table(system.guarantee for system in chosen), describe_disk(bench.work), sep="\n\n", flush=True)
         # An interruption does not take the finished cells with it.
-        report.callback(print_ratios, cells)
-        report.callback(print_results, cells, options.rate)
+        stack.callback(print_ratios, cells)
+        stack.callback(print_results, cells, options.rate)
+        programs = {start: stack.enter_context(closing(start(bench))) for start in {system.client for system in chosen}}
+        clients = {system: programs[system.client] for system in chosen}
         if not options.at_once:
             bench.fill_page_cache()
             wait_for_quiet()
-        for start_client, systems in groupby(chosen, key=lambda system: system.client):
-            try:
-                with closing(start_client(bench)) as client:
-                    for cell, system, results in measure_systems(bench, client, systems, options):
-                        cells.setdefault(cell, {})[system] = results
-            except Exception:
-                # The systems with other clients are still measured.
-                traceback.print_exc()
-                has_failed = True
-    if has_failed:
+
+        warm_jvms: set[int] = set()
+        for replicas in options.replicas:
+            contest = start_systems(bench, clients, replicas, options, warm_jvms)
+            print(f"The idle servers of all systems, with {replicas} of each, take {busy_cores(2):.2f} cores.", flush=True)
+            for size in options.sizes:
+                cells[Cell(replicas, size)] = measure_cell(contest, Cell(replicas, size), options)
+            remove_servers(bench)
+
+    if any(len(results) < len(clients) for results in cells.values()):
         sys.exit("some systems have failed; see above")

@@ -137,6 +137,8 @@ class Brokers:
         self.retain(hours=0)
         wait_until("the older log files are deleted", is_done)
         self.retain(hours=72)
+        if kept := self.count_older_files(self.group.brokers[0]):
+            print(f"  each broker keeps {kept} older log files, which take disk and memory", file=sys.stderr)
 
     def count_older_files(self, port: int) -> int:
         end = log_bytes(port)
@@ -226,9 +228,9 @@ class Nats:
         return [messages(server) for server in self.servers]
 
 
-def start_kafka_cluster(bench: Bench, size: int, keys: str = "") -> list[Server]:
+def start_kafka_cluster(bench: Bench, size: int, keys: str = "", name: str = "kafka") -> list[Server]:
     """Brokers that are also the controllers. A broker's id is its position."""
-    ports = [bench.port(f"kafka-{number}") for number in range(size)]
+    ports = [bench.port(f"{name}-{number}") for number in range(size)]
     voters = ",".join(f"{number}@127.0.0.1:{port + 1}" for number, port in enumerate(ports))
     java, confs = kafka_java(), [Path(bench.work, f"kafka-{port}.properties") for port in ports]
     for number, (port, conf) in enumerate(zip(ports, confs, strict=True)):
@@ -296,12 +298,16 @@ class Kafka:
     def __init__(self, servers: list[Server], syncs: bool = False) -> None:
         self.servers, self.syncs, self.topic = servers, syncs, ""
 
+    def logs(self) -> list[Path]:
+        """The directories of this cluster's partitions."""
+        return [log for server in self.servers for log in Path(server.path).parent.glob(f"store-{server.port}/{TOPIC}*")]
+
     def renew(self) -> None:
-        port, work = self.servers[0].port, Path(self.servers[0].path).parent
-        if logs := list(work.glob(f"store-*/{TOPIC}*")):
+        port = self.servers[0].port
+        if logs := self.logs():
             topics = {string(log.name.partition("-")[0]) for log in logs}
             kafka_request(port, DELETE_TOPICS, array(*topics) + struct.pack(">i", 60_000))
-            wait_until("Kafka has deleted the old topic", lambda: not any(work.glob(f"store-*/{TOPIC}*")))
+            wait_until("Kafka has deleted the old topic", lambda: not self.logs())
         self.topic = next(TOPICS)
         replicas = array(*(number.to_bytes(4) for number in range(len(self.servers))))
         partitions = array(*(number.to_bytes(4) + replicas for number in range(QUEUES)))

@@ -26,7 +26,7 @@ from report_page import (
 
 DURABLE_RUST = "ours, Rust client, SYNC_FLUSH"
 RUST = "ours, Rust client, ASYNC_FLUSH"
-BATCH_QUEUE = "ours, Rust client, BatchCQ, SYNC_FLUSH"
+BATCH_QUEUE = "ours, Rust client, BatchCQ, ASYNC_FLUSH"
 SCALE_PAGE = Path(__file__).parents[1] / "docs/reference/scale.md"
 # The title, the result and the verdict.
 Aim = list[str]
@@ -66,9 +66,9 @@ def rocketmq_aims(sends: Output) -> Iterator[Aim]:
 def peer_aims(peers: Output) -> Iterator[Aim]:
     cells = peer_cells(peers)
 
-    def ratio(ours: str, size: str) -> list[float]:
-        """Ours ÷ Kafka with three replicas."""
-        rates = {row["system"]: rate(row) for row in cells.get(f"3, {size}", [])}
+    def ratio(ours: str, size: str, replicas: int = 3) -> list[float]:
+        """Ours ÷ Kafka in one cell."""
+        rates = {row["system"]: rate(row) for row in cells.get(f"{replicas}, {size}", [])}
         return [rates.get(ours, math.nan) / rates.get("Kafka", math.nan)]
 
     for flush, ours, size, rate_min in [
@@ -80,9 +80,11 @@ def peer_aims(peers: Output) -> Iterator[Aim]:
         title = f"`{flush}`, three replicas, {size} bytes: {rate_min} times Kafka's throughput"
         yield at_least(title, ratio(ours, size), rate_min)
 
-    for size in ["1,024", "100"]:
-        title = f"`SYNC_FLUSH`, three replicas, {size} bytes: Kafka's throughput on a `BatchCQ` topic"
-        yield at_least(title, ratio(BATCH_QUEUE, size), 1)
+    for size, rate_min in [("1,024", 1.5), ("100", 1.1)]:
+        title = f"three replicas, {size} bytes: {rate_min} times Kafka's throughput on a `BatchCQ` topic"
+        yield at_least(title, ratio(BATCH_QUEUE, size), rate_min)
+
+    yield at_least("Kafka's throughput at 100 bytes on a `BatchCQ` topic", ratio(BATCH_QUEUE, "100", replicas=1), 1)
 
 
 def work_queue_aims(queues: Output) -> Iterator[Aim]:

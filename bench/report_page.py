@@ -76,7 +76,7 @@ def source(*outputs: Output) -> str:
     """Says what a table has measured. Outputs of one results directory have the same build and machine."""
     commands = " and ".join(f"`{one.command}`{'' if one.is_complete else ' (**did not finish**)'}" for one in outputs)
     days = " and ".join(sorted({one.day for one in outputs}))
-    disk = re.findall(r"^A sync of the disk .*", outputs[0].text, re.MULTILINE)
+    disk = re.findall(r"^(?:A sync of the disk|The idle servers).*", outputs[0].text, re.MULTILINE)
     return "\n".join([f"From {commands}.", f"Measured on {days} with `{outputs[0].build}` on {outputs[0].machine}.", *disk])
 
 
@@ -247,6 +247,8 @@ BLOCKS: dict[str, tuple[Callable[..., Iterator[str]], list[str]]] = {
     "java_client": (own_clients, ["java-client"]),
     "own_clients": (own_clients, ["peers"]),
     "work_queue": (own_clients, ["work-queue"]),
+    "pop_remoting": (own_clients, ["pop-remoting"]),
+    "pop_grpc": (own_clients, ["pop-grpc"]),
     "slow_log": (own_clients, ["slow-peers"]),
     "slow_work_queue": (own_clients, ["slow-work-queue"]),
     "three_replicas": (three_replicas, ["quorum"]),

@@ -23,9 +23,9 @@ class StealMeter:
         return (stolen_seconds() - self.stolen) / (time.monotonic() - self.began) / (os.cpu_count() or 1)
 
 
-def least_disturbed(measure: Callable[[], T], steal: Callable[[T], float], steal_max: float) -> T:
+def least_disturbed(measure: Callable[[], T], steal: Callable[[T], float], steal_max: float, attempts: int = ATTEMPTS) -> T:
     """The first result within the limit, or else the closest. The measured values play no part in the choice."""
     results = [measure()]
-    while steal(results[-1]) > steal_max and len(results) < ATTEMPTS:
+    while steal(results[-1]) > steal_max and len(results) < attempts:
         results.append(measure())
     return min(results, key=steal)

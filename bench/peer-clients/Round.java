@@ -136,9 +136,9 @@ final class Round {
             for (long early; rate > 0 && (early = dueNanos(sent) - System.nanoTime()) > 0; ) {
                 LockSupport.parkNanos(early);
             }
-            if (rate == 0 && consumers > 0 && sent - settled.get() > backlogMax) {
+            if (rate == 0 && consumers > 0 && sent - distinct > backlogMax) {
                 long wanted = sent - backlogMax;
-                until("the backlog shrinks", () -> settled.get() >= wanted);
+                until("the backlog shrinks", () -> distinct >= wanted);
             }
             client.send(number(body, sent));
         }
