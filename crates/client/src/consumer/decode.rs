@@ -120,7 +120,6 @@ impl Decoder<'_> {
 mod tests {
     use std::time::Duration;
 
-    use bytes::Bytes;
     use raptormq_protocol::body::MessageQueue;
     use raptormq_protocol::message::batch;
     use raptormq_protocol::message::compress::{self, Compression};
