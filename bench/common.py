@@ -254,12 +254,17 @@ class Server:
         """Waits until it writes less than a MiB in a second: until the log files made ahead are there."""
         before = None
         for _ in range(seconds):
-            with open(f"/proc/{self.process.pid}/io") as io:
-                now = next(int(line.split()[1]) for line in io if line.startswith("write_bytes"))
+            now = written_bytes(self.process.pid)
             if before is not None and now - before < 1 << 20:
                 return
             before = now
             time.sleep(1)
+
+
+def written_bytes(pid: int) -> int:
+    """The bytes that a process has written to files."""
+    with open(f"/proc/{pid}/io") as io:
+        return next(int(line.split()[1]) for line in io if line.startswith("write_bytes"))
 
 
 def proc(pid, wanted):

@@ -15,7 +15,7 @@ from itertools import batched
 from pathlib import Path
 from typing import NamedTuple
 
-from common import Bench, busy_cores, cpu_seconds, machine_cpu_seconds, wait_for_quiet
+from common import Bench, busy_cores, cpu_seconds, machine_cpu_seconds, wait_for_quiet, written_bytes
 from guarantees import Guarantee, guarantee_table
 from peer_clients import BROKER_KEYS, Load, Program
 from replicas import Cluster, compiling_seconds, remove_servers, wait_for_copies, warm_up
@@ -100,11 +100,6 @@ def full_speed(cell: Cell, options: argparse.Namespace) -> Load:
 
 def is_jvm(pid: int) -> bool:
     return Path(f"/proc/{pid}/comm").read_text() == "java\n"
-
-
-def written_bytes(pid: int) -> int:
-    fields = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
-    return int(fields["write_bytes"])
 
 
 class Rounds:
