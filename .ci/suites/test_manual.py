@@ -1,6 +1,6 @@
 """Follows the tutorial, and then the pages that use its cluster, with the commands as they are printed.
 
-Also checks the manual's translations.
+Also checks the manual's translations, and the tests that its guarantees name.
 """
 
 import re
@@ -17,6 +17,8 @@ PROMETHEUS = CACHE / "prometheus/usr/bin/prometheus"
 # Each way of waiting at a broker, with enough messages to reach every queue of two broker groups.
 WAITING = {"plain": "", "level": "--delay-level 3", "timer": "--after 5"}
 COPIES = 16
+# A comment that names a test of the sentence before it.
+TEST_COMMENT = re.compile(r" <!-- (test|job): (\S+) -->")
 
 
 def page(name):
@@ -92,7 +94,7 @@ def test_translations(job: Job) -> None:
 def untranslated_parts(name: str) -> list[list[str]]:
     """For each paragraph after the choice of language: its code, its numbers and the pages that it links to."""
     parts = []
-    for paragraph in page(name).split("\n\n")[2:]:
+    for paragraph in TEST_COMMENT.sub("", page(name)).split("\n\n")[2:]:
         # The labels of a diagram are translated.
         if paragraph.startswith("```mermaid"):
             continue
@@ -110,3 +112,30 @@ def test_migration_guide(job: Job) -> None:
     assert all(release in page("operating/migrating") for release in OLDER_JARS)
     assert untranslated_parts("zh-CN/migrating") == untranslated_parts("operating/migrating")
     job.result.passed += 1
+
+
+def is_defined(kind: str, name: str) -> bool:
+    """Whether there is such a job, or such a Rust test that is not ignored."""
+    if kind == "job":
+        return any(f"\ndef test_{name}(" in suite.read_text() for suite in ROOT.glob(".ci/suites/test_*.py"))
+    path, _, function = name.partition("::")
+    source = ROOT / "crates" / path
+    return source.is_file() and re.search(rf"test\]\n(async )?fn {function}\(", source.read_text()) is not None
+
+
+@pytest.mark.job(cores=0.1, minutes=0.1, level="gate", stage="lint")
+def test_guarantees(job: Job) -> None:
+    """Each guarantee for default settings names tests that exist, and the translation has the same keys, numbers and links."""
+    _, rest = split("concepts/guarantees", "With default settings\n")
+    section = rest.partition("\n## ")[0]
+    lines = [line for line in section.splitlines() if line and not line.startswith("### ")]
+    assert lines, "the section on default settings is empty"
+    for line in lines:
+        sentence = TEST_COMMENT.sub("", line)
+        assert sentence.startswith("- ") and sentence.endswith(".") and ". " not in sentence, f"not one sentence: {sentence}"
+        tests = TEST_COMMENT.findall(line)
+        assert tests, f"no comment names a test of: {sentence}"
+        for kind, name in tests:
+            assert is_defined(kind, name), f"the {kind} {name} does not exist; it is named by: {sentence}"
+        job.result.passed += 1
+    assert untranslated_parts("zh-CN/guarantees") == untranslated_parts("concepts/guarantees")
