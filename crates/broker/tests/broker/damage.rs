@@ -158,7 +158,7 @@ async fn dledger_members_repair_each_other_with_passwords() {
 
 #[tokio::test]
 async fn a_read_finds_the_damage_of_a_restarted_member() {
-    let mut site = with_messages(Roles::Configured, |_| ()).await;
+    let mut site = with_messages(Roles::Configured, with_default_flush).await;
     for member in [0, 1] {
         damage_and_restart(&mut site, member, LOG).await;
         wait_until_repaired(site.rig(member)).await;
@@ -172,7 +172,7 @@ async fn a_read_finds_the_damage_of_a_restarted_member() {
 async fn without_a_replica_the_queue_waits_until_the_message_is_voided() {
     for directory in [LOG, SIDE_LOGS] {
         println!("{directory}");
-        let mut site = Site::alone().await;
+        let mut site = Site::new(Roles::Alone, with_default_flush).await;
         site.subscribe("g", "T").await;
         assert!(site.master().await.join("gone", "late", "T", "*").await.is_success());
         site.advance(10);

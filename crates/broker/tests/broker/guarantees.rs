@@ -1,6 +1,7 @@
-//! The rows of the table in `docs/concepts/guarantees.md` that have configured roles. The simulation of broker groups
-//! tests the others.
+//! Tests of `docs/concepts/guarantees.md`: sentences about the defaults, and the rows with configured roles. The
+//! simulation of broker groups tests the other rows.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,13 +9,16 @@ use raptormq_config::{BrokerRole, BrokerSettings, Environment, FlushDiskType, Pr
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::command::Language;
+use raptormq_protocol::header::PopMessageRequestHeader;
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
 use raptormq_store::disk::faulty::FaultyDisk;
 use raptormq_store::disk::memory::{Fate, MemoryDisk};
 use raptormq_store::{Store, StoreOptions, SystemClock};
 
-use crate::group::{about, commit, log_offset, send_back};
+use crate::backlog::site::wait_for;
+use crate::group::{Group, Mode, about, commit, create, log_offset, send_back};
+use crate::pop::wanted;
 use crate::support::*;
 
 const ROOT: &str = "/store";
@@ -124,6 +128,109 @@ async fn an_acknowledged_message_survives_what_its_row_promises() {
                 until("the slave has copied", async || recovered(disk.after_kill()) == count).await;
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn a_group_of_three_survives_the_loss_of_its_master_and_acknowledges_nothing_alone() {
+    for mode in [Mode::Controller, Mode::Dledger] {
+        let mut group = Group::in_mode(mode, 3, with_default_flush);
+        let lost = until("a send is acknowledged", async || {
+            let master = group.settled().await;
+            let response = group.rigs[master].peer().try_send("T", "kept").await;
+            response.is_success().then_some(master)
+        })
+        .await;
+        group.rigs[lost].kill();
+        assert_eq!(group.bodies("T", 0).await, ["kept"], "{mode:?}");
+        group.ok(Message::new("T").request("with two copies")).await;
+
+        let master = group.settled().await;
+        group.rigs[3 - lost - master].kill();
+        // The first send may still wait for the slave, and the second finds it gone.
+        for _ in 0..2 {
+            let response = group.rigs[master].peer().try_send("T", "alone").await;
+            assert!(!response.is_success(), "{mode:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_subscribed_group_gets_each_message_again_while_it_sends_no_ack() {
+    for is_killed in [false, true] {
+        let clock = still_clock();
+        let mut rig = Rig::with_clock(clock.clone(), with_default_flush);
+        let peer = rig.peer();
+        peer.ok(create("T")).await;
+        assert!(peer.join("gone", "g", "T", "*").await.is_success());
+        clock.advance(10);
+        for body in ["a", "b", "c"] {
+            peer.ok(Message::new("T").request(body)).await;
+        }
+
+        // It asks for the end, as a gRPC consumer does.
+        let from_end = PopMessageRequestHeader { init_mode: 1, ..wanted(32) };
+        assert_eq!(bodies(&peer.get(RequestCode::POP_MESSAGE, &from_end).await), ["a", "b", "c"]);
+        if is_killed {
+            rig.kill();
+            rig.start();
+        }
+
+        let peer = rig.peer();
+        let mut repeated = BTreeSet::new();
+        repeat_until("all messages are delivered again", async || {
+            clock.advance(5000);
+            rig.settle().await;
+            repeated.extend(bodies(&peer.get(RequestCode::POP_MESSAGE, &from_end).await));
+            repeated.len() == 3
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_failing_message_becomes_a_dead_letter_after_16_retries() {
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), with_default_flush);
+    let peer = rig.peer();
+    let mut failed = log_offset(&peer.ok(Message::new("T").request("poison")).await);
+
+    for retry_offset in 0..16 {
+        peer.ok(send_back(failed)).await;
+        clock.advance(2000);
+        rig.settle().await;
+        let pull = Pull::new("%RETRY%g", retry_offset);
+        let retry = until("the retry is delivered", async || messages(&peer.try_pull(pull).await).pop()).await;
+        failed = retry.commit_log_offset;
+    }
+
+    peer.ok(send_back(failed)).await;
+    wait_for(&peer, "%DLQ%g", 0, &["poison".to_owned()]).await;
+}
+
+#[tokio::test]
+async fn a_delayed_message_is_hidden_until_it_is_due() {
+    let clock = still_clock();
+    let rig = Rig::with_clock(clock.clone(), with_default_flush);
+    let peer = rig.peer();
+    // Both wait for a minute.
+    let kinds = [("Delayed", "DELAY", "5"), ("Timed", "TIMER_DELAY_MS", "60000")];
+    for (topic, property, value) in kinds {
+        peer.ok(Message::new(topic).property(property, value).request("due")).await;
+    }
+
+    // The second round flushes whatever the first one has delivered.
+    for step_ms in [58_000, 0] {
+        clock.advance(step_ms);
+        rig.settle().await;
+    }
+    for (topic, ..) in kinds {
+        assert_eq!(peer.max_offset(topic, 0).await, 0, "{topic}");
+    }
+
+    clock.advance(4000);
+    for (topic, ..) in kinds {
+        wait_for(&peer, topic, 0, &["due".to_owned()]).await;
     }
 }
 

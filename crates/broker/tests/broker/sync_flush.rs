@@ -24,7 +24,7 @@ fn hanging_with(change: impl FnOnce(&mut BrokerSettings)) -> (Rig, FaultyDisk, M
     let directory = TempDir::new().unwrap();
     let mut settings = settings(&directory);
     change(&mut settings);
-    settings.store.flush_disk_type = FlushDiskType::SyncFlush;
+    with_default_flush(&mut settings);
     // Effectively disable the periodic flushes; no test waits for them.
     settings.store.flush_interval_commit_log = 3_600_000;
     settings.store.flush_interval_consume_queue = 3_600_000;

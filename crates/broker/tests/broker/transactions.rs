@@ -105,6 +105,21 @@ async fn a_half_message_is_visible_after_commit_and_never_after_rollback() {
     assert_eq!(ops, [("1".to_owned(), Some("d")), ("0".to_owned(), Some("d"))]);
 }
 
+#[tokio::test]
+async fn a_half_message_is_delivered_only_once_it_is_committed() {
+    let rig = Rig::with(with_default_flush);
+    let peer = rig.peer();
+    let rolled_back = send_half(&peer, "one").await;
+    let committed = send_half(&peer, "two").await;
+    assert!(end(&peer, &rolled_back, sys_flag::TRANSACTION_ROLLBACK).await.is_success());
+    rig.settle().await;
+    assert!(at(&peer, "T", 2).await.is_empty());
+
+    assert!(end(&peer, &committed, sys_flag::TRANSACTION_COMMIT).await.is_success());
+    let delivered = until("the committed message is on disk", async || at(&peer, "T", 2).await.pop()).await;
+    assert_eq!((&delivered.body[..], delivered.queue_offset), (&b"two"[..], 0));
+}
+
 /// RocketMQ 4 parses the whole body as one number.
 #[tokio::test]
 async fn the_smallest_op_messages_have_one_offset_each() {

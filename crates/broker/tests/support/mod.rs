@@ -170,6 +170,11 @@ pub fn settings(directory: &TempDir) -> BrokerSettings {
     settings
 }
 
+/// Undoes the `ASYNC_FLUSH` of [`settings`], for a test that `docs/concepts/guarantees.md` names.
+pub fn with_default_flush(settings: &mut BrokerSettings) {
+    settings.store.flush_disk_type = BrokerSettings::new(&Environment::default()).store.flush_disk_type;
+}
+
 /// A clock that starts at the current time and only advances when the test moves it.
 pub fn still_clock() -> Arc<ManualClock> {
     Arc::new(ManualClock::new(SystemClock.now_ms()))

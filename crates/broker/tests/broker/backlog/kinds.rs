@@ -77,7 +77,7 @@ impl Backlogs {
 async fn each_kind_of_backlog_survives_age_a_scarce_disk_and_a_restart() {
     for (cause, restarts) in [(Cause::Age, false), (Cause::Space(87), true), (Cause::Space(92), true)] {
         println!("{cause:?}");
-        let mut site = Site::alone().await;
+        let mut site = Site::new(Roles::Alone, with_default_flush).await;
         let backlogs = Backlogs::leave(&site).await;
         cause.delete_log(&site).await;
         site.disks[0].set_foreign(0);
@@ -95,7 +95,11 @@ async fn each_kind_of_backlog_survives_age_a_scarce_disk_and_a_restart() {
 async fn waiting_messages_and_an_open_pop_survive_and_are_delivered() {
     for cause in [Cause::Age, Cause::Space(87), Cause::Space(92)] {
         println!("{cause:?}");
-        let site = Site::new(Roles::Alone, |settings| settings.broker.transaction_check_interval = 3_600_000).await;
+        let site = Site::new(Roles::Alone, |settings| {
+            with_default_flush(settings);
+            settings.broker.transaction_check_interval = 3_600_000;
+        })
+        .await;
         if matches!(cause, Cause::Age) {
             site.age();
         }
@@ -250,4 +254,25 @@ async fn a_lite_topic_is_kept_for_a_group_without_an_offset_after_another_group_
 
     Cause::Age.delete_log(&site).await;
     assert_eq!(consume_lite_as(&site.master().await, "offline", 2).await, numbered("P", 0..2));
+}
+
+#[tokio::test]
+async fn other_messages_stay_for_72_hours_or_until_the_disk_is_85_percent_full() {
+    for cause in [Cause::Age, Cause::Space(87)] {
+        println!("{cause:?}");
+        let site = Site::new(Roles::Alone, with_default_flush).await;
+        site.send("Unread", 0..3).await;
+        let end = site.roll().await;
+
+        site.advance(71 * HOUR_MS);
+        site.disks[0].set_foreign(83);
+        site.surveyed(0).await;
+        assert_eq!(log_start(&site.master().await).await, 0);
+
+        match cause {
+            Cause::Age => site.advance(2 * HOUR_MS),
+            Cause::Space(percent) => site.disks[0].set_foreign(percent),
+        }
+        site.delete_to(end).await;
+    }
 }

@@ -1,5 +1,6 @@
 //! A backlog holds only its own bytes, and only its topic is rejected.
 
+use raptormq_config::BrokerSettings;
 use raptormq_protocol::remarks::BACKLOG_FULL;
 use raptormq_store::Clock as _;
 
@@ -10,9 +11,14 @@ use crate::group::create;
 const DISK_FILES: i64 = 24;
 const DISK_BYTES: i64 = DISK_FILES * FILE_BYTES;
 
-/// The distance between scarce and full is several log files, as on a real disk.
 async fn on_small_disk() -> Site {
+    on_small_disk_with(|_| ()).await
+}
+
+/// The distance between scarce and full is several log files, as on a real disk.
+async fn on_small_disk_with(change: fn(&mut BrokerSettings)) -> Site {
     let site = Site::new(Roles::Alone, |settings| {
+        change(settings);
         settings.store.disk_max_used_space_ratio = 60;
         settings.store.disk_space_clean_forcibly_ratio = 70;
     })
@@ -133,7 +139,7 @@ async fn another_topic_writes_ten_times_the_disk_past_a_dead_letter_and_an_aband
 
 #[tokio::test]
 async fn only_the_topic_that_holds_the_disk_is_rejected() {
-    let site = on_small_disk().await;
+    let site = on_small_disk_with(with_default_flush).await;
     site.subscribe("billing", "Orders").await;
     site.subscribe("billing", "Small").await;
     site.send("Small", 0..3).await;

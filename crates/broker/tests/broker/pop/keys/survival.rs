@@ -1,6 +1,5 @@
 //! The keys after a restart, a crash, an election and a takeover.
 
-use raptormq_config::FlushDiskType;
 use raptormq_protocol::json;
 use raptormq_store::Clock;
 use raptormq_store::disk::memory::{MemoryDisk, Plan};
@@ -86,7 +85,7 @@ async fn a_crash_loses_no_unordered_pop_of_a_group_that_has_just_become_ordered(
 #[tokio::test]
 async fn the_keys_stay_held_after_an_election() {
     for mode in [Mode::Dledger, Mode::Controller] {
-        let mut group = Group::in_mode(mode, 3, |_| ());
+        let mut group = Group::in_mode(mode, 3, with_default_flush);
         group.ok(create_fifo(2)).await;
         for body in BODIES.split(' ') {
             group.ok(keyed(body).request(body)).await;
@@ -137,8 +136,7 @@ async fn a_master_that_cannot_confirm_a_hold_delivers_nothing() {
 #[tokio::test]
 async fn no_power_loss_frees_a_key_that_a_consumer_has_received() {
     let disk = MemoryDisk::default();
-    let synced = |settings: &mut BrokerSettings| settings.store.flush_disk_type = FlushDiskType::SyncFlush;
-    let mut popper = crashes::on_with(&disk, still_clock(), 0, synced).await.with_keys(BODIES).await;
+    let mut popper = crashes::on_with(&disk, still_clock(), 0, with_default_flush).await.with_keys(BODIES).await;
     popper.restart().await;
 
     let is_held = Arc::new(std::sync::atomic::AtomicU64::new(0));
