@@ -9,3 +9,4 @@ pub(crate) mod properties;
 pub(crate) mod read_mode;
 pub(crate) mod sealed;
 pub(crate) mod term;
+pub(crate) mod wake_hook;

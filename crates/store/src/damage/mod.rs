@@ -15,8 +15,8 @@ mod scrub;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::{fmt, io};
 
 use parking_lot::Mutex;
@@ -25,6 +25,7 @@ use smol_str::SmolStr;
 pub use self::repair::{REPAIR_CONTEXT_BYTES, Voids};
 use self::scrub::Scrub;
 use crate::base::filler::{Content, Filler};
+use crate::base::wake_hook::WakeHook;
 use crate::consume_queue::Queue;
 use crate::store::{Shared, Store};
 
@@ -105,7 +106,7 @@ pub(crate) struct Damages {
     /// Held while the file is written.
     saving: Mutex<()>,
     /// Wakes the thread that examines.
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    wake: WakeHook,
     repaired_count: AtomicU64,
     voided_count: AtomicU64,
     scrubbed_bytes: AtomicU64,
@@ -140,7 +141,7 @@ impl Store {
     /// Makes the store call `wake` when there is something to [examine](Store::examine_suspicions). Only the first call
     /// has an effect.
     pub fn on_suspicion(&self, wake: impl Fn() + Send + Sync + 'static) {
-        self.shared.damages.wake.get_or_init(|| Box::new(wake));
+        self.shared.damages.wake.register(wake);
     }
 
     /// Has the records from this offset on examined, because a replica may have rejected one of them.
@@ -189,8 +190,8 @@ impl Shared {
         }
         drop(suspicions);
 
-        if is_new && let Some(wake) = self.damages.wake.get() {
-            wake();
+        if is_new {
+            self.damages.wake.call();
         }
         io::Error::other(Unrepaired)
     }

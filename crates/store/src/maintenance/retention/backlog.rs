@@ -4,11 +4,11 @@
 //! [`DueFile`], and waits for the decision. A release is used at once or not at all, and no seek can come between the
 //! broker's look at the offsets and the deletion.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use crate::base::wake_hook::WakeHook;
 use crate::startup::preflight::Preflight;
 use crate::store::Store;
 
@@ -51,7 +51,7 @@ pub struct Seek<'a> {
 pub(crate) struct BacklogGuard {
     keeps: AtomicBool,
     /// Wakes the thread that decides.
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    wake: WakeHook,
     offer: Mutex<Option<Offer>>,
     /// Read by seeks, and written by deletions.
     seeking: RwLock<()>,
@@ -125,9 +125,7 @@ impl BacklogGuard {
     }
 
     pub(super) fn wake(&self) {
-        if let Some(wake) = self.wake.get() {
-            wake();
-        }
+        self.wake.call();
     }
 
     /// Keeps seeks from beginning. `None` if one is running, or has ended since `seeks`.
@@ -147,7 +145,7 @@ impl Preflight<'_> {
 impl Store {
     /// Makes retention call `wake` when a file is due, and after it was deleted. Only the first call has an effect.
     pub fn on_due_file(&self, wake: impl Fn() + Send + Sync + 'static) {
-        self.shared.clean.backlog.wake.get_or_init(|| Box::new(wake));
+        self.shared.clean.backlog.wake.register(wake);
     }
 
     /// The file that needs a decision.

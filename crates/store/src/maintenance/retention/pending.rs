@@ -6,12 +6,12 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use crate::base::wake_hook::WakeHook;
 use crate::staging::Staging;
 use crate::startup::preflight::Preflight;
 use crate::store::Store;
@@ -74,7 +74,7 @@ pub struct PendingStatistics {
 pub(crate) struct PendingGuard {
     keeps: AtomicBool,
     /// Wakes the thread that answers.
-    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+    wake: WakeHook,
     state: Mutex<State>,
     /// See [`Store::carries_before`].
     carries_before: AtomicI64,
@@ -170,7 +170,7 @@ impl Default for PendingGuard {
     fn default() -> PendingGuard {
         PendingGuard {
             keeps: false.into(),
-            wake: OnceLock::new(),
+            wake: WakeHook::default(),
             state: Mutex::default(),
             carries_before: 0.into(),
             carried_bytes: 0.into(),
@@ -201,9 +201,7 @@ impl PendingGuard {
 
         state.open = Some(Open { file_end, since: Instant::now(), answer: None });
         drop(state);
-        if let Some(wake) = self.wake.get() {
-            wake();
-        }
+        self.wake.call();
         (Duration::ZERO, None)
     }
 
@@ -309,7 +307,7 @@ impl Store {
 
     /// Makes retention open an inquiry before each deletion, and call `wake` then. Only the first call has an effect.
     pub fn on_inquiry(&self, wake: impl Fn() + Send + Sync + 'static) {
-        self.shared.clean.pending.wake.get_or_init(|| Box::new(wake));
+        self.shared.clean.pending.wake.register(wake);
     }
 
     /// The inquiry that needs an answer, or a better one.
