@@ -142,7 +142,6 @@ impl Collector<'_> {
     ) -> io::Result<()> {
         let core = self.core;
         let earlier = std::mem::take(&mut starts.0);
-        let has_skipped = core.store.awaited_topics().is_open;
 
         for (group, topics) in unstarted {
             let name = Arc::from(group.as_str());
@@ -150,7 +149,7 @@ impl Collector<'_> {
                 let Some(subscription) = subscriptions::active(core, &group, topic) else { continue };
                 for queue in core.store.queues_of(topic) {
                     // The start may be among the messages that are not copied yet.
-                    if has_skipped || core.store.lacks_backlog_of(topic) {
+                    if core.store.may_lack_backlog_of(topic) {
                         let first = first_readable(core, &queue)?;
                         self.add(&name, queue, first, false);
                         continue;

@@ -135,7 +135,7 @@ impl LiteEntries {
 
 /// The log offset of the first message in a topic's side logs, or 0 while those may still grow at their front.
 fn side_logs_from(store: &Store, topic: &str) -> i64 {
-    if store.awaited_topics().is_open || store.lacks_backlog_of(topic) {
+    if store.may_lack_backlog_of(topic) {
         return 0;
     }
 

@@ -81,6 +81,13 @@ impl Store {
         self.shared.queues.policy.awaited(topic) == Some(Lack::Backlog)
     }
 
+    /// Like [`Store::lacks_backlog_of`], but also true after a skip, until this replica knows which backlogs it lacks.
+    /// Does not block.
+    pub fn may_lack_backlog_of(&self, topic: &str) -> bool {
+        let is_open = self.shared.queues.policy.awaited.read().is_open;
+        is_open || self.lacks_backlog_of(topic)
+    }
+
     /// Like [`Queue::lack`], also for a queue that does not exist yet.
     pub fn lack_of(&self, topic: &str, queue_id: i32) -> Option<Lack> {
         let of_topic = self.shared.queues.policy.awaited(topic)?;
