@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use raptormq_controller::{AlterError, Controllers, MemberId, SyncState};
 use raptormq_store::Term;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::sync_set::{Connected, Limits, Outcome, SetChange, SyncSet};
@@ -98,7 +98,7 @@ impl<H: ControlledHost> SetMaster<H> {
         let mut reviewed_at = Instant::now();
 
         loop {
-            self.commit(&sync_states.borrow_and_update());
+            self.commit(&mut sync_states);
             self.set.lock().set_minimums(self.host().sync_state_size_min(), controllers.promised_size_min());
 
             let previous_review = reviewed_at;
@@ -134,7 +134,7 @@ impl<H: ControlledHost> SetMaster<H> {
             };
 
             in_flight = None;
-            self.commit(&sync_states.borrow_and_update());
+            self.commit(&mut sync_states);
             if let Err(error) = &altered
                 && last_error.as_ref() != Some(error)
             {
@@ -223,8 +223,10 @@ impl<H: ControlledHost> SetMaster<H> {
         Err(end)
     }
 
-    fn commit(&self, state: &SyncState) {
-        let is_new = self.set.lock().commit(state, Instant::now());
+    fn commit(&self, sync_states: &mut watch::Receiver<SyncState>) {
+        // A copy, so that `set` is not locked under the channel's read lock.
+        let state = sync_states.borrow_and_update().clone();
+        let is_new = self.set.lock().commit(&state, Instant::now());
         if is_new {
             tracing::info!(members = ?state.members, set_epoch = state.epoch, "the sync state set has changed");
         }
