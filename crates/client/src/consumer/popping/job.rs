@@ -7,14 +7,14 @@ use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout};
 
-use super::{Phase, Shared};
+use super::{Phase, Shared, window};
 use crate::consumer::handler::{Failure, Retry};
 use crate::consumer::simple::Delivery;
 use crate::error::{Error, Result};
 use crate::view::MessageView;
 
-/// A message waits at least this long for a handler, because a healthy consumer holds the work of a second.
-const WAIT_MIN: Duration = Duration::from_secs(3);
+/// A message waits at least this long for a handler, because a healthy consumer holds the work of one period.
+const WAIT_MIN: Duration = window::PERIOD.saturating_mul(3);
 
 /// A message in the window, which it leaves when this is dropped.
 pub(super) struct Job {
