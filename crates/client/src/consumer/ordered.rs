@@ -11,9 +11,9 @@ use super::work::{TimeSlice, prepare};
 use super::{Shared, Sink};
 
 /// The minimum and maximum suspension of a queue (Java: `ConsumeMessageOrderlyService.submitConsumeRequestLater`).
-const SUSPEND_MIN: Duration = Duration::from_millis(10);
+pub(super) const SUSPEND_MIN: Duration = Duration::from_millis(10);
 /// See [`SUSPEND_MIN`].
-const SUSPEND_MAX: Duration = Duration::from_secs(30);
+pub(super) const SUSPEND_MAX: Duration = Duration::from_secs(30);
 /// How often a queue with an expired lock checks whether it was renewed.
 const LOCK_PAUSE: Duration = Duration::from_millis(100);
 

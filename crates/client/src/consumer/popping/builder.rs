@@ -14,6 +14,7 @@ use super::{Phase, PopConsumer, Shared};
 use crate::client::Client;
 use crate::consumer::ConsumeFrom;
 use crate::consumer::handler::{Handler, Retry};
+use crate::consumer::ordered::{SUSPEND_MAX, SUSPEND_MIN};
 use crate::consumer::simple::SimpleConsumerBuilder;
 use crate::error::Result;
 use crate::shutdown::Shutdown;
@@ -116,7 +117,7 @@ impl PopConsumerBuilder {
     /// Sets when an ordered message is delivered again after a failure that specifies no delay, from 10 ms to 30 s.
     /// Defaults to 1 s.
     pub fn suspend_time(mut self, pause: Duration) -> PopConsumerBuilder {
-        self.settings.suspend_time = pause.clamp(Duration::from_millis(10), Duration::from_secs(30));
+        self.settings.suspend_time = pause.clamp(SUSPEND_MIN, SUSPEND_MAX);
         self
     }
 
