@@ -3,18 +3,15 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use raptormq_config::{BrokerRole, BrokerSettings, TERMINAL};
 use raptormq_store::{DivergedTail, LogPosition};
 
+use super::thread::{HUNG_AFTER, POLL_INTERVAL};
 use super::{RunningBroker, saved_store, saved_tail};
 use crate::core::Core;
 
-/// How long a thread may keep the store before it counts as hung.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// The caller polls, so that the broker's threads have nobody to wake.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const STILL_OPEN: &str = "timed out waiting for a stopped broker's threads to release its store";
 
 impl RunningBroker {
@@ -101,7 +98,7 @@ fn begin_saving(core: &Core, settings: &BrokerSettings, tail: Option<(DivergedTa
 /// Waits until no other thread has the core. Each one that can reach the store has it.
 fn take_from_threads(mut core: Arc<Core>) -> Option<Core> {
     let began = Instant::now();
-    while began.elapsed() < TIMEOUT {
+    while began.elapsed() < HUNG_AFTER {
         match Arc::try_unwrap(core) {
             Ok(core) => return Some(core),
             Err(shared) => core = shared,

@@ -1,15 +1,11 @@
 //! Lets tests wait for the broker's background work.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::RunningBroker;
+use super::thread::{HUNG_AFTER, POLL_INTERVAL};
 use crate::broker::Broker;
 use crate::pop;
-
-/// How long a round may take before its thread counts as hung.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// The caller polls, so that the broker's threads have nobody to wake.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl RunningBroker {
     /// Returns when delayed delivery, the pop worker, the timer, the flush, compaction, the persister and the upload have
@@ -64,7 +60,7 @@ async fn run_timer(broker: &Broker) {
 async fn wait_for(what: &str, is_finished: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_finished() {
-        assert!(began.elapsed() < TIMEOUT, "timed out waiting for a round of {what}");
+        assert!(began.elapsed() < HUNG_AFTER, "timed out waiting for a round of {what}");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,9 +1,16 @@
 //! A named background thread that can be stopped and joined.
 
+use std::time::Duration;
+
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::preflight::LaunchError;
+
+/// How long a caller waits for a thread's round, or for its release of the store, before the thread counts as hung.
+pub(super) const HUNG_AFTER: Duration = Duration::from_secs(60);
+/// Such a caller polls, so that the broker's threads have nobody to wake.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A thread and its stop signal.
 pub(crate) struct Thread {
