@@ -23,25 +23,24 @@ pub(super) fn working_directory(port: u16) -> Option<PathBuf> {
 /// Whether the process that listens on `port` has this file open.
 pub(super) fn has_open(port: u16, file: &Path) -> bool {
     let Ok(file) = file.canonicalize() else { return false };
-    listeners(port).iter().any(|process| open_files(process).any(|open| open == file))
+    listeners(port).iter().any(|process| has_any_open(process, std::slice::from_ref(&file)))
 }
 
 /// Whether a process, given by its directory in `/proc`, listens on `port`.
 pub(super) fn listens(process: &Path, port: u16) -> bool {
-    let sockets = listening_sockets(port);
-    open_files(process).any(|file| sockets.contains(&file))
+    has_any_open(process, &listening_sockets(port))
 }
 
 /// The directories in `/proc` of the processes that listen on `port`, as far as this user can inspect them.
 fn listeners(port: u16) -> Vec<PathBuf> {
     let sockets = listening_sockets(port);
     let processes = Path::new("/proc").read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
-    processes.filter(|process| open_files(process).any(|file| sockets.contains(&file))).collect()
+    processes.filter(|process| has_any_open(process, &sockets)).collect()
 }
 
-fn open_files(process: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+fn has_any_open(process: &Path, files: &[PathBuf]) -> bool {
     let descriptors = process.join("fd").read_dir().into_iter().flatten().flatten();
-    descriptors.filter_map(|descriptor| descriptor.path().read_link().ok())
+    descriptors.filter_map(|descriptor| descriptor.path().read_link().ok()).any(|open| files.contains(&open))
 }
 
 /// The sockets that listen on `port`, as the links in `/proc/PID/fd` name them.
