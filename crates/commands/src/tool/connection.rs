@@ -43,7 +43,7 @@ impl ConnectionOptions {
             has_other_server: false,
         };
         let invocation = match choice::requested_or_current(&line, invocation)? {
-            Some(context) => enter(context, invocation),
+            Some(context) => with_context(context, invocation),
             None => invocation.clone(),
         };
 
@@ -71,7 +71,7 @@ impl Login {
 
 /// Connects with the addresses, TLS settings and account of one context, whatever the command line selects.
 pub(super) async fn connect_to_context(name: &str, invocation: &Invocation) -> anyhow::Result<Client> {
-    super::connect(None, &enter(choice::named(name)?, invocation)).await
+    super::connect(None, &with_context(choice::named(name)?, invocation)).await
 }
 
 /// An unset variable in `-n "$ADDRESS"` would otherwise disable the context and select the default name server.
@@ -83,7 +83,7 @@ pub(crate) fn addresses(text: &str) -> Result<String, &'static str> {
 }
 
 /// Names the context, and returns an invocation that uses it.
-fn enter(context: Context, invocation: &Invocation) -> Invocation {
+fn with_context(context: Context, invocation: &Invocation) -> Invocation {
     choice::announce(&context);
     Invocation { context: context.into(), ..invocation.clone() }
 }
