@@ -10,6 +10,9 @@ use super::roster::{self, Group, GroupState, Roster, Topics};
 use crate::state::BrokerFailure;
 use crate::{Admin, Client, Error, ErrorKind};
 
+/// The advice for a broker that is down.
+pub const START_OR_FORGET: &str = "start that broker, or if it is gone for good, run raptormq retire NAME --forget";
+
 /// How many groups [`Coverage::long_outages`] names. Containers with changing names can leave thousands.
 const LONG_OUTAGES_MAX: usize = 3;
 /// How many routes are recorded for an operation that needs all brokers, such as one that visits every topic.
@@ -192,7 +195,7 @@ impl Gap {
     pub(crate) fn into_failure(self) -> BrokerFailure {
         let mut error = Error::new(ErrorKind::Unreachable, self.description).with_broker(&self.address);
         if self.cause == Cause::Down {
-            error = error.with_advice("start it, or if it is gone for good, run raptormq retire NAME --forget");
+            error = error.with_advice(START_OR_FORGET);
         }
         BrokerFailure { broker: self.broker, error }
     }

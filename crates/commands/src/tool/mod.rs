@@ -55,6 +55,7 @@ mod unreadable;
 use std::process::ExitCode;
 
 use futures_util::FutureExt;
+use raptormq_client::unstable::coverage::START_OR_FORGET;
 use raptormq_client::{Client, ClientBuilder, ErrorKind};
 
 use self::ignored::Ignored;
@@ -68,8 +69,6 @@ const DEFAULT_NAMESRV: &str = "127.0.0.1:9876";
 const EXIT_USAGE: u8 = 2;
 /// Exit status if a result lacks a broker or a message, or a change has missed a broker.
 const EXIT_INCOMPLETE: u8 = 4;
-/// The advice for a broker that is down.
-const START_OR_FORGET: &str = "start that broker, or if it is gone for good, run raptormq retire NAME --forget";
 
 /// Parses a tool's options. `Err` is the exit status; the help text or error has already been printed.
 pub(crate) fn options<O: clap::Parser>(invocation: &Invocation) -> Result<O, ExitCode> {
