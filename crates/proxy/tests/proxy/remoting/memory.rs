@@ -2,10 +2,10 @@
 
 use futures_util::future::join_all;
 use raptormq_protocol::pop_space;
+use raptormq_testkit::Raw;
 use raptormq_testkit::raw::Outcome;
-use raptormq_testkit::{Raw, until};
 
-use super::pulls::encoded;
+use super::pulls::{encoded, receive_for_each_pull, suspend_pulls};
 use super::*;
 
 const MIB: usize = 1 << 20;
@@ -49,22 +49,10 @@ async fn pulls_that_a_broker_wakes_together_keep_their_connection() {
     let broker = Peer::new(cluster.broker_addr());
     broker.create_topic("T", 1).await;
     let mut consumer = Raw::connect(cluster.broker_addr()).await.unwrap();
-    for opaque in 0..PULL_COUNT {
-        consumer.say(&encoded(&long_poll(), opaque)).await;
-    }
-    broker.wait_for_suspended(PULL_COUNT).await;
+    suspend_pulls(&mut consumer, &broker, PULL_COUNT).await;
     broker.send("T", 0, vec![7; MIB]).await;
 
-    let mut received_count = 0;
-    until("every pull has returned the message", async || {
-        match consumer.outcome().await {
-            Outcome::Answered(ResponseCode::SUCCESS, _) => received_count += 1,
-            Outcome::Answered(ResponseCode::PULL_RETRY_IMMEDIATELY, _) => consumer.say(&encoded(&long_poll(), 0)).await,
-            unexpected => panic!("{unexpected:?} after {received_count} responses"),
-        }
-        received_count == PULL_COUNT
-    })
-    .await;
+    receive_for_each_pull(&mut consumer, PULL_COUNT).await;
 }
 
 #[tokio::test]

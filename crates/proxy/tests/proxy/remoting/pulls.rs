@@ -23,15 +23,34 @@ pub(super) fn encoded(request: &Request, opaque: usize) -> Vec<u8> {
     frame(header.to_string().as_bytes(), &[])
 }
 
+/// Sends long polls on one connection, and returns when the broker has suspended them all.
+pub(super) async fn suspend_pulls(consumer: &mut Raw, broker: &Peer, pull_count: usize) {
+    for opaque in 0..pull_count {
+        consumer.say(&encoded(&long_poll(), opaque)).await;
+    }
+    broker.wait_for_suspended(pull_count).await;
+}
+
+/// Reads responses until each pull has returned a message, and repeats the pulls that are told to.
+pub(super) async fn receive_for_each_pull(consumer: &mut Raw, pull_count: usize) {
+    let mut received_count = 0;
+    until("every pull has returned the message", async || {
+        match consumer.outcome().await {
+            Outcome::Answered(ResponseCode::SUCCESS, _) => received_count += 1,
+            Outcome::Answered(ResponseCode::PULL_RETRY_IMMEDIATELY, _) => consumer.say(&encoded(&long_poll(), 0)).await,
+            unexpected => panic!("{unexpected:?} after {received_count} responses"),
+        }
+        received_count == pull_count
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn pulls_that_complete_at_once_are_slowed_down_and_keep_their_connection() {
     let (cluster, proxy) = started(&SMALL_BUDGETS).await;
     let broker = Peer::new(cluster.broker_addr());
     let mut consumer = Raw::connect(&proxy.remoting_address().unwrap().to_string()).await.unwrap();
-    for opaque in 0..PULL_COUNT {
-        consumer.say(&encoded(&long_poll(), opaque)).await;
-    }
-    broker.wait_for_suspended(PULL_COUNT).await;
+    suspend_pulls(&mut consumer, &broker, PULL_COUNT).await;
     broker.send("T", 0, vec![b'x'; BODY_BYTES]).await;
     broker.wait_for_suspended(0).await;
 
@@ -41,16 +60,7 @@ async fn pulls_that_complete_at_once_are_slowed_down_and_keep_their_connection()
         assert!(other.ok(long_poll()).await.body.len() > BODY_BYTES);
     }
 
-    let mut received_count = 0;
-    until("every pull has returned the message", async || {
-        match consumer.outcome().await {
-            Outcome::Answered(ResponseCode::SUCCESS, _) => received_count += 1,
-            Outcome::Answered(ResponseCode::PULL_RETRY_IMMEDIATELY, _) => consumer.say(&encoded(&long_poll(), 0)).await,
-            unexpected => panic!("{unexpected:?} after {received_count} responses"),
-        }
-        received_count == PULL_COUNT
-    })
-    .await;
+    receive_for_each_pull(&mut consumer, PULL_COUNT).await;
 }
 
 /// The running information of a Java consumer that subscribes to one tag of T.
