@@ -352,8 +352,8 @@ def check_carried_over(sides: Sides, applications: Applications) -> None:
     until_delivered("all dead letters are stored", lambda: dead <= read(sides, OUR_NAMESRV, dead_letters))
 
     if sides.release.access:
-        stranger = job.run("unsigned", RAPTORMQ, "send", TOPIC, "unsigned", "-n", address(OUR_NAMESRV))
-        job.check(stranger.status != 0, Failure("the new master has accepted a send without a signature"))
+        unsigned = job.run("unsigned", RAPTORMQ, "send", TOPIC, "unsigned", "-n", address(OUR_NAMESRV))
+        job.check(unsigned.status != 0, Failure("the new master has accepted a send without a signature"))
 
 
 def go_back(sides: Sides, applications: Applications) -> None:

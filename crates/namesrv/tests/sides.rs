@@ -188,16 +188,16 @@ async fn a_detached_copy_and_production_never_lead_to_each_other() {
 #[tokio::test]
 async fn an_unrelated_cluster_adds_nothing() {
     let east = Side::start().await;
-    let stranger = Side::start().await;
+    let unrelated = Side::start().await;
     let ours = east.peer();
-    ours.ok(registration("a", 0, "east-a").field(OTHER_SIDE_FIELD, &stranger.link_address)).await;
-    let theirs = [stranger.peer(), stranger.peer()];
+    ours.ok(registration("a", 0, "east-a").field(OTHER_SIDE_FIELD, &unrelated.link_address)).await;
+    let theirs = [unrelated.peer(), unrelated.peer()];
     theirs[0].ok(registration("a", 0, "other-a")).await;
     theirs[1].ok(registration("b", 0, "other-b")).await;
 
     // A reader begins a request only when it has finished with the previous response.
-    let before = stranger.link_writes.load(Ordering::Relaxed);
-    until("the view was read", async || stranger.link_writes.load(Ordering::Relaxed) > before + 2).await;
+    let before = unrelated.link_writes.load(Ordering::Relaxed);
+    until("the view was read", async || unrelated.link_writes.load(Ordering::Relaxed) > before + 2).await;
     assert_eq!(east.shows().await, "a=east-a");
 }
 

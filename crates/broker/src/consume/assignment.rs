@@ -123,6 +123,6 @@ mod tests {
         assert_eq!([0, 3, i32::MAX as usize].map(|others| of(8, "a", others)), [[ALL_QUEUES]; 3]);
         assert_eq!(of(8, "d", 1), [0, 1, 6, 7]);
         assert_eq!(["a", "c", "d"].map(|me| of(3, me, 1)), [[0], [2], [0]]);
-        assert!(of(8, "stranger", 1).is_empty());
+        assert!(of(8, "unknown", 1).is_empty());
     }
 }

@@ -95,7 +95,7 @@ fn an_empty_master_steps_aside_only_for_a_side_that_has_copied_from_its_address(
 }
 
 #[test]
-fn without_an_id_another_clusters_name_shows_a_stranger() {
+fn without_an_id_another_clusters_name_shows_another_group() {
     let promoted = Report { cluster_name: "other".to_owned(), ..report(StandbyState::Active, None, LATER) };
     assert!(member::replacement(&own(StandbyState::Active), &at_peer(promoted, false)).is_none());
 }

@@ -12,10 +12,10 @@ pub enum PlanError {
     )]
     TwoMasters { own: String, other: String },
     #[error(
-        "{stranger} belongs to another group than {own}, with the same brokerName; correct peerNamesrvAddr at this side's \
+        "{unrelated} belongs to another group than {own}, with the same brokerName; correct peerNamesrvAddr at this side's \
          brokers"
     )]
-    OtherGroup { own: String, stranger: String },
+    OtherGroup { own: String, unrelated: String },
     #[error(
         "{0} has handed the group over to this side, so neither side accepts sends; first repeat `raptormq standby switch`, \
          or undo it with --cancel"

@@ -243,8 +243,8 @@ impl Survey {
 
         let paired = there.iter().find(|other| here.iter().any(|own| id_of(own) == id_of(other)));
         let Some(own) = paired.or(here.first()).or(there.first()) else { return Ok(()) };
-        let Some(stranger) = there.iter().find(|other| id_of(other) != id_of(own)) else { return Ok(()) };
-        Err(PlanError::OtherGroup { own: own.address.to_owned(), stranger: stranger.address.to_owned() })
+        let Some(unrelated) = there.iter().find(|other| id_of(other) != id_of(own)) else { return Ok(()) };
+        Err(PlanError::OtherGroup { own: own.address.to_owned(), unrelated: unrelated.address.to_owned() })
     }
 
     /// Checks that no switch waits for a promotion on this side.

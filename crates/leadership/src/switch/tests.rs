@@ -171,20 +171,23 @@ fn only_unexpired_messages_that_the_target_lacks_prevent_a_switch() {
 #[test]
 fn no_command_goes_to_another_group() {
     let mut survey = Sides::new().survey();
-    let mut stranger = survey.brokers[0].clone();
-    stranger.address = "stranger".to_owned();
-    survey.brokers.push(stranger);
+    let mut unrelated = survey.brokers[0].clone();
+    unrelated.address = "unrelated".to_owned();
+    survey.brokers.push(unrelated);
 
     for broker in &mut survey.brokers {
         let Contact::Report(report) = &mut broker.contact else { panic!() };
-        let is_of_other_group = broker.address == "stranger";
+        let is_of_other_group = broker.address == "unrelated";
         report.position = POSITION;
         report.group_id = Some(GroupId(is_of_other_group.into()));
         report.promotion = Promotion { number: is_of_other_group.into(), at_ms: 0 };
     }
 
     for error in [plan(&survey, false).err(), cancel::plan(&survey, 1).err()] {
-        assert!(matches!(&error, Some(PlanError::OtherGroup { stranger, .. }) if stranger == "stranger"), "{error:?}");
+        assert!(
+            matches!(&error, Some(PlanError::OtherGroup { unrelated, .. }) if unrelated == "unrelated"),
+            "{error:?}"
+        );
     }
     survey.brokers.pop();
     assert!(matches!(plan(&survey, false), Ok(Plan::Move(_))));

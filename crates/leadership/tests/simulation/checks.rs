@@ -1,5 +1,5 @@
 //! What must hold of a group as a whole. The [ledger](crate::ledger) checks for lost messages, and the brokers and name
-//! servers check at once that no stranger stops them, is copied, or takes a route.
+//! servers check at once that no other group stops them, is copied, or takes a route.
 
 use std::rc::Rc;
 
@@ -30,7 +30,7 @@ pub(crate) fn is_healthy(world: &World, group: Group) -> bool {
     healthy_master(world, group).is_ok()
 }
 
-/// A group that has had no fault must serve, whatever strangers do and whatever `peerNamesrvAddr` says.
+/// A group that has had no fault must serve, whatever other groups do and whatever `peerNamesrvAddr` says.
 pub(crate) fn check_serves(world: &World, group: Group) {
     assert!(world.ledger(group).has_served_within(GAP_MS_MAX), "the healthy group {group:?} does not serve");
 }

@@ -55,9 +55,9 @@ fn a_seed_repeats() {
 fn planted_defects_are_found() {
     for (defect, schedule, symptom) in [
         (Defect::StartCountsAsPromotion, "slave started as master", "a message is lost"),
-        (Defect::ReplacedByStranger, "master's peer mistyped", "a stranger stops"),
-        (Defect::RegistersAtStranger, "stranger's mistakes", "a stranger takes the route"),
-        (Defect::FollowsStranger, "standby's peer mistyped", "a stranger is copied"),
+        (Defect::ReplacedByOtherGroup, "master's peer mistyped", "another group stops"),
+        (Defect::RegistersAtOtherGroup, "foreign group's mistakes", "another group takes the route"),
+        (Defect::FollowsOtherGroup, "standby's peer mistyped", "another group is copied"),
         (Defect::SwitchNeedsControllers, "switch without controllers", "an unfinished switch stops all sends"),
     ] {
         let first = SCHEDULES.iter().position(|(name, ..)| *name == schedule).unwrap() as u64;

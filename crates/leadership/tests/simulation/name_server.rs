@@ -92,7 +92,7 @@ impl NameServer {
 
     fn entry_of(&self, broker: &Rc<Broker>) -> Entry {
         let disk = broker.disk();
-        let is_blind = self.world.has_defect(Defect::RegistersAtStranger);
+        let is_blind = self.world.has_defect(Defect::RegistersAtOtherGroup);
         Entry {
             address: broker.address,
             process: Rc::downgrade(broker),
@@ -146,7 +146,7 @@ impl NameServer {
             .any(|entry| entry.group_id == Some(owner_id) && entry.probed_ms.is_none() && self.responds(entry));
         assert!(
             master.group == owner || !is_alive,
-            "a stranger takes the route: {} at {}",
+            "another group takes the route: {} at {}",
             master.address,
             self.address
         );

@@ -24,8 +24,8 @@ const CONFIGURED: Needs = Needs { modes: &[Mode::Configured], ..ONE_SIDE };
 const UNFLUSHED: Needs = Needs { async_flush: true, ..CONFIGURED };
 const TWO_SIDES: Needs = Needs { modes: &[Mode::Configured, Mode::Controller], standbys: true, ..ONE_SIDE };
 const TWO_CONTROLLED_SIDES: Needs = Needs { modes: &[Mode::Controller], ..TWO_SIDES };
-const STRANGERS: Needs = Needs { foreign_group: true, ..TWO_SIDES };
-const EVERYTHING: Needs = Needs { modes: ONE_SIDE.modes, ..STRANGERS };
+const TWO_GROUPS: Needs = Needs { foreign_group: true, ..TWO_SIDES };
+const EVERYTHING: Needs = Needs { modes: ONE_SIDE.modes, ..TWO_GROUPS };
 
 /// Each schedule continues with a few random steps for some seeds. An empty one has only those.
 #[rustfmt::skip]
@@ -55,9 +55,9 @@ pub(crate) const SCHEDULES: &[(&str, Needs, &[Step])] = &[
     ("side lost", TWO_SIDES, &[KillActiveSide, Begin(Failover), Wait(4000), CutSides, StartAll, Wait(5000)]),
     ("store replaced", EVERYTHING, &[Wipe(Any), AnyFault, Wait(2000)]),
     ("drill", TWO_SIDES, &[Begin(Detach), Wait(5000)]),
-    ("master's peer mistyped", STRANGERS, &[MistypePeer(Master), Wait(4000)]),
-    ("standby's peer mistyped", STRANGERS, &[MistypePeer(Standby), Wait(4000)]),
-    ("stranger's mistakes", EVERYTHING, &[MistypePeer(Stranger), Wait(4000), MistypeNameServer, Wait(3000)]),
+    ("master's peer mistyped", TWO_GROUPS, &[MistypePeer(Master), Wait(4000)]),
+    ("standby's peer mistyped", TWO_GROUPS, &[MistypePeer(Standby), Wait(4000)]),
+    ("foreign group's mistakes", EVERYTHING, &[MistypePeer(ForeignBroker), Wait(4000), MistypeNameServer, Wait(3000)]),
 ];
 
 /// The steps from which the random ones are chosen.
@@ -76,8 +76,8 @@ const ON_TWO_SIDES: &[Step] = &[
     Begin(Failover), Begin(Detach), Repeat(Switch), Repeat(Cancel), Interrupt,
 ];
 
-const WITH_STRANGERS: &[Step] =
-    &[MistypePeer(Any), MistypePeer(Any), MistypePeer(Stranger), MistypeNameServer, CorrectMistakes];
+const WITH_FOREIGN_GROUP: &[Step] =
+    &[MistypePeer(Any), MistypePeer(Any), MistypePeer(ForeignBroker), MistypeNameServer, CorrectMistakes];
 
 /// The outcome of a run.
 #[derive(Debug, PartialEq, Eq)]
@@ -118,7 +118,7 @@ fn random_steps(random: &mut fastrand::Rng, setup: &Setup, is_only_random: bool)
         choices.extend(ON_TWO_SIDES);
     }
     if setup.has_foreign_group {
-        choices.extend(WITH_STRANGERS.repeat(2));
+        choices.extend(WITH_FOREIGN_GROUP.repeat(2));
     }
 
     let count = if is_only_random { random.usize(3..=12) } else { random.usize(..8).saturating_sub(3) };

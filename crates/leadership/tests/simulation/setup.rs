@@ -13,11 +13,11 @@ pub(crate) enum Defect {
     /// A later term ranks first, although a broker that starts as the master by mistake has one too.
     StartCountsAsPromotion,
     /// A broker steps aside for any later promotion.
-    ReplacedByStranger,
+    ReplacedByOtherGroup,
     /// A master registers wherever it finds a standby, and name servers compare only epochs.
-    RegistersAtStranger,
+    RegistersAtOtherGroup,
     /// A standby takes any master as its source.
-    FollowsStranger,
+    FollowsOtherGroup,
     /// A switch begins without the source's controllers, and then waits for them.
     SwitchNeedsControllers,
 }

@@ -78,7 +78,7 @@ pub(crate) enum Target {
     Any,
     /// The target of the last step that had one.
     Same,
-    Stranger,
+    ForeignBroker,
 }
 
 /// Takes steps, and knows what they have done to each group.
@@ -206,12 +206,12 @@ impl Director {
             None => world.setup.mode == Mode::Configured && machine.role().is_master(),
         };
 
-        let group = if matches!(target, Target::Stranger) { Group::Foreign } else { Group::Own };
+        let group = if matches!(target, Target::ForeignBroker) { Group::Foreign } else { Group::Own };
         let candidates = world.machines(group).filter(|machine| match target {
             Target::Master => machine.side == active && is_master(machine),
             Target::Slave => machine.side == active && !is_master(machine),
             Target::Standby => machine.side != active,
-            Target::Any | Target::Stranger => true,
+            Target::Any | Target::ForeignBroker => true,
             Target::Same => Some(machine.node.address) == self.last_target,
         });
         world.choose(candidates).map(|machine| machine.node.address)
@@ -275,12 +275,12 @@ impl Director {
 
     fn mistype_name_server(&mut self, side: &Cluster) {
         let world = self.world.clone();
-        let Some(stranger) = world.clusters[2].machines.first() else { return };
+        let Some(foreign) = world.clusters[2].machines.first() else { return };
         self.note_fault(Group::Foreign);
 
-        stranger.stop(&world);
-        stranger.config.borrow_mut().name_servers = side.name_server_addresses();
-        stranger.start(&world);
+        foreign.stop(&world);
+        foreign.config.borrow_mut().name_servers = side.name_server_addresses();
+        foreign.start(&world);
     }
 
     fn has_mistakes(&self) -> bool {

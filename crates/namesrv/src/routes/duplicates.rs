@@ -216,23 +216,23 @@ mod tests {
         routes.register(Registration { group_id: ours, ..broker("a", 0, "a:0") }, &config()).unwrap();
         routes.register(Registration { group_id: ours, connection: 3, ..broker("a", 1, "a:1") }, &config()).unwrap();
 
-        let stranger = |broker_id| {
+        let unrelated = |broker_id| {
             let mut registration = Registration { group_id: Some(GroupId(2)), ..second(0) };
             registration.header.broker_id = broker_id;
             registration.topics.data_version.state_version = 5;
             registration
         };
         for broker_id in [MASTER_ID, 1] {
-            routes.register(stranger(broker_id), &config()).unwrap_err();
+            routes.register(unrelated(broker_id), &config()).unwrap_err();
         }
 
         routes.connection_closed(1, 0, &config());
-        let error = routes.register(stranger(MASTER_ID), &config()).unwrap_err().to_string();
+        let error = routes.register(unrelated(MASTER_ID), &config()).unwrap_err().to_string();
         assert!(error.contains("another group, whose broker a:1 is registered"), "{error}");
 
         routes.connection_closed(3, 0, &config());
         assert!(routes.owners.is_empty());
-        routes.register(stranger(MASTER_ID), &config()).unwrap();
+        routes.register(unrelated(MASTER_ID), &config()).unwrap();
     }
 
     #[test]

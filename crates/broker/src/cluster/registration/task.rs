@@ -56,7 +56,7 @@ struct Task {
     /// The name server has accepted this broker as the master.
     has_had_route: bool,
     /// The master of another group that had the route before this broker ever did.
-    stranger: Option<String>,
+    other_groups_master: Option<String>,
 }
 
 /// Keeps the broker registered with the name server at `index`, until the future is dropped.
@@ -78,7 +78,7 @@ pub(super) async fn run(cluster: Arc<Cluster>, client: Client, index: usize, nam
         shown_in_silence: None,
         other_missing_since: None,
         has_had_route: false,
-        stranger: None,
+        other_groups_master: None,
     };
 
     let mut failure = None;
@@ -245,8 +245,8 @@ impl Task {
             Err(_) => return Ok(()),
         };
         let Some(listed) = listed else {
-            // An elected master would only pass its role to a member that has not seen the stranger.
-            return match &self.stranger {
+            // An elected master would only pass its role to a member that has not seen the other group.
+            return match &self.other_groups_master {
                 Some(master) if !cluster.core.role.is_elected() => Err(Rejection::OtherGroup(master.clone()).into()),
                 _ => Ok(()),
             };
@@ -258,7 +258,7 @@ impl Task {
         if is_known || !kinship::is_of_other_group(cluster, &self.client, &listed).await {
             return Ok(());
         }
-        self.stranger = Some(listed.clone());
+        self.other_groups_master = Some(listed.clone());
 
         // The broker registers only to be rejected, which makes the name server report the conflict to operators.
         let server = NameServer { cluster, client: &self.client, address: &self.name_server, side: Side::Own };

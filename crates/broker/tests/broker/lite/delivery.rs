@@ -54,7 +54,7 @@ async fn a_late_ack_counts_until_the_message_is_redelivered() {
     let fixture = subscribed("a0 a1").await;
     let first = fixture.pop("c", 32).await;
     fixture.clock.advance(2 * INVISIBLE_MS);
-    assert_eq!(fixture.consume("stranger").await, "");
+    assert_eq!(fixture.consume("unknown").await, "");
     fixture.ack(&first[..1]).await;
     assert_eq!(fixture.consume("c").await, "a1'");
 }
@@ -114,7 +114,7 @@ async fn the_members_of_a_wildcard_group_share_old_and_new_lite_topics() {
     assert_eq!(fixture.code(subscribe("c", PartialAdd, "a")).await, ResponseCode::ILLEGAL_OPERATION);
     fixture.ok(subscribe("c", CompleteAdd, "ignored")).await;
     fixture.ok(subscribe("d", CompleteAdd, "")).await;
-    assert_eq!(fixture.consume("stranger").await, "");
+    assert_eq!(fixture.consume("unknown").await, "");
 
     let mut received = Vec::new();
     for client_id in ["c", "d"].into_iter().cycle().take(all.len().div_ceil(32)) {
@@ -129,7 +129,7 @@ async fn the_members_of_a_wildcard_group_share_old_and_new_lite_topics() {
 
     // Late acks leave more entries without messages on the list than one pass looks at.
     fixture.clock.advance(INVISIBLE_MS);
-    futures_util::future::join_all((0..3).map(|_| fixture.consume("stranger"))).await;
+    futures_util::future::join_all((0..3).map(|_| fixture.consume("unknown"))).await;
     futures_util::future::join_all(received.iter().map(|delivery| fixture.ok(delivery.ack()))).await;
     fixture.send("a1").await;
     assert_eq!(fixture.consume("d").await, "a1");

@@ -220,19 +220,19 @@ async fn a_second_group_does_not_get_the_route_while_the_first_restarts() {
     let mut master = master_with(&names, "ours").await;
 
     let own_names = name_server().await;
-    let mut stranger = master_with(&own_names, "theirs").await;
-    stranger.settings.broker.namesrv_addr = format!("{};{}", own_names.namesrv_addr(), names.namesrv_addr());
-    stranger.restart().await;
-    stranger.broker().registered().await;
+    let mut unrelated = master_with(&own_names, "theirs").await;
+    unrelated.settings.broker.namesrv_addr = format!("{};{}", own_names.namesrv_addr(), names.namesrv_addr());
+    unrelated.restart().await;
+    unrelated.broker().registered().await;
 
     master.stop().await;
-    stranger.peer().ok(create("U")).await;
-    stranger.peer().send("T", 0, "still theirs").await;
+    unrelated.peer().ok(create("U")).await;
+    unrelated.peer().send("T", 0, "still theirs").await;
     assert_eq!(listed_master(&names).await, None);
 
     master.start();
     until("the first group is listed", async || listed_master(&names).await == Some(master.addr())).await;
-    assert_eq!(listed_master(&own_names).await, Some(stranger.addr()));
+    assert_eq!(listed_master(&own_names).await, Some(unrelated.addr()));
 }
 
 #[tokio::test]

@@ -233,11 +233,11 @@ fn masters_with_different_ids_compete_only_if_their_logs_have_one_origin() {
     let [mut master, mut promoted] = pair();
     master.report.claim = claim(1, false);
 
-    let mut stranger = Replica::default();
-    stranger.play(1, Event::Append, &master);
-    stranger.report.claim = claim(2, true);
-    assert_eq!(master.serving(true).contest(&stranger.serving(false)), [Outcome::Undecided; 2]);
-    assert!(matches!(decide(&stranger.report, &[master.serving(true).as_peer_of(&stranger)], false), Verdict::Lead));
+    let mut unrelated = Replica::default();
+    unrelated.play(1, Event::Append, &master);
+    unrelated.report.claim = claim(2, true);
+    assert_eq!(master.serving(true).contest(&unrelated.serving(false)), [Outcome::Undecided; 2]);
+    assert!(matches!(decide(&unrelated.report, &[master.serving(true).as_peer_of(&unrelated)], false), Verdict::Lead));
 
     promoted.begin(1, Origin::Promotion);
     promoted.report.claim = claim(2, false);

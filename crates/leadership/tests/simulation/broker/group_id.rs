@@ -25,7 +25,7 @@ pub(super) async fn create(broker: Rc<Broker>) {
 
 /// Runs before a slave or a standby copies a master's log. Returns whether it may.
 pub(super) async fn adopt(broker: &Broker, master: Identity, log: &[Message]) -> bool {
-    let shares_record = broker.disk().common_count(log) > 0 || broker.world.has_defect(Defect::FollowsStranger);
+    let shares_record = broker.disk().common_count(log) > 0 || broker.world.has_defect(Defect::FollowsOtherGroup);
     let own = broker.disk().identity();
 
     match identity::follow(own, master, shares_record) {

@@ -185,7 +185,7 @@ impl Broker {
 
     fn append_copy(&self, records: &[Message]) {
         let Some(first) = records.first() else { return };
-        assert!(first.group == self.cluster().group, "a stranger is copied by {}", self.address);
+        assert!(first.group == self.cluster().group, "another group is copied by {}", self.address);
         self.disk_mut().log.extend(records);
         self.progressed.notify();
     }
@@ -217,6 +217,6 @@ impl Broker {
     /// Fails if the broker or operator that stops this one belongs to another group.
     fn check_is_fellow(&self, address: &str) {
         let group = self.world.group_of(address);
-        assert!(group == self.cluster().group, "a stranger stops {}: {address}", self.address);
+        assert!(group == self.cluster().group, "another group stops {}: {address}", self.address);
     }
 }

@@ -17,7 +17,7 @@ use crate::setup::Defect;
 
 /// Restarts the broker if the group has gone on without it.
 pub(super) async fn check_replacement(broker: &Broker, sides: &Sides) {
-    let blinded = blinded(broker, sides, Defect::ReplacedByStranger);
+    let blinded = blinded(broker, sides, Defect::ReplacedByOtherGroup);
     if let Some(replacement) = member::replacement(&broker.own(), blinded.as_ref().unwrap_or(sides)) {
         broker.check_is_fellow(replacement.witness);
         broker.change_state(replacement.record).await;
@@ -40,7 +40,7 @@ pub(super) async fn update(broker: &Broker, sides: &Sides) {
         return;
     }
 
-    let blinded = blinded(broker, sides, Defect::RegistersAtStranger);
+    let blinded = blinded(broker, sides, Defect::RegistersAtOtherGroup);
     let sides = blinded.as_ref().unwrap_or(sides);
     if let Some(is_wanted) = member::is_wanted_at_peer(&own, sides) {
         broker.disk_mut().record.registers_at_peer = is_wanted;

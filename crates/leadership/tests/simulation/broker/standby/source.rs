@@ -29,7 +29,7 @@ pub(super) struct Search {
 }
 
 pub(super) async fn update(broker: &Broker, sides: &Sides) {
-    let blinded = blinded(broker, sides, Defect::FollowsStranger);
+    let blinded = blinded(broker, sides, Defect::FollowsOtherGroup);
     let sides = blinded.as_ref().unwrap_or(sides);
     let own = broker.own();
 
