@@ -2,7 +2,8 @@
 //! signs only its date, and encodes the HMAC in hex.
 //!
 //! Name servers and controllers have their passwords in files, which are replaced one at a time. While [`Credentials`]
-//! have an old secret, their requests to those servers are therefore signed with both secrets.
+//! have an old secret, their requests to those servers are therefore signed with both secrets. Only a verifier heeds the
+//! old secret's end: a server whose file was skipped knows no other secret, and accepts that one from anybody.
 //!
 //! [`binding`] ties a signature to one request code and one receiver. Java: `acl/common/{AclSigner,AclUtils}.java`.
 
@@ -346,7 +347,7 @@ impl Credentials {
         let fields = sorted(fields.filter(|(key, _)| *key != BOUND).chain([(ACCESS_KEY, self.access_key.as_str())]));
         let name = (ACCESS_KEY, self.access_key.clone());
         let [binding, signature] = self.secret.sign_bound(code, receiver, &fields, body);
-        let old = if receiver == Receiver::NameServer { self.valid_old_secret() } else { None };
+        let old = if receiver == Receiver::NameServer { self.old_secret() } else { None };
         let Some(old) = old else { return vec![(BOUND, binding), name, (SIGNATURE, signature)] };
 
         // A server that knows only the old secret signs this field like any other.
@@ -396,6 +397,11 @@ impl Credentials {
 
     pub(crate) fn secret(&self) -> &Secret {
         &self.secret
+    }
+
+    /// The old secret, even after its end. It is only for signing.
+    pub(crate) fn old_secret(&self) -> Option<&Secret> {
+        self.old.as_ref().map(|old| &old.secret)
     }
 
     fn valid_old_secret(&self) -> Option<&Secret> {

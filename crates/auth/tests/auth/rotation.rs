@@ -112,7 +112,8 @@ fn servers_in_a_rotation_agree_with_those_before_and_after_it() {
     let at = Receiver::NameServer;
     assert_eq!(accepted_by(&signed(&servers[0], at), "body", at), [true, true, false, false]);
     assert_eq!(accepted_by(&signed(&servers[1], at), "body", at), [true, true, true, false]);
-    assert_eq!(accepted_by(&signed(&servers[2], at), "body", at), [false, true, true, false]);
+    // The end of the old secret must not cut a broker off from a name server that was not restarted.
+    assert_eq!(accepted_by(&signed(&servers[2], at), "body", at), [true, true, true, false]);
 
     let both = signed(&during(), at);
     assert_eq!(accepted_by(&both, "other body", at), [false; 4]);
