@@ -47,7 +47,7 @@ pub use self::file::{AccountConfig, Version};
 pub use self::permission::Permissions;
 pub use self::plain::PlainAcl;
 pub use self::principal::{Origin, Principal};
-pub use self::registration::{GroupKey, SENDER_FIELD};
+pub use self::registration::{GroupKey, GroupSigner, SENDER_FIELD};
 pub use self::rules::Rules;
 pub use self::sample::check_sample_login;
 pub use self::seal::Seal;

@@ -1,7 +1,8 @@
 //! Signatures that a name server can verify without knowing a password.
 //!
 //! The brokers of a group derive one Ed25519 key from their inner credentials and their broker name. A request has the
-//! public key, its time, and a signature of the code, the header and the body.
+//! public key, its time, and a signature of the code, the header and the body. A broker whose credentials have an old
+//! secret signs with that key too, because name servers may know only that one.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -12,9 +13,9 @@ use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 
 use crate::age;
 use crate::authority::is_signature_field;
-use crate::signature::{Credentials, Field, sorted};
+use crate::signature::{Credentials, Field, Secret, sorted};
 
-/// The header field. Its value is `KEY TIME_MS SIGNATURE`.
+/// The header field. Its value is `KEY TIME_MS SIGNATURE`, followed by `KEY SIGNATURE` for an old secret.
 const FIELD: &str = "groupSignature";
 /// No signed content begins like this, because header values are UTF-8.
 const PREFIX: &[u8] = b"\xffRaptorMQ-group-key-1";
@@ -24,16 +25,25 @@ const PREFIX: &[u8] = b"\xffRaptorMQ-group-key-1";
 pub const SENDER_FIELD: &str = "registrationSender";
 
 /// The private key of a broker group.
-pub struct GroupKey(Ed25519KeyPair);
+pub struct GroupKey {
+    current: Ed25519KeyPair,
+    old: Option<Ed25519KeyPair>,
+}
+
+/// The public keys that have signed a request.
+#[derive(Clone, Copy)]
+pub struct GroupSigner<'r> {
+    /// The key of the signer's password.
+    pub key: &'r str,
+    /// The key of the password that it has replaced.
+    pub old_key: Option<&'r str>,
+}
 
 impl GroupKey {
     /// Derives the key.
-    ///
-    /// # Panics
-    /// Never: the seed has the right length.
     pub fn new(credentials: &Credentials, broker_name: &str) -> GroupKey {
-        let seed = digest(&SHA256, &credentials.secret().mac([PREFIX, broker_name.as_bytes()].into_iter()));
-        GroupKey(Ed25519KeyPair::from_seed_unchecked(seed.as_ref()).expect("SHA-256 is as long as a seed"))
+        let old = credentials.old_secret().map(|secret| derive(secret, broker_name));
+        GroupKey { current: derive(credentials.secret(), broker_name), old }
     }
 
     /// The header field to add to a request.
@@ -44,22 +54,47 @@ impl GroupKey {
         body: &[u8],
     ) -> (&'static str, String) {
         let time_ms = age::now_ms();
-        let signature = STANDARD_NO_PAD.encode(self.0.sign(content(code.0, time_ms, fields, body).as_ref()));
-        (FIELD, format!("{} {time_ms} {signature}", STANDARD_NO_PAD.encode(self.0.public_key())))
+        let content = content(code.0, time_ms, fields, body);
+        let public_key = |pair: &Ed25519KeyPair| STANDARD_NO_PAD.encode(pair.public_key());
+        let signature = |pair: &Ed25519KeyPair| STANDARD_NO_PAD.encode(pair.sign(content.as_ref()));
+
+        let mut parts = vec![public_key(&self.current), time_ms.to_string(), signature(&self.current)];
+        if let Some(old) = &self.old {
+            parts.extend([public_key(old), signature(old)]);
+        }
+        (FIELD, parts.join(" "))
     }
 
-    /// The public key that has signed a request, if the signature is valid and has not expired.
-    pub fn signer_of<'r>(request: &Command<'r>) -> Option<&'r str> {
+    /// Who has signed a request, if the signature is valid and has not expired.
+    pub fn signer_of<'r>(request: &Command<'r>) -> Option<GroupSigner<'r>> {
         let mut parts = request.fields.get(FIELD)?.split(' ');
         let key = parts.next()?;
         let time_ms = parts.next()?.parse().ok()?;
-        let signature = STANDARD_NO_PAD.decode(parts.next()?).ok()?;
+        let signature = parts.next()?;
         age::check(time_ms).ok()?;
 
         let content = content(request.code, time_ms, request.fields.iter(), request.body);
-        let public = UnparsedPublicKey::new(&ED25519, STANDARD_NO_PAD.decode(key).ok()?);
-        public.verify(content.as_ref(), &signature).is_ok().then_some(key)
+        if !has_signed(key, signature, &content) {
+            return None;
+        }
+
+        let old_key = match (parts.next(), parts.next()) {
+            (Some(old_key), Some(signature)) if has_signed(old_key, signature, &content) => Some(old_key),
+            _ => None,
+        };
+        Some(GroupSigner { key, old_key })
     }
+}
+
+fn derive(secret: &Secret, broker_name: &str) -> Ed25519KeyPair {
+    let seed = digest(&SHA256, &secret.mac([PREFIX, broker_name.as_bytes()].into_iter()));
+    Ed25519KeyPair::from_seed_unchecked(seed.as_ref()).expect("SHA-256 is as long as a seed")
+}
+
+fn has_signed(key: &str, signature: &str, content: &Digest) -> bool {
+    let Ok(key) = STANDARD_NO_PAD.decode(key) else { return false };
+    let Ok(signature) = STANDARD_NO_PAD.decode(signature) else { return false };
+    UnparsedPublicKey::new(&ED25519, key).verify(content.as_ref(), &signature).is_ok()
 }
 
 fn content<'f>(code: i32, time_ms: i64, fields: impl Iterator<Item = Field<'f>>, body: &[u8]) -> Digest {

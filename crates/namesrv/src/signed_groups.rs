@@ -3,7 +3,7 @@
 //! The name server knows no password. It remembers the [public key](GroupKey) of the master's last registration, and
 //! then lets only these brokers register in the group or leave it:
 //!
-//! - a broker that signs with that key;
+//! - a broker that signs with that key, if only as the old one of a rotation;
 //! - a broker whose ordinary signature a running member has verified;
 //! - a member that comes from the same machine as before. It may be RocketMQ or an earlier release, or its password may
 //!   have been changed or removed. Nobody can pose as a member that has signed and is still registered. The address of
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use raptormq_auth::GroupKey;
+use raptormq_auth::{GroupKey, GroupSigner};
 use raptormq_config::file::rewrite_secret;
 use raptormq_config::{NamesrvSettings, TERMINAL};
 use raptormq_protocol::code::RequestCode;
@@ -71,7 +71,7 @@ pub(crate) struct Claim<'r> {
     cluster: &'r str,
     address: &'r str,
     is_master: bool,
-    key: Option<&'r str>,
+    signer: Option<GroupSigner<'r>>,
     has_passwords: bool,
     from: (IpAddr, IpAddr),
 }
@@ -110,13 +110,14 @@ impl<'r> Claim<'r> {
             _ => return None,
         };
 
-        let key = GroupKey::signer_of(request);
-        let has_passwords = key.is_some() || announces_passwords(request);
-        Some(Claim { name, cluster, address, is_master, key, has_passwords, from: call.from })
+        let signer = GroupKey::signer_of(request);
+        let has_passwords = signer.is_some() || announces_passwords(request);
+        Some(Claim { name, cluster, address, is_master, signer, has_passwords, from: call.from })
     }
 
     fn has_key_of(&self, group: &Group) -> bool {
-        self.key.is_some() && self.key == group.key.as_deref()
+        let Some(key) = group.key.as_deref() else { return false };
+        self.signer.is_some_and(|signer| signer.key == key || signer.old_key == Some(key))
     }
 }
 
@@ -286,8 +287,9 @@ fn is_returning_member(routes: &Routes, group: &Group, claim: &Claim<'_>, can_ve
 
 fn with_master(mut group: Group, master: &Claim<'_>) -> Group {
     master.address.clone_into(&mut group.master);
-    if group.key.as_deref() != master.key {
-        group.key = master.key.map(str::to_owned);
+    let key = master.signer.map(|signer| signer.key);
+    if group.key.as_deref() != key {
+        group.key = key.map(str::to_owned);
         group.members.values_mut().for_each(|member| member.has_key = false);
     }
     group

@@ -268,6 +268,26 @@ async fn a_master_may_return_to_its_address_with_another_password_or_none() {
 }
 
 #[tokio::test]
+async fn a_lone_master_may_move_with_both_passwords_of_a_rotation() {
+    let mut cluster = cluster().await;
+    cluster.stop_broker().await;
+    let name = cluster.broker_name();
+    let moved = format!("127.0.0.1:{}", free_broker_port());
+    let with_old_password = |old: &str| {
+        let end = r#""oldSecretKeyUntil":"2999-01-01T00:00:00Z""#;
+        let text = format!(r#"{{"accessKey":"brokers","secretKey":"new","oldSecretKey":"{old}",{end}}}"#);
+        let key = GroupKey::new(&Credentials::parse_list(&text).unwrap()[0], name);
+        let request = registration(RequestCode::REGISTER_BROKER, name, &moved, "0");
+        let (field, value) = key.sign(request.code, request.fields.iter(), &request.body);
+        request.field(field, &value)
+    };
+
+    let name_server = Peer::new(cluster.namesrv_addr());
+    name_server.rejected(with_old_password("mistyped")).await;
+    name_server.ok(with_old_password("brokers-secret")).await;
+}
+
+#[tokio::test]
 async fn a_dledger_member_without_a_proof_cannot_pose_as_one_that_is_connected() {
     let mut cluster = Cluster::builder().set(ON.0, ON.1).set(BROKERS.0, BROKERS.1).start().await.unwrap();
     cluster.stop_broker().await;
