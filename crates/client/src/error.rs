@@ -133,7 +133,9 @@ impl Error {
         let remark = remark.filter(|remark| !remark.is_empty()).unwrap_or("no reason given");
         let error = Error::new(kind, format!("{broker} returned {code}: {remark}")).with_code(code).with_broker(broker);
         let error = error.change(|inner| inner.remark = Some(remark.to_owned()));
-        let error = if is_unanswered { error.with_outcome_unknown() } else { error };
+        let is_unconfirmed = code == ResponseCode::SERVICE_NOT_AVAILABLE
+            && (remark.contains(remarks::UNCONFIRMED) || remark.contains(remarks::INCOMPLETE));
+        let error = if is_unanswered || is_unconfirmed { error.with_outcome_unknown() } else { error };
         match remark.contains(ACCESS_DENIED) {
             true => error.with_advice("check the access key, the secret key and the account's permissions"),
             false => error,
@@ -314,6 +316,18 @@ impl StdError for Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// `user rotate` took the first for a rejection, and said that the new password was not valid.
+    #[test]
+    fn a_change_that_was_begun_has_an_unknown_outcome() {
+        for (remark, is_unknown) in [
+            ("too few replicas of the DLedger group have confirmed the request; it may or may not take effect", true),
+            ("the change may be incomplete, because this broker is changing its role or stopping", true),
+            ("this broker cannot confirm that it is the master of its DLedger group; nothing was changed", false),
+        ] {
+            assert_eq!(Error::from_response(14, Some(remark), "b:1").outcome_unknown(), is_unknown, "{remark}");
+        }
+    }
 
     #[test]
     fn codes_become_kinds() {

@@ -90,7 +90,7 @@ impl Failure {
         self.cause.as_ref().is_some_and(|cause| cause.code().is_some())
     }
 
-    /// Whether the request was sent, but its response is lost. A change may then have been made.
+    /// Whether the request was sent, but its response is lost or leaves the outcome open. A change may then have been made.
     pub fn is_outcome_unknown(&self) -> bool {
         self.cause.as_ref().is_some_and(Error::outcome_unknown)
     }

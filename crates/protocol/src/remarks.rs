@@ -17,3 +17,7 @@ pub const REJECTED: &str = "[REJECTREQUEST]";
 pub const BACKLOG_FULL: &str = "[BACKLOG_FULL]";
 /// Begins the remark of RaptorMQ's proxy for a request that may have reached its broker in some attempt.
 pub const NO_RESPONSE: &str = "the proxy got no response";
+/// SERVICE_NOT_AVAILABLE from an elected master that has executed the request, although a failover may undo it.
+pub const UNCONFIRMED: &str = "it may or may not take effect";
+/// SERVICE_NOT_AVAILABLE from a broker that has lost its role or stopped in the middle of a change.
+pub const INCOMPLETE: &str = "the change may be incomplete";

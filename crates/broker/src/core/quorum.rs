@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use raptormq_protocol::code::ResponseCode;
-use raptormq_protocol::remarks::DLEDGER_GROUP;
+use raptormq_protocol::remarks::{DLEDGER_GROUP, UNCONFIRMED};
 use raptormq_remoting::{Exchange, Output, Responder};
 use raptormq_store::{PutStatus, Term, Watermark};
 use tokio::runtime::Handle;
@@ -166,10 +166,8 @@ fn is_confirmed(quorum: Option<&Quorum>, term: &Term, log_end: i64, topic_change
 
 /// The error for a request that was executed, but may be undone by a failover.
 pub(crate) fn unconfirmed() -> Failure {
-    let remark = format!(
-        "too few replicas of the {DLEDGER_GROUP} or sync state set have confirmed the request; it may or may not take \
-         effect"
-    );
+    let remark =
+        format!("too few replicas of the {DLEDGER_GROUP} or sync state set have confirmed the request; {UNCONFIRMED}");
     Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
 }
 

@@ -19,6 +19,7 @@ use std::sync::{Arc, OnceLock};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Command;
 use raptormq_protocol::frame::{self, Serialization};
+use raptormq_protocol::remarks::INCOMPLETE;
 use raptormq_remoting::{Connection, Output, Responder, Response, StoredRequest, task};
 use tokio::sync::oneshot;
 
@@ -186,7 +187,7 @@ impl<'c, 'r> ChangeCall<'c, 'r> {
         if self.change.broker.core.role.is_elected() {
             return quorum::unconfirmed();
         }
-        let remark = format!("the change may be incomplete, because {LEAVING}");
+        let remark = format!("{INCOMPLETE}, because {LEAVING}");
         Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
     }
 }

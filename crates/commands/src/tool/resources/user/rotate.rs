@@ -117,6 +117,9 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
     let has_changed = outcomes.0.iter().any(|(_, outcome)| outcome.is_ok());
     let saved = if has_changed { save(session, &plan, &files) } else { Ok(()) };
     if let Err(failure) = outcomes.into_result() {
+        if !has_changed {
+            warn("keep the new password: the brokers may have it, although no context or file has");
+        }
         let advice = format!("the rotation has not reached every broker; when all are back, {}", repetition(&plan));
         if !failure.is_missed_broker() {
             saved.unwrap_or_else(warn);
