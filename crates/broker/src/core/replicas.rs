@@ -189,6 +189,12 @@ pub(crate) fn retry_rule(core: &Core) -> Result<Option<SyncRule>, Failure> {
     }
 }
 
+/// The error for a stored retry where a send would get the status `code`, which a consumer would take for success.
+pub(crate) fn retry_not_durable(code: ResponseCode) -> Failure {
+    let remark = format!("the retry was stored, but may be lost ({code}); consume the message again");
+    Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
+}
+
 /// Whether a message that ends at `log_end` must wait for slaves. The error is the response code if none is available.
 pub(crate) fn waits_for_slaves(core: &Core, rule: SyncRule, log_end: i64) -> Result<bool, ResponseCode> {
     let Some(replicated) = core.slaves.replicated(rule.slaves) else { return Ok(true) };

@@ -1,5 +1,5 @@
-//! Sends whose responses wait beyond their turn, for a flush or for replication. Timer messages and recalls always take
-//! this path, which keeps their extra work off the path of ordinary sends.
+//! Sends whose responses wait beyond their turn, for a flush or for replication. Timer messages, recalls and retries
+//! always take this path, which keeps their extra work off the path of ordinary sends.
 //!
 //! One task completes all pending sends of a turn, in log order. A flush or a slave's acknowledgement therefore wakes
 //! an I/O thread only once, and the responses for a connection go out in one write.
@@ -168,6 +168,9 @@ impl PendingSend {
         let code = confirmed.err().unwrap_or(ResponseCode::SUCCESS);
         if self.kind == SendKind::Recall {
             return recall_result::respond(core, self.responder, code, &self.key);
+        }
+        if self.kind == SendKind::Retry && code != ResponseCode::SUCCESS {
+            return reject_pending(core, self.responder, &replicas::retry_not_durable(code));
         }
         let PendingSend { log_offset, queue_id, queue_offset, .. } = self;
         let key = self.key.as_str();

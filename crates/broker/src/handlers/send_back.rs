@@ -453,10 +453,7 @@ fn when_durable(core: &Arc<Core>, slaves: Option<SyncRule>, next: impl FnOnce(Re
     let log_end = core.store.log_max_offset();
     let core = Arc::clone(core);
     task::spawn(async move {
-        next(durable(&core, slaves, log_end).await.map_err(|code| {
-            let remark = format!("the retry was stored, but may be lost ({code}); consume the message again");
-            Failure::new(ResponseCode::SERVICE_NOT_AVAILABLE, remark)
-        }));
+        next(durable(&core, slaves, log_end).await.map_err(replicas::retry_not_durable));
     });
 }
 

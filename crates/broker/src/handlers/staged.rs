@@ -56,6 +56,8 @@ pub(crate) enum SendKind {
     Timed,
     /// The marker of a recall, which waits for disk and slaves as a send does.
     Recall,
+    /// A consumer's own copy of a failed message, which it sends instead of a send-back.
+    Retry,
 }
 
 /// A staged send-back.

@@ -480,17 +480,34 @@ async fn a_sync_master_acknowledges_nothing_alone_while_it_is_demoted() {
 
 #[tokio::test]
 async fn a_retry_fails_where_a_send_would() {
+    const TAKEN_FOR_SUCCESS: [ResponseCode; 4] = [
+        ResponseCode::SUCCESS,
+        ResponseCode::FLUSH_DISK_TIMEOUT,
+        ResponseCode::FLUSH_SLAVE_TIMEOUT,
+        ResponseCode::SLAVE_NOT_AVAILABLE,
+    ];
     let [(master, own), (mut slave, other)] = pair_on_faulty_disks("SYNC_MASTER").await;
     let peer = master.peer();
     let failed = log_offset(&peer.try_send("T", "failed").await);
     peer.ok(send_back(failed)).await;
 
+    // After a failed send-back, Java's consumer sends its own copy, and takes every send status for success.
+    let inherited = |topic| Message::new(topic).property("RETRY_TOPIC", "T").property("WAIT", "false");
+    let copy = || Message { reconsume_times: Some(2), ..inherited("%RETRY%g") }.request("copy");
+    peer.ok(copy()).await;
+
     for disk in [other, own] {
         disk.hang(true);
         // An I/O thread may itself be in the sync, and then responds only when that has ended.
-        let response = tokio::time::timeout(Duration::from_secs(4), peer.call(send_back(failed))).await;
+        let call = |request| tokio::time::timeout(Duration::from_secs(4), peer.call(request));
+        let (returned, copied, requeued) =
+            tokio::join!(call(send_back(failed)), call(copy()), call(inherited("T").request("requeued")));
         disk.hang(false);
-        assert!(!response.as_ref().is_ok_and(|response| response.is_success()), "{response:?}");
+
+        for response in [returned, copied].into_iter().flatten() {
+            assert!(!TAKEN_FOR_SUCCESS.contains(&response.code), "{response:?}");
+        }
+        assert!(!requeued.as_ref().is_ok_and(|response| response.is_success()), "{requeued:?}");
     }
 
     slave.stop().await;
@@ -500,9 +517,8 @@ async fn a_retry_fails_where_a_send_would() {
     assert_eq!(response.code, ResponseCode::SERVICE_NOT_AVAILABLE);
     assert!(response.remark.unwrap().starts_with("the retry was not stored"));
 
-    // Java's consumer now sends its own copy, and would take SLAVE_NOT_AVAILABLE for success.
-    let copy = Message { reconsume_times: Some(1), ..Message::new("%RETRY%g") };
-    assert_eq!(peer.call(copy.request("copy")).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+    assert_eq!(peer.call(copy()).await.code, ResponseCode::SERVICE_NOT_AVAILABLE);
+    assert_eq!(peer.call(inherited("T").request("requeued")).await.code, ResponseCode::SLAVE_NOT_AVAILABLE);
 
     // This client would commit the offset even after an error.
     let log_end = async || peer.runtime().await["commitLogMaxOffset"].clone();

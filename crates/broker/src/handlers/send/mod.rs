@@ -305,12 +305,10 @@ fn stage(
         (false, _) => staging.put(&queue, &message),
     };
     let count_rejection = |_: &Failure| broker.stats.counters.count_unconfirmed(Unconfirmed::InSyncReplicasNotEnough);
-    let is_retry = || send.reconsume_times > 0 && send.topic.starts_with(RETRY_PREFIX);
-    let rule = if replicas::may_wait(core) {
-        slave_rule(core, is_retry(), parsed.waits).inspect_err(count_rejection)?
-    } else {
-        None
-    };
+    let is_retry = target.is_dead || (send.reconsume_times > 0 && send.topic.starts_with(RETRY_PREFIX));
+    let waits = parsed.waits || is_retry || copies_retry(send, body);
+    let rule =
+        if replicas::may_wait(core) { slave_rule(core, is_retry, waits).inspect_err(count_rejection)? } else { None };
     let (slot, key) = call.turn.stage(key, put).map_err(|error| validation::send_failure(broker, target, error))?;
     Ok(StagedSend {
         to: call.exchange(),
@@ -320,20 +318,33 @@ fn stage(
         kind: match mode {
             _ if send.is_batch => SendKind::Batch,
             DeliveryMode::Timed(_) => SendKind::Timed,
+            _ if is_retry => SendKind::Retry,
             _ => SendKind::Single,
         },
         is_inner_batch,
         key,
-        waits_for_flush: identity.is_sync_flush && parsed.waits,
+        waits_for_flush: identity.is_sync_flush && waits,
         waits_for_slaves: rule,
         waits_for_topic: target.is_new,
         topic_change_count: target.topic.change_count,
     })
 }
 
+/// Whether an application sends a retry or a dead letter that it has received. The `WAIT=false` of such a message is not
+/// its producer's choice: brokers add it together with `RETRY_TOPIC`. A batch takes `WAIT` from its first message.
+#[inline(never)]
+fn copies_retry(send: &Send<'_>, body: &[u8]) -> bool {
+    let is_of_retry = |text: &str| Properties(text).get(name::RETRY_TOPIC).is_some();
+    if !send.is_batch {
+        return is_of_retry(send.properties);
+    }
+
+    let Some(Ok((_, first))) = raptormq_protocol::message::batch::decode_bytes(body).next() else { return false };
+    std::str::from_utf8(first).is_ok_and(is_of_retry)
+}
+
 /// The slaves for which a send waits. `waits` is false if the producer has asked not to wait.
 fn slave_rule(core: &Core, is_retry: bool, waits: bool) -> Result<Option<SyncRule>, Failure> {
-    // A consumer whose send-back has failed sends its own copy, which inherits the `WAIT=false` of an earlier retry.
     if is_retry {
         return replicas::retry_rule(core);
     }

@@ -69,14 +69,14 @@ pub(crate) fn finish(broker: &Arc<Broker>, peer: &Connection, sent: AppendedSend
                 false
             }
         });
-    let is_of_timer = matches!(staged_response.kind, SendKind::Timed | SendKind::Recall);
+    let is_unusual = matches!(staged_response.kind, SendKind::Timed | SendKind::Recall | SendKind::Retry);
     let awaits_quorum = staging.term().is_some_and(|term| {
         core.role.sends_await_quorum()
             && !(flush == Flush::Done
                 && quorum::has_message_now(core, term, placed.log_end, staged_response.topic_change_count))
     });
     let waits =
-        is_of_timer || flush == Flush::Waited || staged_response.waits_for_topic || slaves.is_some() || awaits_quorum;
+        is_unusual || flush == Flush::Waited || staged_response.waits_for_topic || slaves.is_some() || awaits_quorum;
     let Some(out) = out.filter(|_| !waits) else {
         let pending_send = PendingSend {
             responder: peer.responder(staged_response.to),
