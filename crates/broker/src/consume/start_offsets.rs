@@ -19,9 +19,19 @@ use crate::metadata::history::MoveKind;
 use crate::metadata::retry_topics;
 use crate::metadata::topics::QUEUES_MAX;
 
+/// Where a consumer wants its group to start, if that is new to the topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Start {
+    First,
+    /// At the end, or at the messages of the last `age_ms`, during which the consumer has been running.
+    Last {
+        age_ms: Option<u64>,
+    },
+}
+
 /// Sets and returns the first offset of a popping group in the queue. A group that is new to the topic gets an offset
-/// in every readable or removed queue. `from_start` is the client's request. Unless `mode` allows waiting, a start that
-/// would pass messages fails with [`io::ErrorKind::WouldBlock`].
+/// in every readable or removed queue. Unless `mode` allows waiting, a start that would pass messages fails with
+/// [`io::ErrorKind::WouldBlock`].
 ///
 /// A purge or a deletion may overtake this function while it waits for the disk. If that restarts the queues, it stores no
 /// offset of the old ones, because the group would skip that many messages of the new ones.
@@ -29,14 +39,18 @@ pub(crate) fn begin(
     consumers: &Consumers,
     group: &str,
     queue: &Arc<Queue>,
-    from_start: bool,
+    start: Start,
     mode: ReadMode,
 ) -> io::Result<i64> {
     let core = &*consumers.core;
     let topic = &*queue.topic;
     let known = core.topics.get(topic);
     let is_former_reader = core.deletions.was_read_by(topic, group);
-    let from_start = from_start
+    let running_since_ms = match start {
+        Start::First => None,
+        Start::Last { age_ms } => age_ms.map(|age_ms| core.now_ms().saturating_sub_unsigned(age_ms).max(0)),
+    };
+    let from_start = start == Start::First
         || known.as_ref().is_some_and(|topic| topic.policy.is_compacted)
         || retry_topics::kind_of(topic) != 0
         || is_former_reader;
@@ -58,7 +72,7 @@ pub(crate) fn begin(
             };
             offsets.push((queue_id, offset));
         }
-        include_owed(consumers, group, topic, &mut offsets, mode)?;
+        include_owed(consumers, (group, topic), running_since_ms, &mut offsets, mode)?;
         if queue.is_deleted() {
             return Ok(0);
         }
@@ -86,11 +100,12 @@ pub(crate) fn begin(
     Ok(core.offsets.begin(group, topic, queue.queue_id, queue.min_offset().max(0)))
 }
 
-/// Moves the start offsets, by queue id, back to the first message that the group is owed.
+/// Moves the start offsets, by queue id, back to the first message that the group is owed, or that was sent since its
+/// consumer's start.
 fn include_owed(
     consumers: &Consumers,
-    group: &str,
-    topic: &str,
+    (group, topic): (&str, &str),
+    running_since_ms: Option<i64>,
     offsets: &mut [(i32, i64)],
     mode: ReadMode,
 ) -> io::Result<()> {
@@ -112,9 +127,8 @@ fn include_owed(
 
     let is_shared = subscriptions::is_tracked(core, group, topic);
     let elsewhere_ms = if is_shared { consumers.starting.ask_blocking(group, topic) } else { None };
-    let Some(since_ms) = subscriptions::owed_in_cluster_ms(core, group, topic, elsewhere_ms) else {
-        return Ok(());
-    };
+    let owed_since_ms = subscriptions::owed_in_cluster_ms(core, group, topic, elsewhere_ms);
+    let Some(since_ms) = owed_since_ms.into_iter().chain(running_since_ms).min() else { return Ok(()) };
     for (queue, offset) in passing {
         *offset = first_since(core, &queue, since_ms)?.min(*offset);
     }

@@ -8,7 +8,9 @@ use raptormq_protocol::header::{
     LiteNotificationHeader, NotificationResponseHeader, PollingInfoResponseHeader, PopMessageRequestHeader,
     PopMessageResponseHeader,
 };
-use raptormq_protocol::state::{LARGE_COUNT_FIELD, LARGE_COUNT_MAX, ORDERED_COUNT_FIELD, SEQUENTIAL_FIELD};
+use raptormq_protocol::state::{
+    CONSUMER_AGE_FIELD, LARGE_COUNT_FIELD, LARGE_COUNT_MAX, ORDERED_COUNT_FIELD, SEQUENTIAL_FIELD,
+};
 use raptormq_remoting::{Exchange, Output, Responder};
 use tokio::time::Instant;
 
@@ -21,6 +23,7 @@ use crate::consume::pop_polling::{Kind, Poll, Polls, Target};
 use crate::consume::reader::Reader;
 use crate::consume::reader::space::Space;
 use crate::consume::start_log;
+use crate::consume::start_offsets::Start;
 use crate::group_state::history;
 use crate::metadata::retry_topics;
 use crate::pop::fetch::{Batch, Popped};
@@ -108,13 +111,23 @@ fn request(kind: Kind, call: &Call<'_, '_>, header: &PopMessageRequestHeader<'_>
         count: count(call, header)?,
         large_count: if kind == Kind::Pop { large_count(call)? } else { None },
         invisible_ms: header.invisible_time,
-        from_start: header.init_mode == 0,
+        start: start(call, header)?,
         asks_for_order: header.order,
         is_sequential: header.order && call.request.fields.get(SEQUENTIAL_FIELD) == Some("true"),
         attempt_id: header.attempt_id.filter(|id| !id.is_empty()).map(str::to_owned),
         peer: call.peer.peer_addr(),
         space: Space::of(call.incoming()),
     })
+}
+
+fn start(call: &Call<'_, '_>, header: &PopMessageRequestHeader<'_>) -> Result<Start, Failure> {
+    let Some(text) = call.request.fields.get(CONSUMER_AGE_FIELD) else {
+        return Ok(if header.init_mode == 0 { Start::First } else { Start::Last { age_ms: None } });
+    };
+
+    let invalid = |_| Failure::system(format!("{CONSUMER_AGE_FIELD} is no duration; expected 0 or more milliseconds"));
+    let age_ms: u64 = text.parse().map_err(invalid)?;
+    Ok(Start::Last { age_ms: Some(age_ms) })
 }
 
 /// How many messages the request asks for.

@@ -21,6 +21,7 @@ use crate::consume::pop_polling::{Kind, Target};
 use crate::consume::reader::Reader;
 use crate::consume::reader::admission::Admission;
 use crate::consume::reader::space::Space;
+use crate::consume::start_offsets::Start;
 use crate::core::Core;
 use crate::metadata::names::{GROUP_TOPIC_BYTES_MAX, RETRY_PREFIX, is_lmq};
 use crate::metadata::offsets::Row;
@@ -38,8 +39,7 @@ pub(crate) struct Request {
     /// Replaces `count` in a pop without order.
     pub(crate) large_count: Option<usize>,
     pub(crate) invisible_ms: i64,
-    /// A group without an offset begins at the start of a queue, not at its end.
-    pub(crate) from_start: bool,
+    pub(crate) start: Start,
     /// The request asks for order. See [`Pop::is_ordered`] for whether it gets that.
     pub(crate) asks_for_order: bool,
     /// The consumer processes a response in sequence, and stops at a failure.

@@ -26,6 +26,11 @@ pub const LARGE_COUNT_FIELD: &str = "largeMsgNums";
 /// The maximum number of messages that a broker returns for a pop with [`LARGE_COUNT_FIELD`].
 pub const LARGE_COUNT_MAX: usize = 1024;
 
+/// The header field of a pop whose consumer starts at the end, but has found this broker only later: the milliseconds since
+/// the consumer's start. It replaces `initMode`, and a group without an offset gets at least the messages of that time.
+/// RocketMQ and release 1.0.0 ignore it, so the consumer also asks for the first message.
+pub const CONSUMER_AGE_FIELD: &str = "consumerAgeMillis";
+
 /// The header field in which a consumer or a proxy that dead-letters a popped message says how often the application
 /// received it. The reconsume times cannot tell: they include the pop that found the limit exceeded, and no ordered pop.
 pub const ATTEMPTS_FIELD: &str = "attempts";

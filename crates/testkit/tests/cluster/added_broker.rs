@@ -1,7 +1,9 @@
 //! A topic is extended to a second broker while its groups are stopped.
 
 use std::net::TcpListener;
+use std::time::Duration;
 
+use raptormq_client::Client;
 use raptormq_protocol::body::{ConsumeStats, ConsumeStatsList, SubscriptionGroupConfig};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PopMessageRequestHeader;
@@ -121,6 +123,29 @@ async fn a_group_that_exists_at_another_broker_gets_all_messages_and_a_new_one_s
     a.join("client", "new", "T", "*").await;
     assert_eq!(pull_start(&b, "new").await, 3);
     assert_eq!(popped(&b, "newer").await, "2");
+}
+
+#[tokio::test]
+async fn a_simple_consumer_that_starts_at_the_end_gets_no_history_from_a_broker_that_was_down() {
+    let (mut cluster, peer) = broker("broker-a", None).await;
+    send_three(&peer).await;
+    cluster.stop_broker().await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let consumer = client.simple_consumer("late").subscribe("T", "*").start().await.unwrap();
+
+    cluster.restart_broker().await.unwrap();
+    let peer = Peer::new(cluster.broker_addr());
+    for body in ["d", "e"] {
+        peer.send("T", 0, body).await;
+    }
+
+    let first = until("a message is received", async || {
+        let mut received = consumer.receive(1, Duration::from_millis(200)).await.ok()?;
+        received.pop()
+    })
+    .await;
+    // A start at the end includes the last message, which is "c" if the consumer has found the broker at once.
+    assert!(matches!(&first.body()[..], b"c" | b"d"), "{:?}", first.body());
 }
 
 #[tokio::test]

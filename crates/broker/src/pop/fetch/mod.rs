@@ -584,8 +584,7 @@ impl<'a> Pass<'a> {
     /// Sets the group's first offset.
     fn begin(&self, Source { queue, cursor }: &Source<'_>) -> io::Result<()> {
         let pops = self.pops;
-        let offset =
-            start_offsets::begin(&pops.consumers, &cursor.group, queue, self.pop.request.from_start, self.mode)?;
+        let offset = start_offsets::begin(&pops.consumers, &cursor.group, queue, self.pop.request.start, self.mode)?;
         // The cursor is no longer in the table if the offsets were deleted meanwhile.
         cursor.begin(&pops.core.offsets, offset, pops.core.now_ms());
 

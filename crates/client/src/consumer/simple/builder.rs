@@ -155,7 +155,7 @@ async fn check_brokers(shared: &Arc<Shared>) -> Result<()> {
     for (topic, filter) in &shared.subscriptions {
         if let Some(route) = client.subscribe_route(topic).await? {
             check_filter(client, &route, &settings.group, filter).await?;
-            shared.sources.lock().follow(client, topic, &route, settings.from == ConsumeFrom::First);
+            shared.sources.lock().follow(client, topic, &route, false);
         }
     }
     let sources: Vec<_> = std::iter::from_fn(|| shared.sources.lock().begin_pop()).collect();

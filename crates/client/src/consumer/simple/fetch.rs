@@ -10,7 +10,7 @@ use raptormq_protocol::header::{
     GetSubscriptionGroupConfigRequestHeader, GetTopicConfigRequestHeader, PopMessageRequestHeader,
 };
 use raptormq_protocol::message::properties::name;
-use raptormq_protocol::state::{LARGE_COUNT_FIELD, ORDERED_COUNT_FIELD};
+use raptormq_protocol::state::{CONSUMER_AGE_FIELD, LARGE_COUNT_FIELD, ORDERED_COUNT_FIELD};
 use raptormq_remoting::{Request, Response};
 use tokio::time::Instant;
 
@@ -18,6 +18,8 @@ use super::Shared;
 use super::batch::{self, Popped};
 use super::delivery::{Delivery, Lease};
 use super::sources::{self, Outcome, Source};
+use crate::clock;
+use crate::consumer::ConsumeFrom;
 use crate::error::{Error, ErrorKind, Result};
 use crate::name_server::{CALL_TIMEOUT, read_body};
 use crate::names::DEAD_LETTER_PREFIX;
@@ -99,6 +101,7 @@ async fn request(shared: &Shared, source: &Source, count: usize) -> Result<(Grou
     let new_id = || format!("{:032x}", shared.client.random_number());
     let attempt_id = group.is_ordered.then(|| source.session.lock().attempt_id.get_or_insert_with(new_id).clone());
     let filter = &shared.subscriptions[&source.topic];
+    let wants_first = shared.settings.from == ConsumeFrom::First;
     let header = PopMessageRequestHeader {
         consumer_group: &shared.settings.group,
         topic: &source.topic,
@@ -108,7 +111,7 @@ async fn request(shared: &Shared, source: &Source, count: usize) -> Result<(Grou
         poll_time: 0,
         // With 0, the broker uses its own clock.
         born_time: 0,
-        init_mode: if source.starts_at_first { FROM_FIRST } else { FROM_LAST },
+        init_mode: if wants_first || source.is_late { FROM_FIRST } else { FROM_LAST },
         exp_type: Some(&filter.expression_type),
         exp: Some(&filter.sub_string),
         order: group.is_ordered,
@@ -128,6 +131,10 @@ async fn request(shared: &Shared, source: &Source, count: usize) -> Result<(Grou
         request = request.field(ORDERED_COUNT_FIELD, &count.min(BATCH_MAX).to_string());
     } else if count > BATCH_MAX {
         request = request.field(LARGE_COUNT_FIELD, &count.to_string());
+    }
+    if source.is_late && !wants_first {
+        let age_ms = clock::now_ms().saturating_sub(shared.started_ms).max(0);
+        request = request.field(CONSUMER_AGE_FIELD, &age_ms.to_string());
     }
     let response = source.master.call_accepting(request, CALL_TIMEOUT, is_empty).await.map_err(explain)?;
     source.session.lock().attempt_id = None;

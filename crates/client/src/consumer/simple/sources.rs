@@ -33,20 +33,20 @@ pub(super) struct Source {
     /// Includes the namespace.
     pub(super) topic: String,
     pub(super) broker_name: String,
-    /// Whether the group starts at the first message if it has no offset here.
-    pub(super) starts_at_first: bool,
+    /// The consumer has found it after its start, so it may have messages that were sent since.
+    pub(super) is_late: bool,
     pub(super) session: Mutex<Session>,
     pub(super) master: Master,
     pub(super) acks: Arc<AckCombiner<Master>>,
 }
 
 impl Source {
-    fn new(client: &Client, topic: &str, broker_name: &str, starts_at_first: bool) -> Source {
+    fn new(client: &Client, topic: &str, broker_name: &str, is_late: bool) -> Source {
         let master = Master { client: client.clone(), topic: topic.to_owned(), broker_name: broker_name.to_owned() };
         Source {
             topic: topic.to_owned(),
             broker_name: broker_name.to_owned(),
-            starts_at_first,
+            is_late,
             session: Mutex::default(),
             acks: AckCombiner::new(master.clone(), client.runtime().clone()),
             master,
@@ -110,7 +110,7 @@ impl Sources {
     }
 
     /// Makes the readable brokers of a route the sources of its topic.
-    pub(super) fn follow(&mut self, client: &Client, topic: &str, route: &Route, starts_at_first: bool) {
+    pub(super) fn follow(&mut self, client: &Client, topic: &str, route: &Route, is_late: bool) {
         let names: Vec<&str> = route.readable.iter().map(String::as_str).collect();
         self.entries.retain(|Entry { source, .. }| source.topic != topic || names.contains(&&*source.broker_name));
         for name in names {
@@ -118,7 +118,7 @@ impl Sources {
                 continue;
             }
             self.entries.push(Entry {
-                source: Arc::new(Source::new(client, topic, name, starts_at_first)),
+                source: Arc::new(Source::new(client, topic, name, is_late)),
                 is_ready: true,
                 is_popping: false,
                 is_watched: false,

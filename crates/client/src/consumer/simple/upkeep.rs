@@ -50,7 +50,6 @@ async fn follow_routes(shared: &Shared, route_changed: &Notify) {
         let mut has_all = true;
         for topic in shared.subscriptions.keys() {
             match shared.client.subscribe_route(topic).await {
-                // Whatever a new broker has may have been sent since the consumer started.
                 Ok(Some(route)) => shared.update_sources(|sources| sources.follow(&shared.client, topic, &route, true)),
                 Ok(None) => {}
                 Err(error) => tracing::debug!(topic, %error, "cannot look up the route"),
