@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use raptormq_protocol::body::{ConsumeStatsList, KVTable, MessageQueue};
 use raptormq_protocol::group_names::is_legal_for_group;
-use raptormq_protocol::message::properties::name;
+use raptormq_protocol::message::properties::{self, name};
 use raptormq_protocol::names::GROUP_BYTES_MAX;
 use raptormq_remoting::{Request, Response};
 
@@ -45,6 +45,16 @@ pub fn read_body<T: serde::de::DeserializeOwned>(response: &Response, address: &
 /// Makes a send to a retry topic state this limit of retries, which RocketMQ 4.7 requires.
 pub fn with_retry_limit(message: Message, limit: i32) -> Message {
     message.put(name::MAX_RECONSUME_TIMES, limit.to_string())
+}
+
+/// The encoded properties that were set in a message.
+pub fn property_text(message: &Message) -> String {
+    let mut text = String::new();
+    if let Some(id) = message.original_id() {
+        properties::append(&mut text, name::UNIQ_KEY, &id);
+    }
+    message.append_properties(&mut text);
+    text
 }
 
 /// What a reader has left out, besides its [missing brokers](crate::Reader::missing_brokers). It logs the details.

@@ -6,12 +6,13 @@ use std::io;
 use bytes::Bytes;
 use raptormq_protocol::message::properties::Properties;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::state::{ConsumeMode, GroupState, QueueState};
+use raptormq_protocol::state::{ConsumeMode, GroupState, MemberFilter, QueueState};
 use raptormq_store::Wait;
 
 use super::subscription::{self, Match};
 use super::{history, lag, reset};
 use crate::core::Core;
+use crate::metadata::history::Filter;
 use crate::metadata::persister::Table;
 use crate::metadata::{names, retry_topics};
 use crate::pop::Pops;
@@ -41,8 +42,18 @@ pub(crate) fn of_group(pops: &Pops, group: &str, is_visible: impl Fn(&str) -> bo
         for queue_id in 0..topic.queue_count() {
             state.queues.push(of_queue(pops, group, &topic.config.topic_name, queue_id)?);
         }
+
+        let filters = member_filters(&pops.core, group, &topic.config.topic_name);
+        if !filters.is_empty() {
+            state.filters.insert(topic.config.topic_name.clone(), filters);
+        }
     }
     Ok(state)
+}
+
+fn member_filters(core: &Core, group: &str, topic: &str) -> Vec<MemberFilter> {
+    let report = |filter: &Filter| MemberFilter { kind: filter.kind.clone(), expression: filter.expression.clone() };
+    core.offsets.histories.get(group, topic).filters().iter().map(report).collect()
 }
 
 /// Whether the group's last members were push consumers that pulled the topic.

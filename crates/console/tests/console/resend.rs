@@ -4,6 +4,8 @@ use std::io::Read;
 use std::time::Duration;
 
 use raptormq_client::{Client, ConsumeFrom, Message, Retry};
+use raptormq_protocol::code::RequestCode;
+use raptormq_remoting::Request;
 use raptormq_testkit::{Peer, until};
 use serde_json::{Value, json};
 
@@ -186,6 +188,25 @@ async fn a_copy_whose_tag_its_popping_group_does_not_subscribe_to_is_rejected() 
     assert_eq!(column(&caller.post("message/resend", retry("other")).await["results"], "reason"), ["filtered"]);
     caller.done("message/resend", retry("paid")).await;
     until("the copy", &receive).await;
+}
+
+#[tokio::test]
+async fn the_sql_filter_of_a_stopped_group_decides_whether_a_copy_is_rejected() {
+    let (cluster, _site, caller) = with_topic().await;
+    let enable = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("enablePropertyFilter=true");
+    Peer::new(cluster.broker_addr()).ok(enable).await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let consumer = client.simple_consumer("g").from(ConsumeFrom::First).subscribe_sql("T", "version = 2");
+    let consumer = consumer.start().await.unwrap();
+    let message = json!({ "topic": "T", "body": "x", "properties": { "version": "2" } });
+    let sent = caller.done("message/send", message).await["rows"].clone();
+    let receive = async || consumer.receive(1, Duration::from_millis(200)).await.unwrap().pop();
+    until("the message", receive).await.ack().await.unwrap();
+    consumer.shutdown().await;
+
+    let retry = |version| json!({ "messages": sent, "via": "retry", "group": "g", "edit": { "properties": { "version": version } } });
+    assert_eq!(column(&caller.post("message/resend", retry("1")).await["results"], "reason"), ["filtered"]);
+    caller.done("message/resend", retry("2")).await;
 }
 
 #[tokio::test]

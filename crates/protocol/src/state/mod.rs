@@ -148,6 +148,20 @@ pub struct GroupState {
     /// `None` unless the request has asked for them, and the broker is a master that counts them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_retries: Option<WaitingRetries>,
+    /// By topic, the different filters of the members, or of the last members of a stopped group. Release 1.0.0 reports
+    /// none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub filters: BTreeMap<String, Vec<MemberFilter>>,
+}
+
+/// The filter of a group's member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemberFilter {
+    /// `TAG` or `SQL92`. Empty if the broker has not recorded the filter, because it is too long or one of too many.
+    pub kind: String,
+    /// The tags, `*`, or the condition.
+    pub expression: String,
 }
 
 /// The retries that are not part of a group's lag yet: messages that were sent back and wait for their delay, and

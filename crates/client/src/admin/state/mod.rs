@@ -23,7 +23,7 @@ mod verdict;
 
 use raptormq_protocol::message::MessageExt;
 pub use raptormq_protocol::state::{
-    ConsumeMode, DeliveryState, GroupState, QueueState, Reason, SkipOutcome, WaitingRetries,
+    ConsumeMode, DeliveryState, GroupState, MemberFilter, QueueState, Reason, SkipOutcome, WaitingRetries,
 };
 use serde::{Serialize, Serializer};
 

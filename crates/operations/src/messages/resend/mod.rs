@@ -1,7 +1,7 @@
 //! Delivers stored messages again: to one group, to a topic, or directly to a consumer.
 
+mod filters;
 mod retry_route;
-mod tag_filter;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -18,8 +18,8 @@ use raptormq_protocol::{attributes, names};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::filters::Filters;
 use self::retry_route::{RetryRoutes, Route};
-use self::tag_filter::TagFilters;
 use super::MessageLocation;
 use super::content::Content;
 use super::reader::Reader;
@@ -216,7 +216,7 @@ pub struct Resender<'c> {
     sender: Option<Sender>,
     reader: Reader<'c>,
     routes: RetryRoutes,
-    filters: TagFilters,
+    filters: Filters,
     /// The settings of the topics that copies were sent to.
     topics: BTreeMap<String, TopicKind>,
     /// Whether a group would not get a copy, by the group, the broker of its dead letter and the original topic.
@@ -240,7 +240,7 @@ impl<'c> Resender<'c> {
             sender: None,
             reader: Reader::new(context),
             routes: RetryRoutes::default(),
-            filters: TagFilters::default(),
+            filters: Filters::default(),
             topics: BTreeMap::new(),
             missed_topics: BTreeMap::new(),
             stalled: BTreeMap::new(),
@@ -350,14 +350,9 @@ impl<'c> Resender<'c> {
         let copy = self.edit.as_ref().unwrap_or(&Content::default()).edited(&stored, Some(group))?;
         let route = self.routes.get(self.context, group, &stored.broker_name, copy.topic()).await?;
         if route.is_filtered {
-            self.check_tag(group, &stored, copy.topic()).await?;
+            self.filters.check(self.context, group, &stored, &copy).await?;
         }
         Ok((route, copy))
-    }
-
-    async fn check_tag(&mut self, group: &str, stored: &MessageExt, topic: &str) -> Result<(), Rejection> {
-        let tag = self.edit.as_ref().and_then(|edit| edit.tag.as_deref()).or(stored.tags()).unwrap_or_default();
-        self.filters.check(self.context, group, (stored, topic), tag).await
     }
 
     async fn deliver_each(
@@ -391,7 +386,7 @@ impl<'c> Resender<'c> {
             }
             Target::Topic { group } => {
                 let copy = edit.edited(&stored, group.as_deref())?;
-                self.check_reaches_owner(&stored, copy.topic()).await?;
+                self.check_reaches_owner(&stored, &copy).await?;
                 self.send_to_original_topic(&stored, copy).await
             }
             Target::Retry { .. } => unreachable!("retries are sent together"),
@@ -422,8 +417,9 @@ impl<'c> Resender<'c> {
     }
 
     /// A resend settles a dead letter, so its group must get the copy.
-    async fn check_reaches_owner(&mut self, stored: &MessageExt, topic: &str) -> Result<(), Rejection> {
+    async fn check_reaches_owner(&mut self, stored: &MessageExt, copy: &Message) -> Result<(), Rejection> {
         let Some(group) = stored.topic.strip_prefix(names::DEAD_LETTER_PREFIX) else { return Ok(()) };
+        let topic = copy.topic();
         let is_missed = match self.missed_topics.entry([group, &stored.broker_name, topic].map(str::to_owned)) {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => *new.insert(misses_topic(self.context, group, stored, topic).await.unwrap_or(false)),
@@ -431,7 +427,7 @@ impl<'c> Resender<'c> {
         if is_missed {
             return Err(lmq_reader(group, topic));
         }
-        self.check_tag(group, stored, topic).await
+        self.filters.check(self.context, group, stored, copy).await
     }
 
     async fn send_to_original_topic(&mut self, stored: &MessageExt, copy: Message) -> Result<String, Rejection> {
