@@ -10,6 +10,7 @@ use raptormq_remoting::Request;
 use serde::Serialize;
 
 use super::detail::{PolicyEntry, policy_entries};
+use super::other_side::OtherSide;
 use crate::cluster::{Cluster, Server, Targets, concurrently};
 use crate::failure::{Code, Errors, Result};
 
@@ -20,6 +21,8 @@ pub struct Directory {
     pub errors: Errors,
     /// The newest state of each user, as proxies see it. `None` if a broker records no revisions.
     latest: Option<Users>,
+    /// Empty until [`Directory::add_other_side`].
+    remote_members: Vec<Member>,
 }
 
 pub(super) struct Member {
@@ -55,7 +58,8 @@ impl Directory {
         let servers = cluster.members(targets).await?;
         let results = concurrently(&servers, |server| Member::read(cluster, fallbacks, server)).await;
 
-        let mut directory = Directory { members: Vec::new(), errors: Errors::default(), latest: None };
+        let mut directory =
+            Directory { members: Vec::new(), errors: Errors::default(), latest: None, remote_members: Vec::new() };
         for (server, result) in servers.iter().zip(results) {
             match result {
                 Ok(member) => directory.members.push(member),
@@ -72,6 +76,29 @@ impl Directory {
         }
         directory.latest = LatestUsers::default().merge(&first.table.users, tables);
         Ok(directory)
+    }
+
+    /// Also reads how the brokers of the other side sign. That takes a timeout if the side is lost.
+    pub async fn add_other_side(&mut self, cluster: &Cluster) -> OtherSide {
+        let mut side = OtherSide::find(cluster, &self.registered()).await;
+        let results = concurrently(&side.servers, |server| Member::read(cluster, &[], server)).await;
+
+        for (server, result) in side.servers.iter().zip(results) {
+            match result {
+                Ok(member) => self.remote_members.push(member),
+                Err(failure) => side.failures.push(Code::Cluster.because(format!("{}: {failure}", server.address))),
+            }
+        }
+        side
+    }
+
+    /// The brokers that the name servers list, including those that could not be read.
+    pub(super) fn registered(&self) -> Vec<Server> {
+        let mut servers = Vec::from_iter(self.members.iter().map(|member| member.server.clone()));
+        for error in &self.errors.0 {
+            servers.push(Server { name: error.broker.clone(), ..Server::at(&error.address) });
+        }
+        servers
     }
 
     /// The names of the users at any broker.
@@ -158,8 +185,11 @@ impl Directory {
     /// The addresses of those brokers that sign as this user, and whose report matches.
     fn signers(&self, name: &str, matches: impl Fn(&BrokerReport) -> bool) -> Vec<String> {
         let signs = |report: &BrokerReport| report.inner_user.as_deref() == Some(name) && matches(report);
-        let members = self.members.iter().filter(|member| member.report.as_ref().is_some_and(signs));
-        members.map(|member| member.server.address.clone()).collect()
+        let members = self.members.iter().chain(&self.remote_members);
+        members
+            .filter(|member| member.report.as_ref().is_some_and(signs))
+            .map(|member| member.server.address.clone())
+            .collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Access control: the [`users`] and policies of ACL 2.0, their [`roles`], and the [`accounts`] of ACL 1.0.
 //!
 //! A [`creation`] and a [`rotation`] are planned from the [`directory`] of all brokers' users. [`secret_files`] carries a
-//! rotation into the servers' files.
+//! rotation into the servers' files. It also concerns the standbys on the [`other_side`].
 
 pub mod accounts;
 pub mod copy;
@@ -9,6 +9,7 @@ pub mod creation;
 pub mod detail;
 pub mod directory;
 pub mod members;
+pub mod other_side;
 pub mod roles;
 pub mod rotation;
 pub mod secret_files;

@@ -149,12 +149,10 @@ impl Plan {
         for (server, outcome) in results.into_iter().flatten() {
             outcomes.add(&format!("{} {}", server.name, server.address), outcome);
         }
-        let mut servers = Vec::from_iter(directory.members.iter().map(|member| member.server.clone()));
         for error in &directory.errors.0 {
             outcomes.add(&format!("{} {}", error.broker, error.address), Err(error.cause.clone()));
-            servers.push(Server { name: error.broker.clone(), ..Server::at(&error.address) });
         }
-        with_missed_brokers(cluster, targets, &servers, outcomes).await
+        with_missed_brokers(cluster, targets, &directory.registered(), outcomes).await
     }
 
     /// The master comes first, because a slave's next copy would undo an earlier change.

@@ -1,5 +1,7 @@
 //! `raptormq user`.
 
+mod standby;
+
 use std::fs::{self, File};
 use std::process::Stdio;
 

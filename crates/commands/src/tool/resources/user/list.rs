@@ -8,12 +8,16 @@ use super::lookup;
 use crate::tool::page::Column::Left;
 use crate::tool::page::Page;
 use crate::tool::resources::scope::ClusterScope;
-use crate::tool::resources::session::Session;
+use crate::tool::resources::session::{Session, with_spinner};
 use crate::tool::resources::{figures, warn};
 
 pub(super) async fn run(session: &mut Session, cluster: &ClusterScope) -> anyhow::Result<()> {
-    let (_, directory) = lookup::read(session, cluster).await?;
+    let (_, mut directory) = lookup::read(session, cluster).await?;
     session.warn_within(&cluster.scope(), &directory.errors).await;
+    let other_side = with_spinner("waiting for the brokers", directory.add_other_side(&session.cluster)).await;
+    for failure in &other_side.failures {
+        warn(format!("cannot check with which passwords the other side signs: {failure}"));
+    }
     let users = directory.list();
 
     let mut page = Page::default();

@@ -7,6 +7,7 @@ use anyhow::{anyhow, bail};
 use jiff::{Span, SpanRelativeTo, Unit};
 use raptormq_client::Admin;
 use raptormq_operations::access::directory::{Directory, ListedUser};
+use raptormq_operations::access::other_side::OtherSide;
 use raptormq_operations::access::rotation::{GRACE_MAX, Kind, Plan};
 use raptormq_operations::access::secret_files::{Account, SecretFiles};
 use raptormq_operations::failure::Failure;
@@ -65,6 +66,7 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
         let fallbacks = signing_with(session, name, [&last.password, &last.old_password]).await?;
         directory = wait(Directory::read(&session.cluster, &targets, &fallbacks)).await?;
     }
+    let other_side = with_spinner("waiting for the brokers", directory.add_other_side(&session.cluster)).await;
     let user = lookup::find(session, &directory, name)?;
 
     let plan = match options.grace {
@@ -115,7 +117,7 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
 
     // If every response is lost, the old password is the one with which to repeat the command.
     let has_changed = outcomes.0.iter().any(|(_, outcome)| outcome.is_ok());
-    let saved = if has_changed { save(session, &plan, &files) } else { Ok(()) };
+    let saved = if has_changed { save(session, &plan, &files, &other_side) } else { Ok(()) };
     if let Err(failure) = outcomes.into_result() {
         if !has_changed {
             warn("keep the new password: the brokers may have it, although no context or file has");
@@ -213,8 +215,19 @@ fn preview(plan: &Plan, files: &SecretFiles, risks: &[String]) -> Page {
 }
 
 /// Writes the new password into the files and the contexts.
-fn save(session: &Session, plan: &Plan, files: &SecretFiles) -> anyhow::Result<()> {
-    let name_servers = session.client.admin().name_servers().join(";");
+fn save(session: &Session, plan: &Plan, files: &SecretFiles, other_side: &OtherSide) -> anyhow::Result<()> {
+    if other_side.name_servers.is_empty()
+        && let Some(failure) = other_side.failures.first()
+    {
+        warn(format!(
+            "a context of the other side keeps its password ({failure}); when that is back, {}",
+            repetition(plan)
+        ));
+    }
+
+    let mut name_servers = session.client.admin().name_servers();
+    name_servers.extend(other_side.name_servers.iter().cloned());
+    let name_servers = name_servers.join(";");
     let contexts =
         context::replace_secret_key(&name_servers, &plan.user, &plan.earlier_passwords, &plan.rotation.password);
     for name in contexts.iter().flatten() {

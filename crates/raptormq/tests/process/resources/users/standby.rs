@@ -1,0 +1,106 @@
+//! Rotations in a cluster that has a standby on another side.
+
+use raptormq_testkit::process::{self, Server};
+use raptormq_testkit::{Cluster, Controllers, free_broker_port, until};
+use tempfile::TempDir;
+
+use super::{ADMIN_PASSWORD, KEYS};
+use crate::common::{raptormq, run, start_role};
+
+/// A name server in this process, and a broker process, which restarts itself when its state changes.
+struct Side {
+    broker: Option<Server>,
+    port: u16,
+    names: Cluster,
+    controllers: Option<Controllers>,
+    home: TempDir,
+}
+
+impl Side {
+    async fn new(is_elected: bool) -> Side {
+        let mut names = Cluster::start().await.unwrap();
+        names.stop_broker().await;
+        let controllers = is_elected.then(|| Controllers::start(1).unwrap());
+        Side { broker: None, port: free_broker_port(), names, controllers, home: tempfile::tempdir().unwrap() }
+    }
+
+    fn start(&mut self, more: &str) {
+        let mut text = format!(
+            "listenPort={}\nbrokerName=a\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nnamesrvAddr={}\n\
+             mappedFileSizeCommitLog=8388608\nmaxHashSlotNum=10000\nmaxIndexNum=40000\nforwardSendsOnStopMillis=0\n{more}\n",
+            self.port,
+            self.names.namesrv_addr()
+        );
+        for (key, value) in KEYS {
+            text += &format!("{key}={value}\n");
+        }
+        if let Some(controllers) = &self.controllers {
+            text += &format!("enableControllerMode=true\ncontrollerAddr={}\n", controllers.addresses());
+        }
+        self.broker = Some(start_role(self.home.path(), "broker", &text));
+    }
+
+    fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    /// The other side's line for this one.
+    fn as_peer(&self) -> String {
+        format!("peerNamesrvAddr={}", self.names.namesrv_addr())
+    }
+}
+
+/// The active side and its standby, with a context for each.
+struct Sides {
+    east: Side,
+    west: Side,
+    home: TempDir,
+}
+
+impl Sides {
+    async fn start(is_elected: bool, of_standby: &str) -> Sides {
+        let east = Side::new(is_elected).await;
+        let west = Side::new(is_elected).await;
+        let mut sides = Sides { east, west, home: tempfile::tempdir().unwrap() };
+        for (name, side) in [("east", &sides.east), ("west", &sides.west)] {
+            let add = ["context", "add", name, "-n", side.names.namesrv_addr(), "--access-key", "admin"];
+            let added = process::run(raptormq(sides.home.path()).args(add).env("RAPTORMQ_SECRET_KEY", ADMIN_PASSWORD));
+            assert_eq!(added.status, Some(0), "{added:?}");
+        }
+
+        sides.east.start("");
+        sides.until_ok("topic create Orders --context east", "").await;
+        sides.until_ok("send Orders first --context east", "").await;
+        let peer = format!("-k peerNamesrvAddr -v {}", sides.west.names.namesrv_addr());
+        sides
+            .until_ok(&format!("admin updateBrokerConfig -b {} {peer} --context east", sides.east.address()), "")
+            .await;
+
+        let keys = format!("{}\n{of_standby}", sides.east.as_peer());
+        sides.west.start(&keys);
+        sides
+    }
+
+    /// Repeats a command until it succeeds with this text on standard error.
+    async fn until_ok(&self, line: &str, text: &str) {
+        until(line, async || {
+            let exit = run(self.home.path(), &Vec::from_iter(line.split(' ')));
+            if exit.status == Some(0) && exit.stderr.contains(text) { Ok(()) } else { Err(format!("{exit:?}")) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_rotation_concerns_the_standby_and_its_context() {
+    let sides = Sides::start(false, "").await;
+    sides.until_ok("standby status --context west", "").await;
+
+    sides.until_ok("user rotate servers --grace 1h --yes --context east", "").await;
+    let outdated = format!("with the new one: {}, {}", sides.east.address(), sides.west.address());
+    sides.until_ok("user list --context east", &outdated).await;
+
+    sides.until_ok("user rotate admin --grace 1h --yes --context east", "the context west now has").await;
+    sides.until_ok("user rotate admin --finish --yes --context east", "").await;
+    sides.until_ok("standby status --context west", "").await;
+}
