@@ -61,10 +61,7 @@ impl AccessControl {
     /// The access control that is currently in force.
     pub fn authority(&self) -> Authority {
         match (&self.checking, &self.plain) {
-            (Some(checking), _) => {
-                let users = self.master_users.load_full().or_else(|| self.users());
-                Authority::Users(users.unwrap_or_default(), Arc::clone(checking))
-            }
+            (Some(checking), _) => Authority::Users(self.users_in_force().unwrap_or_default(), Arc::clone(checking)),
             (None, Some(plain)) => Authority::Accounts(Arc::clone(&plain.rules())),
             (None, None) => Authority::Open,
         }
@@ -90,7 +87,7 @@ impl AccessControl {
         if !seal::applies_to(RequestCode(request.code)) {
             return Seal::default();
         }
-        let user = self.users().and_then(|users| users.enabled(name).ok());
+        let user = self.users_in_force().and_then(|users| users.enabled(name).ok());
         let account = self.plain.as_ref().and_then(|plain| Some(plain.rules().account(name).ok()?.secret.clone()));
         let inner = self.inner.as_ref().filter(|inner| inner.access_key() == name).map(|inner| inner.secret().clone());
         let mut secrets = user.iter().flat_map(|user| user.secrets().cloned()).chain(account).chain(inner);
@@ -101,6 +98,12 @@ impl AccessControl {
     /// The users, if the broker stores any.
     pub fn users(&self) -> Option<Arc<Users>> {
         self.users.load_full()
+    }
+
+    /// The users whose passwords are valid: the master's while the stored ones are older.
+    #[inline]
+    pub(crate) fn users_in_force(&self) -> Option<Arc<Users>> {
+        self.master_users.load_full().or_else(|| self.users())
     }
 
     /// Replaces the users, effective from the next request.

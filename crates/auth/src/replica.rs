@@ -42,7 +42,7 @@ impl AccessControl {
             return Vec::from_iter(administrator.map(|account| account.secret.clone()));
         }
 
-        match self.users().and_then(|users| users.enabled(name).ok()) {
+        match self.users_in_force().and_then(|users| users.enabled(name).ok()) {
             Some(user) if user.is_super() => user.secrets().cloned().collect(),
             _ => Vec::new(),
         }

@@ -42,8 +42,9 @@ impl BrokerReport {
 impl AccessControl {
     /// Adds this broker's report to its table.
     pub fn table_response(&self, table: UserTable) -> TableResponse {
+        let users = self.users_in_force().unwrap_or_default();
         let has_current_password = self.inner.as_ref().is_some_and(|inner| {
-            table.users.0.get(inner.access_key()).is_some_and(|user| user.password.secret.is_same(inner.secret()))
+            users.0.get(inner.access_key()).is_some_and(|user| user.password.secret.is_same(inner.secret()))
         });
         let inner_user = self.inner.as_ref().map(|inner| inner.access_key().to_owned());
         let initial_user = self.initial_user.clone();

@@ -22,8 +22,8 @@ use super::configured::{callback, lead, saved};
 use super::elected::opening::Candidacy;
 use super::replica::Replica;
 use super::{
-    Cluster, bucket_master, bucket_slave, elected, escape, group_clients, owner, rocksdb_master, slave, snapshot,
-    standby,
+    Cluster, aside_users, bucket_master, bucket_slave, elected, escape, group_clients, owner, rocksdb_master, slave,
+    snapshot, standby,
 };
 use crate::core::{copy_requests, role};
 use crate::error::StartError;
@@ -112,6 +112,7 @@ pub(crate) fn run(
         tasks.spawn(bucket_slave::compare_catalogs(Arc::clone(&replica.cluster), replica.client.clone()));
         tasks.spawn(bucket_slave::release_emptied_files(Arc::clone(&replica.cluster), replica.client.clone()));
         tasks.spawn(saved::watch(Arc::clone(&replica.cluster)));
+        tasks.spawn(aside_users::run(Arc::clone(&replica)));
 
         let mut role = JoinSet::new();
         let serving = async {

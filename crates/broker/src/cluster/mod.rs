@@ -10,6 +10,7 @@
 
 pub(crate) mod address_server;
 pub(crate) mod admission;
+mod aside_users;
 mod bucket_master;
 mod bucket_slave;
 pub(crate) mod configured;

@@ -2,6 +2,7 @@
 //! `mqadmin copyUser`.
 
 use std::io;
+use std::time::Duration;
 
 use raptormq_auth::{SealedUsers, UserError, UserTable, Users};
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -67,6 +68,17 @@ pub(crate) enum UsersError {
          Super user of the master, with the same password"
     )]
     UnprovenMaster,
+}
+
+impl UsersError {
+    /// When to ask the master again. Wrong credentials or settings last until a restart.
+    pub(crate) fn retry_pause(&self) -> Duration {
+        match self {
+            UsersError::Unreachable(_) => INTERVAL_SHORT,
+            UsersError::Rejected { code, .. } if *code != ResponseCode::NO_PERMISSION => INTERVAL_SHORT,
+            _ => INTERVAL,
+        }
+    }
 }
 
 /// Why the users in the journal were not applied. The journal applies all other tables regardless.

@@ -8,7 +8,8 @@ use crate::compaction::replicas::name_server;
 use crate::group::commit;
 use crate::support::*;
 use crate::tables::probes::{body, request};
-use crate::{metrics, tables};
+use crate::users::{ROOT, checking, ok};
+use crate::{acl, metrics, tables};
 
 /// A master with one message and the users `a`, `b` and `c`, and its slave, which is stopped.
 pub(crate) async fn pair() -> (Cluster, Rig, Rig) {
@@ -215,6 +216,27 @@ async fn only_a_member_of_the_group_reads_a_replica_and_never_its_users() {
     let open = Rig::with(tables::configure);
     let (_, remark) = open.peer().rejected(request(r#"29031 body={"rows":{"of":{"table":"users"}}}"#)).await;
     assert!(remark.contains("no such table"));
+}
+
+#[tokio::test]
+async fn while_it_stays_aside_it_accepts_no_password_that_its_successor_has_revoked() {
+    let (_names, mut former, mut successor) = pair().await;
+    former.stop().await;
+    lead(&mut successor, &[]).await;
+    checking(&mut successor.settings);
+    successor.settings.broker.broker_id = 0;
+    successor.settings.store.broker_role = BrokerRole::AsyncMaster;
+    successor.restart().await;
+    metrics::probe(&successor, "/readyz", 200, "").await;
+    ok(&successor.peer(), ROOT, r#"3002 username=a body={"password":"later"}"#).await;
+
+    checking(&mut former.settings);
+    former.start();
+    metrics::probe(&former, "/readyz", 503, "has the same brokerName").await;
+    let rejects =
+        async |password: &str| acl::call(&former.peer(), &format!("a {password} 26")).await.1.contains("signature");
+    until("the password has ended", async || rejects("initial").await).await;
+    assert!(!rejects("later").await);
 }
 
 /// Returns the name server, a master that has stepped aside, and its successor, which has restarted as a slave.

@@ -1,25 +1,27 @@
-//! Gives a slave its master's users at once. The journal has them too, but a new slave may need hours to reach them.
+//! Gives a slave or a standby its master's users at once. The journal has them too, but a broker that is new or has fallen
+//! behind may need hours to reach them.
 
 use std::convert::Infallible;
 use std::io;
+use std::time::Duration;
 
-use raptormq_protocol::code::ResponseCode;
 use raptormq_remoting::Client;
 use tokio::time::sleep;
 
 use super::context::Context;
-use crate::tables::peer::INTERVAL_SHORT;
-use crate::tables::users::{self, UsersError};
+use crate::tables::peer::{INTERVAL, INTERVAL_SHORT};
+use crate::tables::users;
 
-/// Keeps the master's users in force until the journal has brought them, and then waits to be dropped.
-pub(super) async fn use_until_caught_up(context: &Context, client: &Client, master: &str) -> Infallible {
-    let core = &context.cluster.core;
-    if core.access.is_on && !core.standby.is_standby() {
-        while refresh(context, client, master).await {
-            sleep(INTERVAL_SHORT).await;
-        }
+/// Keeps the master's users in force whenever the journal has not brought them yet.
+pub(super) async fn use_while_behind(context: &Context, client: &Client, master: &str) -> Infallible {
+    if !context.cluster.core.access.is_on {
+        return std::future::pending().await;
     }
-    std::future::pending().await
+
+    loop {
+        let pause = refresh(context, client, master).await;
+        sleep(pause).await;
+    }
 }
 
 /// Returns to the stored users, at a broker that no longer follows a journal.
@@ -32,19 +34,17 @@ pub(super) async fn end(context: &Context) -> io::Result<()> {
     ending.await
 }
 
-/// Returns whether to repeat this.
-async fn refresh(context: &Context, client: &Client, master: &str) -> bool {
+/// Returns when to repeat this.
+async fn refresh(context: &Context, client: &Client, master: &str) -> Duration {
     let table = match users::of_peer(&context.cluster.core, client, master).await {
         Ok(Some(table)) => table,
-        Err(UsersError::Unreachable(_)) => return true,
-        Err(UsersError::Rejected { code, .. }) => return code != ResponseCode::NO_PERMISSION,
-        // With such credentials the journal's users are unreadable too, which the health check reports.
-        Ok(None) | Err(UsersError::NoUsers | UsersError::Malformed(_) | UsersError::UnprovenMaster) => return false,
+        Ok(None) => return INTERVAL,
+        Err(error) => return error.retry_pause(),
     };
 
     let is_behind = context.blocking(|Context { cluster, .. }, _| {
         let access = &cluster.core.access;
         Ok(access.file.anticipate(&access.control, table))
     });
-    is_behind.await.unwrap_or(true)
+    if is_behind.await.unwrap_or(true) { INTERVAL_SHORT } else { INTERVAL }
 }

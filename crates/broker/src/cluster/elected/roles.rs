@@ -233,7 +233,7 @@ async fn follow(context: &Context, client: &Client, epoch: Epoch, master_address
             let _ = master_users::end(context).await;
             rocketmq_master::copy_tables(context, client).await;
         }
-        never = master_users::use_until_caught_up(context, client, master_address) => match never {},
+        never = master_users::use_while_behind(context, client, master_address) => match never {},
         () = follow_journal(context) => {}
         () = missing_snapshot::request_replacements(context, client, master_address) => {}
     }

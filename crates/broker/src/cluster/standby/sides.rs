@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use raptormq_leadership::sides::look::{Contact, Listed, Own, Sides};
+use raptormq_protocol::route::MASTER_ID;
 use raptormq_remoting::{Client, Connection};
 
 pub(super) use crate::cluster::kinship::TIMEOUT;
@@ -66,6 +67,27 @@ impl Observer {
         };
         broker.contact = Some(contact.map_err(|error| error.to_string()));
     }
+}
+
+/// At a replaced broker, whose looks include only its own side: the other side's master, if that has gone on without it.
+pub(in crate::cluster) async fn promoted_master(replica: &Replica) -> Option<String> {
+    let cluster = &*replica.cluster;
+    let members = membership::members_at_any(cluster, &replica.client, cluster.peer_name_servers(), TIMEOUT).await?;
+
+    for (id, address) in members {
+        if id != MASTER_ID {
+            continue;
+        }
+        let Ok(contact) = kinship::query(cluster, &replica.client, &address).await else { continue };
+        let master = Listed { address, contact: Some(Ok(contact)), ..Listed::default() };
+
+        let own = own(cluster);
+        let report = own.report_of_kin(&master);
+        if report.is_some_and(|report| report.is_active_master() && report.promotion > own.record.promotion) {
+            return Some(master.address);
+        }
+    }
+    None
 }
 
 /// What the rules must know about this broker.

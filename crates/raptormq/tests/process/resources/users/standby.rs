@@ -104,3 +104,27 @@ async fn a_rotation_concerns_the_standby_and_its_context() {
     sides.until_ok("user rotate admin --finish --yes --context east", "").await;
     sides.until_ok("standby status --context west", "").await;
 }
+
+/// The replaced broker knew only the old password, and the promoted one only the new. `rejoin` needs both brokers.
+#[tokio::test]
+async fn a_lost_side_rejoins_after_a_rotation() {
+    for is_elected in [false, true] {
+        let mut sides = Sides::start(is_elected, "").await;
+        sides.until_ok("standby status --context west", "").await;
+        sides.east.broker.take().unwrap().stop("TERM");
+        sides.until_ok("standby failover --allow-data-loss --context west", "").await;
+        sides.until_ok("user rotate admin --grace 0 --yes --context west", "").await;
+
+        let peer = sides.west.as_peer();
+        sides.east.start(&peer);
+        sides.until_ok("user rotate admin --finish --yes --context west", "the context east now has").await;
+        sides.until_ok("standby rejoin --context east", "").await;
+    }
+}
+
+#[tokio::test]
+async fn a_standby_that_is_behind_has_the_current_passwords() {
+    let sides = Sides::start(true, "standbyBytesPerSecond=10").await;
+    sides.until_ok("user rotate admin --grace 0 --yes --context east", "").await;
+    sides.until_ok(&format!("admin getBrokerConfig -b {} --context east", sides.west.address()), "").await;
+}
