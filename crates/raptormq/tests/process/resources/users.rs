@@ -325,6 +325,11 @@ async fn the_servers_files_get_both_passwords() {
     assert_eq!(read(3), files[3].1.replace(SERVERS_PASSWORD, &password));
     assert_eq!([read(2), read(4)], [&*files[2].1, &*files[4].1]);
 
+    // The host's own file has a setting that this copy lacked.
+    fs::write(directory.join(files[0].0), format!("{}fileReservedTime=720\n", files[0].1)).unwrap();
+    cluster.ends("user rotate servers --grace 1h --dir hosts/a", 0, "fetch those files, and repeat the command");
+    assert_has(&read(0), &[&both[0], &both[1], "fileReservedTime=720"]);
+
     cluster.ends("user rotate servers --finish --dir hosts/a", 2, "The servers reject each other until");
     cluster.ok("user rotate servers --finish --dir hosts/a --yes");
     let new_admin = cluster.ok("user rotate admin --grace 0 --dir hosts/a --yes");

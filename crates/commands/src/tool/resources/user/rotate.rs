@@ -288,6 +288,14 @@ fn advise_on_files(session: &Session, plan: &Plan, files: &SecretFiles) {
         return;
     }
 
+    if plan.is_recorded {
+        eprintln!(
+            "the console and mqadmin save settings in the hosts' own files; if these copies lack any, fetch those \
+             files, and {}",
+            repetition(plan)
+        );
+    }
+
     if plan.rotation.old_password_until_ms == 0 {
         // A missed broker needs its new files too, or it could not register and get the password.
         eprintln!(
