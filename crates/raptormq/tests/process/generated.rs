@@ -126,3 +126,21 @@ fn a_renewal_replaces_only_the_hosts_certificates_and_needs_the_right_key() {
     check(home.path(), "cluster renew", 1, "the key does not belong to the certificate");
     assert!(changed.iter().all(|path| fs::read_to_string(path).unwrap() == after[path]));
 }
+
+/// The manual's steps for replacing the CA.
+#[test]
+fn the_ca_of_another_directory_can_take_over() {
+    let home = tempfile::tempdir().unwrap();
+    let read = |name: &str| fs::read_to_string(home.path().join(name)).unwrap();
+    let write = |name: &str, text: String| fs::write(home.path().join(name), text).unwrap();
+    check(home.path(), INIT, 0, "");
+    check(home.path(), "cluster init --hosts localhost --dir new-ca", 0, "");
+    check(home.path(), "context remove new-ca", 0, "");
+
+    write("cluster/ca.pem", format!("{}{}", read("cluster/ca.pem"), read("new-ca/ca.pem")));
+    write("cluster/ca.key", read("new-ca/ca.key"));
+    check(home.path(), "cluster renew", 0, "server.pem");
+
+    write("cluster/ca.pem", read("new-ca/ca.pem"));
+    check(home.path(), "cluster renew", 0, "server.pem");
+}

@@ -66,7 +66,8 @@ impl Authority {
 
             ensure!(
                 fields.subject().to_string() == format!("CN={AUTHORITY_NAME}"),
-                "this CA was not created by `raptormq cluster init`, so issue its certificates with its own tools"
+                "this CA was not created by `raptormq cluster init`; issue its certificates with its own tools, or see \
+                 \"Replacing the CA\" on the manual's page about TLS"
             );
             let expires = Timestamp::UNIX_EPOCH.checked_add(fields.validity().not_after.to_unix_duration())?;
             let issuer = Issuer::new(authority_parameters(), key);
