@@ -117,10 +117,25 @@ pub async fn delete(cluster: &Cluster, servers: &[Server], topic: &str) -> Resul
     for name in selected.difference(&remaining) {
         // Older name servers ignore the cluster, so a needless request would remove the remaining routes.
         if remaining.is_empty() || route.iter().any(|server| server.cluster == **name) {
-            cluster.admin.delete_topic_in_name_servers(topic, Some(name.as_str())).await?;
+            delete_route(cluster, name, topic).await?;
         }
     }
     Ok(())
+}
+
+/// Name servers know only the accounts in their files, so they may reject one that the brokers have accepted.
+async fn delete_route(cluster: &Cluster, cluster_name: &str, topic: &str) -> Result<()> {
+    let Err(error) = cluster.admin.delete_topic_in_name_servers(topic, Some(cluster_name)).await else { return Ok(()) };
+    if error.kind() != raptormq_client::ErrorKind::NotPermitted {
+        return Err(error.into());
+    }
+
+    let message = format!(
+        "the brokers have deleted {topic}, but its route remains: {}. Run `mqadmin deleteTopic -c {cluster_name} -t {topic}` \
+         with an account in the name servers' namesrvWriteCredentials",
+        error.text()
+    );
+    Err(crate::failure::Failure { message, ..error.into() })
 }
 
 /// A stopped broker would return with its copy of a FIFO topic, and take keys from a later topic of that name.

@@ -340,3 +340,19 @@ async fn the_servers_files_get_both_passwords() {
         );
     }
 }
+
+#[tokio::test]
+async fn an_administrator_whom_the_name_server_rejects_learns_what_is_left_of_a_deletion() {
+    let builder = Cluster::builder().set_namesrv("namesrvWriteCredentials", KEYS[2].1);
+    let cluster = KEYS.iter().fold(builder, |all, key| all.set(key.0, key.1)).start().await.unwrap();
+    let as_admin = |line: &str| {
+        let mut command = raptormq(cluster.directory());
+        command.args(line.split(' ')).args(["-n", cluster.namesrv_addr(), "--access-key", "admin"]);
+        process::run(command.env("RAPTORMQ_SECRET_KEY", ADMIN_PASSWORD))
+    };
+
+    assert_has(&as_admin("user create alice --super").stderr, &["namesrvWriteCredentials, add alice"]);
+    assert_eq!(as_admin("topic create Orders").status, Some(0));
+    let exit = as_admin("topic delete Orders --yes");
+    assert!(exit.status == Some(1) && exit.stderr.contains("its route remains"), "{exit:?}");
+}

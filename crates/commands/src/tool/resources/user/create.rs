@@ -74,5 +74,8 @@ pub(super) async fn run(session: &mut Session, options: &Options) -> anyhow::Res
     } else {
         eprintln!("created user {name} on {brokers}; save its password now");
     }
+    if options.is_super {
+        eprintln!("if the name servers have namesrvWriteCredentials, add {name} there, so that it can delete topics");
+    }
     Ok(())
 }
