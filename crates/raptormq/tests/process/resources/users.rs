@@ -205,6 +205,8 @@ async fn a_repetition_gives_a_missed_broker_the_same_password() {
 
     cluster.ends("user list", 0, "broker-b has missed a change of user shop");
     cluster.ends("user create former", 1, "broker-b has missed the deletion");
+    let lacking = format!("broker-b {}: there is no user late", cluster.b.broker_addr());
+    cluster.ends("user grant late --role producer --topic Orders", 1, &lacking);
     assert_eq!(cluster.ok("user create late"), late);
     assert_eq!(cluster.ok("user rotate shop --grace 1h"), second);
     for (user, password) in [("late", late), ("shop", first), ("shop", second)] {

@@ -85,8 +85,7 @@ pub(super) async fn grant(session: &mut Session, options: &GrantOptions) -> anyh
         return Ok(());
     }
 
-    let outcomes = wait(grant.apply(&session.cluster, &targets)).await?;
-    session.check(outcomes)?;
+    apply(session, grant, &targets).await?;
     page.separate();
     page.line(format!("granted the role {} to {}", options.role.role, grant.username));
     session.print_change(json, &page);
@@ -103,8 +102,7 @@ pub(super) async fn revoke(session: &mut Session, options: &RevokeOptions) -> an
         return Ok(());
     }
 
-    let outcomes = wait(grant.apply(&session.cluster, &targets)).await?;
-    session.check(outcomes)?;
+    apply(session, grant, &targets).await?;
     session.print_change(json, &Page::of(format!("revoked the role {} from {}", options.role.role, grant.username)));
     Ok(())
 }
@@ -145,6 +143,19 @@ async fn plan(session: &mut Session, options: &RoleOptions, grant: Grant<'_>) ->
         bail!("no broker was changed: {broker}: {failure}");
     }
     Ok((targets, planned))
+}
+
+async fn apply(session: &mut Session, grant: Grant<'_>, targets: &Targets) -> anyhow::Result<()> {
+    let mut outcomes = wait(grant.apply(&session.cluster, targets)).await?;
+    // A failure such as "there is no user" applies to one broker, and does not name it.
+    for (target, outcome) in &mut outcomes.0 {
+        if let Err(failure) = outcome
+            && !failure.is_missed_broker()
+        {
+            failure.message = format!("{target}: {failure}");
+        }
+    }
+    session.check(outcomes)
 }
 
 /// A slave has a row only if its change differs from its master's.
