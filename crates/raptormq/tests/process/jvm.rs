@@ -417,6 +417,23 @@ fn the_check_lists_the_settings_that_the_move_would_change() {
 }
 
 #[test]
+fn the_check_compares_a_slaves_id() {
+    let directory = tempfile::tempdir().unwrap();
+    let home = directory.path();
+    let port = free_broker_port();
+    let _namesrv = start_role(home, "namesrv", &format!("listenPort={port}"));
+    let own = format!("namesrvAddr=127.0.0.1:{port}\nbrokerIP1=127.0.0.1\nlistenPort={}\n", free_broker_port());
+    let common = format!("{own}mappedFileSizeCommitLog=1048576\nbrokerName=a\n");
+    let _running = start_role(home, "broker", &common);
+
+    add_options(home, "runbroker.sh", "");
+    write(home, "mq/conf/broker.conf", &format!("{common}brokerRole=SLAVE\nbrokerId=1 # the slave"));
+
+    let checked = run(home, &["doctor", "--rocketmq", "mq"]);
+    assert_contains(&checked.stdout, &[r#"brokerId would change from "0" to "1""#]);
+}
+
+#[test]
 fn the_check_says_that_it_has_found_no_broker() {
     let directory = tempfile::tempdir().unwrap();
     let home = directory.path();

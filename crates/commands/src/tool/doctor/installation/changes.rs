@@ -11,17 +11,16 @@ use crate::tool::doctor::report::{Finding, Report};
 
 const SUBJECT: &str = "key";
 /// Clients or slaves would not find the broker if one of these changed.
-const IDENTITY_KEYS: [&str; 6] =
-    ["brokerClusterName", "brokerName", "brokerIP1", "brokerIP2", "listenPort", "haListenPort"];
+const IDENTITY_KEYS: [&str; 7] =
+    ["brokerClusterName", "brokerName", "brokerId", "brokerIP1", "brokerIP2", "listenPort", "haListenPort"];
 /// Paths have their own check or belong to the installation. RocketMQ reports the others after it has adjusted them.
-const UNCOMPARED_KEYS: [&str; 7] = [
+const UNCOMPARED_KEYS: [&str; 6] = [
     "storePathRootDir",
     "storePathCommitLog",
     "rocketmqHome",
     "brokerConfigPath",
     "bitMapLengthConsumeQueueExt",
     "accessMessageInMemoryMaxRatio",
-    "brokerId",
 ];
 
 /// `live` has the settings of the running broker, or is empty.
@@ -29,6 +28,10 @@ pub(super) fn examine(report: &mut Report, target: &Target, live: &BTreeMap<Stri
     for (key, ours) in BTreeMap::from_iter(target.settings.pairs()) {
         let Some(theirs) = live.get(key) else { continue };
         if *theirs == ours || UNCOMPARED_KEYS.contains(&key) || is_same_value(key, theirs, &ours) {
+            continue;
+        }
+        // With elections, a running broker reports the id of its present role.
+        if key == "brokerId" && target.settings.elects_master() {
             continue;
         }
 
