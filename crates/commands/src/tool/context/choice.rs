@@ -17,6 +17,8 @@ const ADDRESS_VARIABLE: &str = "NAMESRV_ADDR";
 const ADDRESS_PROPERTIES: [&str; 2] = ["rocketmq.namesrv.addr", "rocketmq.namesrv.domain"];
 /// The id of the argument of [`ContextOption`].
 const OPTION_ID: &str = "requested_context";
+/// The id of an argument with the controllers that a command is about. Those of `retire` only add to its name servers.
+pub(in crate::tool) const CONTROLLERS_ID: &str = "selected_controllers";
 
 /// The option that selects a context. [`apply`] reads the value.
 #[derive(clap::Args)]
@@ -80,12 +82,7 @@ pub(in crate::tool) fn announce(context: &Context) {
 
 /// Whether an option names the server that the command is about.
 fn selects_server(argument: &Arg) -> bool {
-    match argument.get_long() {
-        Some("brokerAddr" | "resend") => true,
-        // The optional controllers of `retire` only add to its name servers.
-        Some("controllerAddress") => argument.is_required_set(),
-        _ => false,
-    }
+    matches!(argument.get_long(), Some("brokerAddr" | "resend")) || argument.get_id() == CONTROLLERS_ID
 }
 
 /// The context that `--context` or `RAPTORMQ_CONTEXT` names, unless an address disables it.

@@ -13,11 +13,13 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{anyhow, bail, ensure};
 use raptormq_client::{Admin, ControllerAdmin};
+use raptormq_operations::cluster::{Cluster, Focus};
 
 use self::export::{Selection, State};
 use super::account::{self, AccountOption};
+use super::context::choice::CONTROLLERS_ID;
 use crate::argv::Invocation;
 
 /// The timeout for a change of the members, which includes copying the state to a new one.
@@ -30,8 +32,11 @@ enum Options {
     /// Show the controllers, the broker groups and the recent elections. Exits with 1 if there is no leader
     #[command(after_help = "Example:\n  raptormq controllers status -a 10.0.0.1:9878")]
     Status {
+        /// Controllers, separated by semicolons; one member of the group is enough [default: those of the brokers]
+        #[arg(id = CONTROLLERS_ID, short = 'a', long = "controllerAddress", value_name = "HOST:PORT")]
+        controllers: Option<String>,
         #[command(flatten)]
-        connection: Connection,
+        cluster: ClusterOptions,
         /// Print one JSON object
         #[arg(long)]
         json: bool,
@@ -89,12 +94,19 @@ enum Options {
     },
 }
 
-/// The options that every subcommand has.
+/// The options of a subcommand that must be told its controllers.
 #[derive(clap::Args)]
 struct Connection {
     /// Controllers, separated by semicolons; one member of the group is enough
-    #[arg(short = 'a', long = "controllerAddress", value_name = "HOST:PORT")]
+    #[arg(id = CONTROLLERS_ID, short = 'a', long = "controllerAddress", value_name = "HOST:PORT")]
     controllers: String,
+    #[command(flatten)]
+    cluster: ClusterOptions,
+}
+
+/// The options that every subcommand has.
+#[derive(clap::Args)]
+struct ClusterOptions {
     /// Name servers, separated by semicolons. They list the broker groups, which RocketMQ's controllers do not [default:
     /// NAMESRV_ADDR]
     #[arg(short = 'n', long = "namesrvAddr", value_name = "HOST:PORT", value_parser = super::connection::addresses)]
@@ -109,18 +121,48 @@ pub(crate) fn run(invocation: Invocation) -> ExitCode {
         Err(status) => return status,
     };
     super::run_to_end(&invocation.program, async {
-        let (Options::Status { connection, .. }
-        | Options::Export { connection, .. }
-        | Options::Import { connection, .. }
-        | Options::Add { connection, .. }
-        | Options::Remove { connection, .. }
-        | Options::Forget { connection, .. }) = &options;
-        let builder = super::client_or(connection.namesrv_addr.as_deref(), &invocation, "");
-        let client = connection.account.find(&invocation)?.connect(builder.lazy(), &invocation).await?;
-        let outcome = execute(&client.admin(), &connection.controllers, &options).await;
+        let (addresses, cluster) = match &options {
+            Options::Status { controllers, cluster, .. } => (controllers.clone(), cluster),
+            Options::Export { connection, .. }
+            | Options::Import { connection, .. }
+            | Options::Add { connection, .. }
+            | Options::Remove { connection, .. }
+            | Options::Forget { connection, .. } => (Some(connection.controllers.clone()), &connection.cluster),
+        };
+        let builder = super::client_or(cluster.namesrv_addr.as_deref(), &invocation, "");
+        let client = cluster.account.find(&invocation)?.connect(builder.lazy(), &invocation).await?;
+
+        let admin = client.admin();
+        let outcome = async {
+            let addresses = match addresses {
+                Some(addresses) => addresses,
+                None => controllers_of_brokers(&admin).await?,
+            };
+            execute(&admin, &addresses, &options).await
+        };
+        let outcome = outcome.await;
         client.shutdown().await;
         outcome.map(|()| ExitCode::SUCCESS).map_err(account::explain)
     })
+}
+
+/// The addresses of the controllers that the registered brokers use.
+async fn controllers_of_brokers(admin: &Admin) -> anyhow::Result<String> {
+    admin
+        .cluster_info()
+        .await
+        .map_err(|error| anyhow!("cannot find the controllers: {}; name them with -a", error.text()))?;
+    let snapshot = Cluster::of_command(admin).snapshot_of(Focus::servers()).await;
+
+    let mut lists = Vec::new();
+    for group in &snapshot.controllers {
+        lists.push(Vec::from_iter(group.members.iter().map(|member| member.address.as_str())).join(";"));
+    }
+    match lists.as_slice() {
+        [] => bail!("no broker that responds is in controller mode; name the controllers with -a"),
+        [list] => Ok(list.clone()),
+        _ => bail!("the brokers use several groups of controllers; choose one with -a: {}", lists.join(", ")),
+    }
 }
 
 async fn execute(admin: &Admin, addresses: &str, options: &Options) -> anyhow::Result<()> {

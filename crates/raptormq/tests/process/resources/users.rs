@@ -266,6 +266,9 @@ async fn a_rotation_survives_an_election() {
     until("the slave is in sync", async || squeezed(&cluster.run("cluster status").stdout).contains("slave in sync"))
         .await;
 
+    // The context leads to the controllers too.
+    until("the controllers are found", async || cluster.run("controllers status").stdout.contains("broker-c of")).await;
+
     let first = cluster.ok("user create shop");
     let second = cluster.ok("user rotate shop --grace 1h");
     let servers = cluster.ok("user rotate servers --grace 1h --yes");
