@@ -9,6 +9,7 @@ use raptormq_config::BrokerConfig;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::{self, Placement, RecordParts, RecordView};
 use raptormq_protocol::message::sys_flag;
+use raptormq_protocol::names::DEAD_LETTER_PREFIX;
 use raptormq_store::{NewMessage, Queue, Slot, Staging};
 
 use super::PopTerm;
@@ -112,12 +113,14 @@ pub(super) fn stage(
         properties::append(&mut added, name::FIRST_POP_TIME, &id.pop_time_ms.to_string());
     }
 
+    // A dead letter has the count of the group that gave up on it. Its reader has retries of its own.
+    let earlier_count = if view.topic.starts_with(DEAD_LETTER_PREFIX) { 0 } else { view.reconsume_times };
     let mut put = |pieces: &[&str]| {
         let message = NewMessage {
             sys_flag: view.sys_flag & !sys_flag::INNER_BATCH,
             born_host: pops.core.identity.store_host,
             store_host: pops.core.identity.store_host,
-            reconsume_times: view.reconsume_times.saturating_add(is_failure.into()),
+            reconsume_times: earlier_count.saturating_add(is_failure.into()),
             ..NewMessage::again(view, pieces)
         };
         staging.put(&queue, &message).map_err(|error| error.to_string())

@@ -16,6 +16,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::PopMessageResponseHeader;
 use raptormq_protocol::message::properties::{Properties, name};
 use raptormq_protocol::message::record::RecordView;
+use raptormq_protocol::names::DEAD_LETTER_PREFIX;
 use raptormq_protocol::pop_entries::{self, PopEntry};
 use raptormq_remoting::{Request, Response};
 use tokio::sync::oneshot;
@@ -280,7 +281,9 @@ impl Pop {
         for PopEntry { retry_kind: retry, queue_id, start_offset, queue_offset, repeats } in entries {
             let lite_topic = lite_topics.next();
             let view = RecordView::parse_after(rest, &self.source.topic).map_err(BrokerError::malformed)?;
-            let retries = if repeats > 0 { repeats } else { view.reconsume_times };
+            // A dead letter has the count of the group that gave up on it. Its reader has retries of its own.
+            let is_dead_letter = retry == 0 && self.source.topic.starts_with(DEAD_LETTER_PREFIX);
+            let retries = if repeats > 0 || is_dead_letter { repeats } else { view.reconsume_times };
             let (source, log_offset) = (self.source.clone(), view.log_offset);
             let popped = Popped {
                 location: Location { source, retry, lite_topic, queue_id, queue_offset, log_offset },
@@ -289,8 +292,7 @@ impl Pop {
                 attempt: retries.saturating_add(1),
             };
             rest = &rest[view.size..];
-            // A dead letter keeps the retry count of the group that gave up on it. Its reader must still get it at
-            // least once.
+            // A message may have been sent with a retry count. The group must still get it once.
             let is_first = retry == 0 && repeats == 0;
             let has_tag = || self.tags.contains(Properties(&view.properties()).get(name::TAGS).unwrap_or_default());
             if !self.tags.is_empty() && !has_tag() {

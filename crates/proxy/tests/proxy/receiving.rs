@@ -188,10 +188,10 @@ async fn an_unacknowledged_message_is_redelivered_until_it_is_a_dead_letter() {
             fixture.broker.max_offset("%DLQ%G", 0).await > 0
         })
         .await;
-        assert_eq!(
-            take(&client, receive_request(|request| request.message_queue = queue("%DLQ%G"))).await.names,
-            ["bad:4"]
-        );
+
+        // The attempts of a dead letter's reader are counted from the start.
+        let dead_letters = receive_request(|request| request.message_queue = queue("%DLQ%G"));
+        assert_eq!(take(&client, dead_letters).await.names, ["bad:1"]);
     })
     .await;
 }

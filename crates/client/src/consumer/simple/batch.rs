@@ -15,6 +15,7 @@ use raptormq_remoting::Response;
 
 use crate::consumer::calls::BODY_BYTES_MAX;
 use crate::error::{Error, Result};
+use crate::names::DEAD_LETTER_PREFIX;
 use crate::view::MessageView;
 use crate::view::chunker::Chunker;
 use crate::view::encoded::Origin;
@@ -74,7 +75,9 @@ pub(super) fn decode(response: &Response, origin: Origin) -> Result<Vec<Popped>>
     let mut messages = Vec::with_capacity(entries.len());
     for PopEntry { retry_kind, queue_id, start_offset, queue_offset, repeats } in entries {
         let mut record = RecordView::parse(rest).map_err(|error| invalid().with_source(error))?;
-        if repeats > 0 {
+        // A dead letter has the count of the group that gave up on it. Its reader has retries of its own.
+        let is_dead_letter = retry_kind == 0 && origin.queue.topic.starts_with(DEAD_LETTER_PREFIX);
+        if repeats > 0 || is_dead_letter {
             record.reconsume_times = repeats;
         }
 

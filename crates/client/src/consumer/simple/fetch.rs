@@ -236,8 +236,8 @@ fn admit(shared: &Arc<Shared>, source: &Arc<Source>, group: Group, popped: Poppe
         return None;
     }
 
-    // A dead letter keeps the count of the group that gave up on it. Its reader must still get it once. A pop consumer
-    // may have returned it unseen, so there only the handler's failure counts.
+    // At RocketMQ and release 1.0.0, the retry of a dead letter continues the count of the group that gave up on it. A pop
+    // consumer may have returned it unseen, so there only the handler's failure counts.
     let awaits_handler = shared.settings.has_handler && source.topic.starts_with(DEAD_LETTER_PREFIX);
     if message.reconsume_times() > group.redeliveries_max && !is_first_delivery && !awaits_handler {
         let attempts = message.reconsume_times().into();

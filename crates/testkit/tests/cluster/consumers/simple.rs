@@ -132,13 +132,15 @@ async fn a_message_is_redelivered_until_the_groups_maximum_and_then_dead_lettere
     }
 
     // The dead-letter topic does not exist yet.
-    let reader = client(&cluster).await.simple_consumer("undertakers").invisible_time(HOUR).max_redeliveries(0);
+    let reader = client(&cluster).await.simple_consumer("undertakers").invisible_time(HOUR).max_redeliveries(1);
     let reader = reader.subscribe(format!("%DLQ%{GROUP}"), "*").start().await.unwrap();
     let dead = tokio::select! {
         received = consumer.receive(1, Duration::MAX) => panic!("{received:?}"),
         dead = next(&reader) => dead,
     };
-    assert_eq!(text(&dead), "bad");
+    assert_eq!(summary(&dead), "bad#1");
+    dead.change_invisible_time(Duration::ZERO).await.unwrap();
+    assert_eq!(summary(&next(&reader).await), "bad#2");
     peer.send(TOPIC, 0, "hopeless").await;
     next(&consumer).await.dead_letter().await.unwrap();
     assert_eq!(text(&*next(&reader).await), "hopeless");
