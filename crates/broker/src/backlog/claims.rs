@@ -5,7 +5,7 @@
 //! | a topic that it reads | its offset, or its oldest open pop; in a queue without an offset, the first |
 //! | a topic to which it has only subscribed | the time of that subscription |
 //! | its retry topics | its offset, or else the first |
-//! | its dead-letter topic | the first that is neither resent nor dismissed, unless other groups read that topic |
+//! | its dead-letter topic | the first that is neither resent nor dismissed, whoever has read it |
 //! | lite topics | its offset in each, unless the lite topic has expired |
 //!
 //! Deleted groups, tools, broadcasting groups and the sessions of LMQs need nothing. Nor does anybody in the broker's own
@@ -145,7 +145,11 @@ impl Collector<'_> {
 
         for (group, topics) in unstarted {
             let name = Arc::from(group.as_str());
-            for topic in topics.iter().filter(|topic| !core.store.is_compacted(topic)) {
+            for topic in &topics {
+                if core.store.is_compacted(topic) || has_dead_letters_of(topic, &group) {
+                    continue;
+                }
+
                 let Some(subscription) = subscriptions::active(core, &group, topic) else { continue };
                 for queue in core.store.queues_of(topic) {
                     // The start may be among the messages that are not copied yet.
@@ -172,17 +176,12 @@ impl Collector<'_> {
         Ok(())
     }
 
-    /// Adds the retries that their group has no offset for, and the dead letters that no group reads.
+    /// Adds the retries that their group has no offset for, and the open dead letters.
     fn add_group_topics(&mut self) -> io::Result<()> {
         let core = self.core;
-        let read_topics = BTreeSet::from_iter(self.read_group_topics.iter().map(|(topic, _)| topic.clone()));
-
         for queue in core.store.queues_of_topics(&is_group_topic) {
             let topic = &*queue.topic;
             if queue.min_offset() >= queue.max_offset() || core.topics.get(topic).is_none() {
-                continue;
-            }
-            if topic.starts_with(DEAD_LETTER_PREFIX) && read_topics.contains(topic) {
                 continue;
             }
 
@@ -216,27 +215,33 @@ pub(super) fn may_claim(core: &Core, group: &str, topic: &str) -> bool {
     if core.groups.stored(group).is_none() || core.topics.get(topic).is_none() || core.store.is_compacted(topic) {
         return false;
     }
+    if has_dead_letters_of(topic, group) {
+        return false;
+    }
     if topic.starts_with(RETRY_PREFIX) {
         return !names::is_system_group(group) && !names::is_lmq(group);
     }
     subscriptions::is_tracked(core, group, topic) && !subscriptions::is_broadcasting(core, group, topic)
 }
 
-/// Whether a group has no offset in a queue, and needs its messages all the same.
+/// A group needs its own dead letters by their marks, not by an offset: reading one does not handle it.
+fn has_dead_letters_of(topic: &str, group: &str) -> bool {
+    topic.strip_prefix(DEAD_LETTER_PREFIX) == Some(group)
+}
+
+/// Whether a group has no offset that counts in a queue, and needs its messages all the same.
 pub(super) fn needs_without_offset(core: &Core, group: &str, queue: &Queue) -> bool {
     let topic = &*queue.topic;
+    if has_dead_letters_of(topic, group) {
+        return !owners(core, topic).is_empty();
+    }
     if core.offsets.get(group, topic, queue.queue_id).is_some() {
         return false;
     }
     if core.offsets.has_any(group, topic) {
         return may_claim(core, group, topic);
     }
-    if subscriptions::active(core, group, topic).is_some() {
-        return true;
-    }
-
-    let has_reader = || core.offsets.groups_of(topic).iter().any(|reader| may_claim(core, reader, topic));
-    owners(core, topic).contains(&group) && !(topic.starts_with(DEAD_LETTER_PREFIX) && has_reader())
+    subscriptions::active(core, group, topic).is_some() || owners(core, topic).contains(&group)
 }
 
 /// The groups that still need the message at an offset. Waits for the disk.
@@ -250,13 +255,14 @@ pub(super) fn groups_needing(core: &Core, queue: &Arc<Queue>, offset: i64) -> io
     for group in groups {
         let first = match core.offsets.get(&group, topic, queue.queue_id) {
             Some(consumed) if may_claim(core, &group, topic) => consumed,
-            None if needs_without_offset(core, &group, queue) => match subscriptions::active(core, &group, topic) {
+            _ if !needs_without_offset(core, &group, queue) => continue,
+            _ if has_dead_letters_of(topic, &group) => Handled::of(core, queue).first_open(offset),
+            _ => match subscriptions::active(core, &group, topic) {
                 Some(subscription) if !core.offsets.has_any(&group, topic) => {
                     start_offsets::first_since(core, queue, subscription.since_ms)?
                 }
-                _ => Handled::of(core, queue).first_open(offset),
+                _ => offset,
             },
-            _ => continue,
         };
         if first <= offset {
             needing.push(group);

@@ -121,6 +121,28 @@ async fn dead_letters_are_kept_from_the_first_open_one_on() {
     assert_eq!(expired(&site.surveyed(0).await), [""; 0]);
 }
 
+/// A reader that started at the end released all older dead letters.
+#[tokio::test]
+async fn dead_letters_stay_until_they_are_handled_whoever_reads_their_topic() {
+    for reader in ["alerts", "billing"] {
+        println!("{reader}");
+        let site = Site::alone().await;
+        site.subscribe("billing", "Orders").await;
+        let anchor = bury(&site, 0..3).await;
+        site.subscribe(reader, "Orders").await;
+        site.ok(commit(reader, "Orders", 3)).await;
+        site.ok(commit(reader, DLQ, 3)).await;
+
+        site.age();
+        site.evict().await;
+        wait_for(&site.master().await, DLQ, 0, &numbered("Orders", 0..3)).await;
+
+        site.ok(request(&mark(0, 7, anchor, &[(0, 3)]))).await;
+        wait_until_no_side_log(&site).await;
+        assert_eq!(expired(&site.surveyed(0).await), [""; 0]);
+    }
+}
+
 #[tokio::test]
 async fn marks_of_lost_messages_do_not_release_those_that_took_their_offsets() {
     let site = Site::alone().await;

@@ -108,8 +108,7 @@ async fn messages_that_were_consumed_or_given_up_are_not_counted() {
 
     site.ok(commit("late", "Events", 3)).await;
     site.ok(commit("billing", "Orders", 6)).await;
-    site.ok(request(r#"200 body={"groupName":"undertaker"}"#)).await;
-    site.ok(commit("undertaker", "%DLQ%billing", 1)).await;
+    site.ok(request("29011 topic=%DLQ%billing purgeId=1 groupCount=1")).await;
     site.ok(skip("skipping", "Other")).await;
     site.ok(delete_group("deleted")).await;
     site.ok(delete_group("lite")).await;
