@@ -2,8 +2,8 @@
 //!
 //! | Of | A group needs the messages from |
 //! |---|---|
-//! | a topic that it reads | its offset, or its oldest open pop; in a queue without an offset, the first |
-//! | a topic to which it has only subscribed | the time of that subscription |
+//! | a topic that it reads | its offset, or its oldest open pop |
+//! | a queue of such a topic in which it has no offset | the time from which it is [owed](subscriptions) messages |
 //! | its retry topics | its offset, or else the first |
 //! | its dead-letter topic | the first that is neither resent nor dismissed, whoever has read it |
 //! | lite topics | its offset in each, unless the lite topic has expired |
@@ -45,11 +45,11 @@ pub(super) struct Claims {
     pub(super) of_lite_topics: Vec<LiteClaim>,
 }
 
-/// Where the groups that have only subscribed will start, by the subscription and the queue. Each took a search.
+/// Where the groups will start in the queues in which they have no offset. Each took a search.
 #[derive(Default)]
 pub(super) struct Starts(HashMap<StartKey, i64>);
 
-/// The time of the subscription, the topic, the queue id and the queue's start offset.
+/// The time from which messages are owed, the topic, the queue id and the queue's start offset.
 type StartKey = (i64, String, i32, i64);
 
 /// The lowest open pop, by topic, group and queue id.
@@ -59,6 +59,9 @@ struct Collector<'a> {
     core: &'a Core,
     open_pops: OpenPops,
     claims: Vec<Claim>,
+    /// Those of the last collection, and those that this one has needed.
+    earlier_starts: Starts,
+    starts: &'a mut Starts,
     /// The retry and dead-letter topics in which some group has offsets, each with that group.
     read_group_topics: HashSet<(String, String)>,
 }
@@ -82,12 +85,18 @@ impl Claims {
             }
         });
 
-        let mut collector =
-            Collector { core, open_pops: open_pops(pops)?, claims: Vec::new(), read_group_topics: HashSet::new() };
+        let mut collector = Collector {
+            core,
+            open_pops: open_pops(pops)?,
+            claims: Vec::new(),
+            earlier_starts: std::mem::take(starts),
+            starts,
+            read_group_topics: HashSet::new(),
+        };
         for (group, topic, offsets) in rows {
             collector.add_offsets(&group, &topic, &offsets)?;
         }
-        collector.add_subscriptions(unstarted, starts)?;
+        collector.add_subscriptions(unstarted)?;
         collector.add_group_topics()?;
 
         let of_lite_topics = Backlog::new(core).claims(&(core.store.log_min_offset()..counted_end))?;
@@ -110,7 +119,9 @@ impl Collector<'_> {
             let stored = offsets.binary_search_by_key(&queue.queue_id, |(id, _)| *id).ok().map(|at| offsets[at].1);
             let offset = match stored {
                 Some(stored) => self.with_open_pops(group, &queue, stored).max(queue.start_offset()),
-                None if queue.queue_id < queue_count => first_readable(core, &queue)?,
+                None if queue.queue_id < queue_count => {
+                    self.first_owed(&queue, subscriptions::owed_since_ms(core, group, topic).unwrap_or(0))?
+                }
                 None => continue,
             };
 
@@ -135,14 +146,8 @@ impl Collector<'_> {
     }
 
     /// `unstarted` has the topics of each group in which it has no offset.
-    fn add_subscriptions(
-        &mut self,
-        unstarted: BTreeMap<String, BTreeSet<String>>,
-        starts: &mut Starts,
-    ) -> io::Result<()> {
+    fn add_subscriptions(&mut self, unstarted: BTreeMap<String, BTreeSet<String>>) -> io::Result<()> {
         let core = self.core;
-        let earlier = std::mem::take(&mut starts.0);
-
         for (group, topics) in unstarted {
             let name = Arc::from(group.as_str());
             for topic in &topics {
@@ -152,28 +157,32 @@ impl Collector<'_> {
 
                 let Some(subscription) = subscriptions::active(core, &group, topic) else { continue };
                 for queue in core.store.queues_of(topic) {
-                    // The start may be among the messages that are not copied yet.
-                    if core.store.may_lack_backlog_of(topic) {
-                        let first = first_readable(core, &queue)?;
-                        self.add(&name, queue, first, false);
-                        continue;
-                    }
-
-                    let key = (subscription.since_ms, topic.clone(), queue.queue_id, queue.start_offset());
-                    let offset = match earlier.get(&key) {
-                        Some(offset) => *offset,
-                        None => start_offsets::first_since(core, &queue, subscription.since_ms)?,
-                    };
-
-                    if offset < queue.max_offset() {
-                        starts.0.insert(key, offset);
-                    }
-                    let offset = offset.max(first_readable(core, &queue)?);
+                    let offset = self.first_owed(&queue, subscription.since_ms)?;
                     self.add(&name, queue, offset, false);
                 }
             }
         }
         Ok(())
+    }
+
+    /// The first message of a queue that was stored at this time or later.
+    fn first_owed(&mut self, queue: &Arc<Queue>, since_ms: i64) -> io::Result<i64> {
+        let core = self.core;
+        let first = first_readable(core, queue)?;
+        // The start may be among the messages that are not copied yet.
+        if since_ms == 0 || first >= queue.max_offset() || core.store.may_lack_backlog_of(&queue.topic) {
+            return Ok(first);
+        }
+
+        let key = (since_ms, queue.topic.to_string(), queue.queue_id, queue.start_offset());
+        let offset = match self.earlier_starts.0.get(&key) {
+            Some(offset) => *offset,
+            None => start_offsets::first_since(core, queue, since_ms)?,
+        };
+        if offset < queue.max_offset() {
+            self.starts.0.insert(key, offset);
+        }
+        Ok(offset.max(first))
     }
 
     /// Adds the retries that their group has no offset for, and the open dead letters.
@@ -257,11 +266,9 @@ pub(super) fn groups_needing(core: &Core, queue: &Arc<Queue>, offset: i64) -> io
             Some(consumed) if may_claim(core, &group, topic) => consumed,
             _ if !needs_without_offset(core, &group, queue) => continue,
             _ if has_dead_letters_of(topic, &group) => Handled::of(core, queue).first_open(offset),
-            _ => match subscriptions::active(core, &group, topic) {
-                Some(subscription) if !core.offsets.has_any(&group, topic) => {
-                    start_offsets::first_since(core, queue, subscription.since_ms)?
-                }
-                _ => offset,
+            _ => match subscriptions::owed_since_ms(core, &group, topic) {
+                Some(since_ms) => start_offsets::first_since(core, queue, since_ms)?,
+                None => offset,
             },
         };
         if first <= offset {

@@ -207,6 +207,27 @@ async fn nothing_is_copied_for_groups_that_keep_up_or_need_nothing() {
     }
 }
 
+/// A first commit in one queue made all old messages of the others a backlog, which could get the topic rejected.
+#[tokio::test]
+async fn a_queue_without_an_offset_keeps_only_what_was_sent_since_the_group_was_created() {
+    let site = Site::alone().await;
+    site.ok(create("Orders")).await;
+    site.ok(Message::new("Orders").queue(1).request("old")).await;
+    site.advance(10);
+    site.subscribe("billing", "Orders").await;
+    site.advance(10);
+    site.ok(Message::new("Orders").queue(1).request("new")).await;
+
+    Cause::Age.delete_log(&site).await;
+    let pull = Pull { group: "billing", queue_id: 1, ..Pull::new("Orders", 1) };
+    assert_eq!(bodies(&site.ok(pull.request()).await), ["new"]);
+
+    let report = site.surveyed(0).await;
+    let usage = report.topics.iter().find(|usage| usage.topic == "Orders").unwrap();
+    assert_eq!(usage.groups[0].message_count, 1);
+    assert_eq!(expired(&report), [""; 0]);
+}
+
 #[tokio::test]
 async fn a_group_that_moves_back_keeps_what_it_has_moved_to() {
     let site = Site::alone().await;
