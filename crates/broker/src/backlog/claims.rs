@@ -8,8 +8,8 @@
 //! | its dead-letter topic | the first that is neither resent nor dismissed, whoever has read it |
 //! | lite topics | its offset in each, unless the lite topic has expired |
 //!
-//! Deleted groups, tools, broadcasting groups and the sessions of LMQs need nothing. Nor does anybody in the broker's own
-//! topics, whose waiting messages are [pending](crate::pending), or in compacted topics.
+//! Deleted groups, tools, groups that only broadcast and the sessions of LMQs need nothing. Nor does anybody in the
+//! broker's own topics, whose waiting messages are [pending](crate::pending), or in compacted topics.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;

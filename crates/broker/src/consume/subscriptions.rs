@@ -44,6 +44,9 @@ pub(crate) type ByGroup = BTreeMap<String, Times>;
 pub(crate) struct Times {
     first_ms: i64,
     since_ms: i64,
+    /// See [`Subscription::is_assumed`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_assumed: bool,
 }
 
 impl Report {
@@ -54,7 +57,7 @@ impl Report {
             return subscriptions.clone();
         }
 
-        let assumed = Times { first_ms: previous_ms, since_ms: previous_ms };
+        let assumed = Times { first_ms: previous_ms, since_ms: previous_ms, is_assumed: true };
         self.group_list.iter().map(|group| (group.clone(), assumed)).collect()
     }
 }
@@ -159,16 +162,22 @@ pub(crate) fn subscribe(core: &Core, group: &str, topic: &str) {
     let since_ms = owed_since_ms(core, group, topic).unwrap_or(now_ms + 1);
     core.claims.subscriptions.update(&core.persister, &key, |known| {
         Some(match known {
-            Some(known) if known.is_active() => Subscription { source: Source::Consumer, ..known },
+            Some(known) if known.is_active() => Subscription { is_assumed: false, source: Source::Consumer, ..known },
             Some(ended) => Subscription { first_ms: now_ms, source: Source::Consumer, ..ended },
-            None => Subscription { first_ms: now_ms, since_ms, follows_deletion: false, source: Source::Consumer },
+            None => Subscription {
+                first_ms: now_ms,
+                since_ms,
+                follows_deletion: false,
+                is_assumed: false,
+                source: Source::Consumer,
+            },
         })
     });
 }
 
-/// Records that the group broadcasts, so that its members keep their own offsets.
+/// Records that a member broadcasts. That ends only an assumed subscription, because other members may be offline.
 pub(crate) fn note_broadcasting(core: &Core, group: &str, topic: &str) {
-    if !core.is_slave() && active(core, group, topic).is_some() {
+    if !core.is_slave() && active(core, group, topic).is_some_and(|known| known.is_assumed) {
         core.claims.subscriptions.set(&core.persister, &pair_key(group, topic), None);
     }
 }
@@ -176,7 +185,8 @@ pub(crate) fn note_broadcasting(core: &Core, group: &str, topic: &str) {
 /// Ends a subscription, because the offsets are deleted. The group is then owed only later messages.
 pub(crate) fn end(core: &Core, group: &str, topic: &str) {
     let since_ms = core.now_ms() + 1;
-    let ended = Subscription { first_ms: since_ms, since_ms, follows_deletion: true, source: Source::Ended };
+    let ended =
+        Subscription { first_ms: since_ms, since_ms, follows_deletion: true, is_assumed: false, source: Source::Ended };
     core.claims.subscriptions.set(&core.persister, &pair_key(group, topic), Some(ended));
 }
 
@@ -220,18 +230,18 @@ pub(crate) fn report(core: &Core, topic: &str, starting_group: &str) -> Report {
             && !is_broadcasting(core, &group, topic)
             && let Some(since_ms) = owed_since_ms(core, &group, topic)
         {
-            subscriptions.insert(group, Times { first_ms: since_ms, since_ms });
+            subscriptions.insert(group, Times { first_ms: since_ms, since_ms, is_assumed: true });
         }
     }
 
     let mut relayed = BTreeMap::<String, ByGroup>::new();
-    for (group, Subscription { first_ms, since_ms, source, .. }) in rows {
+    for (group, Subscription { first_ms, since_ms, is_assumed, source, .. }) in rows {
         let listed = match source {
             Source::Consumer => &mut subscriptions,
             Source::Broker(broker_name) => relayed.entry(broker_name).or_default(),
             Source::Ended => continue,
         };
-        listed.insert(group, Times { first_ms, since_ms });
+        listed.insert(group, Times { first_ms, since_ms, is_assumed });
     }
 
     Report {
@@ -266,7 +276,8 @@ pub(crate) fn adopt(core: &Core, topic: &str, broker_name: &str, reported: ByGro
     let source = Source::Broker(broker_name.to_owned());
     for (group, times) in reported {
         let is_valid = core.groups.check_name(&group).is_ok() && is_tracked(core, &group, topic);
-        if !is_valid || core.offsets.has_any(&group, topic) || is_broadcasting(core, &group, topic) {
+        let is_refuted = times.is_assumed && is_broadcasting(core, &group, topic);
+        if !is_valid || is_refuted || core.offsets.has_any(&group, topic) {
             continue;
         }
 
@@ -278,21 +289,25 @@ pub(crate) fn adopt(core: &Core, topic: &str, broker_name: &str, reported: ByGro
 
 /// The row after `source` has reported the subscription. The group was created here at `created_ms`.
 fn combined(known: Option<Subscription>, times: Times, source: &Source, created_ms: i64) -> Subscription {
-    let Times { first_ms, since_ms } = times;
+    let Times { first_ms, since_ms, is_assumed } = times;
     match known {
         None => Subscription {
             first_ms,
             since_ms: since_ms.min(created_ms),
             follows_deletion: false,
+            is_assumed,
             source: source.clone(),
         },
         Some(known) if known.is_active() && known.follows_deletion => known,
-        Some(known) if known.is_active() => {
-            Subscription { first_ms: first_ms.min(known.first_ms), since_ms: since_ms.min(known.since_ms), ..known }
-        }
+        Some(known) if known.is_active() => Subscription {
+            first_ms: first_ms.min(known.first_ms),
+            since_ms: since_ms.min(known.since_ms),
+            is_assumed: is_assumed && known.is_assumed,
+            ..known
+        },
         // The deletion of the offsets has not reached the other broker.
         Some(ended) if first_ms < ended.since_ms => ended,
-        Some(ended) => Subscription { first_ms, source: source.clone(), ..ended },
+        Some(ended) => Subscription { first_ms, is_assumed, source: source.clone(), ..ended },
     }
 }
 
@@ -307,8 +322,9 @@ pub(crate) fn is_tracked(core: &Core, group: &str, topic: &str) -> bool {
     is_tracked_topic(core, topic) && !names::is_system_group(group) && !names::is_lmq(group) && !is_lite()
 }
 
+/// Whether the group only broadcasts. Any offsets that it has are then those of a reset, and never advance.
 pub(crate) fn is_broadcasting(core: &Core, group: &str, topic: &str) -> bool {
-    core.offsets.histories.mode(group, topic) == Some(ConsumeMode::Broadcast)
+    core.offsets.histories.mode(group, topic) == Some(ConsumeMode::Broadcast) && active(core, group, topic).is_none()
 }
 
 #[cfg(test)]
@@ -322,6 +338,7 @@ mod tests {
             first_ms,
             since_ms,
             follows_deletion: false,
+            is_assumed: false,
             source: source.clone(),
         };
         let after_deletion = |first_ms, since_ms, source: &Source| Subscription {
@@ -332,12 +349,14 @@ mod tests {
             (None, i64::MAX, row(20, 10, &peer)),
             (None, 5, row(20, 5, &peer)),
             (Some(row(30, 30, &Source::Consumer)), 30, row(20, 10, &Source::Consumer)),
+            (Some(Subscription { is_assumed: true, ..row(8, 5, &peer) }), 5, row(8, 5, &peer)),
             (Some(row(8, 5, &Source::Consumer)), 5, row(8, 5, &Source::Consumer)),
             (Some(after_deletion(25, 25, &Source::Ended)), 5, after_deletion(25, 25, &Source::Ended)),
             (Some(after_deletion(15, 15, &Source::Ended)), 5, after_deletion(20, 15, &peer)),
             (Some(after_deletion(30, 25, &Source::Consumer)), 5, after_deletion(30, 25, &Source::Consumer)),
         ] {
-            assert_eq!(combined(known, Times { first_ms: 20, since_ms: 10 }, &peer, created_ms), expected);
+            let times = Times { first_ms: 20, since_ms: 10, is_assumed: false };
+            assert_eq!(combined(known, times, &peer, created_ms), expected);
         }
     }
 }

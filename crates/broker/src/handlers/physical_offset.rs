@@ -144,7 +144,8 @@ pub(super) fn commit(
         return Ok(call.success());
     }
 
-    if is_first {
+    // Only a tool commits for a group that broadcasts.
+    if is_first && !subscriptions::is_broadcasting(&broker.core, header.consumer_group, header.topic) {
         subscriptions::subscribe(&broker.core, header.consumer_group, header.topic);
     }
 

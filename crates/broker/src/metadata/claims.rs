@@ -54,6 +54,9 @@ pub(crate) struct Subscription {
     /// `since_ms` is the time at which the offsets were deleted here, so no other broker can move it back.
     #[serde(default)]
     pub(crate) follows_deletion: bool,
+    /// The reporting broker has no record of a consumer's subscription, so the group may be one that broadcasts.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_assumed: bool,
     pub(crate) source: Source,
 }
 

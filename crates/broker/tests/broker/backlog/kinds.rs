@@ -182,10 +182,7 @@ async fn nothing_is_copied_for_groups_that_keep_up_or_need_nothing() {
     }
     join_and_leave(&site, "unstarted", "Left").await;
     site.ok(create("Broadcast")).await;
-    let broadcasting =
-        ConsumerData { message_model: MessageModel::Broadcasting, ..consumer("all", &[("Broadcast", "*")]) };
-    let data = HeartbeatData { client_id: "b".into(), consumer_data_set: vec![broadcasting], ..Default::default() };
-    peer.ok(heartbeat_request(&data)).await;
+    peer.ok(broadcasting_heartbeat("all", "Broadcast")).await;
     site.advance(10);
 
     let topics = ["Consumed", "Left", "Broadcast", "Inspected", "Unread"];
@@ -193,6 +190,8 @@ async fn nothing_is_copied_for_groups_that_keep_up_or_need_nothing() {
         site.send(topic, 0..3).await;
     }
     peer.ok(Pull { group: "all", ..Pull::new("Broadcast", 0) }.request()).await;
+    // A tool resets the group.
+    site.ok(commit("all", "Broadcast", 1)).await;
     site.ok(commit("quick", "Consumed", 3)).await;
     site.ok(commit("TOOLS_CONSUMER", "Inspected", 1)).await;
     site.ok(delete_group("deleted")).await;
@@ -204,6 +203,28 @@ async fn nothing_is_copied_for_groups_that_keep_up_or_need_nothing() {
     assert_eq!((report.disk.backlog_bytes, expired(&report)), (0, Vec::new()));
     for topic in topics {
         wait_for(&peer, topic, 0, &[]).await;
+    }
+}
+
+fn broadcasting_heartbeat(group: &str, topic: &str) -> Request {
+    let member = ConsumerData { message_model: MessageModel::Broadcasting, ..consumer(group, &[(topic, "*")]) };
+    heartbeat_request(&HeartbeatData { client_id: "b".into(), consumer_data_set: vec![member], ..Default::default() })
+}
+
+/// One heartbeat of a misconfigured program released the backlog of the members that were offline.
+#[tokio::test]
+async fn a_broadcasting_member_releases_no_backlog_of_its_group() {
+    let site = Site::alone().await;
+    site.subscribe("billing", "Orders").await;
+    join_and_leave(&site, "late", "Events").await;
+    for (group, topic) in [("billing", "Orders"), ("late", "Events")] {
+        site.send(topic, 0..3).await;
+        site.ok(broadcasting_heartbeat(group, topic)).await;
+    }
+
+    Cause::Age.delete_log(&site).await;
+    for topic in ["Orders", "Events"] {
+        wait_for(&site.master().await, topic, 0, &numbered(topic, 0..3)).await;
     }
 }
 
