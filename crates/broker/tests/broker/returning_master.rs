@@ -207,7 +207,7 @@ async fn neither_side_of_a_fork_is_given_up() {
 
 #[tokio::test]
 async fn only_a_member_of_the_group_reads_a_replica_and_never_its_users() {
-    use crate::users::{APP, ROOT, allow, ok, rejected, rig};
+    use crate::users::{APP, allow, rejected, rig};
 
     let (_rig, peer) = rig(&[("Topic:*", "All"), ("Group:*", "All")]).await;
     ok(&peer, ROOT, &allow("Cluster:*", "Get", "127.0.0.0/8")).await;

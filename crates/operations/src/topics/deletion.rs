@@ -13,7 +13,7 @@ use super::fifo::{self, NewQueues, QueueChanges};
 use super::order::{self, Resize};
 use crate::cluster::snapshot::Snapshot;
 use crate::cluster::{Cluster, Focus, Server, Targets, topics};
-use crate::failure::{Code, Outcomes, Result, Rows};
+use crate::failure::{Code, Failure, Outcomes, Result, Rows};
 use crate::plan::{self, Layout, Plan};
 use crate::steps::ChangePreview;
 
@@ -126,7 +126,7 @@ pub async fn delete(cluster: &Cluster, servers: &[Server], topic: &str) -> Resul
 /// Name servers know only the accounts in their files, so they may reject one that the brokers have accepted.
 async fn delete_route(cluster: &Cluster, cluster_name: &str, topic: &str) -> Result<()> {
     let Err(error) = cluster.admin.delete_topic_in_name_servers(topic, Some(cluster_name)).await else { return Ok(()) };
-    if error.kind() != raptormq_client::ErrorKind::NotPermitted {
+    if error.kind() != ErrorKind::NotPermitted {
         return Err(error.into());
     }
 
@@ -135,7 +135,7 @@ async fn delete_route(cluster: &Cluster, cluster_name: &str, topic: &str) -> Res
          with an account in the name servers' namesrvWriteCredentials",
         error.text()
     );
-    Err(crate::failure::Failure { message, ..error.into() })
+    Err(Failure { message, ..error.into() })
 }
 
 /// A stopped broker would return with its copy of a FIFO topic, and take keys from a later topic of that name.

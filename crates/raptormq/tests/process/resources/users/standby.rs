@@ -112,9 +112,11 @@ async fn a_lost_side_rejoins_after_a_rotation() {
         let mut sides = Sides::start(is_elected, "").await;
         sides.until_ok("standby status --context west", "").await;
         sides.east.broker.take().unwrap().stop("TERM");
+        sides.east.names.stop_name_server().await;
         sides.until_ok("standby failover --allow-data-loss --context west", "").await;
-        sides.until_ok("user rotate admin --grace 0 --yes --context west", "").await;
+        sides.until_ok("user rotate admin --grace 0 --yes --context west", "keeps its password").await;
 
+        sides.east.names.start_name_server().await.unwrap();
         let peer = sides.west.as_peer();
         sides.east.start(&peer);
         sides.until_ok("user rotate admin --finish --yes --context west", "the context east now has").await;
