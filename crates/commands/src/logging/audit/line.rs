@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 const MASK: &str = "***";
 
 /// The header fields that sign a request.
-const SIGNATURE_FIELDS: [&str; 4] = ["Signature", "SecurityToken", "!Bound", "groupSignature"];
+const SIGNATURE_FIELDS: [&str; 5] = ["Signature", "NewSignature", "SecurityToken", "!Bound", "groupSignature"];
 
 /// `lost_count` is the number of lines that were lost before this line.
 pub(super) fn format(event: &Event, owner: Option<&str>, lost_count: u64) -> String {
