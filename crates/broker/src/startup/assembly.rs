@@ -37,7 +37,7 @@ use crate::error::StartError;
 use crate::lite::Lite;
 use crate::metadata::groups::Groups;
 use crate::metadata::history_files;
-use crate::metadata::lineage::{Lineage, Seal};
+use crate::metadata::lineage::{Lineage, Seal, has_replicas};
 use crate::metadata::lite_offsets::LiteOffsets;
 use crate::metadata::offsets::Offsets;
 use crate::metadata::persister::Table;
@@ -97,7 +97,11 @@ impl Broker {
         let early_port = group.as_ref().and_then(PeerPort::try_open);
         let budget = Budget::new(settings.broker.client_bytes_max);
         let filters = Arc::new(ConsumerFilters::new(&settings.broker, filters, budget.clone(), clock.now_ms()));
-        let options = StoreOptions { bit_maps: Some(Arc::clone(&filters) as Arc<dyn BitMaps>), ..store_options };
+        let options = StoreOptions {
+            bit_maps: Some(Arc::clone(&filters) as Arc<dyn BitMaps>),
+            keeps_damaged_end: !has_replicas(&settings, &*disk),
+            ..store_options
+        };
         let (store, mut offsets, history) = std::thread::scope(|scope| {
             // The largest table can take as long as recovery.
             let reader = std::thread::Builder::new().name(HISTORY_THREAD.to_owned());

@@ -213,6 +213,30 @@ async fn without_a_replica_the_queue_waits_until_the_message_is_voided() {
 }
 
 #[tokio::test]
+async fn a_damaged_last_record_keeps_its_offset() {
+    for roles in [Roles::Alone, Roles::Configured] {
+        println!("{roles:?}");
+        let mut site = Site::new(roles, with_default_flush).await;
+        site.subscribe("g", "T").await;
+        site.send("T", 0..2).await;
+        site.settled().await;
+        damage_and_restart(&mut site, 0, LOG).await;
+
+        let peer = site.master().await;
+        let mut expected = numbered("T", 0..3);
+        if roles == Roles::Alone {
+            pulled(&peer, "T", 0).await;
+            void(&peer, &found_damage(&peer).await).await;
+            expected = without_the_second();
+        }
+
+        site.send("T", 2..3).await;
+        wait_for(&peer, "T", 0, &expected).await;
+        assert_eq!(peer.max_offset("T", 0).await, 3);
+    }
+}
+
+#[tokio::test]
 async fn a_pop_does_not_pass_damage_and_retention_does_not_delete_it() {
     let mut site = with_messages(Roles::Alone, |_| ()).await;
     damage_and_restart(&mut site, 0, LOG).await;

@@ -74,6 +74,9 @@ pub struct StoreOptions {
     pub verify_property_crc: bool,
     /// Whether recovery checks body CRCs (`checkCRCOnRecover`).
     pub check_crc_on_recover: bool,
+    /// Whether recovery keeps flushed records at the end of the log that are damaged. A store that has replicas cuts them
+    /// off and copies them again, because replicas compare their logs by the last record.
+    pub keeps_damaged_end: bool,
     /// Maximum bytes of queue entries that a read scans (`maxFilterMessageSize`).
     pub filter_bytes_max: usize,
     /// Maximum consume queue files that a read scans without finding a match (`travelCqFileNumWhenGetMessage`).
@@ -167,6 +170,7 @@ impl StoreOptions {
             append_property_crc: false,
             verify_property_crc: false,
             check_crc_on_recover: true,
+            keeps_damaged_end: false,
             filter_bytes_max: 16_000,
             queue_files_a_read: 1,
             reads_unflushed: false,

@@ -200,6 +200,30 @@ fn a_zeroed_sector_of_a_log_that_was_never_flushed_is_its_end() {
 }
 
 #[test]
+fn a_damaged_last_record_that_was_flushed_is_kept_or_reported_as_lost() {
+    for keeps_damaged_end in [true, false] {
+        let (replica, disk) = twins(QueueType::Simple, StoreOptions { keeps_damaged_end, ..options() }, Stop::Clean);
+        let last = replica.sent[COUNT - 1].log.clone();
+        for (field, at) in [("size", 3), ("magic", 5), ("CRC", 11), ("log offset", 35), ("body", BODY_AT + 40)] {
+            let filled = damaged(&replica, &disk, last.start, |record| record[at] ^= 1);
+            assert_eq!(filled.consume(0), numbers(0..COUNT - 1), "{field}");
+            assert_eq!(filled.store.recovered().has_lost_end, !keeps_damaged_end, "{field}");
+            assert_eq!(filled.store.recovered().may_reuse_offsets(), !keeps_damaged_end, "{field}");
+            if !keeps_damaged_end {
+                assert_eq!(filled.store.log_max_offset(), last.start, "{field}");
+                continue;
+            }
+
+            let restarted = filled.reopen(filled.close());
+            assert_eq!(restarted.queue().max_offset(), COUNT as i64, "{field}");
+            assert_eq!(only_damage(&restarted), DamagedPlace::Log(last.clone()), "{field}");
+            assert!(repair(&restarted, &replica, Voids::Rejected), "{field}");
+            assert_eq!(restarted.consume(0), numbers(0..COUNT), "{field}");
+        }
+    }
+}
+
+#[test]
 fn a_damaged_blank_record_costs_no_later_file() {
     let (replica, disk) = twins(QueueType::Simple, options(), Stop::QueuesRemoved);
     let last_file = replica.store.log_last_file_start() / FILE_BYTES;

@@ -75,7 +75,8 @@ fn missing_messages(cluster: &Cluster, quorum: Option<&Quorum>, was_slave: bool)
 /// Whether consumers may have read beyond the log with which a configured master begins its term.
 fn may_lack_consumed(core: &Core) -> bool {
     let record = core.lineage.snapshot(&core.store);
-    record.is_follower || record.is_copy || record.may_lack_tail(core.identity.is_sync_flush)
+    let may_have_lost = record.may_lack_tail(core.identity.is_sync_flush) || core.store.recovered().may_reuse_offsets();
+    record.is_follower || record.is_copy || may_have_lost
 }
 
 /// Adds a configured master's term to its history. A broker that no other broker can find needs no history.

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use raptormq_config::{BrokerSettings, FlushDiskType};
 use raptormq_leadership::configured::history::{History, Origin, Term};
 use raptormq_protocol::body::DataVersion;
+use raptormq_protocol::route::MASTER_ID;
 use raptormq_store::Store;
 use raptormq_store::disk::Disk;
 use serde::{Deserialize, Serialize};
@@ -45,8 +46,11 @@ pub(crate) struct Record {
     pub(crate) slave_count: usize,
     /// This broker began the last term with `ASYNC_FLUSH`.
     was_async_flush: bool,
-    /// These three last until the broker begins a term, or adopts another's history.
+    /// These four last until the broker begins a term, or adopts another's history.
     pub(crate) has_crashed: bool,
+    /// Recovery has cut off damaged records that had been flushed. That also counts as a crash.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_lost_end: bool,
     pub(crate) is_copy: bool,
     pub(crate) has_outside_changes: bool,
     /// The last term that this broker began as a follower, if it has saved the tables that it had then.
@@ -60,7 +64,7 @@ pub(crate) struct Record {
 impl Record {
     /// Whether a crash may have erased the end of the log. An operator may have chosen `SYNC_FLUSH` only after that crash.
     pub(crate) fn may_lack_tail(&self, is_sync_flush: bool) -> bool {
-        self.has_crashed && (self.was_async_flush || !is_sync_flush)
+        self.has_crashed && (self.has_lost_end || self.was_async_flush || !is_sync_flush)
     }
 }
 
@@ -88,7 +92,14 @@ impl Lineage {
         let saved = if settings.elects_master() { None } else { read(&*disk, &directory) };
         let was_clean = store.recovered().was_clean;
         let mut record = saved.clone().unwrap_or(Record { slave_count: usize::from(!was_clean), ..Record::default() });
-        record.has_crashed |= !was_clean;
+        let has_lost_end = store.recovered().has_lost_end;
+        record.has_crashed |= !was_clean || has_lost_end;
+        record.has_lost_end |= has_lost_end;
+        if has_lost_end && let Some(seal) = &mut record.seal {
+            // The history still applies, and lets a master copy the records from its slave.
+            seal.log_end = found.log_end;
+        }
+
         if saved.is_some() {
             let seal = record.seal.take();
             record.has_crashed |= seal.is_none();
@@ -102,7 +113,7 @@ impl Lineage {
         let (record, saved) = (Mutex::new(record), Mutex::new(saved.unwrap_or_default()));
         let group_id = GroupIdFile::open(Arc::clone(&disk), &directory, store.log_max_offset() == 0);
         let lineage = Lineage { group_id, disk, directory, record, saved };
-        if !was_clean {
+        if !was_clean || has_lost_end {
             // A start that fails closes the store cleanly, which must not look like the run of another program.
             lineage.close(found);
             lineage.record.lock().seal = None;
@@ -219,6 +230,16 @@ impl Lineage {
             }
         }
     }
+}
+
+/// Whether other brokers or a bucket have copies of the log, as far as is known before the store is opened.
+pub(crate) fn has_replicas(settings: &BrokerSettings, disk: &dyn Disk) -> bool {
+    if settings.elects_master() || settings.broker.broker_id != MASTER_ID || settings.tier_url().is_some() {
+        return true;
+    }
+
+    let directory = Path::new(&settings.store.store_path_root_dir).join("config");
+    read(disk, &directory).is_some_and(|record| record.is_follower || record.slave_count > 0)
 }
 
 fn read(disk: &dyn Disk, directory: &Path) -> Option<Record> {

@@ -1,7 +1,8 @@
 //! Telling damage within the log from its torn end, and replaying what is left of damaged records.
 //!
 //! A power failure may persist a later write without an earlier one. The log then ends at the hole, because nothing after
-//! it was flushed. Anything else between intact records is damage, and the records after it are kept.
+//! it was flushed. Anything else between intact records is damage, and the records after it are kept. After the last intact
+//! record, only the checkpoint tells damage from a torn write.
 
 use std::io;
 use std::ops::Range;
@@ -65,6 +66,24 @@ impl Shared {
             _ => walked.is_torn && !self.may_have_lost_write(&range)?,
         };
         Ok(is_damage.then_some(range))
+    }
+
+    /// The flushed records after the end of a scan, if they end in the same file.
+    pub(super) fn flushed_after(&self, walked: &Walked, flushed: Flushed) -> Option<Range<i64>> {
+        let file_end = self.log.segment(walked.end)?.end;
+        let is_flushed = flushed.is_own && (walked.end + 1..=file_end).contains(&flushed.queues_offset);
+        is_flushed.then_some(walked.end..flushed.queues_offset)
+    }
+
+    /// The damaged range that this store keeps although no intact record follows it. Zeros alone have nothing to keep.
+    pub(super) fn damaged_end(&self, walked: &Walked, flushed: Flushed) -> io::Result<Option<Range<i64>>> {
+        if !self.options.keeps_damaged_end {
+            return Ok(None);
+        }
+        let Some(range) = self.flushed_after(walked, flushed) else { return Ok(None) };
+
+        let bytes = self.log.copy_of(range.start..range.end.min(range.start + SALVAGED_BYTES_MAX))?;
+        Ok(bytes.iter().any(|byte| *byte != 0).then_some(range))
     }
 
     /// Whether a range has zeros where a write may have lost its beginning, its end or one of its sectors.

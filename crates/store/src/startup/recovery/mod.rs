@@ -61,8 +61,12 @@ pub struct Recovered {
     pub on_disk_until_ms: i64,
     /// Messages that were in queues but are missing from the log.
     pub lost_count: u64,
-    /// Corrupt bytes that were skipped in the middle of the log.
+    /// Whether records that had been flushed were cut off the end of the log, because they are damaged.
+    pub has_lost_end: bool,
+    /// Corrupt bytes that the scan has passed over.
     pub damaged_bytes: u64,
+    /// Whether some of those bytes do not tell which messages they were.
+    pub has_unreadable_records: bool,
     /// Queue entries that were rebuilt.
     pub rebuilt_count: u64,
 }
@@ -91,6 +95,11 @@ impl KnownQueue {
 }
 
 impl Recovered {
+    /// Whether new messages may get the queue offsets of messages that had been flushed.
+    pub fn may_reuse_offsets(&self) -> bool {
+        self.lost_count > 0 || self.has_lost_end || self.has_unreadable_records
+    }
+
     fn stop(&self) -> Stop {
         if self.was_clean { Stop::Clean } else { Stop::Unclean }
     }
@@ -101,6 +110,12 @@ impl Shared {
     pub(crate) fn recover(&self, found: &Loaded) -> io::Result<Recovered> {
         let may_follow_rocketmq = self.may_follow_rocketmq(found)?;
         let predates_lite_topics = self.predates_lite_topics();
+        let flushed = Flushed {
+            queues_offset: self.checkpoint.queues_offset(),
+            log_timestamp_ms: self.checkpoint.value().log_timestamp_ms,
+            // A snapshot that damage has made useless still shows that no other broker has run.
+            is_own: found.tails.is_some() || self.tails.served_until(found.lock_stamp) == Some(i64::MAX),
+        };
         self.begin_recovery(found)?;
 
         let mut recovered = Recovered { was_clean: !found.abort, ..Recovered::default() };
@@ -109,7 +124,7 @@ impl Shared {
         self.index.load_sync_point(self)?;
         self.tails.forget_removed_records(&|last| self.log.probe(last.log_offset) != Some(last.store_timestamp_ms))?;
 
-        let outcome = self.replay_loaded(found, &ends, &mut recovered)?;
+        let outcome = self.replay_loaded(found, &ends, flushed, &mut recovered)?;
         self.truncate_after_scan(found, &outcome, &mut recovered)?;
 
         let walked = outcome.walked;
@@ -197,13 +212,14 @@ impl Shared {
     }
 
     /// Scans the log. If the queues do not match their snapshot, loads them from their files and scans again.
-    fn replay_loaded(&self, found: &Loaded, ends: &[QueueEnd], recovered: &mut Recovered) -> io::Result<ReplayOutcome> {
+    fn replay_loaded(
+        &self,
+        found: &Loaded,
+        ends: &[QueueEnd],
+        flushed: Flushed,
+        recovered: &mut Recovered,
+    ) -> io::Result<ReplayOutcome> {
         let mut tails = found.tails;
-        let flushed = Flushed {
-            queues_offset: self.checkpoint.queues_offset(),
-            log_timestamp_ms: self.checkpoint.value().log_timestamp_ms,
-            is_own: tails.is_some(),
-        };
         let removed = self.tails.removed();
         let mut topic_starts = TopicStarts::default();
         if tails.is_some() {

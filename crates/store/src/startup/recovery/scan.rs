@@ -115,6 +115,8 @@ impl Shared {
             }
 
             recovered.rebuilt_count = progress.rebuilt.get();
+            recovered.has_lost_end = self.flushed_after(&walked, flushed).is_some();
+            recovered.has_unreadable_records = !progress.unreadable.borrow().is_empty();
             return Ok(Some(ReplayOutcome {
                 walked,
                 entries: row.entries,
@@ -269,9 +271,15 @@ impl Shared {
             let was_flushed = flushed.is_beyond(&walked);
             let (next_file, next) = self.next_file(walked.end, was_flushed)?;
             let row = table::end(recovered.stop(), content, next_file);
-            if !walked.was_stopped
-                && let Some(damaged) = self.damage_at(&walked, was_flushed || next_file == NextFile::Checkpointed)?
-            {
+            if walked.was_stopped {
+                return Ok((walked, row));
+            }
+
+            let mut damage = self.damage_at(&walked, was_flushed || next_file == NextFile::Checkpointed)?;
+            if damage.is_none() && next_file == NextFile::Nothing {
+                damage = self.damaged_end(&walked, flushed)?;
+            }
+            if let Some(damaged) = damage {
                 recovered.damaged_bytes += (damaged.end - damaged.start).unsigned_abs();
                 from = damaged.end;
                 match self.replay_damaged(damaged, mode, progress, &mut recent)? {
@@ -280,8 +288,7 @@ impl Shared {
                 }
             }
 
-            let skips_rest_of_file = row.then == EndAction::Skip && !walked.was_stopped;
-            if !skips_rest_of_file {
+            if row.then != EndAction::Skip {
                 return Ok((walked, row));
             }
             let Some(next) = next else { return Ok((walked, row)) };
