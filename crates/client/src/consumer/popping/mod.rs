@@ -23,12 +23,13 @@ use super::HANDLERS_TIMEOUT;
 use super::handler::Handler;
 use super::simple::SimpleConsumer;
 use crate::client::Client;
+use crate::error::ErrorKind;
 use crate::shutdown::Shutdown;
 
 /// How long one receive waits. The next one asks for a number of messages that fits the handlers' current pace.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause after a receive that has failed.
-const FAILURE_PAUSE: Duration = Duration::from_millis(500);
+/// The pause after a receive that has failed without waiting, as all do during a shutdown.
+const CLOSED_PAUSE: Duration = Duration::from_millis(500);
 
 /// A consumer that pops messages from all queues, and calls a handler for each. Requires RaptorMQ or RocketMQ 5.
 ///
@@ -158,9 +159,11 @@ async fn receive(shared: &Arc<Shared>) {
                 }
             }
             Err(error) => {
-                // The simple consumer has warned of each broker's first failure.
+                // The simple consumer has warned of each broker's first failure, and pauses only the failing ones.
                 tracing::debug!(group = shared.settings.group, %error, "cannot receive; trying again");
-                sleep(FAILURE_PAUSE).await;
+                if error.kind() == ErrorKind::Closed {
+                    sleep(CLOSED_PAUSE).await;
+                }
             }
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raptormq_client::{ConsumeFrom, MessageView, PopConsumer, PopConsumerBuilder, Retry};
+use raptormq_protocol::body::PERM_WRITE;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_remoting::{Request, Response};
@@ -304,4 +305,26 @@ async fn a_dead_letter_that_was_returned_unseen_reaches_a_handler() {
     let (reader, calls, _) = gated(reader, 1).await;
     assert!(until_called(&calls, 1).await[0].starts_with("bad#"));
     reader.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_topic_whose_pops_are_rejected_does_not_slow_down_the_others() {
+    const COUNT: usize = 100;
+    let (cluster, peer) = cluster(1).await;
+    let admin = admin(&cluster).await;
+    create(&admin, cluster.broker_addr(), "Closed", 1, "NORMAL").await;
+    let one_by_one = builder(&cluster, TOPIC).await.subscribe("Closed", "*").concurrency(1).max_cached(1, 1 << 20);
+    let (consumer, calls) = recording(one_by_one, async |_| Ok(())).await;
+
+    let mut config = admin.topic_config(cluster.broker_addr(), "Closed").await.unwrap();
+    config.perm = PERM_WRITE;
+    config.attributes.clear();
+    admin.put_topic(cluster.broker_addr(), &config).await.unwrap();
+
+    for number in 0..COUNT {
+        peer.send(TOPIC, 0, number.to_string()).await;
+    }
+    // With a pause after each rejection, this would last until the route is refreshed.
+    tokio::time::timeout(Duration::from_secs(20), until_called(&calls, COUNT)).await.unwrap();
+    consumer.shutdown().await;
 }
