@@ -2,7 +2,7 @@
 //!
 //! | Of | A group needs the messages from |
 //! |---|---|
-//! | a topic that it reads | its offset, or its oldest open pop |
+//! | a topic that it reads | its offset, or its oldest open pop; not the [unwanted](super::unwanted) ones |
 //! | a queue of such a topic in which it has no offset | the time from which it is [owed](subscriptions) messages |
 //! | its retry topics | its offset, or else the first |
 //! | its dead-letter topic | the first that is neither resent nor dismissed, whoever has read it |
@@ -23,6 +23,7 @@ use crate::consume::{start_offsets, subscriptions};
 use crate::core::Core;
 use crate::lite::backlog::{Backlog, LiteClaim};
 use crate::metadata::names;
+use crate::metadata::offsets::GroupQueue;
 use crate::pop::Pops;
 
 /// The messages of a queue that a group has not consumed.
@@ -114,7 +115,6 @@ impl Collector<'_> {
 
         let queue_count = core.topics.get(topic).map_or(0, |topic| topic.queue_count());
         let first_claim = self.claims.len();
-        let mut has_missed = false;
         for queue in core.store.queues_of(topic) {
             let stored = offsets.binary_search_by_key(&queue.queue_id, |(id, _)| *id).ok().map(|at| offsets[at].1);
             let offset = match stored {
@@ -124,11 +124,11 @@ impl Collector<'_> {
                 }
                 None => continue,
             };
-
-            has_missed |= stored.is_some() && offset < queue.min_offset();
             self.add(group, queue, offset, stored.is_some());
         }
 
+        let is_missed = |claim: &Claim| claim.is_stored && claim.offset < claim.queue.min_offset();
+        let has_missed = self.claims[first_claim..].iter().any(is_missed);
         // A group that reads has a subscription, except in its own topics.
         if has_missed && !is_group_topic(topic) && subscriptions::active(core, group, topic).is_none() {
             self.claims[first_claim..].iter_mut().for_each(|claim| claim.is_lapsed = true);
@@ -205,6 +205,12 @@ impl Collector<'_> {
     }
 
     fn add(&mut self, group: &Arc<str>, queue: Arc<Queue>, offset: i64, is_stored: bool) {
+        if offset >= queue.max_offset() {
+            return;
+        }
+
+        let position = GroupQueue { group, topic: &queue.topic, queue_id: queue.queue_id };
+        let offset = self.core.offsets.histories.after_unwanted(position, offset);
         if offset < queue.max_offset() {
             self.claims.push(Claim { group: Arc::clone(group), queue, offset, is_stored, is_lapsed: false });
         }

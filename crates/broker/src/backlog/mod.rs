@@ -4,7 +4,7 @@
 //! The thread `broker-backlog` runs in every role, because a slave may be promoted. It collects the groups' [`claims`],
 //! and reduces them to the [`floors`] of the queues. With those it decides about the files that [`retention`] wants to
 //! delete, and measures the [`usage`], in which [`waiting`] messages count too. It [rejects](rejection) the topics that
-//! hold too much, and counts what has [`expired`].
+//! hold too much, counts what has [`expired`], and releases the [`unwanted`] messages that a filter has passed.
 //! With tiered storage, the [`bucket`] keeps the backlogs instead.
 //!
 //! Layer: above `pending`. Its results are in [`Core::backlogs`](crate::core::Core).
@@ -16,6 +16,7 @@ mod floors;
 mod rejection;
 pub(crate) mod report;
 mod retention;
+mod unwanted;
 mod usage;
 mod waiting;
 
@@ -198,7 +199,7 @@ impl Keeper<'_> {
         let unmeasured = uncopied_topics(core);
         let bucket_floors = self.tier.map(|tier| BucketFloors::begin(core, tier));
         let was_current = has_current_progress(&self.pops.deferred);
-        let claims = Claims::collect(self.pops, &mut self.starts, 0)?;
+        let mut claims = Claims::collect(self.pops, &mut self.starts, 0)?;
         let is_current = was_current && has_current_progress(&self.pops.deferred);
 
         let mut trimmed = Ok(());
@@ -210,6 +211,9 @@ impl Keeper<'_> {
             // A group without an offset is always at the first message, so only its earlier claim shows what it has missed.
             let earlier = self.surveyed.iter().flat_map(|earlier| &earlier.of_queues).filter(|claim| !claim.is_stored);
             expired::count_missing(core, earlier.chain(&claims.of_queues))?;
+
+            // After the count, because a claim also moves past messages that are gone.
+            unwanted::release(core, &mut claims, seeks)?;
         }
 
         let floors = Floors::of(self.pops, &claims)?;

@@ -31,6 +31,7 @@ pub(crate) fn note_reset(pops: &Pops, group: &str, topic: &str, queue_id: i32, o
     let progress = pops.core.offsets.progress(group, topic, queue_id);
     let Range { start, end } = progress.map_or(0..0, |progress| in_flight(pops, &progress));
     change(pops, group, topic, |history, now_ms| {
+        history.want_from(queue_id, offset);
         history.add(MoveKind::Rewind, queue_id, offset..start, now_ms);
         history.add(MoveKind::Jump, queue_id, start..end.min(offset), now_ms);
         history.add(MoveKind::Reset, queue_id, end..offset, now_ms);

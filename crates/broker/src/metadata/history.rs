@@ -59,7 +59,10 @@ pub(crate) struct History {
     /// Oldest first.
     moves: Vec<Move>,
     periods: Vec<Period>,
-    /// One of the five fields above has changed.
+    /// By queue id: messages that the group's pulls have passed because of its filter, and that it has not committed.
+    #[serde(skip_serializing_if = "QueueMap::is_empty")]
+    unwanted: QueueMap<Range<i64>>,
+    /// One of the six fields above has changed.
     #[serde(skip)]
     is_changed: bool,
     /// The filter of each member, by a hash of its client id.
@@ -152,6 +155,7 @@ impl History {
             known_from: self.known_from.clone(),
             moves: self.moves.clone(),
             periods: self.periods.clone(),
+            unwanted: self.unwanted.clone(),
             subscribers: BTreeMap::new(),
             unstarted: Vec::new(),
             ..*self
@@ -207,6 +211,23 @@ impl History {
         if let Some((MoveKind::Start | MoveKind::Reset | MoveKind::Skip, passed)) = self.last_move(queue_id) {
             self.add(MoveKind::Jump, queue_id, offset.max(passed.start)..passed.end, now_ms);
         }
+    }
+
+    /// Records messages that the group has passed and does not want. They extend the known ones, or replace them.
+    pub(crate) fn note_unwanted(&mut self, queue_id: i32, offsets: Range<i64>) {
+        let start = match self.unwanted.get(queue_id) {
+            Some(known) if (known.start..=known.end).contains(&offsets.start) => known.start,
+            _ => offsets.start,
+        };
+        self.unwanted.insert(queue_id, start..offsets.end);
+        self.is_changed = true;
+    }
+
+    /// Records that the group needs all messages from `offset` on again, perhaps with another filter.
+    pub(crate) fn want_from(&mut self, queue_id: i32, offset: i64) {
+        let Some(known) = self.unwanted.get(queue_id).filter(|known| offset < known.end).cloned() else { return };
+        self.unwanted.insert(queue_id, known.start.min(offset)..offset);
+        self.is_changed = true;
     }
 
     /// The offset to which the last move took the group, or 0.

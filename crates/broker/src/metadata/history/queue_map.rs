@@ -20,6 +20,10 @@ struct Run<T> {
 }
 
 impl<T: Clone + PartialEq> QueueMap<T> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
     pub(super) fn get(&self, queue_id: i32) -> Option<&T> {
         self.runs.get(self.position(queue_id)).filter(|run| run.first <= queue_id).map(|run| &run.value)
     }

@@ -12,7 +12,7 @@ use raptormq_protocol::change_log::Delta;
 use raptormq_protocol::state::ConsumeMode;
 use serde_json::value::RawValue;
 
-use super::{History, HistoryTable, RetrySkip};
+use super::{Filter, History, HistoryTable, RetrySkip};
 use crate::base::io_thread::assert_off_io_thread;
 use crate::metadata::change_feed::{ChangeFeed, Revision};
 use crate::metadata::names;
@@ -90,6 +90,26 @@ impl Histories {
         let table = self.table.lock();
         let Some(history) = table.rows.get(&key(queue.group, queue.topic)) else { return false };
         history.mode == Some(ConsumeMode::PopOrderly) && history.is_skipped(queue.queue_id, offset)
+    }
+
+    /// The filter of a group of pull consumers, if all its members have the same.
+    pub(crate) fn pull_filter(&self, group: &str, topic: &str) -> Option<Filter> {
+        let table = self.table.lock();
+        let history = table.rows.get(&key(group, topic))?;
+        match history.filters() {
+            [filter] if !history.is_push && history.mode == Some(ConsumeMode::Pull) => Some(filter.clone()),
+            _ => None,
+        }
+    }
+
+    /// The first offset from `offset` on that is not [unwanted](History::note_unwanted).
+    pub(crate) fn after_unwanted(&self, queue: GroupQueue<'_>, offset: i64) -> i64 {
+        let table = self.table.lock();
+        let Some(history) = table.rows.get(&key(queue.group, queue.topic)) else { return offset };
+        match history.unwanted.get(queue.queue_id) {
+            Some(unwanted) if unwanted.contains(&offset) => unwanted.end,
+            _ => offset,
+        }
     }
 
     /// The group's last skip of all queues of the topic.

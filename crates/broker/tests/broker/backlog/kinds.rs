@@ -1,6 +1,6 @@
 //! Which messages are kept, and that each kind is still delivered.
 
-use raptormq_protocol::heartbeat::{ConsumerData, HeartbeatData, MessageModel, ProducerData};
+use raptormq_protocol::heartbeat::{ConsumeType, ConsumerData, HeartbeatData, MessageModel, ProducerData};
 use raptormq_protocol::message::sys_flag;
 use raptormq_store::Clock as _;
 
@@ -247,6 +247,40 @@ async fn a_queue_without_an_offset_keeps_only_what_was_sent_since_the_group_was_
     let usage = report.topics.iter().find(|usage| usage.topic == "Orders").unwrap();
     assert_eq!(usage.groups[0].message_count, 1);
     assert_eq!(expired(&report), [""; 0]);
+}
+
+/// Java's lite pull consumer commits only what it has polled, so with a rare tag it held the whole topic.
+#[tokio::test]
+async fn messages_that_a_pull_consumers_filter_has_passed_are_not_kept() {
+    for has_committed in [true, false] {
+        println!("has committed: {has_committed}");
+        let mut site = Site::alone().await;
+        if has_committed {
+            site.subscribe("refunds", "Orders").await;
+        } else {
+            join_and_leave(&site, "refunds", "Orders").await;
+        }
+
+        let member =
+            ConsumerData { consume_type: ConsumeType::ConsumeActively, ..consumer("refunds", &[("Orders", "refund")]) };
+        let data = HeartbeatData { client_id: "gone".into(), consumer_data_set: vec![member], ..Default::default() };
+        let peer = site.master().await;
+        peer.ok(heartbeat_request(&data)).await;
+        for tag in ["paid", "paid", "refund", "paid"] {
+            site.ok(Message::new("Orders").property("TAGS", tag).request(tag)).await;
+        }
+        site.roll().await;
+
+        // The refund is delivered, but not committed.
+        let pull = Pull { group: "refunds", expression: "refund", ..Pull::new("Orders", 0) };
+        assert_eq!(bodies(&peer.ok(pull.request()).await), ["refund"]);
+        site.surveyed(0).await;
+        Cause::Age.delete_log(&site).await;
+
+        site.group.rigs[0].restart().await;
+        wait_for(&site.master().await, "Orders", 0, &["refund".to_owned(), "paid".to_owned()]).await;
+        assert_eq!(expired(&site.surveyed(0).await), [""; 0]);
+    }
 }
 
 #[tokio::test]
