@@ -58,7 +58,8 @@ config! {
         /// Compact topics with `cleanup.policy=COMPACTION` periodically. If false, they are compacted only when their
         /// commit log files expire.
         pub enable_compaction: bool = "enableCompaction" => true, dynamic;
-        /// Milliseconds for which a compacted topic retains a tombstone, so that consumers see the deletion.
+        /// Milliseconds for which a compacted topic retains a tombstone, so that consumers see the deletion. Unless
+        /// this is written, a tombstone also stays until every group has consumed it.
         pub compaction_delete_retention_ms: i64 = "compactionDeleteRetentionMs" in Milliseconds [0..=315360000000] => 86_400_000, dynamic, hidden, own;
         /// Messages younger than this many milliseconds are not compacted, unless their commit log file expires.
         pub compaction_min_lag_ms: i64 = "compactionMinLagMs" in Milliseconds [0..=315360000000] => 0, dynamic, hidden, own;

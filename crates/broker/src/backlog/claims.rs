@@ -9,7 +9,8 @@
 //! | lite topics | its offset in each, unless the lite topic has expired |
 //!
 //! Deleted groups, tools, groups that only broadcast and the sessions of LMQs need nothing. Nor does anybody in the
-//! broker's own topics, whose waiting messages are [pending](crate::pending), or in compacted topics.
+//! broker's own topics, whose waiting messages are [pending](crate::pending), or in compacted topics. There, a
+//! group's offset keeps only the tombstones after it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
@@ -21,6 +22,7 @@ use raptormq_store::Queue;
 use crate::consume::dead_letters::Handled;
 use crate::consume::{start_offsets, subscriptions};
 use crate::core::Core;
+use crate::core::backlog::CompactedFloors;
 use crate::lite::backlog::{Backlog, LiteClaim};
 use crate::metadata::names;
 use crate::metadata::offsets::GroupQueue;
@@ -44,6 +46,7 @@ pub(super) struct Claim {
 pub(super) struct Claims {
     pub(super) of_queues: Vec<Claim>,
     pub(super) of_lite_topics: Vec<LiteClaim>,
+    pub(super) compacted_floors: CompactedFloors,
 }
 
 /// Where the groups will start in the queues in which they have no offset. Each took a search.
@@ -81,7 +84,7 @@ impl Claims {
         let mut rows = Vec::new();
         core.offsets.for_each_listed(&core.groups, |group, topic, queues| {
             let offsets = Vec::from_iter(queues.iter().filter_map(|(id, progress)| Some((*id, progress.consumed()?))));
-            if !offsets.is_empty() && may_claim(core, group, topic) {
+            if !offsets.is_empty() && has_counting_offsets(core, group, topic) {
                 rows.push((Arc::<str>::from(group), topic.to_owned(), offsets));
             }
         });
@@ -94,14 +97,19 @@ impl Claims {
             starts,
             read_group_topics: HashSet::new(),
         };
+        let mut compacted_floors = CompactedFloors::new();
         for (group, topic, offsets) in rows {
-            collector.add_offsets(&group, &topic, &offsets)?;
+            if core.store.is_compacted(&topic) {
+                collector.lower_compacted(&mut compacted_floors, &group, &topic, &offsets);
+            } else {
+                collector.add_offsets(&group, &topic, &offsets)?;
+            }
         }
         collector.add_subscriptions(unstarted)?;
         collector.add_group_topics()?;
 
         let of_lite_topics = Backlog::new(core).claims(&(core.store.log_min_offset()..counted_end))?;
-        Ok(Claims { of_queues: collector.claims, of_lite_topics })
+        Ok(Claims { of_queues: collector.claims, of_lite_topics, compacted_floors })
     }
 }
 
@@ -134,6 +142,16 @@ impl Collector<'_> {
             self.claims[first_claim..].iter_mut().for_each(|claim| claim.is_lapsed = true);
         }
         Ok(())
+    }
+
+    /// A group without an offset in a queue has no value that a tombstone would delete.
+    fn lower_compacted(&self, floors: &mut CompactedFloors, group: &str, topic: &str, offsets: &[(i32, i64)]) {
+        for &(queue_id, stored) in offsets {
+            let Some(queue) = self.core.store.queue(topic, queue_id) else { continue };
+            let offset = self.with_open_pops(group, &queue, stored);
+            let floor = floors.entry((topic.to_owned(), queue_id)).or_insert(offset);
+            *floor = offset.min(*floor);
+        }
     }
 
     fn with_open_pops(&self, group: &str, queue: &Queue, offset: i64) -> i64 {
@@ -225,12 +243,14 @@ pub(super) fn first_readable(core: &Core, queue: &Queue) -> io::Result<i64> {
     if may_be_outdated { core.store.kept_from(queue) } else { Ok(min) }
 }
 
-pub(super) fn may_claim(core: &Core, group: &str, topic: &str) -> bool {
+fn may_claim(core: &Core, group: &str, topic: &str) -> bool {
+    !core.store.is_compacted(topic) && has_counting_offsets(core, group, topic)
+}
+
+/// Whether the group's offsets in a topic, if it has any, show what it has yet to consume.
+fn has_counting_offsets(core: &Core, group: &str, topic: &str) -> bool {
     // Offsets outlive their group.
-    if core.groups.stored(group).is_none() || core.topics.get(topic).is_none() || core.store.is_compacted(topic) {
-        return false;
-    }
-    if has_dead_letters_of(topic, group) {
+    if core.groups.stored(group).is_none() || core.topics.get(topic).is_none() || has_dead_letters_of(topic, group) {
         return false;
     }
     if topic.starts_with(RETRY_PREFIX) {

@@ -225,6 +225,7 @@ impl Keeper<'_> {
         survey.log_end = log_end;
         survey.is_authoritative = is_current;
         survey.unmeasured = unmeasured;
+        survey.compacted_floors = std::mem::take(&mut claims.compacted_floors);
         rejection::apply(&self.pops.consumers, &mut survey);
 
         core.backlogs.survey.store(Some(Arc::new(survey)));

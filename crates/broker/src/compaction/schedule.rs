@@ -5,9 +5,10 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raptormq_store::Queue;
+use raptormq_store::{CompactionOptions, Queue};
 
 use super::Compaction;
+use crate::core::Core;
 use crate::options::compaction_options;
 
 /// How often to check whether retention waits for a queue.
@@ -74,7 +75,10 @@ impl Schedule {
         {
             return;
         }
-        let options = compaction_options(&core.settings().store);
+        let options = CompactionOptions {
+            tombstones_needed_from: tombstones_needed_from(core, &key),
+            ..compaction_options(&core.settings().store)
+        };
         match core.store.compact(queue, &options, &|| compaction.is_stopped()) {
             Err(error) if !compaction.is_stopped() => {
                 compaction.note_failure(format!("cannot compact queue {} of topic {}: {error}", key.1, key.0));
@@ -82,5 +86,19 @@ impl Schedule {
             }
             _ => drop(self.failed.remove(&key)),
         }
+    }
+}
+
+/// The offset from which a group has yet to see the tombstones of a queue, given by its topic and id.
+///
+/// The last survey is recent enough: a group that it lacks has read no value that an expired tombstone deletes.
+fn tombstones_needed_from(core: &Core, queue: &(String, i32)) -> i64 {
+    if core.settings().expires_unconsumed_tombstones() {
+        return i64::MAX;
+    }
+
+    match core.backlogs.survey.load_full() {
+        Some(survey) if survey.is_authoritative => survey.compacted_floors.get(queue).copied().unwrap_or(i64::MAX),
+        _ => 0,
     }
 }

@@ -48,6 +48,7 @@ pub(crate) struct Survey {
     /// The topics that have a backlog, or whose groups have retries or dead letters.
     pub(crate) topics: BTreeMap<String, TopicUsage>,
     pub(crate) starts: BacklogStarts,
+    pub(crate) compacted_floors: CompactedFloors,
     /// The topics whose backlogs `starts` may lack, because this broker had yet to copy them. `None` if it did not know
     /// which those were.
     pub(crate) unmeasured: Option<BTreeSet<String>>,
@@ -55,6 +56,9 @@ pub(crate) struct Survey {
 
 /// By topic and queue id. Queues without a backlog are omitted.
 pub(crate) type BacklogStarts = BTreeMap<String, BTreeMap<i32, BacklogStart>>;
+
+/// By compacted topic and queue id: the lowest offset or open pop of the groups that have an offset there.
+pub(crate) type CompactedFloors = BTreeMap<(String, i32), i64>;
 
 /// Where the backlog of a queue begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -251,6 +251,15 @@ impl BrokerSettings {
         if is_unlimited { None } else { Some(hours) }
     }
 
+    /// Whether tombstones expire before the groups have consumed them, because the operator has written their retention.
+    pub fn expires_unconsumed_tombstones(&self) -> bool {
+        /// A program that embeds a broker sets the field instead of the key.
+        const DEFAULT_MS: i64 = 86_400_000;
+
+        self.store.compaction_delete_retention_ms != DEFAULT_MS
+            || self.value_origin("compactionDeleteRetentionMs") == Origin::Set
+    }
+
     /// Whether `transactionCheckMax` applies. Its default is only shown, for the tools that expect RocketMQ's number.
     pub fn limits_transaction_checks(&self) -> bool {
         /// A program that embeds a broker sets the field instead of the key.

@@ -40,7 +40,9 @@ impl Run<'_> {
 
     fn expired_tombstones_before(&self) -> i64 {
         let age_ms = self.store.shared.clock.now_ms().saturating_sub(self.manifest.tombstones_since_ms);
-        if age_ms >= self.options.tombstone_retention_ms { self.manifest.tombstones_before } else { 0 }
+        // The waiting tombstones go together, because the manifest has one time for all of them.
+        let is_needed = self.options.tombstones_needed_from < self.manifest.tombstones_before;
+        if is_needed || age_ms < self.options.tombstone_retention_ms { 0 } else { self.manifest.tombstones_before }
     }
 
     fn pass(&mut self, tombstones_before: i64) -> io::Result<()> {

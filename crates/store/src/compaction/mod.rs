@@ -58,6 +58,8 @@ pub struct CompactionOptions {
     pub segment_bytes: usize,
     /// How long a tombstone stays readable, at least, after the records that it deletes were removed.
     pub tombstone_retention_ms: i64,
+    /// The tombstones from this offset on stay for longer, because a reader has yet to see them.
+    pub tombstones_needed_from: i64,
     /// Younger records are left alone, unless retention waits for them.
     pub min_lag_ms: i64,
     /// The log is cleaned when this share of its bytes is new since the last cleaning.
@@ -73,6 +75,7 @@ impl Default for CompactionOptions {
             map_bytes: 100 << 20,
             segment_bytes: 16 << 20,
             tombstone_retention_ms: DAY_MS,
+            tombstones_needed_from: i64::MAX,
             min_lag_ms: 0,
             dirty_percent: 50,
             max_dirty_ms: DAY_MS,

@@ -17,8 +17,10 @@ use raptormq_protocol::header::*;
 use raptormq_remoting::{Request, Response};
 use raptormq_store::clock::ManualClock;
 
+use crate::backlog::site;
 use crate::group::{about, log_offset};
 use crate::support::*;
+use crate::tables::probes;
 
 const FILE_BYTES: i64 = 16 << 10;
 const HOUR_MS: i64 = 3_600_000;
@@ -203,6 +205,36 @@ async fn a_tombstone_removes_its_key_and_later_itself() {
     // A consumer still reaches the end of the queue.
     let response = broker.peer.try_pull(Pull::new("T", 8)).await;
     assert_eq!(response.header::<PullMessageResponseHeader>().unwrap().next_begin_offset, 9);
+}
+
+/// A consumer that was stopped for a weekend kept a deleted key for ever.
+#[tokio::test]
+async fn a_tombstone_waits_for_a_group_that_lags_unless_its_retention_is_written() {
+    let change_retention = Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("compactionDeleteRetentionMs=86400000");
+    let commit = |offset| site::commit("table", "T", offset);
+    for release in [commit(2), change_retention] {
+        let broker = Compacted::new(|settings| settings.store.clean_resource_interval = 100).await;
+        ok(&broker.peer, probes::request(r#"200 body={"groupName":"table"}"#)).await;
+        broker.send(&["a=1"]).await;
+        ok(&broker.peer, commit(1)).await;
+        ok(&broker.peer, keyed("a").property("TOMBSTONE", "true").request("deleted")).await;
+        wait_for(&broker.peer, "1:deleted").await;
+
+        // The second survey has begun after the commit.
+        for _ in 0..2 {
+            let before_ms = site::report(&broker.peer).await.measured_ms;
+            broker.clock.advance(1);
+            until("a new survey", async || site::report(&broker.peer).await.measured_ms > before_ms).await;
+        }
+        for _ in 0..2 {
+            broker.clock.advance(48 * HOUR_MS);
+            broker.rig.settle().await;
+        }
+        assert_eq!(content(&broker.peer).await, "1:deleted");
+
+        ok(&broker.peer, release).await;
+        wait_for(&broker.peer, "").await;
+    }
 }
 
 #[tokio::test]
