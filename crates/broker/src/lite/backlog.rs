@@ -23,8 +23,7 @@ pub(crate) fn has_parents(core: &Core) -> bool {
 /// The groups of each parent topic, as they were when this was created.
 pub(crate) struct Backlog<'a> {
     core: &'a Core,
-    /// Their names, and whether they read all lite topics.
-    groups: BTreeMap<String, Vec<(String, bool)>>,
+    groups: BTreeMap<String, Vec<String>>,
 }
 
 /// What a group has not consumed in the lite topics of a parent.
@@ -43,7 +42,7 @@ impl<'a> Backlog<'a> {
     pub(crate) fn new(core: &'a Core) -> Backlog<'a> {
         let mut groups: BTreeMap<String, Vec<_>> = BTreeMap::new();
         core.groups.for_each_lite(|name, settings| {
-            groups.entry(settings.parent.to_owned()).or_default().push((name.to_owned(), settings.is_wildcard));
+            groups.entry(settings.parent.to_owned()).or_default().push(name.to_owned());
         });
         Backlog { core, groups }
     }
@@ -56,18 +55,17 @@ impl<'a> Backlog<'a> {
     /// An offset before which no group wants a message of this lite topic. Does not wait for the disk.
     pub(crate) fn wanted_from(&self, queue: &Queue) -> i64 {
         let lite_offsets = &self.core.lite_offsets;
-        let offsets = self.groups_of(queue).map(|(group, _)| lite_offsets.known(group, queue).unwrap_or(0));
+        let offsets = self.groups_of(queue).map(|group| lite_offsets.known(group, queue).unwrap_or(0));
         offsets.min().unwrap_or(0).max(queue.min_offset())
     }
 
-    /// The number of unexpired messages in a range of the log that a reader of their lite topic has not consumed, or
-    /// that have had no reader. Visits all lite topics, and waits for the disk.
+    /// The number of unexpired messages in a range of the log that a group of their parent has not consumed, or
+    /// whose parent has no group. Visits all lite topics, and waits for the disk.
     pub(crate) fn count_in(&self, log: &Range<i64>) -> io::Result<u64> {
         let store = &self.core.store;
         let mut count = 0;
         for queue in self.lite_topics().filter(|queue| queue.lite_last_log_offset() >= Some(log.start)) {
-            let readers = self.readers_of(&queue).into_iter();
-            let offsets = store.offsets_in_log(&queue, self.first_wanted(&queue, readers)?, log.clone())?;
+            let offsets = store.offsets_in_log(&queue, self.first_wanted(&queue)?, log.clone())?;
             if !offsets.is_empty() && !self.is_expired(&queue) {
                 count += offsets.count() as u64;
             }
@@ -86,7 +84,7 @@ impl<'a> Backlog<'a> {
 
         for queue in self.lite_topics().filter(|queue| self.is_wanted(queue) && !self.is_expired(queue)) {
             let Some((parent, _)) = queue.lite_topic() else { continue };
-            for (group, _) in self.groups_of(&queue) {
+            for group in self.groups_of(&queue) {
                 let offset = lite_offsets.search(store, group, &queue)?.max(queue.min_offset());
                 let Some(log_offset) = store.local_log_offset_of(&queue, offset)? else { continue };
 
@@ -109,14 +107,6 @@ impl<'a> Backlog<'a> {
         Ok(claims.into_values().collect())
     }
 
-    /// The groups that read a lite topic, or all groups of its parent if none does yet.
-    fn readers_of(&self, queue: &Queue) -> Vec<&(String, bool)> {
-        let lite_offsets = &self.core.lite_offsets;
-        let mut readers = Vec::from_iter(self.groups_of(queue));
-        readers.retain(|(group, is_wildcard)| *is_wildcard || lite_offsets.get(group, queue).is_some());
-        if readers.is_empty() { self.groups_of(queue).collect() } else { readers }
-    }
-
     /// The log offset of the oldest message that a group may still want, or `log_min` if that is earlier. `kept_from`
     /// returns the log offset before which a parent topic has no messages left. Visits all lite topics, and waits for
     /// the disk.
@@ -128,8 +118,7 @@ impl<'a> Backlog<'a> {
         let mut first = log_min;
         for queue in self.lite_topics().filter(|queue| queue.lite_generation() < log_min) {
             let floor = queue.lite_topic().and_then(|(parent, _)| floors.get(parent)).copied().unwrap_or(0);
-            // Subscriptions are not durable, so a group without an offset may have a client that is offline.
-            let wanted = self.first_wanted(&queue, self.groups_of(&queue))?;
+            let wanted = self.first_wanted(&queue)?;
             let offsets = store.offsets_in_log(&queue, wanted, floor..first)?;
             if !offsets.is_empty() {
                 first = store.local_log_offset_of(&queue, offsets.start)?.unwrap_or(floor).min(first);
@@ -138,13 +127,14 @@ impl<'a> Backlog<'a> {
         Ok(first)
     }
 
-    /// The first offset that one of these groups has not consumed. Without groups, nothing is consumed.
-    fn first_wanted<'g>(&self, queue: &Queue, groups: impl Iterator<Item = &'g (String, bool)>) -> io::Result<i64> {
-        let offsets = groups.map(|(group, _)| self.core.lite_offsets.search(&self.core.store, group, queue));
+    /// The first offset that a group of the parent has not consumed. Without groups, nothing is consumed.
+    fn first_wanted(&self, queue: &Queue) -> io::Result<i64> {
+        // Subscriptions are not durable, so a group without an offset may have a client that is offline.
+        let offsets = self.groups_of(queue).map(|group| self.core.lite_offsets.search(&self.core.store, group, queue));
         Ok(offsets.collect::<io::Result<Vec<_>>>()?.into_iter().min().unwrap_or(0))
     }
 
-    fn groups_of(&self, queue: &Queue) -> impl Iterator<Item = &(String, bool)> {
+    fn groups_of(&self, queue: &Queue) -> impl Iterator<Item = &String> {
         queue.lite_topic().and_then(|(parent, _)| self.groups.get(parent)).into_iter().flatten()
     }
 

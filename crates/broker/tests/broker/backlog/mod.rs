@@ -67,7 +67,7 @@ async fn leave_lite_backlog(site: &Site, count: i64) {
 }
 
 /// Consumes the first messages of the lite topic `a` as a new client of the group `lite`, and returns their bodies.
-async fn consume_lite(peer: &Peer, count: usize) -> Vec<String> {
+pub(crate) async fn consume_lite(peer: &Peer, count: usize) -> Vec<String> {
     consume_lite_as(peer, "lite", count).await
 }
 

@@ -8,8 +8,10 @@ use raptormq_store::disk::memory::MemoryDisk;
 
 use super::replicas::{catch_up, registered_pair};
 use super::*;
+use crate::backlog::consume_lite;
 use crate::group::Group;
 use crate::metrics::{get, serve, values};
+use crate::tables::probes;
 use crate::transactions::half;
 
 const BLOCKING: &str = "raptormq_pending_blocking_messages";
@@ -41,7 +43,7 @@ struct OnSmallDisk {
     peer: Peer,
     clock: Arc<ManualClock>,
     disk: MemoryDisk,
-    _bucket: Bucket,
+    bucket: Bucket,
 }
 
 impl OnSmallDisk {
@@ -54,7 +56,7 @@ impl OnSmallDisk {
         settings.store.mapped_file_size_timer_log = 4096;
         change(&mut settings);
         let rig = Rig::on_with_clock(settings, Arc::new(disk.clone()), clock.clone());
-        OnSmallDisk { peer: rig.peer(), rig, clock, disk, _bucket: bucket }
+        OnSmallDisk { peer: rig.peer(), rig, clock, disk, bucket }
     }
 
     async fn set_used(&self, percent: u64) {
@@ -266,6 +268,27 @@ async fn what_cannot_be_carried_forward_rejects_sends_until_the_operator_gives_i
     ok(peer, Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("tieredStoreDeleteUnuploaded=true")).await;
     delete_to(peer, clock, end).await;
     until("it is counted", async || count_of_kind(rig, DELETED, "delayed") == 1).await;
+}
+
+/// They were not counted once another group had consumed their lite topic.
+#[tokio::test]
+async fn lite_messages_that_are_deleted_before_their_upload_count_for_a_group_without_an_offset() {
+    let small = OnSmallDisk::new(|_| ());
+    let OnSmallDisk { rig, peer, clock, bucket, .. } = &small;
+    ok(peer, create("P").field("attributes", "+message.type=LITE")).await;
+    for group in ["lite", "offline"] {
+        let config = format!(r#"{{"groupName":"{group}","attributes":{{"+lite.bind.topic":"P"}}}}"#);
+        ok(peer, probes::request(&format!("200 body={config}"))).await;
+    }
+    ok(peer, Message::new("P").property("__LITE_TOPIC", "a").request("lite")).await;
+    assert_eq!(consume_lite(peer, 1).await, ["lite"]);
+
+    bucket.disconnect();
+    let end = roll(peer).await;
+    ok(peer, Request::new(RequestCode::UPDATE_BROKER_CONFIG).body("tieredStoreDeleteUnuploaded=true")).await;
+    small.set_used(92).await;
+    delete_to(peer, clock, end).await;
+    until("it is counted", async || count_of_kind(rig, DELETED, "lite") == 1).await;
 }
 
 #[tokio::test]
