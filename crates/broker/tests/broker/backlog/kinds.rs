@@ -255,17 +255,18 @@ async fn messages_that_a_pull_consumers_filter_has_passed_are_not_kept() {
     for has_committed in [true, false] {
         println!("has committed: {has_committed}");
         let mut site = Site::alone().await;
-        if has_committed {
-            site.subscribe("refunds", "Orders").await;
-        } else {
-            join_and_leave(&site, "refunds", "Orders").await;
-        }
+        site.ok(create("Orders")).await;
 
         let member =
             ConsumerData { consume_type: ConsumeType::ConsumeActively, ..consumer("refunds", &[("Orders", "refund")]) };
-        let data = HeartbeatData { client_id: "gone".into(), consumer_data_set: vec![member], ..Default::default() };
+        let data = HeartbeatData { client_id: "c".into(), consumer_data_set: vec![member], ..Default::default() };
         let peer = site.master().await;
         peer.ok(heartbeat_request(&data)).await;
+        if has_committed {
+            site.ok(commit("refunds", "Orders", 0)).await;
+        }
+
+        site.advance(10);
         for tag in ["paid", "paid", "refund", "paid"] {
             site.ok(Message::new("Orders").property("TAGS", tag).request(tag)).await;
         }
