@@ -169,6 +169,25 @@ async fn a_read_finds_the_damage_of_a_restarted_member() {
 }
 
 #[tokio::test]
+async fn a_master_repairs_its_log_from_the_side_log_of_a_slave() {
+    let site = with_messages(Roles::Configured, |settings| settings.store.scrub_interval = 0).await;
+    site.age();
+    overwrite(&site.rig(0).store_path(LOG), INTACT, DAMAGED);
+
+    // Only the slave runs its retention, so the master does not look at the message before the slave has moved it.
+    let slave = site.rig(1).peer();
+    until("the slave has deleted its first file", async || {
+        site.advance(20);
+        slave.ok(Request::new(RequestCode::DELETE_EXPIRED_COMMITLOG)).await;
+        log_start(&slave).await > 0
+    })
+    .await;
+
+    site.delete_to(FILE_BYTES).await;
+    wait_until_repaired(site.rig(0)).await;
+}
+
+#[tokio::test]
 async fn without_a_replica_the_queue_waits_until_the_message_is_voided() {
     for directory in [LOG, SIDE_LOGS] {
         println!("{directory}");

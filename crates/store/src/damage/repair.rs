@@ -12,7 +12,7 @@ use raptormq_protocol::message::record::{RecordHead, RecordView};
 use raptormq_protocol::message::sys_flag;
 
 use super::{DamagedPlace, DamagedRange, Suspicion};
-use crate::base::filler::{Fill, is_void};
+use crate::base::filler::{self, Content, Fill, Filler, is_void};
 use crate::commit_log::verify::is_placed_at;
 use crate::commit_log::{ReadError, check_record};
 use crate::consume_queue::Queue;
@@ -54,6 +54,44 @@ impl Store {
             self.forget_damage(place);
         }
         Ok(is_repaired)
+    }
+
+    /// Restores those messages of a damaged range that are among `records`, which a replica without that part of the log
+    /// has read from its side logs. Returns whether there were any. What stays damaged is examined again.
+    ///
+    /// # Errors
+    /// `WouldBlock` means that a client is still receiving messages from the file.
+    pub fn repair_messages(&self, log: &Range<i64>, mut records: &[u8]) -> io::Result<bool> {
+        let shared = &*self.shared;
+        // This lock excludes a truncation, which forgets the damage.
+        let maintenance = shared.maintenance.lock();
+        let range = shared.damaged_range(log)?;
+
+        let mut restored = Vec::new();
+        while let Ok(view) = RecordView::parse(records) {
+            let (record, rest) = records.split_at(view.size);
+            records = rest;
+            if shared.is_original_in(&range, &view, record)? {
+                shared.log.overwrite(view.log_offset, std::iter::once(record.to_vec()))?;
+                restored.push(view);
+            }
+        }
+        drop(maintenance);
+        if restored.is_empty() {
+            return Ok(false);
+        }
+
+        shared.damages.repaired_count.fetch_add(1, Ordering::Relaxed);
+        self.forget_damage(&DamagedPlace::Log(log.clone()));
+        shared.suspect(Suspicion::Record(log.start));
+
+        // An entry that was made for the damaged bytes lacks the tags.
+        for view in restored {
+            if let Some(queue) = self.queue(view.topic, view.queue_id) {
+                shared.suspect(Suspicion::Entry(queue, view.queue_offset));
+            }
+        }
+        Ok(true)
     }
 
     /// Gives damaged messages up, so that readers pass them. Returns their number.
@@ -201,6 +239,32 @@ impl Shared {
             views.push(view);
         }
         Some(views)
+    }
+
+    /// Whether a replica's record is the intact form of a damaged one in this range. It has the place and the size that the
+    /// local queue entry names, and what is left of the local header does not contradict it.
+    fn is_original_in(&self, range: &DamagedRange, view: &RecordView<'_>, record: &[u8]) -> io::Result<bool> {
+        let log = view.log_offset..view.log_offset.saturating_add(view.size as i64);
+        let is_its_place = |place: &Filler| match &place.content {
+            Content::Message { topic, queue_id, offsets, .. } if place.log == log => {
+                (topic.as_str(), *queue_id, offsets.start) == (view.topic, view.queue_id, view.queue_offset)
+            }
+            _ => false,
+        };
+        if !range.fillers.iter().any(is_its_place) || !self.log.is_intact(view, record) || is_void(view) {
+            return Ok(false);
+        }
+
+        let own = self.log.copy_of(log)?;
+        if own == record {
+            return Ok(false);
+        }
+
+        let has_header = is_placed_at(&own, view.log_offset) && !filler::has_flag(&own);
+        if !has_header {
+            return Ok(view.store_timestamp_ms <= range.store_timestamp_ms);
+        }
+        Ok(own.get(ORIGIN) == record.get(ORIGIN) || own.get(CRC) == record.get(CRC))
     }
 
     /// Whether a replica's bytes of a range are those that were written here, and not those of a log that has diverged.

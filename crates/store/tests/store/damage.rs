@@ -293,6 +293,33 @@ fn a_log_that_has_diverged_within_the_damage_repairs_nothing() {
 }
 
 #[test]
+fn single_records_repair_their_part_of_the_damage() {
+    for queue_type in TYPES {
+        let (replica, disk) = twins(queue_type, options(), Stop::Clean);
+        let mut diverged = Filled::empty(queue_type, options());
+        diverged.clock.advance(3_600_000);
+        diverged.send(COUNT, b'b');
+
+        // The first record keeps its header, and the second loses it.
+        let first = replica.records_of_file(1).start + 2;
+        let log = replica.sent[first].log.start..replica.sent[first + 1].log.end;
+        let zeroed = 100..(replica.sent[first + 1].log.start - log.start) as usize + 100;
+        let filled = damaged(&replica, &disk, log.start, |records| records[zeroed].fill(0));
+        assert_eq!(filled.consume(0), numbers(0..first));
+        assert_eq!(only_damage(&filled), DamagedPlace::Log(log.clone()));
+        assert!(!filled.store.repair_messages(&log, &diverged.records(first..first + 2)).unwrap());
+
+        assert!(filled.store.repair_messages(&log, &replica.records(first + 1..COUNT)).unwrap());
+        assert_eq!(filled.consume(first + 1), numbers(first + 1..COUNT));
+        let rest = replica.sent[first].log.clone();
+        assert_eq!(only_damage(&filled), DamagedPlace::Log(rest.clone()));
+
+        assert!(filled.store.repair_messages(&rest, &replica.records(0..COUNT)).unwrap());
+        assert_eq!((filled.consume(0), filled.store.damage_count()), (numbers(0..COUNT), 0));
+    }
+}
+
+#[test]
 fn a_replica_with_the_same_damage_repairs_nothing() {
     let (replica, disk) = twins(QueueType::Simple, options(), Stop::Clean);
     for (field, at) in CHECKED_FIELDS.into_iter().chain(PLACE_FIELDS) {

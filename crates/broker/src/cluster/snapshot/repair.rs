@@ -1,11 +1,12 @@
 //! Replaces damaged messages by the copy of any other member, at masters and slaves alike.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use raptormq_config::backoff::Backoff;
-use raptormq_store::{DamagedPlace, REPAIR_CONTEXT_BYTES, Voids};
+use raptormq_store::{Damage, DamagedPlace, REPAIR_CONTEXT_BYTES, Voids};
 
 use super::group::Group;
 use super::records::{self, RecordsError};
@@ -27,7 +28,8 @@ pub(super) struct Repairer {
 
 impl Repairer {
     pub(super) async fn step(&mut self, group: &mut Group) {
-        let places = Vec::from_iter(group.cluster.core.store.damage().into_iter().map(|damage| damage.place));
+        let damages = group.cluster.core.store.damage();
+        let places = Vec::from_iter(damages.iter().map(|damage| damage.place.clone()));
         let pause = match &self.last {
             _ if places.is_empty() => return,
             Some((left, at, pause)) if *left == places && at.elapsed() < *pause => return,
@@ -37,9 +39,9 @@ impl Repairer {
 
         let mut sources = group.others().await;
         let mut left = Vec::new();
-        for place in places {
-            if !repair(group, &place, &mut sources).await {
-                left.push(place);
+        for damage in damages {
+            if !repair(group, &damage, &mut sources).await {
+                left.push(damage.place);
             }
         }
         self.last = Some((left, Instant::now(), pause));
@@ -47,9 +49,10 @@ impl Repairer {
 }
 
 /// Returns whether some source had the messages. A source that cannot be reached is removed.
-async fn repair(group: &mut Group, place: &DamagedPlace, sources: &mut Vec<String>) -> bool {
+async fn repair(group: &mut Group, damage: &Damage, sources: &mut Vec<String>) -> bool {
+    let place = &damage.place;
     for source in sources.clone() {
-        match repair_from(group, place, &source).await {
+        match repair_from(group, damage, &source).await {
             Ok(true) => {
                 tracing::warn!(damage = %place, source, "repaired damaged messages with another broker's copy; check the disk");
                 return true;
@@ -67,24 +70,62 @@ async fn repair(group: &mut Group, place: &DamagedPlace, sources: &mut Vec<Strin
     false
 }
 
-async fn repair_from(group: &Group, place: &DamagedPlace, source: &str) -> Result<bool, RecordsError> {
+async fn repair_from(group: &Group, damage: &Damage, source: &str) -> Result<bool, RecordsError> {
     let store = &group.cluster.core.store;
-    let bytes = match place {
-        DamagedPlace::Log(log) => read_log(group, source, log).await?,
+    let bytes = match &damage.place {
+        DamagedPlace::Log(log) => {
+            let bytes = read_log(group, source, log).await?;
+            if bytes.is_empty() {
+                // Retention finds damage in a backlog just when the other members delete their copies of that file.
+                let records = read_messages(group, source, damage).await?;
+                return Ok(store.repair_messages(log, &records)?);
+            }
+            bytes
+        }
         DamagedPlace::SideLog { topic, queue_id, offsets } => {
-            let Some(queue) = store.queue(topic, *queue_id) else { return Ok(false) };
             let mut bytes = Vec::new();
-            let mut append = |records: &[u8]| {
-                bytes.extend_from_slice(records);
-                Ok(())
-            };
-            records::read(group, source, &queue, offsets.clone(), &mut append).await?;
+            read_queue(group, source, (topic.as_str(), *queue_id), offsets.clone(), &mut bytes).await?;
             bytes
         }
     };
 
     let voids = if group.master.as_deref() == Some(source) { Voids::Accepted } else { Voids::Rejected };
-    Ok(store.repair(place, &bytes, voids)?)
+    Ok(store.repair(&damage.place, &bytes, voids)?)
+}
+
+/// The source's records of the damaged messages, as far as its queues still have them.
+async fn read_messages(group: &Group, source: &str, damage: &Damage) -> Result<Vec<u8>, RecordsError> {
+    let mut queues: BTreeMap<(&str, i32), Range<i64>> = BTreeMap::new();
+    for (topic, queue_id, offset) in &damage.messages {
+        queues.entry((topic.as_str(), *queue_id)).or_insert(*offset..*offset).end = *offset + 1;
+    }
+
+    let mut bytes = Vec::new();
+    for (name, offsets) in queues {
+        match read_queue(group, source, name, offsets, &mut bytes).await {
+            // The source may still have the other queues.
+            Ok(()) | Err(RecordsError::Behind(_) | RecordsError::Peer(PeerError::Rejected { .. })) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(bytes)
+}
+
+/// Appends the source's records at some offsets of a queue to `bytes`.
+async fn read_queue(
+    group: &Group,
+    source: &str,
+    (topic, queue_id): (&str, i32),
+    offsets: Range<i64>,
+    bytes: &mut Vec<u8>,
+) -> Result<(), RecordsError> {
+    let Some(queue) = group.cluster.core.store.queue(topic, queue_id) else { return Ok(()) };
+    let mut append = |records: &[u8]| {
+        bytes.extend_from_slice(records);
+        Ok(())
+    };
+    records::read(group, source, &queue, offsets, &mut append).await?;
+    Ok(())
 }
 
 /// The source's bytes of a range and some after it, as far as it has them.
