@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use parking_lot::{Mutex, RwLock};
 use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::purge::Purge;
-use raptormq_store::{QueueStarts, Store};
+use raptormq_store::{QueueStarts, Store, is_damage_error};
 use serde::{Deserialize, Serialize};
 
 use super::names::{DELETIONS_QUEUE_ID, METADATA_TOPIC};
@@ -107,15 +107,19 @@ impl Deletion {
     }
 
     /// Whether the log has reached the deletion, and does not contradict it. In a log that was truncated or replaced,
-    /// the offset proves nothing.
+    /// the offset proves nothing. A record that is damaged or void contradicts nothing.
     pub(crate) fn fits(&self, store: &Store) -> io::Result<bool> {
         if !(0..=store.log_max_offset()).contains(&self.log_offset) {
             return Ok(false);
         }
         let Some((record_offset, _)) = self.last_record else { return Ok(true) };
 
-        let found = Deletion::after(store, record_offset)?;
-        Ok(found.is_some_and(|found| found.is_at_place_of(self)) || self.log_offset <= store.log_min_offset())
+        let is_consistent = match Deletion::after(store, record_offset) {
+            Ok(Some(found)) => found.is_at_place_of(self),
+            Err(error) if !is_damage_error(&error) => return Err(error),
+            Ok(None) | Err(_) => store.is_damaged_or_void(record_offset)?,
+        };
+        Ok(is_consistent || self.log_offset <= store.log_min_offset())
     }
 }
 
@@ -161,6 +165,11 @@ impl TopicDeletions {
     /// Whether a log offset belongs to an earlier topic with this name.
     pub(crate) fn is_of_earlier_topic(&self, topic: &str, log_offset: i64) -> bool {
         self.is_purging(topic) || (0..self.identity(topic)).contains(&log_offset)
+    }
+
+    /// Whether the deletion at this offset of the log's queue of deletions, or a later one, was applied.
+    pub(crate) fn has_applied_entry(&self, queue_offset: i64) -> bool {
+        self.applied.lock().values().any(|deletion| deletion.queue_end > Some(queue_offset))
     }
 
     /// The last deletion of this name.
@@ -278,10 +287,10 @@ impl TopicDeletions {
         change(&mut self.pending.lock())
     }
 
-    /// Forgets the deletions that are not shown to [fit](Deletion::fits) the log. Returns whether there were any.
+    /// Forgets the deletions that are shown not to [fit](Deletion::fits) the log. Returns whether there were any.
     pub(crate) fn verify(&self, store: &Store) -> bool {
         let mut unfit = self.applied();
-        unfit.retain(|_, deletion| !deletion.fits(store).unwrap_or(false));
+        unfit.retain(|_, deletion| matches!(deletion.fits(store), Ok(false)));
         for (topic, Deletion { log_offset, .. }) in &unfit {
             tracing::info!(topic, log_offset, "ignoring a topic deletion that is not part of this commit log");
             self.applied.lock().remove(topic);

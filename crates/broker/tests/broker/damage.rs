@@ -14,6 +14,7 @@ use crate::group::Mode;
 use crate::metrics::{probe, values};
 use crate::pop::{names, pop, wanted};
 use crate::support::*;
+use crate::tables::probes::request;
 
 /// The body of the second of three messages of T, and what the damage makes of it.
 const INTACT: &str = "T pays 100";
@@ -276,6 +277,39 @@ async fn a_pop_does_not_pass_damage_and_retention_does_not_delete_it() {
 
     void(&peer, &damage).await;
     assert_eq!(names(&pop(&peer, wanted(32)).await), "T pays 200");
+}
+
+#[tokio::test]
+async fn a_purge_lasts_although_its_record_is_damaged_or_void() {
+    /// Where a record has its magic number and its body.
+    const DAMAGED_AT: [u64; 2] = [5, 88];
+
+    for at in DAMAGED_AT {
+        println!("byte {at}");
+        let mut site = Site::new(Roles::Alone, |settings| settings.store.scrub_interval = 1000).await;
+        site.subscribe("g", "T").await;
+        site.send("T", 0..2).await;
+        let log_offset: u64 = site.master().await.runtime().await["commitLogMaxOffset"].parse().unwrap();
+        site.ok(request("29011 topic=T purgeId=1 groupCount=1")).await;
+        site.send("T", 2..3).await;
+
+        let rig = &mut site.group.rigs[0];
+        rig.stop().await;
+        let path = rig.store_path("commitlog/00000000000000000000");
+        fs::OpenOptions::new().write(true).open(path).unwrap().write_all_at(b"#", log_offset + at).unwrap();
+        rig.start();
+        let peer = site.master().await;
+        wait_for(&peer, "T", 0, &numbered("T", 2..3)).await;
+
+        let damage = until("the scrub has found the damage", async || {
+            site.advance(1000);
+            report(&peer).await.damage.pop()
+        })
+        .await;
+        void(&peer, &damage).await;
+        site.group.rigs[0].restart().await;
+        wait_for(&site.master().await, "T", 0, &numbered("T", 2..3)).await;
+    }
 }
 
 /// The master has the only copy, which is damaged, when its slave starts with an empty store.

@@ -58,6 +58,40 @@ impl Store {
         result
     }
 
+    /// Whether the log had a record at this offset that is now damaged or void, as opposed to other intact records there.
+    /// Blocks on the disk, for up to a commit log file.
+    pub fn is_damaged_or_void(&self, log_offset: i64) -> io::Result<bool> {
+        let shared = &*self.shared;
+        if !(self.log_min_offset()..self.log_max_offset()).contains(&log_offset) {
+            return Ok(false);
+        }
+        if shared.is_damaged_at(log_offset) {
+            return Ok(true);
+        }
+        if let Some(is_void) = shared.log.try_probe_record(log_offset, filler::is_void)? {
+            return Ok(is_void);
+        }
+
+        // One void can replace several records that no queue refers to.
+        let mut is_void = false;
+        let mut look = |view: &RecordView<'_>| {
+            let log = view.log_offset..view.log_offset + view.size as i64;
+            is_void |= log.contains(&log_offset) && filler::is_void(view);
+        };
+        let mut next = shared.log.next_segment_start(log_offset) - self.log_file_bytes() as i64;
+        while next <= log_offset {
+            next = match shared.check_lasting_chunk(next, &mut look)? {
+                Checked::Until(next) => next,
+                Checked::Damaged(range) if range.contains(&log_offset) => {
+                    shared.suspect(Suspicion::Record(range.start));
+                    return Ok(true);
+                }
+                Checked::Damaged(range) => range.end,
+            };
+        }
+        Ok(is_void)
+    }
+
     fn forget_deleted_damage(&self) {
         let damages = &self.shared.damages;
         let log_min = self.log_min_offset();

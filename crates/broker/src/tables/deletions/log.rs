@@ -83,8 +83,16 @@ pub(super) fn read_new(core: &Core, mut visit: impl FnMut(&str, Deletion) -> io:
 
     let mut found = DeletionTable::new();
     for from in (queue.min_offset().max(*next)..end).step_by(READ_COUNT) {
-        for entry in core.store.entries(&queue, from, READ_COUNT)?.iter().filter(|entry| !entry.is_blank()) {
-            let record = records::find(&core.store, entry.log_offset)?.unwrap_or_default();
+        for (offset, entry) in (from..).zip(core.store.entries(&queue, from, READ_COUNT)?) {
+            if entry.is_blank() {
+                continue;
+            }
+
+            let record = match records::find(&core.store, entry.log_offset) {
+                // Each start reads the whole queue, and one unreadable record must not suspend all deletions.
+                Err(_) if core.deletions.has_applied_entry(offset) => continue,
+                read => read?.unwrap_or_default(),
+            };
             if let Some((topic, deletion)) = parse_record(&record) {
                 found.insert(topic.to_owned(), deletion.following(found.get(topic)));
             }
