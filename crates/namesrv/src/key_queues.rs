@@ -1,4 +1,5 @@
-//! Remembers the queues of each compacted or FIFO topic, also those of brokers that are down.
+//! Remembers the queues of each compacted or FIFO topic, also those of brokers that are down. A parent of lite topics
+//! counts as a FIFO topic.
 //!
 //! Senders hash a key over the queues of a route, so a route without one of its brokers would move keys to other
 //! queues. Masters report such topics when they register, and the queue counts are stored in the KV namespaces
@@ -8,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use raptormq_protocol::attributes::{is_compacted, is_fifo_topic};
+use raptormq_protocol::attributes::{has_ordered_keys, is_compacted};
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfigAndMappingSerializeWrapper};
 use raptormq_protocol::collections::CollectTree;
 use raptormq_protocol::names::AUTO_CREATE_TOPIC;
@@ -33,7 +34,7 @@ pub(crate) fn updates(
     for (topic, config) in &topics.topic_config_table {
         // The logical queues of a static topic stay in its route anyway.
         let is_static = topics.topic_queue_mapping_info_map.contains_key(topic);
-        let is_fifo = is_fifo_topic(config) && !is_compacted(config) && !is_static;
+        let is_fifo = has_ordered_keys(config) && !is_compacted(config) && !is_static;
         // A RocketMQ broker omits all attributes while its `brokerPermission` is restricted.
         let is_unrestricted = config.perm & PERM_READ != 0 && config.perm & PERM_WRITE != 0;
 

@@ -72,6 +72,12 @@ pub fn is_lite_parent(topic: &TopicConfig) -> bool {
     topic.attributes.get(MESSAGE_TYPE).is_some_and(|value| value == LITE)
 }
 
+/// Whether the topic promises an order for each key, so that no key may move to another broker. The keys of a parent are
+/// its lite topics.
+pub fn has_ordered_keys(topic: &TopicConfig) -> bool {
+    is_fifo_topic(topic) || is_lite_parent(topic)
+}
+
 /// Whether the topic's queues are batch queues.
 pub fn has_batch_queues(topic: &TopicConfig) -> bool {
     topic.attributes.get(QUEUE_TYPE).is_some_and(|value| value == BATCH_QUEUES)

@@ -21,7 +21,7 @@ pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 /// topic.
 pub const COMPACTED_TOPICS: &str = "COMPACTED_TOPICS";
 
-/// Like [`COMPACTED_TOPICS`], for the FIFO topics that are neither compacted nor static.
+/// Like [`COMPACTED_TOPICS`], for the FIFO topics and parents of lite topics that are neither compacted nor static.
 pub const FIFO_TOPICS: &str = "FIFO_TOPICS";
 
 /// The KV namespace in which they remember the cluster of each broker name whose last master had

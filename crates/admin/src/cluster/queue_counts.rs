@@ -4,7 +4,7 @@
 
 use raptormq_client::{ErrorKind, ResponseCode};
 use raptormq_operations::plan::Layout;
-use raptormq_protocol::attributes::{CLEANUP_POLICY, MESSAGE_TYPE, is_compacted, is_fifo_topic};
+use raptormq_protocol::attributes::{CLEANUP_POLICY, MESSAGE_TYPE, has_ordered_keys, is_compacted};
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use raptormq_protocol::route::{COMPACTED_TOPICS, QueueData, TopicRouteData};
 
@@ -124,7 +124,9 @@ impl ExistingTopic {
             return Ok(Some(topic));
         }
         let (old, may_grow) = match session.admin.topic_config(address, name).await {
-            Ok(old) => (Some((old.read_queue_nums, old.write_queue_nums)), !is_compacted(&old) && !is_fifo_topic(&old)),
+            Ok(old) => {
+                (Some((old.read_queue_nums, old.write_queue_nums)), !is_compacted(&old) && !has_ordered_keys(&old))
+            }
             Err(error) if error.code() == Some(ResponseCode::TOPIC_NOT_EXIST) => (None, true),
             // An account may lack the permission.
             Err(error) => match &self.route {

@@ -55,7 +55,7 @@ pub(crate) fn count(broker: &Broker) -> io::Result<Option<Remaining>> {
     Ok(Some(remaining))
 }
 
-/// One of the backlogs of an ordinary topic. A group that keeps its progress elsewhere has none that a broker could know.
+/// One of the backlogs of a topic or its lite topics. A group that keeps its progress elsewhere has none that a broker could know.
 /// May wait for the disk.
 pub(crate) fn any_backlog(broker: &Broker, topic: &str) -> io::Result<Option<Backlog>> {
     let queues = broker.core.store.queues_of(topic);
@@ -64,8 +64,20 @@ pub(crate) fn any_backlog(broker: &Broker, topic: &str) -> io::Result<Option<Bac
         return Ok(None);
     }
 
+    let mut has_lite_group = false;
+    if broker.core.topics.is_lite_parent(topic) {
+        for config in &broker.core.groups.list().entries {
+            let Some(settings) = LiteGroup::of(config).filter(|settings| settings.parent == topic) else { continue };
+            has_lite_group = true;
+            let count = lite::lag::report(&broker.lite, &config.group_name, &settings, 0)?.totals.messages();
+            if count > 0 {
+                return Ok(Some(Backlog { group: Some(config.group_name.clone()), count }));
+            }
+        }
+    }
+
     let (groups, untracked) = readers(broker, topic, subscribers(broker).remove(topic).unwrap_or_default());
-    if groups.is_empty() && untracked.is_empty() {
+    if groups.is_empty() && untracked.is_empty() && !has_lite_group {
         return Ok(Some(Backlog { group: None, count: retained }));
     }
 

@@ -2,14 +2,14 @@
 //!
 //! Hashing over the remaining queues would move most keys, and break their order. So keys first wait for a new master, by
 //! the [rules](raptormq_protocol::key_placement) that the proxy follows too. The keys of a topic with an order
-//! configuration never move. Neither do those of a FIFO topic, or of a compacted topic, where a value in another queue would
-//! outlive every later value and tombstone.
+//! configuration never move. Neither do lite topics, nor the keys of a FIFO topic, or of a compacted topic, where a value in
+//! another queue would outlive every later value and tombstone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raptormq_protocol::attributes::{is_compacted, is_fifo_topic};
+use raptormq_protocol::attributes::{has_ordered_keys, is_compacted};
 use raptormq_protocol::body::MessageQueue;
 use raptormq_protocol::collections::DynSort;
 use raptormq_protocol::hash::java_hash;
@@ -33,6 +33,7 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum TopicKind {
     Compacted,
+    /// Or a parent of lite topics.
     Fifo,
     Other,
 }
@@ -78,13 +79,10 @@ impl Shared {
             }
 
             let is_by_key = matches!(target, Target::Key(_) | Target::Choice(_));
-            let kind = match target {
-                Target::LiteTopic(_) => TopicKind::Other,
-                _ => match self.topic_kind(topic, &route, timing.deadline).await? {
-                    None if route.is_ordered && is_by_key => TopicKind::Compacted,
-                    Some(TopicKind::Compacted) if !is_by_key => TopicKind::Other,
-                    kind => kind.unwrap_or(TopicKind::Other),
-                },
+            let kind = match self.topic_kind(topic, &route, timing.deadline).await? {
+                None if route.is_ordered && is_by_key => TopicKind::Compacted,
+                Some(TopicKind::Compacted) if !is_by_key => TopicKind::Other,
+                kind => kind.unwrap_or(TopicKind::Other),
             };
             let is_pinned = kind != TopicKind::Other || route.is_ordered;
             let counts_absent_queues =
@@ -129,7 +127,7 @@ impl Shared {
     fn place(&self, topic: &str, route: &Route, target: Target, kind: TopicKind) -> Result<MessageQueue> {
         let queues = match target {
             _ if kind == TopicKind::Compacted => route.key_queues(topic),
-            Target::MessageGroup(_) if kind == TopicKind::Fifo => fifo_queues(topic, route),
+            Target::LiteTopic(_) | Target::MessageGroup(_) if kind == TopicKind::Fifo => fifo_queues(topic, route),
             Target::MessageGroup(_) if route.is_ordered => configured_queues_of_proxy(topic, route),
             _ if route.is_ordered => configured_queues(topic, route),
             _ if kind == TopicKind::Fifo => fifo_queues(topic, route),
@@ -176,7 +174,7 @@ impl Shared {
             match self.topic_configs.get(&self.client, topic, address, timeout).await {
                 Ok(None) => return Ok(None),
                 Ok(Some(config)) if is_compacted(&config) => return Ok(Some(TopicKind::Compacted)),
-                Ok(Some(config)) if is_fifo_topic(&config) => return Ok(Some(TopicKind::Fifo)),
+                Ok(Some(config)) if has_ordered_keys(&config) => return Ok(Some(TopicKind::Fifo)),
                 Ok(Some(_)) => return Ok(Some(TopicKind::Other)),
                 Err(error) => result = Err(error),
             }

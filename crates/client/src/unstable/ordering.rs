@@ -64,7 +64,7 @@ impl OrderingKey<'_> {
                  theirs; set {option} to grpc or remoting, whichever protocol the topic's producers use"
             ));
         }
-        if message_type.as_deref() == Some("FIFO") {
+        if matches!(message_type.as_deref(), Some("FIFO" | "LITE")) {
             return None;
         }
 

@@ -105,7 +105,7 @@ async fn keys_stay_while_brokers_register_with_a_name_server_that_restarted_empt
 }
 
 #[tokio::test]
-async fn after_the_wait_only_the_lite_topics_of_the_lost_broker_move() {
+async fn without_the_type_lite_only_the_lite_topics_of_the_lost_broker_move() {
     let cluster = Cluster::start(3).with_topics(&["T"]);
     let producer = producer_of(&cluster).await;
     let mut before = Vec::new();

@@ -314,7 +314,7 @@ async fn a_fifo_topic_reaches_another_broker_only_without_a_backlog() {
     let route = site.admin.topic_route("F").await.unwrap();
     raptormq_testkit::Peer::new(&route.broker_datas[0].broker_addrs[&0]).send("F", 0, "created").await;
     let error = Tool::new(&site.admin).diff(file, &Consent::default()).await.err().unwrap();
-    assert!(error.to_string().contains("would move the keys of the FIFO topic F"), "{error}");
+    assert!(error.to_string().contains("would move the keys of the FIFO or lite topic F"), "{error}");
 
     let extended = json!({ "topic": "F", "readQueues": 1, "writeQueues": 1, "perm": 6, "messageType": "FIFO" });
     assert!(!(200..300).contains(&site.caller.request("topic/save", Some(extended)).await.status_code));

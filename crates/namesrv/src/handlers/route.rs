@@ -43,7 +43,7 @@ fn find_route(namesrv: &NameServer, call: &Call<'_, '_>) -> Result<Response, Fai
     }
     let header: GetRouteInfoRequestHeader<'_> = call.request.header()?;
     if key_queues::awaits_queues(namesrv, header.topic) {
-        return Err(Failure::system("name server not ready: a broker of this FIFO topic has yet to register"));
+        return Err(Failure::system("name server not ready: a broker of this topic has yet to register"));
     }
     let settings = namesrv.settings();
 

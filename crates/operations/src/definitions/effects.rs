@@ -5,7 +5,7 @@ use std::fmt;
 
 use raptormq_client::Admin;
 use raptormq_client::unstable::kv_table;
-use raptormq_protocol::attributes::is_fifo_topic;
+use raptormq_protocol::attributes::has_ordered_keys;
 use raptormq_protocol::route::{COMPACTED_TOPICS, FIFO_TOPICS, parse_queue_counts};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -42,7 +42,7 @@ pub(super) fn layout(members: &[Member], key: &Key) -> Layout {
     Layout {
         is_static: all().any(|settings| settings.contains_key(STATIC)),
         is_compacted: all().any(fields::is_compacted),
-        is_fifo: members.iter().any(|member| member.topics.get(&key.name).is_some_and(is_fifo_topic)),
+        is_fifo: members.iter().any(|member| member.topics.get(&key.name).is_some_and(has_ordered_keys)),
     }
 }
 

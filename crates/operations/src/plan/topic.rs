@@ -3,7 +3,7 @@
 use raptormq_client::Admin;
 use raptormq_protocol::attributes::{
     BATCH_QUEUES, CLEANUP_POLICY, COMPACTION, LITE_EXPIRATION, QUEUE_TYPE, RESERVE_TIME, has_batch_queues,
-    is_compacted, is_fifo_topic, is_lite_parent, is_priority_topic, lite_expiration_minutes,
+    has_ordered_keys, is_compacted, is_lite_parent, is_priority_topic, lite_expiration_minutes,
 };
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use raptormq_protocol::route::{COMPACTED_TOPICS, FIFO_TOPICS, TopicRouteData};
@@ -18,7 +18,7 @@ pub struct Layout {
     pub is_static: bool,
     /// It is compacted on some broker, so each key belongs to one queue.
     pub is_compacted: bool,
-    /// It has the type FIFO on some broker, so its keys may move only [in a pause](crate::topics::fifo).
+    /// It has the type FIFO or LITE on some broker, so its keys may move only [in a pause](crate::topics::fifo).
     pub is_fifo: bool,
 }
 
@@ -37,7 +37,7 @@ impl Layout {
         for broker in &route.broker_datas {
             let Some((_, address)) = broker.broker_addrs.first_key_value() else { continue };
             if let Ok(config) = admin.topic_config(address, name).await {
-                let is_fifo = is_fifo || is_fifo_topic(&config);
+                let is_fifo = is_fifo || has_ordered_keys(&config);
                 return Layout { is_compacted: is_compacted(&config), is_fifo, ..layout };
             }
         }
@@ -99,7 +99,7 @@ struct Change<'b> {
 /// Whether other queues would reorder the topic's keys. A compacted topic has the stronger warning [`Loss::Keys`], and such
 /// a change of a FIFO topic is [rejected](crate::topics::fifo).
 pub(crate) fn keeps_order(topic: &TopicConfig) -> bool {
-    topic.order && !is_fifo_topic(topic) && !is_compacted(topic)
+    topic.order && !has_ordered_keys(topic) && !is_compacted(topic)
 }
 
 impl Change<'_> {

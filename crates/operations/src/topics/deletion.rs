@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raptormq_client::ErrorKind;
-use raptormq_protocol::attributes::is_fifo_topic;
+use raptormq_protocol::attributes::has_ordered_keys;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use raptormq_protocol::route::TopicRouteData;
 
@@ -144,7 +144,7 @@ async fn check_fifo_brokers(cluster: &Cluster, topic: &str) -> Result<()> {
     let stopped = fifo::stopped_groups(&cluster.admin, topic).await.unwrap_or_default();
     let Some(broker) = stopped.first() else { return Ok(()) };
     Err(Code::Invalid.because(format!(
-        "nothing was deleted: {broker} has keys of the FIFO topic {topic}, and no master. Start it, or give it up with \
+        "nothing was deleted: {broker} has keys of the FIFO or lite topic {topic}, and no master. Start it, or give it up with \
          `raptormq retire {broker} --force`"
     )))
 }
@@ -158,7 +158,7 @@ async fn close(cluster: &Cluster, server: &Server, topic: &str) -> Result<()> {
         config => config?,
     };
     // The keys of a FIFO topic stay at a closed broker for as long as it has write queues.
-    let write_queue_nums = if is_fifo_topic(&config) { 0 } else { config.write_queue_nums };
+    let write_queue_nums = if has_ordered_keys(&config) { 0 } else { config.write_queue_nums };
     let closed = TopicConfig { perm: 0, write_queue_nums, attributes: Default::default(), ..config.clone() };
     cluster.slow_admin.put_topic(&server.address, &closed).await?;
 

@@ -3,11 +3,14 @@
 //! Keys are hashed over the write queues of all brokers, so any other count moves them. An empty backlog is not enough: a
 //! message could arrive after the check, or later from a producer with the old route. So a topic that is in use must be
 //! paused until no producer has a writable route, and must stay paused until all brokers have changed.
+//!
+//! A parent of lite topics counts as a FIFO topic here, except that a lite topic keeps its order in any queue of its broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raptormq_client::{Admin, ErrorKind, ResponseCode, Result, unstable};
+use raptormq_protocol::attributes::is_lite_parent;
 use raptormq_protocol::body::{PERM_WRITE, TopicConfig, TopicStatsTable};
 use raptormq_protocol::code::RequestCode;
 use raptormq_protocol::key_placement::{Backlog, ROUTE_AGE_MAX, TOPIC_USE_FIELD, TopicUse, pause_advice};
@@ -61,12 +64,10 @@ pub async fn rejection(admin: &Admin, topic: &str, changes: &QueueChanges) -> Op
     match obstacle(admin, topic, changes).await {
         Ok(None) => None,
         Ok(Some(obstacle)) => Some(format!(
-            "the change would move the keys of the FIFO topic {topic}, and {obstacle}; {}",
+            "the change would move the keys of the FIFO or lite topic {topic}, and {obstacle}; {}",
             pause_advice(topic)
         )),
-        Err(error) => {
-            Some(format!("cannot check that no key of the FIFO topic {topic} would move with a backlog: {error}"))
-        }
+        Err(error) => Some(format!("cannot check that no key of the topic {topic} would move with a backlog: {error}")),
     }
 }
 
@@ -89,7 +90,8 @@ async fn obstacle(admin: &Admin, topic: &str, changes: &QueueChanges) -> Result<
     };
     let counts = current_counts(admin, topic, &route).await?;
     let moves_keys = changes.iter().any(|(broker, new)| counts.get(broker).copied().unwrap_or(0) != new.count());
-    if !moves_keys || Layout::of(&route).is_static {
+    if !moves_keys || Layout::of(&route).is_static || stays_at_only_broker(admin, topic, &route, &counts, changes).await
+    {
         return Ok(None);
     }
 
@@ -136,6 +138,23 @@ async fn obstacle(admin: &Admin, topic: &str, changes: &QueueChanges) -> Result<
 
     let opened = changes.iter().find(|(_, new)| matches!(new, NewQueues::Writable(1..)));
     Ok(opened.map(|(broker, _)| format!("{broker} would accept their messages before every broker has changed")))
+}
+
+/// Whether the topic is a parent of lite topics that only one broker has, before and after the changes.
+async fn stays_at_only_broker(
+    admin: &Admin,
+    topic: &str,
+    route: &TopicRouteData,
+    counts: &Counts,
+    changes: &QueueChanges,
+) -> bool {
+    let [only] = &route.broker_datas[..] else { return false };
+    if counts.keys().chain(changes.keys()).any(|broker| *broker != only.broker_name) {
+        return false;
+    }
+
+    let Some(master) = only.broker_addrs.get(&MASTER_ID) else { return false };
+    admin.topic_config(master, topic).await.is_ok_and(|config| is_lite_parent(&config))
 }
 
 /// Includes the brokers that are down, if the name server remembers them.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raptormq_client::ErrorKind;
-use raptormq_protocol::attributes::{CLEANUP_POLICY, is_compacted, is_fifo_topic};
+use raptormq_protocol::attributes::{CLEANUP_POLICY, has_ordered_keys, is_compacted};
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use raptormq_protocol::route::{COMPACTED_TOPICS, TopicRouteData};
 
@@ -73,7 +73,7 @@ pub async fn plan(cluster: &Arc<Cluster>, targets: &Targets, change: &TopicChang
     }
 
     let is_fifo =
-        layout.is_fifo || found.iter().flatten().any(|(current, _)| current.as_ref().is_some_and(is_fifo_topic));
+        layout.is_fifo || found.iter().flatten().any(|(current, _)| current.as_ref().is_some_and(has_ordered_keys));
     let mut all = Vec::new();
     for (server, found) in servers.into_iter().zip(found) {
         let step = found.map(|(current, broker)| change.step(&server, layout, current.as_ref(), broker.as_ref()));

@@ -2,6 +2,7 @@
 //!
 //! Each queue of a compacted topic is compacted on its own, so a value in another queue would outlive every later value and
 //! tombstone. In a FIFO topic, a message in another queue could overtake the earlier messages of its key.
+//! So could a message of a lite topic at another broker.
 
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::hash::jump_hash;
@@ -24,6 +25,7 @@ pub(crate) struct FixedKeys<'r> {
 enum Kind {
     Compacted,
     Fifo,
+    Lite,
 }
 
 impl<'r> FixedKeys<'r> {
@@ -32,6 +34,7 @@ impl<'r> FixedKeys<'r> {
         let (queues, kind) = match traits {
             TopicTraits { is_compacted: true, .. } => (&route.key_queues, Kind::Compacted),
             TopicTraits { kind: TopicType::Fifo, .. } => (&route.fifo_queues, Kind::Fifo),
+            TopicTraits { kind: TopicType::Lite, .. } => (&route.fifo_queues, Kind::Lite),
             _ => return None,
         };
         if queues.is_empty() { None } else { Some(FixedKeys { route, queues, kind }) }
@@ -50,12 +53,14 @@ impl<'r> FixedKeys<'r> {
 
         let Queue { broker, id } = queue;
         let place = format!("topic {topic} belongs in queue {id} of {broker}, which has no writable master");
+        let advice = format!(
+            "send it again when that broker accepts messages. If the broker is gone for good, run raptormq retire \
+             {broker} --force"
+        );
         let remark = match self.kind {
             Kind::Compacted => format!("this key of the compacted {place}; {KEY_OUTAGE_ADVICE}"),
-            Kind::Fifo => format!(
-                "this key of the FIFO {place}; send it again when that broker accepts messages. If the broker is gone \
-                 for good, run raptormq retire {broker} --force"
-            ),
+            Kind::Fifo => format!("this key of the FIFO {place}; {advice}"),
+            Kind::Lite => format!("this lite topic of the parent {place}; {advice}"),
         };
         Err(BrokerError::Rejected { code: ResponseCode::SERVICE_NOT_AVAILABLE, remark })
     }
@@ -76,7 +81,7 @@ impl<'r> FixedKeys<'r> {
         }
 
         // As in other topics, a send waits for an election, and an order configuration overrules a drain.
-        self.kind == Kind::Fifo && self.route.has_broker(&queue.broker) && is_in(&self.route.pinned_slots)
+        self.kind != Kind::Compacted && self.route.has_broker(&queue.broker) && is_in(&self.route.pinned_slots)
     }
 }
 

@@ -393,8 +393,8 @@ impl Brokers {
         (registered, outages)
     }
 
-    /// A route with only the in-process broker, for a topic that no name server reports. `None` for a compacted, FIFO or
-    /// static topic, whose keys it would move to other queues.
+    /// A route with only the in-process broker, for a topic that no name server reports. `None` for a compacted, FIFO,
+    /// lite or static topic, whose keys it would move to other queues.
     async fn local_route(
         &self,
         local: &LocalBroker,
@@ -404,7 +404,7 @@ impl Brokers {
         let request = Attributed::to_proxy(topic_request(topic).field("lo", "true"));
         let TopicConfigAndQueueMapping { topic: config, mapping_detail } =
             body(self.call_at(&local.address, request, TIMEOUT).await?)?;
-        let has_fixed_keys = is_compacted(&config) || TopicType::of(&config) == TopicType::Fifo;
+        let has_fixed_keys = is_compacted(&config) || TopicType::of(&config).has_ordered_keys();
         if (has_fixed_keys || mapping_detail.is_some()) && !matches!(cause, BrokerError::NoNameServer) {
             return Ok(None);
         }
@@ -494,6 +494,11 @@ impl TopicType {
     /// Whether a topic of this type accepts such a message.
     pub(crate) fn accepts(self, message: TopicType) -> bool {
         self == message || (self == TopicType::Mixed && !matches!(message, TopicType::Priority | TopicType::Lite))
+    }
+
+    /// See [`raptormq_protocol::attributes::has_ordered_keys`].
+    pub(crate) fn has_ordered_keys(self) -> bool {
+        matches!(self, TopicType::Fifo | TopicType::Lite)
     }
 
     fn of(topic: &TopicConfig) -> TopicType {

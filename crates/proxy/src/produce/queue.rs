@@ -6,7 +6,7 @@ use raptormq_protocol::hash::jump_hash;
 
 use crate::brokers::{Brokers, Queue, Route, SendHealth};
 
-/// A message group or lite topic stays on its queue as long as the route has it or pins it, even while that broker is
+/// A message group stays on its queue as long as the route has it or pins it, even while that broker is
 /// failing. Other messages are distributed round-robin among the healthiest brokers. The route must have a writable queue.
 /// Keys that must stay for longer are [fixed](crate::brokers::FixedKeys).
 pub(super) fn choose<'r>(brokers: &Brokers, route: &'r Route, group_hash: Option<i32>) -> &'r Queue {

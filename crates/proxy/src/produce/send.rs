@@ -87,7 +87,7 @@ async fn store(
         // Even without the check of types, the attributes decide on the queue.
         traits = proxy.brokers.optional_topic_traits(topic).await?;
     }
-    if traits.is_some_and(|traits| traits.kind == TopicType::Fifo) && route.is_outdated() {
+    if traits.is_some_and(|traits| traits.kind.has_ordered_keys()) && route.is_outdated() {
         route = Box::pin(proxy.brokers.refreshed_route(topic, route)).await?;
     }
 
@@ -102,7 +102,14 @@ async fn store(
         check_lite_parent(proxy, topic).await?;
         if route.data.broker_datas.len() > 1 && !route.writable.is_empty() {
             for message in messages.iter().filter(|message| message.has_lite_topic) {
-                let queue = queue::choose(&proxy.brokers, &route, message.group_hash);
+                let queue = match fixed_keys.zip(message.group_hash) {
+                    Some((keys, hash)) => keys.queue_of(hash),
+                    None => queue::choose(&proxy.brokers, &route, message.group_hash),
+                };
+                // The send itself reports a broker that accepts no messages.
+                if fixed_keys.is_some_and(|keys| keys.check(topic, queue).is_err()) {
+                    continue;
+                }
                 // Boxed, so that the future of an ordinary send stays small.
                 Box::pin(check_lite_parent_at(proxy, &queue.broker, topic)).await?;
             }

@@ -15,6 +15,7 @@ use raptormq_testkit::peer::topic_request;
 use raptormq_testkit::{Cluster, Peer, TIMEOUT, until};
 
 use crate::failover::route_is;
+use crate::lite::lite;
 use crate::ports::proxy;
 use crate::support::{Client, message};
 
@@ -175,6 +176,25 @@ async fn a_new_sender_keeps_each_key_in_its_queue_or_fails() {
     assert!(
         !send_with_rust(&producer, 0, KeyHash::Remoting).await && !send_with_rust(&producer, 1, KeyHash::Grpc).await
     );
+}
+
+#[tokio::test]
+async fn a_lite_topic_stays_at_its_broker_or_fails() {
+    let mut brokers = Brokers::start("LITE").await;
+    brokers.stop_a().await;
+    brokers.b.stop_name_server().await;
+    brokers.b.start_name_server().await.unwrap();
+    route_is(&brokers.b, |route| route.queue_datas.len() == 1).await;
+
+    let proxy = proxy(brokers.b.namesrv_addr(), &[]);
+    let grpc = Client::new(&proxy, "c");
+    let producer = brokers.producer().await;
+    for (slot, (broker, _)) in QUEUES.into_iter().enumerate() {
+        let name = key(slot, KeyHash::Grpc);
+        let status = grpc.send([lite(&name, "step")]).await.status.unwrap();
+        let sent = producer.send(Message::new("T", "step").lite_topic(name)).await;
+        assert_eq!([status.code == 20000, sent.is_ok()], [broker == "broker-b"; 2], "{status:?}, {sent:?}");
+    }
 }
 
 #[tokio::test]

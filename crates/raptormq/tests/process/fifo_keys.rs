@@ -9,6 +9,7 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::key_placement::ROUTE_AGE_MAX;
 use raptormq_remoting::Request;
 use raptormq_testkit::peer::topic_request;
+use raptormq_testkit::requests::Message;
 use raptormq_testkit::{Cluster, Peer, until};
 
 use crate::common::run;
@@ -159,6 +160,27 @@ async fn a_paused_topic_gets_more_queues_and_another_broker() {
 }
 
 #[tokio::test]
+async fn lite_topics_move_to_another_broker_only_in_a_pause() {
+    let brokers = Brokers::start("--broker broker-a").await;
+    brokers.ok("topic create Chat --type lite --queues 1 --broker broker-a");
+    brokers.ok("group create Sessions --attribute lite.bind.topic=Chat");
+    let message = Message::new("Chat").property("__LITE_TOPIC", "one");
+    Peer::new(brokers.a.broker_addr()).ok(message.request("hello")).await;
+
+    // At its only broker, the queue of a lite topic does not matter.
+    brokers.ok("topic set Chat --queues 2");
+
+    let extend = "topic create Chat --type lite --queues 2 --permission read --broker broker-b";
+    brokers.rejects(extend, "at broker-a the group Sessions has a backlog of 1");
+    brokers.ok("topic purge Chat --yes");
+    brokers.rejects(extend, "broker-a still accepts their messages");
+
+    brokers.ok("topic set Chat --permission read");
+    brokers.let_routes_expire();
+    brokers.ok(extend);
+}
+
+#[tokio::test]
 async fn a_broker_is_retired_once_its_keys_have_moved() {
     let brokers = Brokers::start("").await;
     let retire = "retire broker-b --drain-only --quiet-seconds 0";
@@ -200,12 +222,12 @@ async fn a_lost_broker_is_given_up_only_in_a_pause() {
     until("the broker has left", async || brokers.counts().await == [2]).await;
     brokers.rejects("topic set T --queues 4 --broker broker-a", "broker-b, which may have a backlog, has no master");
     brokers.rejects("retire broker-b --force", "a backlog of 1");
-    brokers.rejects("topic delete T --yes", "broker-b has keys of the FIFO topic T, and no master");
+    brokers.rejects("topic delete T --yes", "broker-b has keys of the FIFO or lite topic T, and no master");
 
     brokers.ok(&format!("{PAUSE} --broker broker-a"));
     brokers.commit(1).await;
     brokers.let_routes_expire();
-    brokers.ends("retire broker-b --force", true, "restart them before you resume the FIFO topics T");
+    brokers.ends("retire broker-b --force", true, "restart them before you resume the topics T");
     brokers.ok(RESUME);
 
     let admin = Client::connect(brokers.a.namesrv_addr()).await.unwrap().admin();

@@ -108,7 +108,7 @@ pub(crate) fn target(
 #[cold]
 fn paused(topic: &str) -> Failure {
     Failure::forbidden(format!(
-        "the FIFO topic {topic} is read-only at this broker; send the message again when the topic is writable"
+        "the topic {topic} is read-only at this broker; send the message again when the topic is writable"
     ))
 }
 
@@ -129,7 +129,7 @@ fn create_topic(broker: &Broker, call: &Call<'_, '_>, send: &Send<'_>) -> Result
     if registrar.lost_topics.contains(send.topic) {
         let remark = format!(
             "topic[{}] not exist at this broker, and a send cannot create it because the name servers know it as FIFO, \
-             compacted or static; start the broker with the right store, or create the topic there or delete it with mqadmin",
+             lite, compacted or static; start the broker with the right store, or create the topic there or delete it with mqadmin",
             send.topic
         );
         return Err(Failure::new(ResponseCode::TOPIC_NOT_EXIST, remark));

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use raptormq_protocol::attributes::is_fifo_topic;
+use raptormq_protocol::attributes::has_ordered_keys;
 use raptormq_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use raptormq_store::{Queue, QueueType, Store};
 use smallvec::SmallVec;
@@ -155,8 +155,8 @@ impl Topic {
         self.config.perm & PERM_READ != 0
     }
 
-    /// Whether this is a FIFO topic without the write permission. Unlike other topics, it also rejects the producers whose
-    /// routes are outdated, so that its queues can change while no key has a backlog.
+    /// Whether this is a FIFO topic or a lite parent without the write permission. Unlike other topics, it also rejects the
+    /// producers whose routes are outdated, so that its queues can change while no key has a backlog.
     pub(crate) fn is_paused(&self) -> bool {
         is_paused(&self.config)
     }
@@ -173,7 +173,7 @@ impl Topic {
 }
 
 fn is_paused(config: &TopicConfig) -> bool {
-    config.perm & PERM_WRITE == 0 && is_fifo_topic(config)
+    config.perm & PERM_WRITE == 0 && has_ordered_keys(config)
 }
 
 /// The implicit topic of an LMQ. Java: `topic/LmqTopicConfigManager.java`.

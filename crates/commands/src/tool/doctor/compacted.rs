@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raptormq_client::{Admin, ResponseCode};
-use raptormq_protocol::attributes::{is_compacted, is_fifo_topic};
+use raptormq_protocol::attributes::{has_ordered_keys, is_compacted};
 use raptormq_protocol::route::{COMPACTED_TOPICS, ClusterInfo, FIFO_TOPICS, parse_queue_counts, queue_counts_text};
 
 use super::report::Finding;
@@ -21,7 +21,7 @@ pub(super) async fn on_several_brokers(admin: &Admin, cluster: &ClusterInfo) -> 
         for (topic, config) in all.topic_config_table {
             let namespace = if is_compacted(&config) {
                 COMPACTED_TOPICS
-            } else if is_fifo_topic(&config) && !all.topic_queue_mapping_detail_map.contains_key(&topic) {
+            } else if has_ordered_keys(&config) && !all.topic_queue_mapping_detail_map.contains_key(&topic) {
                 FIFO_TOPICS
             } else {
                 continue;
@@ -46,7 +46,7 @@ pub(super) async fn examine(admin: &Admin, address: &str, topics: &QueueCounts) 
         if counts.keys().all(|broker| parse_queue_counts(&known).any(|(name, _)| name == broker)) {
             continue;
         }
-        let kind = if *namespace == FIFO_TOPICS { "FIFO" } else { "compacted" };
+        let kind = if *namespace == FIFO_TOPICS { "FIFO or lite" } else { "compacted" };
         let text = format!(
             "{address} does not remember the queues of the {kind} topic {topic}, so its keys move while a broker is \
              down; RocketMQ's name servers need an order configuration for that"

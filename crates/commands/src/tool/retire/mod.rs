@@ -193,7 +193,7 @@ async fn check_fifo_topics(admin: &Admin, options: &Options) -> anyhow::Result<(
 
     if !topics.is_empty() {
         eprintln!(
-            "warning: running proxies and Rust producers keep keys at {name}; restart them before you resume the FIFO \
+            "warning: running proxies and Rust producers keep keys at {name}; restart them before you resume the \
              topics {}",
             Vec::from_iter(topics).join(", ")
         );

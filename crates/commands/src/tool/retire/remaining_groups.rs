@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use raptormq_client::Admin;
-use raptormq_protocol::attributes::{MESSAGE_TYPE, is_compacted, is_fifo_topic};
+use raptormq_protocol::attributes::{MESSAGE_TYPE, has_ordered_keys, is_compacted};
 use raptormq_protocol::body::{PERM_WRITE, TopicConfig, TopicConfigAndMappingSerializeWrapper as Topics};
 use raptormq_protocol::key_placement::pause_advice;
 use raptormq_protocol::names;
@@ -93,7 +93,7 @@ impl Losses {
     pub(super) fn outage(&self) -> Option<String> {
         if let Some(topic) = self.fifo_topics.first() {
             return Some(format!(
-                "the group has keys of the FIFO topics {}, whose sends would fail; first move the keys of each topic, as \
+                "the group has keys of the FIFO or lite topics {}, whose sends would fail; first move the keys of each topic, as \
                  in `mqadmin updateTopic -b MASTER -t {topic} -w 0 -p 4`. If the topic has messages, {}",
                 self.fifo_topics.join(", "),
                 pause_advice(topic)
@@ -185,7 +185,7 @@ async fn ordered_only_here(
 
 /// A compacted topic is a finding of its own.
 fn has_fifo_keys(topic: &TopicConfig) -> bool {
-    is_fifo_topic(topic) && !is_compacted(topic) && topic.write_queue_nums > 0
+    has_ordered_keys(topic) && !is_compacted(topic) && topic.write_queue_nums > 0
 }
 
 fn is_writable(topic: &TopicConfig) -> bool {
