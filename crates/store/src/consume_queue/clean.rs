@@ -1,6 +1,7 @@
 //! Queues whose first messages were deleted with their log files.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use super::Queue;
@@ -78,7 +79,18 @@ impl Queue {
             let second = end.min(old_first + 1);
             first = self.partition_point(files, old_first..second, &mut is_in_log)?;
             if first > old_first {
-                first = self.partition_point(files, second..end, is_in_log)?;
+                first = self.partition_point(files, second..end, &mut is_in_log)?;
+            }
+
+            // A batch queue takes its minimum offset from its first entry, so it cannot begin with a damaged one.
+            let found = first;
+            while self.batch.is_none()
+                && let Some(doubtful) = doubtful_entry(old_first..first, log_min, |at| self.entry(files, at))?
+            {
+                first = self.partition_point(files, old_first..doubtful, &mut is_in_log)?;
+            }
+            if first < found {
+                first_log_offset = log_min;
             }
         }
 
@@ -95,4 +107,23 @@ impl Queue {
         }
         Ok(())
     }
+}
+
+/// Checks the result of a binary search, by which the entries in `earlier` precede a log offset. Damage that the search has
+/// met would be at their end. Returns the position of an entry there that does not show it, before which to search again.
+pub(crate) fn doubtful_entry(
+    earlier: Range<i64>,
+    log_offset: i64,
+    entry_at: impl Fn(i64) -> io::Result<Option<QueueEntry>>,
+) -> io::Result<Option<i64>> {
+    // The last entry may point to a wrong place, which only the one before it shows.
+    for position in earlier.rev().take(2) {
+        if let Some(entry) = entry_at(position)?
+            && !entry.is_blank()
+            && (!entry.is_written() || entry.log_offset >= log_offset)
+        {
+            return Ok(Some(position));
+        }
+    }
+    Ok(None)
 }

@@ -18,7 +18,7 @@ use smol_str::SmolStr;
 mod batch;
 pub(crate) mod bounds;
 mod changes;
-mod clean;
+pub(crate) mod clean;
 mod continuation;
 pub(crate) mod ends;
 pub(crate) mod ext;

@@ -14,6 +14,7 @@ use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::filler::{self, Content, Filler};
 use crate::base::layout::BLANK_BYTES_MIN;
 use crate::base::properties::DispatchProperties;
+use crate::base::read_mode::ReadMode;
 use crate::commit_log::verify::Checked;
 use crate::consume_queue::Queue;
 use crate::store::{Shared, Store};
@@ -185,7 +186,8 @@ impl Store {
         }
 
         let log = self.log_min_offset()..self.log_max_offset();
-        if entry.size > 0 && (0..log.start).contains(&entry.log_offset) {
+        let is_before_log = entry.size > 0 && (0..log.start).contains(&entry.log_offset);
+        if is_before_log && !self.follows_message_in_log(queue, offset, ReadMode::Disk)? {
             return Ok(Finding::Nothing);
         }
         if entry.size > 0 && log.contains(&entry.log_offset) {

@@ -13,6 +13,7 @@ use crate::base::entry::{BATCH_ENTRY_BYTES, ENTRY_BYTES, QueueEntry, QueueType};
 use crate::base::read_mode::ReadMode;
 use crate::commit_log::ReadError;
 use crate::consume_queue::Queue;
+use crate::consume_queue::clean::doubtful_entry;
 use crate::consume_queue::ext::Extension;
 use crate::store::Store;
 
@@ -132,15 +133,18 @@ impl Store {
         Ok(self.local_entry(queue, offset, ReadMode::Disk)?.map(|entry| entry.log_offset))
     }
 
-    /// The offsets of a queue from `from` on whose local entries point into a range of the log. May block on the disk.
+    /// The offsets of a queue from `from` on whose local entries point into a range of the log. It includes
+    /// damaged entries at its edges, so that those who copy the range examine them. May block on the disk.
     pub fn offsets_in_log(&self, queue: &Queue, from: i64, log: Range<i64>) -> io::Result<Range<i64>> {
         let (from, max) = (from.max(queue.local_min_offset()), queue.max_offset());
         if from >= max || log.is_empty() || queue.is_lite_from(log.end) {
             return Ok(from..from);
         }
-        let first_from = |mut low: i64, log_offset: i64| {
+        let first_from = |offsets: Range<i64>, log_offset: i64| {
+            let mut low = offsets.start;
+            let mut high = offsets.end;
             // Most often it is the first.
-            let (mut probe, mut high) = (low, max);
+            let mut probe = low;
             while low < high {
                 match self.local_entry(queue, probe, ReadMode::Disk)? {
                     Some(entry) if entry.log_offset >= log_offset => high = probe,
@@ -150,8 +154,30 @@ impl Store {
             }
             io::Result::Ok(low)
         };
-        let start = first_from(from, log.start)?;
-        Ok(start..first_from(start, log.end)?)
+
+        let entry_at = |offset: i64| self.local_entry(queue, offset, ReadMode::Disk);
+        let surely_first_from = |low: i64, log_offset: i64| {
+            let mut first = first_from(low..max, log_offset)?;
+            while let Some(doubtful) = doubtful_entry(low..first, log_offset, entry_at)? {
+                first = first_from(low..doubtful, log_offset)?;
+            }
+            io::Result::Ok(first)
+        };
+
+        let start = surely_first_from(from, log.start)?;
+        let mut end = surely_first_from(start, log.end)?;
+        while end < max && entry_at(end)?.is_some_and(|entry| !entry.is_written()) {
+            end += 1;
+        }
+        Ok(start..end)
+    }
+
+    /// Whether the queue's message before an offset is in the log. An entry at that offset which points before the log is
+    /// then damaged, and has not expired.
+    #[cold]
+    pub(crate) fn follows_message_in_log(&self, queue: &Queue, offset: i64, mode: ReadMode) -> io::Result<bool> {
+        let previous = self.local_entry(queue, offset - 1, mode)?;
+        Ok(previous.is_some_and(|previous| previous.log_offset >= self.log_min_offset()))
     }
 
     /// Whether the message at an offset is close enough to the end of the log to be assumed in memory.

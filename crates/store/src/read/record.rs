@@ -97,12 +97,18 @@ impl Store {
     /// Like [`Store::local_record`], for the entry at an offset of a queue. A record must begin there, so a damaged header
     /// fails like a damaged body.
     pub fn record_of_entry(&self, queue: &Queue, offset: i64, entry: &QueueEntry) -> Result<Bytes, ReadError> {
-        match self.local_record(entry.log_offset) {
-            Err(ReadError::Damaged { .. }) if !entry.is_blank() && !self.shared.is_entry_lost(queue, offset) => {
-                Err(self.shared.suspect_entry(queue, offset).into())
+        let read = self.local_record(entry.log_offset);
+        let is_damaged = match &read {
+            Err(ReadError::Damaged { .. }) => true,
+            Err(ReadError::NotThere(_)) if entry.log_offset < self.log_min_offset() => {
+                self.follows_message_in_log(queue, offset, ReadMode::Disk)?
             }
-            read => read,
+            _ => false,
+        };
+        if is_damaged && !entry.is_blank() && !self.shared.is_entry_lost(queue, offset) {
+            return Err(self.shared.suspect_entry(queue, offset).into());
         }
+        read
     }
 
     /// Rejects a record that is damaged or was voided.

@@ -329,10 +329,7 @@ impl<'a> Read<'a> {
             Ok(None) => {}
             Err(ReadError::NotThere(_)) if self.has_left_log(entry) => return false,
             Err(ReadError::NotThere(_)) if entry.log_offset < self.store.log_min_offset() => {
-                if self.result.count == 0 {
-                    self.result.status = GetStatus::MessageWasRemoving;
-                }
-                self.skip_log_until = self.store.shared.log.next_segment_start(entry.log_offset);
+                return self.passes_expired(entry, queue_offset);
             }
             Err(ReadError::Io(error)) => {
                 self.stop_at(&error);
@@ -358,6 +355,25 @@ impl<'a> Read<'a> {
     pub(super) fn set_window(&mut self, bytes: Bytes) {
         self.close_run();
         self.window.bytes = bytes;
+    }
+
+    /// Skips the deleted file of an entry, unless the entry points there only because it is damaged.
+    #[cold]
+    fn passes_expired(&mut self, entry: &QueueEntry, queue_offset: i64) -> bool {
+        match self.store.follows_message_in_log(self.queue, queue_offset, self.mode) {
+            Ok(false) => {}
+            Ok(true) => return self.passes_damage(queue_offset),
+            Err(error) => {
+                self.stop_at(&error);
+                return false;
+            }
+        }
+
+        if self.result.count == 0 {
+            self.result.status = GetStatus::MessageWasRemoving;
+        }
+        self.skip_log_until = self.store.shared.log.next_segment_start(entry.log_offset);
+        true
     }
 
     /// Ends the read before an entry that does not lead to its intact record, unless that is known to be lost.

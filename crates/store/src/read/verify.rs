@@ -34,7 +34,9 @@ impl Store {
             Err(ReadError::Io(error)) => return Err(error),
             Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => false,
         };
-        let is_gone = (0..self.log_min_offset()).contains(&entry.log_offset) || shared.is_entry_lost(queue, offset);
+        let has_expired = (0..self.log_min_offset()).contains(&entry.log_offset)
+            && !self.follows_message_in_log(queue, offset, ReadMode::Disk)?;
+        let is_gone = has_expired || shared.is_entry_lost(queue, offset);
         if is_readable || is_gone { Ok(()) } else { Err(shared.suspect_entry(queue, offset)) }
     }
 }

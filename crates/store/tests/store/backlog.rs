@@ -294,6 +294,31 @@ fn a_copy_waits_at_a_damaged_record_and_passes_a_void() {
     }
 }
 
+#[test]
+fn a_damaged_entry_does_not_pass_for_an_expired_one() {
+    const ENTRY_BYTES: usize = 20;
+    let stopped = Filled::new(QueueType::Simple);
+    stopped.step();
+    expire(&stopped, 1);
+    let disk = stopped.close();
+    let first = stopped.records_of_file(1).start;
+    let path = PathBuf::from("/store/consumequeue/T/0/00000000000000000000");
+
+    // The log offset, or the whole entry. Nothing shows that the offset of the queue's first message is wrong.
+    let cases = (first + 1..first + 8).map(|number| (number, 8)).chain((first..first + 8).map(|number| (number, 20)));
+    for (number, zeroed_bytes) in cases {
+        let filled = stopped.reopen(disk.after_kill());
+        filled.disk.damage(&path, |file| file[number * ENTRY_BYTES..][..zeroed_bytes].fill(0));
+        filled.step();
+
+        let case = format!("{zeroed_bytes} bytes of entry {number}");
+        let in_log = filled.store.offsets_in_log(&filled.queue(), 0, FILE_BYTES..i64::MAX).unwrap();
+        assert_eq!(in_log, first as i64..COUNT as i64, "{case}");
+        assert_eq!(filled.consume(first), numbers(first..COUNT), "{case}");
+        assert_eq!(filled.disk.files()[&path], disk.files()[&path], "{case}");
+    }
+}
+
 /// A store whose second segment, with the records 3 to 5, has a flipped bit this far from its end or in its index.
 fn with_damaged_segment(queue_type: QueueType, from_end: Option<usize>) -> Filled {
     let filled = with_backlog(queue_type, 0);
