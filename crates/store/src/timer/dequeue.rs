@@ -13,7 +13,7 @@ use super::carry::BegunSlot;
 use super::format::TimerEntry;
 use super::records::{Records, Timed};
 use super::{FIRST_OFFSET_PROPERTY, Timer};
-use crate::{NewMessage, PutError, PutStatus, Queue, Slot, Staging, Store};
+use crate::{NewMessage, PutError, PutStatus, Queue, Slot, Staging, Store, is_damage_error};
 
 /// Maximum messages and bytes appended in one step. Sends can use the log between steps.
 pub(super) const STEP_COUNT_MAX: usize = 128;
@@ -34,6 +34,12 @@ pub trait Destination {
     /// Whether this record of the timer topic must be dropped, for example because it was delivered before.
     fn is_repeat(&self, _record: &RecordView<'_>) -> io::Result<bool> {
         Ok(false)
+    }
+
+    /// Whether the store may have a replica. A slot then waits for the repair of a damaged record, because a replica would
+    /// take a message for delivered once its slot is passed. Otherwise only that record waits, in later slots.
+    fn may_have_replica(&self) -> bool {
+        true
     }
 
     /// Calls [`Store::append`], and wakes the consumers waiting for the messages.
@@ -214,18 +220,25 @@ impl<'a> Dequeue<'a> {
         self.staging.clear();
         let mut records = Records::new(self.store);
         let mut handled = Vec::with_capacity(STEP_COUNT_MAX);
+        let mut damaged = Vec::new();
         let (mut last, carried_to) = (due.last, self.timer.state.lock().carried_to);
         for at in (0..due.entries.len()).rev().take(STEP_COUNT_MAX) {
             let entry = due.entries[at];
             let ends = due.entries[..at].iter().rev().take(STEP_COUNT_MAX).map(TimerEntry::log_end);
-            let slot = match records.read(entry.log_offset, entry.size, ends)? {
+            let slot = match records.read(entry.log_offset, entry.size, ends) {
                 // Skip duplicates: after being killed, RocketMQ enqueues some records a second time.
                 _ if entry.log_offset == last || entry.log_offset < carried_to => Ok(None),
-                Some((view, _)) if to.is_repeat(&view)? => Ok(None),
-                Some((view, text)) => {
+                Ok(Some((view, _))) if to.is_repeat(&view)? => Ok(None),
+                Ok(Some((view, text))) => {
                     self.stage(due, to, &DueRecord { view, text: &text, enqueue_ms: entry.enqueue_ms }, now_ms)
                 }
-                None => Err("it is no longer in the commit log".to_owned()),
+                Ok(None) => Err("it is no longer in the commit log".to_owned()),
+                // Without a recall, its slot would deliver the recalled message.
+                Err(error) if is_damage_error(&error) && !entry.is_recall && !to.may_have_replica() => {
+                    damaged.push(entry);
+                    Ok(None)
+                }
+                Err(error) => return Err(error),
             };
             let lost = |reason: String| tracing::error!(entry.log_offset, reason, "cannot deliver a timer message");
             handled.push((entry, slot.map_err(lost).unwrap_or_default()));
@@ -240,6 +253,7 @@ impl<'a> Dequeue<'a> {
             false => to.append(&mut self.staging),
         }
         due.entries.truncate(due.entries.len() - handled.len());
+        self.timer.postpone_damaged(&damaged, due.slot_ms, now_ms);
         let mut rejection = None;
         let mut state = self.timer.state.lock();
         for (entry, slot) in handled.into_iter().rev() {
@@ -248,7 +262,7 @@ impl<'a> Dequeue<'a> {
                 None | Some(PutStatus::PutOk | PutStatus::QueueDeleted) => {
                     state.uncount(&[entry]);
                     state.dequeued_count += u64::from(slot.is_some());
-                    if slot.is_none() && entry.log_offset >= carried_to {
+                    if slot.is_none() && entry.log_offset >= carried_to && !damaged.contains(&entry) {
                         self.store.shared.clean.pending.note_dropped(entry.size.unsigned_abs().into());
                     }
                 }

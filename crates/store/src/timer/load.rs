@@ -11,9 +11,9 @@ use super::format::{self, BLANK_BYTES, CHECKPOINT_FILE, CheckpointFile, ENTRY_BY
 use super::log::damaged;
 use super::records::{Records, Timed};
 use super::{Progress, REFERENCE_GRACE_MS, State, TOPIC, Timer, TimerOptions, least};
-use crate::Store;
 use crate::base::layout::file_start;
 use crate::disk::Disk;
+use crate::{Store, is_damage_error};
 
 /// Bytes of the timer log that are read at once.
 const READ_BYTES: usize = 1024 * ENTRY_BYTES;
@@ -144,7 +144,12 @@ impl Timer {
             _ => return Err(damaged(position)),
         }
         let mut records = Records::new(store);
-        let record = if is_named { None } else { records.read(entry.log_offset, entry.size, None)? };
+        let read = if is_named { Ok(None) } else { records.read(entry.log_offset, entry.size, None) };
+        let record = match read {
+            // A later record names the topic, and the other messages must not wait for this one.
+            Err(error) if is_damage_error(&error) => None,
+            read => read?,
+        };
         let topic = record.as_ref().and_then(|(_, text)| Timed::read(text)).map_or(TOPIC, |timed| timed.topic);
         self.state.get_mut().link(position, entry, topic);
         Ok(())
@@ -155,9 +160,13 @@ impl Timer {
         let newest = self.state.lock().newest;
         let Some(entry) = newest.filter(|entry| entry.log_offset >= store.log_min_offset()) else { return Ok(0) };
         let is_of_entry = |timed: Timed<'_>| entry.is_roll || timed.out_ms == entry.slot_ms;
-        match Records::new(store).read(entry.log_offset, entry.size, None)? {
-            Some((view, text)) if Timed::read(&text).is_some_and(is_of_entry) => Ok(view.queue_offset + 1),
-            _ => Err(damaged(self.state.lock().log.written - ENTRY_BYTES as i64)),
+        match Records::new(store).read(entry.log_offset, entry.size, None) {
+            Ok(Some((view, text))) if Timed::read(&text).is_some_and(is_of_entry) => Ok(view.queue_offset + 1),
+            Err(error) if is_damage_error(&error) => {
+                Ok(store.offsets_in_log(&self.queue, 0, entry.log_offset..entry.log_end())?.end)
+            }
+            Err(error) => Err(error),
+            Ok(_) => Err(damaged(self.state.lock().log.written - ENTRY_BYTES as i64)),
         }
     }
 }

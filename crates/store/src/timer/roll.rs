@@ -22,6 +22,8 @@ use crate::Store;
 /// Maximum number of successors that are remembered, in about 40 bytes each. A message beyond that may be delivered
 /// twice.
 const SUCCESSORS_MAX: usize = 2 << 20;
+/// How long a damaged record waits before it is read again.
+const DAMAGED_PAUSE_MS: i64 = 10_000;
 
 /// The successors whose predecessors were not dropped yet. They are not persisted.
 #[derive(Default)]
@@ -93,6 +95,22 @@ impl Timer {
             postponed.iter().all(|entry| entry.slot_ms >= read_ms),
             "a pending entry must not precede the read time"
         );
+        self.postpone(&postponed, read_ms);
+        self.drop_entries(slot_ms, &entries);
+        Ok(())
+    }
+
+    /// Gives the damaged records of the slot that is being delivered entries in a later slot.
+    pub(super) fn postpone_damaged(&self, damaged: &[TimerEntry], due_slot_ms: i64, now_ms: i64) {
+        // The clock may have been set back.
+        let enqueue_ms = self.options.floor_ms(now_ms).max(due_slot_ms);
+        let slot_ms = enqueue_ms + DAMAGED_PAUSE_MS;
+        let postponed = Vec::from_iter(damaged.iter().map(|entry| TimerEntry { enqueue_ms, slot_ms, ..*entry }));
+        self.postpone(&postponed, due_slot_ms);
+    }
+
+    /// Appends the entries of records that leave an earlier slot. The slot before `read_ms` must be empty.
+    fn postpone(&self, postponed: &[TimerEntry], read_ms: i64) {
         for entries in postponed.chunks(CHUNK_COUNT) {
             let state = &mut *self.state.lock();
             state.postponements += 1;
@@ -105,8 +123,6 @@ impl Timer {
                 state.append_marker(&self.options, newest, read_ms);
             }
         }
-        self.drop_entries(slot_ms, &entries);
-        Ok(())
     }
 }
 

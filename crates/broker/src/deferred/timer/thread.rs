@@ -294,6 +294,13 @@ impl Destination for Shared<'_> {
         self.earlier.get_or_init(|| EarlierDeliveries::new(core)).contains(core, record, None)
     }
 
+    fn may_have_replica(&self) -> bool {
+        let core = &*self.deferred.core;
+        let record = core.lineage.snapshot(&core.store);
+        // A broker that no other broker can find has no history.
+        core.role.is_elected() || (record.slave_count > 0 && !record.history.terms.is_empty())
+    }
+
     fn append(&self, staging: &mut Staging) {
         redelivery::append(self.deferred, staging);
     }
