@@ -2,10 +2,11 @@
 //! Java: `client/rebalance/RebalanceLockManager.java`.
 //!
 //! With elections, the log records who holds a queue but not when the lock was renewed. A broker that reads the
-//! holders counts all locks as just renewed, and reads them once more when it becomes the master.
+//! holders counts all locks as just renewed, and reads them once more when it becomes the master. With configured
+//! roles, a [`FILE`] has the holders, so that a master honors after its restart what it has granted before.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use raptormq_protocol::body::MessageQueue;
@@ -13,6 +14,11 @@ use raptormq_protocol::collections::DynSort;
 use serde::{Deserialize, Serialize};
 
 use crate::base::budget::{Budget, Reservation};
+use crate::core::Core;
+use crate::metadata::persister::Table;
+
+/// The [`holders`](Locks::holders), as of the last request or copy that has changed them or has begun an interval.
+pub(crate) const FILE: Table = Table::Named("queueLocks.json");
 
 /// The memory overhead of a lock, excluding its names.
 const LOCK_BYTES: usize = 256;
@@ -51,12 +57,20 @@ pub(crate) struct Locks {
     table: Mutex<HashMap<Box<str>, HashMap<MessageQueue, Lock>>>,
     /// Counts the changes of holders. Incremented while `table` is locked.
     change_count: AtomicU32,
+    /// The version at the last [`Locks::save`].
+    saved_version: AtomicU64,
 }
 
 impl Locks {
     /// Creates an empty table that reserves its memory from `budget`.
     pub(crate) fn new(budget: Budget, live_ms: i64) -> Locks {
-        Locks { budget, live_ms, table: Mutex::default(), change_count: AtomicU32::new(0) }
+        Locks {
+            budget,
+            live_ms,
+            table: Mutex::default(),
+            change_count: AtomicU32::new(0),
+            saved_version: AtomicU64::new(0),
+        }
     }
 
     /// Acquires or renews the `wanted` queues that are available to the client, as far as the budget allows, and
@@ -119,6 +133,20 @@ impl Locks {
         (interval << u32::BITS) | u64::from(self.change_count.load(Ordering::Acquire))
     }
 
+    /// Has the [`FILE`] written if the [version](Locks::version) has changed. With elections, the log has the locks instead.
+    ///
+    /// No response waits for the file, because a consumer gives up after a second, and then leaves the queue alone for 20 s.
+    pub(crate) fn save(&self, core: &Core) {
+        if core.role.is_elected() {
+            return;
+        }
+
+        let version = self.version(core.now_ms());
+        if self.saved_version.swap(version, Ordering::AcqRel) != version {
+            core.persister.changed(FILE);
+        }
+    }
+
     /// The valid locks by group, sorted by queue, as they are written to the log.
     ///
     /// If there are any, an empty row is named after the current [interval](Locks::interval_ms). Renewals wait until a
@@ -176,6 +204,17 @@ impl Locks {
             }
             table.insert(group.as_str().into(), locks);
         }
+    }
+
+    /// Adopts the [`holders`](Locks::holders) that this broker has saved. Each lock counts as renewed at the end of the
+    /// interval in which they were saved, so that none outlasts a long downtime.
+    pub(crate) fn restore(&self, saved: BTreeMap<String, Vec<Holder>>, now_ms: i64) {
+        let mut empty_rows = saved.iter().filter(|(_, holders)| holders.is_empty());
+        let interval = empty_rows.find_map(|(name, _)| name.strip_prefix('@')?.parse::<i64>().ok());
+        let Some(interval) = interval else { return };
+
+        let saved_ms = interval.saturating_mul(self.interval_ms());
+        self.replace(saved, saved_ms.min(now_ms));
     }
 
     /// Releases those of `queues` that the client holds.

@@ -17,6 +17,7 @@ pub(crate) fn lock(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, Fa
 
     let locked = broker.consumers.locks.lock(&body.consumer_group, &body.client_id, body.mq_set, broker.core.now_ms());
     history::note_locks(&broker.pops, &body.consumer_group, &locked);
+    broker.consumers.locks.save(&broker.core);
 
     let response = LockBatchResponseBody { lock_ok_mq_set: locked };
     // Consumption must continue when all disks are full or too few replicas run, even though the locks cannot be
@@ -35,5 +36,6 @@ pub(crate) fn unlock(broker: &Broker, call: &mut Call<'_, '_>) -> Result<Reply, 
     }
 
     broker.consumers.locks.unlock(&body.consumer_group, &body.client_id, &body.mq_set);
+    broker.consumers.locks.save(&broker.core);
     Ok(if broker.core.slaves.is_below_minimum() { call.success() } else { call.success_when_replicated(&broker.core) })
 }

@@ -5,10 +5,11 @@ use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::json;
 use raptormq_remoting::Request;
 
-use super::CopyError;
 use super::declaration::{Bucket, CustomFile, Declaration, File, Journal, OnDeletion, Periodic, Polling};
 use super::peer::{Master, PeerError, TIMEOUT, body_of};
 use super::rows::{RowAccess, decode, encode};
+use super::{CopyError, State};
+use crate::consume::locks;
 use crate::core::Core;
 use crate::metadata::persister::Table;
 use crate::pop::order::OrderTable;
@@ -72,11 +73,17 @@ pub(super) const POP_ORDER: Declaration = Declaration {
 /// The queues that orderly pull consumers have locked.
 pub(super) const LOCKS: Declaration = Declaration {
     name: "locks",
-    file: File::No("holders renew them every 20 s"),
+    file: File::Custom(CustomFile {
+        id: locks::FILE,
+        write: |state| state.core.persister.replace(locks::FILE, &state.consumers.locks.holders(state.core.now_ms())),
+        periodic: None,
+        is_written_at_stop: false,
+    }),
     journal: Journal::Rows(RowAccess {
         read: |state| encode(state.consumers.locks.holders(state.core.now_ms())),
         apply: |state, rows| {
             state.consumers.locks.replace(decode(rows)?, state.core.now_ms());
+            state.consumers.locks.save(state.core);
             Ok(())
         },
         version: Some(|state| state.consumers.locks.version(state.core.now_ms())),
@@ -84,11 +91,19 @@ pub(super) const LOCKS: Declaration = Declaration {
         is_handed_over: true,
         is_perishable: true,
     }),
-    polling: Polling::No("a configured slave grants its own"),
+    polling: Polling::Rows,
     bucket: Bucket::No("they expire within a minute"),
     topic_deleted: OnDeletion::Keep("the holder may still be consuming"),
     group_deleted: OnDeletion::Keep("the holder may still be consuming"),
 };
+
+/// Loads the file of the [`LOCKS`]. They expire within a minute, so a damaged file does not stop the start.
+pub(super) fn load_locks(state: State<'_>) {
+    match state.core.persister.load(locks::FILE) {
+        Ok(saved) => state.consumers.locks.restore(saved, state.core.now_ms()),
+        Err(error) => tracing::warn!(%error, "starting without the queue locks of orderly consumers"),
+    }
+}
 
 const FROM_HEARTBEATS: &str = "each broker builds them from heartbeats";
 

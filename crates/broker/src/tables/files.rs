@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::declaration::{CustomFile, Declaration, File};
 use super::rows::{self, Rows};
-use super::{State, TABLES};
+use super::{State, TABLES, consumers};
 use crate::metadata::persister::{KeptError, Persister, Schedule, Table};
 use crate::metadata::row_table::RowFile;
 
@@ -24,6 +24,7 @@ pub(crate) fn load(state: State<'_>) -> Result<(), KeptError> {
         (table.rows().apply)(state, &rows).map_err(|error| persister.damaged(id, &error))?;
     }
 
+    consumers::load_locks(state);
     state.consumers.clients.await_recorded_members();
     Ok(())
 }

@@ -331,6 +331,39 @@ async fn a_queue_is_locked_by_one_client_at_a_time() {
 }
 
 #[tokio::test]
+async fn a_lock_outlasts_a_crash_of_its_broker_but_not_its_lifetime() {
+    async fn is_granted(rig: &Rig, client_id: &str) -> bool {
+        let body = LockBatchRequestBody {
+            client_id: client_id.into(),
+            consumer_group: "g".into(),
+            mq_set: [MessageQueue { topic: "T".into(), broker_name: "broker-a".into(), queue_id: 0 }].into(),
+            only_this_broker: false,
+        };
+        let request = Request::new(RequestCode::LOCK_BATCH_MQ).body(json::to_vec(&body).unwrap());
+        let response = rig.peer().ok(request).await;
+        !json::from_slice::<LockBatchResponseBody>(&response.body).unwrap().lock_ok_mq_set.is_empty()
+    }
+
+    let clock = still_clock();
+    let mut rig = Rig::with_clock(clock.clone(), |_| ());
+    // The renewals alone keep the lock beyond its first lifetime.
+    for _ in 0..5 {
+        clock.advance(20_000);
+        assert!(is_granted(&rig, "holder").await);
+    }
+    rig.kill();
+    clock.advance(30_000);
+    rig.start();
+    assert!(!is_granted(&rig, "other").await);
+    assert!(is_granted(&rig, "holder").await);
+
+    rig.kill();
+    clock.advance(80_000);
+    rig.start();
+    assert!(is_granted(&rig, "other").await);
+}
+
+#[tokio::test]
 async fn only_tag_filters_are_accepted() {
     let rig = Rig::new();
     let peer = rig.peer();

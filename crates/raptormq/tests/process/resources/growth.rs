@@ -150,6 +150,7 @@ async fn topics_that_depend_on_their_queues_stay_and_are_no_difference() {
     let queue = json!({ "topic": "Locked", "brokerName": "broker-a", "queueId": 0 });
     let lock = json!({ "consumerGroup": "steps", "clientId": "one", "mqSet": [queue] });
     peer.ok(Request::new(RequestCode::LOCK_BATCH_MQ).body(lock.to_string())).await;
+    peer.ok(Request::new(RequestCode::UNLOCK_BATCH_MQ).body(lock.to_string())).await;
     let consumer = json!({
         "groupName": "caches",
         "consumeType": "CONSUME_PASSIVELY",
@@ -162,7 +163,7 @@ async fn topics_that_depend_on_their_queues_stay_and_are_no_difference() {
     brokers.a.stop_broker().await;
     brokers.wait_for_brokers(1).await;
     brokers.ends("cluster add broker-b --yes", 1, "broker-a is down");
-    // Neither the lock nor the connection has survived.
+    // Neither the lock nor the connection exists any more.
     brokers.a.restart_broker().await.unwrap();
     brokers.wait_for_brokers(2).await;
 
