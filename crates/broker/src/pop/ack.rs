@@ -155,11 +155,6 @@ impl<'a> Acker<'a> {
             return self.change_in_order(&cursor, old, new, change);
         }
 
-        // A purged message is never delivered again, so its checkpoint would only count as lag.
-        if offset < self.queue.start_offset() {
-            return Ok(new);
-        }
-
         if old.pop_time_ms < pops.since_ms && self.is_stored_after(offset, old.pop_time_ms) {
             // The receipt is for a lost message. With its pop time kept, no later request touches this one either.
             let invisible_ms = new.due_ms().saturating_sub(old.pop_time_ms);

@@ -92,18 +92,3 @@ async fn a_message_that_fails_after_it_was_skipped_is_no_lag() {
     popper.change(&skipped, INVISIBLE_MS).await;
     assert_eq!(popper.in_flight_and_age().await, (0, 0));
 }
-
-#[tokio::test]
-async fn a_message_that_fails_after_its_purge_is_no_lag() {
-    let popper = Popper::new(1, |_| ()).await;
-    let purged = popper.pop(1).await.remove(0);
-    popper.call(RequestCode::PURGE_TOPIC, "topic=T purgeId=1 groupCount=1").await;
-    popper.peer.try_send("T", "later").await;
-    let later = popper.pop(1).await.remove(0);
-    popper.ack(&later).await;
-
-    popper.change(&purged, DAY_MS).await;
-    let stats = popper.call(RequestCode::GET_CONSUME_STATS, "consumerGroup=g topic=T countUnacked=true").await;
-    let stats: ConsumeStats = json::from_slice(&stats.body).unwrap();
-    assert!(stats.offset_table.values().all(|queue| queue.consumer_offset == queue.broker_offset), "{stats:?}");
-}
