@@ -28,7 +28,7 @@ fn metadata(state: State<'_>) -> Result<Metadata, Error> {
             Bucket::File(encode) => encode(state).map_err(|error| cannot_encode(table, &error))?,
             Bucket::With(_) | Bucket::No(_) => continue,
         };
-        metadata.files.insert(file_name(table).to_owned(), text.into());
+        metadata.files.insert(table.file_name().to_owned(), text.into());
     }
 
     // The cursors that hold back the offsets are dropped with their term.
@@ -40,10 +40,6 @@ fn metadata(state: State<'_>) -> Result<Metadata, Error> {
     Ok(metadata)
 }
 
-fn file_name(table: &Declaration) -> &'static str {
-    table.file_name().expect("a table in the bucket has a file")
-}
-
 fn cannot_encode(table: &Declaration, error: &dyn std::error::Error) -> Error {
-    Error::new(ErrorKind::Local, format!("cannot encode {}: {error}", file_name(table)))
+    Error::new(ErrorKind::Local, format!("cannot encode {}: {error}", table.file_name()))
 }

@@ -40,7 +40,6 @@ pub(crate) enum File {
     With(&'static str, &'static str),
     /// The table writes this file itself, on another thread than the persister's.
     Own(&'static str),
-    No(&'static str),
 }
 
 pub(crate) struct CustomFile {
@@ -119,11 +118,10 @@ impl Declaration {
         access
     }
 
-    pub(crate) fn file_name(&self) -> Option<&'static str> {
+    pub(crate) fn file_name(&self) -> &'static str {
         match self.file {
-            File::Rows(id) | File::LoggedRows(id, _) | File::Custom(CustomFile { id, .. }) => Some(id.file_name()),
-            File::With(name, _) | File::Own(name) => Some(name),
-            File::No(_) => None,
+            File::Rows(id) | File::LoggedRows(id, _) | File::Custom(CustomFile { id, .. }) => id.file_name(),
+            File::With(name, _) | File::Own(name) => name,
         }
     }
 }

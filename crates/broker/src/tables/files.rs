@@ -55,7 +55,7 @@ fn schedule(table: &Declaration) -> Option<Schedule> {
             interval: file.periodic.as_ref().map(|periodic| periodic.interval),
             is_written_at_stop: file.is_written_at_stop,
         }),
-        File::With(..) | File::Own(_) | File::No(_) => None,
+        File::With(..) | File::Own(_) => None,
     }
 }
 

@@ -6,10 +6,10 @@ use super::declaration::{Bucket, Declaration, File, Journal, OnDeletion, Polling
 const HEADER: &str = "| Table | File | Journal | Slave request | Bucket | Topic deleted | Group deleted |\n|---|---|---|---|---|---|---|\n";
 
 fn row(table: &Declaration) -> String {
-    let file = match (&table.file, table.file_name().unwrap_or_default()) {
-        (File::No(reason), _) => no(reason),
-        (File::With(_, other), name) => format!("`{name}`, {}", with(other)),
-        (_, name) => format!("`{name}`"),
+    let file_name = table.file_name();
+    let file = match table.file {
+        File::With(_, other) => format!("`{file_name}`, {}", with(other)),
+        _ => format!("`{file_name}`"),
     };
     let journal = match &table.journal {
         Journal::Rows(rows) if rows.is_handed_over => "yes, handed over".to_owned(),
@@ -60,14 +60,12 @@ fn the_manual_has_the_current_matrix() {
 
 #[test]
 fn each_declaration_has_what_its_mechanisms_need() {
-    for table @ Declaration { name, file, journal, polling, bucket, .. } in TABLES {
+    for Declaration { name, file, journal, polling, bucket, .. } in TABLES {
         assert_eq!(TABLES.iter().filter(|other| other.name == *name).count(), 1, "{name} is declared twice");
         let needs_rows = matches!(file, File::Rows(_)) || matches!(polling, Polling::Rows);
         assert!(!needs_rows || matches!(journal, Journal::Rows(_)), "{name} has no rows");
-        match bucket {
-            Bucket::Rows => assert!(matches!(file, File::Rows(_)), "{name} has no file of rows"),
-            Bucket::File(_) => assert!(table.file_name().is_some(), "{name} has no file"),
-            Bucket::With(_) | Bucket::No(_) => {}
+        if matches!(bucket, Bucket::Rows) {
+            assert!(matches!(file, File::Rows(_)), "{name} has no file of rows");
         }
     }
 }
