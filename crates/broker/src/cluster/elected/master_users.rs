@@ -15,7 +15,7 @@ use crate::tables::users;
 /// Keeps the master's users in force whenever the journal has not brought them yet.
 pub(super) async fn use_while_behind(context: &Context, client: &Client, master: &str) -> Infallible {
     if !context.cluster.core.access.is_on {
-        return std::future::pending().await;
+        std::future::pending::<()>().await;
     }
 
     loop {
