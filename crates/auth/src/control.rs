@@ -78,6 +78,14 @@ impl AccessControl {
         }
     }
 
+    /// The inner user with the password that its last rotation has replaced, even after its end. That is only for signing
+    /// a request to a server that has missed the rotation.
+    pub fn former_inner(&self) -> Option<Credentials> {
+        let name = self.inner.as_ref()?.access_key();
+        let rotation = self.users_in_force()?.rotation(name)?;
+        Some(Credentials::new(name, &rotation.old_password))
+    }
+
     /// How to send the response to a request that arrives at `receiver`. Users, policies and settings are sealed if the
     /// request has a bound signature that this broker can verify, even if it requires none.
     pub fn seal(&self, request: &Command<'_>, receiver: Receiver<'_>) -> Seal {

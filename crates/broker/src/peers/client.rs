@@ -35,6 +35,11 @@ pub(crate) fn with_inbound(settings: &BrokerSettings, inbound: Arc<dyn Inbound>)
     Ok(Client::new(options(settings, signer(settings)?)?, inbound))
 }
 
+/// A client like `client` that signs with other credentials.
+pub(crate) fn signing_with(client: &Client, credentials: Credentials, settings: &BrokerSettings) -> Client {
+    client.with_signer(Arc::new(Signing::new(credentials, settings)))
+}
+
 /// The options of all these clients.
 pub(super) fn options(settings: &BrokerSettings, signer: Option<Arc<dyn Signer>>) -> Result<ClientOptions, StartError> {
     let net = &settings.client;

@@ -8,6 +8,7 @@ use raptormq_protocol::route::MASTER_ID;
 use raptormq_protocol::standby::StandbyState;
 
 use super::error::PlanError;
+use crate::identity::{self, Kinship};
 use crate::sides::record::{Handover, Promotion};
 use crate::sides::report::Report;
 
@@ -170,6 +171,15 @@ impl Survey {
             return Some((master.address, master.report.promotion));
         }
         self.foreign_source().map(|master| (master.address.as_str(), Promotion::default()))
+    }
+
+    /// An active master of the same group, on either side, that was promoted later than the broker with this report.
+    pub fn successor_of(&self, report: &Report) -> Option<Reporter<'_>> {
+        let group_id = report.identity().binding_id();
+        self.this_side().chain(self.other_side()).find(|other| {
+            let kinship = identity::kinship(group_id, other.report.identity().binding_id(), false);
+            kinship != Kinship::Other && other.report.is_active_master() && other.report.promotion > report.promotion
+        })
     }
 
     /// This side's active brokers, unless the other side has a later promotion.

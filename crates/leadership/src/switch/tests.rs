@@ -202,3 +202,19 @@ fn a_side_is_not_detached_between_a_handover_and_its_promotion() {
     sides.take(&steps[..2]);
     assert!(matches!(sides.survey().check_no_handover(), Err(PlanError::UnfinishedSwitch(former)) if former == MASTER));
 }
+
+#[test]
+fn a_master_that_has_missed_a_failover_has_a_successor() {
+    let mut sides = Sides::new();
+    let successor_of = |sides: &Sides, address: &str| {
+        let survey = sides.survey();
+        survey.successor_of(survey.report_of(address).unwrap()).map(|successor| successor.address.to_owned())
+    };
+    assert_eq!(successor_of(&sides, MASTER), None);
+
+    let (record, facts) = sides.0.get_mut(TARGET).unwrap();
+    *record = Record { promotion: Promotion::default().next(1), ..Record::default() };
+    facts.is_leading = true;
+    assert_eq!(successor_of(&sides, MASTER).as_deref(), Some(TARGET));
+    assert_eq!(successor_of(&sides, TARGET), None);
+}

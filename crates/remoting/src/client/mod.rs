@@ -170,6 +170,12 @@ impl Client {
         Client { shared: Arc::new(Shared { pool: Arc::new(Pool::in_process(server, options, inbound)) }) }
     }
 
+    /// A client with the same options and another signer. It has its own connections, and handles no requests of servers.
+    #[must_use]
+    pub fn with_signer(&self, signer: Arc<dyn Signer>) -> Client {
+        Client::new(ClientOptions { signer: Some(signer), ..self.shared.pool.options.clone() }, Arc::new(()))
+    }
+
     /// Lets the other tasks that are ready run before a connection with several calls in flight writes, so that their
     /// requests share the write. For a client that many tasks of a multi-threaded runtime use.
     pub fn coalescing_writes(self) -> Client {

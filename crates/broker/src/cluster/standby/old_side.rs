@@ -1,7 +1,7 @@
 //! A promoted master tells the members of the side that it has replaced to step aside.
 //!
 //! They may not find this master themselves. Their `peerNamesrvAddr` may be wrong, or their master may have taken this
-//! one's place in the listings while this one was down.
+//! one's place in the listings while this one was down, or they may have missed a rotation of the servers' password.
 //!
 //! The [`rules`] choose whom it tells. It tells an unlisted source only while `peerNamesrvAddr` has one of that broker's name
 //! servers. Without that key, a restored copy of a standby could stop production.
@@ -11,19 +11,21 @@ use std::convert::Infallible;
 
 use futures_util::future::join_all;
 use raptormq_config::TERMINAL;
-use raptormq_leadership::sides::look::{Listed, Sides};
+use raptormq_leadership::sides::look::{Contact, Listed, Sides};
 use raptormq_leadership::sides::old_side as rules;
-use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::standby::StandbyState;
-use raptormq_remoting::Request;
+use raptormq_remoting::{Client, Request};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::{LOOK_INTERVAL, sides};
 use crate::cluster::replica::Replica;
 use crate::cluster::{Cluster, kinship, registration};
+use crate::peers::client::signing_with;
 use crate::peers::standby::command::Command;
 use crate::peers::standby::share_a_server;
+use crate::tables::peer::PeerError;
 
 /// Queries each former source until it has stepped aside. No name server may list it, because they list this master.
 ///
@@ -55,14 +57,14 @@ pub(super) fn has_sources_to_watch(cluster: &Cluster) -> bool {
 /// Tells the replaced brokers that name servers list.
 pub(super) async fn tell_listed(replica: &Replica, sides: &Sides) {
     for address in rules::to_tell(&sides::own(&replica.cluster), sides) {
-        tell(replica, address).await;
+        tell(replica, &replica.client, address).await;
     }
 }
 
 /// Whether a former source is known not to serve beside this master. One that does is told to step aside.
 async fn is_settled(replica: &Replica, address: &str) -> bool {
     let cluster = &*replica.cluster;
-    let Ok(contact) = kinship::query(cluster, &replica.client, address).await else { return false };
+    let Some((contact, client)) = query_source(replica, address).await else { return false };
     let source = Listed { address: address.to_owned(), contact: Some(Ok(contact)), ..Listed::default() };
     if !rules::is_replaced(&sides::own(cluster), &source) {
         return is_active_master(cluster);
@@ -71,9 +73,26 @@ async fn is_settled(replica: &Replica, address: &str) -> bool {
     if let Some(report) = source.report()
         && share_a_server(&report.name_servers, &cluster.peer_name_servers()).await
     {
-        tell(replica, address).await;
+        tell(replica, &client, address).await;
     }
     false
+}
+
+/// A former source's response, and the client whose signature it accepts.
+///
+/// A source that has missed a rotation knows only the old password. This broker signs with that, but never accepts it.
+async fn query_source(replica: &Replica, address: &str) -> Option<(Contact, Client)> {
+    let cluster = &*replica.cluster;
+    match kinship::query(cluster, &replica.client, address).await {
+        Ok(contact) => return Some((contact, replica.client.clone())),
+        Err(PeerError::Rejected { code: ResponseCode::NO_PERMISSION, .. }) => {}
+        Err(_) => return None,
+    }
+
+    let credentials = cluster.core.access.control.former_inner()?;
+    let client = signing_with(&replica.client, credentials, &cluster.core.settings());
+    let contact = kinship::query(cluster, &client, address).await.ok()?;
+    Some((contact, client))
 }
 
 fn is_active_master(cluster: &Cluster) -> bool {
@@ -81,8 +100,8 @@ fn is_active_master(cluster: &Cluster) -> bool {
 }
 
 /// After a failure, the caller's next round finds the broker again.
-async fn tell(replica: &Replica, address: &str) {
-    let Replica { cluster, client, .. } = replica;
+async fn tell(replica: &Replica, client: &Client, address: &str) {
+    let cluster = &*replica.cluster;
     let command = Command::StepAside { promotion: cluster.core.standby.record().promotion };
     let Ok(body) = serde_json::to_vec(&command) else { return };
 
@@ -94,6 +113,6 @@ async fn tell(replica: &Replica, address: &str) {
     tracing::warn!(target: TERMINAL, "the replaced broker at {address} has stepped aside");
 
     // Name servers that listed that broker as the master have rejected this one.
-    registration::evict(cluster, client, address).await;
+    registration::evict(cluster, &replica.client, address).await;
     cluster.registrar.topics_changed();
 }

@@ -1,10 +1,10 @@
 //! Rotations in a cluster that has a standby on another side.
 
-use raptormq_testkit::process::{self, Server};
+use raptormq_testkit::process::{self, Exit, Server};
 use raptormq_testkit::{Cluster, Controllers, free_broker_port, until};
 use tempfile::TempDir;
 
-use super::{ADMIN_PASSWORD, KEYS};
+use super::{ADMIN_PASSWORD, KEYS, SERVERS_PASSWORD};
 use crate::common::{raptormq, run, start_role};
 
 /// A name server in this process, and a broker process, which restarts itself when its state changes.
@@ -13,6 +13,8 @@ struct Side {
     port: u16,
     names: Cluster,
     controllers: Option<Controllers>,
+    /// The password in the broker's file.
+    servers_password: String,
     home: TempDir,
 }
 
@@ -21,7 +23,14 @@ impl Side {
         let mut names = Cluster::start().await.unwrap();
         names.stop_broker().await;
         let controllers = is_elected.then(|| Controllers::start(1).unwrap());
-        Side { broker: None, port: free_broker_port(), names, controllers, home: tempfile::tempdir().unwrap() }
+        Side {
+            broker: None,
+            port: free_broker_port(),
+            names,
+            controllers,
+            servers_password: SERVERS_PASSWORD.to_owned(),
+            home: tempfile::tempdir().unwrap(),
+        }
     }
 
     fn start(&mut self, more: &str) {
@@ -32,7 +41,7 @@ impl Side {
             self.names.namesrv_addr()
         );
         for (key, value) in KEYS {
-            text += &format!("{key}={value}\n");
+            text += &format!("{key}={}\n", value.replace(SERVERS_PASSWORD, &self.servers_password));
         }
         if let Some(controllers) = &self.controllers {
             text += &format!("enableControllerMode=true\ncontrollerAddr={}\n", controllers.addresses());
@@ -81,10 +90,14 @@ impl Sides {
         sides
     }
 
+    fn run(&self, line: &str) -> Exit {
+        run(self.home.path(), &Vec::from_iter(line.split(' ')))
+    }
+
     /// Repeats a command until it succeeds with this text on standard error.
     async fn until_ok(&self, line: &str, text: &str) {
         until(line, async || {
-            let exit = run(self.home.path(), &Vec::from_iter(line.split(' ')));
+            let exit = self.run(line);
             if exit.status == Some(0) && exit.stderr.contains(text) { Ok(()) } else { Err(format!("{exit:?}")) }
         })
         .await;
@@ -121,6 +134,34 @@ async fn a_lost_side_rejoins_after_a_rotation() {
         sides.east.start(&peer);
         sides.until_ok("user rotate admin --finish --yes --context west", "the context east now has").await;
         sides.until_ok("standby rejoin --context east", "").await;
+    }
+}
+
+/// Each master rejected the other's queries, so both accepted sends, and `status` found no problem.
+#[tokio::test]
+async fn a_lost_side_with_the_servers_old_password_steps_aside() {
+    for is_elected in [false, true] {
+        let mut sides = Sides::start(is_elected, "").await;
+        sides.until_ok("standby status --context west", "").await;
+        sides.east.broker.take().unwrap().stop("TERM");
+        sides.east.names.stop_name_server().await;
+        sides.until_ok("standby failover --allow-data-loss --context west", "").await;
+
+        let rotated = sides.run("user rotate servers --grace 0 --yes --context west");
+        assert_eq!(rotated.status, Some(0), "{rotated:?}");
+        sides.west.servers_password = rotated.stdout.trim().to_owned();
+        sides.west.broker.take().unwrap().stop("TERM");
+        let peer = sides.east.as_peer();
+        sides.west.start(&peer);
+
+        sides.east.names.start_name_server().await.unwrap();
+        let peer = sides.west.as_peer();
+        sides.east.start(&peer);
+        until("the lost side has stepped aside", async || {
+            let exit = sides.run("standby status --json --context west");
+            if exit.stdout.contains(r#""state":"replaced""#) { Ok(()) } else { Err(format!("{exit:?}")) }
+        })
+        .await;
     }
 }
 
