@@ -26,6 +26,9 @@ pub(super) async fn run(group: &Group<'_>) -> Result<(), Stopped> {
         return Err(Stopped(format!("{} has no peerNamesrvAddr, so it could not follow; {advice}", broker.address)));
     }
     let Some((source, promotion)) = survey.any_source() else {
+        if let Some(rejection) = survey.account_rejection() {
+            return Err(rejection.into());
+        }
         let advice = "start it, check peerNamesrvAddr, or use `raptormq standby failover` if that side is lost";
         return Err(Stopped(format!("the other side has no master to follow; {advice}")));
     };

@@ -28,6 +28,11 @@ pub enum PlanError {
     NoStandby,
     #[error("{failure}")]
     StandbySilent { failure: String },
+    #[error(
+        "{address} rejects this account: {failure}. Both sides must accept the same password; if you have rotated it on one \
+         side only, repeat that on the other with --password-stdin"
+    )]
+    AccountRejected { address: String, failure: String },
     #[error("{address} is {state}, and not a standby; `raptormq standby rejoin` makes it one")]
     NotAStandby { address: String, state: StandbyState },
     #[error("{address} cannot take over: {problem}")]

@@ -286,7 +286,23 @@ impl Survey {
         if let Some((_, failure)) = self.silent(true).next() {
             return PlanError::StandbySilent { failure: failure.to_string() };
         }
-        let Some(Reporter { address, report }) = self.this_side().next() else { return PlanError::NoStandby };
+        let Some(Reporter { address, report }) = self.this_side().next() else {
+            return self.account_rejection().unwrap_or(PlanError::NoStandby);
+        };
         PlanError::NotAStandby { address: address.to_owned(), state: report.state() }
+    }
+
+    /// The error for a broker that rejects the operator's account. It may be the one that a procedure misses, because the
+    /// side of a master shows only in its report.
+    pub fn account_rejection(&self) -> Option<PlanError> {
+        for broker in &self.brokers {
+            if let Some(failure) = broker.failure()
+                && failure.kind == FailureKind::Rejected(ResponseCode::NO_PERMISSION)
+            {
+                let address = broker.address.clone();
+                return Some(PlanError::AccountRejected { address, failure: failure.to_string() });
+            }
+        }
+        None
     }
 }

@@ -165,6 +165,22 @@ async fn a_lost_side_with_the_servers_old_password_steps_aside() {
     }
 }
 
+/// The errors blamed missing brokers, and one of them suggested a failover.
+#[tokio::test]
+async fn rejoin_names_the_side_that_rejects_the_password() {
+    let sides = Sides::start(false, "").await;
+    sides.until_ok("standby status --context west", "").await;
+    sides.until_ok("standby detach --context west", "").await;
+    let rotated = sides.run("user rotate admin --grace 0 --yes --context east");
+    assert_eq!(rotated.status, Some(0), "{rotated:?}");
+
+    let rejoin = ["standby", "rejoin", "-n", sides.west.names.namesrv_addr(), "--access-key", "admin"];
+    for (password, rejecting) in [(ADMIN_PASSWORD, &sides.east), (rotated.stdout.trim(), &sides.west)] {
+        let exit = process::run(raptormq(sides.home.path()).args(rejoin).env("RAPTORMQ_SECRET_KEY", password));
+        assert!(exit.stderr.contains(&format!("{} rejects this account", rejecting.address())), "{exit:?}");
+    }
+}
+
 #[tokio::test]
 async fn a_standby_that_is_behind_has_the_current_passwords() {
     let sides = Sides::start(true, "standbyBytesPerSecond=10").await;
