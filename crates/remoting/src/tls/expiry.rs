@@ -27,7 +27,14 @@ pub struct Expiries {
     keys: TlsConfig,
     /// The files of `tls.client.*` are read only at the start, so renewing them changes nothing here.
     of_client: Vec<Expiry>,
-    of_server: Mutex<Vec<Expiry>>,
+    of_server: Mutex<ServerFiles>,
+}
+
+/// What the files of `tls.server.*` have.
+#[derive(Default)]
+struct ServerFiles {
+    expiries: Vec<Expiry>,
+    chain: Vec<CertificateDer<'static>>,
 }
 
 impl Expiries {
@@ -52,10 +59,12 @@ impl Expiries {
     pub fn current(&self) -> Vec<Expiry> {
         let reloaded = of_server(&self.keys);
         let mut of_server = self.of_server.lock();
-        if let Some(reloaded) = reloaded {
+        if let Some(reloaded) = reloaded
+            && !certificate::is_of_other_host(&of_server.chain, &reloaded.chain)
+        {
             *of_server = reloaded;
         }
-        [of_server.as_slice(), &self.of_client].concat()
+        [of_server.expiries.as_slice(), &self.of_client].concat()
     }
 }
 
@@ -75,7 +84,8 @@ pub async fn presented_until(address: &str, keys: &TlsConfig) -> io::Result<Dura
 }
 
 fn of_client(keys: &TlsConfig) -> Vec<Expiry> {
-    let mut expiries = Vec::from_iter(of_chain("tls.client.certPath", &keys.client_cert_path));
+    let chain = read("tls.client.certPath", &keys.client_cert_path).unwrap_or_default();
+    let mut expiries = Vec::from_iter(of_chain("tls.client.certPath", &keys.client_cert_path, &chain));
     if keys.client_auth_server {
         expiries.extend(of_trust_file("tls.client.trustCertPath", &keys.client_trust_cert_path));
     }
@@ -83,27 +93,28 @@ fn of_client(keys: &TlsConfig) -> Vec<Expiry> {
 }
 
 /// `None` if the server could not load its files now.
-fn of_server(keys: &TlsConfig) -> Option<Vec<Expiry>> {
-    let mut expiries = Vec::new();
+fn of_server(keys: &TlsConfig) -> Option<ServerFiles> {
+    let mut files = ServerFiles::default();
     if keys.server_mode == TlsMode::Disabled {
-        return Some(expiries);
+        return Some(files);
     }
 
     if !keys.test_mode_enable {
-        expiries.push(of_chain("tls.server.certPath", &keys.server_cert_path)?);
+        files.chain = read("tls.server.certPath", &keys.server_cert_path)?;
+        files.expiries.push(of_chain("tls.server.certPath", &keys.server_cert_path, &files.chain)?);
         if is_regular_file(&keys.server_key_path) {
             material::server_identity(keys, &provider()).ok()?;
         }
     }
     if keys.server_auth_client {
-        expiries.extend(of_trust_file("tls.server.trustCertPath", &keys.server_trust_cert_path));
+        files.expiries.extend(of_trust_file("tls.server.trustCertPath", &keys.server_trust_cert_path));
     }
-    Some(expiries)
+    Some(files)
 }
 
 /// A chain is usable until its first certificate expires.
-fn of_chain(key: &'static str, path: &str) -> Option<Expiry> {
-    let not_after = ends(&read(key, path)?).min()?;
+fn of_chain(key: &'static str, path: &str, chain: &[CertificateDer<'_>]) -> Option<Expiry> {
+    let not_after = ends(chain).min()?;
     Some(Expiry { key, path: path.to_owned(), not_after })
 }
 

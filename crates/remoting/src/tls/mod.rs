@@ -26,7 +26,7 @@ use arc_swap::ArcSwap;
 use raptormq_config::host_port;
 use raptormq_config::{ClientNetConfig, TlsConfig, TlsMode};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use thiserror::Error;
@@ -97,6 +97,8 @@ struct ServerConfigs {
     regular: Arc<rustls::ServerConfig>,
     /// For clients with an invalid [`server_name`]. Only ports that offer a protocol have such clients.
     for_hidden_name: Option<Arc<rustls::ServerConfig>>,
+    /// The certificates that both present.
+    chain: Vec<CertificateDer<'static>>,
 }
 
 impl ServerTls {
@@ -122,13 +124,24 @@ impl ServerTls {
 
     /// Creates the session for a client that has started a handshake.
     pub(crate) fn session(&self) -> Result<Session, rustls::Error> {
-        let ServerConfigs { regular, for_hidden_name } = &**self.current.load();
+        let ServerConfigs { regular, for_hidden_name, .. } = &**self.current.load();
         Ok(Session::new(rustls::ServerConnection::new(regular.clone())?.into()).tolerating(for_hidden_name.clone()))
     }
 
     /// Reloads the files. New connections use the new certificates; open ones are not affected.
+    ///
+    /// Another host's certificate is rejected. It would lock out new clients, while the open connections between the
+    /// servers would keep this one from being replaced.
     pub(crate) fn reload(&self) -> Result<(), TlsError> {
-        self.current.store(Arc::new(server_config(&self.keys, self.protocols)?));
+        let reloaded = server_config(&self.keys, self.protocols)?;
+        if certificate::is_of_other_host(&self.current.load().chain, &reloaded.chain) {
+            let reason = "this certificate has none of the names of the one in use, and may be another host's; put this \
+                          host's there, or restart the server if its names have changed";
+            let path = PathBuf::from(&self.keys.server_cert_path);
+            return Err(TlsError::Content { key: "tls.server.certPath", path, reason: reason.to_owned() });
+        }
+
+        self.current.store(Arc::new(reloaded));
         Ok(())
     }
 
@@ -300,6 +313,7 @@ fn server_config(keys: &TlsConfig, protocols: &[&str]) -> Result<ServerConfigs, 
         tracing::warn!(target: raptormq_config::TERMINAL, "{problem}");
     }
     let verifier = trust::client_verifier(keys, &provider)?.unwrap_or_else(WebPkiClientVerifier::no_client_auth);
+    let chain = identity.cert.clone();
     let identity = Arc::new(SingleCertAndKey::from(identity));
     let build = |provider, versions: &[_]| -> Result<_, TlsError> {
         let builder = rustls::ServerConfig::builder_with_provider(provider).with_protocol_versions(versions)?;
@@ -316,5 +330,58 @@ fn server_config(keys: &TlsConfig, protocols: &[&str]) -> Result<ServerConfigs, 
         }
         None => None,
     };
-    Ok(ServerConfigs { regular: Arc::new(build(provider, &versions)?), for_hidden_name })
+    Ok(ServerConfigs { regular: Arc::new(build(provider, &versions)?), for_hidden_name, chain })
+}
+
+#[cfg(test)]
+mod tests {
+    use pem::Pem;
+    use rcgen::{CertificateParams, DnType, KeyPair};
+
+    use super::*;
+
+    /// Writes a self-signed certificate with its key.
+    fn issue(path: &Path, issuer: &str, names: &str, year: i32) {
+        let mut params = CertificateParams::new(Vec::from_iter(names.split_whitespace().map(str::to_owned))).unwrap();
+        params.distinguished_name.push(DnType::CommonName, issuer);
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+
+        let key = KeyPair::generate().unwrap();
+        let certificate = Pem::new("CERTIFICATE", params.self_signed(&key).unwrap().der().to_vec());
+        let key = Pem::new("PRIVATE KEY", key.serialize_der());
+        std::fs::write(path, format!("{certificate}{key}")).unwrap();
+    }
+
+    /// A master with another host's certificate served no new client, and no slave was elected.
+    #[test]
+    fn another_hosts_certificate_is_not_reloaded() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("server.pem");
+        let keys = TlsConfig {
+            test_mode_enable: false,
+            server_cert_path: path.display().to_string(),
+            server_key_path: path.display().to_string(),
+            ..TlsConfig::default()
+        };
+
+        for (loaded, issuer, new, is_accepted) in [
+            ("10.0.0.1", "ca", "10.0.0.2", false),
+            ("a.mq.example", "ca", "b.mq.example", false),
+            ("a.mq.example", "other ca", "b.mq.example", true),
+            ("10.0.0.1 a.mq.example", "ca", "A.mq.example b.mq.example", true),
+            ("a.mq.example", "ca", "*.mq.example", true),
+            ("*.mq.example", "ca", "a.mq.example", true),
+            ("", "ca", "a.mq.example", true),
+            ("a.mq.example", "ca", "", true),
+        ] {
+            issue(&path, "ca", loaded, 2040);
+            let server = ServerTls::new(&keys).unwrap().unwrap();
+            let expiries = Expiries::new(&ClientNetConfig::default(), &keys);
+            let before = expiries.current();
+
+            issue(&path, issuer, new, 2041);
+            assert_eq!(server.reload().is_ok(), is_accepted, "{loaded} to {new}");
+            assert_eq!(expiries.current() != before, is_accepted, "the expiry, {loaded} to {new}");
+        }
+    }
 }
