@@ -35,9 +35,9 @@ use crate::core::Core;
 use crate::core::quorum::{self, Scope};
 use crate::core::replicas::{self, SyncRule};
 use crate::deferred::redelivery;
-use crate::metadata::names;
 use crate::metadata::offsets::GroupQueue;
 use crate::metadata::topics::UNIT_SUB;
+use crate::metadata::{names, retry_topics};
 use crate::pop::Pops;
 use crate::pop::inspect::Popped;
 use crate::stats::Event;
@@ -308,7 +308,10 @@ impl SendBack {
         };
         let text = view.properties();
         let view_properties = Properties(&text);
-        let first_topic = view_properties.get(name::RETRY_TOPIC).unwrap_or(view.topic);
+        let mut first_topic = view_properties.get(name::RETRY_TOPIC).unwrap_or(view.topic);
+        if level.is_none() {
+            first_topic = retry_topics::dead_letter_origin(view.topic, first_topic, &self.group.group_name);
+        }
         let mut text = changed(&broker.core, &view, view_properties, level, first_topic);
         if delay.is_some() {
             // Those of earlier attempts would add up until the properties are too long.
@@ -355,6 +358,7 @@ pub(super) fn dead_letter(broker: &Broker, group: &str, record: &[u8]) -> Result
     let view = RecordView::parse(record).map_err(Failure::encoding)?;
     let text = view.properties();
     let first_topic = Properties(&text).get(name::RETRY_TOPIC).unwrap_or(view.topic);
+    let first_topic = retry_topics::dead_letter_origin(view.topic, first_topic, group);
     let changed = changed(core, &view, Properties(&text), None, first_topic);
     let (mut staging, pieces) = (core.store.staging().for_stored(), [changed.as_str()]);
     let put = staging.put(&dead_letters(core, group)?, &next_attempt(core, &view, &pieces));

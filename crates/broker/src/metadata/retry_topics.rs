@@ -1,5 +1,7 @@
 //! The names of pop retry topics. Each group has one for each topic that it pops. Java: `common/KeyBuilder.java`.
 
+use raptormq_protocol::names::DEAD_LETTER_PREFIX;
+
 use super::names::RETRY_PREFIX;
 
 /// The kinds of retry topics as receipt handles number them; 0 is the topic itself.
@@ -24,4 +26,15 @@ pub(crate) fn kind_of(topic: &str) -> u8 {
 pub(crate) fn origin<'a>(topic: &'a str, group: &str) -> &'a str {
     let rest = topic.strip_prefix(RETRY_PREFIX).and_then(|rest| rest.strip_prefix(group));
     rest.and_then(|rest| rest.strip_prefix(['_', '+'])).unwrap_or(topic)
+}
+
+/// The topic that the group's dead letter names, for a failed message that is stored in `failed_topic` and names `first_topic`.
+///
+/// A reader of another group's dead letters does not consume their first topic, so a resend for that would not reach it.
+pub(crate) fn dead_letter_origin<'a>(failed_topic: &'a str, first_topic: &'a str, group: &str) -> &'a str {
+    let consumed = origin(failed_topic, group);
+    match consumed.strip_prefix(DEAD_LETTER_PREFIX) {
+        Some(owner) if owner != group => consumed,
+        _ => first_topic,
+    }
 }

@@ -103,6 +103,7 @@ pub(super) fn stage_dead_letter(
     let own_id = core.message_id(failed.log_offset);
     let first_id = Properties(&text).get(name::ORIGIN_MESSAGE_ID).unwrap_or(&own_id);
     let first_topic = Properties(&text).get(name::RETRY_TOPIC).unwrap_or(retry_topics::origin(failed.topic, group));
+    let first_topic = retry_topics::dead_letter_origin(failed.topic, first_topic, group);
     let mut changes = Vec::from(retry::SPENT.map(|name| (name, None)));
     changes.extend([
         (name::RETRY_TOPIC, Some(first_topic)),

@@ -122,6 +122,31 @@ async fn a_dead_letter_stays_open_and_its_copy_is_no_retry() {
     assert_eq!(caller.get("deadletters?group=g").await["counts"]["open"], 1);
 }
 
+/// It named the first topic, which its group does not consume, and a copy for that topic counted as resent.
+#[tokio::test]
+async fn the_dead_letter_of_a_reader_of_dead_letters_is_resent_to_that_reader() {
+    let (cluster, _site, caller) = with_topic().await;
+    caller.done("message/send", json!({ "topic": "T", "body": "x" })).await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let mut consumers = Vec::new();
+    for (group, topic) in [("g", "T"), ("audit", "%DLQ%g")] {
+        let consumer = client.simple_consumer(group).from(ConsumeFrom::First).subscribe(topic, "*");
+        let consumer = consumer.start().await.unwrap();
+        let receive = async || consumer.receive(1, Duration::from_millis(200)).await.unwrap().pop();
+        until("the message", receive).await.dead_letter().await.unwrap();
+        caller.until("groups", |groups| row(groups, group)["deadLetters"] == 1).await;
+        consumers.push(consumer);
+    }
+    let dead = stored(&caller, "%25DLQ%25audit", 1).await;
+
+    let response = caller.post("message/resend", json!({ "messages": dead, "via": "topic" })).await;
+    assert_eq!(column(&response["results"], "ok"), [false], "{response}");
+
+    caller.done("message/resend", json!({ "messages": dead, "via": "retry", "group": "audit" })).await;
+    let receive = async || consumers[1].receive(1, Duration::from_millis(200)).await.unwrap().pop();
+    assert_eq!(until("the copy", receive).await.topic(), "%DLQ%g");
+}
+
 #[tokio::test]
 async fn a_bad_topic_rejects_the_call_and_a_missing_message_fails_alone() {
     let (_cluster, _site, caller) = with_topic().await;

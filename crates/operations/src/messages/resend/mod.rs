@@ -148,9 +148,9 @@ fn confirmed(receipt: &SendReceipt) -> Result<String, Rejection> {
 /// The routes on which a group can receive a stored message now. One stays listed if a broker cannot tell.
 pub async fn routes(context: &Context, group: &str, stored: &MessageExt) -> Vec<ResendRoute> {
     let (broker, topic) = (&stored.broker_name, super::view::original_topic(stored, Some(group)));
-    let (retry, misses_topic, has_listener) = tokio::join!(
+    let (retry, topic_rejection, has_listener) = tokio::join!(
         retry_route::find(context, group, broker, topic),
-        misses_topic(context, group, stored, topic),
+        topic_rejection(context, group, stored, topic),
         has_listener(context, group, stored)
     );
     let is_unread = matches!(
@@ -159,26 +159,45 @@ pub async fn routes(context: &Context, group: &str, stored: &MessageExt) -> Vec<
     );
     let routes = [
         (ResendRoute::Retry, !is_unread),
-        (ResendRoute::Topic, !misses_topic.unwrap_or(false)),
+        (ResendRoute::Topic, topic_rejection.is_none()),
         (ResendRoute::Direct, has_listener.unwrap_or(true)),
     ];
     routes.into_iter().filter_map(|(route, works)| works.then_some(route)).collect()
 }
 
-/// Whether the group would not get a copy that is sent to `topic`, because it had the message from an LMQ.
-async fn misses_topic(context: &Context, group: &str, stored: &MessageExt, topic: &str) -> Option<bool> {
+/// Why no copy for the group must be sent to `topic`, if a reason is known.
+async fn topic_rejection(context: &Context, group: &str, stored: &MessageExt, topic: &str) -> Option<Rejection> {
     if names::is_lmq(topic) {
-        return Some(true);
+        return Some(lmq_reader(group, topic));
     }
+    if let Some(owner) = topic.strip_prefix(names::DEAD_LETTER_PREFIX)
+        && owner != group
+    {
+        let problem = format!("a copy in {topic} would be a new dead letter of {owner}; resend it only to {group}");
+        return Some(Code::Invalid.because(problem).into());
+    }
+
     let state =
         context.cluster.fail_fast_admin().group_state(&address_of(context, stored).await?, group).await.ok()??;
-    Some(reads_lmqs_instead(&state, topic))
+    reader_of_other_source(&state, group, topic)
 }
 
-/// A copy keeps its lite topic, but not its LMQs.
-fn reads_lmqs_instead(state: &GroupState, topic: &str) -> bool {
+/// The rejection for a group that does not consume `topic`, and has had the message from an LMQ or as another group's dead letter.
+fn reader_of_other_source(state: &GroupState, group: &str, topic: &str) -> Option<Rejection> {
     let topics = || state.queues.iter().map(|queue| queue.topic.as_str());
-    topics().any(|own| names::is_lmq(own) && split_queue_name(own).is_none()) && !topics().any(|own| own == topic)
+    if topics().any(|own| own == topic) {
+        return None;
+    }
+
+    // A copy keeps its lite topic, but not its LMQs.
+    if topics().any(|own| names::is_lmq(own) && split_queue_name(own).is_none()) {
+        return Some(lmq_reader(group, topic));
+    }
+
+    let owner = topics().filter_map(|own| own.strip_prefix(names::DEAD_LETTER_PREFIX)).find(|owner| *owner != group)?;
+    Some(Reason::NotConsumed.with(Code::Unsupported.because(format!(
+        "{group} consumes the dead letters of {owner}, so it would not get a copy for {topic}; seek it back to that dead letter"
+    ))))
 }
 
 fn lmq_reader(group: &str, topic: &str) -> Rejection {
@@ -219,8 +238,8 @@ pub struct Resender<'c> {
     filters: Filters,
     /// The settings of the topics that copies were sent to.
     topics: BTreeMap<String, TopicKind>,
-    /// Whether a group would not get a copy, by the group, the broker of its dead letter and the original topic.
-    missed_topics: BTreeMap<[String; 3], bool>,
+    /// Why a group gets no copy through the original topic, by the group, the broker of its dead letter and that topic.
+    topic_rejections: BTreeMap<[String; 3], Option<Rejection>>,
     /// The brokers for one of whose messages there was no response, so that their other messages do not each wait.
     stalled: BTreeMap<String, Failure>,
 }
@@ -242,7 +261,7 @@ impl<'c> Resender<'c> {
             routes: RetryRoutes::default(),
             filters: Filters::default(),
             topics: BTreeMap::new(),
-            missed_topics: BTreeMap::new(),
+            topic_rejections: BTreeMap::new(),
             stalled: BTreeMap::new(),
         })
     }
@@ -420,12 +439,12 @@ impl<'c> Resender<'c> {
     async fn check_reaches_owner(&mut self, stored: &MessageExt, copy: &Message) -> Result<(), Rejection> {
         let Some(group) = stored.topic.strip_prefix(names::DEAD_LETTER_PREFIX) else { return Ok(()) };
         let topic = copy.topic();
-        let is_missed = match self.missed_topics.entry([group, &stored.broker_name, topic].map(str::to_owned)) {
-            Entry::Occupied(known) => *known.get(),
-            Entry::Vacant(new) => *new.insert(misses_topic(self.context, group, stored, topic).await.unwrap_or(false)),
+        let rejection = match self.topic_rejections.entry([group, &stored.broker_name, topic].map(str::to_owned)) {
+            Entry::Occupied(known) => known.get().clone(),
+            Entry::Vacant(new) => new.insert(topic_rejection(self.context, group, stored, topic).await).clone(),
         };
-        if is_missed {
-            return Err(lmq_reader(group, topic));
+        if let Some(rejection) = rejection {
+            return Err(rejection);
         }
         self.filters.check(self.context, group, stored, copy).await
     }

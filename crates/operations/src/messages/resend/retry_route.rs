@@ -157,8 +157,8 @@ fn check_current(
             "the consumers of {group} read no retry topic (broadcasting and pull consumers do not); resend to the \
              original topic"
         ))))
-    } else if super::reads_lmqs_instead(state, topic) {
-        Err(super::lmq_reader(group, topic))
+    } else if let Some(rejection) = super::reader_of_other_source(state, group, topic) {
+        Err(rejection)
     } else if of_topic().next().is_none() {
         let problem = format!("{group} does not consume {topic} on {}; resend to the original topic", server.name);
         Err(Reason::NotConsumed.with(Code::Invalid.because(problem)))
