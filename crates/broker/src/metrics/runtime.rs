@@ -10,6 +10,7 @@ use raptormq_protocol::release;
 
 use crate::base::readable_bytes;
 use crate::broker::Broker;
+use crate::core::role::Admission;
 use crate::stats::Totals;
 
 /// The lines of `mqadmin brokerStatus`.
@@ -87,6 +88,11 @@ pub(crate) fn runtime_table(broker: &Broker) -> BTreeMap<String, String> {
     put("remainHowManyDataToFlush", readable_bytes(statistics.log_max_offset - statistics.flushed_offset));
     if let Some(failure) = core.store.failure() {
         put("storeFailure", format!("{failure}; writes are rejected until the broker is restarted"));
+    }
+    if let Admission::Closed(obstacle) = core.role.admission()
+        && !core.is_slave()
+    {
+        put("masterObstacle", obstacle.rejection());
     }
     if let Some((path, took)) = core.store.long_sync() {
         put("storeSyncing", format!("{} for {} ms", path.display(), took.as_millis()));

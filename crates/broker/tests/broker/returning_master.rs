@@ -266,6 +266,8 @@ async fn it_takes_the_role_back_when_its_successor_restarts_as_a_slave() {
 async fn it_advises_a_promotion_if_it_cannot_continue_the_log_of_its_demoted_successor() {
     let (_names, former, successor) = after_the_successor_became_a_slave(&["never copied"]).await;
     metrics::probe(&former, "/readyz", 503, "is now a slave; promote that slave").await;
+    assert!(former.peer().runtime().await["masterObstacle"].contains("promote that slave"));
+    assert!(!successor.peer().runtime().await.contains_key("masterObstacle"));
 
     assert_eq!(promote(&successor).await.send("T", 0, "third").await, 2);
     metrics::probe(&former, "/readyz", 503, "has the same brokerName").await;

@@ -249,6 +249,7 @@ fn of_broker(members: &[Node], all: &mut Vec<Finding>) {
     if first.is_some_and(|node| node.server.id != 0 && !node.is_standby()) {
         all.push(Level::Critical.with_detail(Kind::NoMaster, name, ""));
     }
+    all.extend(of_waiting_master(members));
     for node in members {
         let mut add = |finding: Finding| all.push(Finding { detail: node.server.address.clone(), ..finding });
         if let Some(ratio) = node.disk_ratio().filter(|ratio| *ratio > DISK_WARNING) {
@@ -267,6 +268,24 @@ fn of_broker(members: &[Node], all: &mut Vec<Finding>) {
         all.extend([of_tier(node), of_compaction(node), of_dedup(node), of_transactions(node)].into_iter().flatten());
         all.extend(of_standby(node));
     }
+}
+
+/// A master that rejects all sends leaves its group without one, unless another has taken its place.
+fn of_waiting_master(members: &[Node]) -> Option<Finding> {
+    let masters = || members.iter().filter(|node| node.server.id == 0 && node.is_running());
+    if masters().any(|master| master.text("masterObstacle").is_none()) {
+        return None;
+    }
+
+    let master = masters().next()?;
+    // That is a critical finding of its own.
+    if master.text("tieredStoreFailure").is_some() {
+        return None;
+    }
+
+    let Server { name, address, .. } = &master.server;
+    let detail = format!("{address} rejects sends, because {}", master.text("masterObstacle")?);
+    Some(Level::Critical.with_detail(Kind::NoMaster, name, &detail))
 }
 
 /// A problem explains a lag, and a lag explains old offsets, so only the first of those is reported.
@@ -621,6 +640,17 @@ mod tests {
         assert_eq!(kinds(r#""lagMs":900,"offsetsAgeMs":90000"#), ["standbyOffsetsOld"]);
         assert_eq!(kinds(r#""lagMs":1900000,"offsetsAgeMs":1900000"#), ["standbyLag"]);
         assert_eq!(kinds(r#""lagMs":1900000,"problem":"no source""#), ["standbyNotFollowing"]);
+    }
+
+    /// An empty master rejected all sends, and there was no critical finding.
+    #[test]
+    fn a_master_that_rejects_sends_is_no_master() {
+        let waiting = || node("a", 0, &[("masterObstacle", "its store is empty")]);
+        let finding = of_waiting_master(&[waiting(), node("a", 1, &[])]).unwrap();
+        assert!(finding.level == Level::Critical && finding.detail.ends_with("because its store is empty"));
+
+        assert!(of_waiting_master(&[node("a", 0, &[])]).is_none());
+        assert!(of_waiting_master(&[waiting(), node("a", 0, &[])]).is_none(), "its successor serves");
     }
 
     #[test]

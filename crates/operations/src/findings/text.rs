@@ -89,7 +89,8 @@ pub(super) fn describe(Finding { kind, subject, value, detail, cause, .. }: &Fin
         Kind::PermissionsNotEnforced => broker(format!(
             "enforces no permissions at {detail}, although other brokers do; set authenticationEnabled=true and authorizationEnabled=true"
         )),
-        Kind::NoMaster => broker("has no master".into()),
+        Kind::NoMaster if detail.is_empty() => broker("has no master".into()),
+        Kind::NoMaster => broker(format!("has no master that serves: {detail}")),
         Kind::Disk => broker(format!("has used {:.0} % of its disk at {detail}", value.as_f64()? * 100.0)),
         Kind::FlushLag => broker(format!("has {value} bytes of unflushed data at {detail}")),
         Kind::SlaveLag => broker(format!("has a slave that is {value} bytes behind: {detail}")),
