@@ -165,7 +165,10 @@ async fn problem_of_master(group: &Group<'_>, survey: &Survey, master: &Broker, 
         && let Some(successor) = survey.successor_of(report)
     {
         let advice = "stop it if it does not step aside, and give it the current files and peerNamesrvAddr";
-        return Some(format!("this master accepts sends beside {}, which was promoted later; {advice}", successor.address));
+        return Some(format!(
+            "this master accepts sends beside {}, which was promoted later; {advice}",
+            successor.address
+        ));
     }
     if let Some(rival) = survey.foreign_source()
         && master.is_on_this_side
