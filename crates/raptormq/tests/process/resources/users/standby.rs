@@ -1,17 +1,18 @@
 //! Rotations in a cluster that has a standby on another side.
 
 use raptormq_testkit::process::{self, Exit, Server};
-use raptormq_testkit::{Cluster, Controllers, free_broker_port, until};
+use raptormq_testkit::{Controllers, free_broker_port, until};
 use tempfile::TempDir;
 
 use super::{ADMIN_PASSWORD, KEYS, SERVERS_PASSWORD};
 use crate::common::{raptormq, run, start_role};
 
-/// A name server in this process, and a broker process, which restarts itself when its state changes.
+/// A name server and a broker. They are processes, because a broker restarts itself when its state changes.
 struct Side {
     broker: Option<Server>,
     port: u16,
-    names: Cluster,
+    name_server: Option<Server>,
+    name_server_port: u16,
     controllers: Option<Controllers>,
     /// The password in the broker's file.
     servers_password: String,
@@ -19,18 +20,33 @@ struct Side {
 }
 
 impl Side {
-    async fn new(is_elected: bool) -> Side {
-        let mut names = Cluster::start().await.unwrap();
-        names.stop_broker().await;
+    fn new(is_elected: bool) -> Side {
         let controllers = is_elected.then(|| Controllers::start(1).unwrap());
-        Side {
+        let mut side = Side {
             broker: None,
             port: free_broker_port(),
-            names,
+            name_server: None,
+            name_server_port: free_broker_port(),
             controllers,
             servers_password: SERVERS_PASSWORD.to_owned(),
             home: tempfile::tempdir().unwrap(),
-        }
+        };
+        side.start_name_server();
+        side
+    }
+
+    fn start_name_server(&mut self) {
+        let text = format!("listenPort={}", self.name_server_port);
+        self.name_server = Some(start_role(self.home.path(), "namesrv", &text));
+    }
+
+    fn stop(&mut self) {
+        self.broker.take().unwrap().stop("TERM");
+        self.name_server.take().unwrap().stop("TERM");
+    }
+
+    fn namesrv_addr(&self) -> String {
+        format!("127.0.0.1:{}", self.name_server_port)
     }
 
     fn start(&mut self, more: &str) {
@@ -38,7 +54,7 @@ impl Side {
             "listenPort={}\nbrokerName=a\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nnamesrvAddr={}\n\
              mappedFileSizeCommitLog=8388608\nmaxHashSlotNum=10000\nmaxIndexNum=40000\nforwardSendsOnStopMillis=0\n{more}\n",
             self.port,
-            self.names.namesrv_addr()
+            self.namesrv_addr()
         );
         for (key, value) in KEYS {
             text += &format!("{key}={}\n", value.replace(SERVERS_PASSWORD, &self.servers_password));
@@ -55,7 +71,7 @@ impl Side {
 
     /// The other side's line for this one.
     fn as_peer(&self) -> String {
-        format!("peerNamesrvAddr={}", self.names.namesrv_addr())
+        format!("peerNamesrvAddr={}", self.namesrv_addr())
     }
 }
 
@@ -68,11 +84,11 @@ struct Sides {
 
 impl Sides {
     async fn start(is_elected: bool, of_standby: &str) -> Sides {
-        let east = Side::new(is_elected).await;
-        let west = Side::new(is_elected).await;
+        let east = Side::new(is_elected);
+        let west = Side::new(is_elected);
         let mut sides = Sides { east, west, home: tempfile::tempdir().unwrap() };
         for (name, side) in [("east", &sides.east), ("west", &sides.west)] {
-            let add = ["context", "add", name, "-n", side.names.namesrv_addr(), "--access-key", "admin"];
+            let add = ["context", "add", name, "-n", &side.namesrv_addr(), "--access-key", "admin"];
             let added = process::run(raptormq(sides.home.path()).args(add).env("RAPTORMQ_SECRET_KEY", ADMIN_PASSWORD));
             assert_eq!(added.status, Some(0), "{added:?}");
         }
@@ -80,7 +96,7 @@ impl Sides {
         sides.east.start("");
         sides.until_ok("topic create Orders --context east", "").await;
         sides.until_ok("send Orders first --context east", "").await;
-        let peer = format!("-k peerNamesrvAddr -v {}", sides.west.names.namesrv_addr());
+        let peer = format!("-k peerNamesrvAddr -v {}", sides.west.namesrv_addr());
         sides
             .until_ok(&format!("admin updateBrokerConfig -b {} {peer} --context east", sides.east.address()), "")
             .await;
@@ -124,12 +140,11 @@ async fn a_lost_side_rejoins_after_a_rotation() {
     for is_elected in [false, true] {
         let mut sides = Sides::start(is_elected, "").await;
         sides.until_ok("standby status --context west", "").await;
-        sides.east.broker.take().unwrap().stop("TERM");
-        sides.east.names.stop_name_server().await;
+        sides.east.stop();
         sides.until_ok("standby failover --allow-data-loss --context west", "").await;
         sides.until_ok("user rotate admin --grace 0 --yes --context west", "keeps its password").await;
 
-        sides.east.names.start_name_server().await.unwrap();
+        sides.east.start_name_server();
         let peer = sides.west.as_peer();
         sides.east.start(&peer);
         sides.until_ok("user rotate admin --finish --yes --context west", "the context east now has").await;
@@ -143,8 +158,7 @@ async fn a_lost_side_with_the_servers_old_password_steps_aside() {
     for is_elected in [false, true] {
         let mut sides = Sides::start(is_elected, "").await;
         sides.until_ok("standby status --context west", "").await;
-        sides.east.broker.take().unwrap().stop("TERM");
-        sides.east.names.stop_name_server().await;
+        sides.east.stop();
         sides.until_ok("standby failover --allow-data-loss --context west", "").await;
 
         let rotated = sides.run("user rotate servers --grace 0 --yes --context west");
@@ -154,7 +168,7 @@ async fn a_lost_side_with_the_servers_old_password_steps_aside() {
         let peer = sides.east.as_peer();
         sides.west.start(&peer);
 
-        sides.east.names.start_name_server().await.unwrap();
+        sides.east.start_name_server();
         let peer = sides.west.as_peer();
         sides.east.start(&peer);
         until("the lost side has stepped aside", async || {
@@ -174,7 +188,7 @@ async fn rejoin_names_the_side_that_rejects_the_password() {
     let rotated = sides.run("user rotate admin --grace 0 --yes --context east");
     assert_eq!(rotated.status, Some(0), "{rotated:?}");
 
-    let rejoin = ["standby", "rejoin", "-n", sides.west.names.namesrv_addr(), "--access-key", "admin"];
+    let rejoin = ["standby", "rejoin", "-n", &sides.west.namesrv_addr(), "--access-key", "admin"];
     for (password, rejecting) in [(ADMIN_PASSWORD, &sides.east), (rotated.stdout.trim(), &sides.west)] {
         let exit = process::run(raptormq(sides.home.path()).args(rejoin).env("RAPTORMQ_SECRET_KEY", password));
         assert!(exit.stderr.contains(&format!("{} rejects this account", rejecting.address())), "{exit:?}");
