@@ -178,6 +178,16 @@ impl Locks {
         all
     }
 
+    /// The [`holders`](Locks::holders) for the [`FILE`]. Any name can be locked, but an invalid one is never stored.
+    pub(crate) fn saved_holders(&self, core: &Core) -> BTreeMap<String, Vec<Holder>> {
+        let mut all = self.holders(core.now_ms());
+        all.retain(|group, holders| holders.is_empty() || core.groups.check_name(group).is_ok());
+        for holders in all.values_mut() {
+            holders.retain(|holder| core.groups.check_topic_name(&holder.queue.topic).is_ok());
+        }
+        all
+    }
+
     /// Replaces the locks with another broker's [`holders`](Locks::holders). Clocks differ, so each lock's lifetime
     /// starts now, plus the interval in which that broker may still renew it.
     pub(crate) fn replace(&self, all: BTreeMap<String, Vec<Holder>>, now_ms: i64) {

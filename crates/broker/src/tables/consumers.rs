@@ -75,7 +75,7 @@ pub(super) const LOCKS: Declaration = Declaration {
     name: "locks",
     file: File::Custom(CustomFile {
         id: locks::FILE,
-        write: |state| state.core.persister.replace(locks::FILE, &state.consumers.locks.holders(state.core.now_ms())),
+        write: |state| state.core.persister.replace(locks::FILE, &state.consumers.locks.saved_holders(state.core)),
         periodic: None,
         is_written_at_stop: false,
     }),
