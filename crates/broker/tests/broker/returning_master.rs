@@ -220,17 +220,22 @@ async fn only_a_member_of_the_group_reads_a_replica_and_never_its_users() {
 
 #[tokio::test]
 async fn while_it_stays_aside_it_accepts_no_password_that_its_successor_has_revoked() {
+    let with_passwords = |rig: &mut Rig| {
+        rig.settings.auth.authentication_metadata_provider.clear();
+        checking(&mut rig.settings);
+    };
+
     let (_names, mut former, mut successor) = pair().await;
     former.stop().await;
     lead(&mut successor, &[]).await;
-    checking(&mut successor.settings);
+    with_passwords(&mut successor);
     successor.settings.broker.broker_id = 0;
     successor.settings.store.broker_role = BrokerRole::AsyncMaster;
     successor.restart().await;
     metrics::probe(&successor, "/readyz", 200, "").await;
     ok(&successor.peer(), ROOT, r#"3002 username=a body={"password":"later"}"#).await;
 
-    checking(&mut former.settings);
+    with_passwords(&mut former);
     former.start();
     metrics::probe(&former, "/readyz", 503, "has the same brokerName").await;
     let rejects =

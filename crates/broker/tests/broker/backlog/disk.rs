@@ -140,4 +140,8 @@ impl Disk for SizedDisk {
     fn modified_ms(&self, path: &Path) -> io::Result<i64> {
         RealDisk.modified_ms(path)
     }
+
+    fn changed_at(&self, path: &Path) -> io::Result<Option<u64>> {
+        RealDisk.changed_at(path)
+    }
 }
