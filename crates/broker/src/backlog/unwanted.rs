@@ -17,6 +17,7 @@ use super::claims::{Claim, Claims};
 use crate::consume::filter::selector::Selector;
 use crate::consume::reader::{self, ReadMode};
 use crate::core::Core;
+use crate::metadata::offsets::GroupQueue;
 
 /// How long one survey reads. The next one continues where it has ended.
 const SCAN_TIME_MAX: Duration = Duration::from_millis(250);
@@ -55,7 +56,8 @@ fn unwanted_end(core: &Core, claim: &Claim, deadline: Instant) -> io::Result<i64
         return Ok(*offset);
     }
 
-    let filter = core.offsets.histories.pull_filter(group, &queue.topic);
+    let position = GroupQueue { group, topic: &queue.topic, queue_id: queue.queue_id };
+    let filter = core.offsets.histories.pull_filter(position);
     let selector = filter.and_then(|filter| Selector::parse(&filter.kind, &filter.expression));
     let Some(selector) = selector.filter(|selector| !selector.selects_all()) else { return Ok(*offset) };
 

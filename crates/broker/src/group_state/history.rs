@@ -100,10 +100,10 @@ pub(crate) fn note_pull(pops: &Pops, header: &PullMessageRequestHeader<'_>, prog
     if members.is_some_and(|members| members.mode().message_model == MessageModel::Broadcasting) {
         return;
     }
-    if header.sys_flag & pull_flag::SUBSCRIPTION != 0 && !progress.is_current() {
-        let (kind, expression) = (header.expression_type.unwrap_or_default(), header.subscription.unwrap_or_default());
-        note_request_filter(pops, group, topic, kind, expression);
+    if !progress.is_current() {
+        note_pull_filter(pops, header);
     }
+
     let queue_end = pops.core.store.queue(topic, queue_id).map_or(0, |queue| queue.max_offset());
     // After a reset the client is redirected, wherever it pulls.
     let offset = progress.consumed().filter(|_| progress.is_reset()).unwrap_or(header.queue_offset).min(queue_end);
@@ -119,6 +119,20 @@ pub(crate) fn note_pull(pops: &Pops, header: &PullMessageRequestHeader<'_>, prog
             history.add(MoveKind::Jump, queue_id, delivered.max(history.moved_to(queue_id))..offset, now_ms);
         }
     });
+}
+
+/// Records the filter that a client's first pull from a queue carries, or that it carries none.
+fn note_pull_filter(pops: &Pops, header: &PullMessageRequestHeader<'_>) {
+    let PullMessageRequestHeader { consumer_group: group, topic, queue_id, .. } = *header;
+    let mut filter = None;
+    if header.sys_flag & pull_flag::SUBSCRIPTION != 0 {
+        let kind = header.expression_type.unwrap_or_default();
+        let expression = header.subscription.unwrap_or_default();
+        note_request_filter(pops, group, topic, kind, expression);
+        filter = Some(Filter::new(kind, expression));
+    }
+
+    change(pops, group, topic, |history, _| history.note_queue_filter(queue_id, filter));
 }
 
 /// Records the subscriptions of a heartbeat that is about to be registered.

@@ -68,6 +68,9 @@ pub(crate) struct History {
     /// The filter of each member, by a hash of its client id.
     #[serde(skip)]
     pub(crate) subscribers: BTreeMap<u64, Arc<Filter>>,
+    /// By queue id: the filter that the pulls of its present consumer carry, if any.
+    #[serde(skip)]
+    queue_filters: QueueMap<Option<Filter>>,
     /// The queues in which a client was told that the group has no offset, so that its next pull shows where it starts.
     #[serde(skip)]
     pub(crate) unstarted: Vec<i32>,
@@ -157,6 +160,7 @@ impl History {
             periods: self.periods.clone(),
             unwanted: self.unwanted.clone(),
             subscribers: BTreeMap::new(),
+            queue_filters: QueueMap::default(),
             unstarted: Vec::new(),
             ..*self
         }
@@ -210,6 +214,13 @@ impl History {
     pub(crate) fn note_read_from(&mut self, queue_id: i32, offset: i64, now_ms: i64) {
         if let Some((MoveKind::Start | MoveKind::Reset | MoveKind::Skip, passed)) = self.last_move(queue_id) {
             self.add(MoveKind::Jump, queue_id, offset.max(passed.start)..passed.end, now_ms);
+        }
+    }
+
+    /// Records the filter in the first pull of a queue's consumer.
+    pub(crate) fn note_queue_filter(&mut self, queue_id: i32, filter: Option<Filter>) {
+        if filter.is_some() || self.queue_filters.get(queue_id).is_some() {
+            self.queue_filters.insert(queue_id, filter);
         }
     }
 

@@ -92,14 +92,18 @@ impl Histories {
         history.mode == Some(ConsumeMode::PopOrderly) && history.is_skipped(queue.queue_id, offset)
     }
 
-    /// The filter of a group of pull consumers, if all its members have the same.
-    pub(crate) fn pull_filter(&self, group: &str, topic: &str) -> Option<Filter> {
+    /// The filter with which a group of pull consumers reads a queue, unless its members have reported different ones.
+    pub(crate) fn pull_filter(&self, queue: GroupQueue<'_>) -> Option<Filter> {
         let table = self.table.lock();
-        let history = table.rows.get(&key(group, topic))?;
-        match history.filters() {
-            [filter] if !history.is_push && history.mode == Some(ConsumeMode::Pull) => Some(filter.clone()),
-            _ => None,
+        let history = table.rows.get(&key(queue.group, queue.topic))?;
+        let [of_group] = history.filters() else { return None };
+        if history.is_push || history.mode != Some(ConsumeMode::Pull) {
+            return None;
         }
+
+        // Consumers that are assigned their queues report no filters, and the group's is then merely the latest pull's.
+        let of_queue = history.queue_filters.get(queue.queue_id).and_then(Option::as_ref);
+        Some(of_queue.unwrap_or(of_group).clone())
     }
 
     /// The first offset from `offset` on that is not [unwanted](History::note_unwanted).
@@ -208,7 +212,8 @@ impl Histories {
                 differing.insert(missing.clone());
             }
             text.clear();
-            let is_all_persisted = history.subscribers.is_empty() && history.unstarted.is_empty();
+            let is_all_persisted =
+                history.subscribers.is_empty() && history.queue_filters.is_empty() && history.unstarted.is_empty();
             let is_encoded = is_all_persisted && serde_json::to_writer(&mut text, history).is_ok();
             let row = theirs.next_if(|(other, _)| other.as_str() == key);
             if !row.is_some_and(|(_, row)| is_encoded && row.get().as_bytes() == text) {

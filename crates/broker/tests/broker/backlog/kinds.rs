@@ -284,6 +284,24 @@ async fn messages_that_a_pull_consumers_filter_has_passed_are_not_kept() {
     }
 }
 
+/// The filter of the group's latest pull decided about all queues, and released what another consumer had yet to commit.
+#[tokio::test]
+async fn pull_consumers_with_assigned_queues_keep_what_their_own_filters_select() {
+    let site = Site::alone().await;
+    site.subscribe("billing", "Orders").await;
+    site.advance(10);
+    for (queue_id, tag) in [(0, "paid"), (1, "refund")] {
+        site.ok(Message::new("Orders").queue(queue_id).property("TAGS", tag).request(tag)).await;
+        let pull = Pull { group: "billing", queue_id, expression: tag, ..Pull::new("Orders", 0) };
+        assert_eq!(bodies(&site.ok(pull.request()).await), [tag]);
+    }
+
+    site.roll().await;
+    site.surveyed(0).await;
+    Cause::Age.delete_log(&site).await;
+    wait_for(&site.master().await, "Orders", 0, &["paid".to_owned()]).await;
+}
+
 #[tokio::test]
 async fn a_group_that_moves_back_keeps_what_it_has_moved_to() {
     let site = Site::alone().await;
