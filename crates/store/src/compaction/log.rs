@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use super::manifest::{self, Manifest, SegmentInfo};
+use super::manifest::{self, Flaw, Manifest, SegmentInfo};
 use super::segment::{Segment, SegmentBuilder, file_name};
 use crate::base::sealed::corrupt;
 use crate::consume_queue::Queue;
@@ -167,7 +167,46 @@ impl CompactedLog {
             }
             shared.compaction.segments.evict(number);
         }
+
+        self.copy_manifest(&*shared.disk);
         Ok(manifest)
+    }
+
+    /// Writes the file that was found flawed at the start. A failure is only logged, because the other file is intact.
+    pub(super) fn fix_manifest(&self, shared: &Shared, flaw: Flaw) {
+        let _changing = self.changing.lock();
+        if self.is_deleted.load(Ordering::Acquire) {
+            return;
+        }
+        if flaw == Flaw::OutdatedCopy {
+            return self.copy_manifest(&*shared.disk);
+        }
+
+        let path = self.directory.join(manifest::FILE);
+        match shared.disk.replace(&path, &self.manifest().encode()) {
+            Ok(()) => {
+                shared.damages.count_repair();
+                tracing::warn!(path = %path.display(), "repaired a damaged manifest with its copy; check the disk");
+            }
+            Err(error) => tracing::error!(path = %path.display(), %error, "cannot replace a damaged manifest"),
+        }
+    }
+
+    /// Costs no sync, because thousands of side logs may change for each commit log file.
+    fn copy_manifest(&self, disk: &dyn Disk) {
+        let path = self.directory.join(manifest::COPY_FILE);
+        let bytes = self.manifest().encode();
+        let write = || {
+            match disk.remove(&path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+            disk.create(&path, bytes.len() as u64, Space::Sparse)?.write_at(0, &bytes)
+        };
+
+        if let Err(error) = write() {
+            tracing::warn!(path = %path.display(), %error, "cannot copy a manifest; the next change or start will");
+        }
     }
 
     /// Lets the queue's readers see this log.
@@ -209,8 +248,12 @@ impl CompactedLog {
         }
 
         let files = shared.disk.list(&self.directory)?;
-        if files.iter().any(|file| file.name == manifest::FILE) {
-            shared.disk.remove(&self.directory.join(manifest::FILE))?;
+        let mut manifests = vec![manifest::COPY_FILE, manifest::FILE];
+        manifests.retain(|name| files.iter().any(|file| file.name == *name));
+        for name in &manifests {
+            shared.disk.remove(&self.directory.join(name))?;
+        }
+        if !manifests.is_empty() {
             shared.disk.sync_folder(&self.directory)?;
         }
 

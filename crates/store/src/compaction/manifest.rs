@@ -1,15 +1,21 @@
 //! The file that lists a compacted log's segments. Replacing it is the only way in which the log changes.
+//!
+//! Nothing else says which messages the log stands for, so a copy is kept beside it. The copy is written afterwards, and
+//! is not synced. A crash, or a release that does not know it, can leave it outdated; the next start writes it again.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
 use bytes::{Buf, BufMut, TryGetError};
 
+use super::segment::number_of;
 use super::span::Span;
 use crate::base::sealed::{corrupt, seal, unseal};
-use crate::disk::Disk;
+use crate::disk::{Disk, Entry};
 
 pub(crate) const FILE: &str = "manifest";
+pub(super) const COPY_FILE: &str = "manifest.copy";
 const MAGIC: &[u8; 8] = b"RMQCMANI";
 /// Enough for four million segments.
 const BYTES_MAX: u64 = 256 << 20;
@@ -63,7 +69,44 @@ pub(crate) struct SegmentInfo {
     pub(crate) span: Span,
 }
 
+/// Which of a manifest's two files must be written again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Flaw {
+    DamagedManifest,
+    OutdatedCopy,
+}
+
 impl Manifest {
+    /// Reads the manifest of a directory with these files, or else its copy. `None` if the log was deleted, or its first
+    /// change did not finish.
+    pub(super) fn load(
+        disk: &dyn Disk,
+        directory: &Path,
+        files: &[Entry],
+    ) -> io::Result<Option<(Manifest, Option<Flaw>)>> {
+        let read = |name: &str| {
+            let file = files.iter().find(|file| file.name == name);
+            file.map(|file| Manifest::read(disk, &directory.join(&file.name))).transpose()
+        };
+
+        let copy = read(COPY_FILE).unwrap_or_default();
+        match (read(FILE), copy) {
+            (Ok(Some(manifest)), copy) => {
+                let flaw = (copy.as_ref() != Some(&manifest)).then_some(Flaw::OutdatedCopy);
+                Ok(Some((manifest, flaw)))
+            }
+            // With an outdated copy, the start would remove the newer segments.
+            (_, Some(copy)) if copy.lists_exactly(files) => Ok(Some((copy, Some(Flaw::DamagedManifest)))),
+            (Ok(None), _) => Ok(None),
+            (Err(error), _) => Err(error),
+        }
+    }
+
+    fn lists_exactly(&self, files: &[Entry]) -> bool {
+        let found = BTreeSet::from_iter(files.iter().filter_map(|file| number_of(&file.name)));
+        found == BTreeSet::from_iter(self.segments.iter().map(|segment| segment.number))
+    }
+
     pub(crate) fn read(disk: &dyn Disk, path: &Path) -> io::Result<Manifest> {
         let bytes = disk.read(path, BYTES_MAX)?;
         let manifest = Manifest::decode(unseal(MAGIC, &bytes, path)?).map_err(|error| corrupt(path, error))?;

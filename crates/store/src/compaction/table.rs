@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use smol_str::SmolStr;
 
 use super::log::CompactedLog;
-use super::manifest::{self, End, Manifest};
+use super::manifest::{self, End, Flaw, Manifest};
 use super::reader::SegmentCache;
 use super::segment::number_of;
 use super::{DIRECTORY, ROCKETMQ_DIRECTORIES};
@@ -35,6 +35,8 @@ pub(crate) struct Compaction {
     pub(super) segments: SegmentCache,
     /// The files that no manifest listed when the store was opened.
     unlisted: Vec<PathBuf>,
+    /// The logs whose manifest and copy differed when the store was opened.
+    flawed: Vec<(Arc<CompactedLog>, Flaw)>,
     /// The directories of the logs that were set [aside](super::aside).
     pub(super) set_aside: Mutex<BTreeSet<PathBuf>>,
     /// Held while the [awaited](super::awaited) topics are saved or the log skips. Taken before `maintenance`.
@@ -70,14 +72,9 @@ impl Compaction {
             let path = directory.join(manifest::FILE);
             let invalid = |found: String| LayoutError::wrong(&path, "a valid compacted log".to_owned(), found, REMEDY);
             let files = disk.list(&directory).map_err(LayoutError::io(&directory))?;
-            let has_manifest = files.iter().any(|file| file.name == manifest::FILE);
-            let manifest = if has_manifest {
-                match Manifest::read(disk, &path) {
-                    Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(invalid(error.to_string())),
-                    read => Some(read.map_err(LayoutError::io(&path))?),
-                }
-            } else {
-                None
+            let (manifest, flaw) = match Manifest::load(disk, &directory, &files) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(invalid(error.to_string())),
+                read => read.map_err(LayoutError::io(&path))?.unzip(),
             };
 
             let mut listed: HashSet<u64> = manifest.iter().flat_map(|it| &it.segments).map(|it| it.number).collect();
@@ -97,7 +94,9 @@ impl Compaction {
                 if manifest.backlog_from.is_none() {
                     loaded.mark(&topic, true);
                 }
-                loaded.logs.get_mut().insert((topic, queue_id), Arc::new(CompactedLog::new(directory, manifest)));
+                let log = Arc::new(CompactedLog::new(directory, manifest));
+                loaded.flawed.extend(flaw.flatten().map(|flaw| (Arc::clone(&log), flaw)));
+                loaded.logs.get_mut().insert((topic, queue_id), log);
             }
         }
         Ok(loaded)
@@ -184,6 +183,9 @@ impl Store {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
+        }
+        for (log, flaw) in &shared.compaction.flawed {
+            log.fix_manifest(shared, *flaw);
         }
 
         for ((topic, queue_id), log) in shared.compaction.logs() {

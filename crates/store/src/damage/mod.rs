@@ -244,6 +244,10 @@ impl Shared {
 }
 
 impl Damages {
+    pub(crate) fn count_repair(&self) {
+        self.repaired_count.fetch_add(1, Ordering::Relaxed);
+    }
+
     fn change_ranges<T>(&self, change: impl FnOnce(&mut BTreeMap<i64, Arc<DamagedRange>>) -> T) -> T {
         let mut ranges = self.ranges.lock();
         let result = change(&mut ranges);

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::memory::{Fate, Plan};
-use raptormq_store::{Boundary, DamagedPlace, QueueStarts, QueueType, StoreOptions, Voids, Wait};
+use raptormq_store::{Boundary, DamagedPlace, QueueStarts, QueueType, Store, StoreOptions, Voids, Wait};
 
 use crate::common::*;
 use crate::filled::*;
@@ -317,6 +318,44 @@ fn a_damaged_entry_does_not_pass_for_an_expired_one() {
         assert_eq!(filled.consume(first), numbers(first..COUNT), "{case}");
         assert_eq!(filled.disk.files()[&path], disk.files()[&path], "{case}");
     }
+}
+
+const MANIFEST: &str = "/store/compacted/T/0/manifest";
+const MANIFEST_COPY: &str = "/store/compacted/T/0/manifest.copy";
+
+#[test]
+fn a_manifest_and_its_copy_restore_each_other() {
+    let stopped = with_backlog(QueueType::Simple, 0);
+    let intact = stopped.close();
+    for (file, is_missing) in [MANIFEST, MANIFEST_COPY].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let path = PathBuf::from(file);
+        let disk = intact.after_kill();
+        if is_missing {
+            disk.remove(&path).unwrap();
+        } else {
+            disk.damage(&path, |bytes| bytes[40] ^= 1);
+        }
+
+        let filled = stopped.reopen(disk);
+        assert_has_all_from(&filled, 0);
+        assert_eq!(filled.disk.files()[&path], intact.files()[&path], "{file}");
+        assert_eq!(filled.store.damage_statistics().repaired_count, u64::from(file == MANIFEST), "{file}");
+    }
+}
+
+#[test]
+fn an_outdated_copy_does_not_replace_a_manifest() {
+    let filled = Filled::new(QueueType::Simple);
+    copy(&filled, 0, 1);
+    let outdated = filled.disk.files().remove(&PathBuf::from(MANIFEST_COPY)).unwrap();
+    copy(&filled, 0, 2);
+    expire(&filled, 2);
+
+    let disk = filled.close();
+    disk.damage(MANIFEST_COPY.as_ref(), |bytes| *bytes = outdated);
+    disk.damage(MANIFEST.as_ref(), |bytes| bytes[40] ^= 1);
+    let error = Store::open_manual(options(), Arc::new(disk), clock()).err().unwrap();
+    assert!(error.to_string().contains(MANIFEST), "{error}");
 }
 
 /// A store whose second segment, with the records 3 to 5, has a flipped bit this far from its end or in its index.

@@ -71,10 +71,12 @@ async fn superseded_messages_are_not_read_from_the_bucket_and_a_restored_store_i
 }
 
 #[tokio::test]
-async fn the_error_for_a_damaged_manifest_says_how_to_start() {
+async fn the_error_for_a_damaged_manifest_and_copy_says_how_to_start() {
     let mut broker = Compacted::with_history(|_| ()).await;
     broker.rig.stop().await;
-    fs::write(broker.path("compacted/T/0/manifest"), "damaged").unwrap();
+    for file in ["compacted/T/0/manifest", "compacted/T/0/manifest.copy"] {
+        fs::write(broker.path(file), "damaged").unwrap();
+    }
     let opened = Broker::new(broker.rig.settings.clone(), Arc::new(RealDisk), broker.clock.clone());
     let error = opened.err().unwrap().to_string();
     assert!(error.contains("compacted/T/0/manifest") && error.contains("move it away"), "{error}");

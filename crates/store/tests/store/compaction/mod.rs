@@ -248,9 +248,13 @@ fn corrupt_files_are_reported_and_never_served() {
             let damaged = disk.after_kill();
             damaged.damage(path, |bytes| bytes[at] ^= 0x40);
             assert_eq!(findings(&damaged).len(), 1, "{path:?} at {at}");
-            match Store::open_manual(options(), Arc::new(damaged), clock()) {
-                Ok(store) => assert_eq!(get(&store, TOPIC, 0, 0).status, GetStatus::OffsetFoundNull),
-                Err(error) => assert!(*path == manifest && error.to_string().contains("compacted/C/0"), "{error}"),
+
+            let store = Store::open_manual(options(), Arc::new(damaged.clone()), clock()).unwrap();
+            if *path == segment {
+                assert_eq!(get(&store, TOPIC, 0, 0).status, GetStatus::OffsetFoundNull);
+            } else {
+                assert_eq!((get(&store, TOPIC, 0, 0).count, store.is_compacted(TOPIC)), (2, true));
+                assert_eq!(damaged.files()[path], disk.files()[path]);
             }
         }
     }
