@@ -31,6 +31,7 @@ use raptormq_tier::Tier;
 use self::bucket::BucketFloors;
 use self::claims::{Claims, Starts};
 use self::floors::Floors;
+use self::rejection::Growth;
 use self::retention::Decision;
 use self::usage::Surveyor;
 use crate::base::last_warning::LastWarning;
@@ -55,6 +56,7 @@ struct Keeper<'a> {
     alarm: &'a Alarm,
     starts: Starts,
     surveyor: Surveyor,
+    growth: Growth,
     /// The claims of the last survey.
     surveyed: Option<Claims>,
     /// A file that was released, and the claims at that moment.
@@ -74,6 +76,7 @@ pub(crate) fn run(pops: &Pops, tier: Option<&Tier>, alarm: &Arc<Alarm>) {
         alarm,
         starts: Starts::default(),
         surveyor: Surveyor::default(),
+        growth: Growth::default(),
         surveyed: None,
         released: None,
         last_survey: None,
@@ -174,7 +177,7 @@ impl Keeper<'_> {
         let is_settled = core.backlogs.survey.load().as_ref().is_some_and(|survey| {
             // Whatever was appended since the survey may be a backlog.
             let appended_bytes = (core.store.log_max_offset() - survey.log_end).max(0).unsigned_abs();
-            let limit_bytes = survey.disk.backlog_limit_bytes.unwrap_or(survey.own_limit_bytes);
+            let limit_bytes = survey.disk.backlog_limit_bytes.unwrap_or(survey.own_space.limit_bytes);
             let is_filling = survey.disk.backlog_bytes + appended_bytes > limit_bytes / 2;
             survey.is_authoritative && !is_filling
         });
@@ -226,6 +229,7 @@ impl Keeper<'_> {
         survey.is_authoritative = is_current;
         survey.unmeasured = unmeasured;
         survey.compacted_floors = std::mem::take(&mut claims.compacted_floors);
+        survey.sent_bytes = self.growth.sent_bytes(&survey, core.store.log_max_offset());
         rejection::apply(&self.pops.consumers, &mut survey);
 
         core.backlogs.survey.store(Some(Arc::new(survey)));

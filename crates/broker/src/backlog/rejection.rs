@@ -2,8 +2,12 @@
 //!
 //! A lone topic stops at eight ninths of the space, so that small topics still have room. Retries and dead letters are
 //! never rejected. They count for the topics that their group reads, because those feed them.
+//!
+//! The space that is left is a forecast, which has two causes of false alarms. Other files may be a broker's that deletes
+//! them when space is low, and a group that has moved back may release its messages faster than new ones arrive. So as
+//! far as those explain a lack of space, the rejection waits until the disk really is about to fill.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use raptormq_protocol::names::{DEAD_LETTER_PREFIX, RETRY_PREFIX, is_group_topic};
 use raptormq_protocol::remarks::BACKLOG_FULL;
@@ -18,6 +22,33 @@ use crate::core::backlog::Survey;
 /// A topic is rejected when it holds this multiple of the space that is left, and accepted again below the second.
 pub(super) const REJECT_FACTOR: u64 = 8;
 const ACCEPT_FACTOR: u64 = 7;
+/// This multiple of a disk's margin counts as left. So the largest backlog is rejected first, and one of the whole disk
+/// when less than one percent of it is margin.
+const MARGIN_FACTOR: u64 = 16;
+
+/// Tells the growth of the backlogs by sends from that by groups that move back.
+#[derive(Default)]
+pub(super) struct Growth {
+    /// The log end and the sent bytes of the last survey that knew all backlogs.
+    last: Option<(i64, u64)>,
+}
+
+impl Growth {
+    /// See [`Survey::sent_bytes`]; `log_end` is where the log ends after the survey. All that the first one finds counts
+    /// as sent, so that a restart ends no rejection.
+    pub(super) fn sent_bytes(&mut self, survey: &Survey, log_end: i64) -> u64 {
+        let mut sent_bytes = survey.disk.backlog_bytes;
+        if let Some((last_end, last_bytes)) = self.last {
+            let appended_bytes = (log_end - last_end).max(0).unsigned_abs();
+            sent_bytes = sent_bytes.min(last_bytes + appended_bytes);
+        }
+
+        if survey.is_authoritative && survey.unmeasured.as_ref().is_some_and(BTreeSet::is_empty) {
+            self.last = Some((survey.log_end, sent_bytes));
+        }
+        sent_bytes
+    }
+}
 
 /// The largest part of what a topic is charged with.
 #[derive(Clone)]
@@ -56,12 +87,12 @@ pub(super) fn apply(consumers: &Consumers, survey: &mut Survey) {
     if let Some(limit_bytes) = survey.disk.backlog_limit_bytes
         && !makes_space
     {
-        let left_bytes = limit_bytes.saturating_sub(survey.disk.backlog_bytes);
+        let left_bytes = left_bytes(survey);
         for (topic, Charge { bytes, holder }) in charges(core, survey) {
             let factor = if earlier.contains_key(&topic) { ACCEPT_FACTOR } else { REJECT_FACTOR };
             let is_rejected = bytes > left_bytes.saturating_mul(factor).max(core.store.log_file_bytes());
 
-            // The topic would be rejected at this size, if no other one grew.
+            // The topic may be rejected from this size on, if no other one grows.
             let room_bytes = limit_bytes.saturating_sub(survey.disk.backlog_bytes.saturating_sub(bytes));
             let bytes_max = (room_bytes - room_bytes / (REJECT_FACTOR + 1)).max(core.store.log_file_bytes());
 
@@ -85,6 +116,14 @@ pub(super) fn apply(consumers: &Consumers, survey: &mut Survey) {
         }
     }
     consumers.flow.set_rejected_topics(rejected);
+}
+
+/// The space that counts as left for backlogs.
+fn left_bytes(survey: &Survey) -> u64 {
+    let space = survey.space;
+    let certain_bytes = space.limit_bytes.saturating_sub(survey.disk.backlog_bytes);
+    let possible_bytes = space.shared_limit_bytes.saturating_sub(survey.sent_bytes);
+    certain_bytes.max(possible_bytes.min(space.margin_bytes.saturating_mul(MARGIN_FACTOR)))
 }
 
 /// What each topic that producers write to is charged with.

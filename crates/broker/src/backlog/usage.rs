@@ -13,7 +13,7 @@ use super::floors::Floors;
 use super::retention::backlog_reserved_ms;
 use super::waiting;
 use crate::core::Core;
-use crate::core::backlog::{BacklogStart, Survey};
+use crate::core::backlog::{BacklogStart, Space, Survey};
 use crate::deferred::Deferred;
 
 /// Growth is measured against a survey that is at most this old. A burst that consumers absorb is shorter.
@@ -188,8 +188,14 @@ impl Surveyor {
         let state = core.store.disk_state();
         let now_ms = survey.measured_ms;
         let backlog_bytes: u64 = survey.topics.values().map(|usage| usage.backlog_bytes).sum();
-        survey.own_limit_bytes = state.allowed_bytes.saturating_sub(SPARE_FILES * core.store.log_file_bytes());
-        let limit_bytes = survey.own_limit_bytes.min(core.backlogs.member_limit_bytes().unwrap_or(u64::MAX));
+        let spare_bytes = SPARE_FILES * core.store.log_file_bytes();
+        survey.own_space = Space {
+            limit_bytes: state.allowed_bytes.saturating_sub(spare_bytes),
+            shared_limit_bytes: state.shared_allowed_bytes.saturating_sub(spare_bytes),
+            margin_bytes: state.margin_bytes,
+        };
+        survey.space = core.backlogs.least_space(survey.own_space);
+        let limit_bytes = survey.space.limit_bytes;
 
         // With a bucket, backlogs take no local space for long, but other files may.
         let is_limited = !core.store.has_archive() && state.capacity_bytes > 0;

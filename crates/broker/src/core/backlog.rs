@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use raptormq_protocol::storage::{DiskUsage, TopicUsage};
 use serde::{Deserialize, Serialize};
 
-/// A slave's limit counts for this long after it was reported. Slaves report every ten seconds.
-const MEMBER_LIMIT_AGE_MAX: Duration = Duration::from_secs(30);
-/// The number of reported limits that are remembered.
-const MEMBER_LIMITS_MAX: usize = 256;
+/// A slave's space counts for this long after it was reported. Slaves report every ten seconds.
+const MEMBER_SPACE_AGE_MAX: Duration = Duration::from_secs(30);
+/// The number of such reports that are remembered.
+const MEMBER_SPACES_MAX: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Backlogs {
@@ -27,7 +27,7 @@ pub(crate) struct Backlogs {
     /// Whether a replica waits for a newer survey.
     is_survey_wanted: AtomicBool,
     /// The space for backlogs that slaves have reported, oldest first.
-    member_limits: Mutex<VecDeque<(Instant, u64)>>,
+    member_spaces: Mutex<VecDeque<(Instant, Space)>>,
     /// By topic and queue id: the offset before which this broker's own settings have deleted unconsumed messages.
     given_up: Mutex<HashMap<(String, i32), i64>>,
 }
@@ -40,8 +40,12 @@ pub(crate) struct Survey {
     pub(crate) log_end: i64,
     /// Whether the offsets were those of the group's master.
     pub(crate) is_authoritative: bool,
-    /// The space that backlogs may take on this broker's disk.
-    pub(crate) own_limit_bytes: u64,
+    /// The space on this broker's disk.
+    pub(crate) own_space: Space,
+    /// The least space of this broker and its slaves.
+    pub(crate) space: Space,
+    /// The part of the backlogs that sends can have added. The rest was on the disk before a group moved back to it.
+    pub(crate) sent_bytes: u64,
     /// With a bucket, the age at which the backlogs of topics without a reserve time expire, if they do.
     pub(crate) bucket_reserved_ms: Option<i64>,
     pub(crate) disk: DiskUsage,
@@ -52,6 +56,18 @@ pub(crate) struct Survey {
     /// The topics whose backlogs `starts` may lack, because this broker had yet to copy them. `None` if it did not know
     /// which those were.
     pub(crate) unmeasured: Option<BTreeSet<String>>,
+}
+
+/// The space for backlogs on a disk.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Space {
+    /// What backlogs may take if all other files stay.
+    pub(crate) limit_bytes: u64,
+    /// What they may take if those are another broker's, which deletes them when space is low.
+    pub(crate) shared_limit_bytes: u64,
+    /// How much the usage may grow before the disk is about to reject all messages.
+    pub(crate) margin_bytes: u64,
 }
 
 /// By topic and queue id. Queues without a backlog are omitted.
@@ -89,19 +105,23 @@ impl Backlogs {
         self.is_survey_wanted.swap(false, Ordering::AcqRel)
     }
 
-    pub(crate) fn note_member_limit(&self, limit_bytes: u64) {
-        let mut limits = self.member_limits.lock();
-        if limits.len() == MEMBER_LIMITS_MAX {
-            limits.pop_front();
+    pub(crate) fn note_member_space(&self, space: Space) {
+        let mut spaces = self.member_spaces.lock();
+        if spaces.len() == MEMBER_SPACES_MAX {
+            spaces.pop_front();
         }
-        limits.push_back((Instant::now(), limit_bytes));
+        spaces.push_back((Instant::now(), space));
     }
 
-    /// The least space for backlogs that a slave has reported recently.
-    pub(crate) fn member_limit_bytes(&self) -> Option<u64> {
-        let mut limits = self.member_limits.lock();
-        limits.retain(|(at, _)| at.elapsed() < MEMBER_LIMIT_AGE_MAX);
-        limits.iter().map(|(_, limit_bytes)| *limit_bytes).min()
+    /// The least of this broker's space, and those that slaves have reported recently.
+    pub(crate) fn least_space(&self, own: Space) -> Space {
+        let mut spaces = self.member_spaces.lock();
+        spaces.retain(|(at, _)| at.elapsed() < MEMBER_SPACE_AGE_MAX);
+        spaces.iter().fold(own, |least, (_, space)| Space {
+            limit_bytes: least.limit_bytes.min(space.limit_bytes),
+            shared_limit_bytes: least.shared_limit_bytes.min(space.shared_limit_bytes),
+            margin_bytes: least.margin_bytes.min(space.margin_bytes),
+        })
     }
 
     /// Keeps this broker from copying messages again that it has deleted on purpose.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::Unavailable;
 use crate::core::Core;
-use crate::core::backlog::BacklogStarts;
+use crate::core::backlog::{BacklogStarts, Space};
 
 /// A page gets no further topic once it has this many queues.
 const PAGE_QUEUES: usize = 16_384;
@@ -22,7 +22,7 @@ pub(crate) struct Question {
     /// Where its commit log begins.
     pub(crate) log_start: i64,
     /// The space that backlogs may take on its disk, if the master must consider that.
-    pub(crate) limit_bytes: Option<u64>,
+    pub(crate) space: Option<Space>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -44,8 +44,8 @@ pub(super) fn page(core: &Core, question: Question, after: &str) -> Result<Backl
     if core.store.has_archive() {
         return Ok(BacklogPage { is_last: true, log_end: question.log_start, ..BacklogPage::default() });
     }
-    if let Some(limit_bytes) = question.limit_bytes {
-        core.backlogs.note_member_limit(limit_bytes);
+    if let Some(space) = question.space {
+        core.backlogs.note_member_space(space);
     }
 
     let wanted_end = question.log_start.saturating_add(core.store.log_file_bytes() as i64);

@@ -44,6 +44,8 @@ type MissingQueue = (String, i32, i64);
 pub(super) struct Copier {
     /// When the master was last compared with, and where the log began then.
     compared: Option<(Instant, i64)>,
+    /// The margin of this broker's disk that the master was told then.
+    reported_margin_bytes: u64,
     /// The broker that has the missing messages, and the queues that lack them.
     missing: Option<(String, Vec<MissingQueue>)>,
     /// The topics of which that broker lacks messages itself.
@@ -82,17 +84,22 @@ impl Copier {
         if !is_connected && store.is_writeable() {
             return Err(CopyError::Postponed { remark: "the master is not connected".to_owned() });
         }
-        if is_recent && !is_urgent {
+
+        let own_space = core.backlogs.survey.load().as_ref().map(|survey| survey.own_space);
+        let margin_bytes = own_space.map_or(0, |space| space.margin_bytes);
+        // The master cannot foresee how fast this disk's margin shrinks.
+        let is_filling = margin_bytes < self.reported_margin_bytes / 2;
+        if is_recent && !is_urgent && !is_filling {
             return Ok(());
         }
 
-        let survey = core.backlogs.survey.load_full();
         let is_in_sync_set = is_connected && !core.standby.is_standby() && !core.settings().store.async_learner;
         let is_counted = is_in_sync_set && !core.settings().store.delete_backlog_when_full;
-        let limit_bytes = if is_counted { survey.map(|survey| survey.own_limit_bytes) } else { None };
-        let page = fetch(group, &master, Question { log_start, limit_bytes }).await;
+        let space = if is_counted { own_space } else { None };
+        let page = fetch(group, &master, Question { log_start, space }).await;
         let page = page.inspect_err(|_| core.backlogs.of_master.store(None))?;
         self.compared = Some((Instant::now(), log_start));
+        self.reported_margin_bytes = margin_bytes;
 
         // RocketMQ and release 1.0.0 keep no backlogs.
         let page = page.unwrap_or_default();
@@ -128,7 +135,7 @@ impl Copier {
         let mut lacking = BTreeSet::new();
         let mut known = BTreeSet::new();
         for member in group.others().await {
-            let page = match fetch(group, &member, Question { log_start, limit_bytes: None }).await {
+            let page = match fetch(group, &member, Question { log_start, space: None }).await {
                 Ok(Some(page)) => page,
                 // RocketMQ and release 1.0.0 keep no backlogs.
                 Ok(None) => BacklogPage::default(),

@@ -16,6 +16,8 @@ const LARGE_BYTES: u64 = 100 << 30;
 pub(crate) struct SizedDisk {
     capacity_bytes: AtomicU64,
     foreign_percent: AtomicU64,
+    /// The usage up to which another broker fills the disk with files that it can delete.
+    neighbor_percent: AtomicU64,
     /// The store's directory, once it was opened.
     root: Mutex<PathBuf>,
     side_log_write_count: AtomicU64,
@@ -26,6 +28,7 @@ impl SizedDisk {
         Arc::new(SizedDisk {
             capacity_bytes: AtomicU64::new(LARGE_BYTES),
             foreign_percent: AtomicU64::new(0),
+            neighbor_percent: AtomicU64::new(0),
             root: Mutex::default(),
             side_log_write_count: AtomicU64::new(0),
         })
@@ -38,6 +41,11 @@ impl SizedDisk {
     /// Lets other programs use this share of the disk.
     pub(crate) fn set_foreign(&self, percent: u64) {
         self.foreign_percent.store(percent, Ordering::Relaxed);
+    }
+
+    /// Lets another broker keep the disk at this usage, for as long as it has files to delete.
+    pub(super) fn set_neighbor(&self, percent: u64) {
+        self.neighbor_percent.store(percent, Ordering::Relaxed);
     }
 
     /// Lets other programs use what is missing to this usage.
@@ -59,10 +67,10 @@ impl SizedDisk {
     }
 
     fn used_bytes(&self) -> u64 {
-        let foreign_bytes =
-            self.capacity_bytes.load(Ordering::Relaxed) * self.foreign_percent.load(Ordering::Relaxed) / 100;
+        let part =
+            |percent: &AtomicU64| self.capacity_bytes.load(Ordering::Relaxed) * percent.load(Ordering::Relaxed) / 100;
         let log_bytes = bytes_in(&self.root.lock().join("commitlog"));
-        foreign_bytes + log_bytes + self.side_log_bytes()
+        (part(&self.foreign_percent) + log_bytes + self.side_log_bytes()).max(part(&self.neighbor_percent))
     }
 
     fn note_write(&self, path: &Path) {

@@ -16,11 +16,15 @@ async fn on_small_disk() -> Site {
 }
 
 /// The distance between scarce and full is several log files, as on a real disk.
+fn with_low_limits(settings: &mut BrokerSettings) {
+    settings.store.disk_max_used_space_ratio = 60;
+    settings.store.disk_space_clean_forcibly_ratio = 70;
+}
+
 async fn on_small_disk_with(change: fn(&mut BrokerSettings)) -> Site {
     let site = Site::new(Roles::Alone, |settings| {
         change(settings);
-        settings.store.disk_max_used_space_ratio = 60;
-        settings.store.disk_space_clean_forcibly_ratio = 70;
+        with_low_limits(settings);
     })
     .await;
     site.disks[0].set_capacity(DISK_BYTES as u64);
@@ -159,6 +163,71 @@ async fn only_the_topic_that_holds_the_disk_is_rejected() {
     site.ok(commit("billing", "Orders", count / 2)).await;
     wait_until_accepted(&site, large("Orders")).await;
     wait_for(&peer, "Small", 0, &numbered("Small", 0..4)).await;
+}
+
+/// Checks that Orders is accepted although its backlog is over the limit that the report shows.
+async fn assert_accepted_over_its_limit(site: &Site) {
+    let report = site.surveyed(0).await;
+    let usage = report.topics.iter().find(|usage| usage.topic == "Orders").unwrap();
+    assert!(usage.limit_percent >= Some(100) && usage.rejection.is_none(), "{report:?}");
+    site.ok(large("Orders")).await;
+}
+
+/// Checks that Orders is rejected while the disk still has space for another topic.
+async fn assert_rejected_first(site: &Site) {
+    let remark = fill_until_rejected(site).await;
+    assert!(remark.starts_with(BACKLOG_FULL), "{remark}");
+    ok_between_copies(site, Message::new("Small").request("accepted")).await;
+}
+
+#[tokio::test]
+async fn a_group_that_moves_back_gets_its_topic_rejected_only_when_the_disk_fills() {
+    /// These take 15 log files, so retention deletes none yet.
+    const COUNT: i64 = 73;
+
+    let site = on_small_disk().await;
+    site.subscribe("billing", "Orders").await;
+    for offset in 1..=COUNT {
+        site.ok(large("Orders")).await;
+        site.ok(commit("billing", "Orders", offset)).await;
+    }
+    site.surveyed(0).await;
+
+    site.ok(commit("billing", "Orders", 0)).await;
+    assert_accepted_over_its_limit(&site).await;
+
+    assert_rejected_first(&site).await;
+    let peer = site.master().await;
+    assert_eq!(pulled(&peer, "Orders", 0).await.0.len() as i64, peer.max_offset("Orders", 0).await);
+}
+
+#[tokio::test]
+async fn a_backlog_gets_half_of_a_disk_that_another_broker_has_filled() {
+    for (roles, member) in [(Roles::Alone, 0), (Roles::Configured, 1)] {
+        println!("{roles:?}");
+        let site = Site::new(roles, with_low_limits).await;
+        site.subscribe("billing", "Orders").await;
+        site.disks[member].set_capacity(DISK_BYTES as u64);
+        site.disks[member].set_neighbor(70);
+        until("the master knows that the disk has no space", async || {
+            site.surveyed(0).await.disk.backlog_limit_bytes.is_some_and(|bytes| bytes < FILE_BYTES as u64)
+        })
+        .await;
+
+        for _ in 0..20 {
+            site.ok(large("Orders")).await;
+        }
+        assert_accepted_over_its_limit(&site).await;
+        assert_rejected_first(&site).await;
+    }
+}
+
+#[tokio::test]
+async fn a_backlog_is_rejected_before_the_disk_is_full_if_other_files_stay() {
+    let site = on_small_disk().await;
+    site.subscribe("billing", "Orders").await;
+    site.disks[0].set_foreign(62);
+    assert_rejected_first(&site).await;
 }
 
 /// A message to Orders for each way of waiting for two hours or more.

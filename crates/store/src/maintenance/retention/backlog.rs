@@ -30,6 +30,10 @@ pub struct DiskState {
     pub used_bytes: u64,
     /// The space that the commit log and the side logs may take together before it counts as scarce.
     pub allowed_bytes: u64,
+    /// The same, if the other files are a broker's that deletes them until it has half of the space.
+    pub shared_allowed_bytes: u64,
+    /// How much the usage may grow before the disk is about to reject all messages.
+    pub margin_bytes: u64,
     /// Whether the usage is above `diskMaxUsedSpaceRatio`.
     pub needs_space: bool,
     /// Whether it is above `diskSpaceCleanForciblyRatio`.

@@ -47,6 +47,10 @@ const REQUESTED_ROUNDS: u32 = 20;
 const QUEUES_PER_STEP: usize = 512;
 /// How long an elected master keeps its unexpired files once space is scarce, so that it can hand its role over first.
 const HAND_OVER_GRACE_MS: i64 = 5_000;
+/// A disk is about to be full within this many log files: one that fills up, the next, and the copy of a backlog.
+const LAST_FILES: u64 = 3;
+/// It is also about to be full within this part of its capacity.
+const LAST_RATIO: f64 = 0.02;
 
 /// Retention state. Only the background thread changes `state`. Requests use the other fields, so they never wait for
 /// the disk.
@@ -302,13 +306,9 @@ impl Shared {
         }
 
         let used_bytes = used_bytes.saturating_sub(unreported_bytes);
-        *self.clean.backlog.disk.lock() = DiskState {
-            capacity_bytes: total_bytes,
-            used_bytes,
-            allowed_bytes: self.allowed_bytes(state, options, total_bytes, used_bytes),
-            needs_space: need.reclaim,
-            is_scarce: need.is_scarce,
-        };
+        let mut disk = self.disk_state(state, options, need, total_bytes, used_bytes);
+        disk.margin_bytes = disk.margin_bytes.saturating_sub((headroom * total_bytes as f64) as u64);
+        *self.clean.backlog.disk.lock() = disk;
         state.grace = need.is_scarce.then(|| state.grace.unwrap_or(Pause::new(now_ms, HAND_OVER_GRACE_MS)));
 
         let file_bytes = self.options.segment_bytes;
@@ -342,18 +342,41 @@ impl Shared {
         need
     }
 
-    /// See [`DiskState::allowed_bytes`].
-    fn allowed_bytes(&self, state: &State, options: &CleanOptions, capacity_bytes: u64, used_bytes: u64) -> u64 {
+    fn disk_state(
+        &self,
+        state: &State,
+        options: &CleanOptions,
+        need: Need,
+        capacity_bytes: u64,
+        used_bytes: u64,
+    ) -> DiskState {
+        let part = |ratio: f64| (capacity_bytes as f64 * ratio) as u64;
         let own_bytes = self.log.allocated_bytes() + self.compaction.bytes();
-        let limit_ratio = options.forcible_ratio.min(options.full_ratio);
-        let mut allowed_bytes = (capacity_bytes as f64 * limit_ratio) as u64;
-        allowed_bytes = allowed_bytes.saturating_sub(used_bytes.saturating_sub(own_bytes));
+        let usable_bytes = part(options.forcible_ratio.min(options.full_ratio));
+        let mut allowed_bytes = usable_bytes.saturating_sub(used_bytes.saturating_sub(own_bytes));
+        let mut shared_allowed_bytes = allowed_bytes.max(usable_bytes / 2);
+
+        let last_bytes = part(LAST_RATIO).max(LAST_FILES * self.options.segment_bytes);
+        let mut margin_bytes = part(options.full_ratio).saturating_sub(used_bytes.saturating_add(last_bytes));
+
         if options.brokers_on_disk > 1 {
-            let share_bytes =
-                (capacity_bytes / u64::from(options.brokers_on_disk)) as f64 * options.share_forcible_ratio;
-            allowed_bytes = allowed_bytes.min((share_bytes as u64).saturating_sub(state.queue_bytes));
+            let share_bytes = capacity_bytes / u64::from(options.brokers_on_disk);
+            let usable_share_bytes = (share_bytes as f64 * options.share_forcible_ratio) as u64;
+            let bytes_max = usable_share_bytes.saturating_sub(state.queue_bytes);
+            allowed_bytes = allowed_bytes.min(bytes_max);
+            shared_allowed_bytes = shared_allowed_bytes.min(bytes_max);
+            margin_bytes = margin_bytes.min(share_bytes.saturating_sub(own_bytes + state.queue_bytes));
         }
-        allowed_bytes
+
+        DiskState {
+            capacity_bytes,
+            used_bytes,
+            allowed_bytes,
+            shared_allowed_bytes,
+            margin_bytes,
+            needs_space: need.reclaim,
+            is_scarce: need.is_scarce,
+        }
     }
 
     /// Measures the disks, and marks the log directories that are too full for new files.
