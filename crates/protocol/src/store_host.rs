@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::message::record::{BORN_HOST_AT, RecordView};
+use crate::message::record::{BORN_HOST_AT, RecordView, remove_checksum};
 use crate::message::sys_flag;
 
 /// Sets the store host of consecutive records, up to the first one that is malformed.
@@ -16,6 +16,7 @@ pub fn replace(mut records: &mut [u8], host: SocketAddr) {
         let size = view.size;
 
         let (record, rest) = records.split_at_mut(size);
+        remove_checksum(record);
         record[field_at..field_at + field.len()].copy_from_slice(&field);
         records = rest;
     }

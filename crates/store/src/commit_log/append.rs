@@ -69,7 +69,9 @@ impl CommitLog {
             }
             pending = assign(&tail, staging, position, pending);
             if self.options.append_property_crc {
-                seal(staging, position);
+                for_each_record(staging, position, record::seal);
+            } else {
+                for_each_record(staging, position, record::add_checksum);
             }
             run.end = position + 1;
         }
@@ -264,10 +266,11 @@ fn assign(tail: &Tail, staging: &mut Staging, position: usize, pending: i64) -> 
     log_offset - tail.offset
 }
 
-/// Writes each record's CRC into its last property. The records must be complete.
-fn seal(staging: &mut Staging, position: usize) {
+/// Applies `change` to the bytes of each record of a put.
+#[inline(always)]
+fn for_each_record(staging: &mut Staging, position: usize, change: impl Fn(&mut [u8])) {
     for record in &staging.records[staging.puts[position].records.clone()] {
-        record::seal(&mut staging.buffer[record.bytes.clone()]);
+        change(&mut staging.buffer[record.bytes.clone()]);
     }
 }
 

@@ -220,7 +220,7 @@ impl CommitLog {
         Ok(match check_record(&bytes, log_offset) {
             Err(ReadError::Damaged { reason, .. }) => reason,
             Err(error) => error.to_string(),
-            Ok(_) => "body CRC mismatch".to_owned(),
+            Ok(view) => describe_mismatch(&view).to_owned(),
         })
     }
 
@@ -359,6 +359,11 @@ impl CommitLog {
         self.wants_segment.store(tail.segment.is_none(), Ordering::Release);
         Ok(())
     }
+}
+
+/// Says which part of a record that is not intact has changed.
+pub(crate) fn describe_mismatch(view: &RecordView<'_>) -> &'static str {
+    if view.crc_matches() { "CRC mismatch in the header or the properties" } else { "body CRC mismatch" }
 }
 
 /// Rejects a log file whose first record has a magic number that a future RocketMQ may use. Truncating the log there

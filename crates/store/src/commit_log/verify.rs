@@ -54,7 +54,7 @@ impl CommitLog {
         {
             return is_sealed;
         }
-        view.crc_matches()
+        view.is_intact(bytes)
     }
 
     /// Checks about [`CHUNK_BYTES`] of the records in a range, which starts and ends at record boundaries.

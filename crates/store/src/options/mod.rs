@@ -68,7 +68,8 @@ pub struct StoreOptions {
     pub flush_queues_pages_min: u64,
     /// When the queues are flushed even with fewer pages (`flushConsumeQueueThoroughInterval`).
     pub flush_queues_thorough_interval_ms: i64,
-    /// Whether each record gets a CRC of the whole record as its last property (`enabledAppendPropCRC`).
+    /// Whether each record gets a CRC of the whole record as its last property (`enabledAppendPropCRC`), instead of
+    /// the checksum in its header.
     pub append_property_crc: bool,
     /// Whether recovery checks those CRCs, in records that have one, rather than body CRCs (`forceVerifyPropCRC`).
     pub verify_property_crc: bool,

@@ -18,6 +18,7 @@ use crate::base::layout::BLANK_BYTES_MIN;
 use crate::base::term::Term;
 use crate::commit_log::check_parsed;
 use crate::commit_log::copy::CopiedRun;
+use crate::commit_log::recover::describe_mismatch;
 use crate::consume_queue::Queue;
 use crate::damage::Suspicion;
 use crate::staging::Arrival;
@@ -356,9 +357,9 @@ impl Shared {
                 RecordHead::Record(size) => {
                     let record = RecordView::parse_after(&rest[..size], last_topic);
                     let record = check_parsed(record, at).map_err(|error| rejected(error.to_string()))?;
-                    if !record.crc_matches() {
+                    if !record.is_intact(rest) {
                         if Fill::of(&record).is_none() {
-                            return Err(rejected("body CRC mismatch".to_owned()));
+                            return Err(rejected(describe_mismatch(&record).to_owned()));
                         }
                         run.first_placeholder.get_or_insert(at);
                     }

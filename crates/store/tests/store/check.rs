@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use raptormq_protocol::message::batch;
+use raptormq_protocol::message::record::{self, Placement};
 use raptormq_store::disk::Disk as _;
 use raptormq_store::disk::memory::MemoryDisk;
 use raptormq_store::disk::read_only::ReadOnlyDisk;
@@ -98,14 +99,9 @@ fn what_a_crash_leaves_is_distinguished_from_damage() {
     assert_eq!(summary.violation_count, 0);
 }
 
-/// Bytes of a record that nothing protects: flag, most of the system flag, times, hosts, and counters.
-fn is_unprotected(at: usize) -> bool {
-    matches!(at, 16..20 | 36..84)
-}
-
 #[test]
 fn every_bit_that_the_formats_check_counts() {
-    let (disk, records) = sample(true);
+    let (disk, _) = sample(true);
     // Every seventh bit includes one of each byte, at a varying position.
     let stride = usual_or_full(7, 1);
     let mut flipped = 0;
@@ -121,10 +117,6 @@ fn every_bit_that_the_formats_check_counts() {
             // One bit of a byte is enough where nothing was ever written.
             if bytes[at.saturating_sub(32)..bytes.len().min(at + 32)].iter().all(|byte| *byte == 0) && bit % 8 != at % 8
             {
-                continue;
-            }
-            let in_record = records.iter().find(|record| record.contains(&at)).map(|record| at - record.start);
-            if name == LOG && in_record.is_some_and(is_unprotected) {
                 continue;
             }
             if name.starts_with("/store/index/") && at == SLOT_COUNT_BYTE {
@@ -183,13 +175,12 @@ fn a_lost_queue_is_distinguished_from_a_topic_that_was_recreated() {
 
 #[test]
 fn other_delay_levels_and_a_clock_that_went_back_are_no_damage() {
-    /// Where a record has its store timestamp.
-    const STORED_AT: usize = 56;
     let disk = MemoryDisk::default();
     let store = open_with(StoreOptions { delay_levels_ms: vec![7_000], ..small_options() }, &disk, &clock());
     put(&store, "SCHEDULE_TOPIC_XXXX", 0, &message(b"x", &["DELAY\u{1}1\u{2}"]));
-    let at = put(&store, "T", 0, &message(b"x", &[])).log_offset as usize + STORED_AT;
+    let log_offset = put(&store, "T", 0, &message(b"x", &[])).log_offset;
     store.close().unwrap();
-    disk.damage(Path::new(LOG), |bytes| bytes[at..at + 8].copy_from_slice(&(START_MS - 1000).to_be_bytes()));
+    let earlier = Placement { queue_offset: 0, log_offset, store_timestamp_ms: START_MS - 1000 };
+    disk.damage(Path::new(LOG), |bytes| record::patch(&mut bytes[log_offset as usize..], &earlier));
     assert_eq!(check(&disk).unwrap().1, []);
 }

@@ -4,6 +4,7 @@
 //! `COPY_SEED=N` runs one case again, `COPY_CASES=N` more of them.
 
 use raptormq_protocol::message::batch;
+use raptormq_protocol::message::record::{self, Placement};
 use raptormq_store::disk::memory::MemoryDisk;
 use raptormq_store::{NewBatch, Store, StoreOptions};
 
@@ -15,7 +16,8 @@ const CASES: u64 = 3_000;
 const EXTREMES: [i64; 12] =
     [0, 1, -1, 4095, 1 << 31, 1 << 40, 1 << 62, i64::MAX, i64::MAX - 7, i64::MIN, i32::MAX as i64, i32::MIN as i64];
 
-/// A master's log in several files, with simple and batch queues. If `sealed`, each record has a whole-record CRC.
+/// A master's log in several files, with simple and batch queues. If `sealed`, each record has a whole-record CRC
+/// instead of its checksum, and the slave accepts any header.
 fn log_of_a_master(sealed: bool) -> Vec<Vec<u8>> {
     let (disk, clock) = (MemoryDisk::default(), clock());
     let options = StoreOptions { append_property_crc: sealed, ..mixed_options() };
@@ -51,7 +53,7 @@ fn damaged(parts: &[Vec<u8>], random: &mut Rng) -> Vec<(i64, Vec<u8>)> {
     }
     if begin != 0 {
         // Make the first record valid for that offset.
-        found[0].1[28..36].copy_from_slice(&begin.to_be_bytes());
+        record::patch(&mut found[0].1, &Placement { queue_offset: 0, log_offset: begin, store_timestamp_ms: START_MS });
     }
     for _ in 0..random.usize(..5) {
         let number = random.usize(..found.len());
@@ -119,5 +121,5 @@ fn a_damaged_log_is_copied_as_far_as_it_is_good() {
     let logs = [log_of_a_master(false), log_of_a_master(true)];
     let Some((cases, whole)) = run_cases("COPY", CASES, |random| run(random, &logs)) else { return };
     println!("{cases} logs, {whole} of them taken to their end");
-    assert!((cases / 20..cases).contains(&whole), "{whole} of {cases}");
+    assert!((cases / 25..cases).contains(&whole), "{whole} of {cases}");
 }

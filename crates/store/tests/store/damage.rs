@@ -26,9 +26,9 @@ const CHECKED_FIELDS: [(&str, usize); 9] = [
     ("topic length", TOPIC_LEN_AT),
     ("properties length", TOPIC_LEN_AT + 3),
 ];
-/// A byte of each field that only the queue's entry shows to be wrong.
+/// A byte of each field that the queue's entry shows to be wrong, even in a record without a checksum.
 const PLACE_FIELDS: [(&str, usize); 3] = [("queue id", 15), ("queue offset", 27), ("topic", TOPIC_LEN_AT + 1)];
-/// A byte of each field that only a CRC of the whole record covers.
+/// A byte of each field that only the record's checksum covers, or a CRC of the whole record.
 const SEALED_FIELDS: [(&str, usize); 9] = [
     ("flag", 19),
     ("system flag", 39),
@@ -143,6 +143,28 @@ fn assert_flips_are_repairable(options: &StoreOptions, stop: Stop, fields: &[(&s
 fn a_flipped_bit_stops_readers_until_it_is_repaired() {
     assert_flips_are_repairable(&options(), Stop::Clean, &CHECKED_FIELDS);
     assert_flips_are_repairable(&options(), Stop::Clean, &PLACE_FIELDS);
+    assert_flips_are_repairable(&options(), Stop::Clean, &SEALED_FIELDS);
+}
+
+#[test]
+fn the_queue_protects_the_place_of_a_record_without_a_checksum() {
+    // Nothing checks this CRC, so the records are like those of RocketMQ and of earlier releases.
+    let unchecked = StoreOptions { append_property_crc: true, ..options() };
+    assert_flips_are_repairable(&unchecked, Stop::Clean, &PLACE_FIELDS);
+}
+
+#[test]
+fn a_slave_does_not_copy_changed_properties() {
+    let (replica, disk) = twins(QueueType::Simple, options(), Stop::Clean);
+    let log = replica.sent[2].log.clone();
+    let master = damaged(&replica, &disk, log.end - 2, |tag| tag[0] ^= 2);
+
+    let slave = Filled::empty(QueueType::Simple, options());
+    let bytes = log_bytes(&master, 0..log.end);
+    assert!(slave.store.append_copy(&mut slave.store.log_copy(), 0, &bytes, &mut |_| ()).is_err());
+
+    master.store.suspect_log_from(slave.store.log_max_offset());
+    assert_eq!(only_damage(&master), DamagedPlace::Log(log));
 }
 
 #[test]
@@ -175,9 +197,7 @@ fn a_zeroed_sector_of_a_flushed_log_is_repaired() {
             let first = replica.sent.partition_point(|sent| sent.log.end <= start);
             let end = replica.sent.partition_point(|sent| sent.log.start < start + 512);
             assert_eq!(filled.consume(end), numbers(end..COUNT), "{case}");
-            let delivered = filled.consume(0);
-            // Consumers do not notice damaged properties, unless those have a CRC.
-            assert!(first == end || [first, first + 1].map(|it| numbers(0..it)).contains(&delivered), "{case}");
+            assert!(first == end || filled.consume(0) == numbers(0..first), "{case}");
 
             assert!(first == end || repair(&filled, &replica, Voids::Rejected), "{case}");
             assert_eq!(filled.consume(0), numbers(0..COUNT), "{case}");

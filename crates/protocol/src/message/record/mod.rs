@@ -11,8 +11,10 @@
 //! port. Java: `store/MessageExtEncoder.java`, `common/message/MessageDecoder.java`.
 //!
 //! [`encode`] writes everything except the three fields that are assigned when the record is appended, and [`patch`]
-//! sets those. [`RecordView::parse`] decodes and validates untrusted bytes.
+//! sets those. [`add_checksum`] then protects everything besides the body. [`RecordView::parse`] decodes and validates
+//! untrusted bytes.
 
+mod checksum;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -21,6 +23,8 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::LazyLock;
 
+pub use self::checksum::add_checksum;
+pub(crate) use self::checksum::remove_checksum;
 pub use self::view::{RecordError, RecordHead, RecordView};
 use super::properties::{self, PROPERTY_SEPARATOR};
 use super::sys_flag;
@@ -231,13 +235,15 @@ pub struct Placement {
     pub store_timestamp_ms: i64,
 }
 
-/// Sets the fields of `placement` in a record that [`encode`] wrote.
+/// Sets the fields of `placement` in a record that [`encode`] wrote. It loses its checksum, which covers them.
 ///
 /// # Panics
 /// When `record` is shorter than a record's fixed part.
 #[inline]
 pub fn patch(record: &mut [u8], placement: &Placement) {
     assert!(record.len() >= RECORD_BYTES_MIN, "only a whole record can be patched");
+    remove_checksum(record);
+
     let flags = i32::from_be_bytes([record[36], record[37], record[38], record[39]]);
     let store_timestamp_at = BORN_HOST_AT + sys_flag::born_host_len(flags);
     record[QUEUE_OFFSET_AT..QUEUE_OFFSET_AT + 8].copy_from_slice(&placement.queue_offset.to_be_bytes());

@@ -54,6 +54,44 @@ fn a_seal_is_the_crc_of_what_is_before_it() {
 }
 
 #[test]
+fn a_checksum_covers_every_bit_and_leaves_the_fields_as_they_were() {
+    let is_intact = |record: &[u8]| RecordView::parse(record).is_ok_and(|view| view.is_intact(record));
+    for (born_host, prepared_transaction_offset) in [("10.0.0.1:1234", 0), ("10.0.0.1:1234", 5), ("[fd00::1]:1234", 5)]
+    {
+        let born_host = born_host.parse().unwrap();
+        let plain = encoded(&RecordParts { born_host, prepared_transaction_offset, ..parts() });
+        let mut record = plain.clone();
+        add_checksum(&mut record);
+        assert!(is_intact(&plain) && is_intact(&record));
+        assert_eq!(RecordView::parse(&record), RecordView::parse(&plain));
+
+        for bit in 0..record.len() * 8 {
+            let mut flipped = record.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(!is_intact(&flipped), "bit {bit}");
+        }
+
+        patch(&mut record, &PLACEMENT);
+        assert_eq!(record, plain);
+    }
+}
+
+#[test]
+fn a_checksum_has_its_stored_form_unless_the_field_has_no_space() {
+    let field = |prepared_transaction_offset, log_offset| {
+        let mut record = encoded(&RecordParts { prepared_transaction_offset, ..parts() });
+        patch(&mut record, &Placement { log_offset, ..PLACEMENT });
+        add_checksum(&mut record);
+        i64::from_be_bytes(record[76..84].try_into().unwrap())
+    };
+
+    assert_eq!(field(5, 22), 0x5000_0000_117C_AF2F);
+    for (offset, log_offset) in [(-5, 22), (22, 22), (30, 22), (5, 5 + (1 << 36))] {
+        assert_eq!(field(offset, log_offset), offset);
+    }
+}
+
+#[test]
 fn the_layout_is_javas() {
     let record = encoded(&parts());
     let properties = b"TAGS\x01TagA\x02CLUSTER\x01c\x02";
@@ -170,7 +208,7 @@ proptest! {
         let parts = RecordParts {
             topic: &topic, body: &body, properties: &pieces, born_host: born, store_host: store,
             queue_id: numbers.0, flag: numbers.1, born_timestamp_ms: numbers.2, reconsume_times: numbers.3,
-            prepared_transaction_offset: numbers.4, sys_flag: numbers.0,
+            prepared_transaction_offset: numbers.4 >> 4, sys_flag: numbers.0,
         };
         let record = encoded(&parts);
         let view = RecordView::parse(&record).unwrap();
@@ -179,7 +217,7 @@ proptest! {
         prop_assert_eq!((view.topic, view.body, view.size), (topic.as_str(), body.as_slice(), record.len()));
         prop_assert_eq!((address(view.born_host), address(view.store_host)), (address(born), address(store)));
         prop_assert_eq!((view.queue_id, view.flag, view.born_timestamp_ms), (numbers.0, numbers.1, numbers.2));
-        prop_assert_eq!((view.reconsume_times, view.prepared_transaction_offset), (numbers.3, numbers.4));
+        prop_assert_eq!((view.reconsume_times, view.prepared_transaction_offset), (numbers.3, numbers.4 >> 4));
         prop_assert_eq!((view.queue_offset, view.log_offset, view.store_timestamp_ms), (11, 22, 33));
         let hosts = sys_flag::BORN_HOST_V6 | sys_flag::STORE_HOST_V6;
         prop_assert_eq!(view.sys_flag & !hosts, numbers.0 & !hosts);

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use super::{MAGIC_BLANK, MAGIC_V1, MAGIC_V2, RECORD_BYTES_MIN, body_crc};
+use super::{MAGIC_BLANK, MAGIC_V1, MAGIC_V2, RECORD_BYTES_MIN, body_crc, checksum};
 use crate::message::sys_flag;
 
 /// The interpretation of the first bytes at a log position.
@@ -106,7 +106,7 @@ pub enum RecordError {
 
 impl<'a> RecordView<'a> {
     /// Parses the record at the start of `bytes`, which may be followed by more data. Every length is checked, but the
-    /// CRC is not: see [`RecordView::crc_matches`].
+    /// checksums are not: see [`RecordView::is_intact`].
     pub fn parse(bytes: &'a [u8]) -> Result<RecordView<'a>, RecordError> {
         RecordView::parse_after(bytes, "")
     }
@@ -136,7 +136,8 @@ impl<'a> RecordView<'a> {
         let store_timestamp_ms = reader.i64("store timestamp")?;
         let store_host = reader.host(sys_flag & sys_flag::STORE_HOST_V6 != 0)?;
         let reconsume_times = reader.i32("reconsume times")?;
-        let prepared_transaction_offset = reader.i64("prepared transaction offset")?;
+        let prepared_transaction_offset =
+            checksum::prepared_offset(reader.i64("prepared transaction offset")?, log_offset);
         let body_len = reader.i32("body length")?;
         let body = reader.take(body_len, "body")?;
         let topic_len = if magic == MAGIC_V2 { reader.i16("topic length")? } else { reader.i8("topic length")? };
