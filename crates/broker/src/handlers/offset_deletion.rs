@@ -62,17 +62,21 @@ fn check_deletable(core: &Core, group: &str, topic: &str) -> Result<(), Failure>
     Err(Failure::invalid(format!("cannot delete the offsets of group {group} in topic {topic}: {reason}")))
 }
 
+/// Broadcasting members may stay, because they do not use the group's offsets.
 fn check_unsubscribed(consumers: &Consumers, group: &str, topic: &str) -> Result<(), Failure> {
     let members = consumers.clients.consumer_group(group).map(|group| group.clients()).unwrap_or_default();
-    if let Some(member) = members.iter().find(|member| member.may_read(topic)) {
+    if let Some(member) = members.iter().find(|member| member.may_read(topic) && !member.is_broadcasting()) {
         return Err(Failure::invalid(format!(
             "group {group} still subscribes to topic {topic}; unsubscribe or stop its consumers first, such as {}",
             member.client_id
         )));
     }
+
     // A client can read before its heartbeat arrives, and a pop needs no subscription at all.
     let queues = consumers.core.store.queues_of(topic);
-    if consumers.pop_polls.has_any(group, topic, &queues) || consumers.suspended_pulls.has_any(group, &queues) {
+    let is_broadcast = members.iter().any(|member| member.may_read(topic));
+    let has_pulls = !is_broadcast && consumers.suspended_pulls.has_any(group, &queues);
+    if has_pulls || consumers.pop_polls.has_any(group, topic, &queues) {
         return Err(Failure::invalid(format!(
             "group {group} still polls topic {topic}; stop its consumers, and retry when their long polls have ended"
         )));

@@ -63,6 +63,11 @@ impl Member {
         shared.profile.filters.is_empty() || shared.profile.filters.contains_key(topic)
     }
 
+    /// Whether this consumer keeps its offsets itself.
+    pub(crate) fn is_broadcasting(&self) -> bool {
+        self.profile().is_some_and(|shared| shared.profile.is_broadcasting)
+    }
+
     /// `None` before the consumer's first heartbeat with subscriptions, or if the budget was exhausted.
     pub(in crate::consume) fn profile(&self) -> Option<Arc<SharedProfile>> {
         self.profile.lock().clone()

@@ -228,6 +228,23 @@ async fn a_broadcasting_member_releases_no_backlog_of_its_group() {
     }
 }
 
+/// Its backlog grew for ever, unless all its members were stopped.
+#[tokio::test]
+async fn a_group_that_has_changed_to_broadcasting_gives_up_its_backlog_while_it_runs() {
+    let site = Site::alone().await;
+    site.subscribe("screens", "Orders").await;
+    let member = site.master().await;
+    member.ok(broadcasting_heartbeat("screens", "Orders")).await;
+    site.send("Orders", 0..3).await;
+
+    let deletion = || request("29010 group=screens topic=Orders");
+    assert_eq!(site.ok(deletion()).await.fields.get("lag"), Some("3"));
+
+    member.ok(broadcasting_heartbeat("screens", "Orders")).await;
+    site.send("Orders", 3..4).await;
+    assert_eq!(site.ok(deletion()).await.fields.get("lag"), None);
+}
+
 /// A first commit in one queue made all old messages of the others a backlog, which could get the topic rejected.
 #[tokio::test]
 async fn a_queue_without_an_offset_keeps_only_what_was_sent_since_the_group_was_created() {
