@@ -156,8 +156,20 @@ fn readers(broker: &Broker, topic: &str, subscribers: Vec<String>) -> (Vec<Strin
     all.extend(histories.groups_of(topic).into_iter().filter(|group| !is_lite(group)));
     // Offsets outlive their group.
     all.retain(|group| subscriptions::has_group(core, group) && !names::is_system_group(group));
-    all.into_iter()
-        .partition(|group| tracked.contains(group) && histories.mode(group, topic) != Some(ConsumeMode::Broadcast))
+
+    let mut groups = Vec::new();
+    let mut untracked = Vec::new();
+    for group in all {
+        let is_tracked = tracked.contains(&group);
+        if !is_tracked || histories.mode(&group, topic) == Some(ConsumeMode::Broadcast) {
+            untracked.push(group.clone());
+        }
+        // A group in which only some members broadcast is in both lists.
+        if is_tracked && !subscriptions::is_broadcasting(core, &group, topic) {
+            groups.push(group);
+        }
+    }
+    (groups, untracked)
 }
 
 fn add_topic(

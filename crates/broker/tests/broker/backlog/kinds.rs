@@ -228,6 +228,21 @@ async fn a_broadcasting_member_releases_no_backlog_of_its_group() {
     }
 }
 
+#[tokio::test]
+async fn a_broadcasting_member_lets_no_key_move_under_its_groups_backlog() {
+    let site = Site::alone().await;
+    site.ok(create("Orders").field("attributes", "+message.type=FIFO")).await;
+    site.subscribe("billing", "Orders").await;
+    site.send("Orders", 0..3).await;
+    site.ok(broadcasting_heartbeat("billing", "Orders")).await;
+
+    let resize = request(
+        "17 topic=Orders defaultTopic=TBW102 readQueueNums=4 writeQueueNums=4 perm=6 topicFilterType=SINGLE_TAG order=false",
+    );
+    let (_, remark) = site.master().await.rejected(resize).await;
+    assert!(remark.contains("would move the keys"), "{remark}");
+}
+
 /// Its backlog grew for ever, unless all its members were stopped.
 #[tokio::test]
 async fn a_group_that_has_changed_to_broadcasting_gives_up_its_backlog_while_it_runs() {
