@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use raptormq_protocol::body::GroupList;
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::SearchOffsetRequestHeader;
 use raptormq_protocol::json;
 use raptormq_protocol::route::LogicQueueMappingItem as Item;
 use raptormq_protocol::state::ConsumeMode;
+use raptormq_remoting::Request;
 
 use super::PhysicalQueue;
 use crate::base::failure::Failure;
 use crate::cluster::Cluster;
+use crate::consume::subscriptions;
 use crate::metadata::persister::Table;
 use crate::metadata::queue_mappings::{LogicalQueue, Mapping, offset_delta};
 
@@ -135,27 +138,59 @@ async fn group_behind(
     index: usize,
     end: i64,
 ) -> Result<Option<String>, Failure> {
+    let core = &*cluster.core;
+    let topic = queue.mapping.topic();
     let physical = |item| PhysicalQueue { cluster, mapping: &queue.mapping, item };
     let items = queue.decided_items()?;
-    let mut groups = BTreeSet::new();
+    let mut groups = BTreeSet::from_iter(subscriptions::groups_of(core, topic));
     for item in items {
         groups.extend(groups_of(physical(item)).await?);
     }
 
     for group in groups {
-        // The newest item that has an offset counts. But a group that pops reads later items independently.
-        let pops = cluster.core.offsets.histories.mode(&group, queue.mapping.topic()) == Some(ConsumeMode::Pop);
+        // A group that pops reads later items independently.
+        let pops = core.offsets.histories.mode(&group, topic) == Some(ConsumeMode::Pop);
         let candidates = if pops { &items[..=index] } else { items };
-        for item in candidates.iter().rev() {
-            let Some(offset) = physical(item).consumer_offset(&group).await? else { continue };
-            let logical_offset = offset.saturating_add(offset_delta(item));
-            if logical_offset < queue.offset_in(&items[index], end) {
-                return Ok(Some(group));
-            }
-            break;
+        let is_behind = match newest_offset(cluster, queue, candidates, &group).await? {
+            Some(offset) => offset < queue.offset_in(&items[index], end),
+            None => first_owed(physical(&items[index]), &group).await?.is_some_and(|offset| offset < end),
+        };
+        if is_behind {
+            return Ok(Some(group));
         }
     }
     Ok(None)
+}
+
+/// The group's logical offset according to the newest of these items that has one.
+async fn newest_offset(
+    cluster: &Cluster,
+    queue: &LogicalQueue,
+    items: &[Item],
+    group: &str,
+) -> Result<Option<i64>, Failure> {
+    for item in items.iter().rev() {
+        let physical = PhysicalQueue { cluster, mapping: &queue.mapping, item };
+        if let Some(offset) = physical.consumer_offset(group).await? {
+            return Ok(Some(offset.saturating_add(offset_delta(item))));
+        }
+    }
+    Ok(None)
+}
+
+/// The physical offset at which a group without an offset would start; `None` if it does not subscribe to the topic.
+async fn first_owed(queue: PhysicalQueue<'_>, group: &str) -> Result<Option<i64>, Failure> {
+    let topic = queue.mapping.topic();
+    let Some(subscription) = subscriptions::active(&queue.cluster.core, group, topic) else { return Ok(None) };
+
+    let header = SearchOffsetRequestHeader {
+        topic,
+        queue_id: queue.item.queue_id,
+        timestamp: subscription.since_ms,
+        boundary_type: Some("LOWER"),
+    };
+    let request = Request::new(RequestCode::SEARCH_OFFSET_BY_TIMESTAMP).header(&header);
+    queue.offset_from(request).await.map(Some)
 }
 
 /// The groups that consume the topic at the queue's broker.

@@ -319,3 +319,22 @@ async fn an_expired_item_stays_while_it_has_messages_that_a_group_has_not_read()
         ok(&pair.peers[A], commit(10_003)).await;
     }
 }
+
+/// Java's lite pull consumer stores no offset until it has polled a message.
+#[tokio::test]
+async fn an_expired_item_stays_for_a_group_that_has_subscribed_without_an_offset() {
+    let mut pair = Pair::with(|settings| settings.store.file_reserved_time = 0).await;
+    pair.fill_and_move().await;
+    for peer in &pair.peers {
+        peer.join("gone", "late", TOPIC, "*").await;
+    }
+    pair.clock.advance(10);
+    pair.fill_and_move().await;
+
+    until("only the item from before the group's creation is dropped", async || {
+        ok(&pair.peers[A], Request::new(RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE)).await;
+        mapping_at(&pair.peers[A]).await.unwrap().hosted_queues[&QUEUE].len() == 2
+    })
+    .await;
+    assert_eq!(bodies(&pair.at_leader(pull(10_000).request()).await), ["1.0", "1.1", "1.2"]);
+}
