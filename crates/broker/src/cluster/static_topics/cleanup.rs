@@ -94,15 +94,29 @@ async fn expired_count(cluster: &Cluster, queue: &LogicalQueue) -> Result<usize,
 
     for item in &items[..count] {
         let expired = PhysicalQueue { cluster, mapping: &queue.mapping, item };
-        let first = PhysicalQueue { item: &items[count], ..expired };
-        // A group that lost its only offset would start at the end of the queue, and skip the messages before it.
-        for group in groups_of(expired).await? {
-            if expired.consumer_offset(&group).await?.is_some() && first.consumer_offset(&group).await?.is_none() {
-                first.commit(&group, first.item.start_offset).await?;
-            }
-        }
+        move_groups(expired, PhysicalQueue { item: &items[count], ..expired }).await?;
     }
     Ok(count)
+}
+
+/// Moves the groups out of an item that is about to be dropped. `first` is the first item that remains.
+async fn move_groups(expired: PhysicalQueue<'_>, first: PhysicalQueue<'_>) -> Result<(), Failure> {
+    let end = expired.appended_end().await?;
+    for group in groups_of(expired).await? {
+        let Some(offset) = expired.consumer_offset(&group).await? else { continue };
+
+        // A group that lost its only offset would start at the end of the queue, and skip the messages before it.
+        if first.consumer_offset(&group).await?.is_none() {
+            first.commit(&group, first.item.start_offset).await?;
+        }
+
+        // The item's broker may have missed that the group has left it, and would keep the rest as a backlog for ever.
+        if offset < end {
+            // The commit of a deleted group fails, and such a group has no backlog.
+            let _ = expired.commit(&group, end).await;
+        }
+    }
+    Ok(())
 }
 
 /// Whether the item at `index` is empty, or has only expired messages that every group has read.

@@ -173,7 +173,7 @@ fn unset_local_after(broker: &Broker, queue: &LogicalQueue, index: usize, group:
 }
 
 /// Before a group's first commit in the local item `index`: moves its offsets in the earlier items to their ends, so that
-/// their brokers report no lag. Nothing else depends on it, so failures are ignored.
+/// their brokers keep no backlog. After a failure, that happens when the item is dropped.
 pub(super) fn note_commit(broker: &Broker, queue: &LogicalQueue, index: usize, group: &str) {
     let stored = || broker.core.offsets.get(group, queue.mapping.topic(), queue.items()[index].queue_id);
     if index == 0 || broker.core.is_slave() || stored().is_some_and(|offset| offset >= 0) {

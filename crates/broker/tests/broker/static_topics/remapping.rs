@@ -338,3 +338,20 @@ async fn an_expired_item_stays_for_a_group_that_has_subscribed_without_an_offset
     .await;
     assert_eq!(bodies(&pair.at_leader(pull(10_000).request()).await), ["1.0", "1.1", "1.2"]);
 }
+
+#[tokio::test]
+async fn a_dropped_item_leaves_no_backlog_at_a_broker_that_has_missed_the_last_commit() {
+    let mut pair = Pair::with(|settings| settings.store.file_reserved_time = 0).await;
+    pair.fill_and_move().await;
+    // Unlike a logical commit, one to the leader's physical queue does not reach the earlier item.
+    let physical = |request: Request| request.field("queueId", "0").field("lo", "false");
+    ok(&pair.peers[A], physical(commit(1))).await;
+    ok(&pair.peers[B], physical(commit(0))).await;
+
+    until("the item is dropped", async || {
+        ok(&pair.peers[B], Request::new(RequestCode::CLEAN_EXPIRED_CONSUMEQUEUE)).await;
+        mapping_at(&pair.peers[B]).await.unwrap().hosted_queues[&QUEUE].len() == 1
+    })
+    .await;
+    assert_eq!(offset(&ok(&pair.peers[A], physical(about(RequestCode::QUERY_CONSUMER_OFFSET))).await), 3);
+}
