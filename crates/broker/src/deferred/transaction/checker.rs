@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use raptormq_config::BrokerSettings;
 use raptormq_protocol::message::properties::{self, Properties, name};
 use raptormq_protocol::message::record::RecordView;
-use raptormq_store::{NewMessage, PutStatus, Queue, ReadError, Slot, Staging, Store};
+use raptormq_store::{NewMessage, PutStatus, Queue, ReadError, Slot, Staging, Store, is_damage_error};
 
 use super::copies::TRANSACTIONS_MAX;
 use super::dispatcher::{Audience, Dispatcher, check_count};
@@ -282,6 +282,10 @@ impl Checker {
         for (offset, entry) in (from..).zip(&entries) {
             let record = match deferred.core.store.record_of_entry(op, offset, entry) {
                 Ok(record) => record,
+                Err(ReadError::Io(error)) if is_damage_error(&error) => {
+                    tracing::error!(offset, "a transaction op message is damaged; its transactions are checked again");
+                    bytes::Bytes::new()
+                }
                 Err(ReadError::Io(error)) => {
                     tracing::error!(%error, "cannot read a transaction op message; will retry");
                     self.ops_from = Some(offset);
@@ -453,6 +457,8 @@ impl Checker {
 
         let record = match read(&deferred.core, &deferred.transactions.half, position) {
             Ok(record) => record,
+            // The half message stays open in its place until a repair or a void, and later ones are checked meanwhile.
+            Err(ReadError::Io(error)) if is_damage_error(&error) && !self.is_carrying() => return Inspection::Resting,
             Err(ReadError::Io(error)) => {
                 tracing::error!(offset = position, %error, "cannot read a half message; will retry");
                 return Inspection::Stop;
@@ -652,6 +658,8 @@ impl CopySearch {
             let offset = self.position;
             match read(&deferred.core, &deferred.transactions.half, offset) {
                 Ok(record) => self.note(transactions, offset, &record),
+                // At worst, its transaction is checked twice after the repair.
+                Err(ReadError::Io(error)) if is_damage_error(&error) => {}
                 Err(ReadError::Io(error)) => return Err(error),
                 Err(error) => tracing::error!(offset, %error, "half message is no longer in the commit log"),
             }

@@ -198,3 +198,30 @@ async fn the_response_to_a_lost_check_does_not_end_another_transaction() {
     assert!(respond("new", sys_flag::TRANSACTION_COMMIT).await);
     assert_eq!(at(&peer, "T", 2).await.len(), 1);
 }
+
+#[tokio::test]
+async fn a_damaged_half_or_op_message_holds_up_no_other_check() {
+    // An op message's body ends two bytes before its topic. Without that message, both transactions are open.
+    for (text, distance, copy_count) in [("damaged", 0, 1), (OP, 2, 2)] {
+        let mut rounds = Rounds::new(|settings| settings.store.mapped_file_size_commit_log = 65_536);
+        let first = rounds.open("damaged").await;
+        if text == OP {
+            assert!(end(&rounds.rig.peer(), &first, sys_flag::TRANSACTION_ROLLBACK).await.is_success());
+        }
+        rounds.open("intact").await;
+
+        rounds.rig.stop().await;
+        let path = rounds.rig.store_path("commitlog/00000000000000000000");
+        let mut log = std::fs::read(&path).unwrap();
+        let at = log.windows(text.len()).position(|window| window == text.as_bytes()).unwrap();
+        log[at - distance] = b'#';
+        std::fs::write(&path, log).unwrap();
+        rounds.rig.start();
+        assert_eq!(rounds.run(2).await, 2 + copy_count, "{text}");
+
+        let peer = rounds.rig.peer();
+        peer.heartbeat("p1", &[]).await;
+        rounds.run(1).await;
+        assert_eq!(next_check(&peer).await.0, "1");
+    }
+}
