@@ -4,10 +4,15 @@ use std::io;
 use std::sync::Arc;
 
 use raptormq_protocol::attributes::LiteGroup;
+use raptormq_protocol::lite::queue_name;
+use raptormq_protocol::message::properties::{Properties, name};
+use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::state::{ConsumeMode, QueueState};
-use raptormq_store::{Boundary, Queue, Store};
+use raptormq_store::{Boundary, Queue, Store, Wait};
 
-use crate::core::quorum;
+use super::history;
+use crate::base::records;
+use crate::core::{Core, quorum};
 use crate::lite::{Lite, LiteTerm, is_of, lag};
 use crate::metadata::lite_offsets::Start;
 use crate::metadata::persister::Table;
@@ -85,6 +90,25 @@ fn start_by_time(store: &Store, parent: &str, timestamp_ms: i64) -> io::Result<S
 pub(crate) fn reset(lite: &Lite, master: &LiteTerm, group: &str, queue: &Arc<Queue>, offset: i64) {
     master.reset(group, queue, offset);
     changed(lite, group);
+}
+
+/// Moves the group past one message, and records that in its history of the parent. May wait for the disk.
+pub(crate) fn skip(lite: &Lite, master: &LiteTerm, group: &str, queue: &Arc<Queue>, offset: i64) {
+    // A message that cannot be read can still be skipped.
+    if let Ok(Some(record)) = lite.core.store.record_of(queue, offset, Wait::Yes)
+        && let Ok(view) = RecordView::parse(&record)
+    {
+        history::note_skip(&lite.pops, group, view.topic, view.queue_id, view.queue_offset);
+    }
+    reset(lite, master, group, queue, offset + 1);
+}
+
+/// Whether the group's offset in the lite topic of a message is after that message.
+pub(crate) fn has_passed(core: &Core, group: &str, message: &RecordView<'_>) -> bool {
+    let text = message.properties();
+    let Some(lite_topic) = Properties(&text).get(name::LITE_TOPIC) else { return false };
+    let Some(queue) = core.store.queue(&queue_name(message.topic, lite_topic), 0) else { return false };
+    core.lite_offsets.get(group, &queue) > Some(records::offset_in(&queue, message))
 }
 
 /// The offset for a time. A negative time means the end.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raptormq_protocol::attributes::LiteGroup;
 use raptormq_protocol::body::{PERM_WRITE, SubscriptionGroupConfig};
 use raptormq_protocol::code::ResponseCode;
 use raptormq_protocol::command::Version;
@@ -17,7 +18,7 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_protocol::send_back::never_repeats;
 pub(crate) use raptormq_protocol::send_back::{ignores_errors, is_temporary};
 use raptormq_protocol::standby::StandbyState;
-use raptormq_protocol::state::ATTEMPTS_FIELD;
+use raptormq_protocol::state::{ATTEMPTS_FIELD, ConsumeMode};
 use raptormq_remoting::{Responder, task};
 use raptormq_store::{NewMessage, PutError, PutStatus, Queue, ReadError, Slot, Staging, Wait, is_archive_error};
 use tokio::runtime::Handle;
@@ -35,6 +36,7 @@ use crate::core::Core;
 use crate::core::quorum::{self, Scope};
 use crate::core::replicas::{self, SyncRule};
 use crate::deferred::redelivery;
+use crate::group_state::lite_group;
 use crate::metadata::offsets::GroupQueue;
 use crate::metadata::topics::UNIT_SUB;
 use crate::metadata::{names, retry_topics};
@@ -255,18 +257,29 @@ impl SendBack {
             return None;
         }
 
+        let histories = &core.offsets.histories;
         let queue = GroupQueue { group: &self.group.group_name, topic: view.topic, queue_id: view.queue_id };
-        core.offsets.histories.is_skipped_in_order(queue, view.queue_offset).then_some(view)
+        if !histories.is_skipped(queue, view.queue_offset) {
+            return None;
+        }
+
+        let is_lite = LiteGroup::of(&self.group).is_some();
+        let is_ordered_pop = histories.mode(queue.group, queue.topic) == Some(ConsumeMode::PopOrderly);
+        (is_lite || is_ordered_pop).then_some(view)
     }
 
     /// Whether a consumer that retries by itself gives up a message which an operator has skipped meanwhile. The skip has
     /// already dropped or dead-lettered it. May wait for the disk.
     fn follows_skip(&self, pops: &Pops, record: &[u8]) -> bool {
         let Some(view) = self.skipped(&pops.core, record) else { return false };
-        let progress = pops.core.offsets.progress(&self.group.group_name, view.topic, view.queue_id);
-        let Some(progress) = progress else { return false };
 
         // A reset or a crash may have undone the skip.
+        if LiteGroup::of(&self.group).is_some() {
+            return lite_group::has_passed(&pops.core, &self.group.group_name, &view);
+        }
+
+        let progress = pops.core.offsets.progress(&self.group.group_name, view.topic, view.queue_id);
+        let Some(progress) = progress else { return false };
         progress.consumed() > Some(view.queue_offset)
             || matches!(pops.popped(&progress, view.queue_offset), Popped::AckedInOrder)
     }

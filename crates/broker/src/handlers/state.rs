@@ -153,7 +153,7 @@ fn skip_in_lite_topic(
         dead_letter(broker, sender, group, &lite_group::state_at(lite, group, &position), position.offset)?;
     }
     tracing::info!(topic, group, offset, is_dead_lettered, %by, "skipping a message");
-    lite_group::reset(lite, &master, group, &queue, position.offset + 1);
+    lite_group::skip(lite, &master, group, &queue, position.offset);
     drop(skipping);
     master.check_not_over()?;
     Ok(SkipOutcome::Skipped)

@@ -85,11 +85,10 @@ impl Histories {
         self.table.lock().rows.get(&key(group, topic)).is_some_and(|history| history.is_remoting_push)
     }
 
-    /// Whether the group pops in order, and an operator has skipped this message.
-    pub(crate) fn is_skipped_in_order(&self, queue: GroupQueue<'_>, offset: i64) -> bool {
+    /// Whether an operator has skipped this message.
+    pub(crate) fn is_skipped(&self, queue: GroupQueue<'_>, offset: i64) -> bool {
         let table = self.table.lock();
-        let Some(history) = table.rows.get(&key(queue.group, queue.topic)) else { return false };
-        history.mode == Some(ConsumeMode::PopOrderly) && history.is_skipped(queue.queue_id, offset)
+        table.rows.get(&key(queue.group, queue.topic)).is_some_and(|history| history.is_skipped(queue.queue_id, offset))
     }
 
     /// The filter with which a group of pull consumers reads a queue, unless its members have reported different ones.

@@ -154,6 +154,26 @@ async fn a_dead_letter_leaves_its_lite_topic() {
     assert!(properties.contains("__LITE_TOPIC") && !properties.contains("INNER_MULTI"), "{properties}");
 }
 
+/// A push consumer retries by itself, and so gives a message up long after an operator has skipped it.
+#[tokio::test]
+async fn a_skipped_message_becomes_no_further_dead_letter() {
+    let fixture = subscribed("a0 a1").await;
+    let failed = fixture.pop("c", 32).await;
+    let skip = SkipMessageRequestHeader {
+        group: "g",
+        topic: "%LMQ%$P$a",
+        queue_id: Some(0),
+        offset: Some(0),
+        dead_letter: true,
+    };
+    fixture.ok(Request::new(RequestCode::SKIP_MESSAGE).header(&skip)).await;
+
+    for delivery in &failed {
+        fixture.ok(crate::group::send_back(delivery.log_offset).field("delayLevel", "-1")).await;
+    }
+    assert_eq!(bodies(&fixture.peer.try_pull(Pull::new("%DLQ%g", 0)).await), ["a0", "a1"]);
+}
+
 #[tokio::test]
 async fn invalid_pops_get_rocketmq_codes() {
     let fixture = subscribed("a0").await;
