@@ -79,15 +79,6 @@ class MixedCluster:
     def stop(self, server: Server) -> None:
         self._java.pop(server).stop() if self.runs_java(server) else self._ours.stop(server.name)
 
-    def stop_master(self, master: Server) -> None:
-        """RocketMQ 5 skips the delayed messages that become due while it stops, so the guide restores its earlier progress."""
-        if not self.runs_java(master) or version(self.release) < (5,):
-            return self.stop(master)
-        path = self.table(master, "delayOffset")
-        progress = read_table(path)
-        self.stop(master)
-        path.write_text(progress)
-
     def kill(self, server: Server) -> None:
         self._java.pop(server).kill() if self.runs_java(server) else self._ours.kill(server.name)
 

@@ -140,7 +140,7 @@ class Migration:
             self.load.wait_for_traffic(master.group)
             self.cluster.admin("wipeWritePerm", "-b", master.group)
             self.load.wait_until_avoided(master.group)
-            self.cluster.stop_master(master)
+            self.cluster.stop(master)
             self.load.require_waiting(master.group)
 
     def _check_group(self, group: str) -> None:

@@ -7,6 +7,7 @@
 //! which a [`rehearsal`] tests.
 //! The logs of [`compaction`] are imported at the first start. Messages of [`lite`] topics that RocketMQ has started again
 //! prevent the start too, and so do the [`missed_deletions`] that a replica's store in an early format may have.
+//! The first start also brings back [`skipped_delays`].
 //!
 //! Layer: below `core`, because it runs before the store is open.
 
@@ -23,6 +24,7 @@ mod missed_deletions;
 pub(crate) mod rehearsal;
 mod rocksdb;
 pub(crate) mod root;
+mod skipped_delays;
 mod unimported;
 
 use std::cell::RefCell;
@@ -41,6 +43,7 @@ use self::inventory::Inventory;
 use self::ledger::Ledger;
 use self::rocksdb::Source;
 use self::rocksdb::database::Database;
+use self::skipped_delays::Handover;
 use crate::metadata::master_state;
 
 /// The store that is checked.
@@ -65,14 +68,22 @@ pub(crate) fn open_store(
     let root = options.root.clone();
     // Before the layout is checked, whose errors would advise repairing a partial copy.
     root::check_finished(&**disk, &root)?;
-    let (mut inventory, compacted) = (None, &compaction::compacted_topics(topics));
+    let compacted = &compaction::compacted_topics(topics);
+    let has_index = options.index_enabled;
+    let mut inventory = None;
+    let mut handover = None;
     let store = Store::open_if(options, Arc::clone(disk), clock, |store| {
         admit(settings, store, disk, compacted)?;
         // If the queues cannot be listed, all are kept.
         let listed = Inspection::new(settings, store, disk, &root).and_then(|inspection| inspection.final_inventory());
         inventory = listed.ok().flatten();
+        handover = Handover::find(store, &**disk, &root, has_index);
         Ok(())
     })?;
+    if let Some(handover) = handover {
+        handover.rewind(&store, &**disk, &root);
+    }
+
     let dropped = inventory.iter().try_for_each(|listed| {
         import::queues::drop_deleted(&store, listed, &import::queues::possible_topics(&store, topics))
     });

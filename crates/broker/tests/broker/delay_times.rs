@@ -40,6 +40,35 @@ async fn assert_waits(rig: &Rig, clock: &ManualClock) {
 }
 
 #[tokio::test]
+async fn the_messages_that_rocketmq_has_skipped_while_it_stopped_are_delivered() {
+    for has_index in [true, false] {
+        let clock = still_clock();
+        let mut rig = Rig::with_clock(clock.clone(), |settings| {
+            settings.store.message_delay_level = LEVELS.into();
+            settings.store.message_index_enable = has_index;
+        });
+        send(&rig, "Delivered", "2").await;
+        clock.advance(1_000);
+        until("the delay is over", async || has_come(&rig.peer(), "Delivered").await).await;
+        send(&rig, "Skipped", "2").await;
+        send(&rig, "Last", "2").await;
+        rig.stop().await;
+
+        std::fs::write(rig.store_path("config/delayOffset.json"), r#"{"offsetTable":{2:3}}"#).unwrap();
+        std::fs::write(rig.store_path("abort.bak"), "1").unwrap();
+        std::fs::remove_file(rig.store_path("raptormq.queues")).unwrap();
+        clock.advance(5_000);
+        rig.start();
+
+        let peer = rig.peer();
+        until("the last message has come", async || has_come(&peer, "Last").await).await;
+        for topic in ["Delivered", "Skipped"] {
+            assert_eq!(peer.max_offset(topic, 0).await, 1, "{topic}, with an index: {has_index}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn delays_are_honored_with_extension_files_and_after_their_loss() {
     for are_lost in [false, true] {
         let clock = still_clock();

@@ -1,5 +1,5 @@
 //! `raptormq store import`: converts the state that RocketMQ keeps in RocksDB, and the messages in its tiered storage.
-//! RocketMQ's files are not changed.
+//! RocketMQ's databases are not changed.
 //!
 //! 1. Everything that is needed is read and verified, and the messages of the [`tier`] are uploaded.
 //! 2. The ledger marks the import as unfinished, so that no broker starts, and lists the store's queues. The [`tables`]
@@ -42,6 +42,7 @@ use super::rocksdb::messages::{Messages, Uses};
 use super::rocksdb::pop::{self, Pops};
 use super::rocksdb::queues::QueueEnds;
 use super::rocksdb::{self, Part, Source};
+use super::skipped_delays::Handover;
 use super::{Inspection, compaction, counted, lite, log_location};
 use crate::error::StartError;
 use crate::metadata::topics::is_batch;
@@ -87,6 +88,7 @@ struct Remainder<'a> {
     ledger: Ledger,
     options: StoreOptions,
     topics: TopicConfigSerializeWrapper,
+    handover: Option<Handover>,
 }
 
 /// The result of a scan of the commit log.
@@ -272,6 +274,7 @@ fn begin<'a>(
     now_ms: i64,
 ) -> io::Result<Remainder<'a>> {
     let (disk, root) = (&**inspection.disk, inspection.root);
+    let handover = Handover::find(inspection.store, disk, root, options.index_enabled);
     let mut ledger =
         Ledger { unfinished: Some(plan.outset), inventory: Some(plan.inventory.clone()), ..inspection.ledger.clone() };
     ledger.write(disk, root)?;
@@ -297,7 +300,7 @@ fn begin<'a>(
     options.batch_topics = batch_topics.map(|(name, _)| name.clone()).collect_tree();
     // Without the configuration file, LMQs would be missing when the broker starts with it.
     options.light_enabled |= plan.inventory.has_lmqs();
-    Ok(Remainder { plan, ledger, options, topics })
+    Ok(Remainder { plan, ledger, options, topics, handover })
 }
 
 impl Remainder<'_> {
@@ -309,6 +312,9 @@ impl Remainder<'_> {
             // Without its threads, the store deletes no expired log files.
             let store = Store::open_manual(self.options, Arc::clone(disk), Arc::clone(&clock));
             let store = store.map_err(io::Error::other)?;
+            if let Some(handover) = self.handover {
+                handover.rewind(&store, &**disk, &root);
+            }
             let topics = match plan.may_lack_newer_topics {
                 true => queues::possible_topics(&store, &self.topics),
                 false => self.topics.topic_config_table,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use raptormq_config::{BrokerRole, BrokerSettings, Family as _};
+use raptormq_config::{BrokerSettings, Family as _};
 
 use super::servers::{Server, is_same_file};
 use super::{CONTROLLER_STEP, Installation, Release, changes, cluster};
@@ -123,19 +123,9 @@ fn account_files(report: &mut Report, settings: &BrokerSettings) {
 }
 
 fn release_steps(report: &mut Report, target: &Target, release: Release) {
-    let BrokerSettings { broker, store, .. } = &target.settings;
-    match release {
-        [..=4, _, _] if broker.transaction_op_msg_max_size != 1 => {
-            let text = "as a slave, or if you go back, RocketMQ 4 delivers recently committed transactions twice unless \
-                        RaptorMQ has transactionOpMsgMaxSize=1";
-            report.add("key", Finding::Warning(text.to_owned(), target.set("transactionOpMsgMaxSize", 1)));
-        }
-        [5, _, _] if release < [5, 3, 3] && store.broker_role != BrokerRole::Slave => {
-            let text = "this release can lose the delayed messages and retries that become due while it stops";
-            let offsets = quoted(format!("{}/config/delayOffset.json", store.store_path_root_dir));
-            let command = format!("cp -p {offsets} .  # just before the stop; put the copy back afterwards");
-            report.add("store", Finding::Warning(text.to_owned(), command));
-        }
-        _ => {}
+    if release < [5, 0, 0] && target.settings.broker.transaction_op_msg_max_size != 1 {
+        let text = "as a slave, or if you go back, RocketMQ 4 delivers recently committed transactions twice unless \
+                    RaptorMQ has transactionOpMsgMaxSize=1";
+        report.add("key", Finding::Warning(text.to_owned(), target.set("transactionOpMsgMaxSize", 1)));
     }
 }
