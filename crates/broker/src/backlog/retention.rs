@@ -96,6 +96,9 @@ pub(super) fn decide(
     }
 
     if remainders.is_empty() {
+        for floor in floors.iter() {
+            store.verify_backlog_end(&floor.queue, floor.offset, file.end)?;
+        }
         for (queue, before) in given_up {
             // A side log must have no hole, and its messages are older than the file's.
             store.trim_backlog(queue, before, i64::MIN, seeks)?;

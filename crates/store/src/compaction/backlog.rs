@@ -153,6 +153,8 @@ impl Store {
         let start = copy.manifest.end.offset;
         self.fill_segment(queue, &mut copy, log_end, shared.backlog_segment_bytes())?;
         if copy.manifest.end.offset == start {
+            // The copy ends at an entry that points beyond `log_end`, which a damaged one may do too.
+            self.verify_log_offset(queue, start)?;
             return Ok(false);
         }
 

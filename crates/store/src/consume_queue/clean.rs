@@ -21,6 +21,7 @@ impl Queue {
 
         self.correct_min_offset(files, log_min)?;
         self.ext_follow_log(files)?;
+        files.sums.trim(self, self.first());
 
         let last_written = self.tail.lock().written - 1;
         let entries = files.entries_per_file(self.queue_type);

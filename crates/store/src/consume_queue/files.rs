@@ -17,6 +17,7 @@ use super::Queue;
 use super::changes::Changes;
 use super::lite::{self, links::LinkFiles};
 use super::open_files::{FileKey, OpenFiles};
+use super::sums::Sums;
 use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::layout::file_start;
 use crate::base::read_mode::ReadMode;
@@ -37,6 +38,7 @@ pub(crate) struct QueueFiles {
     ext: Location,
     /// The entries of all lite topics.
     pub(crate) links: LinkFiles,
+    pub(super) sums: Sums,
     open: OpenFiles,
     unsynced: Mutex<Unsynced>,
     /// Whether one sync of the file system can replace the syncs of many files.
@@ -84,6 +86,7 @@ impl QueueFiles {
                 directory: options.root.join("consumequeue_ext"),
                 file_bytes: options.ext_file_bytes as i64,
             },
+            sums: Sums::default(),
             open: OpenFiles::new(),
             unsynced: Mutex::default(),
             has_failed_deletion: AtomicBool::new(false),
@@ -322,6 +325,7 @@ impl QueueFiles {
         if queue.is_deleted() {
             queue.give_up_files();
         }
+        self.sums.remove(queue);
 
         let is_of_queue = |(serial, _): FileKey| serial & !EXT == queue.serial;
         self.unsynced.lock().files.retain(|key, _| !is_of_queue(*key));

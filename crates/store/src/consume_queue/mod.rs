@@ -32,6 +32,7 @@ mod plain_tail;
 pub(crate) mod policy;
 pub(crate) mod removed;
 pub(crate) mod start;
+pub(crate) mod sums;
 pub(crate) mod table;
 pub(crate) mod tails;
 mod truncate;
@@ -264,6 +265,12 @@ impl Queue {
         self.first_log_offset.fetch_max(log_min, Ordering::AcqRel);
     }
 
+    /// Whether an offset is the queue's first, although the queue was known to begin after this log offset.
+    pub(crate) fn is_first_but_before(&self, offset: i64, log_offset: i64) -> bool {
+        // In this order, because retention raises the first offset before the bound.
+        log_offset < self.first_log_offset.load(Ordering::Acquire) && offset == self.local_min_offset()
+    }
+
     /// Marks the queue as deleted. Nothing is written to its files after this returns.
     pub(crate) fn mark_deleted(&self) {
         let _tail = self.tail.lock();
@@ -387,7 +394,9 @@ impl Queue {
         }
         let some = tail.unwritten().chunks_exact(entry_bytes).take(ENTRIES_PER_WRITE);
         let count = some.take_while(|entry| is_flushed(entry)).count();
-        files.write(self, tail.written, &tail.unwritten()[..count * entry_bytes])?;
+        let entries = &tail.unwritten()[..count * entry_bytes];
+        files.write(self, tail.written, entries)?;
+        files.sums.add(self, tail.written, entries);
         tail.note_written(count * entry_bytes, self.queue_type);
         Ok(count)
     }
@@ -468,6 +477,8 @@ impl Queue {
         if position == tail.written - 1 {
             tail.last = entry.encode();
         }
+        // The bound may stem from the damaged entry.
+        self.first_log_offset.fetch_min(entry.log_offset, Ordering::AcqRel);
         Ok(true)
     }
 

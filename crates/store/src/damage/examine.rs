@@ -177,17 +177,15 @@ impl Store {
         if entry.is_blank() || shared.is_entry_lost(queue, offset) {
             return Ok(Finding::Nothing);
         }
-        if shared.leads_to_record(queue, offset, &entry)? {
-            return if entry.has_known_tags() {
-                Ok(Finding::Nothing)
-            } else {
-                self.rebuild_entry(queue, position, offset)
-            };
+        match shared.right_entry(queue, offset, &entry)? {
+            Some(right) if right == entry => return Ok(Finding::Nothing),
+            Some(right) => return self.replace_entry(queue, position, offset, &right),
+            None => {}
         }
 
         let log = self.log_min_offset()..self.log_max_offset();
         let is_before_log = entry.size > 0 && (0..log.start).contains(&entry.log_offset);
-        if is_before_log && !self.follows_message_in_log(queue, offset, ReadMode::Disk)? {
+        if is_before_log && !self.is_falsely_expired(queue, offset, &entry, ReadMode::Disk)? {
             return Ok(Finding::Nothing);
         }
         if entry.size > 0 && log.contains(&entry.log_offset) {
@@ -250,13 +248,7 @@ impl Store {
         }
 
         if let Some(entry) = found {
-            let _maintenance = shared.maintenance.lock();
-            if queue.replace_entry(&shared.files, position, &entry)? {
-                shared.files.sync()?;
-                shared.damages.repaired_count.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(?queue, offset, "rebuilt a damaged consume queue entry from the commit log");
-            }
-            return Ok(Finding::WrongEntry);
+            return self.replace_entry(queue, position, offset, &entry);
         }
         // Recovery gives each message of an unreadable batch an entry, and the first one delivers them all.
         if !is_within_batch {
@@ -276,6 +268,17 @@ impl Store {
         Ok(Finding::WrongEntry)
     }
 
+    fn replace_entry(&self, queue: &Queue, position: i64, offset: i64, entry: &QueueEntry) -> io::Result<Finding> {
+        let shared = &*self.shared;
+        let _maintenance = shared.maintenance.lock();
+        if queue.replace_entry(&shared.files, position, entry)? {
+            shared.files.sync()?;
+            shared.damages.repaired_count.fetch_add(1, Ordering::Relaxed);
+            tracing::warn!(?queue, offset, "rebuilt a damaged consume queue entry from the commit log");
+        }
+        Ok(Finding::WrongEntry)
+    }
+
     fn nearest_right_entry(
         &self,
         queue: &Queue,
@@ -284,7 +287,7 @@ impl Store {
         let shared = &*self.shared;
         for position in positions.take(REBUILT_MAX) {
             if let Some(entry) = queue.entry(&shared.files, position)?
-                && shared.leads_to_record(queue, queue.offset_at(&shared.files, position)?, &entry)?
+                && shared.right_entry(queue, queue.offset_at(&shared.files, position)?, &entry)?.is_some()
             {
                 return Ok(Some(entry));
             }
@@ -455,17 +458,24 @@ impl Shared {
         Ok((first == offset).then_some(entry))
     }
 
-    /// Whether an entry's record is in the log, intact, and the one that its queue has at this offset.
-    fn leads_to_record(&self, queue: &Queue, offset: i64, entry: &QueueEntry) -> io::Result<bool> {
+    /// An entry with the tags code of its record. `None` unless that record is in the log, intact, and the one that its
+    /// queue has at this offset.
+    fn right_entry(&self, queue: &Queue, offset: i64, entry: &QueueEntry) -> io::Result<Option<QueueEntry>> {
         let is_in_log = entry.size > 0
             && entry.log_offset >= self.log.min_offset()
             && entry.log_end() <= self.log.appended.value().min(self.log.next_segment_start(entry.log_offset));
         if !is_in_log || entry.is_blank() {
-            return Ok(false);
+            return Ok(None);
         }
 
         let record = self.log.copy_of(entry.log_offset..entry.log_end())?;
-        Ok(self.checked_view(queue, offset, entry, &record).is_some())
+        let Some(view) = self.checked_view(queue, offset, entry, &record) else { return Ok(None) };
+        if entry.has_known_tags() && self.has_tags_of(queue, entry, &view) {
+            return Ok(Some(*entry));
+        }
+
+        let properties = view.properties();
+        Ok(Some(self.entry_for(queue, &view, &DispatchProperties::read(&[&properties]))))
     }
 
     /// Parses the record of the entry at an offset. `None` unless it is intact, and the one that belongs there.

@@ -7,6 +7,7 @@
 //! Only a check that begins at the start of a file decides that the log is damaged. An offset from a client, a slave or a
 //! queue entry may point into a body, which can contain anything.
 
+mod entries;
 mod examine;
 mod file;
 mod repair;

@@ -164,20 +164,21 @@ impl Store {
             io::Result::Ok(first)
         };
 
-        let start = surely_first_from(from, log.start)?;
+        let mut start = surely_first_from(from, log.start)?;
+        if start > from
+            && log.start <= self.log_min_offset()
+            && let Some(entry) = entry_at(start - 1)?
+            && self.is_falsely_expired(queue, start - 1, &entry, ReadMode::Disk)?
+            && !self.shared.is_entry_lost(queue, start - 1)
+        {
+            start -= 1;
+        }
+
         let mut end = surely_first_from(start, log.end)?;
         while end < max && entry_at(end)?.is_some_and(|entry| !entry.is_written()) {
             end += 1;
         }
         Ok(start..end)
-    }
-
-    /// Whether the queue's message before an offset is in the log. An entry at that offset which points before the log is
-    /// then damaged, and has not expired.
-    #[cold]
-    pub(crate) fn follows_message_in_log(&self, queue: &Queue, offset: i64, mode: ReadMode) -> io::Result<bool> {
-        let previous = self.local_entry(queue, offset - 1, mode)?;
-        Ok(previous.is_some_and(|previous| previous.log_offset >= self.log_min_offset()))
     }
 
     /// Whether the message at an offset is close enough to the end of the log to be assumed in memory.
@@ -188,7 +189,7 @@ impl Store {
     }
 
     /// The entry of the message at an offset, if the local files have one.
-    pub(super) fn local_entry(&self, queue: &Queue, offset: i64, mode: ReadMode) -> io::Result<Option<QueueEntry>> {
+    pub(crate) fn local_entry(&self, queue: &Queue, offset: i64, mode: ReadMode) -> io::Result<Option<QueueEntry>> {
         if offset < queue.local_min_offset().max(0) {
             return Ok(None);
         }

@@ -101,7 +101,11 @@ impl Store {
         let is_damaged = match &read {
             Err(ReadError::Damaged { .. }) => true,
             Err(ReadError::NotThere(_)) if entry.log_offset < self.log_min_offset() => {
-                self.follows_message_in_log(queue, offset, ReadMode::Disk)?
+                self.is_falsely_expired(queue, offset, entry, ReadMode::Disk)?
+            }
+            // The message may only seem to be due.
+            Ok(record) if queue.is_schedule && entry.has_known_tags() => {
+                RecordView::parse(record).is_ok_and(|view| !self.shared.has_tags_of(queue, entry, &view))
             }
             _ => false,
         };

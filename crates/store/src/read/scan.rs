@@ -8,6 +8,7 @@ use crate::base::read_mode::ReadMode;
 use crate::commit_log::{ReadError, check_record, is_record_of};
 use crate::consume_queue::Queue;
 use crate::consume_queue::ext::address_of;
+use crate::consume_queue::sums::CheckedEntries;
 use crate::store::Store;
 use bytes::Bytes;
 use std::io;
@@ -21,6 +22,9 @@ const FETCH_BYTES: usize = 16 << 10;
 
 /// Read-ahead after a message that came from disk: a consumer of old messages will want the next ones too.
 const READ_AHEAD_BYTES: usize = 2 << 20;
+
+/// How much of the log one read opens to compare unwanted entries with their records. The next read continues there.
+const COMPARED_BYTES_MAX: usize = 16 << 20;
 
 /// Records up to this length are cheaper to copy than to send as separate slices.
 pub(super) const JOINED_BYTES_MAX: usize = 2048;
@@ -54,6 +58,10 @@ pub(super) struct Read<'a> {
     pub(super) needs_disk: bool,
     /// Whether it stopped at a message that only the archive can have.
     pub(super) is_gone: bool,
+    /// The entries around the last unwanted one that was not written recently.
+    pub(super) checked: CheckedEntries,
+    /// What counts towards [`COMPARED_BYTES_MAX`].
+    pub(super) compared_bytes: usize,
 }
 
 /// A range of the log within one file.
@@ -95,6 +103,8 @@ impl<'a> Read<'a> {
             fresh_from: store.fresh_from(log_end),
             needs_disk: false,
             is_gone: false,
+            checked: CheckedEntries::default(),
+            compared_bytes: 0,
         }
     }
 
@@ -139,7 +149,8 @@ impl<'a> Read<'a> {
             let mut entries = &buffer.as_chunks().0[..count];
             while let Some((entry, rest)) = entries.split_first() {
                 let count_before = self.result.count;
-                if !self.take(&QueueEntry::decode(entry), self.result.next_offset, 1, filter) {
+                let offset = self.result.next_offset;
+                if !self.take(&QueueEntry::decode(entry), offset, offset, 1, filter) {
                     return;
                 }
                 self.result.next_offset += 1;
@@ -202,7 +213,7 @@ impl<'a> Read<'a> {
                 } else {
                     self.add(loaded.start + at..loaded.start + at + size);
                 }
-            } else if !entry.has_known_tags() {
+            } else if !entry.has_known_tags() || !(is_fresh || self.checked.is_intact(self.result.next_offset)) {
                 break;
             }
             self.result.next_offset += 1;
@@ -263,7 +274,7 @@ impl<'a> Read<'a> {
                 Err(_) if self.has_left_files() || position < self.queue.first() => return,
                 Err(error) => return self.stop_at(&error),
             };
-            if !self.take(&entry.unit, entry.base_offset, usize::from(entry.count.unsigned_abs()), filter) {
+            if !self.take(&entry.unit, position, entry.base_offset, usize::from(entry.count.unsigned_abs()), filter) {
                 return;
             }
             self.result.next_offset = entry.end_offset();
@@ -301,9 +312,16 @@ impl<'a> Read<'a> {
         }
     }
 
-    /// Adds an entry's record to the result if it matches. The record holds `messages` messages from `queue_offset` on.
-    /// Returns whether to continue with the next entry.
-    fn take(&mut self, entry: &QueueEntry, queue_offset: i64, messages: usize, filter: &mut Filter<'_>) -> bool {
+    /// Adds the record of the entry at a position to the result if it matches. The record holds `messages` messages from
+    /// `queue_offset` on. Returns whether to continue with the next entry.
+    fn take(
+        &mut self,
+        entry: &QueueEntry,
+        position: i64,
+        queue_offset: i64,
+        messages: usize,
+        filter: &mut Filter<'_>,
+    ) -> bool {
         if entry.is_blank() || entry.log_offset < self.skip_log_until {
             return true;
         }
@@ -313,7 +331,7 @@ impl<'a> Read<'a> {
         }
         match self.may_be_wanted(entry, filter) {
             Ok(true) => {}
-            Ok(false) => return entry.has_known_tags() || self.passes_damage(queue_offset),
+            Ok(false) => return self.passes_unwanted(entry, position, queue_offset),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 self.needs_disk = true;
                 return false;
@@ -327,7 +345,6 @@ impl<'a> Read<'a> {
         match self.find(entry, queue_offset) {
             Ok(Some(position)) => self.add_if_wanted(position, messages, filter),
             Ok(None) => {}
-            Err(ReadError::NotThere(_)) if self.has_left_log(entry) => return false,
             Err(ReadError::NotThere(_)) if entry.log_offset < self.store.log_min_offset() => {
                 return self.passes_expired(entry, queue_offset);
             }
@@ -338,6 +355,53 @@ impl<'a> Read<'a> {
             Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => return self.passes_damage(queue_offset),
         }
         true
+    }
+
+    /// Passes an entry that the filter does not want, unless its tags code may be wrong.
+    #[inline(always)]
+    fn passes_unwanted(&mut self, entry: &QueueEntry, position: i64, queue_offset: i64) -> bool {
+        if !entry.has_known_tags() {
+            return self.passes_damage(queue_offset);
+        }
+
+        let is_fresh = (self.fresh_from..self.log_end).contains(&entry.log_offset);
+        is_fresh || self.checked.is_intact(position) || self.passes_unchecked(entry, position, queue_offset)
+    }
+
+    #[inline(never)]
+    fn passes_unchecked(&mut self, entry: &QueueEntry, position: i64, queue_offset: i64) -> bool {
+        if self.compared_bytes >= COMPARED_BYTES_MAX {
+            return false;
+        }
+
+        match self.has_right_tags(entry, position) {
+            Ok(true) => true,
+            Err(ReadError::NotThere(_)) if entry.log_offset < self.store.log_min_offset() => true,
+            Err(ReadError::Io(error)) => {
+                self.stop_at(&error);
+                false
+            }
+            Ok(false) | Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => self.passes_damage(queue_offset),
+        }
+    }
+
+    /// Checks an entry by the CRC of its block, or else by its record. A damaged body does not matter here.
+    fn has_right_tags(&mut self, entry: &QueueEntry, position: i64) -> Result<bool, ReadError> {
+        let store = self.store;
+        if !self.checked.positions.contains(&position) {
+            self.checked = self.queue.check_entries(&store.shared.files, position, self.mode)?;
+        }
+        // The record cannot confirm the address of an extension.
+        if self.checked.are_intact || (self.queue.ext.is_some() && address_of(entry.tags_code).is_some()) {
+            return Ok(true);
+        }
+
+        let moves_window = self.window.position_of(entry).is_none();
+        let record = self.locate(entry)?;
+        self.compared_bytes += if moves_window { record.len().max(WINDOW_BYTES) } else { record.len() };
+
+        let view = check_record(&self.window.bytes[record], entry.log_offset)?;
+        Ok(store.shared.has_tags_of(self.queue, entry, &view))
     }
 
     /// Adds a record of the window to the result if it passes the record filter.
@@ -360,7 +424,8 @@ impl<'a> Read<'a> {
     /// Skips the deleted file of an entry, unless the entry points there only because it is damaged.
     #[cold]
     fn passes_expired(&mut self, entry: &QueueEntry, queue_offset: i64) -> bool {
-        match self.store.follows_message_in_log(self.queue, queue_offset, self.mode) {
+        match self.store.is_falsely_expired(self.queue, queue_offset, entry, self.mode) {
+            Ok(false) if self.has_left_log(entry) => return false,
             Ok(false) => {}
             Ok(true) => return self.passes_damage(queue_offset),
             Err(error) => {
@@ -423,13 +488,11 @@ impl<'a> Read<'a> {
         GetLimits { count: self.limits.count.min(own.count.get()), bytes: self.limits.bytes.min(own.bytes.get()) }
     }
 
-    /// Locates an entry's message in the window, moving the window if necessary. Returns `None` if it was voided.
-    ///
-    /// What this process has just written is not checked again. Being in the page cache proves nothing.
-    fn find(&mut self, entry: &QueueEntry, queue_offset: i64) -> Result<Option<Range<usize>>, ReadError> {
-        let damaged = |reason: &str| ReadError::Damaged { log_offset: entry.log_offset, reason: reason.to_owned() };
+    /// Loads the bytes that an entry points to, moving the window if necessary. Returns their range in the window.
+    #[inline(always)]
+    fn locate(&mut self, entry: &QueueEntry) -> Result<Range<usize>, ReadError> {
         if entry.size <= 0 || entry.log_offset < 0 {
-            return Err(damaged("invalid consume queue entry"));
+            return Err(damaged(entry, "invalid consume queue entry"));
         }
         let position = match self.window.position_of(entry) {
             Some(position) => position,
@@ -442,6 +505,14 @@ impl<'a> Read<'a> {
             }
         };
         self.load(&position)?;
+        Ok(position)
+    }
+
+    /// Locates an entry's message in the window, and checks it. Returns `None` if it was voided.
+    ///
+    /// What this process has just written is not checked again. Being in the page cache proves nothing.
+    fn find(&mut self, entry: &QueueEntry, queue_offset: i64) -> Result<Option<Range<usize>>, ReadError> {
+        let position = self.locate(entry)?;
         let record = &self.window.bytes[position.clone()];
         if entry.log_offset >= self.fresh_from {
             // An LMQ references messages of other topics, whose records hold different queue offsets.
@@ -458,7 +529,7 @@ impl<'a> Read<'a> {
         match self.store.shared.checked_view(self.queue, queue_offset, entry, record) {
             Some(view) if is_void(&view) => Ok(None),
             Some(_) => Ok(Some(position)),
-            None => Err(damaged("the record is damaged, or does not match its consume queue entry")),
+            None => Err(damaged(entry, "the record is damaged, or does not match its consume queue entry")),
         }
     }
 
@@ -560,6 +631,11 @@ impl<'a> Read<'a> {
         self.result.suggest_slave = self.result.behind_bytes > self.store.shared.limits.in_memory_bytes.get() as i64;
         std::mem::replace(&mut self.result, GetResult::no_queue())
     }
+}
+
+#[cold]
+fn damaged(entry: &QueueEntry, reason: &str) -> ReadError {
+    ReadError::Damaged { log_offset: entry.log_offset, reason: reason.to_owned() }
 }
 
 /// How far the window is in memory from a record on; `None` if the record is not. The following records are probably

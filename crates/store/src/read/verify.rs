@@ -35,7 +35,7 @@ impl Store {
             Err(ReadError::NotThere(_) | ReadError::Damaged { .. }) => false,
         };
         let has_expired = (0..self.log_min_offset()).contains(&entry.log_offset)
-            && !self.follows_message_in_log(queue, offset, ReadMode::Disk)?;
+            && !self.is_falsely_expired(queue, offset, &entry, ReadMode::Disk)?;
         let is_gone = has_expired || shared.is_entry_lost(queue, offset);
         if is_readable || is_gone { Ok(()) } else { Err(shared.suspect_entry(queue, offset)) }
     }

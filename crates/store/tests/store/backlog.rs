@@ -305,8 +305,8 @@ fn a_damaged_entry_does_not_pass_for_an_expired_one() {
     let first = stopped.records_of_file(1).start;
     let path = PathBuf::from("/store/consumequeue/T/0/00000000000000000000");
 
-    // The log offset, or the whole entry. Nothing shows that the offset of the queue's first message is wrong.
-    let cases = (first + 1..first + 8).map(|number| (number, 8)).chain((first..first + 8).map(|number| (number, 20)));
+    // The log offset, or the whole entry.
+    let cases = (first..first + 8).flat_map(|number| [(number, 8), (number, 20)]);
     for (number, zeroed_bytes) in cases {
         let filled = stopped.reopen(disk.after_kill());
         filled.disk.damage(&path, |file| file[number * ENTRY_BYTES..][..zeroed_bytes].fill(0));
@@ -317,6 +317,33 @@ fn a_damaged_entry_does_not_pass_for_an_expired_one() {
         assert_eq!(in_log, first as i64..COUNT as i64, "{case}");
         assert_eq!(filled.consume(first), numbers(first..COUNT), "{case}");
         assert_eq!(filled.disk.files()[&path], disk.files()[&path], "{case}");
+    }
+}
+
+#[test]
+fn a_raised_log_offset_does_not_keep_a_message_out_of_its_side_log() {
+    const ENTRY_BYTES: usize = 20;
+    let stopped = Filled::new(QueueType::Simple);
+    let disk = stopped.close();
+    let last = stopped.records_of_file(0).end - 1;
+    let path = PathBuf::from("/store/consumequeue/T/0/00000000000000000000");
+
+    // The next file, and beyond the end of the log.
+    for (number, raised_by) in [3, last].into_iter().flat_map(|number| [(number, FILE_BYTES), (number, 1 << 40)]) {
+        let filled = stopped.reopen(disk.after_kill());
+        let raised = filled.sent[number].log.start + raised_by;
+        filled.disk.damage(&path, |file| file[number * ENTRY_BYTES..][..8].copy_from_slice(&raised.to_be_bytes()));
+
+        let case = format!("entry {number}, raised by {raised_by}");
+        let queue = filled.queue();
+        assert!(filled.store.verify_backlog_end(&queue, number as i64, FILE_BYTES).is_err(), "{case}");
+        assert!(filled.store.copy_backlog(&queue, 0, FILE_BYTES, &|| false).is_err(), "{case}");
+
+        filled.store.examine_suspicions().unwrap();
+        copy(&filled, 0, 1);
+        filled.store.verify_backlog_end(&queue, 0, FILE_BYTES).unwrap();
+        expire(&filled, 1);
+        assert_eq!(filled.consume(0), numbers(0..COUNT), "{case}");
     }
 }
 

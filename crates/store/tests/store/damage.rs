@@ -426,11 +426,13 @@ fn a_crash_during_a_repair_leaves_the_damage_or_the_message() {
 #[test]
 fn a_damaged_queue_entry_is_rebuilt_from_the_log() {
     type Change = fn(&mut [u8]);
-    let changes: [(&str, Change); 4] = [
+    let changes: [(&str, Change); 6] = [
         ("log offset", |entry| entry[7] ^= 1),
         ("log offset's high byte", |entry| entry[1] ^= 1),
         ("size", |entry| entry[11] ^= 1),
         ("zeros", |entry| entry[..20].fill(0)),
+        ("tags code", |entry| entry[19] ^= 1),
+        ("zeros in the tags code", |entry| entry[12..20].fill(0)),
     ];
     for (queue_type, directory, entry_bytes) in
         [(QueueType::Simple, "consumequeue/T", 20), (QueueType::Batch, "batchconsumequeue/B", 46)]
@@ -446,6 +448,54 @@ fn a_damaged_queue_entry_is_rebuilt_from_the_log() {
             assert_eq!(filled.disk.files()[&path], stopped.files()[&path], "{queue_type:?}, {what}");
         }
     }
+}
+
+#[test]
+fn a_filter_opens_no_record_while_the_entries_are_as_they_were_written() {
+    let mut filled = Filled::empty(QueueType::Simple, options());
+    for _ in 0..3 {
+        filled.send(100, b'a');
+        filled.step();
+    }
+    for _ in 0..4 {
+        filled.clock.advance(60_000);
+        filled.step();
+    }
+
+    // This shows whether the record is opened. Its entry is in the second block of 256.
+    let log_offset = filled.sent[280].log.start;
+    let flip_magic = |file: &mut Vec<u8>| file[(log_offset % FILE_BYTES) as usize + 5] ^= 1;
+    filled.disk.damage(&log_file(log_offset), flip_magic);
+    assert_eq!(filled.store.get(&filled.queue(), 280, &ALL, &mut |_| false).next_offset, 300);
+    filled.disk.damage(&log_file(log_offset), flip_magic);
+
+    let path = Path::new("/store/consumequeue/T/0/00000000000000000000");
+    filled.disk.damage(path, |file| file[3 * 20 + 19] ^= 1);
+    assert_eq!(filled.consume(0), numbers(0..300));
+    assert_eq!(filled.store.damage_statistics().repaired_count, 1);
+}
+
+#[test]
+fn a_changed_time_in_its_entry_does_not_make_a_delayed_message_due() {
+    const TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
+    let disk = MemoryDisk::default();
+    let options = StoreOptions { delay_levels_ms: vec![7_000], ..small_options() };
+    let store = open_with(options.clone(), &disk, &clock());
+    for _ in 0..2 {
+        put(&store, TOPIC, 0, &message(b"x", &["DELAY\u{1}1\u{2}"]));
+    }
+    store.close().unwrap();
+
+    let disk = disk.after_kill();
+    let store = open_with(options, &disk, &clock());
+    let path = Path::new("/store/consumequeue").join(TOPIC).join("0/00000000000000000000");
+    disk.damage(&path, |file| file[14] ^= 1);
+    let queue = store.queue(TOPIC, 0).unwrap();
+    let entry = || store.entries(&queue, 0, 1).unwrap()[0];
+    assert!(entry().tags_code < START_MS && store.record_of_entry(&queue, 0, &entry()).is_err());
+
+    store.examine_suspicions().unwrap();
+    assert!(entry().tags_code == START_MS + 7_000 && store.record_of_entry(&queue, 0, &entry()).is_ok());
 }
 
 #[test]
