@@ -42,6 +42,33 @@ async fn an_empty_file_without_a_backup_is_set_aside() {
     assert!(file.with_added_extension(format!("damaged-{}", clock.now_ms())).exists());
 }
 
+#[tokio::test]
+async fn a_changed_offset_counts_only_if_somebody_has_written_the_file() {
+    for (is_edited, expected) in [(false, 1), (true, 6)] {
+        let clock = still_clock();
+        let mut rig = Rig::with_clock(clock.clone(), |_| ());
+        rig.peer().send_together("T", 7).await;
+        rig.peer().try_pull(Pull::new("T", 0)).await;
+        assert!(rig.peer().call(commit(2)).await.is_success());
+        rig.stop().await;
+
+        let path = rig.store_path("config/consumerOffset.json");
+        let text = rig.persisted("consumerOffset.json");
+        let with_offset = |offset: i64| text.replace("\"T@g\":{0:2", &format!("\"T@g\":{{0:{offset}"));
+        fs::write(path.with_added_extension("bak"), with_offset(1)).unwrap();
+
+        let modified = fs::metadata(&path).unwrap().modified().unwrap();
+        fs::write(&path, with_offset(6)).unwrap();
+        if !is_edited {
+            fs::File::options().write(true).open(&path).unwrap().set_modified(modified).unwrap();
+        }
+
+        rig.start();
+        assert_eq!(offset(&rig.peer().call(about(RequestCode::QUERY_CONSUMER_OFFSET, "T")).await), expected);
+        assert_eq!(path.with_added_extension(format!("damaged-{}", clock.now_ms())).exists(), !is_edited);
+    }
+}
+
 #[test]
 fn without_a_backup_the_start_fails_with_the_cause_and_position() {
     for (name, text, reason) in [

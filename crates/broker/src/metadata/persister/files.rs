@@ -15,11 +15,16 @@ use raptormq_store::LayoutError;
 use raptormq_store::disk::Disk;
 use serde::de::DeserializeOwned;
 
+use super::checksums::Checksum;
+
 /// Maximum size of a file that is read: several million topics.
 pub(super) const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Minimum time between two backups. The file itself is replaced atomically; the backup guards against external damage.
 const BACKUP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The defect of a file that contradicts its [`Checksum`].
+const WRONG_CHECKSUM: &str = "its content has changed, but not its modification time; if you have edited it, touch it";
 
 /// Why a metadata file cannot be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -103,10 +108,16 @@ impl Files {
     }
 
     fn read<T: DeserializeOwned>(&self, path: &Path) -> Result<Result<(T, Base), Defect>, KeptError> {
+        let checksum = Checksum::read(&*self.disk, path);
         match self.disk.read(path, FILE_BYTES_MAX) {
             Ok(text) if text.trim_ascii().is_empty() => Ok(Err(Defect::Empty)),
             Ok(text) => {
-                let (base, text) = (Base::of(&text), raptormq_config::text::to_utf8(&text));
+                let base = Base::of(&text);
+                if checksum.is_some_and(|checksum| checksum.shows_damage(&*self.disk, path, base)) {
+                    return Ok(Err(Defect::Damaged(WRONG_CHECKSUM.to_owned())));
+                }
+
+                let text = raptormq_config::text::to_utf8(&text);
                 let parsed = json::from_slice(&text).map_err(|error| Defect::Damaged(error.with_line(&text)));
                 Ok(parsed.map(|persisted| (persisted, base)))
             }
@@ -198,7 +209,13 @@ impl Files {
                 _ => {}
             }
         }
-        self.disk.replace(&path, text).map_err(failed)
+        self.disk.replace(&path, text).map_err(failed)?;
+
+        // An outdated checksum names another time, so the file is only unprotected until its next write.
+        if let Err(error) = Checksum::write(&*self.disk, &path, text) {
+            tracing::debug!(path = %path.display(), %error, "cannot write the checksum of a file");
+        }
+        Ok(())
     }
 }
 

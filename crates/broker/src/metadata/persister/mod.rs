@@ -6,6 +6,7 @@
 //! Java: `common/ConfigManager.java`.
 
 mod change_logs;
+mod checksums;
 mod files;
 pub(crate) mod offset_files;
 
