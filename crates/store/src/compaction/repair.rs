@@ -118,7 +118,7 @@ fn push_intact(
         let is_own =
             view.topic == queue.topic && view.queue_id == queue.queue_id && info.span.may_hold(view.log_offset);
         let is_next = keyed.offsets.start >= next && keyed.offsets.end <= offsets.end && !keyed.offsets.is_empty();
-        if is_own && is_next && view.crc_matches() {
+        if is_own && is_next && view.is_intact(bytes) {
             builder.push(&view, &keyed, &bytes[..view.size]);
             next = keyed.offsets.end;
             count += keyed.offsets.end - keyed.offsets.start;

@@ -420,7 +420,8 @@ fn the_scrub_finds_damage_in_a_side_log_and_a_replica_repairs_it() {
 
 #[test]
 fn a_void_in_a_side_log_costs_only_the_damaged_record() {
-    for (queue_type, from_end) in TYPES.into_iter().flat_map(|it| [(it, Some(200)), (it, None)]) {
+    // A body, a property, and the index.
+    for (queue_type, from_end) in TYPES.into_iter().flat_map(|it| [(it, Some(200)), (it, Some(2)), (it, None)]) {
         let filled = with_damaged_segment(queue_type, from_end);
         assert_eq!(filled.consume(0), numbers(0..3));
 
