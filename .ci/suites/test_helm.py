@@ -97,13 +97,16 @@ def test_helm_upgrade(job):
     with ContainerHost(job) as host:
         chart = Chart(host)
         chart.node.import_image(build_image(job, "--gzip", 0, "--tag", "raptormq:old", binary=last_release_binary()))
+        # The number of replicas is not written, so the upgrade adds one.
+        values = VALUES | {"broker": {key: value for key, value in VALUES["broker"].items() if key != "replicas"}}
         # That chart's default requests do not fit two cores.
-        small = {name: VALUES[name] | {"resources": {"requests": {"cpu": "100m"}}} for name in ["broker", "proxy"]}
-        notes = chart.deploy(VALUES | small | {"image": {"tag": "old"}}, job.directory / CHART.relative_to(ROOT))
+        small = {name: values[name] | {"resources": {"requests": {"cpu": "100m"}}} for name in ["broker", "proxy"]}
+        notes = chart.deploy(values | small | {"image": {"tag": "old"}}, job.directory / CHART.relative_to(ROOT))
         application = start_application(chart, notes)
 
         with application.is_undisturbed("upgrade from the last release"):
-            chart.deploy(VALUES | {"image": {"tag": VERSION}})
+            chart.deploy(values | {"image": {"tag": VERSION}})
+        job.check("mq-broker-a-2" in chart.node.pods, Failure("broker-a has no third replica"))
         for pod in chart.node.pods.values():
             job.check(f"raptormq {VERSION} " in pod.sh("raptormq --version"), Failure(f"{pod.name} is not upgraded"))
         chart.console_shows("mq-console-0", chart.passwords()["console-password"], "Orders")

@@ -68,7 +68,7 @@ def test_last_release(job):
 @pytest.mark.job(cores=0.2, minutes=8, needs=["last_release"])
 @pytest.mark.parametrize("seed", UPGRADE_SEEDS)
 def test_upgrade(job, seed):
-    """A rolling upgrade from the last release loses nothing, in each replication mode."""
+    """A rolling upgrade from the last release loses nothing, in each replication mode, also with passwords and standbys."""
     xtask(job, "upgrade", seed)
 
 

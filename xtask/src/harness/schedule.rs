@@ -10,7 +10,7 @@ use super::Draw as _;
 use super::archive::FirstRetention;
 use super::event::{
     ABSENCES, CONVERT, DEGRADED, DEPLOYMENTS, EVENTS, Event, MIGRATE, MISHAPS, Mishap, OTHER_RETENTION, OUTAGES,
-    PREVIEWS, RESTORE, RETENTION, STANDBY, STORAGE, UPGRADE,
+    PREVIEWS, RESTORE, RETENTION, STANDBY, STORAGE, SWITCH_SIDES, UPGRADE,
 };
 use super::topology::{Shape, Topology, broker_name};
 use super::workload::{Path, Workload};
@@ -44,7 +44,7 @@ pub(crate) enum Preset {
     Standby,
     /// One broker name with an abandoned group: some events of [`STORAGE`], and some of [`EVENTS`].
     Storage,
-    /// Starts with the old binary, and replaces one process at a time.
+    /// Starts with the old binary, and replaces one process at a time. Two of five seeds have a standby side.
     Upgrade,
 }
 
@@ -128,6 +128,7 @@ impl Preset {
             Preset::Standby => vec![[Controlled, Pair][seed as usize % 2]],
             Preset::Pair => vec![Pair],
             Preset::Cluster => vec![Pair, Pair],
+            Preset::Upgrade if upgrades_standbys(seed) => Preset::Standby.shapes(seed, random),
             Preset::Upgrade => {
                 // Consecutive seeds take the modes in turn.
                 let second = random.one_in(3).then(|| random.pick(&[Single, Single, Group]));
@@ -135,6 +136,10 @@ impl Preset {
             }
         }
     }
+}
+
+fn upgrades_standbys(seed: u64) -> bool {
+    seed % 5 >= 3
 }
 
 /// Consecutive seeds take the mishaps in turn, and each round takes their next shapes.
@@ -169,6 +174,9 @@ impl Schedule {
             Preset::Previews => return Schedule::with_light_load(topology, workload).draw_previews(seed, random),
             Preset::Standby => return Schedule { topology, workload, steps: Vec::new() }.draw_standby(seed, random),
             Preset::Storage => return Schedule { topology, workload, steps: Vec::new() }.draw_storage(seed, random),
+            Preset::Upgrade if upgrades_standbys(seed) => {
+                return Schedule { topology, workload, steps: Vec::new() }.draw_standby_upgrade(random);
+            }
             _ => {}
         }
 
@@ -281,6 +289,29 @@ impl Schedule {
 
     /// All of [`STANDBY`], with an outage after every other one. Each pair of seeds begins with the next event.
     fn draw_standby(mut self, seed: u64, random: &mut Random) -> Schedule {
+        self.add_standby_side(random);
+
+        let events = STANDBY.iter().cycle().skip(seed as usize / 2 % STANDBY.len());
+        for (number, event) in events.take(STANDBY.len()).enumerate() {
+            self.add_step(event, random);
+            if number % 2 == 1 {
+                self.add_outage(random);
+            }
+        }
+        self
+    }
+
+    /// Both sides are upgraded, and production is then switched to the other side and back.
+    fn draw_standby_upgrade(mut self, random: &mut Random) -> Schedule {
+        self.add_standby_side(random);
+        self.topology.is_upgraded = true;
+
+        self.add_step(&UPGRADE, random);
+        self.add_step(&SWITCH_SIDES, random);
+        self
+    }
+
+    fn add_standby_side(&mut self, random: &mut Random) {
         self.topology.has_standbys = true;
         self.topology.deduplicates = random.one_in(2);
         self.topology.draw_tls_modes(random);
@@ -295,15 +326,6 @@ impl Schedule {
         self.workload.draw_priority_and_lite(random);
         // One of the outages needs the proxy.
         self.workload.topics[0].path = Path::Grpc;
-
-        let events = STANDBY.iter().cycle().skip(seed as usize / 2 % STANDBY.len());
-        for (number, event) in events.take(STANDBY.len()).enumerate() {
-            self.add_step(event, random);
-            if number % 2 == 1 {
-                self.add_outage(random);
-            }
-        }
-        self
     }
 
     /// Three of [`STORAGE`], with one of [`EVENTS`] between each two. Consecutive seeds take the former in turn.
@@ -491,13 +513,24 @@ mod tests {
     }
 
     #[test]
-    fn the_fixed_seeds_cover_every_mishap_and_an_upgrade_of_each_replication_mode() {
+    fn the_fixed_seeds_cover_every_mishap() {
         let covered = BTreeSet::from_iter(Preset::Mishaps.fixed_seeds().into_iter().map(|it| mishap_of(it).event.name));
         assert_eq!(covered, MISHAPS.iter().map(|mishap| mishap.event.name).collect(), "add a seed to xtask/seeds.json");
+    }
 
-        let shape = |seed| Schedule::draw(Preset::Upgrade, seed).topology.shapes[0];
-        let upgraded = Vec::from_iter(Preset::Upgrade.fixed_seeds().into_iter().map(shape));
-        assert!([Shape::Pair, Shape::Group, Shape::Controlled].iter().all(|shape| upgraded.contains(shape)));
+    #[test]
+    fn the_fixed_seeds_upgrade_each_replication_mode_with_passwords_and_with_standbys() {
+        let draw = |seed| Schedule::draw(Preset::Upgrade, seed).topology;
+        let upgraded = Vec::from_iter(Preset::Upgrade.fixed_seeds().into_iter().map(draw));
+
+        // A shared secret replaces the members' proofs of their passwords. DLedger mode has no standbys.
+        for (shape, has_standbys) in [(Shape::Pair, true), (Shape::Controlled, true), (Shape::Group, false)] {
+            let is_wanted = |topology: &Topology| {
+                let has_only_passwords = topology.has_access_control && !topology.has_shared_secret;
+                topology.shapes[0] == shape && topology.has_standbys == has_standbys && has_only_passwords
+            };
+            assert!(upgraded.iter().any(is_wanted), "{shape:?}");
+        }
     }
 
     #[test]

@@ -188,7 +188,7 @@ pub(super) static PREVIEWS: [Event; 4] = [
 /// The events of the preset `standby`.
 pub(super) static STANDBY: [Event; 4] = [
     event("servers of the standby side are killed, stopped, paused or cut off", PAIRED, 1, standby::disturb),
-    event("production is switched to the other side, and back", PAIRED, 1, standby::switch_there_and_back),
+    SWITCH_SIDES,
     event("the regions are partitioned", PAIRED, 1, standby::partition),
     event("the active side is lost, and rejoins after a failover", PAIRED, 1, standby::fail_over_and_rejoin),
 ];
@@ -222,6 +222,8 @@ const STOP_ALL: Event = event("all are stopped at once", ANY, 3, process::stop_a
 const DISTURB_ANY: Event = event("random servers are killed, stopped, paused or cut off", ANY, 3, process::disturb_any);
 const ISOLATE_MASTER: Event = event("the master is cut off with its clients", REPLICATED, 2, network::isolate_master);
 const PROMOTE: Event = event("the slave is promoted", &[Pair], 10, operator::promote);
+pub(super) const SWITCH_SIDES: Event =
+    event("production is switched to the other side, and back", PAIRED, 1, standby::switch_there_and_back);
 pub(super) const RESTORE: Event =
     event("all volumes are lost, and the master is restored", &[Single, Pair], 0, retention::restore);
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use super::Scene;
 use super::process::restart;
@@ -12,7 +12,7 @@ use crate::harness::node::Node;
 use crate::harness::recreated::RecreatedTopics;
 use crate::harness::topology::broker_name;
 
-/// Replaces the name servers, the controllers, the brokers and the proxy, in this order.
+/// Replaces the name servers, the controllers, the standby side, the brokers and the proxy, in this order.
 pub(super) fn upgrade(scene: &mut Scene<'_>) -> Result<()> {
     // This allowance begins with the schedule.
     scene.stage.load.ledger.lock().allowances.push(Allowance { keys: Keys::Unknown, ..Allowance::default() });
@@ -26,6 +26,7 @@ pub(super) fn upgrade(scene: &mut Scene<'_>) -> Result<()> {
         replace(&mut scene.stage.standalone_controllers[number], &binary)?;
         settle(scene)?;
     }
+    upgrade_standby_side(scene, &binary)?;
     for broker in 0..scene.stage.brokers.len() {
         (scene.broker, scene.master) = (broker, scene.stage.brokers[broker].serves()?);
         upgrade_members(scene, &binary)?;
@@ -43,6 +44,17 @@ fn replace(node: &mut Node, binary: &Path) -> Result<()> {
 fn settle(scene: &mut Scene<'_>) -> Result<()> {
     scene.stage.controllers.iter().try_for_each(|controllers| controllers.settle())?;
     scene.stage.brokers.iter_mut().try_for_each(|replicas| replicas.settle().map(drop))
+}
+
+/// Replaces that side's name servers, controllers and standbys, in this order.
+fn upgrade_standby_side(scene: &mut Scene<'_>, binary: &Path) -> Result<()> {
+    let count = scene.stage.standby.as_mut().map_or(0, |side| side.nodes().count());
+    for number in 0..count {
+        let node = scene.stage.standby_side()?.nodes().nth(number).context("the side has fewer servers")?;
+        replace(node, binary)?;
+        scene.stage.settle_standbys()?;
+    }
+    Ok(())
 }
 
 /// Every kind of topic is recreated while the members have different versions, afterwards, and sometimes before.
