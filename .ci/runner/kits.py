@@ -304,8 +304,9 @@ def java(home: Path, jars: str = "java-cluster") -> list[Word]:
 
 
 def older_java(home: Path, release: str) -> list[Word]:
-    """Like `java`, for one of OLDER_JARS and the programs for Java 8."""
-    path = f"{CACHE}/programs-8/classes:{OLDER_JARS[release]}/*"
+    """Like `java`, for 5.3.3 or one of OLDER_JARS, and the programs for Java 8."""
+    jars = JARS if release == "5.3.3" else OLDER_JARS[release]
+    path = f"{CACHE}/programs-8/classes:{jars}/*"
     return [JAVA_8 / "bin/java", "-Xmx512m", f"-Duser.home={home}", f"-Drocketmq.home.dir={home}", "-cp", path]
 
 

@@ -25,6 +25,7 @@ from runner.plan import variants
 from runner.remoting import ALL_GROUPS, ALL_OFFSETS, ALL_TOPICS, MAX_OFFSET, UPDATE_OFFSET, call
 from runner.result import Failure
 
+RELEASES = {"full": ["4.4.0", "4.7.1", "5.1.4", "5.3.3"], "campaign": ["4.3.2", "4.9.7"]}
 QUEUES = 2
 # More than the pulls in flight can return to a paused consumer.
 BACKLOG = 10
@@ -43,7 +44,7 @@ def test_older_kits(job: Job) -> None:
 
 @pytest.mark.interop
 @pytest.mark.job(cores=0.5, minutes=8, needs=["binary", "older_kits"])
-@pytest.mark.parametrize("release", variants(**kits.OLDER_RELEASES))
+@pytest.mark.parametrize("release", variants(**RELEASES))
 def test_migration(job: Job, release: str) -> None:
     """Two masters with slaves move to RaptorMQ and back under load. Consumers read from our slave while its master is down."""
     with Cluster(job) as ours:
