@@ -1,5 +1,6 @@
 //! `recv --format json` and `send --format json`: export, import and replay.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::process::Stdio;
 
@@ -180,6 +181,35 @@ async fn a_message_of_a_stopped_broker_is_not_imported_into_another_queue() {
     assert!(sent.status == Some(1) && sent.stderr.contains("line 2: broker-b has been down"), "{sent:?}");
     let exported = site.run("recv Orders --until last");
     assert_eq!((exported.status, exported.stdout.as_str()), (Some(4), "0\n"), "{exported:?}");
+}
+
+#[tokio::test]
+async fn an_import_keeps_the_keys_of_a_fifo_topic_in_their_queues_while_a_broker_is_drained() {
+    let site = Site::start(&[]).await;
+    let other = [("brokerName", "broker-b"), ("brokerRole", "ASYNC_MASTER")];
+    let _other = site.cluster.slave(0, &other).await.unwrap();
+    for (topic, options) in [("Steps", "-a +message.type=FIFO"), ("Orders", "")] {
+        site.create(topic, 2, options);
+        until_blocking("both brokers have the topic", || {
+            let route = site.succeed(&format!("admin topicRoute -t {topic}")).stdout;
+            route.contains("broker-a") && route.contains("broker-b")
+        });
+    }
+
+    let line = |key| format!("{}\n", json!({ "body": key, "properties": { "__SHARDINGKEY": key } }));
+    let keyed: String = (0..12).map(|number| line(format!("order-{number}"))).collect();
+    assert_eq!(site.import("Steps", &keyed).status, Some(0));
+    let exported = site.export("Steps");
+
+    site.succeed("admin wipeWritePerm -b broker-b");
+    for input in [&keyed, &exported] {
+        let sent = site.import("Steps", input);
+        assert!(sent.status == Some(1) && sent.stderr.contains("broker-b accepted no messages"), "{sent:?}");
+        assert_eq!(site.import("Orders", input).status, Some(0));
+    }
+
+    let place = |message: &serde_json::Value| ["body", "brokerName", "queueId"].map(|field| message[field].to_string());
+    assert_eq!(BTreeSet::from_iter(json_lines(&site.export("Steps")).iter().map(place)).len(), 12);
 }
 
 #[tokio::test]

@@ -10,8 +10,9 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use futures_util::future::join_all;
 use raptormq_client::unstable::roster::{self, Topics};
-use raptormq_client::{Admin, Client, Error, Message, SendReceipt};
+use raptormq_client::{Admin, Client, Error, Message, MessageQueue, SendReceipt};
 use raptormq_config::backoff::Backoff;
+use raptormq_operations::plan;
 use raptormq_operations::resend::queue::Layout;
 use raptormq_operations::resend::writer::{Writer, Written};
 use raptormq_operations::resend::{self, Outgoing};
@@ -34,6 +35,8 @@ const RETRY_BACKOFF: Backoff = Backoff { min: Duration::from_millis(100), max: D
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The queue offset of a receipt whose position is unknown.
 const UNKNOWN_OFFSET: i64 = -1;
+/// The most queues of one broker, as in the client. An invalid route must not exhaust the memory.
+const QUEUES_MAX: i32 = 65_536;
 
 /// Sends every entry, or fails with the line at which to continue.
 pub(super) async fn send_all(
@@ -47,9 +50,18 @@ pub(super) async fn send_all(
     let layout = Layout::new(&admin, queues).ok_or_else(|| anyhow!("topic {} has no queues", options.topic))?;
     let writers = layout.queues().iter().map(|queue| Writer::new(queue.clone(), &options.group, AUTO_CREATE_TOPIC));
     let outages = find_outages(client, &options.topic).await;
+    let pinned = pinned_queues(&admin, &options.topic).await;
     let mut import = Import {
         writers: writers.collect(),
-        chooser: QueueChooser { admin, topic: &options.topic, layout, outages, may_be_compacted: true, turn: 0 },
+        chooser: QueueChooser {
+            admin,
+            topic: &options.topic,
+            layout,
+            outages,
+            pinned,
+            may_be_compacted: true,
+            turn: 0,
+        },
         outcome: Outcome::start(options, name)?,
     };
 
@@ -72,6 +84,25 @@ async fn find_outages(client: &Client, topic: &str) -> BTreeMap<String, String> 
         outages.insert(broker.name.clone(), outage);
     }
     outages
+}
+
+/// All write queues of a topic whose keys must not move, also those of brokers that are down, drained or read-only.
+/// Empty for other topics.
+async fn pinned_queues(admin: &Admin, topic: &str) -> Vec<MessageQueue> {
+    // The import may be about to create the topic.
+    let Ok(route) = admin.topic_route(topic).await else { return Vec::new() };
+    let kind = plan::Layout::read(admin, topic, &route).await;
+    // The logical queues of a static topic stay in its route anyway.
+    if kind.is_static || !(kind.is_fifo || kind.is_compacted) {
+        return Vec::new();
+    }
+
+    let mut queues = Vec::new();
+    for (broker_name, count) in route.key_queue_counts() {
+        let queue = |queue_id| MessageQueue { topic: topic.to_owned(), broker_name: broker_name.to_owned(), queue_id };
+        queues.extend((0..count.min(QUEUES_MAX)).map(queue));
+    }
+    queues
 }
 
 struct Import<'a> {
@@ -215,6 +246,8 @@ struct QueueChooser<'a> {
     layout: Layout,
     /// See [`find_outages`].
     outages: BTreeMap<String, String>,
+    /// See [`pinned_queues`].
+    pinned: Vec<MessageQueue>,
     /// False once the topic is known not to be compacted.
     may_be_compacted: bool,
     /// Counts the messages that may go to any queue.
@@ -225,10 +258,7 @@ impl QueueChooser<'_> {
     /// The index of the entry's queue in the layout.
     async fn index_for(&mut self, entry: &Entry) -> anyhow::Result<usize> {
         if let Some((broker_name, queue_id)) = &entry.origin {
-            if let Some(outage) = self.outages.get(broker_name) {
-                bail!("{outage}, and another queue would break the message's order; {START_OR_FORGET}");
-            }
-            return Ok(self.layout.index_for(broker_name, *queue_id));
+            return self.index_of_origin(broker_name, *queue_id);
         }
 
         let properties = Properties(&entry.message.properties);
@@ -240,12 +270,43 @@ impl QueueChooser<'_> {
             return Ok(index);
         }
 
-        let count = self.layout.queues().len();
         if let Some(key) = message_group.or(properties.get(name::LITE_TOPIC)).or(keys) {
+            return self.index_of_key(key);
+        }
+        self.turn = (self.turn + 1) % self.layout.queues().len();
+        Ok(self.turn)
+    }
+
+    fn index_of_origin(&self, broker_name: &str, queue_id: i32) -> anyhow::Result<usize> {
+        if let Some(outage) = self.outages.get(broker_name) {
+            bail!("{outage}, and another queue would break the message's order; {START_OR_FORGET}");
+        }
+
+        let index = self.layout.index_for(broker_name, queue_id);
+        let has_namesake = self.layout.queues()[index].queue.broker_name == broker_name;
+        if has_namesake || self.pinned.len() <= self.layout.queues().len() {
+            return Ok(index);
+        }
+
+        // The choice of another broker depends on which ones are available.
+        match self.pinned.iter().find(|queue| self.position(queue).is_none()) {
+            Some(queue) => Err(not_writable(queue)),
+            None => Ok(index),
+        }
+    }
+
+    fn index_of_key(&self, key: &str) -> anyhow::Result<usize> {
+        let count = self.layout.queues().len();
+        if self.pinned.len() <= count {
             return Ok(jump_hash(java_hash(key), count));
         }
-        self.turn = (self.turn + 1) % count;
-        Ok(self.turn)
+
+        let queue = &self.pinned[jump_hash(java_hash(key), self.pinned.len())];
+        self.position(queue).ok_or_else(|| not_writable(queue))
+    }
+
+    fn position(&self, queue: &MessageQueue) -> Option<usize> {
+        self.layout.queues().iter().position(|known| known.queue == *queue)
     }
 
     /// The queue that has the key, if the topic is compacted.
@@ -257,10 +318,13 @@ impl QueueChooser<'_> {
             self.may_be_compacted = false;
             return Ok(None);
         };
-
-        let index = self.layout.queues().iter().position(|known| known.queue == found.queue);
-        index
-            .map(Some)
-            .ok_or_else(|| anyhow!("the key belongs to {}, which was not writable at the start", found.queue))
+        self.position(&found.queue).map(Some).ok_or_else(|| not_writable(&found.queue))
     }
+}
+
+fn not_writable(MessageQueue { topic, broker_name, .. }: &MessageQueue) -> anyhow::Error {
+    anyhow!(
+        "{broker_name} accepted no messages of {topic} at the start, and another queue would break the order of the \
+         message's key; continue when that broker is neither down, drained nor read-only"
+    )
 }
