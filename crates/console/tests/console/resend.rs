@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use raptormq_client::{Client, ConsumeFrom, Message, Retry};
 use raptormq_protocol::code::RequestCode;
+use raptormq_protocol::header::SendMessageRequestHeaderV2;
 use raptormq_remoting::Request;
+use raptormq_testkit::peer::send_header;
 use raptormq_testkit::{Peer, until};
 use serde_json::{Value, json};
 
@@ -102,6 +104,27 @@ async fn a_copy_joins_its_message_group_or_the_queue_of_its_original() {
     let sent = caller.done("message/send", json!({ "topic": "V", "body": "x", "orderKey": "a", "copies": 3 })).await;
     caller.done("message/resend", resend(&sent["rows"], "V")).await;
     assert_eq!(column(&stored(&caller, "V", 6).await, "queueId"), vec![sent["rows"][0]["queueId"].clone(); 6]);
+}
+
+#[tokio::test]
+async fn a_dead_letter_whose_original_has_expired_joins_its_message_group() {
+    let (cluster, _site, caller) = with_topic().await;
+    create_topic(&caller, "U").await;
+    let peer = Peer::new(cluster.broker_addr());
+    peer.create_topic("%DLQ%g", 1).await;
+    caller.until("topic?topic=%25DLQ%25g", |detail| detail["queues"].is_array()).await;
+    for key in ["a", "b", "c"] {
+        caller.done("message/send", json!({ "topic": "U", "body": "x", "orderKey": key, "orderHash": "grpc" })).await;
+        let properties = format!("RETRY_TOPIC\u{1}U\u{2}__SHARDINGKEY\u{1}{key}\u{2}UNIQ_KEY\u{1}id-{key}\u{2}");
+        let header = SendMessageRequestHeaderV2 { properties: Some(&properties), ..send_header("p", "%DLQ%g") };
+        peer.ok(Request::new(RequestCode::SEND_MESSAGE_V2).header(&header).body("x")).await;
+    }
+
+    let dead = stored(&caller, "%25DLQ%25g", 3).await;
+    caller.done("message/resend", json!({ "messages": dead, "via": "topic" })).await;
+
+    let queue_ids = column(&stored(&caller, "U", 6).await, "queueId");
+    assert_eq!(queue_ids[3..], queue_ids[..3]);
 }
 
 #[tokio::test]

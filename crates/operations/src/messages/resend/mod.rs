@@ -450,8 +450,7 @@ impl<'c> Resender<'c> {
     }
 
     async fn send_to_original_topic(&mut self, stored: &MessageExt, copy: Message) -> Result<String, Rejection> {
-        let order_key = stored.property(name::SHARDING_KEY).filter(|_| !copy.topic().starts_with(names::RETRY_PREFIX));
-        let order_key = order_key.map(|key| OrderingKey { key, hash: None });
+        let order_key = if copy.topic().starts_with(names::RETRY_PREFIX) { None } else { message_group(stored) };
         let queue = match self.key_queue(&copy, order_key).await? {
             None if order_key.is_some() => original_queue(self.context, stored, copy.topic()).await?,
             queue => queue,
@@ -461,8 +460,7 @@ impl<'c> Resender<'c> {
 
     /// A copy for the message's own topic joins the original's queue, because the producer may have chosen that queue.
     async fn send_to_chosen_topic(&mut self, stored: &MessageExt, copy: Message) -> Result<String, Rejection> {
-        // gRPC producers store the message group in this property, so their hash finds the group's queue.
-        let order_key = stored.property(name::SHARDING_KEY).map(|key| OrderingKey { key, hash: Some(KeyHash::Grpc) });
+        let order_key = message_group(stored);
         let topic = copy.topic();
         if order_key.is_none() && stored.topic != topic && self.kind_of(topic).await?.is_fifo {
             let problem =
@@ -503,6 +501,11 @@ impl Drop for Resender<'_> {
 async fn check_topic(context: &Context, topic: &str) -> Result<Vec<Server>> {
     context.permit(topic)?;
     context.cluster.brokers_of(topic).await
+}
+
+/// gRPC producers store the message group with the message, so their hash finds the group's queue.
+fn message_group(stored: &MessageExt) -> Option<OrderingKey<'_>> {
+    stored.property(name::SHARDING_KEY).map(|key| OrderingKey { key, hash: Some(KeyHash::Grpc) })
 }
 
 /// The queue that the producer chose for a message, if that is known and still writable. Clients differ in how they
