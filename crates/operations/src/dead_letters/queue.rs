@@ -9,7 +9,7 @@ use super::record;
 use super::store::QueueMarks;
 use crate::Context;
 use crate::cluster::{Cluster, Server, topics};
-use crate::failure::{Code, Errors, Result};
+use crate::failure::{Code, Errors, Reason, Result};
 use crate::messages::ranges::{BATCH, Range};
 
 /// How often a change is applied to marks that others keep changing.
@@ -86,6 +86,11 @@ async fn on(context: &Context, servers: &[Server], topic: &str, errors: &mut Err
             Err(failure) => errors.add(server.server_error(failure)),
         }
     }
+
+    // After an incomplete deletion, the route still has the masters that have deleted the topic.
+    let is_master =
+        |address: &str| servers.iter().any(|server| server.address == address && server.check_master().is_ok());
+    errors.0.retain(|error| !(error.cause.reason == Some(Reason::NoTopic) && is_master(&error.address)));
     queues
 }
 

@@ -61,6 +61,18 @@ async fn each_dead_letter_is_resent_once_and_stays_until_it_is_discarded() {
 }
 
 #[tokio::test]
+async fn a_discard_that_has_reached_only_one_broker_can_be_completed() {
+    let brokers = Brokers::start().await;
+    brokers.add_orders().await;
+    fail(&brokers, &brokers.a, 2).await;
+    fail(&brokers, &brokers.b, 1).await;
+    brokers.admin.delete_topic_in_broker(brokers.a.broker_addr(), DLQ).await.unwrap();
+
+    assert_has(&brokers.ok("group dead-letters discard billing --yes"), &["discarded 1 dead letter"]);
+    brokers.ends("group dead-letters list billing", 0, "no dead letters");
+}
+
+#[tokio::test]
 async fn a_resend_that_cannot_work_says_why_and_leaves_the_dead_letters_open() {
     let brokers = Brokers::start().await;
     brokers.add_orders().await;
