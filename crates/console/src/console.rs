@@ -9,6 +9,7 @@ use raptormq_operations::bodies::FormatStore;
 use raptormq_operations::dead_letters::MarkStore;
 use raptormq_operations::failure::{Code, Result};
 use raptormq_operations::files::worker::Worker;
+use raptormq_operations::messages::export::ExportMemory;
 use raptormq_operations::{Caller, NewClient};
 use raptormq_remoting::{Gate, Passwords, Perimeter, RejectionLog, task};
 use tokio::sync::Semaphore;
@@ -39,6 +40,7 @@ pub(crate) struct Console {
     pub(crate) files: Arc<Worker>,
     /// Runs CPU-intensive jobs.
     pub(crate) work: Worker,
+    pub(crate) exports: ExportMemory,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) changes: Arc<Semaphore>,
     state: Mutex<State>,
@@ -96,6 +98,7 @@ impl Console {
             dead_letters: Arc::new(dead_letters),
             files: Arc::new(Worker::start("console-files")?),
             work: Worker::start("console-work")?,
+            exports: ExportMemory::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             changes: Arc::new(Semaphore::new(CHANGES_MAX as usize)),
             state: Mutex::new(State { settings: Arc::new(settings), clusters: BTreeMap::new() }),

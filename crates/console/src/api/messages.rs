@@ -82,7 +82,8 @@ pub(super) async fn export(call: &Call, request: ExportRequest) -> Result<Downlo
         None => TimeZone::system(),
     };
 
-    let mut export = Export::new(request.format, zone).readable_column(request.readable.0);
+    let reservation = call.console.exports.reserve().await?;
+    let mut export = Export::new(reservation, request.format, zone).readable_column(request.readable.0);
     let mut reader = Reader::new(&call.context);
     let mut rest = request.messages.0.as_slice();
     while !rest.is_empty() {

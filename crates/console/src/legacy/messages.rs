@@ -142,13 +142,14 @@ async fn dead_letter(call: &Call, group: &str, id: &str) -> Result<MessageExt> {
 }
 
 pub(super) async fn export(call: &Call) -> Result<Download> {
-    let (mut export, id) = (Export::legacy(), call.arguments.text("msgId")?);
+    let id = call.arguments.text("msgId")?;
+    let mut export = Export::legacy(call.console.exports.reserve().await?);
     export.add(dead_letter(call, call.arguments.text("consumerGroup")?, id).await?)?;
     export.finish(&call.console.work, call.context.formats.clone()).await
 }
 
 pub(super) async fn export_all(call: &Call) -> Result<Download> {
-    let mut export = Export::legacy();
+    let mut export = Export::legacy(call.console.exports.reserve().await?);
     for item in call.arguments.list::<DeadLetterRef>(ITEMS, export::MESSAGES_MAX)? {
         match dead_letter(call, &item.consumer_group, &item.msg_id).await {
             Ok(message) => export.add(message)?,

@@ -1,13 +1,16 @@
 //! Exports messages as a file. Message content is escaped so that spreadsheets do not evaluate it as a formula.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use jiff::tz::TimeZone;
 use raptormq_client::MessageExt;
 use rust_xlsxwriter::{Format, Workbook};
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serializer as _};
 use serde_json::{Value, json};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::view;
 use crate::bodies::{Formats, Readable};
@@ -17,6 +20,10 @@ use crate::message_json::{self, READABLE_BODY};
 
 pub const MESSAGES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 128 << 20;
+/// What all exports of a server hold together. A download that has stalled leaves enough for the others.
+const SHARED_BYTES_MAX: usize = 2 * BYTES_MAX;
+/// How long an export waits for the others.
+const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The capacity of an Excel cell, in UTF-16 code units.
 const CELL_UNITS_MAX: usize = 32_767;
 /// The columns of RocketMQ Dashboard's export.
@@ -55,7 +62,50 @@ impl ExportFormat {
     }
 }
 
+/// The memory that the exports of a server share. Each holds its part until its file is downloaded.
+pub struct ExportMemory(Arc<Semaphore>);
+
+/// A part of the [`ExportMemory`], with a permit for each byte.
+pub struct Reservation(OwnedSemaphorePermit);
+
+impl Default for ExportMemory {
+    fn default() -> ExportMemory {
+        ExportMemory(Arc::new(Semaphore::new(SHARED_BYTES_MAX)))
+    }
+}
+
+impl ExportMemory {
+    /// Waits until the largest export fits.
+    pub async fn reserve(&self) -> Result<Reservation> {
+        match tokio::time::timeout(WAIT_MAX, self.0.clone().acquire_many_owned(BYTES_MAX as u32)).await {
+            Ok(Ok(permit)) => Ok(Reservation(permit)),
+            _ => Err(Code::Busy.because("other exports are still being written or downloaded; try again later")),
+        }
+    }
+}
+
+impl Reservation {
+    /// Keeps as much as the file needs, for as long as its bytes are in use.
+    fn hold(self, content: Vec<u8>) -> Bytes {
+        let Reservation(mut permit) = self;
+        drop(permit.split(permit.num_permits().saturating_sub(content.len())));
+        Bytes::from_owner(HeldFile { content, _permit: permit })
+    }
+}
+
+struct HeldFile {
+    content: Vec<u8>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for HeldFile {
+    fn as_ref(&self) -> &[u8] {
+        &self.content
+    }
+}
+
 pub struct Export {
+    reservation: Reservation,
     format: ExportFormat,
     /// Each message, or the row that explains why it is missing.
     entries: Vec<Result<MessageExt, Value>>,
@@ -84,14 +134,16 @@ impl TimeFormat {
 }
 
 impl Export {
-    pub fn new(format: ExportFormat, zone: TimeZone) -> Export {
-        Export { format, entries: Vec::new(), bytes: 0, has_readable_column: true, times: TimeFormat::Zoned(zone) }
+    pub fn new(reservation: Reservation, format: ExportFormat, zone: TimeZone) -> Export {
+        let times = TimeFormat::Zoned(zone);
+        Export { reservation, format, entries: Vec::new(), bytes: 0, has_readable_column: true, times }
     }
 
     /// A workbook with exactly the columns of RocketMQ Dashboard.
-    pub fn legacy() -> Export {
+    pub fn legacy(reservation: Reservation) -> Export {
+        let format = ExportFormat::Xlsx;
         let times = TimeFormat::Dashboard;
-        Export { format: ExportFormat::Xlsx, entries: Vec::new(), bytes: 0, has_readable_column: false, times }
+        Export { reservation, format, entries: Vec::new(), bytes: 0, has_readable_column: false, times }
     }
 
     pub fn readable_column(self, has_readable_column: bool) -> Export {
@@ -111,7 +163,7 @@ impl Export {
 
     pub async fn finish(self, worker: &Worker, formats: Arc<Formats>) -> Result<Download> {
         let format = self.format;
-        let rows = worker.run(move || Ok(self.rows(&formats))).await??;
+        let Rows { rows, bytes, reservation } = worker.run(move || Ok(self.rows(&formats))).await??;
         let has_readable = rows.iter().any(|row| row.get(READABLE_BODY).is_some());
         let has_binary = rows.iter().any(|row| row[ENCODING] == view::HEX);
         let mut columns = COLUMNS.to_vec();
@@ -122,16 +174,21 @@ impl Export {
             columns.push(ENCODING);
         }
 
-        let encoded = worker.run(move || match format {
-            ExportFormat::Csv => csv(&columns, &rows),
-            ExportFormat::Json => Ok(serde_json::to_vec_pretty(&rows)?),
-            ExportFormat::Ndjson => Ok(rows.iter().flat_map(|row| format!("{row}\n").into_bytes()).collect()),
-            ExportFormat::Xlsx => workbook(&columns, rows),
+        let encoded = worker.run(move || {
+            // Each row is freed once it is written. The spare capacity is never touched, and avoids a second copy.
+            let buffer = || Vec::with_capacity(2 * bytes);
+            let content = match format {
+                ExportFormat::Csv => csv(buffer(), &columns, rows)?,
+                ExportFormat::Json => json_array(buffer(), rows)?,
+                ExportFormat::Ndjson => json_lines(buffer(), rows)?,
+                ExportFormat::Xlsx => workbook(&columns, rows)?,
+            };
+            Ok(reservation.hold(content))
         });
         Ok(Download { format, content: encoded.await? })
     }
 
-    fn rows(self, formats: &Formats) -> Result<Vec<Value>> {
+    fn rows(self, formats: &Formats) -> Result<Rows> {
         let formats = self.has_readable_column.then_some(formats);
         let mut rows = Vec::new();
         let mut bytes = 0;
@@ -147,8 +204,15 @@ impl Export {
             check_size(bytes)?;
             rows.push(row);
         }
-        Ok(rows)
+        Ok(Rows { rows, bytes, reservation: self.reservation })
     }
+}
+
+struct Rows {
+    rows: Vec<Value>,
+    /// Their size as JSON.
+    bytes: usize,
+    reservation: Reservation,
 }
 
 fn check_size(bytes: usize) -> Result<()> {
@@ -161,7 +225,7 @@ fn check_size(bytes: usize) -> Result<()> {
 /// A response that browsers save as a file.
 pub struct Download {
     pub format: ExportFormat,
-    pub content: Vec<u8>,
+    pub content: Bytes,
 }
 
 /// The message as `raptormq send --format json` reads it.
@@ -198,10 +262,23 @@ fn cells(message: &MessageExt, formats: Option<&Formats>, times: &TimeFormat) ->
     row
 }
 
-fn csv(columns: &[&str], rows: &[Value]) -> anyhow::Result<Vec<u8>> {
+fn json_array(mut content: Vec<u8>, rows: Vec<Value>) -> anyhow::Result<Vec<u8>> {
+    serde_json::Serializer::pretty(&mut content).collect_seq(rows)?;
+    Ok(content)
+}
+
+fn json_lines(mut content: Vec<u8>, rows: Vec<Value>) -> anyhow::Result<Vec<u8>> {
+    for row in rows {
+        serde_json::to_writer(&mut content, &row)?;
+        content.push(b'\n');
+    }
+    Ok(content)
+}
+
+fn csv(mut content: Vec<u8>, columns: &[&str], rows: Vec<Value>) -> anyhow::Result<Vec<u8>> {
     // Excel needs the byte order mark to detect UTF-8, and quotes so that it does not split a cell at a semicolon.
-    let mut writer =
-        csv::WriterBuilder::new().quote_style(csv::QuoteStyle::NonNumeric).from_writer(Vec::from("\u{feff}"));
+    content.extend_from_slice("\u{feff}".as_bytes());
+    let mut writer = csv::WriterBuilder::new().quote_style(csv::QuoteStyle::NonNumeric).from_writer(content);
     writer.write_record(columns)?;
     for row in rows {
         writer.write_record(columns.iter().map(|column| match &row[column] {
@@ -238,4 +315,23 @@ fn workbook(columns: &[&str], rows: Vec<Value>) -> anyhow::Result<Vec<u8>> {
         }
     }
     Ok(book.save_to_buffer()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_export_waits_until_earlier_files_are_downloaded() {
+        let memory = ExportMemory::default();
+        let _building = memory.reserve().await.unwrap();
+        let download = memory.reserve().await.unwrap().hold(vec![1, 2, 3]);
+        assert_eq!(memory.0.available_permits(), BYTES_MAX - 3);
+        assert!(memory.reserve().now_or_never().is_none());
+
+        drop(download);
+        assert!(memory.reserve().await.is_ok());
+    }
 }
