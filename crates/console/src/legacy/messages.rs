@@ -5,7 +5,7 @@ use raptormq_operations::cluster::{Server, topics};
 use raptormq_operations::failure::{Code, Errors, Result};
 use raptormq_operations::messages::export::{self, Download, Export};
 use raptormq_operations::messages::send::{SendOptions, Sender, consume_directly};
-use raptormq_operations::messages::{self, ALL_TIME};
+use raptormq_operations::messages::{self, ALL_TIME, KEY_BYTES_MAX, KeyHits};
 use raptormq_protocol::body::PERM_WRITE;
 use raptormq_protocol::names::dead_letter_topic;
 use serde::Deserialize;
@@ -53,8 +53,14 @@ pub(super) async fn with_tracks(call: &Call) -> Result<Value> {
 }
 
 pub(super) async fn by_key(call: &Call) -> Result<Value> {
-    let mut found =
-        messages::by_key(&call.cluster, call.resource("topic")?, call.arguments.text("key")?, ALL_TIME, false).await?;
+    let KeyHits { mut found, is_too_large } =
+        messages::by_shared_key(&call.cluster, call.resource("topic")?, call.arguments.text("key")?, ALL_TIME).await?;
+    if is_too_large {
+        return Err(Code::Invalid.because(format!(
+            "the messages with this key total about {} MiB or more; list them with api/v1/messages/search",
+            KEY_BYTES_MAX >> 20
+        )));
+    }
     if found.messages.is_empty() {
         let none = Code::NotFound.because("query message by key finished, but no message.");
         return Err(found.failures.pop().map_or(none, Into::into));

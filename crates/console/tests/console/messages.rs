@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 
 use minreq::Method;
-use raptormq_client::{Client, ConsumeFrom, Retry};
+use raptormq_client::{Client, ConsumeFrom, Message, Retry};
 use raptormq_testkit::{Peer, TIMEOUT};
 use serde_json::{Value, json};
 
@@ -74,6 +74,20 @@ async fn a_key_search_is_complete_with_repeated_keys_and_a_lower_limit() {
     let settings = [("maxMsgsNumBatch".to_owned(), "10".to_owned())].into();
     admin.configure_broker(cluster.broker_addr(), &settings).await.unwrap();
     caller.until("messages/search?topic=T&key=once", has_all).await;
+}
+
+#[tokio::test]
+async fn a_key_of_many_large_messages_is_searched_without_reading_them_all_at_once() {
+    let (cluster, _site, caller) = with_topic().await;
+    let client = Client::connect(cluster.namesrv_addr()).await.unwrap();
+    let producer = client.producer("p").timeout(TIMEOUT).start().await.unwrap();
+    for _ in 0..10 {
+        producer.send(Message::new("T", vec![b'x'; 4_000_000]).key("file")).await.unwrap();
+    }
+
+    caller.until("messages/search?topic=T&key=file", |page| column(&page["messages"], "id").len() == 10).await;
+    let legacy = caller.get("/message/queryMessageByTopicAndKey.query?topic=T&key=file").await;
+    assert!(legacy["errMsg"].as_str().is_some_and(|error| error.contains("32 MiB")), "{}", legacy["status"]);
 }
 
 #[tokio::test]

@@ -22,7 +22,7 @@ pub mod traces;
 pub mod view;
 
 use raptormq_client::state::Location;
-use raptormq_client::{IndexType, KeyQuery, KeyQueryResult, MessageExt};
+use raptormq_client::{Admin, IndexType, KeyQuery, KeyQueryResult, MessageExt};
 use raptormq_protocol::inner_batch;
 use raptormq_protocol::message::identity;
 use schemars::JsonSchema;
@@ -35,6 +35,9 @@ use crate::failure::{Code, Result};
 
 /// The default limit on the results of an index query (`maxMsgsNumBatch`).
 pub(crate) const INDEX_HITS_MAX: usize = 64;
+/// About how much of their bodies a search by key takes from the index, and how many at each broker show their size.
+pub const KEY_BYTES_MAX: usize = 32 << 20;
+const SAMPLE_HITS: usize = 4;
 /// The time span that includes all messages.
 pub const ALL_TIME: (i64, i64) = (0, i64::MAX);
 
@@ -83,10 +86,42 @@ pub async fn by_key(
 ) -> Result<KeyQueryResult> {
     let query = KeyQuery { topic, key, max: INDEX_HITS_MAX as i32, span };
     let index = if unique { IndexType::UniqueKey } else { IndexType::Key };
+    query_index(&cluster.fail_fast_admin(), &query, index).await
+}
+
+/// The messages that have a key of the application.
+pub struct KeyHits {
+    pub found: KeyQueryResult,
+    /// Whether older ones may be missing, because the bodies would exceed [`KEY_BYTES_MAX`].
+    pub is_too_large: bool,
+}
+
+/// Like [`by_key`], for a key that many large messages can share. Brokers return the whole bodies in one response.
+pub async fn by_shared_key(cluster: &Cluster, topic: &str, key: &str, span: (i64, i64)) -> Result<KeyHits> {
+    let admin = cluster.fail_fast_admin();
+    let query = |max: usize| KeyQuery { topic, key, max: max as i32, span };
+
+    let sample = query_index(&admin, &query(SAMPLE_HITS), IndexType::Key).await?.messages;
+    let sample_bytes: usize = sample.into_iter().map(|message| message.body.len()).sum();
+    let hits_max = (KEY_BYTES_MAX * SAMPLE_HITS / sample_bytes.max(1)).clamp(SAMPLE_HITS, INDEX_HITS_MAX);
+
+    let found = query_index(&admin, &query(hits_max), IndexType::Key).await?;
+    let is_cut = |message: &MessageExt| index_hits(&found.messages, &message.broker_name, key) >= hits_max;
+    let is_too_large = hits_max < INDEX_HITS_MAX && found.messages.iter().any(is_cut);
+    Ok(KeyHits { found, is_too_large })
+}
+
+/// The number of index entries for a broker's messages. A message that repeats a key has several.
+fn index_hits(found: &[MessageExt], broker: &str, key: &str) -> usize {
+    let own = found.iter().filter(|message| message.broker_name == broker);
+    own.flat_map(|message| message.keys().unwrap_or_default().split(' ')).filter(|one| *one == key).count()
+}
+
+async fn query_index(admin: &Admin, query: &KeyQuery<'_>, index: IndexType) -> Result<KeyQueryResult> {
     // The callers take the stopped brokers from the console's survey.
-    let mut found = cluster.fail_fast_admin().query_index(None, &query, index, None).await?;
+    let mut found = admin.query_index(None, query, index, None).await?;
     // The index stores only hashes of topic and key, and returns a message once for each occurrence of the key.
-    found.messages.retain(|message| message.topic == topic);
+    found.messages.retain(|message| message.topic == query.topic);
     found.messages.sort_by_key(|message| (message.store_timestamp_ms, message.commit_log_offset, message.queue_offset));
     found.messages.dedup_by(|one, other| one.msg_id == other.msg_id && one.queue_offset == other.queue_offset);
     Ok(found)

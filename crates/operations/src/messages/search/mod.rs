@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 pub use self::events::{Criteria, StreamEvent};
 use self::events::{Events, TICK};
 pub use self::tail::Tail;
-use super::INDEX_HITS_MAX;
 use super::ranges::{self, Range};
 use super::scan::{Order, Scan};
+use super::{INDEX_HITS_MAX, KeyHits, index_hits};
 use crate::Context;
 use crate::cluster::{Cluster, Focus, Server, concurrently};
 use crate::failure::{Code, Errors, Result};
@@ -150,9 +150,11 @@ async fn candidates(
     {
         // The index stores times in whole seconds.
         let span = ((criteria.span.0 - 1000).max(0), criteria.span.1);
-        let found = super::by_key(cluster, topic, key, span, false).await?;
+        let KeyHits { found, is_too_large } = super::by_shared_key(cluster, topic, key, span).await?;
         let limits = concurrently(servers, |server| index_hits_max(cluster, server)).await;
-        if servers.iter().zip(limits).all(|(server, limit)| index_hits(&found.messages, server, key) < limit) {
+        let is_within_limits =
+            servers.iter().zip(limits).all(|(server, limit)| index_hits(&found.messages, &server.name, key) < limit);
+        if is_within_limits && !is_too_large {
             add_failures(servers, found.failures, errors);
             let range = |MessageExt { topic, broker_name, queue_id, queue_offset, .. }| {
                 Range::on(servers, MessageQueue { topic, broker_name, queue_id }, queue_offset..queue_offset + 1)
@@ -161,12 +163,6 @@ async fn candidates(
         }
     }
     Ok(ranges::of_span(cluster, servers, topic, criteria.span, errors).await)
-}
-
-/// The number of index entries for a broker's messages. A message that repeats a key has several.
-fn index_hits(found: &[MessageExt], server: &Server, key: &str) -> usize {
-    let own = found.iter().filter(|message| message.broker_name == server.name);
-    own.flat_map(|message| message.keys().unwrap_or_default().split(' ')).filter(|one| *one == key).count()
 }
 
 /// The number of index entries at which a broker ends a query.
