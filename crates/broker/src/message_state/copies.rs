@@ -1,4 +1,4 @@
-//! Finds the copies of messages through the index, which is keyed by topic and key, and in compacted logs.
+//! Finds the copies of messages through the index, which is keyed by topic and key, and in side logs.
 
 use std::collections::HashSet;
 use std::io;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use raptormq_protocol::message::MessageExt;
 use raptormq_protocol::message::record::RecordView;
-use raptormq_protocol::state::{CopyReport, StoredCopy};
+use raptormq_protocol::state::{CopyReport, StoredCopy, WAITING_TOPICS};
 use raptormq_store::{ReadError, is_archive_error};
 
 use super::compacted;
@@ -20,7 +20,7 @@ const TOPIC_COPIES_MAX: usize = 1024;
 /// The approximate size of a response, and of a copy in it apart from its properties.
 const BYTES_MAX: usize = 2 << 20;
 const COPY_BYTES: usize = 512;
-/// The records per read of a compacted log.
+/// The records per read of a side log.
 const SCAN_COUNT: usize = 1024;
 /// How long a request may read. Clients wait for five seconds.
 const DURATION_MAX: Duration = Duration::from_secs(3);
@@ -107,19 +107,28 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Adds the copies with a key that only the compacted logs of these topics have. No index covers them, so this
-    /// reads the logs up to where the commit log begins.
-    pub(super) fn add_compacted(
+    /// Adds the copies with a key that only the backlogs and compacted logs of these topics have. No index covers them,
+    /// so this reads them up to where the commit log begins.
+    pub(super) fn add_side_logs(
         &mut self,
         is_chosen: impl Fn(&str) -> bool,
         key: &str,
         stored_ms: RangeInclusive<i64>,
     ) -> io::Result<()> {
         let (core, store) = (&*self.pops.core, &self.pops.core.store);
-        let mut queues = store.compacted_queues();
-        queues.retain(|queue| is_chosen(&queue.topic) && self.sender.can_read(core, &queue.topic));
-        for queue in queues {
-            let (mut next, end) = (queue.min_offset(), store.compaction_status(&queue).end_offset);
+        let mut logs = Vec::new();
+        for queue in store.backlog_logs().into_iter().map(|log| log.queue) {
+            // What has become of an old half or delayed message may have expired, and its copy alone would mislead.
+            if !WAITING_TOPICS.contains(&&*queue.topic) {
+                logs.push((queue.min_offset().max(queue.local_min_offset()), queue.max_offset(), queue));
+            }
+        }
+        for queue in store.compacted_queues() {
+            logs.push((queue.min_offset(), store.compaction_status(&queue).end_offset, queue));
+        }
+        logs.retain(|(.., queue)| is_chosen(&queue.topic) && self.sender.can_read(core, &queue.topic));
+
+        for (mut next, end, queue) in logs {
             while next < end && !self.is_exhausted() {
                 let read = compacted::read(store, &queue, next, SCAN_COUNT);
                 if read.next_offset <= next {

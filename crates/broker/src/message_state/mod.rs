@@ -70,7 +70,7 @@ pub(crate) fn find(pops: &Pops, sender: &Sender, request: &FindRequest) -> io::R
     let origins: BTreeSet<String> = ended.map(|copy| copy.origin.clone()).collect_tree();
     search.add(&Vec::from_iter(origins), &request.key, from_ms..=i64::MAX)?;
     // Last, because it may take all the remaining time.
-    search.add_compacted(is_chosen, &request.key, from_ms..=to_ms)?;
+    search.add_side_logs(is_chosen, &request.key, from_ms..=to_ms)?;
     lmqs::join_retries(&mut search.report.copies);
     Ok(FindResponse { report: search.report, covers_compacted: true })
 }

@@ -143,6 +143,31 @@ async fn a_compacted_topic_is_found_as_its_consumers_receive_it() {
 }
 
 #[tokio::test]
+async fn a_backlog_that_has_outlived_the_index_is_found_by_key_and_by_id() {
+    let file_bytes = LOG_FILE_BYTES.to_string();
+    let keys = [
+        ("mappedFileSizeCommitLog", file_bytes.as_str()),
+        ("cleanResourceInterval", "100"),
+        ("flushIntervalCommitLog", "50"),
+    ];
+    let scene = Scene::start(&keys).await;
+    scene.topic("Orders", json!({})).await;
+    assert!(scene.consume("late", "Orders").await.is_empty());
+    scene.send("Orders", "old", &[("KEYS", "order-1")]).await;
+    scene.expire_first_file().await;
+    scene.send("Orders", "new", &[("KEYS", "order-1")]).await;
+
+    assert_eq!(scene.groups("old").await["late"][0], "waiting");
+    scene.caller.until("messages/find?query=order-1", |found| column(&found["rows"], "id") == ["new", "old"]).await;
+    let search = async |query: &str, ids: &[&str]| {
+        let path = format!("messages/search?topic=Orders&{query}");
+        scene.caller.until(&path, |page| column(&page["messages"], "id") == ids).await;
+    };
+    search("key=order-1", &["new", "old"]).await;
+    search("id=old", &["old"]).await;
+}
+
+#[tokio::test]
 async fn the_outdated_offset_of_a_queue_that_has_moved_does_not_make_a_message_wait() {
     let scene = Scene::start(&[]).await;
     let items = [(0, "broker-a", 0), (1, "broker-b", 100)].map(|(generation, name, logic_offset)| {

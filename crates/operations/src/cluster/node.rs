@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::Server;
 use super::standby::Standby;
+use super::tier::TieredStorage;
 use crate::failure::{Failure, Result};
 
 #[derive(Clone)]
@@ -84,6 +85,17 @@ impl Node {
 
     pub(crate) fn log_bytes(&self) -> Option<i64> {
         Some(self.count("commitLogMaxOffset")? - self.count("commitLogMinOffset")?.max(0))
+    }
+
+    /// The store time up to which its queues may have backlogs that have outlived the commit log, and so the index.
+    pub(crate) fn unindexed_until_ms(&self) -> Option<i64> {
+        // A bucket has an index of its own.
+        if !self.is_release_2() || TieredStorage::of(self).is_some() || self.count("commitLogMinOffset")? <= 0 {
+            return None;
+        }
+
+        let earliest_ms = self.count("earliestMessageTimeStamp")?;
+        Some(if earliest_ms < 0 { i64::MAX } else { earliest_ms })
     }
 
     pub(super) fn boot_time(&self) -> Option<i64> {

@@ -14,8 +14,9 @@ use self::events::{Events, TICK};
 pub use self::tail::Tail;
 use super::ranges::{self, Range};
 use super::scan::{Order, Scan};
-use super::{INDEX_HITS_MAX, KeyHits, index_hits};
+use super::{INDEX_HITS_MAX, KeyHits, find, index_hits};
 use crate::Context;
+use crate::cluster::node::Node;
 use crate::cluster::{Cluster, Focus, Server, concurrently};
 use crate::failure::{Code, Errors, Result};
 
@@ -60,7 +61,15 @@ impl Search {
             cluster.brokers_and_gaps(&*cluster.snapshot_of(Focus::topic(topic)).await, topic).await?;
 
         let source = if let Some(id) = &query.id {
-            let found = super::all_by_id(context, topic, id.trim()).await?;
+            let mut found = super::all_by_id(context, topic, id.trim()).await?;
+            // The index lacks the backlogs that have outlived the commit log.
+            if found.messages.is_empty()
+                && found.failures.is_empty()
+                && let Ok(message) = find::by_id(context, topic, id.trim()).await
+                && message.topic == *topic
+            {
+                found.messages.push(message);
+            }
             add_failures(&servers, found.failures, &mut errors);
             Source::Found(found.messages)
         } else if let Some(cursor) = &query.cursor {
@@ -156,13 +165,38 @@ async fn candidates(
             servers.iter().zip(limits).all(|(server, limit)| index_hits(&found.messages, &server.name, key) < limit);
         if is_within_limits && !is_too_large {
             add_failures(servers, found.failures, errors);
-            let range = |MessageExt { topic, broker_name, queue_id, queue_offset, .. }| {
-                Range::on(servers, MessageQueue { topic, broker_name, queue_id }, queue_offset..queue_offset + 1)
-            };
-            return found.messages.into_iter().map(range).collect();
+            let mut ranges = unindexed(cluster, servers, topic, criteria.span, errors).await;
+            for MessageExt { topic, broker_name, queue_id, queue_offset, .. } in found.messages {
+                let queue = MessageQueue { topic, broker_name, queue_id };
+                if !ranges.iter().any(|range| range.queue == queue && range.offsets.contains(&queue_offset)) {
+                    ranges.push(Range::on(servers, queue, queue_offset..queue_offset + 1)?);
+                }
+            }
+            return Ok(ranges);
         }
     }
     Ok(ranges::of_span(cluster, servers, topic, criteria.span, errors).await)
+}
+
+/// The parts of a time span that only side logs have.
+async fn unindexed(
+    cluster: &Arc<Cluster>,
+    servers: &[Server],
+    topic: &str,
+    (from_ms, to_ms): (i64, i64),
+    errors: &mut Errors,
+) -> Vec<Range> {
+    let snapshot = cluster.snapshot_of(Focus::servers()).await;
+    let mut all = Vec::new();
+    for server in servers {
+        if let Some(until_ms) = snapshot.node(&server.address).ok().and_then(Node::unindexed_until_ms)
+            && from_ms <= until_ms
+        {
+            let span = (from_ms, to_ms.min(until_ms));
+            all.extend(ranges::of_span(cluster, std::slice::from_ref(server), topic, span, errors).await);
+        }
+    }
+    all
 }
 
 /// The number of index entries at which a broker ends a query.
