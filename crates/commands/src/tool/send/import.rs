@@ -50,7 +50,7 @@ pub(super) async fn send_all(
     let layout = Layout::new(&admin, queues).ok_or_else(|| anyhow!("topic {} has no queues", options.topic))?;
     let writers = layout.queues().iter().map(|queue| Writer::new(queue.clone(), &options.group, AUTO_CREATE_TOPIC));
     let outages = find_outages(client, &options.topic).await;
-    let pinned = pinned_queues(&admin, &options.topic).await;
+    let pinned = pinned_queues(&admin, &options.topic, &layout).await;
     let mut import = Import {
         writers: writers.collect(),
         chooser: QueueChooser {
@@ -86,23 +86,23 @@ async fn find_outages(client: &Client, topic: &str) -> BTreeMap<String, String> 
     outages
 }
 
-/// All write queues of a topic whose keys must not move, also those of brokers that are down, drained or read-only.
-/// Empty for other topics.
-async fn pinned_queues(admin: &Admin, topic: &str) -> Vec<MessageQueue> {
+/// All write queues of a topic whose keys must not move, if the layout lacks those of a broker that is down, drained or
+/// read-only. Empty otherwise.
+async fn pinned_queues(admin: &Admin, topic: &str, layout: &Layout) -> Vec<MessageQueue> {
     // The import may be about to create the topic.
     let Ok(route) = admin.topic_route(topic).await else { return Vec::new() };
-    let kind = plan::Layout::read(admin, topic, &route).await;
-    // The logical queues of a static topic stay in its route anyway.
-    if kind.is_static || !(kind.is_fifo || kind.is_compacted) {
-        return Vec::new();
-    }
-
     let mut queues = Vec::new();
     for (broker_name, count) in route.key_queue_counts() {
         let queue = |queue_id| MessageQueue { topic: topic.to_owned(), broker_name: broker_name.to_owned(), queue_id };
         queues.extend((0..count.min(QUEUES_MAX)).map(queue));
     }
-    queues
+    if queues.len() <= layout.queues().len() {
+        return Vec::new();
+    }
+
+    let kind = plan::Layout::read(admin, topic, &route).await;
+    // The logical queues of a static topic stay in its route anyway.
+    if (kind.is_fifo || kind.is_compacted) && !kind.is_static { queues } else { Vec::new() }
 }
 
 struct Import<'a> {
@@ -283,8 +283,7 @@ impl QueueChooser<'_> {
         }
 
         let index = self.layout.index_for(broker_name, queue_id);
-        let has_namesake = self.layout.queues()[index].queue.broker_name == broker_name;
-        if has_namesake || self.pinned.len() <= self.layout.queues().len() {
+        if self.layout.queues()[index].queue.broker_name == broker_name {
             return Ok(index);
         }
 
@@ -296,9 +295,8 @@ impl QueueChooser<'_> {
     }
 
     fn index_of_key(&self, key: &str) -> anyhow::Result<usize> {
-        let count = self.layout.queues().len();
-        if self.pinned.len() <= count {
-            return Ok(jump_hash(java_hash(key), count));
+        if self.pinned.is_empty() {
+            return Ok(jump_hash(java_hash(key), self.layout.queues().len()));
         }
 
         let queue = &self.pinned[jump_hash(java_hash(key), self.pinned.len())];
