@@ -352,6 +352,10 @@ async fn read_part<H: Host>(fetcher: &Fetcher<H>, unsent: Range<i64>) -> Result<
         return Ok(None);
     }
 
+    if let Some(placeholder) = store.placeholder_part(from, len_max) {
+        return Ok(Some(placeholder));
+    }
+
     let Some(part) = store.log_part(from, len_max)? else { return Ok(None) };
     let len = part.len();
     assert!(len <= len_max, "a slave would get a part of the log that the master may still lose");

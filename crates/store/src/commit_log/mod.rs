@@ -72,6 +72,8 @@ pub(crate) struct CommitLog {
     reads_ahead: AtomicBool,
     /// Directories that are too full for new files, as long as others have more space.
     full_directories: Mutex<BTreeSet<PathBuf>>,
+    /// The ranges that the device has failed to read, until they are examined.
+    failed_reads: Mutex<Vec<Range<i64>>>,
 }
 
 /// The append position.
@@ -130,6 +132,7 @@ impl CommitLog {
             wants_segment: AtomicBool::new(true),
             lacks_space: AtomicBool::new(false),
             full_directories: Mutex::default(),
+            failed_reads: Mutex::default(),
         }
     }
 

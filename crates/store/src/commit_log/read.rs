@@ -1,6 +1,7 @@
 //! Reading the log.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -9,6 +10,10 @@ use raptormq_protocol::message::record::{MAGIC_V1, MAGIC_V2, RECORD_BYTES_MIN, R
 
 use super::{CommitLog, Segment};
 use crate::base::filler;
+use crate::disk::unreadable::is_unreadable;
+
+/// Further failed reads are not examined. A reader that waits repeats its own.
+const FAILED_READS_MAX: usize = 64;
 
 /// Why there is no record at an offset.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +80,22 @@ impl CommitLog {
         if self.reads_ahead.load(Ordering::Relaxed) {
             segment.file.read_ahead(at, len + ahead);
         }
-        Ok(segment.file.load(at, len)?)
+        Ok(segment.file.load(at, len).inspect_err(|error| self.note_failed_read(log_offset, len, error))?)
+    }
+
+    /// Has a range examined if the device could not read it.
+    #[cold]
+    pub(crate) fn note_failed_read(&self, log_offset: i64, len: usize, error: &io::Error) {
+        let range = log_offset..log_offset + len as i64;
+        let mut failed_reads = self.failed_reads.lock();
+        if is_unreadable(error) && failed_reads.len() < FAILED_READS_MAX && !failed_reads.contains(&range) {
+            failed_reads.push(range);
+        }
+    }
+
+    /// The ranges that the device has failed to read since the last call.
+    pub(crate) fn take_failed_reads(&self) -> Vec<Range<i64>> {
+        std::mem::take(&mut *self.failed_reads.lock())
     }
 
     /// Releases the mappings that have served at least `bytes_min`.

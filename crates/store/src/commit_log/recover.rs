@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use raptormq_protocol::message::record::{RecordHead, RecordView};
 
 use super::read::{ReadError, check_record};
@@ -194,13 +195,13 @@ impl CommitLog {
         let Some(segment) = self.segment(log_offset) else { return Ok(None) };
         let at = (log_offset - segment.start) as u64;
         let left = segment.end - log_offset;
-        let head = segment.file.view_unwritten(at, left.min(8) as usize)?;
+        let head = view_or_copy(&*segment.file, at, left.min(8) as usize)?;
         let RecordHead::Record(size) = RecordHead::read(&head) else { return Ok(None) };
         if size as i64 > left {
             return Ok(None);
         }
 
-        let bytes = segment.file.view_unwritten(at, size)?;
+        let bytes = view_or_copy(&*segment.file, at, size)?;
         let Ok(view) = check_record(&bytes, log_offset) else { return Ok(None) };
         Ok(is_valid(&view, at).then(|| look(&view)))
     }
@@ -359,6 +360,16 @@ impl CommitLog {
         self.wants_segment.store(tail.segment.is_none(), Ordering::Release);
         Ok(())
     }
+}
+
+/// Copies what is not in memory, because a device error in a mapping would kill the process.
+fn view_or_copy(file: &dyn LogFile, at: u64, len: usize) -> io::Result<Bytes> {
+    if file.is_cached(at, len)? {
+        return file.view_unwritten(at, len);
+    }
+
+    let mut bytes = vec![0; len];
+    file.read_at(at, &mut bytes).map(|()| bytes.into())
 }
 
 /// Says which part of a record that is not intact has changed.

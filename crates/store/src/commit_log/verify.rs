@@ -1,6 +1,7 @@
 //! Finding the damaged ranges of the log, and overwriting them.
 //!
-//! These functions read copies instead of views, because a device error in a mapping would kill the process.
+//! These functions read copies instead of views, because a device error in a mapping would kill the process. The
+//! records in an [unreadable](crate::disk::unreadable) page count as damaged.
 
 use std::io;
 use std::ops::Range;
@@ -13,6 +14,7 @@ use super::read::check_record;
 use super::recover::MAGIC_FAMILY;
 use super::{CommitLog, Segment};
 use crate::base::layout::BLANK_BYTES_MIN;
+use crate::disk::unreadable::{Salvaged, Salvager};
 
 /// Bytes that a check reads at once.
 const CHUNK_BYTES: i64 = 1 << 20;
@@ -45,6 +47,12 @@ pub(crate) enum Checked {
     Damaged(Range<i64>),
 }
 
+/// Reads one place of a file by log offsets.
+struct Reader<'a> {
+    segment: &'a Segment,
+    salvager: Salvager<'a>,
+}
+
 impl CommitLog {
     /// Whether a record has the bytes that were written, as far as its checksums tell.
     #[inline]
@@ -61,13 +69,14 @@ impl CommitLog {
     pub(crate) fn check_chunk(&self, range: Range<i64>, visit: &mut dyn FnMut(&RecordView<'_>)) -> io::Result<Checked> {
         let segment = self.segment(range.start).ok_or(io::ErrorKind::NotFound)?;
         let end = range.end.min(segment.end);
-        let mut bytes = segment.copy_of(range.start..end.min(range.start + CHUNK_BYTES))?;
+        let mut reader = Reader::tolerant(&segment);
+        let mut bytes = reader.read(range.start..end.min(range.start + CHUNK_BYTES))?.into_readable_start();
         if let RecordHead::Record(size) = RecordHead::read(&bytes)
             && size > bytes.len()
             && range.start + size as i64 <= end
             && body_end(&bytes, range.start).is_some()
         {
-            bytes = segment.copy_of(range.start..range.start + size as i64)?;
+            bytes = reader.read(range.start..range.start + size as i64)?.into_readable_start();
         }
 
         let mut next = range.start;
@@ -75,7 +84,9 @@ impl CommitLog {
             let rest = &bytes[(next - range.start) as usize..];
             let head = RecordHead::read(rest);
             if head == RecordHead::Blank((segment.end - next) as usize) {
-                return Ok(Checked::Until(segment.end));
+                // Replicas get the padding too.
+                let is_readable = reader.read(next..segment.end)?.holes.is_empty();
+                return Ok(if is_readable { Checked::Until(segment.end) } else { Checked::Damaged(next..segment.end) });
             }
 
             match check_record(rest, next) {
@@ -86,7 +97,7 @@ impl CommitLog {
                 // The record may only be cut by the end of the chunk, so the next chunk begins with it.
                 _ if next > range.start => break,
                 _ => {
-                    let successor = self.successor(next, end, end)?;
+                    let successor = self.successor_in(&mut reader, next, end, end)?;
                     return Ok(Checked::Damaged(next..successor.map_or(end, |successor| successor.log_offset)));
                 }
             }
@@ -95,16 +106,25 @@ impl CommitLog {
     }
 
     /// Searches the file for the first intact or blank record after a damaged one, and before `end`. From `written_end`
-    /// on, a long run of zeros ends the search.
+    /// on, a long run of zeros ends the search. An unreadable page is an error.
     pub(crate) fn successor(&self, damaged: i64, written_end: i64, end: i64) -> io::Result<Option<Successor>> {
         let Some(segment) = self.segment(damaged) else { return Ok(None) };
-        let end = end.min(segment.end);
-        let head = segment.copy_of(damaged..end.min(damaged + HEAD_BYTES))?;
+        self.successor_in(&mut Reader::strict(&segment), damaged, written_end, end.min(segment.end))
+    }
+
+    fn successor_in(
+        &self,
+        reader: &mut Reader<'_>,
+        damaged: i64,
+        written_end: i64,
+        end: i64,
+    ) -> io::Result<Option<Successor>> {
+        let head = reader.read(damaged..end.min(damaged + HEAD_BYTES))?.into_readable_start();
         // A producer can put what looks like a record into a body.
         let mut from = body_end(&head, damaged).unwrap_or(damaged + 1);
 
         while from + BLANK_BYTES_MIN <= end {
-            let window = segment.copy_of(from..end.min(from + SEARCH_BYTES + BLANK_BYTES_MIN))?;
+            let window = reader.read(from..end.min(from + SEARCH_BYTES + BLANK_BYTES_MIN))?.bytes;
             if from >= written_end && window.iter().all(|byte| *byte == 0) {
                 break;
             }
@@ -115,7 +135,7 @@ impl CommitLog {
             let mut candidates = Vec::from_iter(records.chain(memmem::find_iter(magics, &blank)));
             candidates.sort_unstable();
             for at in candidates {
-                if let Some(successor) = self.successor_at(&segment, from + at as i64, end)? {
+                if let Some(successor) = self.successor_at(reader, from + at as i64, end)? {
                     return Ok(Some(successor));
                 }
             }
@@ -124,14 +144,14 @@ impl CommitLog {
         Ok(None)
     }
 
-    fn successor_at(&self, segment: &Segment, log_offset: i64, end: i64) -> io::Result<Option<Successor>> {
-        let head = segment.copy_of(log_offset..end.min(log_offset + HEAD_BYTES))?;
+    fn successor_at(&self, reader: &mut Reader<'_>, log_offset: i64, end: i64) -> io::Result<Option<Successor>> {
+        let head = reader.read(log_offset..end.min(log_offset + HEAD_BYTES))?.into_readable_start();
         match RecordHead::read(&head) {
-            RecordHead::Blank(len) if log_offset + len as i64 == segment.end => {
+            RecordHead::Blank(len) if log_offset + len as i64 == reader.segment.end => {
                 Ok(Some(Successor { log_offset, store_timestamp_ms: None }))
             }
             RecordHead::Record(size) if log_offset + size as i64 <= end && is_placed_at(&head, log_offset) => {
-                let bytes = segment.copy_of(log_offset..log_offset + size as i64)?;
+                let bytes = reader.read(log_offset..log_offset + size as i64)?.into_readable_start();
                 let Ok(view) = check_record(&bytes, log_offset) else { return Ok(None) };
                 let successor = Successor { log_offset, store_timestamp_ms: Some(view.store_timestamp_ms) };
                 Ok(self.is_intact(&view, &bytes).then_some(successor))
@@ -143,7 +163,13 @@ impl CommitLog {
     /// A copy of a range within one file, which may be beyond the end of the log.
     pub(crate) fn copy_of(&self, range: Range<i64>) -> io::Result<Vec<u8>> {
         let segment = self.segment(range.start).ok_or(io::ErrorKind::NotFound)?;
-        segment.copy_of(range.start..range.end.min(segment.end))
+        Ok(Reader::strict(&segment).read(range)?.bytes)
+    }
+
+    /// Like [`CommitLog::copy_of`], and passes unreadable pages.
+    pub(crate) fn salvage(&self, range: Range<i64>) -> io::Result<Salvaged> {
+        let segment = self.segment(range.start).ok_or(io::ErrorKind::NotFound)?;
+        Reader::tolerant(&segment).read(range)
     }
 
     /// Drops the chunk at an offset from the page cache, unless its file is the last.
@@ -155,10 +181,14 @@ impl CommitLog {
         }
     }
 
-    /// Durably replaces bytes of one file, and keeps the file's age. Fails with `WouldBlock` while a reader has a view of
-    /// the file. New readers then get copies, so a later attempt succeeds.
-    pub(crate) fn overwrite(&self, log_offset: i64, parts: impl Iterator<Item = Vec<u8>>) -> io::Result<()> {
-        let segment = self.segment(log_offset).ok_or(io::ErrorKind::NotFound)?;
+    /// Durably replaces the parts of a damaged range that begin at these log offsets, and keeps the file's age. Fails with
+    /// `WouldBlock` while a reader has a view of the file. New readers then get copies, so a later attempt succeeds.
+    pub(crate) fn overwrite(
+        &self,
+        damaged: &Range<i64>,
+        parts: impl Iterator<Item = (i64, Vec<u8>)>,
+    ) -> io::Result<()> {
+        let segment = self.segment(damaged.start).ok_or(io::ErrorKind::NotFound)?;
         if !segment.file.set_copies_views(true) {
             return Err(io::Error::new(
                 io::ErrorKind::WouldBlock,
@@ -168,10 +198,9 @@ impl CommitLog {
 
         let write = || {
             let modified_ms = self.disk.modified_ms(&segment.path)?;
-            let mut at = (log_offset - segment.start) as u64;
-            for part in parts {
-                segment.file.write_at(at, &part)?;
-                at += part.len() as u64;
+            segment.clear_unreadable(damaged)?;
+            for (log_offset, part) in parts {
+                segment.file.write_at((log_offset - segment.start) as u64, &part)?;
             }
             segment.file.sync()?;
 
@@ -185,11 +214,39 @@ impl CommitLog {
     }
 }
 
+impl<'a> Reader<'a> {
+    fn tolerant(segment: &'a Segment) -> Reader<'a> {
+        Reader { segment, salvager: Salvager::new(&*segment.file) }
+    }
+
+    fn strict(segment: &'a Segment) -> Reader<'a> {
+        Reader { segment, salvager: Salvager::strict(&*segment.file) }
+    }
+
+    /// Reads a range, as far as it is within the file.
+    fn read(&mut self, range: Range<i64>) -> io::Result<Salvaged> {
+        let len = (range.end.min(self.segment.end) - range.start).max(0) as usize;
+        self.salvager.read((range.start - self.segment.start) as u64, len)
+    }
+}
+
 impl Segment {
-    fn copy_of(&self, range: Range<i64>) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; (range.end - range.start).max(0) as usize];
-        self.file.read_at((range.start - self.start) as u64, &mut bytes)?;
-        Ok(bytes)
+    /// Writes zeros over the unreadable pages of a damaged range. The write of a single record would fail there, because
+    /// the kernel reads the rest of its page first.
+    fn clear_unreadable(&self, damaged: &Range<i64>) -> io::Result<()> {
+        let mut reader = Reader::tolerant(self);
+        let mut next = damaged.start;
+        while next < damaged.end {
+            let at = next - self.start;
+            // No page is in two chunks.
+            let end = damaged.end.min(next + CHUNK_BYTES - at % CHUNK_BYTES);
+            let Salvaged { bytes, holes } = reader.read(next..end)?;
+            for hole in holes {
+                self.file.write_at(at as u64 + hole.start as u64, &bytes[hole])?;
+            }
+            next = end;
+        }
+        Ok(())
     }
 }
 

@@ -16,6 +16,7 @@ use super::segment::{Segment, SegmentBuilder, file_name};
 use crate::base::sealed::corrupt;
 use crate::consume_queue::Queue;
 use crate::consume_queue::bounds::CompactedRange;
+use crate::disk::unreadable::Salvager;
 use crate::disk::{Disk, Space, is_full};
 use crate::store::Shared;
 
@@ -82,7 +83,8 @@ impl CompactedLog {
 
     /// The bytes of a segment whose index is damaged.
     pub(super) fn raw_segment(&self, disk: &dyn Disk, info: &SegmentInfo) -> io::Result<Vec<u8>> {
-        disk.read(&self.path_of(info), 2 * info.bytes)
+        let file = disk.open_to_read(&self.path_of(info))?;
+        Ok(Salvager::new(&*file).read(0, file.len().min(2 * info.bytes) as usize)?.bytes)
     }
 
     pub(super) fn open_segment(&self, disk: &dyn Disk, info: &SegmentInfo) -> io::Result<Segment> {

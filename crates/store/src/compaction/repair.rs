@@ -11,6 +11,7 @@ use super::manifest::{Manifest, SegmentInfo};
 use super::segment::{Keyed, SegmentBuilder};
 use crate::base::read_mode::ReadMode;
 use crate::consume_queue::Queue;
+use crate::disk::unreadable::is_unreadable;
 use crate::store::Shared;
 
 /// The result of checking one segment.
@@ -62,8 +63,8 @@ impl Shared {
         let Some(info) = base.segments.get(at) else { return Ok(None) };
 
         // The log may have been copied again since the examination, or its damage may have grown.
-        let damaged = self.check_segment(queue, offsets.start)?.map(|checked| checked.damaged);
-        if !damaged.is_some_and(|damaged| damaged.contains(offsets)) {
+        let damaged = self.check_segment(queue, offsets.start)?.map_or_else(Vec::new, |checked| checked.damaged);
+        if !damaged.contains(offsets) {
             return Ok(Some(0));
         }
 
@@ -73,14 +74,18 @@ impl Shared {
             kept_count = push_intact(builder, queue, info, offsets, of_replica.unwrap_or(damaged));
         };
         match unless_corrupt(log.open_segment(&*self.disk, info))? {
+            // The index has only just failed, so the other blocks must not be dropped.
+            None if *offsets != (info.span.first..info.span.end) => return Ok(None),
             None => replace(&mut builder, &log.raw_segment(&*self.disk, info)?),
             Some(segment) => {
                 for block in &segment.blocks {
                     if offsets.contains(&block.span.first) {
-                        replace(&mut builder, &segment.read_unchecked(block)?);
-                    } else {
+                        replace(&mut builder, &segment.salvage(block)?);
+                    } else if damaged.contains(&(block.span.first..block.span.end)) {
                         // Another damaged block keeps its checksum, and so waits for its own repair.
-                        builder.push_block(block, &segment.read_unchecked(block)?, queue);
+                        builder.push_block(block, &segment.salvage(block)?, queue);
+                    } else {
+                        builder.push_block(block, &segment.read(block, ReadMode::Disk)?, queue);
                     }
                 }
             }
@@ -128,10 +133,10 @@ fn push_intact(
     count
 }
 
-/// `None` if a checksum or a length is wrong.
+/// `None` if a checksum or a length is wrong, or the device cannot read the bytes.
 pub(super) fn unless_corrupt<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     match read {
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData || is_unreadable(&error) => Ok(None),
         read => read.map(Some),
     }
 }

@@ -18,6 +18,7 @@ use crate::base::read_mode::ReadMode;
 use crate::base::sealed::{CRC_BYTES, PREFIX_BYTES, check_prefix, corrupt, seal, unseal};
 use crate::consume_queue::Queue;
 use crate::disk::LogFile;
+use crate::disk::unreadable::Salvager;
 use crate::write::dispatch::place;
 
 const MAGIC: &[u8; 8] = b"RMQCSEGM";
@@ -106,10 +107,9 @@ impl Segment {
         Ok(bytes.into())
     }
 
-    /// Reads a block that may be damaged.
-    pub(super) fn read_unchecked(&self, block: &BlockInfo) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; block.len as usize];
-        self.file.read_at(block.at, &mut bytes).map(|()| bytes)
+    /// Reads what is left of a damaged block.
+    pub(super) fn salvage(&self, block: &BlockInfo) -> io::Result<Vec<u8>> {
+        Ok(Salvager::new(&*self.file).read(block.at, block.len as usize)?.bytes)
     }
 
     /// Drops the file from the page cache.

@@ -4,7 +4,7 @@
 //! A queue keeps no descriptor and no mapping. A small [cache](super::open_files) holds the files that were used last,
 //! so that 50,000 queues cost no more descriptors than one.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use smol_str::SmolStr;
 
 use super::Queue;
 use super::changes::Changes;
@@ -21,6 +22,7 @@ use super::sums::Sums;
 use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::layout::file_start;
 use crate::base::read_mode::ReadMode;
+use crate::disk::unreadable::{Salvager, is_unreadable};
 use crate::disk::{Disk, LogFile, Space};
 use crate::options::StoreOptions;
 
@@ -28,6 +30,8 @@ use crate::options::StoreOptions;
 const PROBED_MAX: i64 = 64;
 /// Up to this many written files are synced one by one. For more, one sync of the file system is cheaper.
 const SYNC_SINGLY_MAX: usize = 16;
+/// Further files that cannot be read are not examined. A reader that waits repeats its read.
+const FAILED_READS_MAX: usize = 64;
 
 /// The files of all queues.
 pub(crate) struct QueueFiles {
@@ -44,6 +48,8 @@ pub(crate) struct QueueFiles {
     /// Whether one sync of the file system can replace the syncs of many files.
     can_sync_all: bool,
     has_failed_deletion: AtomicBool,
+    /// The topic, the queue id and the first position of each file that the device has failed to read.
+    failed_reads: Mutex<BTreeSet<(SmolStr, i32, i64)>>,
 }
 
 /// The directory and file size of one type of queue.
@@ -90,6 +96,7 @@ impl QueueFiles {
             open: OpenFiles::new(),
             unsynced: Mutex::default(),
             has_failed_deletion: AtomicBool::new(false),
+            failed_reads: Mutex::default(),
         }
     }
 
@@ -160,11 +167,39 @@ impl QueueFiles {
         let file = self.open(queue, self.file_start(queue, position))?;
         let into = &mut into[..count * entry_bytes];
         match mode {
-            ReadMode::Disk => file.read_at(at, into)?,
+            ReadMode::Disk => {
+                file.read_at(at, into).inspect_err(|error| self.note_failed_read(queue, position, error))?
+            }
             ReadMode::Memory if file.read_cached_at(at, into)? => {}
             ReadMode::Memory => return Err(io::ErrorKind::WouldBlock.into()),
         }
         Ok(count)
+    }
+
+    #[cold]
+    fn note_failed_read(&self, queue: &Queue, position: i64, error: &io::Error) {
+        let first = position - position % self.entries_per_file(queue.queue_type);
+        let mut failed_reads = self.failed_reads.lock();
+        if is_unreadable(error) && failed_reads.len() < FAILED_READS_MAX {
+            failed_reads.insert((queue.topic.clone(), queue.queue_id, first));
+        }
+    }
+
+    /// The files that the device has failed to read since the last call, by topic, queue id and first position.
+    pub(crate) fn take_failed_reads(&self) -> BTreeSet<(SmolStr, i32, i64)> {
+        std::mem::take(&mut *self.failed_reads.lock())
+    }
+
+    /// The entries that touch unreadable pages, in the file that begins at a position.
+    pub(crate) fn unreadable_entries(&self, queue: &Queue, first: i64) -> io::Result<Vec<Range<i64>>> {
+        let file = self.open(queue, self.file_start(queue, first))?;
+        let holes = Salvager::new(&*file).read(0, file.len() as usize)?.holes;
+
+        let entry_bytes = queue.queue_type.entry_bytes();
+        let positions = |hole: Range<usize>| {
+            first + (hole.start / entry_bytes) as i64..first + hole.end.div_ceil(entry_bytes) as i64
+        };
+        Ok(holes.into_iter().map(positions).collect())
     }
 
     /// A number that changes when files are removed or entries are erased. What was read meanwhile must be read again.
@@ -188,7 +223,8 @@ impl QueueFiles {
             let (at, entries_left) = self.within_file(queue, position);
             let (run, rest) = entries.split_at(entries.len().min(entries_left * entry_bytes));
             let file = self.open_or_create(queue, position)?;
-            file.write_at(at, run)?;
+            // The write of a part of a page reads that page first.
+            file.write_at(at, run).inspect_err(|error| self.note_failed_read(queue, position, error))?;
             self.note_written(queue, (queue.serial, self.file_start(queue, position)), file, run.len());
             position += (run.len() / entry_bytes) as i64;
             entries = rest;

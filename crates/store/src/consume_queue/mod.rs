@@ -482,6 +482,30 @@ impl Queue {
         Ok(true)
     }
 
+    /// Writes some positions of a simple queue's file again, in one write. Returns `false`, and changes nothing, if
+    /// `entry_at` lacks the entry of a message.
+    pub(crate) fn rewrite_entries(
+        &self,
+        files: &QueueFiles,
+        positions: std::ops::Range<i64>,
+        entry_at: impl Fn(i64) -> Option<QueueEntry>,
+    ) -> io::Result<bool> {
+        let tail = self.tail.lock();
+        if self.is_deleted() || positions.start > tail.written {
+            return Ok(false);
+        }
+
+        let mut bytes = Vec::new();
+        for position in positions.start..positions.end.min(tail.written) {
+            let expired = (position < self.first()).then_some(QueueEntry::BLANK);
+            let Some(entry) = entry_at(position).or(expired) else { return Ok(false) };
+            bytes.extend_from_slice(&entry.encode());
+        }
+
+        bytes.resize((positions.end - positions.start) as usize * ENTRY_BYTES, 0);
+        files.write(self, positions.start, &bytes).map(|()| true)
+    }
+
     /// The first position in `range` whose entry satisfies the monotonic predicate `is_right`, or the range's end if
     /// none does.
     pub(crate) fn partition_point(

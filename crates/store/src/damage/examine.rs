@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use raptormq_protocol::message::record::RecordView;
 
-use super::{DAMAGE_MAX, Damage, DamagedPlace, DamagedRange, LOST_ENTRIES_MAX, NAMED_MAX, Suspicion};
+use super::{DAMAGE_MAX, Damage, DamagedPlace, DamagedRange, Evidence, LOST_ENTRIES_MAX, NAMED_MAX, Suspicion};
 use crate::base::entry::{QueueEntry, QueueType};
 use crate::base::filler::{self, Content, Filler};
 use crate::base::layout::BLANK_BYTES_MIN;
@@ -17,6 +17,7 @@ use crate::base::properties::DispatchProperties;
 use crate::base::read_mode::ReadMode;
 use crate::commit_log::verify::Checked;
 use crate::consume_queue::Queue;
+use crate::disk::unreadable::is_unreadable;
 use crate::store::{Shared, Store};
 use crate::write::dispatch::place;
 
@@ -43,20 +44,26 @@ impl Store {
     pub fn examine_suspicions(&self) -> io::Result<()> {
         self.forget_deleted_damage();
 
+        let mut results = vec![self.recheck_damage()];
+        for log in self.shared.log.take_failed_reads() {
+            results.push(self.examine_failed_read(log));
+        }
+        for (topic, queue_id, first) in self.shared.files.take_failed_reads() {
+            results.extend(self.queue(&topic, queue_id).map(|queue| self.examine_queue_file(&queue, first)));
+        }
+
         let suspicions = std::mem::take(&mut *self.shared.damages.suspicions.lock());
-        let mut result = Ok(());
         for suspicion in suspicions {
-            let examined = match suspicion {
+            results.push(match suspicion {
                 Suspicion::Record(log_offset) => self.examine_records(log_offset),
                 Suspicion::Entry(queue, offset) => self.examine_entries(&queue, offset),
                 Suspicion::SideLog(queue) => self.examine_side_log(&queue),
-            };
-            // Retention may delete a file at any moment.
-            if !examined.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-                result = result.and(examined);
-            }
+            });
         }
-        result
+
+        // Retention may delete a file at any moment.
+        results.retain(|result| !result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound));
+        results.into_iter().collect()
     }
 
     /// Whether the log had a record at this offset that is now damaged or void, as opposed to other intact records there.
@@ -138,7 +145,7 @@ impl Store {
     }
 
     /// Visits the intact records that begin in a range, and perhaps some later ones. Records the damage between them.
-    fn walk_checking(&self, range: Range<i64>, visit: &mut dyn FnMut(&RecordView<'_>)) -> io::Result<()> {
+    pub(super) fn walk_checking(&self, range: Range<i64>, visit: &mut dyn FnMut(&RecordView<'_>)) -> io::Result<()> {
         let shared = &*self.shared;
         let mut next = range.start;
         while next < range.end.min(self.log_max_offset()) {
@@ -149,7 +156,10 @@ impl Store {
 
             next = match shared.check_lasting_chunk(next, visit)? {
                 Checked::Until(next) => next,
-                Checked::Damaged(damaged) => self.note_damaged_range(damaged.clone()).map(|()| damaged.end)?,
+                Checked::Damaged(damaged) => {
+                    self.note_damaged_range(damaged.clone(), Evidence::Bytes)?;
+                    damaged.end
+                }
             };
         }
         Ok(())
@@ -191,7 +201,7 @@ impl Store {
         if entry.size > 0 && log.contains(&entry.log_offset) {
             self.examine_file_until(entry.log_offset)?;
             if self.has_damaged_header(queue, &entry)? {
-                self.note_damaged_range(entry.log_offset..entry.log_end())?;
+                self.note_damaged_range(entry.log_offset..entry.log_end(), Evidence::Entry)?;
             }
             if shared.is_damaged_at(entry.log_offset) {
                 return Ok(Finding::Damage);
@@ -204,14 +214,15 @@ impl Store {
     /// Whether a record of the entry's size begins at its offset, and names a place that no queue has it at. No checksum
     /// covers those fields.
     fn has_damaged_header(&self, queue: &Queue, entry: &QueueEntry) -> io::Result<bool> {
+        if queue.is_lmq || self.shared.is_damaged_at(entry.log_offset) {
+            return Ok(false);
+        }
+
         let named = self.shared.log.try_probe_durable(entry.log_offset, |view| {
             let is_same_size = view.size as i64 == i64::from(entry.size);
             is_same_size.then(|| (self.queue(view.topic, view.queue_id), view.queue_offset))
         })?;
         let Some(Some((named_queue, named_offset))) = named else { return Ok(false) };
-        if queue.is_lmq || self.shared.is_damaged_at(entry.log_offset) {
-            return Ok(false);
-        }
 
         let named_entry = match named_queue {
             Some(named_queue) => self.shared.entry_beginning_at(&named_queue, named_offset)?,
@@ -279,7 +290,7 @@ impl Store {
         Ok(Finding::WrongEntry)
     }
 
-    fn nearest_right_entry(
+    pub(super) fn nearest_right_entry(
         &self,
         queue: &Queue,
         positions: impl Iterator<Item = i64>,
@@ -296,7 +307,7 @@ impl Store {
     }
 
     /// Records a damaged range, unless it is known.
-    fn note_damaged_range(&self, log: Range<i64>) -> io::Result<()> {
+    fn note_damaged_range(&self, log: Range<i64>, evidence: Evidence) -> io::Result<()> {
         let shared = &*self.shared;
         let is_known = shared.damage_from(log.start).is_some_and(|known| known.log.start < log.end);
         if is_known {
@@ -309,7 +320,8 @@ impl Store {
         let fillers = self.plan_fillers(&log)?;
         let next_ms = shared.log.probe(log.end).or_else(|| shared.log.probe(shared.log.next_segment_start(log.start)));
         let store_timestamp_ms = next_ms.unwrap_or_else(|| shared.log.end().store_timestamp_ms);
-        let range = Arc::new(DamagedRange { log, fillers, store_timestamp_ms, found_ms: shared.clock.now_ms() });
+        let found_ms = shared.clock.now_ms();
+        let range = Arc::new(DamagedRange { log, fillers, store_timestamp_ms, found_ms, evidence });
         if shared.is_only_blank_record(&range)? {
             return self.fill(&range);
         }
@@ -447,8 +459,15 @@ impl Shared {
             return Ok(false);
         }
 
-        let padding = self.log.copy_of(range.log.start + BLANK_BYTES_MIN..range.log.end);
-        Ok(range.log.start + BLANK_BYTES_MIN >= range.log.end || padding?.iter().all(|byte| *byte == 0))
+        if range.log.start + BLANK_BYTES_MIN >= range.log.end {
+            return Ok(true);
+        }
+
+        match self.log.copy_of(range.log.start + BLANK_BYTES_MIN..range.log.end) {
+            // It may have records to which no queue refers.
+            Err(error) if is_unreadable(&error) => Ok(false),
+            padding => Ok(padding?.iter().all(|byte| *byte == 0)),
+        }
     }
 
     /// The local entry whose first message is at an offset.
@@ -468,7 +487,7 @@ impl Shared {
             return Ok(None);
         }
 
-        let record = self.log.copy_of(entry.log_offset..entry.log_end())?;
+        let record = self.log.salvage(entry.log_offset..entry.log_end())?.into_readable_start();
         let Some(view) = self.checked_view(queue, offset, entry, &record) else { return Ok(None) };
         if entry.has_known_tags() && self.has_tags_of(queue, entry, &view) {
             return Ok(Some(*entry));

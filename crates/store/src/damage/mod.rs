@@ -3,6 +3,7 @@
 //! A reader that meets them stops, and leaves a [`Suspicion`]. A background thread [examines](examine) those, and
 //! [scrubs](scrub) the whole store. Either records a [`Damage`], which stays until the broker [repairs](repair) it with
 //! the bytes of a replica, or an operator voids it. Until then, replicas get [placeholders](crate::base::filler).
+//! What the device [cannot read](unreadable) is damage too.
 //!
 //! Only a check that begins at the start of a file decides that the log is damaged. An offset from a client, a slave or a
 //! queue entry may point into a body, which can contain anything.
@@ -12,6 +13,7 @@ mod examine;
 mod file;
 mod repair;
 mod scrub;
+mod unreadable;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -27,7 +29,9 @@ pub use self::repair::{REPAIR_CONTEXT_BYTES, Voids};
 use self::scrub::Scrub;
 use crate::base::filler::{Content, Filler};
 use crate::base::wake_hook::WakeHook;
+use crate::clock::Pause;
 use crate::consume_queue::Queue;
+use crate::disk::unreadable::is_unreadable;
 use crate::store::{Shared, Store};
 
 /// Further suspicions are dropped. A reader that waits repeats its own.
@@ -104,6 +108,8 @@ pub(crate) struct Damages {
     /// The entries whose messages are not in the log, by the queue's serial number and their offset.
     lost_entries: Mutex<VecDeque<(u64, i64)>>,
     scrub: Mutex<Scrub>,
+    /// Delay until the ranges are checked again.
+    recheck: Mutex<Pause>,
     /// Held while the file is written.
     saving: Mutex<()>,
     /// Wakes the thread that examines.
@@ -121,6 +127,16 @@ struct DamagedRange {
     /// A time that keeps the log's timestamps in order.
     store_timestamp_ms: i64,
     found_ms: i64,
+    evidence: Evidence,
+}
+
+/// What has shown a range to be damaged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    /// A check of its bytes.
+    Bytes,
+    /// A queue's entry. The bytes pass their checks.
+    Entry,
 }
 
 /// A read has met damage, and succeeds again after the repair.
@@ -169,6 +185,11 @@ impl Store {
         range_count + damages.side_logs.lock().len()
     }
 
+    /// Whether a log offset is in one of [`Store::damage`].
+    pub fn is_known_damaged(&self, log_offset: i64) -> bool {
+        self.shared.is_damaged_at(log_offset)
+    }
+
     /// The statistics of damage.
     pub fn damage_statistics(&self) -> DamageStatistics {
         let damages = &self.shared.damages;
@@ -206,10 +227,14 @@ impl Shared {
         }
     }
 
-    /// Turns a side log's wrong checksum into a suspicion.
+    /// Turns a side log's wrong checksum or unreadable page into a suspicion.
     pub(crate) fn suspect_if_corrupt(&self, queue: &Queue, error: io::Error) -> io::Error {
         match self.listed(queue) {
             Some(queue) if error.kind() == io::ErrorKind::InvalidData => self.suspect(Suspicion::SideLog(queue)),
+            Some(queue) if is_unreadable(&error) => {
+                self.suspect(Suspicion::SideLog(queue));
+                error
+            }
             _ => error,
         }
     }

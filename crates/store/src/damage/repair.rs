@@ -16,6 +16,7 @@ use crate::base::filler::{self, Content, Fill, Filler, is_void};
 use crate::commit_log::verify::is_placed_at;
 use crate::commit_log::{ReadError, check_record};
 use crate::consume_queue::Queue;
+use crate::disk::unreadable::is_unreadable;
 use crate::store::{Shared, Store};
 
 /// The bytes after a damaged range that show whether a replica has the same log. They include a store timestamp.
@@ -72,21 +73,21 @@ impl Store {
             let (record, rest) = records.split_at(view.size);
             records = rest;
             if shared.is_original_in(&range, &view, record)? {
-                shared.log.overwrite(view.log_offset, std::iter::once(record.to_vec()))?;
-                restored.push(view);
+                restored.push((view, record));
             }
         }
-        drop(maintenance);
         if restored.is_empty() {
             return Ok(false);
         }
+        shared.log.overwrite(log, restored.iter().map(|(view, record)| (view.log_offset, record.to_vec())))?;
+        drop(maintenance);
 
         shared.damages.repaired_count.fetch_add(1, Ordering::Relaxed);
         self.forget_damage(&DamagedPlace::Log(log.clone()));
         shared.suspect(Suspicion::Record(log.start));
 
         // An entry that was made for the damaged bytes lacks the tags.
-        for view in restored {
+        for (view, _) in restored {
             if let Some(queue) = self.queue(view.topic, view.queue_id) {
                 shared.suspect(Suspicion::Entry(queue, view.queue_offset));
             }
@@ -104,6 +105,9 @@ impl Store {
         let count = match place {
             DamagedPlace::Log(log) => {
                 let range = shared.damaged_range(log)?;
+                if self.forget_if_intact(&range)? {
+                    return Ok(0);
+                }
                 self.fill(&range)?;
                 range.messages().count() as u64
             }
@@ -118,6 +122,12 @@ impl Store {
         Ok(count)
     }
 
+    /// What [`Store::log_part`] returns within known damage. It needs no [fetch](Store::fetch_log), which would fail if
+    /// the device cannot read that place.
+    pub fn placeholder_part(&self, log_offset: i64, len_max: usize) -> Option<Bytes> {
+        self.shared.placeholder_part(log_offset, len_max)
+    }
+
     /// Overwrites a range with voids.
     pub(super) fn fill(&self, range: &DamagedRange) -> io::Result<()> {
         let shared = &*self.shared;
@@ -127,8 +137,8 @@ impl Store {
             return Err(io::Error::other("no record fits into the damaged range; refill this replica"));
         }
 
-        let voids = range.fillers.iter().map(|filler| filler.encode(Fill::Void, range.store_timestamp_ms));
-        shared.log.overwrite(range.log.start, voids)
+        let void = |filler: &Filler| (filler.log.start, filler.encode(Fill::Void, range.store_timestamp_ms));
+        shared.log.overwrite(&range.log, range.fillers.iter().map(void))
     }
 
     fn repair_log(&self, log: &Range<i64>, bytes: &[u8], voids: Voids) -> io::Result<bool> {
@@ -161,10 +171,10 @@ impl Store {
 
         let bytes = &bytes[..bytes.len().min((log.end - log.start) as usize)];
         // A replica may have copied a damaged header, which no checksum covers.
-        if !unqueued.is_empty() && shared.log.copy_of(log.clone())? == bytes {
+        if !unqueued.is_empty() && shared.log.salvage(log.clone())?.into_readable_start() == bytes {
             return Ok(false);
         }
-        shared.log.overwrite(log.start, std::iter::once(bytes.to_vec()))?;
+        shared.log.overwrite(log, std::iter::once((log.start, bytes.to_vec())))?;
 
         // An entry that was made for the damaged bytes lacks the tags, and perhaps the position.
         for suspicion in queued {
@@ -188,7 +198,7 @@ impl Store {
         Ok(entry.is_some_and(|entry| log.contains(&entry.log_offset)).then_some(queue))
     }
 
-    fn forget_damage(&self, place: &DamagedPlace) {
+    pub(super) fn forget_damage(&self, place: &DamagedPlace) {
         let damages = &self.shared.damages;
         match place {
             DamagedPlace::Log(log) => drop(damages.change_ranges(|ranges| ranges.remove(&log.start))),
@@ -201,18 +211,21 @@ impl Store {
 impl Shared {
     /// Like a window of the log, with placeholders instead of known damage.
     pub(crate) fn part_without_damage(&self, log_offset: i64, len_max: usize) -> Result<Bytes, ReadError> {
-        let Some(range) = self.damage_from(log_offset) else { return self.log.window(log_offset, 1, len_max) };
-        if log_offset < range.log.start {
-            let intact_bytes = usize::try_from(range.log.start - log_offset).unwrap_or(usize::MAX);
-            return self.log.window(log_offset, 1, len_max.min(intact_bytes));
+        if let Some(placeholder) = self.placeholder_part(log_offset, len_max) {
+            return Ok(placeholder);
         }
 
-        let Some(filler) = range.fillers.iter().find(|filler| filler.log.contains(&log_offset)) else {
-            return self.log.window(log_offset, 1, len_max);
-        };
+        let later = self.damage_from(log_offset).filter(|range| log_offset < range.log.start);
+        let intact_bytes = later.and_then(|range| usize::try_from(range.log.start - log_offset).ok());
+        self.log.window(log_offset, 1, len_max.min(intact_bytes.unwrap_or(usize::MAX)))
+    }
+
+    fn placeholder_part(&self, log_offset: i64, len_max: usize) -> Option<Bytes> {
+        let range = self.damage_from(log_offset)?;
+        let filler = range.fillers.iter().find(|filler| filler.log.contains(&log_offset))?;
         let bytes = Bytes::from(filler.encode(Fill::Placeholder, range.store_timestamp_ms));
         let rest = bytes.slice((log_offset - filler.log.start) as usize..);
-        Ok(rest.slice(..rest.len().min(len_max.max(1))))
+        Some(rest.slice(..rest.len().min(len_max.max(1))))
     }
 
     fn damaged_range(&self, log: &Range<i64>) -> io::Result<Arc<DamagedRange>> {
@@ -255,12 +268,12 @@ impl Shared {
             return Ok(false);
         }
 
-        let own = self.log.copy_of(log)?;
+        let own = self.log.salvage(log)?.into_readable_start();
         if own == record {
             return Ok(false);
         }
 
-        let has_header = is_placed_at(&own, view.log_offset) && !filler::has_flag(&own);
+        let has_header = own.len() >= ORIGIN.end && is_placed_at(&own, view.log_offset) && !filler::has_flag(&own);
         if !has_header {
             return Ok(view.store_timestamp_ms <= range.store_timestamp_ms);
         }
@@ -270,7 +283,8 @@ impl Shared {
     /// Whether a replica's bytes of a range are those that were written here, and not those of a log that has diverged.
     /// Logs that agree in a record agree in all earlier ones, so the range's last record or the next one shows that.
     fn is_same_log(&self, log: &Range<i64>, last_record: i64, theirs: &[u8]) -> io::Result<bool> {
-        let own_head_at = |log_offset| self.log.copy_of(log_offset..log_offset + REPAIR_CONTEXT_BYTES as i64);
+        let own_head_at =
+            |log_offset| self.log.salvage(log_offset..log_offset + REPAIR_CONTEXT_BYTES as i64).map(|head| head.bytes);
         let theirs_from = |log_offset: i64| theirs.get((log_offset - log.start) as usize..).unwrap_or_default();
 
         let own = own_head_at(last_record)?;
@@ -287,7 +301,10 @@ impl Shared {
         };
 
         // No record follows. After the last one of a file none ever will, so a header that is gone contradicts nothing.
-        let is_placeholder = self.log.try_probe_durable(last_record, |view| Fill::of(view).is_some())? == Some(true);
+        let is_placeholder = match self.log.try_probe_durable(last_record, |view| Fill::of(view).is_some()) {
+            Err(error) if is_unreadable(&error) => false,
+            probed => probed? == Some(true),
+        };
         Ok(is_equal(CRC) || is_placeholder || (ends_file && !is_placed_at(&own, last_record)))
     }
 }

@@ -26,6 +26,7 @@ pub(crate) mod os;
 pub mod read_only;
 pub mod real;
 pub(crate) mod syncs;
+pub(crate) mod unreadable;
 
 /// Bytes that [`LogFile::load`] reads at once.
 const LOAD_BYTES: usize = 16 << 10;

@@ -82,7 +82,10 @@ impl Store {
     ///
     /// A damaged body fails like the device does, because the read succeeds again after the repair.
     pub fn local_record(&self, log_offset: i64) -> Result<Bytes, ReadError> {
-        let record = self.lasting_record(log_offset, || self.shared.log.record(log_offset).map(Some))?;
+        let record = match self.lasting_record(log_offset, || self.shared.log.record(log_offset).map(Some)) {
+            Err(ReadError::Io(error)) => return Err(self.shared.explain_failed_read(log_offset, error).into()),
+            read => read?,
+        };
         self.unless_damaged(log_offset, record.ok_or(ReadError::NotThere(log_offset))?)
     }
 

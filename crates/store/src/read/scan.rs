@@ -549,8 +549,12 @@ impl<'a> Read<'a> {
         if self.mode == ReadMode::Memory {
             return Err(ReadError::Io(io::ErrorKind::WouldBlock.into()));
         }
-        let end = fetch_end(position, window_end);
-        log.fetch(start, end - position.start, READ_AHEAD_BYTES)?;
+        let mut end = fetch_end(position, window_end);
+        if log.fetch(start, end - position.start, READ_AHEAD_BYTES).is_err() {
+            // Only a later record may be unreadable.
+            log.fetch(start, position.len(), 0)?;
+            end = position.end;
+        }
         self.loaded = position.start..end;
         Ok(())
     }

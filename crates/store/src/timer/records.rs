@@ -41,7 +41,7 @@ impl<'a> Records<'a> {
             let near = ends.into_iter().map(|end| end - log_offset).take_while(|len| (0..=WINDOW_BYTES).contains(len));
             match self.load(log_offset, size, near.last().unwrap_or(0) as usize) {
                 Ok(window) => (self.start, self.window) = (log_offset, window),
-                Err(ReadError::Io(error)) => return Err(error),
+                Err(ReadError::Io(error)) => return Err(self.store.shared.explain_failed_read(log_offset, error)),
                 Err(_) => return Ok(None),
             }
         }
@@ -81,8 +81,9 @@ impl<'a> Records<'a> {
 
         let window = log.window(log_offset, len_min, len_max)?;
         // A device error while reading a mapping would kill the process.
-        if is_old && !log.is_cached(log_offset, window.len())? {
-            log.fetch(log_offset, window.len(), 0)?;
+        if is_old && !log.is_cached(log_offset, window.len())? && log.fetch(log_offset, window.len(), 0).is_err() {
+            // Only a later record may be unreadable.
+            return self.copy(log_offset, len_min);
         }
         Ok(window)
     }
@@ -96,7 +97,8 @@ impl<'a> Records<'a> {
         }
 
         let mut bytes = vec![0; len];
-        segment.file.read_at((log_offset - segment.start) as u64, &mut bytes)?;
+        let read = segment.file.read_at((log_offset - segment.start) as u64, &mut bytes);
+        read.inspect_err(|error| log.note_failed_read(log_offset, len, error))?;
         Ok(bytes.into())
     }
 }

@@ -42,4 +42,5 @@ mod reports;
 mod retention;
 mod syncfs;
 mod timer;
+mod unreadable;
 mod watched;

@@ -8,13 +8,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
+use rustix::io::Errno;
 
+use super::unreadable::PAGE_BYTES;
 use super::{Disk, Entry, LogFile, Space, Usage, checked_range};
 
 mod crash;
@@ -50,6 +53,8 @@ struct State {
     modified_ms: BTreeMap<PathBuf, i64>,
     /// Whether all data counts as not cached.
     is_cold: bool,
+    /// The pages from [`MemoryDisk::set_unreadable`], by file and number.
+    unreadable: BTreeSet<(FileId, u64)>,
     /// Whether loads block.
     is_stalled: bool,
     /// Differs after each crash.
@@ -112,6 +117,18 @@ impl MemoryDisk {
     /// Sets whether reads count as uncached, as under memory pressure.
     pub fn set_cold(&self, is_cold: bool) {
         self.state.lock().is_cold = is_cold;
+    }
+
+    /// Sets whether the page with this byte of a file is a bad sector. It fails reads and partial writes, and a write of
+    /// the whole page heals it. A view has zeros there, where a real one would kill the process.
+    pub fn set_unreadable(&self, path: &Path, at: u64, is_unreadable: bool) {
+        let state = &mut *self.state.lock();
+        let Some((file, _)) = state.live.file(path) else { return };
+        if is_unreadable {
+            state.unreadable.insert((file, at / PAGE_BYTES));
+        } else {
+            state.unreadable.remove(&(file, at / PAGE_BYTES));
+        }
     }
 
     /// Makes loads and removals of directories block until this is reset.
@@ -479,6 +496,18 @@ impl MemoryFile {
         state.carry_out(Operation::Write { path: self.path.clone(), file: self.file, at, bytes });
     }
 
+    /// The unreadable pages that a range touches, as ranges of the file.
+    fn unreadable_in(&self, at: u64, count: usize) -> Vec<Range<u64>> {
+        let state = self.disk.state.lock();
+        let pages = state.unreadable.range((self.file, 0)..=(self.file, u64::MAX));
+        let ranges = pages.map(|(_, page)| page * PAGE_BYTES..self.len.min((page + 1) * PAGE_BYTES));
+        ranges.filter(|page| page.start.max(at) < page.end.min(at.saturating_add(count as u64))).collect()
+    }
+
+    fn require_readable(&self, at: u64, count: usize) -> io::Result<()> {
+        if self.unreadable_in(at, count).is_empty() { Ok(()) } else { Err(Errno::IO.into()) }
+    }
+
     fn look<T>(&self, at: u64, count: usize, look: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
         let range = checked_range(at, count as u64, self.len)?;
         let state = self.disk.state.lock();
@@ -494,6 +523,13 @@ impl LogFile for MemoryFile {
 
     fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
         checked_range(at, bytes.len() as u64, self.len)?;
+        for page in self.unreadable_in(at, bytes.len()) {
+            if page.start < at || at + (bytes.len() as u64) < page.end {
+                return Err(Errno::IO.into());
+            }
+            self.disk.state.lock().unreadable.remove(&(self.file, page.start / PAGE_BYTES));
+        }
+
         let mut state = self.disk.state.lock();
         if let Some(Fault::Write { after }) = state.take_fault(|fault| matches!(fault, Fault::Write { .. })) {
             self.store(&mut state, at, bytes[..after.min(bytes.len())].into());
@@ -504,28 +540,35 @@ impl LogFile for MemoryFile {
     }
 
     fn read_at(&self, at: u64, into: &mut [u8]) -> io::Result<()> {
+        self.require_readable(at, into.len())?;
         self.look(at, into.len(), |bytes| into.copy_from_slice(bytes))
     }
 
     fn read_cached_at(&self, at: u64, into: &mut [u8]) -> io::Result<bool> {
-        let is_cold = self.disk.state.lock().is_cold;
-        if !is_cold {
+        let is_cached = self.is_cached(at, into.len())?;
+        if is_cached {
             self.read_at(at, into)?;
         }
-        Ok(!is_cold)
+        Ok(is_cached)
     }
 
-    fn is_cached(&self, _at: u64, _len: usize) -> io::Result<bool> {
-        Ok(!self.disk.state.lock().is_cold)
+    fn is_cached(&self, at: u64, len: usize) -> io::Result<bool> {
+        let is_cold = self.disk.state.lock().is_cold;
+        Ok(!is_cold && self.unreadable_in(at, len).is_empty())
     }
 
     fn load(&self, at: u64, len: usize) -> io::Result<()> {
         self.disk.goes_on.wait_while(&mut self.disk.state.lock(), |state| state.is_stalled);
+        self.require_readable(at, len)?;
         self.look(at, len, |_| ())
     }
 
     fn view(&self, at: u64, len: usize) -> io::Result<Bytes> {
-        self.look(at, len, Bytes::copy_from_slice)
+        let mut bytes = self.look(at, len, <[u8]>::to_vec)?;
+        for page in self.unreadable_in(at, len) {
+            bytes[page.start.saturating_sub(at) as usize..len.min((page.end - at) as usize)].fill(0);
+        }
+        Ok(bytes.into())
     }
 
     fn zero(&self, at: u64, len: u64) -> io::Result<()> {
