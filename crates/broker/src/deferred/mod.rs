@@ -1,7 +1,8 @@
 //! Messages that wait before they reach their queue: for a delay level ([`schedule`]), for a delivery time ([`timer`]),
 //! or as half messages for the end of a [`transaction`]. [`redelivery`] stores them again when they are due, and an
 //! [`alarm`] wakes the threads that do so. [`repeats`] keeps them from reaching a compacted topic twice.
-//! [`waiting_retries`] counts and discards the retries among them.
+//! [`waiting_retries`] counts and discards the retries among them, and [`damaged_delays`] lists those that a level has
+//! passed.
 //!
 //! The thread `broker-deliver` delivers delayed messages in short steps, between which it checks open transactions. It
 //! sleeps until the next one is due, or a turn stages an earlier one. Progress is persisted only after the records that
@@ -11,6 +12,7 @@
 
 pub(crate) mod alarm;
 mod arrivals;
+pub(crate) mod damaged_delays;
 pub(crate) mod redelivery;
 pub(crate) mod repeats;
 pub(crate) mod schedule;
@@ -24,6 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use raptormq_protocol::body::DelayOffsetSerializeWrapper;
 
 use self::alarm::Alarm;
+use self::damaged_delays::DamagedDelays;
 use self::schedule::Schedule;
 use self::timer::Timer;
 use self::transaction::Transactions;
@@ -38,6 +41,7 @@ pub(crate) struct Deferred {
     pub(crate) stats: Arc<Stats>,
     pub(crate) consumers: Arc<Consumers>,
     pub(crate) schedule: Schedule,
+    pub(crate) damaged_delays: DamagedDelays,
     pub(crate) retry_index: RetryIndex,
     pub(crate) timer: Timer,
     pub(crate) transactions: Transactions,
@@ -51,6 +55,14 @@ impl Deferred {
     /// Whether a slave's progress is its master's, and nothing remains of a term of its own.
     pub(crate) fn follows_master(&self) -> bool {
         !self.has_own_offsets.load(Ordering::Acquire) && !self.timer.has_delivered.load(Ordering::Acquire)
+    }
+
+    /// Whether another broker may follow this one's progress.
+    fn may_have_replica(&self) -> bool {
+        let core = &*self.core;
+        let record = core.lineage.snapshot(&core.store);
+        // A broker that no other broker can find has no history.
+        core.role.is_elected() || (record.slave_count > 0 && !record.history.terms.is_empty())
     }
 
     /// The progress of the delay levels, as far as their deliveries are flushed.

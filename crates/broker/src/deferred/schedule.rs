@@ -21,6 +21,7 @@ use raptormq_protocol::message::record::RecordView;
 use raptormq_store::{NewMessage, PutStatus, Queue, QueueEntry, ReadError, Slot, Staging, Store, parse_delay_levels};
 
 use super::arrivals::Arrivals;
+use super::damaged_delays::DamagedDelay;
 use super::repeats::{self, EarlierDeliveries};
 use super::{Deferred, redelivery, timer};
 use crate::core::Core;
@@ -259,6 +260,10 @@ impl Schedule {
         self.levels.iter().chain(unconfigured.map(|level| &**level))
     }
 
+    fn level(&self, number: i32) -> Option<&Level> {
+        self.all().find(|level| level.number == number)
+    }
+
     /// The level with that number, capped at the highest one; `None` for no delay.
     pub(crate) fn delay(&self, wanted: i32) -> Option<Delay<'_>> {
         let number = usize::try_from(wanted).ok()?.min(self.levels.len());
@@ -422,7 +427,7 @@ impl Schedule {
 
     /// Records that a due message was sent to another broker, so its delivery does not depend on the local log.
     pub(crate) fn sent(&self, due: &Due, now_ms: i64) {
-        if let Some(level) = self.all().find(|level| level.number == due.level) {
+        if let Some(level) = self.level(due.level) {
             self.move_to(level, due.offset + 1, 0, now_ms);
         }
     }
@@ -450,6 +455,8 @@ pub(crate) struct Deliverer {
     /// The queue id and destination of the step's last message. The next one probably has the same.
     last: Option<(i32, Arc<Queue>)>,
     earlier: EarlierDeliveries,
+    /// When the damaged messages that the levels have passed were last tried.
+    retried_ms: i64,
 }
 
 /// The result of staging an entry.
@@ -459,11 +466,18 @@ enum Step {
     Skipped,
     /// The read failed and will be retried.
     Failed,
+    /// The read fails until a repair or a void.
+    Damaged,
 }
 
 impl Deliverer {
     pub(crate) fn new(core: &Core) -> Deliverer {
-        Deliverer { staging: core.store.staging().for_stored(), last: None, earlier: EarlierDeliveries::new(core) }
+        Deliverer {
+            staging: core.store.staging().for_stored(),
+            last: None,
+            earlier: EarlierDeliveries::new(core),
+            retried_ms: 0,
+        }
     }
 
     /// Delivers a batch of due messages from each level. Returns when to call again, which is `now_ms` if more are due.
@@ -472,7 +486,56 @@ impl Deliverer {
         for level in deferred.schedule.all() {
             next_ms = next_ms.min(self.step_level(deferred, level, now_ms));
         }
-        next_ms
+        next_ms.min(self.retry_damaged(deferred, now_ms))
+    }
+
+    /// Delivers the damaged messages that can be read again. Returns when to call again.
+    fn retry_damaged(&mut self, deferred: &Deferred, now_ms: i64) -> i64 {
+        let mut messages = deferred.damaged_delays.list();
+        if messages.is_empty() {
+            return i64::MAX;
+        }
+
+        // The clock may have been set back.
+        if !(self.retried_ms..self.retried_ms + RETRY_MS).contains(&now_ms) {
+            self.retried_ms = now_ms;
+            messages.retain(|message| self.finish_damaged(deferred, *message));
+            if !messages.is_empty() {
+                deferred.damaged_delays.remove(&deferred.core, &messages);
+            }
+        }
+        self.retried_ms + RETRY_MS
+    }
+
+    /// Returns whether the message is delivered now, or gone.
+    fn finish_damaged(&mut self, deferred: &Deferred, DamagedDelay { level, offset }: DamagedDelay) -> bool {
+        let store = &deferred.core.store;
+        let Some(level) = deferred.schedule.level(level) else { return true };
+        if offset < level.queue.min_offset() {
+            return true;
+        }
+        // After a crash, the level meets the message again first.
+        if offset >= level.offset.load(Ordering::Acquire) {
+            return false;
+        }
+
+        let Ok(entries) = store.entries(&level.queue, offset, 1) else { return false };
+        let Some(entry) = entries.first() else { return true };
+        // A disk may take seconds to fail a read.
+        if store.is_known_damaged(entry.log_offset) {
+            return false;
+        }
+
+        self.staging.clear();
+        self.last = None;
+        match self.stage(deferred, (&level.queue, offset), entry, None) {
+            Step::Staged(slot) => {
+                redelivery::append(deferred, &mut self.staging);
+                self.first_rejected(&[(offset, slot)]).is_none()
+            }
+            Step::Skipped => true,
+            Step::Failed | Step::Damaged => false,
+        }
     }
 
     fn step_level(&mut self, deferred: &Deferred, level: &Level, now_ms: i64) -> i64 {
@@ -512,7 +575,8 @@ impl Deliverer {
             match self.stage(deferred, (&level.queue, end), entry, due_ms) {
                 Step::Staged(slot) => staged.push((end, slot)),
                 Step::Skipped => {}
-                Step::Failed => {
+                Step::Damaged if due_ms.is_none() && set_aside(deferred, level, end) => {}
+                Step::Failed | Step::Damaged => {
                     next_ms = now_ms + RETRY_MS;
                     break;
                 }
@@ -572,7 +636,8 @@ impl Deliverer {
         let log_offset = entry.log_offset;
         let record = match core.store.record_of_entry(queue, offset, entry) {
             Ok(record) => record,
-            // The store has reported the damage.
+            // The store has reported these.
+            Err(ReadError::Io(error)) if raptormq_store::is_damage_error(&error) => return Step::Damaged,
             Err(ReadError::Io(error)) if raptormq_store::is_archive_error(&error) => return Step::Failed,
             Err(error @ ReadError::Io(_)) => {
                 tracing::error!(log_offset, %error, "cannot read a delayed message; will retry");
@@ -658,4 +723,10 @@ impl Deliverer {
         self.last = queue.clone().map(|queue| (queue_id, queue));
         Ok(queue)
     }
+}
+
+/// Returns whether a level may pass its damaged message at an offset, which is then retried on its own.
+fn set_aside(deferred: &Deferred, level: &Level, offset: i64) -> bool {
+    let message = DamagedDelay { level: level.number, offset };
+    !deferred.may_have_replica() && deferred.damaged_delays.add(&deferred.core, message)
 }

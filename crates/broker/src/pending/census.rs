@@ -10,7 +10,7 @@ use raptormq_store::{Inquiry, PendingCounts, PendingKind, Queue};
 use crate::core::Core;
 use crate::deferred::{Deferred, timer};
 use crate::lite::backlog::Backlog;
-use crate::metadata::names::TIMER_TOPIC;
+use crate::metadata::names::{SCHEDULE_TOPIC, TIMER_TOPIC};
 use crate::pop::{Pops, revive};
 
 pub(super) struct Census {
@@ -36,6 +36,7 @@ impl Census {
         for (queue, offset) in deferred.schedule.undelivered() {
             counts.add(PendingKind::Delayed, count(queue, offset)?);
         }
+        counts.add(PendingKind::Delayed, damaged_count(deferred, &log)?);
         counts.add(PendingKind::Half, half_count(deferred, &log)?);
         let revive_topic = revive::topic(&core.settings().broker);
         for queue in core.store.queues_of(&revive_topic) {
@@ -60,8 +61,21 @@ pub(super) fn estimate(deferred: &Deferred) -> PendingCounts {
     let count = |queue: &Queue, from: i64| (queue.max_offset() - from.max(queue.min_offset())).max(0).unsigned_abs();
     let (mut counts, transactions) = (PendingCounts::default(), &deferred.transactions);
     counts.add(PendingKind::Delayed, deferred.schedule.undelivered().map(|(queue, from)| count(queue, from)).sum());
+    counts.add(PendingKind::Delayed, deferred.damaged_delays.list().len() as u64);
     counts.add(PendingKind::Half, count(&transactions.half, transactions.first_not_done(&deferred.core.offsets)));
     counts
+}
+
+/// The damaged messages that their levels have passed. A level's offset must be read before this, because it passes a
+/// message only once that is listed.
+fn damaged_count(deferred: &Deferred, log: &Range<i64>) -> io::Result<u64> {
+    let store = &deferred.core.store;
+    let mut count = 0;
+    for message in deferred.damaged_delays.list() {
+        let Some(queue) = store.queue(SCHEDULE_TOPIC, message.level.saturating_sub(1)) else { continue };
+        count += u64::from(store.offsets_in_log(&queue, 0, log.clone())?.contains(&message.offset));
+    }
+    Ok(count)
 }
 
 /// Only a master knows which transactions have ended since the last round of checks.

@@ -29,6 +29,7 @@ use crate::core::term::TermSlot;
 use crate::core::{Core, SharedSettings};
 use crate::deferred::Deferred;
 use crate::deferred::alarm::Alarm;
+use crate::deferred::damaged_delays::{self, DamagedDelays};
 use crate::deferred::schedule::Schedule;
 use crate::deferred::timer::Timer;
 use crate::deferred::transaction::Transactions;
@@ -116,6 +117,7 @@ impl Broker {
         })?;
         let now_ms = clock.now_ms();
         let delays: DelayOffsetSerializeWrapper = persister.load(Table::DelayOffsets)?;
+        let damaged_delays = DamagedDelays::new(persister.load(damaged_delays::FILE)?);
         let order = persister.load(Table::OrderInfo)?;
         preflight::take_ownership(&settings, &persister, &access, now_ms);
         let lite_offsets = LiteOffsets::open(&settings, &store, Arc::clone(&disk), &persister, &mut offsets, now_ms)?;
@@ -193,6 +195,7 @@ impl Broker {
             stats: Arc::clone(&stats),
             consumers: Arc::clone(&consumers),
             schedule,
+            damaged_delays,
             retry_index: RetryIndex::default(),
             timer,
             transactions,

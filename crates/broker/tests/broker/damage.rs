@@ -395,23 +395,39 @@ async fn a_damaged_delayed_or_timer_message_is_not_delivered() {
 }
 
 #[tokio::test]
-async fn other_timer_messages_pass_a_damaged_one_that_no_replica_can_repair() {
-    let mut site = with_damaged_waiting_message(Roles::Alone, WAITING[1]).await;
-    for end in [3, 4] {
-        let peer = site.master().await;
-        site.advance(HOUR_MS);
-        until("the intact messages are delivered", async || {
-            site.advance(1000);
-            peer.max_offset("T", 0).await >= end - 2
-        })
-        .await;
-        wait_for(&peer, "T", 0, &numbered("T", 2..end)).await;
-        found_damage(&peer).await;
+async fn other_waiting_messages_pass_a_damaged_one_that_no_replica_can_repair() {
+    for waiting in WAITING {
+        println!("{waiting:?}");
+        let mut site = with_damaged_waiting_message(Roles::Alone, waiting).await;
+        for end in [3, 4] {
+            wait_for_deliveries(&site, &numbered("T", 2..end)).await;
+            found_damage(&site.master().await).await;
 
-        let later = numbered("T", end..end + 1).remove(0);
-        site.ok(Message::new("T").property(WAITING[1].0, WAITING[1].1).request(&later)).await;
-        site.group.rigs[0].restart().await;
+            let later = numbered("T", end..end + 1).remove(0);
+            site.ok(Message::new("T").property(waiting.0, waiting.1).request(&later)).await;
+            site.group.rigs[0].restart().await;
+        }
+        wait_for_deliveries(&site, &numbered("T", 2..5)).await;
+
+        // The message was not given up.
+        let rig = &mut site.group.rigs[0];
+        rig.stop().await;
+        overwrite(&rig.store_path(LOG), DAMAGED, INTACT);
+        rig.start();
+        wait_for_deliveries(&site, &[numbered("T", 2..5), numbered("T", 1..2)].concat()).await;
     }
+}
+
+/// Lets all waiting messages become due, and waits until T has these.
+async fn wait_for_deliveries(site: &Site, expected: &[String]) {
+    let peer = site.master().await;
+    site.advance(HOUR_MS);
+    until("the intact messages are delivered", async || {
+        site.advance(1000);
+        peer.max_offset("T", 0).await >= expected.len() as i64
+    })
+    .await;
+    wait_for(&peer, "T", 0, expected).await;
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
 
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use raptormq_protocol::message::properties::{self, name};
 use raptormq_protocol::message::record::RecordView;
 
@@ -37,7 +37,8 @@ pub trait Destination {
     }
 
     /// Whether the store may have a replica. A slot then waits for the repair of a damaged record, because a replica would
-    /// take a message for delivered once its slot is passed. Otherwise only that record waits, in later slots.
+    /// take a message for delivered once its slot is passed. Otherwise that record waits in later slots, and with a
+    /// recall the messages that it may be for.
     fn may_have_replica(&self) -> bool {
         true
     }
@@ -69,6 +70,8 @@ pub struct Dequeue<'a> {
     delivered_until_ms: i64,
     /// Whether carrying forward had the last turn.
     has_carried: bool,
+    /// The log offsets of the damaged recalls that were postponed.
+    postponed_recalls: HashSet<i64>,
 }
 
 /// The slot that is being delivered. Nothing is enqueued meanwhile.
@@ -82,9 +85,25 @@ struct Due {
     recalled: HashMap<(String, String), i64>,
     /// Log offset of the record that was handled last.
     last: i64,
+    /// When the delivery began. All entries that are postponed count from then, so that they stay together.
+    began_ms: i64,
+    /// By the hash of a topic with a damaged recall: the last slot whose messages that recall may be for.
+    unknown_recalls: HashMap<i32, i64>,
 }
 
 impl Due {
+    fn new(slot_ms: i64, last_position: i64, entries: Vec<TimerEntry>, now_ms: i64) -> Due {
+        Due {
+            slot_ms,
+            last_position,
+            entries,
+            recalled: HashMap::default(),
+            last: -1,
+            began_ms: now_ms,
+            unknown_recalls: HashMap::default(),
+        }
+    }
+
     fn begun(&self) -> BegunSlot {
         let next = self.entries.last().filter(|entry| !entry.is_recall);
         BegunSlot { slot_ms: self.slot_ms, handled_to: next.map_or(0, |entry| entry.log_offset) }
@@ -97,6 +116,20 @@ impl Due {
         }
         let recall = self.recalled.get(&(timed.topic.into(), timed.unique_key.into()));
         recall.is_some_and(|log_offset| record.first_offset(timed) < *log_offset)
+    }
+
+    /// Notes a damaged recall. One that was postponed before is only for the messages that were postponed with it.
+    fn note_unknown_recall(&mut self, recall: &TimerEntry, was_postponed: bool) {
+        let until_ms = self.slot_ms - i64::from(was_postponed);
+        let known_ms = self.unknown_recalls.entry(recall.topic_hash).or_insert(until_ms);
+        *known_ms = until_ms.max(*known_ms);
+    }
+
+    /// Whether a damaged recall may be for this message, and no intact one is.
+    fn may_be_recalled(&self, entry: &TimerEntry, record: &DueRecord<'_>) -> bool {
+        let Some(until_ms) = self.unknown_recalls.get(&entry.topic_hash) else { return false };
+        let Some(timed) = Timed::read(record.text) else { return false };
+        timed.recalls.is_none() && timed.out_ms <= *until_ms && !self.is_recalled(record, &timed)
     }
 }
 
@@ -137,6 +170,7 @@ impl<'a> Dequeue<'a> {
             own_from: None,
             delivered_until_ms,
             has_carried: false,
+            postponed_recalls: HashSet::default(),
         }
     }
 
@@ -200,7 +234,7 @@ impl<'a> Dequeue<'a> {
         }
         let mut entries = timer.begin_ending(first_ms)?;
         entries.sort_unstable_by_key(|entry| (entry.is_recall, Reverse(entry.log_offset)));
-        self.due = Some(Due { slot_ms: first_ms, last_position, entries, recalled: HashMap::default(), last: -1 });
+        self.due = Some(Due::new(first_ms, last_position, entries, now_ms));
         Ok(true)
     }
 
@@ -220,7 +254,7 @@ impl<'a> Dequeue<'a> {
         self.staging.clear();
         let mut records = Records::new(self.store);
         let mut handled = Vec::with_capacity(STEP_COUNT_MAX);
-        let mut damaged = Vec::new();
+        let mut postponed = Vec::new();
         let (mut last, carried_to) = (due.last, self.timer.state.lock().carried_to);
         for at in (0..due.entries.len()).rev().take(STEP_COUNT_MAX) {
             let entry = due.entries[at];
@@ -230,12 +264,22 @@ impl<'a> Dequeue<'a> {
                 _ if entry.log_offset == last || entry.log_offset < carried_to => Ok(None),
                 Ok(Some((view, _))) if to.is_repeat(&view)? => Ok(None),
                 Ok(Some((view, text))) => {
-                    self.stage(due, to, &DueRecord { view, text: &text, enqueue_ms: entry.enqueue_ms }, now_ms)
+                    let record = DueRecord { view, text: &text, enqueue_ms: entry.enqueue_ms };
+                    if due.may_be_recalled(&entry, &record) {
+                        postponed.push(entry);
+                        Ok(None)
+                    } else {
+                        self.stage(due, to, &record, now_ms)
+                    }
                 }
                 Ok(None) => Err("it is no longer in the commit log".to_owned()),
-                // Without a recall, its slot would deliver the recalled message.
-                Err(error) if is_damage_error(&error) && !entry.is_recall && !to.may_have_replica() => {
-                    damaged.push(entry);
+                Err(error) if is_damage_error(&error) && !to.may_have_replica() => {
+                    // A recall that would be rolled now is for no message of this slot.
+                    if entry.is_recall && !entry.is_roll {
+                        let was_postponed = !self.postponed_recalls.insert(entry.log_offset);
+                        due.note_unknown_recall(&entry, was_postponed);
+                    }
+                    postponed.push(entry);
                     Ok(None)
                 }
                 Err(error) => return Err(error),
@@ -253,7 +297,7 @@ impl<'a> Dequeue<'a> {
             false => to.append(&mut self.staging),
         }
         due.entries.truncate(due.entries.len() - handled.len());
-        self.timer.postpone_damaged(&damaged, due.slot_ms, now_ms);
+        self.timer.postpone_for_damage(&postponed, due.slot_ms, due.began_ms);
         let mut rejection = None;
         let mut state = self.timer.state.lock();
         for (entry, slot) in handled.into_iter().rev() {
@@ -262,7 +306,7 @@ impl<'a> Dequeue<'a> {
                 None | Some(PutStatus::PutOk | PutStatus::QueueDeleted) => {
                     state.uncount(&[entry]);
                     state.dequeued_count += u64::from(slot.is_some());
-                    if slot.is_none() && entry.log_offset >= carried_to && !damaged.contains(&entry) {
+                    if slot.is_none() && entry.log_offset >= carried_to && !postponed.contains(&entry) {
                         self.store.shared.clean.pending.note_dropped(entry.size.unsigned_abs().into());
                     }
                 }

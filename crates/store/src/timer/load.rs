@@ -159,7 +159,8 @@ impl Timer {
     fn next_queue_offset(&self, store: &Store) -> io::Result<i64> {
         let newest = self.state.lock().newest;
         let Some(entry) = newest.filter(|entry| entry.log_offset >= store.log_min_offset()) else { return Ok(0) };
-        let is_of_entry = |timed: Timed<'_>| entry.is_roll || timed.out_ms == entry.slot_ms;
+        let is_of_entry =
+            |timed: Timed<'_>| entry.is_roll || timed.out_ms == entry.slot_ms || entry.is_postponed_from(timed.out_ms);
         match Records::new(store).read(entry.log_offset, entry.size, None) {
             Ok(Some((view, text))) if Timed::read(&text).is_some_and(is_of_entry) => Ok(view.queue_offset + 1),
             Err(error) if is_damage_error(&error) => {

@@ -100,12 +100,12 @@ impl Timer {
         Ok(())
     }
 
-    /// Gives the damaged records of the slot that is being delivered entries in a later slot.
-    pub(super) fn postpone_damaged(&self, damaged: &[TimerEntry], due_slot_ms: i64, now_ms: i64) {
+    /// Gives some records of the slot that is being delivered entries in a later slot.
+    pub(super) fn postpone_for_damage(&self, entries: &[TimerEntry], due_slot_ms: i64, now_ms: i64) {
         // The clock may have been set back.
         let enqueue_ms = self.options.floor_ms(now_ms).max(due_slot_ms);
         let slot_ms = enqueue_ms + DAMAGED_PAUSE_MS;
-        let postponed = Vec::from_iter(damaged.iter().map(|entry| TimerEntry { enqueue_ms, slot_ms, ..*entry }));
+        let postponed = Vec::from_iter(entries.iter().map(|entry| TimerEntry { enqueue_ms, slot_ms, ..*entry }));
         self.postpone(&postponed, due_slot_ms);
     }
 
@@ -123,6 +123,13 @@ impl Timer {
                 state.append_marker(&self.options, newest, read_ms);
             }
         }
+    }
+}
+
+impl TimerEntry {
+    /// Whether this may be what [`Timer::postpone_for_damage`] has made for a record that was due after `out_ms`.
+    pub(super) fn is_postponed_from(&self, out_ms: i64) -> bool {
+        out_ms <= self.enqueue_ms && self.slot_ms - self.enqueue_ms == DAMAGED_PAUSE_MS
     }
 }
 

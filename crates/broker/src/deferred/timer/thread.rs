@@ -295,10 +295,7 @@ impl Destination for Shared<'_> {
     }
 
     fn may_have_replica(&self) -> bool {
-        let core = &*self.deferred.core;
-        let record = core.lineage.snapshot(&core.store);
-        // A broker that no other broker can find has no history.
-        core.role.is_elected() || (record.slave_count > 0 && !record.history.terms.is_empty())
+        self.deferred.may_have_replica()
     }
 
     fn append(&self, staging: &mut Staging) {

@@ -132,6 +132,61 @@ fn a_recall_finds_its_message_in_a_large_slot_and_after_weeks_without_a_broker()
     assert_eq!(rig.keys(), (1..2000).map(|number| number.to_string()).collect::<Vec<_>>());
 }
 
+/// A broker without a replica.
+struct Alone<'a>(&'a Rig);
+
+impl Destination for Alone<'_> {
+    fn queue(&self, topic: &str, queue_id: i32) -> Option<Arc<Queue>> {
+        self.0.queue(topic, queue_id)
+    }
+
+    fn may_have_replica(&self) -> bool {
+        false
+    }
+
+    fn append(&self, staging: &mut Staging) {
+        self.0.append(staging);
+    }
+}
+
+#[test]
+fn a_damaged_recall_holds_only_the_messages_that_it_may_be_for() {
+    const BODY_AT: usize = 88;
+    let disk = MemoryDisk::default();
+    let before = Rig::on(&disk, 0);
+    before.send("recalled", 5000);
+    let recall_at = before.store.log_max_offset() as usize;
+    before.recall("recalled", 5000);
+    before.put("other", 5000, "REAL_TOPIC=Other");
+    before.send("kept", 5000);
+    let timer = before.load();
+    before.run(&timer, 0);
+    before.flush(&timer);
+    before.store.close().unwrap();
+
+    let disk = disk.after_kill();
+    let rig = Rig::on(&disk, 1000);
+    let timer = rig.load();
+    let mut dequeue = Dequeue::new(&timer, &rig.store);
+    let mut keys_at = |at_ms: i64| {
+        rig.clock.set(START_MS + at_ms);
+        while dequeue.step(&Alone(&rig), rig.clock.now_ms()).unwrap() {}
+        rig.keys().join(" ")
+    };
+    let flip = || disk.damage("/store/commitlog/00000000000000000000".as_ref(), |log| log[recall_at + BODY_AT] ^= 1);
+
+    flip();
+    assert_eq!((keys_at(5000), rig.messages("Other").len()), (String::new(), 1));
+
+    // This one is in the slot to which the recall was postponed.
+    rig.send("later", 16_000);
+    assert_eq!(keys_at(16_000), "later");
+
+    flip();
+    assert_eq!(keys_at(27_000), "later kept");
+    assert_eq!(timer.statistics().waiting_count, 0);
+}
+
 #[test]
 fn a_recall_cancels_only_what_was_sent_before_it() {
     let rig = Rig::on(&MemoryDisk::default(), 0);
