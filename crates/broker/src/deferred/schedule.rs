@@ -525,6 +525,10 @@ impl Deliverer {
         if store.is_known_damaged(entry.log_offset) {
             return false;
         }
+        // The message may have seemed due only because its entry was damaged.
+        if level.waits_until(store, offset, entry, deferred.core.now_ms()).is_some() {
+            return false;
+        }
 
         self.staging.clear();
         self.last = None;
