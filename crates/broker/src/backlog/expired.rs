@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
+use raptormq_protocol::RESTORE_GAP;
+
 use super::claims::{Claim, first_readable, groups_needing, needs_without_offset};
 use crate::consume::dead_letters::Handled;
 use crate::core::Core;
@@ -49,13 +51,19 @@ pub(super) fn count_missing<'c>(core: &Core, claims: impl Iterator<Item = &'c Cl
             for (queue_id, offsets, handled) in queues {
                 let counted_to = row.counted_to.entry(queue_id).or_default();
                 let new = offsets.start.max(*counted_to)..offsets.end;
-                count += (new.end - new.start - handled.count_in(&new)).max(0).unsigned_abs();
+                count += without_gaps(new.end - new.start - handled.count_in(&new));
                 *counted_to = offsets.end.max(*counted_to);
             }
             count
         });
     }
     Ok(())
+}
+
+/// The number of messages among this many offsets. A restore from a bucket leaves a gap in each queue, and the queue may
+/// begin at the last offset of that gap.
+fn without_gaps(offset_count: i64) -> u64 {
+    ((offset_count + 1) % RESTORE_GAP - 1).max(0).unsigned_abs()
 }
 
 /// Counts the messages of lite topics that were in a deleted file, under their parent topics.

@@ -100,6 +100,39 @@ async fn a_restored_master_continues_the_bucket_and_takes_a_new_slave() {
 }
 
 #[tokio::test]
+async fn the_gap_does_not_count_as_messages_that_were_deleted_unconsumed() {
+    // Messages expire only by a time that the bucket's clock has reached.
+    let clock = Arc::new(ManualClock::new(still_clock().now_ms() - 1000 * HOUR_MS));
+    let mut tiered = Tiered::with_clock(clock.clone(), |_| ());
+    tiered.send(0..3).await;
+    tiered.evict().await;
+    tiered.rig.kill();
+
+    let (rig, _) = restored(&tiered.bucket, &clock, |settings| {
+        settings.store.backlog_reserved_time = 72;
+        settings.store.clean_resource_interval = 100;
+    });
+    let peer = rig.peer();
+    assert_eq!(read_all(&peer).await, numbers(0..3));
+    peer.heartbeat("client", &[("g", &[("T", "*")])]).await;
+    ok(&peer, crate::group::commit(1)).await;
+
+    clock.advance(100 * HOUR_MS);
+    repeat_until("the queue begins after its gap", async || {
+        clock.advance(1000);
+        min_offset(&peer).await == GAP + 3
+    })
+    .await;
+    let report = async || super::backlog::report(&peer).await;
+    // The second survey has begun after that.
+    for _ in 0..2 {
+        clock.advance(1);
+        until("a new survey", async || report().await.measured_ms == Some(clock.now_ms())).await;
+    }
+    assert_eq!(report().await.expired.pop().unwrap().count, 2);
+}
+
+#[tokio::test]
 async fn a_restored_store_seeds_a_group() {
     for mode in [Mode::Dledger, Mode::Controller] {
         let (bucket, clock) = abandoned().await;
