@@ -116,6 +116,8 @@ async fn the_gap_does_not_count_as_messages_that_were_deleted_unconsumed() {
     assert_eq!(read_all(&peer).await, numbers(0..3));
     peer.heartbeat("client", &[("g", &[("T", "*")])]).await;
     ok(&peer, crate::group::commit(1)).await;
+    // The gap ends only when a later segment has expired.
+    ok(&peer, filler()).await;
 
     clock.advance(100 * HOUR_MS);
     repeat_until("the queue begins after its gap", async || {
