@@ -12,6 +12,7 @@ use super::expired;
 use super::floors::Floors;
 use crate::base::parallel;
 use crate::core::Core;
+use crate::core::backlog::Survey;
 use crate::tiering::reserve_times::reserved_ms;
 
 /// The queues that are copied at once. Each copy mostly waits for its syncs, which the file system then combines.
@@ -40,9 +41,20 @@ struct Remainder {
 
 /// The age at which a topic's unconsumed messages expire, if the operator has written one.
 pub(super) fn backlog_reserved_ms(core: &Core, topic: &str) -> Option<i64> {
+    // Side logs from before the bucket was turned on follow the bucket's rules, in which `fileReservedTime` has no part.
+    if core.store.has_archive() {
+        let survey = core.backlogs.survey.load_full()?;
+        return reserved_ms_with_bucket(core, &survey, topic);
+    }
+
     let of_topic = core.topics.get(topic).and_then(|topic| reserved_ms(&topic.config));
     let of_broker = core.settings().backlog_reserved_hours().map(|hours| i64::from(hours) * HOUR_MS);
     of_topic.into_iter().chain(of_broker).min()
+}
+
+/// Like [`backlog_reserved_ms`] at a broker with a bucket, whose default this survey has noted.
+pub(super) fn reserved_ms_with_bucket(core: &Core, survey: &Survey, topic: &str) -> Option<i64> {
+    core.store.reserve_time(topic).or(survey.bucket_reserved_ms).filter(|reserved_ms| *reserved_ms != i64::MAX)
 }
 
 /// Whether the operator's settings delete a topic's unconsumed messages with this file.

@@ -10,7 +10,7 @@ use raptormq_tier::Tier;
 
 use super::claims::{Claims, first_readable};
 use super::floors::Floors;
-use super::retention::backlog_reserved_ms;
+use super::retention::{backlog_reserved_ms, reserved_ms_with_bucket};
 use super::waiting;
 use crate::core::Core;
 use crate::core::backlog::{BacklogStart, Space, Survey};
@@ -166,11 +166,10 @@ impl Surveyor {
             backlog.group = key.1.to_string();
             backlog.last_consumed_ms = changed_ms;
             backlog.oldest_ms = oldest_ms(core, &queue, offset);
-            let own_ms = core.store.reserve_time(&key.0);
             let reserved_ms = if core.store.has_archive() {
-                own_ms.or(survey.bucket_reserved_ms).filter(|reserved_ms| *reserved_ms != i64::MAX)
+                reserved_ms_with_bucket(core, survey, &key.0)
             } else {
-                backlog_reserved_ms(core, &key.0).or(own_ms)
+                backlog_reserved_ms(core, &key.0).or_else(|| core.store.reserve_time(&key.0))
             };
             backlog.expires_ms = backlog.oldest_ms.zip(reserved_ms).map(|(oldest_ms, ms)| oldest_ms.saturating_add(ms));
 

@@ -123,9 +123,10 @@ impl LiteEntries {
             return Ok(());
         }
         let began = Instant::now();
-        let kept_from = |parent: &str| match tier {
-            Some(tier) => tier.kept_from(parent),
-            None => side_logs_from(&core.store, parent).min(log_min),
+        // Side logs can be older than the bucket.
+        let kept_from = |parent: &str| {
+            let elsewhere_from = tier.map_or(log_min, |tier| tier.kept_from(parent));
+            side_logs_from(&core.store, parent).min(elsewhere_from)
         };
         let first = Backlog::new(core).first_log_offset(log_min, kept_from);
         *self = LiteEntries { log_min, at: Instant::now(), rest: began.elapsed() * REST_FACTOR };

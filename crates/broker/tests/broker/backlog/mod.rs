@@ -1,5 +1,6 @@
 //! Unconsumed messages outlive their commit log file, on one broker and in a group.
 
+mod bucket;
 mod dead_letters;
 mod disk;
 mod expiry;
