@@ -85,7 +85,8 @@ impl Surveyor {
             usage.backlog_bytes += extent.log_bytes + extent.side_log_bytes;
             usage.side_log_bytes += extent.side_log_bytes;
 
-            let start = BacklogStart { wanted: floor.offset, kept, log_offset: extent.first_log_offset };
+            let archived_from = core.store.archived_after_side_log(queue);
+            let start = BacklogStart { wanted: floor.offset, kept, log_offset: extent.first_log_offset, archived_from };
             survey.starts.entry(queue.topic.to_string()).or_default().insert(queue.queue_id, start);
         }
 

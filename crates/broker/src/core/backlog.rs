@@ -86,6 +86,9 @@ pub(crate) struct BacklogStart {
     pub(crate) kept: i64,
     /// A commit log offset that this message is not before.
     pub(crate) log_offset: i64,
+    /// If the queue's side log is older than the bucket, the offset from which replicas need no copy of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) archived_from: Option<i64>,
 }
 
 /// The master's backlogs that begin before a commit log offset.

@@ -40,8 +40,11 @@ pub(crate) struct BacklogPage {
 
 /// The page of topics that follows the name `after`. Reads only memory.
 pub(super) fn page(core: &Core, question: Question, after: &str) -> Result<BacklogPage, Unavailable> {
-    // The replicas share the bucket.
-    if core.store.has_archive() {
+    // The replicas share the bucket, so they need only the side logs from before it was turned on.
+    let has_bucket = core.store.has_archive();
+    let awaited = core.store.awaited_topics();
+    let awaits_backlog = awaited.topics.values().any(|lack| *lack == Lack::Backlog);
+    if has_bucket && !awaits_backlog && core.store.backlog_logs().is_empty() {
         return Ok(BacklogPage { is_last: true, log_end: question.log_start, ..BacklogPage::default() });
     }
     if let Some(space) = question.space {
@@ -49,7 +52,6 @@ pub(super) fn page(core: &Core, question: Question, after: &str) -> Result<Backl
     }
 
     let wanted_end = question.log_start.saturating_add(core.store.log_file_bytes() as i64);
-    let awaited = core.store.awaited_topics();
     if awaited.is_open {
         return Err(Unavailable::UnknownBacklogs);
     }
@@ -76,7 +78,7 @@ pub(super) fn page(core: &Core, question: Question, after: &str) -> Result<Backl
         }
 
         let mut starts = starts.clone();
-        starts.retain(|_, start| start.log_offset < log_end);
+        starts.retain(|_, start| start.log_offset < log_end && (!has_bucket || start.archived_from.is_some()));
         if !starts.is_empty() {
             queue_count += starts.len();
             page.starts.insert(topic.clone(), starts);

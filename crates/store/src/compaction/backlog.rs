@@ -1,8 +1,9 @@
 //! Backlogs: the unconsumed messages of a queue outlive their commit log file in its side log.
 //!
-//! Such a log covers a range of offsets without a hole, up to the queue's first message in the commit log or beyond. It
-//! grows at the end when [retention](crate::maintenance::retention::backlog) wants a file, and shrinks at the front as
-//! consumers advance. At a replica it also [grows at the front](super::import). Equal keys remove nothing.
+//! Such a log covers a range of offsets without a hole, up to the queue's first message in the commit log or the
+//! archive, or beyond. It grows at the end when [retention](crate::maintenance::retention::backlog) wants a file, and
+//! shrinks at the front as consumers advance. At a replica it also [grows at the front](super::import). Equal keys remove
+//! nothing.
 
 use std::io;
 use std::sync::Arc;
@@ -82,9 +83,26 @@ impl Store {
     /// The offset from which this disk has every message of a queue, in its side log or in the commit log. May block on
     /// the disk.
     pub fn kept_from(&self, queue: &Queue) -> io::Result<i64> {
-        let first_in_log = self.first_in_log(queue)?;
-        let side_log = queue.compacted().filter(|side_log| !side_log.has_gap && side_log.end >= first_in_log);
-        Ok(side_log.map_or(first_in_log, |side_log| side_log.first.min(first_in_log)))
+        self.kept_from_with_archive(queue, None)
+    }
+
+    /// Like [`Store::kept_from`], for a queue whose messages from `archived_from` on count as kept too.
+    pub fn kept_from_with_archive(&self, queue: &Queue, archived_from: Option<i64>) -> io::Result<i64> {
+        let first_elsewhere = self.first_in_log(queue)?.min(archived_from.unwrap_or(i64::MAX));
+        let side_log = queue.compacted().filter(|side_log| !side_log.has_gap && side_log.end >= first_elsewhere);
+        Ok(side_log.map_or(first_elsewhere, |side_log| side_log.first.min(first_elsewhere)))
+    }
+
+    /// With an archive, the offset before which only a queue's side log has its backlog; `None` without either. The side
+    /// log is then older than the archive, and no longer grows.
+    pub fn archived_after_side_log(&self, queue: &Queue) -> Option<i64> {
+        if !self.has_archive() {
+            return None;
+        }
+
+        let side_log = queue.compacted().filter(|side_log| side_log.is_backlog)?;
+        let bounds = queue.bounds();
+        Some(side_log.end.min(bounds.local_from).min(bounds.archived_from.unwrap_or(i64::MAX)))
     }
 
     /// Whether a queue has messages from an offset on and before `log_end` that are only in the commit log. May block on

@@ -28,6 +28,8 @@ pub struct CompactedImport {
     next_offset: i64,
     /// Set when records were lost to a write error, so that the import cannot be finished.
     has_failed: bool,
+    /// See [`Store::import_backlog`].
+    archived_from: Option<i64>,
 }
 
 impl Store {
@@ -55,22 +57,26 @@ impl Store {
             written: Vec::new(),
             next_offset: 0,
             has_failed: false,
+            archived_from: None,
         })
     }
 
-    /// Begins to add older messages to a queue's backlog; see [`CompactedImport::finish_backlog`].
-    pub fn import_backlog(&self, queue: &Queue) -> io::Result<CompactedImport> {
+    /// Begins to add older messages to a queue's backlog; see [`CompactedImport::finish_backlog`]. An archive has those
+    /// from `archived_from` on.
+    pub fn import_backlog(&self, queue: &Queue, archived_from: Option<i64>) -> io::Result<CompactedImport> {
         let options = CompactionOptions { segment_bytes: self.shared.backlog_segment_bytes(), ..Default::default() };
-        let import = self.import_compacted(&queue.topic, queue.queue_id, &options)?;
+        let mut import = self.import_compacted(&queue.topic, queue.queue_id, &options)?;
 
         // The source may no longer have what is before a hole.
-        let kept_from = self.kept_from(queue)?;
+        let kept_from = self.kept_from_with_archive(queue, archived_from)?;
         if import.log.manifest().segments.first().is_some_and(|first| first.span.first < kept_from) {
             let reason = "later messages are missing, which are copied from another broker";
             self.shared.keep_aside(&queue.topic, queue.queue_id, &import.log, reason)?;
             self.shared.delete_log(&queue.topic, queue.queue_id, &import.log)?;
-            return self.import_compacted(&queue.topic, queue.queue_id, &options);
+            import = self.import_compacted(&queue.topic, queue.queue_id, &options)?;
         }
+
+        import.archived_from = archived_from;
         Ok(import)
     }
 }
@@ -117,8 +123,8 @@ impl CompactedImport {
         self.install(end_offset, true)
     }
 
-    /// Atomically makes the records the messages at these offsets, which must end at [`Store::kept_from`]. A backlog that
-    /// is copied from its end in such steps never has a hole, and its copy can be interrupted at any time.
+    /// Atomically makes the records the messages at these offsets, which must end at [`Store::kept_from_with_archive`].
+    /// A backlog that is copied from its end in such steps never has a hole, and its copy can be interrupted at any time.
     pub fn finish_backlog(mut self, store: &Store, offsets: Range<i64>) -> io::Result<()> {
         self.write_segment()?;
         self.cut_at(offsets.end)?;
@@ -135,7 +141,7 @@ impl CompactedImport {
         shared.files.sync()?;
         queue.correct_min_offset(&shared.files, shared.log.min_offset())?;
         let base = self.log.manifest();
-        if store.kept_from(queue)? != offsets.end {
+        if store.kept_from_with_archive(queue, self.archived_from)? != offsets.end {
             return Err(self.invalid("the queue has changed meanwhile"));
         }
 
@@ -143,7 +149,8 @@ impl CompactedImport {
         let from = added.first().map_or(offsets.start, |first| first.info.span.first.min(offsets.start));
         let mut segments = Vec::from_iter(added.iter().map(|segment| segment.info));
         let mut end = End { offset: offsets.end, log_end: shared.log.min_offset(), last_log_offset: -1 };
-        if base.backlog_from == Some(offsets.end) && !base.has_gap && base.end.offset >= queue.local_min_offset() {
+        let first_elsewhere = queue.local_min_offset().min(self.archived_from.unwrap_or(i64::MAX));
+        if base.backlog_from == Some(offsets.end) && !base.has_gap && base.end.offset >= first_elsewhere {
             segments.extend(&base.segments);
             end = base.end;
         }

@@ -47,7 +47,7 @@ fn trim(filled: &Filled, first: usize) {
 /// Puts some records of the source before those that a replica has.
 fn import(replica: &Filled, source: &Filled, records: Range<usize>) -> std::io::Result<()> {
     let offsets = source.sent[records.start].offsets.start..source.sent[records.end].offsets.start;
-    let mut import = replica.store.import_backlog(&replica.queue())?;
+    let mut import = replica.store.import_backlog(&replica.queue(), None)?;
     import.append(&source.records(records))?;
     import.finish_backlog(&replica.store, offsets)
 }

@@ -3,7 +3,7 @@
 //! A slave compares its queues with the [backlogs](crate::tables::backlogs) of its master regularly. It lacks some after
 //! it has skipped a part of the log, or has deleted messages just before a group moved back to them. The store then
 //! awaits the topic: the replica is incomplete, and reads of that part fail. A slave that is promoted meanwhile
-//! continues with the other members.
+//! continues with the other members. With a bucket, this concerns only the side logs from before it was turned on.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -37,8 +37,15 @@ const CHUNK_COUNT_MAX: i64 = 1 << 20;
 /// A chunk has at most this multiple of the messages of the one before.
 const CHUNK_GROWTH_MAX: i64 = 16;
 
-/// A topic, a queue id, and the offset from which the queue needs messages.
-type MissingQueue = (String, i32, i64);
+/// A queue that lacks a part of another broker's backlog.
+struct MissingQueue {
+    topic: String,
+    queue_id: i32,
+    /// The offset from which it needs messages.
+    from: i64,
+    /// The offset from which the bucket has them.
+    archived_from: Option<i64>,
+}
 
 #[derive(Default)]
 pub(super) struct Copier {
@@ -57,7 +64,6 @@ impl Copier {
     pub(super) async fn compare(&mut self, group: &mut Group) -> bool {
         let core = Arc::clone(&group.cluster.core);
         let compared = match group.master.clone() {
-            _ if core.store.has_archive() => Ok(()),
             Some(master) => self.compare_with_master(group, master).await,
             None => {
                 core.backlogs.of_master.store(None);
@@ -104,7 +110,7 @@ impl Copier {
         // RocketMQ and release 1.0.0 keep no backlogs.
         let page = page.unwrap_or_default();
         let missing = missing_queues(&core, &page, log_start);
-        let mut awaited = BTreeSet::from_iter(missing.iter().map(|(topic, ..)| topic.clone()));
+        let mut awaited = BTreeSet::from_iter(missing.iter().map(|queue| queue.topic.clone()));
         // What the master lacks is also missing in a log that has just skipped its beginning.
         if store.awaited_topics().is_open {
             awaited.extend(page.awaited.iter().cloned());
@@ -146,9 +152,9 @@ impl Copier {
             };
 
             let mut missing = missing_queues(&core, &page, log_start);
-            missing.retain(|(topic, ..)| awaited.contains(topic));
+            missing.retain(|queue| awaited.contains(&queue.topic));
             known.extend(awaited.difference(&page.awaited).cloned());
-            lacking.extend(missing.iter().map(|(topic, ..)| topic.clone()));
+            lacking.extend(missing.iter().map(|queue| queue.topic.clone()));
             if !missing.is_empty() {
                 self.missing = Some((member, missing));
                 self.awaited_at_source = page.awaited;
@@ -171,15 +177,15 @@ impl Copier {
 
         let deadline = Instant::now() + STEP_MAX;
         let mut has_copied = false;
-        for (topic, queue_id, from) in queues {
+        for MissingQueue { topic, queue_id, from, archived_from } in queues {
             let Some(queue) = core.store.queue(&topic, queue_id) else { continue };
             if !self.awaited_at_source.contains(&topic)
-                && let Err(error) = delete_before_hole(&core, &queue)
+                && let Err(error) = delete_before_hole(&core, &queue, archived_from)
             {
                 group.warn(PART, &error);
             }
 
-            match copy_queue(group, &source, &queue, from, deadline).await {
+            match copy_queue(group, &source, &queue, from, archived_from, deadline).await {
                 Ok(is_copied) => has_copied |= is_copied,
                 Err(error) => tracing::warn_span!("queue", topic, queue_id).in_scope(|| group.warn(PART, &error)),
             }
@@ -193,6 +199,7 @@ impl Copier {
 
 /// Awaits every topic that may have a backlog, at a replica that becomes the master before it has compared any.
 pub(super) fn await_uncompared(core: &Core, awaited: &mut AwaitedTopics) {
+    // Few groups with a bucket have side logs, and all of them would have to wait for another member.
     if core.store.has_archive() {
         return;
     }
@@ -220,6 +227,7 @@ async fn copy_queue(
     source: &str,
     queue: &Queue,
     from: i64,
+    archived_from: Option<i64>,
     deadline: Instant,
 ) -> Result<bool, RecordsError> {
     let store = &group.cluster.core.store;
@@ -227,12 +235,12 @@ async fn copy_queue(
     let mut has_copied = false;
 
     loop {
-        let end = store.kept_from(queue)?;
+        let end = store.kept_from_with_archive(queue, archived_from)?;
         if end <= from || (has_copied && Instant::now() >= deadline) {
             return Ok(has_copied);
         }
 
-        let mut import = store.import_backlog(queue)?;
+        let mut import = store.import_backlog(queue, archived_from)?;
         let mut bytes = 0;
         let mut append = |records: &[u8]| {
             bytes += records.len();
@@ -254,9 +262,9 @@ async fn copy_queue(
 
 /// Deletes the part of a side log that a skipped part of the commit log has cut off, because the source has whatever is
 /// still needed of it. The copy would otherwise set it aside, where it takes its space until an operator deletes it.
-fn delete_before_hole(core: &Core, queue: &Queue) -> io::Result<()> {
+fn delete_before_hole(core: &Core, queue: &Queue, archived_from: Option<i64>) -> io::Result<()> {
     let store = &core.store;
-    store.trim_backlog(queue, store.kept_from(queue)?, i64::MIN, store.seek_count())
+    store.trim_backlog(queue, store.kept_from_with_archive(queue, archived_from)?, i64::MIN, store.seek_count())
 }
 
 /// The queues that lack a part of the other broker's backlog.
@@ -271,11 +279,13 @@ fn missing_queues(core: &Core, page: &BacklogPage, log_start: i64) -> Vec<Missin
             let from = start.kept.max(core.backlogs.given_up_before(topic, *queue_id));
             let has_all = store.queue(topic, *queue_id).is_some_and(|queue| {
                 let from = from.max(queue.start_offset());
-                start.kept <= queue.max_offset() && store.kept_from(&queue).is_ok_and(|kept_from| kept_from <= from)
+                let kept_from = store.kept_from_with_archive(&queue, start.archived_from);
+                start.kept <= queue.max_offset() && kept_from.is_ok_and(|kept_from| kept_from <= from)
             });
 
             if !has_all || lacks_ends {
-                missing.push((topic.clone(), *queue_id, from));
+                let archived_from = start.archived_from;
+                missing.push(MissingQueue { topic: topic.clone(), queue_id: *queue_id, from, archived_from });
             }
         }
     }

@@ -45,3 +45,21 @@ async fn side_logs_outlast_the_start_of_tiered_storage_and_a_short_local_retenti
     site.ok(commit("billing", "Orders", 6)).await;
     wait_until_no_side_log(&site).await;
 }
+
+#[tokio::test]
+async fn a_refilled_slave_copies_the_side_logs_and_deletes_them_once_they_are_consumed() {
+    let (mut site, _bucket) = with_older_side_logs(Roles::Configured).await;
+    site.wipe(1).await;
+    site.group.rigs[1].start();
+
+    let slave = site.rig(1).peer();
+    until("the slave has the side log and the bucket", async || {
+        site.tick().await;
+        pulled(&slave, "Orders", 0).await.0 == numbered("Orders", 0..6)
+    })
+    .await;
+
+    site.ok(commit("billing", "Orders", 6)).await;
+    consume_lite(&site.master().await, 3).await;
+    wait_until_no_side_log(&site).await;
+}
