@@ -455,7 +455,7 @@ export type ResendReason =
    */
   | "lmqConsumer"
   /**
-   * The group's subscription does not match the copy's tag.
+   * No filter of the group, by tag or by SQL92, matches the copy.
    */
   | "filtered";
 /**

@@ -107,7 +107,7 @@ pub enum Reason {
     OrderlyConsumer,
     /// The group consumes LMQs, to which a copy is not added.
     LmqConsumer,
-    /// The group's subscription does not match the copy's tag.
+    /// No filter of the group, by tag or by SQL92, matches the copy.
     Filtered,
 }
 
