@@ -233,9 +233,14 @@ async fn promote(replica: &Arc<Replica>) {
     if cluster.tiering.tier().is_some() {
         lead::copy_as_slave(replica).await;
     }
-    if let Err(error) = handover::take(cluster.tables()) {
+    let has_taken_tables = handover::take(cluster.tables()).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot read the last master's consumer offsets; messages may be repeated");
-    }
+        false
+    });
+
+    // The handover alone would not do, because another slave may have been the master since.
+    let is_lossless = has_taken_tables && lead::has_log_of_last_master(cluster, client).await;
+    *cluster.configured.handed_over_end.lock() = is_lossless.then(|| cluster.core.store.log_max_offset());
     snapshot::before_promotion(cluster, client).await;
 
     owner::report(cluster, Event::Claim(Claim::Configured));

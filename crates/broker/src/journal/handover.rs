@@ -35,20 +35,23 @@ pub(crate) fn write(state: State<'_>) -> io::Result<()> {
     entry::append(state.core, &queue(state.core)?, Kind::Snapshot, &entry).map(drop)
 }
 
-/// Loads the snapshot if it is the last record in the log. Otherwise another master has run since.
-pub(crate) fn take(state: State<'_>) -> io::Result<()> {
+/// Loads the snapshot if it is the last record in the log. Otherwise another master has run since. Returns whether it has
+/// loaded any table.
+pub(crate) fn take(state: State<'_>) -> io::Result<bool> {
     assert!(!state.core.role.is_writable(), "a master takes the tables over before it accepts changes");
-    let Some((log_offset, mut entry)) = last_snapshot(state.core)? else { return Ok(()) };
+    let Some((log_offset, mut entry)) = last_snapshot(state.core)? else { return Ok(false) };
     if state.core.store.last_record_offset() != Some(log_offset) {
-        return Ok(());
+        return Ok(false);
     }
+
+    let has_tables = !entry.is_empty();
     lite_offsets::catch_up(state.core)?;
     for (name, table) in handed_over() {
         if let Some(rows) = entry.remove(name) {
             (table.apply)(state, &rows.into_iter().filter_map(|(key, value)| Some((key, value?))).collect())?;
         }
     }
-    Ok(())
+    Ok(has_tables)
 }
 
 /// Ends the journal, if the log has one. If the broker later joins a group with elections, its files then take

@@ -14,6 +14,8 @@ pub(crate) struct Configured {
     wait: Mutex<Option<Wait>>,
     /// The end of this slave's log when it last found a gap before its master's log that it could not skip.
     gap_start: Mutex<Option<i64>>,
+    /// At its last promotion, this broker had all of a demoted master's log, which ended here.
+    pub(crate) handed_over_end: Mutex<Option<i64>>,
     /// A slave has told this master that the slave has more.
     pub(crate) is_outdone: AtomicBool,
     /// An operator has told this master to do without what only a slave has.

@@ -67,6 +67,7 @@ pub(super) async fn run(group: &Group<'_>, survey: &Survey) -> Result<(), Stoppe
         log_end_min: target.report.position.log_end,
         is_sync: steps::is_sync(survey.this_side()),
         is_failover: true,
+        is_handed_over: false,
     };
     group.command(target.address, &command).await?;
     promotion::finish(group, survey, target.address).await

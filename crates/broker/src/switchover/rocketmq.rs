@@ -52,7 +52,8 @@ pub(super) async fn switch(
 
     // RocketMQ's name servers take the permissions from the new master's registration, but RaptorMQ's keep a drain.
     let _ = add_write_permission(group).await;
-    promotion::take(group, &steps::promote(&survey, target_address, log_end, promotion::next(&survey))).await
+    let steps = steps::promote(&survey, target_address, log_end, promotion::next(&survey), steps::SourceEnd::Stopped);
+    promotion::take(group, &steps).await
 }
 
 /// The standby may reach servers that reject this tool, or that a firewall hides from it.

@@ -96,6 +96,9 @@ pub struct FirstTerm {
     /// Whether other standbys of its side are about to become its slaves.
     #[serde(default)]
     pub has_fellows: bool,
+    /// No consumer has read beyond its log, because its source has handed over, or it begins a detached copy.
+    #[serde(default)]
+    pub is_lossless: bool,
 }
 
 /// The proof that a master has stopped for good, after its successor had copied everything.

@@ -50,11 +50,12 @@ pub fn plan(survey: &Survey, now_ms: i64) -> Result<Cancel<'_>, PlanError> {
         let promotion = survey.next_promotion(now_ms);
         let is_sync = is_sync(survey.other_side());
         let log_end_min = handover.log_end;
+        let promote = Command::Promote { promotion, log_end_min, is_sync, is_failover: false, is_handed_over: true };
         let steps = vec![
             // With the later promotion, the successor rejects a switch that is still running elsewhere.
             Step::send(&handover.successor, Command::Outrank { promotion, handover_end: Some(handover.log_end) }),
             Step::AwaitRestart(former.address.to_owned()),
-            Step::send(former.address, Command::Promote { promotion, log_end_min, is_sync, is_failover: false }),
+            Step::send(former.address, promote),
             Step::serve(former.address, survey.other_side()),
         ];
         return Ok(Cancel::TakeBack { former, steps });

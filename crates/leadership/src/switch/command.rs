@@ -34,6 +34,9 @@ pub enum Command {
         /// Whether it becomes a `SYNC_MASTER`, if its configuration names a slave.
         is_sync: bool,
         is_failover: bool,
+        /// Whether its source has recorded a handover at `log_end_min`, which RocketMQ cannot.
+        #[serde(default)]
+        is_handed_over: bool,
     },
     /// An empty standby becomes an ordinary member.
     FoundGroup,

@@ -131,15 +131,18 @@ pub fn decide(record: Record, facts: &Facts, command: &Command) -> Result<Effect
         {
             Ok(Effect::Nothing)
         }
-        Command::Promote { promotion, log_end_min, is_sync, is_failover } => {
+        Command::Promote { promotion, log_end_min, is_sync, is_failover, is_handed_over } => {
             require(&record, &[Standby, Replaced, Detaching])?;
             check_promotable(facts, log_end_min)?;
-            let promoted = promoted(&record, facts, promotion, is_sync)?;
+            let first_term = first_term(facts, is_handed_over);
+            let promoted = promoted(&record, facts, promotion, is_sync, first_term)?;
             Ok(Effect::SyncAndSave(Record { registers_at_peer: true, has_failed_over: is_failover, ..promoted }))
         }
         Command::Detach { promotion, is_sync } => {
             require(&record, &[Detaching])?;
-            Ok(Effect::SyncAndSave(Record { state: Detached, ..promoted(&record, facts, promotion, is_sync)? }))
+            // Production's consumers never read from a copy.
+            let promoted = promoted(&record, facts, promotion, is_sync, first_term(facts, true))?;
+            Ok(Effect::SyncAndSave(Record { state: Detached, ..promoted }))
         }
         Command::FoundGroup => {
             require(&record, &[Standby])?;
@@ -235,18 +238,27 @@ fn check_promotable(facts: &Facts, log_end_min: i64) -> Result<(), Rejection> {
     }
 }
 
+fn first_term(facts: &Facts, is_lossless: bool) -> FirstTerm {
+    FirstTerm { fence_epoch: facts.fenced_epoch.saturating_add(EPOCH_GAP), has_fellows: facts.has_fellows, is_lossless }
+}
+
 /// The state of the broker as the first master after a promotion.
-fn promoted(record: &Record, facts: &Facts, promotion: Promotion, is_sync: bool) -> Result<Record, Rejection> {
+fn promoted(
+    record: &Record,
+    facts: &Facts,
+    promotion: Promotion,
+    is_sync: bool,
+    first_term: FirstTerm,
+) -> Result<Record, Rejection> {
     if promotion < record.promotion {
         return Err(Rejection::Outdated);
     }
 
-    let fence_epoch = facts.fenced_epoch.saturating_add(EPOCH_GAP);
     let role = MemberRole { broker_id: MASTER_ID, is_sync };
     Ok(Record {
         state: Active,
         promotion,
-        first_term: Some(FirstTerm { fence_epoch, has_fellows: facts.has_fellows }),
+        first_term: Some(first_term),
         assigned_role: facts.is_configured_slave.then_some(AssignedRole { role, is_configured_master: false }),
         ..Record::default()
     })

@@ -3,7 +3,7 @@
 use raptormq_protocol::standby::StandbyState;
 
 use super::error::PlanError;
-use super::steps::{self, Move, Step};
+use super::steps::{self, Move, SourceEnd, Step};
 use super::survey::{Contact, Reporter, Survey};
 use crate::sides::report::Report;
 
@@ -49,7 +49,8 @@ pub fn plan(survey: &Survey, allows_loss: bool) -> Result<Plan<'_>, PlanError> {
         return Ok(Plan::Promoted(promoted));
     }
     if let Some((former, handover)) = survey.handover_to_this_side() {
-        let steps = steps::promote(survey, &handover.successor, handover.log_end, former.report.promotion);
+        let promotion = former.report.promotion;
+        let steps = steps::promote(survey, &handover.successor, handover.log_end, promotion, SourceEnd::HandedOver);
         return Ok(Plan::Promote { former, successor: &handover.successor, steps });
     }
     if let Some(target) = survey.awaiting_stop() {

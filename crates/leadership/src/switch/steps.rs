@@ -47,7 +47,7 @@ impl Move<'_> {
         let hand_over = Command::HandOver { successor: target.address.to_owned(), position, promotion, departed };
 
         let mut steps = vec![Step::Send(stand_by), Step::send(source.address, hand_over)];
-        steps.extend(promote(survey, target.address, position.log_end, promotion));
+        steps.extend(promote(survey, target.address, position.log_end, promotion, SourceEnd::HandedOver));
         steps
     }
 }
@@ -63,10 +63,20 @@ impl Step {
     }
 }
 
+/// How the source of a switch has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SourceEnd {
+    /// It has recorded its successor, and the end of its log.
+    HandedOver,
+    /// It runs RocketMQ, and an operator has stopped it.
+    Stopped,
+}
+
 /// The steps that promote a standby of this side, which has all of its source's log up to `log_end_min`.
-pub fn promote(survey: &Survey, address: &str, log_end_min: i64, promotion: Promotion) -> Vec<Step> {
+pub fn promote(survey: &Survey, address: &str, log_end_min: i64, promotion: Promotion, end: SourceEnd) -> Vec<Step> {
     let is_sync = is_sync(survey.this_side());
-    let command = Command::Promote { promotion, log_end_min, is_sync, is_failover: false };
+    let is_handed_over = end == SourceEnd::HandedOver;
+    let command = Command::Promote { promotion, log_end_min, is_sync, is_failover: false, is_handed_over };
     vec![Step::send(address, command), finish(survey, address)]
 }
 

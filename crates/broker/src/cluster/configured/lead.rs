@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raptormq_leadership::configured::report::Role;
-use raptormq_leadership::configured::rules::{self, Peer, Verdict};
+use raptormq_leadership::configured::rules::{self, Log, Peer, Verdict};
 use raptormq_leadership::machine::{Objection, Source};
 use raptormq_protocol::body::HARuntimeInfo;
 use raptormq_protocol::code::{RequestCode, ResponseCode};
@@ -295,6 +295,19 @@ pub(in crate::cluster) async fn promote(cluster: &Arc<Cluster>, client: &Client)
     }
     bar_term(cluster, obstacle);
     false
+}
+
+/// At a slave that is about to be promoted: whether the master of its last term is a slave now, and has the same log.
+pub(in crate::cluster) async fn has_log_of_last_master(cluster: &Arc<Cluster>, client: &Client) -> bool {
+    // A standby's last master is on the other side.
+    if cluster.core.standby.record().first_term.is_some() {
+        return false;
+    }
+
+    let survey = Survey::of_slaves(cluster, client).await;
+    let Some(term_id) = survey.own.term_id() else { return false };
+    let is_last_master = |peer: &Peer| peer.report.is_author && peer.report.term_id() == Some(term_id);
+    survey.peers.iter().any(|peer| is_last_master(peer) && peer.log == Log::Same)
 }
 
 /// At a slave with a bucket that is promoted: copies what only another slave has, before the tier may extend the log.

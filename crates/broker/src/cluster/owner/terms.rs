@@ -60,9 +60,17 @@ pub(super) fn await_begin(cluster: &Cluster) {
 /// What consumers may have read, and the log of a new master lacks.
 fn missing_messages(cluster: &Cluster, quorum: Option<&Quorum>, was_slave: bool) -> Missing {
     let core = &*cluster.core;
+    let side = core.standby.record();
     // Even an elected master may lack what consumers have read on the other side.
-    if awaits_first_term(cluster) {
-        return if core.standby.record().has_failed_over { Missing::MessagesAndRetries } else { Missing::Messages };
+    match side.first_term {
+        Some(first_term) if first_term.is_lossless => return Missing::Nothing,
+        Some(_) if side.has_failed_over => return Missing::MessagesAndRetries,
+        Some(_) => return Missing::Messages,
+        None => {}
+    }
+
+    if *cluster.configured.handed_over_end.lock() == Some(core.store.log_max_offset()) {
+        return Missing::Nothing;
     }
 
     let may_lack_messages = match quorum {

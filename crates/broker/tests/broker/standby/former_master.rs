@@ -53,7 +53,8 @@ impl Change {
             Change::Election => elect(&sides.groups[EAST], 1 - former).await,
             Change::SwitchOfRoles => {
                 rigs[former].peer().ok(set_role("brokerRole=SLAVE\nbrokerId=2")).await;
-                promote(&rigs[1 - former]).await;
+                until("the former master is listed as a slave", async || sides.listed(EAST, 2).await.is_some()).await;
+                promote(&sides.groups[EAST].rigs[1 - former]).await;
             }
             Change::SwitchOfRegions => {
                 sides.complete(WEST, SWITCH).await;
@@ -232,6 +233,35 @@ async fn after_a_replaced_master_has_returned() {
 async fn after_a_switch_of_regions() {
     for mode in MODES {
         a_client_is_served_after(mode, Change::SwitchOfRegions).await;
+    }
+}
+
+/// The consumer has read the first message through the former master, and now connects to the new one. Only a change that
+/// may have lost messages moves it back, which pauses Java's client of 4.x for up to 30 s.
+#[tokio::test]
+async fn a_consumer_keeps_its_position_after_a_planned_switch() {
+    for (mode, change, follows_drill, is_moved_back) in [
+        (Mode::Configured, Change::SwitchOfRoles, false, false),
+        (Mode::Configured, Change::SwitchOfRegions, true, false),
+        (Mode::Controller, Change::SwitchOfRegions, false, false),
+        (Mode::Configured, Change::Replacement, false, true),
+    ] {
+        let mut sides = Sides::start(mode).await;
+        if follows_drill {
+            sides.complete(WEST, Procedure::Detach).await;
+            sides.complete(WEST, Procedure::Rejoin).await;
+            sides.caught_up(EAST).await;
+        }
+        let former = sides.master_index(EAST).await;
+        let side = change.make(&mut sides, former).await;
+
+        let master = sides.master(side).await;
+        master.send("T", 0, "first").await;
+        master.send("T", 0, "second").await;
+        let pull = master.try_pull(Pull::new("T", 1).waiting(1000)).await;
+        let expected = if is_moved_back { "0" } else { "2" };
+        assert_eq!(pull.fields.get("nextBeginOffset"), Some(expected), "{mode:?} {change:?}");
+        sides.end().await;
     }
 }
 

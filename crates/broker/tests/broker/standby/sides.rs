@@ -159,9 +159,14 @@ impl Sides {
 
     /// The master that a side's name server lists.
     pub(super) async fn listed_master(&self, side: usize) -> Option<String> {
+        self.listed(side, 0).await
+    }
+
+    /// The broker that a side's name server lists with this id.
+    pub(super) async fn listed(&self, side: usize, broker_id: i64) -> Option<String> {
         let response = Peer::new(self.name_server(side)).ok(Request::new(RequestCode::GET_BROKER_CLUSTER_INFO)).await;
         let mut cluster: ClusterInfo = json::from_slice(&response.body).unwrap();
-        cluster.broker_addr_table.remove("broker-a")?.broker_addrs.remove(&0)
+        cluster.broker_addr_table.remove("broker-a")?.broker_addrs.remove(&broker_id)
     }
 
     /// Waits until a side's name server lists the master of `master_side`.

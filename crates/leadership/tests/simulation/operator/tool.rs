@@ -150,6 +150,7 @@ impl Operator {
             log_end_min: target.report.position.log_end,
             is_sync: steps::is_sync(survey.this_side()),
             is_failover: true,
+            is_handed_over: false,
         };
         self.command(target.address, command).await?;
         self.serve(target.address).await
