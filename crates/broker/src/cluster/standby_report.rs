@@ -6,7 +6,7 @@ use raptormq_protocol::standby::StandbyStatus;
 
 use super::standby::copy::position;
 use super::standby::last_stored_ms;
-use super::{Cluster, obstacles};
+use super::{Cluster, missing, obstacles};
 use crate::core::obstacle::StandbyObstacle;
 use crate::core::{Core, replicas};
 use crate::peers::standby::{Progress, Stream};
@@ -69,6 +69,7 @@ pub(crate) fn of(cluster: &Cluster) -> Report {
         has_source: progress.obstacle.is_none(),
         source_log_start: progress.source_log_start,
         lacks_only_expired: lacks_only_expired(core, &progress),
+        missing_parts: missing::parts(cluster).iter().map(ToString::to_string).collect(),
         source_log_end: progress.source_log_end,
         rocketmq_sender,
         shares_name_servers: progress.obstacle == Some(StandbyObstacle::SharedNameServers),

@@ -55,6 +55,7 @@ pub(super) async fn run(group: &Group<'_>, survey: &Survey) -> Result<(), Stoppe
     }
     promotion::warn_of_role(group, survey, target);
     state_loss(group, target);
+    warn_of_missing_parts(group, target);
 
     if !group.begins(&format!("promote {}", target.address)) {
         return Ok(());
@@ -127,6 +128,19 @@ async fn warn_of_survivors(group: &Group<'_>, survey: &Survey, target: Reporter<
             group.warn(&format!("{address} on the other side responds, and has a longer log; {advice}"));
         }
     }
+}
+
+/// The time of the loss does not cover what is older than the standby's log.
+fn warn_of_missing_parts(group: &Group<'_>, Reporter { address, report }: Reporter<'_>) {
+    if report.missing_parts.is_empty() {
+        return;
+    }
+
+    let parts = report.missing_parts.join("; ");
+    group.warn(&format!(
+        "{address} lacks older data too ({parts}). Consumers of that wait, unless another standby has it. If the other \
+         side returns, `rejoin` it and `switch` back; otherwise see `raptormq replicas resume -b {address}`"
+    ));
 }
 
 /// When the trial began whose data the broker still has.

@@ -93,6 +93,8 @@ pub struct Report {
     pub source_log_start: Option<i64>,
     /// Whether the source has older records than this broker, all of which have outlived the source's retention.
     pub lacks_only_expired: bool,
+    /// For an operator: what the standby has yet to copy of the data that precedes its log, such as backlogs.
+    pub missing_parts: Vec<String>,
     /// Where the source's log ended then.
     pub source_log_end: Option<i64>,
     /// The slave of a RocketMQ master, or that master, which sends the log.

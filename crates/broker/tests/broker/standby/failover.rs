@@ -257,6 +257,22 @@ async fn a_failover_names_a_surviving_slave_that_has_more() {
     sides.end().await;
 }
 
+/// The standbys have the whole log, and were still copying a backlog from before it.
+#[tokio::test]
+async fn a_failover_names_the_backlogs_that_the_standby_lacks() {
+    let mut sides = Sides::start(Mode::Configured).await;
+    sides.groups[EAST].rigs.iter_mut().for_each(Rig::kill);
+    for rig in &mut sides.groups[WEST].rigs {
+        rig.stop().await;
+        std::fs::write(rig.store_path("raptormq.incomplete"), "T backlog\n").unwrap();
+    }
+    sides.groups[WEST].rigs.iter_mut().for_each(Rig::start);
+
+    let output = sides.complete(WEST, Procedure::Failover).await;
+    assert!(output.contains("lacks older data too") && output.contains("not copied yet: 1, such as T"), "{output}");
+    sides.end().await;
+}
+
 /// The fuller standby is killed before it has recorded that its last record was confirmed.
 #[tokio::test]
 async fn a_fuller_standby_that_was_down_saves_what_the_promoted_one_lacks() {
