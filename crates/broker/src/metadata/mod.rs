@@ -23,6 +23,7 @@ pub(crate) mod persister;
 pub(crate) mod policy;
 pub(crate) mod queue_mappings;
 pub(crate) mod request_modes;
+pub(crate) mod restarted_topics;
 pub(crate) mod retry_topics;
 pub(crate) mod row_table;
 pub(crate) mod standby;

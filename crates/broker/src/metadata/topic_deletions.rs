@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::names::{DELETIONS_QUEUE_ID, METADATA_TOPIC};
 use super::persister::Table;
+use super::restarted_topics::AwaitedReaders;
 use crate::base::records;
 
 pub(crate) const FILE: Table = Table::Named("topicDeletions.json");
@@ -135,6 +136,8 @@ pub(crate) type DeletionTable = BTreeMap<String, Deletion>;
 #[derive(Debug, Default)]
 pub(crate) struct TopicDeletions {
     applied: Mutex<DeletionTable>,
+    /// The former readers that release 1.0.0 has recorded.
+    awaited_readers: AwaitedReaders,
     pending: Mutex<BTreeSet<String>>,
     /// By topic.
     pub(crate) pending_purges: Mutex<BTreeMap<String, Purge>>,
@@ -152,9 +155,14 @@ pub(crate) struct TopicDeletions {
 
 impl TopicDeletions {
     /// Restores the persisted table, which must be [verified](TopicDeletions::verify) before it is used.
-    pub(crate) fn new(persisted: DeletionTable) -> TopicDeletions {
+    pub(crate) fn new(persisted: DeletionTable, awaited_readers: AwaitedReaders) -> TopicDeletions {
         let has_purges = persisted.values().any(|deletion| deletion.purged_before.is_some());
-        TopicDeletions { applied: Mutex::new(persisted), has_purges: has_purges.into(), ..TopicDeletions::default() }
+        TopicDeletions {
+            applied: Mutex::new(persisted),
+            awaited_readers,
+            has_purges: has_purges.into(),
+            ..TopicDeletions::default()
+        }
     }
 
     /// The identity of the topic that has this name now, or that gets it next.
@@ -186,6 +194,7 @@ impl TopicDeletions {
     /// Whether the group is among the topic's former [readers](Deletion::readers).
     pub(crate) fn was_read_by(&self, topic: &str, group: &str) -> bool {
         self.applied.lock().get(topic).is_some_and(|deletion| deletion.readers.contains(group))
+            || self.awaited_readers.get(topic).is_some_and(|groups| groups.contains(group))
     }
 
     /// Removes the group from the former readers of the chosen topics. Returns whether it was one.

@@ -35,6 +35,7 @@ use crate::core::settings_change::SettingsChange;
 use crate::error::StartError;
 use crate::metadata::persister::{KeptError, Persister, Table};
 use crate::metadata::queue_mappings::MappingFile;
+use crate::metadata::restarted_topics;
 use crate::metadata::topic_deletions::{self, TopicDeletions};
 use crate::metadata::topics::is_batch;
 use crate::peers::client;
@@ -136,7 +137,8 @@ impl LoadedState {
         let groups = persister.load_logged(Table::Groups)?;
         let queue_mappings = persister.load(Table::QueueMappings)?;
         let request_modes = persister.load(Table::RequestModes)?;
-        let deletions = TopicDeletions::new(persister.load(topic_deletions::FILE)?);
+        let awaited_readers = restarted_topics::load(&persister, now_ms);
+        let deletions = TopicDeletions::new(persister.load(topic_deletions::FILE)?, awaited_readers);
         // These are read again once the store is locked.
         tables::files::check(&persister)?;
         persister.load_offsets()?;

@@ -3,6 +3,7 @@
 use raptormq_protocol::code::{RequestCode, ResponseCode};
 use raptormq_protocol::header::*;
 use raptormq_remoting::Request;
+use raptormq_store::Clock as _;
 
 use crate::batch_queues::{create_batch_topic, inner_batch, unpacked_bodies};
 use crate::group::{about, commit, create};
@@ -100,6 +101,28 @@ async fn a_former_reader_starts_at_the_first_new_message_until_it_is_deleted() {
     assert_eq!([start("g").await, start("other").await], [Some(7), None]);
     peer.ok(request("207 groupName=g cleanOffset=true")).await;
     assert_eq!(start("g").await, None);
+}
+
+#[tokio::test]
+async fn a_reader_that_the_last_release_has_awaited_starts_at_the_first_message() {
+    let clock = still_clock();
+    let mut rig = Rig::with_clock(clock.clone(), |settings| settings.store.access_message_in_memory_max_ratio = 0);
+    rig.peer().send_together("T", 2).await;
+    rig.stop().await;
+    let file = r#"{"T":{"timestamp":NOW,"groups":{"g":{0:{"clientIds":[],"maxOffset":5}}},"queueEnds":{0:5}}}"#;
+    let file = file.replace("NOW", &clock.now_ms().to_string());
+    std::fs::write(rig.store_path("config/deletedTopics.json"), file).unwrap();
+
+    for (later_ms, expected) in [(DAY_MS, Some(0)), (2 * DAY_MS, None)] {
+        clock.advance(later_ms);
+        rig.start();
+        let peer = rig.peer();
+        for (group, expected) in [("g", expected), ("other", None)] {
+            let start = peer.offset(request(&format!("14 consumerGroup={group} topic=T queueId=0"))).await;
+            assert_eq!(start, expected, "{group}");
+        }
+        rig.stop().await;
+    }
 }
 
 #[tokio::test]
